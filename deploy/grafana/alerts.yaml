@@ -44,6 +44,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "fast writes on {{ $labels.instance }} have been unreplicated for {{ $value | humanizeDuration }}"
+      - alert: NomadLostAndFoundFull
+        expr: nomad_outbox_retained > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} values that may be last copies stay on {{ $labels.instance }}, because the lost-and-found is full"
       - alert: NomadPublicationLag
         expr: nomad_overlay_lag_seconds > 60
         for: 5m

@@ -27,6 +27,7 @@ pub mod read;
 pub mod register;
 pub mod repair;
 pub mod revocation;
+pub mod salvage;
 #[cfg(test)]
 mod sim;
 pub mod spatial;

@@ -31,7 +31,10 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use nomad_core::model::time::UnixSecs;
+    use nomad_core::{
+        model::time::UnixSecs,
+        salvage::{Departure, DepartureCause},
+    };
 
     #[test]
     fn file_round_trips_and_reports_corruption() {
@@ -44,6 +47,10 @@ mod tests {
                 group: Some("group-x".into()),
                 since: UnixSecs(incarnation),
                 left: (incarnation > 1).then(|| "group-y".into()),
+                departures: vec![Departure {
+                    incarnation,
+                    cause: DepartureCause::Dissolved(UnixSecs(3)),
+                }],
             };
             file.save(&hard_state).unwrap();
             assert_eq!(file.load().unwrap(), Some(hard_state));

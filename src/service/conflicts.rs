@@ -6,6 +6,8 @@
 //! hidden objects of the group, so they are replicated, expire by themselves, and are salvaged into
 //! the next group.
 
+mod salvage;
+
 use std::{
     sync::{
         Arc,
@@ -15,17 +17,15 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture, stream};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use tracing::warn;
 
-use super::{
-    HomePath, ServiceCall, ServiceError,
-    homes::{failed_merge, merge_outcome, remote_home},
-};
+use self::salvage::SalvageState;
+use super::{HomePath, ServiceCall, ServiceError};
 use nomad_actors::{
     homes::{ForkedObject, SaveForkLoser},
-    outbox::{MergeSink, OutboxMsg, PendingMerge},
+    outbox::OutboxMsg,
     rpc::codec,
     shared::{
         group_view::GroupView,
@@ -35,21 +35,17 @@ use nomad_actors::{
 use nomad_core::{
     access::Verb,
     group::RetrievalMode,
-    home::group_message::{HomeError, ObjectOp},
     model::{
         change::{Change, Condition},
         object::{Object, ObjectId, Tier, Version},
         time::{Expiry, MonotonicUs, UnixMs},
     },
-    outbox::MergeOutcome,
     read::{
         adoption_report::ReportItem,
         conflict::{Conflict, ConflictCause, ConflictKey, ConflictSide, RETENTION_SECS},
         listing::ListingQuery,
     },
-    register::{
-        GroupVersionVector, RegisterOutcome, SHARDS, SalvagedValue, Tombstone, Value, shard_of,
-    },
+    register::{GroupVersionVector, Value},
     transaction::{LockedObject, TransactionId},
 };
 use nomad_ports::ObjectStore;
@@ -57,11 +53,8 @@ use nomad_runtime::{ActorSystem, Address, RequestContext};
 
 /// The format version of conflict reports.
 const VERSION: u8 = 2;
-/// The number of salvage attempts for an object that keeps changing, before it waits for the
-/// outbox's next retry.
-const TRIES_MAX: usize = 4;
-/// The limits of the lost-and-found on one node, including reports. Further conflicts are only
-/// counted and logged.
+/// The limits of the lost-and-found on one node, including reports. Beyond them, a loser from the
+/// outbox stays there. Other conflicts are only counted and logged.
 const RETAINED_MAX: usize = 20_000;
 const RETAINED_BYTES_MAX: u64 = 256 << 20;
 /// The interval at which that usage is measured.
@@ -119,48 +112,8 @@ pub struct ConflictResolver {
     outbox: Address<OutboxMsg>,
     counts: Arc<ConflictCounts>,
     usage: Arc<Mutex<Usage>>,
-    /// For each shard, the last incarnation in which it was found to be current.
-    current_shards: Arc<[AtomicU64; SHARDS as usize]>,
+    salvage: Arc<SalvageState>,
     from: Arc<str>,
-}
-
-impl MergeSink for ConflictResolver {
-    fn merge(
-        &self,
-        cx: RequestContext,
-        id: ObjectId,
-        value: Value,
-        ended: PendingMerge,
-    ) -> BoxFuture<'static, ()> {
-        let resolver = self.clone();
-        // The rare paths are boxed, because each of their futures takes kilobytes.
-        let merged = async move {
-            if !resolver.is_shard_current(&id) {
-                return MergeOutcome::NotReady;
-            }
-            match resolver.store.outbox_version_vector(&id) {
-                Ok(version_vector) if let Some(id) = id.committed() => {
-                    let value = value.renamed(id.clone());
-                    Box::pin(resolver.salvage_commit(cx, &id, value, version_vector)).await
-                }
-                Ok(version_vector) if version_vector.is_empty() || id.is_hidden() => {
-                    resolver.merge_write(cx, &id, value).await
-                }
-                Ok(version_vector) if version_vector.removed_upto().is_some() => {
-                    // A later write of this node inherits the mark.
-                    match value.version() <= version_vector.removed_upto() {
-                        true => Box::pin(resolver.merge_if_present(cx, &id, value)).await,
-                        false => Box::pin(resolver.merge_write(cx, &id, value)).await,
-                    }
-                }
-                Ok(version_vector) => {
-                    Box::pin(resolver.salvage(cx, &id, value, version_vector)).await
-                }
-                Err(_) => MergeOutcome::NoQuorum,
-            }
-        };
-        merged.map(|end| ended.end(end)).boxed()
-    }
 }
 
 impl ConflictResolver {
@@ -173,166 +126,8 @@ impl ConflictResolver {
         homes: HomePath,
         (outbox, counts): (Address<OutboxMsg>, Arc<ConflictCounts>),
     ) -> Self {
-        let (usage, current_shards, from) = (Arc::default(), Arc::default(), "outbox".into());
-        Self { system, store, view, homes, outbox, counts, usage, current_shards, from }
-    }
-
-    /// Returns whether an object's shard has cleared the node's former membership, and so has marked
-    /// or salvaged its outbox entries.
-    fn is_shard_current(&self, id: &ObjectId) -> bool {
-        let (view, shard) = (self.view.load(), shard_of(id));
-        let entry = view.group().and_then(|table| table.entries.get(&view.this.node));
-        let Some((entry, known)) = entry.zip(self.current_shards.get(usize::from(shard))) else {
-            return false;
-        };
-        if known.load(Relaxed) == entry.incarnation {
-            return true;
-        }
-        let state = self.store.shard_state(shard);
-        let is_current =
-            state.is_ok_and(|it| it.is_none_or(|it| it.incarnation == entry.incarnation));
-        if is_current {
-            known.store(entry.incarnation, Relaxed);
-        }
-        is_current
-    }
-
-    async fn merge_write(&self, cx: RequestContext, id: &ObjectId, value: Value) -> MergeOutcome {
-        match self.homes.merge(cx, id, value).await {
-            Ok(end) => end,
-            Err(value) => Box::pin(self.record_outdated(cx, id, &value)).await,
-        }
-    }
-
-    /// Merges a write from before this node's removal, unless it would create its object: that may
-    /// have been deleted, and its tombstone purged (rule 12). No purge can pass the write now, since
-    /// this node's watermark counts again.
-    async fn merge_if_present(
-        &self,
-        cx: RequestContext,
-        id: &ObjectId,
-        value: Value,
-    ) -> MergeOutcome {
-        if value.object().is_none() {
-            return self.merge_write(cx, id, value).await;
-        }
-        match self.homes.run(&self.from, cx, id, ObjectOp::Read).await {
-            Ok((RegisterOutcome::Read(None), _)) => self.record_outdated(cx, id, &value).await,
-            Ok((RegisterOutcome::Read(Some(_)) | RegisterOutcome::Unrecoverable, _)) => {
-                self.merge_write(cx, id, value).await
-            }
-            Ok(_) => MergeOutcome::NoQuorum,
-            Err(error) => failed_merge(&error),
-        }
-    }
-
-    /// Merges a transaction's value from a former group, unless that is live and so has decided the
-    /// transaction itself (transaction rule 14).
-    async fn salvage_commit(
-        &self,
-        cx: RequestContext,
-        id: &ObjectId,
-        value: Value,
-        version_vector: GroupVersionVector,
-    ) -> MergeOutcome {
-        let Some(group) = version_vector.last().filter(|group| self.homes.is_live(group)) else {
-            return self.salvage(cx, id, value, version_vector).await;
-        };
-        let (found, home) = match self.homes.run(&self.from, cx, id, ObjectOp::Read).await {
-            // If the group was declared lost meanwhile, the read may have adopted an older copy.
-            Ok((RegisterOutcome::Read(found), Some(provenance))) if self.homes.is_live(group) => {
-                (found, provenance.home.unwrap_or_else(|| Arc::clone(group)))
-            }
-            Ok((RegisterOutcome::Read(_) | RegisterOutcome::Unrecoverable, _)) => {
-                return self.salvage(cx, id, value, version_vector).await;
-            }
-            Ok((_, provenance)) => {
-                return remote_home(provenance)
-                    .map_or(MergeOutcome::NoQuorum, MergeOutcome::Stalled);
-            }
-            Err(error) => return failed_merge(&error),
-        };
-        let found = match found {
-            Some(object) if Some(object.version) >= value.version() => return MergeOutcome::Done,
-            Some(object) => Value::Live(object),
-            None if value.live(self.system.clock.wall()).is_none() => return MergeOutcome::Done,
-            None => Value::Tombstone(Tombstone { version: Version::default() }),
-        };
-        let sides = ((Arc::clone(group), &value), (home, &found));
-        let recorded = self.record_conflict(cx, id, sides, ConflictCause::RolledBack).await;
-        recorded.map_or(MergeOutcome::NoQuorum, |()| MergeOutcome::Done)
-    }
-
-    /// Merges a former group's value into the object's home. In a conflict, the loser is retained
-    /// first.
-    async fn salvage(
-        &self,
-        cx: RequestContext,
-        id: &ObjectId,
-        value: Value,
-        version_vector: GroupVersionVector,
-    ) -> MergeOutcome {
-        let from_lost_group = version_vector.last().is_some_and(|group| self.homes.is_lost(group));
-        let mut salvaged =
-            SalvagedValue { value, version_vector, recorded_conflict: None, from_lost_group };
-        for _ in 0..TRIES_MAX {
-            let operation = ObjectOp::Salvage(Box::new(salvaged.clone()));
-            let (found, provenance) = match self.homes.run(&self.from, cx, id, operation).await {
-                Ok((RegisterOutcome::Concurrent(found), provenance)) => (found, provenance),
-                Ok((ended, provenance)) => return merge_outcome(ended, remote_home(provenance)),
-                // Neither side has a value, so none is lost.
-                Err(ServiceError::Home(HomeError::Outdated))
-                    if salvaged.value.object().is_none() =>
-                {
-                    return MergeOutcome::Done;
-                }
-                Err(ServiceError::Home(HomeError::Outdated)) => {
-                    return self.record_outdated(cx, id, &salvaged.value).await;
-                }
-                Err(error) => {
-                    tracing::debug!(%id, %error, "salvage postponed: the request to the object's home failed");
-                    return failed_merge(&error);
-                }
-            };
-            let source_group = salvaged.version_vector.last().cloned().unwrap_or_default();
-            let home =
-                provenance.and_then(|provenance| provenance.home).unwrap_or_else(|| self.group());
-            let (ours, theirs) = ((source_group, &salvaged.value), (home, &found));
-            // A value from a lost group always loses against changes made since the loss.
-            let is_newer = ours.1.version() > theirs.1.version() && !salvaged.from_lost_group;
-            let (loser, winner) = if is_newer { (theirs, ours) } else { (ours, theirs) };
-            let cause = if salvaged.from_lost_group {
-                ConflictCause::Returned
-            } else {
-                ConflictCause::Merged
-            };
-            if let Err(reason) = self.record_conflict(cx, id, (loser, winner), cause).await {
-                tracing::debug!(%id, reason, "salvage postponed: cannot record the conflict");
-                return MergeOutcome::NoQuorum;
-            }
-            salvaged.recorded_conflict = found.version();
-        }
-        MergeOutcome::NoQuorum
-    }
-
-    /// Moves a write that is too old to be ordered to the lost-and-found, because the object may
-    /// have been deleted since (home rule 17).
-    async fn record_outdated(
-        &self,
-        cx: RequestContext,
-        id: &ObjectId,
-        value: &Value,
-    ) -> MergeOutcome {
-        let here = self.group();
-        let nothing = Value::Tombstone(Tombstone { version: Version::default() });
-        let sides = ((Arc::clone(&here), value), (here, &nothing));
-        match self.record_conflict(cx, id, sides, ConflictCause::Outdated).await {
-            Ok(()) => MergeOutcome::Done,
-            Err(reason) => {
-                tracing::debug!(%id, reason, "cannot record an outdated write; will retry");
-                MergeOutcome::NoQuorum
-            }
-        }
+        let (usage, salvage, from) = (Arc::default(), Arc::default(), "outbox".into());
+        Self { system, store, view, homes, outbox, counts, usage, salvage, from }
     }
 
     /// Retains an object of the legacy overlay tier whose id the group has too. Fails if the
@@ -396,36 +191,51 @@ impl ConflictResolver {
         self.view.load().group().map_or("", |table| &*table.name).into()
     }
 
-    /// Retains the loser and reports the conflict. Idempotent.
+    /// Retains the loser if there is space, and reports the conflict. Idempotent.
     async fn record_conflict(
+        &self,
+        cx: RequestContext,
+        id: &ObjectId,
+        sides: (Side<'_>, Side<'_>),
+        cause: ConflictCause,
+    ) -> Result<(), String> {
+        if let Some(conflict) = self.try_record(cx, id, sides, cause).await? {
+            self.report(&conflict, &ConflictKey::new(id, conflict.loser.version), false);
+        }
+        Ok(())
+    }
+
+    /// Retains the loser and reports the conflict. If the lost-and-found is full, it does neither, and
+    /// returns the conflict.
+    async fn try_record(
         &self,
         cx: RequestContext,
         id: &ObjectId,
         (loser, winner): (Side<'_>, Side<'_>),
         cause: ConflictCause,
-    ) -> Result<(), String> {
+    ) -> Result<Option<Conflict>, String> {
         let value = loser.1;
         let sides = ConflictSide::from_value(loser.0, value)
             .zip(ConflictSide::from_value(winner.0, winner.1));
-        let Some((loser, winner)) = sides else { return Ok(()) };
+        let Some((loser, winner)) = sides else { return Ok(None) };
         let key = ConflictKey::new(id, loser.version);
         let metadata = key.report_id();
         let now = self.system.clock.wall();
         let known = local_read::find(&*self.store, &metadata, now);
         if known.map_err(|error| error.to_string())? != Fetched::Nothing {
-            return Ok(());
+            return Ok(None);
         }
         let version = loser.version;
         let conflict = Conflict { id: id.clone(), found_at: now.secs(), loser, winner, cause };
-        let is_retained = self.try_reserve(value.len_bytes()).await;
-        if is_retained {
-            if let Value::Live(object) = value {
-                self.retain(cx, object.clone().renamed(key.value_id()), now).await?;
-            }
-            self.retain_record(cx, metadata, codec::encode(VERSION, &conflict)?, version).await?;
+        if !self.try_reserve(value.len_bytes()).await {
+            return Ok(Some(conflict));
         }
-        self.report(&conflict, &key, is_retained);
-        Ok(())
+        if let Value::Live(object) = value {
+            self.retain(cx, object.clone().renamed(key.value_id()), now).await?;
+        }
+        self.retain_record(cx, metadata, codec::encode(VERSION, &conflict)?, version).await?;
+        self.report(&conflict, &key, true);
+        Ok(None)
     }
 
     /// Like [`retain`](Self::retain), for an encoded record.

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use crate::{ReadPath, ServiceCall, ServiceError, listing::visible};
 use nomad_actors::rpc::group_client::{GroupService, LINK};
 use nomad_core::{
+    group::exclusion::Exclusion,
     home::GroupName,
     model::object::Tier,
     model::time::MonotonicUs,
@@ -109,6 +110,11 @@ impl ReadPath {
             GroupReadRequest::Report => {
                 let report = GroupReport::of(&self.view.load(), None);
                 GroupReadResponse::Report(report.ok_or(ReplicationError::NotReady)?)
+            }
+            GroupReadRequest::Exclusion { node, epoch } => {
+                let view = self.view.load();
+                let table = view.group().ok_or(ReplicationError::NotReady)?;
+                GroupReadResponse::Exclusion(Exclusion::find(table, node, epoch))
             }
             GroupReadRequest::Details => {
                 let mut report = self.report().await.ok_or(ReplicationError::NotReady)?;

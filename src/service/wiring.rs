@@ -24,7 +24,7 @@ use nomad_actors::{
     repair_sweeper::{self, RepairStatusCell, RepairSweeper, RepairSweeperArgs, RepairSweeperMsg},
     replica_reader::{ListingRpcHandler, ReplicaReader},
     replica_writer::{
-        FormerGroups, ReplicaRpcHandler, ReplicaWriter, ReplicaWriterArgs, ReplicaWriterMsg,
+        HardStateCell, ReplicaRpcHandler, ReplicaWriter, ReplicaWriterArgs, ReplicaWriterMsg,
         RescanProgress, RoundStats, ShardRouter, host_count, host_of,
     },
     rpc::member_filter::MemberFilter,
@@ -86,7 +86,7 @@ pub struct Storage {
     /// The address at which the `triggers` actor is to run.
     pub triggers: Address<TriggersMsg>,
     pub rescans: Arc<RescanProgress>,
-    pub former_groups: Arc<FormerGroups>,
+    pub hard_state: Arc<HardStateCell>,
     pub stats: StorageStats,
     /// The RPC handlers for other members' messages.
     pub handlers: [(Service, Arc<dyn PeerHandler>); 5],
@@ -123,8 +123,8 @@ impl Storage {
             conflicts: Arc::default(),
             transactions: Arc::default(),
         };
-        let (rescans, former_groups) =
-            (Arc::<RescanProgress>::default(), Arc::<FormerGroups>::default());
+        let (rescans, hard_state) =
+            (Arc::<RescanProgress>::default(), Arc::<HardStateCell>::default());
 
         let (writer, writer_spec) =
             worker::<LocalStore>(system, "local_store", supervisor, Arc::clone(store));
@@ -157,7 +157,7 @@ impl Storage {
                 view: Arc::clone(view),
                 boot_acks: args.boots.boot_acks(),
                 rescans: Arc::clone(&rescans),
-                former_groups: Arc::clone(&former_groups),
+                hard_state: Arc::clone(&hard_state),
                 outbox: outbox.clone(),
                 membership: args.membership.clone(),
                 sweeper: sweeper.clone(),
@@ -282,7 +282,7 @@ impl Storage {
             feed,
             triggers,
             rescans,
-            former_groups,
+            hard_state,
             stats,
             handlers,
             member_filter,

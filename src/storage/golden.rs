@@ -54,7 +54,7 @@ fn keys_match() {
         boots::key(NodeId::from_key([7; 32])),
         location_records::location_key(&id),
         crate::locks::LockKind::Intent.key(&id),
-        records::outbox_key(&id.of_commit()),
+        records::outbox_key(&id.of_copy()),
     ];
     check_bytes("store-keys", FORMAT, keys);
 }

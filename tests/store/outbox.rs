@@ -51,9 +51,12 @@ fn entry_holds_newest_version_and_removal_must_match() {
 }
 
 #[test]
-fn unconfirmed_commit_of_the_longest_id_survives_a_restart() {
-    for mut test_store in TestStore::both() {
-        let key = id(&"a".repeat(ObjectId::BYTES_MAX)).of_commit();
+fn undecided_copy_of_the_longest_id_survives_a_restart() {
+    let longest = id(&"a".repeat(ObjectId::BYTES_MAX));
+    let cases = [longest.of_copy(), longest.of_commit()].into_iter();
+    for (key, mut test_store) in
+        cases.flat_map(|key| TestStore::both().into_iter().map(move |it| (key.clone(), it)))
+    {
         test_store.outbox(put(&key, 5)).unwrap();
         test_store.restart();
         let entries = test_store.store.outbox(None, 10).unwrap();

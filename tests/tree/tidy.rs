@@ -45,7 +45,7 @@ const ALLOWED_IMPORTS: [(&str, &[&str]); 15] = [
 ];
 
 /// The modules of `core`. Each imports only those before it.
-const CORE_LAYERS: [&str; 26] = [
+const CORE_LAYERS: [&str; 27] = [
     "model",
     "filter",
     "state_machine",
@@ -70,6 +70,7 @@ const CORE_LAYERS: [&str; 26] = [
     "spatial",
     "feed",
     "read",
+    "salvage",
     "watch",
     "membership",
 ];

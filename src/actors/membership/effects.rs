@@ -231,11 +231,7 @@ impl MembershipActor {
                     MembershipReport::GaveUp { group }
                     | MembershipReport::DeclaredLost { group }
                     | MembershipReport::Dissolved { group, .. } => {
-                        self.args.former_groups.mark_ended(group);
                         self.args.tables.on_dissolved(group);
-                    }
-                    MembershipReport::Removed { group, .. } => {
-                        self.args.former_groups.mark_continued(group)
                     }
                     MembershipReport::Migrated { .. } => self.args.view.count_migration(),
                     _ => {}
@@ -257,6 +253,7 @@ impl MembershipActor {
     }
 
     fn persist(&mut self, cx: &MembershipCx<'_>, ticket: Ticket, hard_state: MembershipHardState) {
+        self.args.hard_state.set(hard_state.clone());
         // No failure completion is needed: a failure ends this generation of the actor.
         let guard = self.driver.optional_guard(cx);
         if self.persister.queue.try_send((hard_state, guard, ticket)).is_err() {

@@ -17,7 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{
     group_table::GroupTableMsg,
     network_table::TableStore,
-    replica_writer::{FormerGroups, RescanProgress},
+    replica_writer::{HardStateCell, RescanProgress},
     rpc::handler::PeerMessage,
     settler::GroupExtent,
     shared::group_view::GroupView,
@@ -181,8 +181,8 @@ pub struct MembershipArgs {
     pub overlay: Arc<dyn Overlay>,
     /// Reports finished rescans.
     pub rescans: Arc<RescanProgress>,
-    /// Updated when a group ends or continues without this node.
-    pub former_groups: Arc<FormerGroups>,
+    /// Gets each hard state, for the replica writers.
+    pub hard_state: Arc<HardStateCell>,
     /// The group and epoch since which this node has published everything to the holders.
     pub published: watch::Receiver<Option<(String, u64)>>,
     /// The extent of this node's objects.
@@ -222,7 +222,7 @@ impl Worker for MembershipActor {
     fn start(args: &MembershipArgs, cx: &MembershipCx<'_>) -> Result<Self, String> {
         let hard_state: MembershipHardState =
             args.store.load().map_err(|error| error.to_string())?.unwrap_or_default();
-        hard_state.left.iter().for_each(|group| args.former_groups.mark_member(group));
+        args.hard_state.set(hard_state.clone());
         let (this, permanent) = {
             let view = args.view.load();
             (view.this.clone(), view.permanent)

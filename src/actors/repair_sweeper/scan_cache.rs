@@ -99,6 +99,7 @@ impl RepairSweeper {
         let (scope, alive) = (scope.clone(), alive.clone());
         let store = Arc::clone(&self.args.store);
         let (started_at, writes) = (cx.system.clock.monotonic(), writes(&*store));
+        let now = cx.system.clock.wall();
         let of = (scope.clone(), alive.clone());
         let completion = move |scan| {
             let (scope, alive) = of.clone();
@@ -112,7 +113,7 @@ impl RepairSweeper {
         };
         self.driver.spawn_blocking(
             cx,
-            move || store_reads::scan(&*store, &scope, &alive),
+            move || store_reads::scan(&*store, &scope, &alive, now),
             completion,
         );
     }

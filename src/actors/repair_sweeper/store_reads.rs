@@ -3,7 +3,11 @@
 use std::collections::BTreeSet;
 
 use nomad_core::{
-    model::{node_id::NodeId, object::ObjectId, time::UnixSecs},
+    model::{
+        node_id::NodeId,
+        object::ObjectId,
+        time::{UnixMs, UnixSecs},
+    },
     register::Value,
     repair::{
         self, Expired, RegisterCursor, RegisterScan, RepairScope, ReplicaHead, ScanHead,
@@ -45,8 +49,11 @@ pub(super) fn scan(
     store: &dyn ObjectStore,
     scope: &RepairScope,
     alive: &BTreeSet<NodeId>,
+    now: UnixMs,
 ) -> Result<RegisterScan, NoResponse> {
-    RegisterScan::run(scope, alive, |shard, after, limit| shard_heads(store, shard, after, limit))
+    RegisterScan::run(scope, alive, now, |shard, after, limit| {
+        shard_heads(store, shard, after, limit)
+    })
 }
 
 /// Reads one page of the registers that this node shares with `other`.

@@ -37,7 +37,7 @@ pub use self::{
     rescan_progress::RescanProgress,
     router::{QUORUM_TIMEOUT, ShardRouter, host_count, host_of},
     rpc::ReplicaRpcHandler,
-    salvage::FormerGroups,
+    salvage::HardStateCell,
     stats::RoundStats,
 };
 use super::{
@@ -69,8 +69,8 @@ pub struct ReplicaWriterArgs {
     pub boot_acks: watch::Receiver<BootAcks>,
     /// Receives the shards' finished rescans.
     pub rescans: Arc<RescanProgress>,
-    /// Decides whether the registers of a former group are salvaged.
-    pub former_groups: Arc<FormerGroups>,
+    /// Says how former memberships have ended.
+    pub hard_state: Arc<HardStateCell>,
     /// Receives salvaged objects.
     pub outbox: Address<OutboxMsg>,
     /// Is told when the node must rejoin under a new incarnation.

@@ -9,7 +9,7 @@ use super::{
     WriterCx,
     commits::CommitKind,
     message::{ReconfigurationPlan, WriterCompletion},
-    salvage::{forced_configurations, mark_removed, salvage},
+    salvage::Salvage,
     shard::{STORE_RETRY_DELAY_US, Shard, WriterState},
 };
 use nomad_core::{
@@ -26,6 +26,7 @@ use nomad_core::{
         Ballot, RegisterEvent, RegisterFate, RegisterOptions, RegisterOutcome, RegisterWrites,
         Registers, ShardOwner, ShardState, fate, is_forced, rescan_order,
     },
+    salvage::FormerMembership,
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
 
@@ -157,10 +158,7 @@ impl Shard {
         (is_unknown && (1..=CLOCK_WAIT_US_MAX).contains(&ahead_us)).then_some(ahead_us)
     }
 
-    /// Removes the registers of a former membership. If that group has ended, they are first
-    /// salvaged into the outbox. If it continues without this node, its members have the data, and
-    /// only objects affected by a forced change are salvaged. A standalone group has no directory that
-    /// remembers its deletes, so the fast writes in the outbox are marked.
+    /// Salvages the registers of a former membership into the outbox, and then removes them (rule 28).
     fn clear_former_membership(
         &mut self,
         cx: &WriterCx<'_>,
@@ -170,38 +168,17 @@ impl Shard {
     ) {
         self.state = WriterState::Clearing;
         let group = &state.group;
-        let has_ended = self.args.former_groups.should_salvage(group, &table.name);
-        let forced = match *group == table.name {
-            true => forced_configurations(this, state.configuration.epoch, table),
-            false => Vec::new(),
-        };
-        let is_salvaged = has_ended || !forced.is_empty();
-        let is_marked = !has_ended
-            && !table.configuration().is_federated()
-            && self.args.store.stats().outbox_entries > 0;
-        if !is_salvaged && !is_marked {
+        let cause = self.args.hard_state.read().departure(group, state.incarnation);
+        let former = FormerMembership::new(this, state, cause, table, cx.system.clock.wall());
+        if !former.needs_registers() && self.args.store.stats().outbox_entries == 0 {
             info!(shard = self.number, group, "removing the registers of a former membership");
             return self.persist(cx, CommitKind::Wipe, None, RegisterWrites::new());
         }
-        let (store, shard) = (Arc::clone(&self.args.store), self.number);
+        let salvage = Salvage { store: Arc::clone(&self.args.store), shard: self.number, former };
         let (from, trace) = (Arc::clone(cx.me.name()), cx.request.trace);
         let (outbox, guard) = (self.args.outbox.clone(), self.completion_guard(cx, "Salvaged"));
-        let former = state.clone();
         cx.tasks.spawn_to_completion(async move {
-            let clear = async {
-                let should_salvage =
-                    |id: &ObjectId| has_ended || forced.iter().any(|by| is_forced(id, by));
-                let (of, source) = ((shard, &former, !has_ended), Arc::clone(&store));
-                let count = match is_salvaged {
-                    true => salvage(source, of, &outbox, &from, trace, should_salvage).await?,
-                    false => 0,
-                };
-                if is_marked {
-                    mark_removed(store, shard, &outbox, &from, trace).await?;
-                }
-                Ok(count)
-            };
-            let result = clear.await;
+            let result = salvage.run(&outbox, &from, trace).await;
             guard.complete(WriterCompletion::from_result(
                 "Salvaged",
                 result,
@@ -235,7 +212,6 @@ impl Shard {
             // Versions reserved beyond this one were never assigned.
             state.version_limit = state.version_limit.min(last_version_time);
         }
-        self.args.former_groups.mark_member(&membership.group);
         let owner = ShardOwner {
             node: this,
             group: membership.group.as_str().into(),

@@ -75,7 +75,7 @@ impl Harness {
             view: ViewCell::new(member_view(1, 3, 3)),
             boot_acks: tokio::sync::watch::channel(None).1,
             rescans: Arc::default(),
-            former_groups: Arc::default(),
+            hard_state: Arc::default(),
             outbox: outbox.unwrap_or_else(|| Address::new(&system, "outbox", "storage")),
             sweeper: Address::new(&system, "repair_sweeper", "storage"),
             membership: Address::new(&system, "membership", "group"),

@@ -45,6 +45,11 @@ impl MetricSource for StorageCollector {
                 "Age of the oldest fast write in the outbox",
                 seconds(outbox.oldest.map(hlc::to_wall)),
             ),
+            (
+                "outbox_retained",
+                "Values that stay in the outbox because the lost-and-found is full",
+                outbox.retained as f64,
+            ),
             ("outbox_merging", "Fast writes being replicated", outbox.in_flight as f64),
             (
                 "ledger_keeps",

@@ -7,6 +7,7 @@ pub mod announcement;
 pub mod clock_skew;
 pub mod control;
 pub mod credentials;
+pub mod exclusion;
 pub mod layout;
 pub mod log_state;
 mod member_status;

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     group::{Settings, profile::MemberProfile},
     model::time::UnixSecs,
+    salvage::{Departure, DepartureCause},
     world::World,
 };
 
@@ -21,16 +22,36 @@ pub struct MembershipHardState {
     /// Wall-clock time of the last change; 0 in files written by earlier versions.
     #[serde(default)]
     pub since: UnixSecs,
-    /// The last group that has confirmed this node's leave, until the node asks to join it again. Its
-    /// members have the objects, so this node's replicas are not salvaged (rule 12).
+    /// Set only by release 0.3.0: the last group that has confirmed this node's leave, until the node asks
+    /// to join it again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left: Option<String>,
+    /// How the last memberships have ended, oldest first (rule 28).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub departures: Vec<Departure>,
+}
+
+impl MembershipHardState {
+    /// Returns how a membership has ended, if that is known.
+    pub fn departure(&self, group: &str, incarnation: u64) -> Option<DepartureCause> {
+        let recorded = self.departures.iter().find(|it| it.incarnation == incarnation);
+        let has_left = self.left.as_deref() == Some(group);
+        recorded.map(|it| it.cause).or(has_left.then_some(DepartureCause::HandedOff))
+    }
+
+    /// Records the end of the current membership. The first step of the group switch persists it.
+    pub(super) fn record_departure(&mut self, cause: DepartureCause) {
+        if self.departures.len() >= Departure::RETAINED_MAX {
+            self.departures.remove(0);
+        }
+        self.departures.push(Departure { incarnation: self.incarnation, cause });
+    }
 }
 
 impl Default for MembershipHardState {
     /// The state of a node that has never run.
     fn default() -> Self {
-        Self { incarnation: 1, group: None, since: UnixSecs(0), left: None }
+        Self { incarnation: 1, group: None, since: UnixSecs(0), left: None, departures: Vec::new() }
     }
 }
 

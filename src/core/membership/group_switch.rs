@@ -17,6 +17,7 @@ use crate::{
         view::RoleState,
     },
     model::wire::CommonVersion,
+    salvage::DepartureCause,
     state_machine::Ticket,
 };
 
@@ -91,6 +92,11 @@ impl Membership {
             // it chooses another group.
             self.start_discovery(None);
         } else {
+            // The node has stopped before it had recorded what its log shows.
+            let own = log.table.filter(|table| self.hard_state.group.as_ref() == Some(&table.name));
+            if own.is_some_and(|table| !table.entries.contains_key(&self.node())) {
+                self.hard_state.record_departure(DepartureCause::Removed);
+            }
             self.switch_group(SwitchGoal::Discover(None));
         }
     }
@@ -187,8 +193,8 @@ impl Membership {
             (Some(_), _) => {
                 let increment = u64::from(!self.config.faults().incarnation_is_reused);
                 let incarnation = self.hard_state.incarnation.saturating_add(increment);
-                let (since, left) = (self.wall, self.hard_state.left.clone());
-                self.persist(MembershipHardState { incarnation, group: None, since, left });
+                let (since, before) = (self.wall, self.hard_state.clone());
+                self.persist(MembershipHardState { incarnation, group: None, since, ..before });
             }
             (None, _) if self.has_log => {
                 let ticket = self.wait_for(SwitchStep::LeaveLog);
@@ -205,9 +211,9 @@ impl Membership {
     }
 
     fn bind(&mut self, group: String) {
-        let (incarnation, since) = (self.hard_state.incarnation, self.wall);
-        let left = self.hard_state.left.clone().filter(|left| *left != group);
-        self.persist(MembershipHardState { incarnation, group: Some(group), since, left });
+        let (since, before) = (self.wall, self.hard_state.clone());
+        let left = before.left.clone().filter(|left| *left != group);
+        self.persist(MembershipHardState { group: Some(group), since, left, ..before });
     }
 
     fn persist(&mut self, hard_state: MembershipHardState) {

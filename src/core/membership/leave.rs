@@ -14,6 +14,7 @@ use crate::{
         table::{GroupTable, TableCommand},
     },
     model::node_id::NodeId,
+    salvage::DepartureCause,
 };
 
 /// Delay before a leave request is repeated.
@@ -283,6 +284,7 @@ impl Membership {
         if self.leads() && !self.notify_dissolution(table, advert.as_ref()) {
             return;
         }
+        self.hard_state.record_departure(DepartureCause::Dissolved(self.wall));
         let goal = self.complete_leave();
         self.switch_group(goal.unwrap_or_else(|| match advert {
             Some(advert) => SwitchGoal::Join(JoinTarget::from_advert(&advert)),

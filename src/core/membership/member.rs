@@ -16,6 +16,7 @@ use crate::{
         table::GroupTable,
     },
     model::{node_id::NodeId, time::MonotonicUs, wire::Feature},
+    salvage::DepartureCause,
 };
 
 /// Delay before repeating a notification that the table does not show yet.
@@ -232,13 +233,20 @@ impl Membership {
         self.run_leaving();
     }
 
-    /// Handles this node's removal from the group.
+    /// Handles this node's removal from the group. No change is forced without a member that has a lease
+    /// (rule 14).
     pub(super) fn on_removed(&mut self) {
+        self.depart(match self.has_lease() {
+            true => DepartureCause::HandedOff,
+            false => DepartureCause::Removed,
+        });
+    }
+
+    /// Leaves a group that continues without this node.
+    pub(super) fn depart(&mut self, cause: DepartureCause) {
+        self.hard_state.record_departure(cause);
         let goal = self.complete_leave();
-        if goal.is_some() {
-            // The first step of the switch persists it.
-            self.hard_state.left.clone_from(&self.hard_state.group);
-        } else {
+        if goal.is_none() {
             let group = self.hard_state.group.clone().unwrap_or_default();
             self.report(MembershipReport::Removed {
                 group,
@@ -260,6 +268,12 @@ impl Membership {
     pub(super) fn on_missed_dissolution(&mut self, into: Option<String>) {
         let group = self.hard_state.group.clone().unwrap_or_default();
         self.remember_end(group, into.clone());
+        let is_current =
+            self.member_state().is_some_and(MemberState::knows_table) && self.has_lease();
+        self.hard_state.record_departure(match is_current {
+            true => DepartureCause::Dissolved(self.wall),
+            false => DepartureCause::MissedDissolution,
+        });
         let goal = self.complete_leave().unwrap_or(SwitchGoal::Discover(into));
         self.switch_group(goal);
     }
@@ -268,6 +282,7 @@ impl Membership {
     /// The local replicas are salvaged into the next group.
     fn on_declared_lost(&mut self, group: String) {
         self.record_given_up(&group);
+        self.hard_state.record_departure(DepartureCause::Abandoned);
         self.report(MembershipReport::DeclaredLost { group });
         let goal =
             self.end_leaving(&Err(AdminError::Unknown)).unwrap_or(SwitchGoal::Discover(None));
@@ -336,6 +351,7 @@ impl Membership {
         }
         let group = self.hard_state.group.clone().unwrap_or_default();
         self.record_given_up(&group);
+        self.hard_state.record_departure(DepartureCause::Abandoned);
         self.report(MembershipReport::GaveUp { group });
         let goal =
             self.end_leaving(&Err(AdminError::Unknown)).unwrap_or(SwitchGoal::Discover(None));

@@ -82,6 +82,7 @@ use crate::{
         wire::CommonVersion,
     },
     network::{FloorChange, table::NetworkTable},
+    salvage::DepartureCause,
     state_machine::{Now, StateMachine, Ticket},
     world::{Extent, World},
 };
@@ -399,7 +400,7 @@ impl Membership {
             MembershipEvent::Admin { request_id, command } => self.on_admin(request_id, command),
             MembershipEvent::Position(update) => self.on_position_update(update),
             MembershipEvent::MigrationSet(is_on) => self.set_migration(is_on),
-            MembershipEvent::LeftBehind if self.is_member() => self.on_removed(),
+            MembershipEvent::LeftBehind if self.is_member() => self.depart(DepartureCause::Removed),
             MembershipEvent::LeftBehind => {}
             MembershipEvent::Stopping => self.enter(MembershipStage::Stopped),
         }

@@ -72,8 +72,10 @@ impl ObjectId {
     pub const HIDDEN: &str = "\u{1}";
     /// Prefix of the outbox key of a move.
     const MOVE: &str = "\u{1}@";
+    /// Prefix of the outbox key of a former member's copy.
+    const COPY: &str = "\u{1}?";
     /// Prefix of the outbox key of an unconfirmed commit.
-    const COMMIT: &str = "\u{1}?";
+    const COMMIT: &str = "\u{1}=";
     /// Prefix of the network table and of directory entries. A network's id follows it.
     const NETWORK: &str = "\u{1}#";
 
@@ -163,6 +165,20 @@ impl ObjectId {
         self.0.strip_prefix(Self::MOVE).map(|id| Self(id.into()))
     }
 
+    /// Returns the outbox key of this node's copy from a former group, while its fate is undecided
+    /// (rule 28).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_copy(&self) -> Self {
+        Self([Self::COPY, &self.0].concat().into())
+    }
+
+    /// Returns the id of the object, if this is the outbox key of such a copy.
+    #[doc(hidden)]
+    pub fn copied(&self) -> Option<Self> {
+        self.0.strip_prefix(Self::COPY).map(|id| Self(id.into()))
+    }
+
     /// Returns the outbox key of a transaction's value for this object, whose commit a quorum may not
     /// have accepted (transaction rule 14).
     #[doc(hidden)]
@@ -191,6 +207,9 @@ impl ObjectId {
     fn read_text(text: &str) -> Result<Self, ObjectIdError> {
         if let Some(moved) = text.strip_prefix(Self::MOVE) {
             return Self::parse(moved).map(|id| id.of_move());
+        }
+        if let Some(copied) = text.strip_prefix(Self::COPY) {
+            return Self::parse(copied).map(|id| id.of_copy());
         }
         if let Some(committed) = text.strip_prefix(Self::COMMIT) {
             return Self::parse(committed).map(|id| id.of_commit());

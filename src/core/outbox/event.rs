@@ -118,6 +118,8 @@ pub enum MergeOutcome {
     Missing,
     /// The version is in the future (rule 23). Holds the register's version.
     FutureVersion(Option<Version>),
+    /// The value belongs in the lost-and-found, which is full (rule 28).
+    NoSpace,
 }
 
 impl From<RegisterOutcome> for MergeOutcome {
@@ -238,6 +240,8 @@ pub struct OutboxStats {
     pub oldest: Option<Version>,
     /// Merges in flight.
     pub in_flight: u64,
+    /// Entries that wait for space in the lost-and-found.
+    pub retained: u64,
     /// Merges that succeeded.
     pub drained: u64,
     /// Merges that had to be retried.

@@ -57,6 +57,8 @@ const MISSING_TIMEOUT_US: u64 = 60_000_000;
 /// Initial and maximum backoff before a merge is retried.
 const BACKOFF_US: u64 = 100_000;
 const BACKOFF_MAX_US: u64 = 30_000_000;
+/// The retries of entries that wait for space in the lost-and-found are this far apart, on average.
+const RETAINED_RETRY_US: u64 = 10_000;
 /// Overhead charged per entry, in addition to its id and value.
 const ENTRY_BYTES: u64 = 64;
 
@@ -101,6 +103,8 @@ pub struct Outbox {
     due: BTreeSet<(MonotonicUs, ObjectId)>,
     /// The entries that wait for a group which does not respond. They are not in `due` or `in_flight`.
     backlogs: BTreeMap<GroupName, Backlog>,
+    /// The entries that wait for space in the lost-and-found. The limits do not count them.
+    retained: BTreeSet<ObjectId>,
     /// No write is accepted before this time, because the node is about to leave.
     closed_until: MonotonicUs,
     /// All entries, by the oldest version that each could still submit.
@@ -174,6 +178,7 @@ impl Outbox {
             entries: BTreeMap::new(),
             due: BTreeSet::new(),
             backlogs: BTreeMap::new(),
+            retained: BTreeSet::new(),
             closed_until: MonotonicUs(0),
             oldest: BTreeSet::new(),
             bytes: 0,
@@ -209,6 +214,7 @@ impl Outbox {
             oldest: self.oldest.first().map(|(version, _)| *version),
             in_flight: self.backlogs.values().fold(self.in_flight, |sum, it| sum + it.in_flight)
                 as u64,
+            retained: self.retained.len() as u64,
             drained: self.drained,
             retried: self.retried,
         }
@@ -369,6 +375,7 @@ impl Outbox {
         entry.pending.push_back(value.clone());
         let replaces = entry.stale;
         self.set_bytes(&id, bytes);
+        self.retained.remove(&id);
         self.fresh.remove(&id);
         self.reindex(&id);
         let ticket = self.ticket(OutboxTask::Put(id.clone(), version));
@@ -395,7 +402,7 @@ impl Outbox {
             Some(entry) => (entry.bytes, false),
             None => (0, true),
         };
-        let entries = self.entries.len() as u64;
+        let entries = (self.entries.len() - self.retained.len()) as u64;
         let has_capacity = bytes <= before || self.bytes - before + bytes <= self.limits.bytes;
         if has_capacity && (!is_new || entries < self.limits.entries) {
             return Ok(());
@@ -573,7 +580,14 @@ impl Outbox {
                     self.done.push((id.clone(), version));
                 }
                 self.set_backlog(id, None);
+                self.retained.remove(id);
                 backlog.inspect(|group| self.wake_backlog(now.monotonic, group));
+            }
+            MergeOutcome::NoSpace => {
+                self.set_backlog(id, None);
+                self.set_bytes(id, 0);
+                self.retained.insert(id.clone());
+                at = at.plus_us(BACKOFF_MAX_US + self.retained.len() as u64 * RETAINED_RETRY_US);
             }
             MergeOutcome::Stalled(group) => {
                 self.retried += 1;
@@ -690,6 +704,7 @@ impl Outbox {
                 self.bytes -= entry.bytes;
                 self.set_backlog(id, None);
                 self.entries.remove(id);
+                self.retained.remove(id);
                 self.fresh.remove(id);
             }
         }

@@ -12,6 +12,7 @@ use super::{
 use crate::{
     balance::GroupLoad,
     group::{
+        exclusion::Exclusion,
         profile::{MemberProfile, Zone},
         view::{MemberPosition, View},
     },
@@ -53,6 +54,9 @@ pub enum GroupReadRequest {
     Load { samples: u32 },
     /// Asks which values match. Response: [`GroupReadResponse::Verdicts`]. Since wire version 9.
     Evaluate(super::listing::Evaluation),
+    /// Asks how the membership has ended in which `node` has installed `epoch`. Response:
+    /// [`GroupReadResponse::Exclusion`]. Since wire version 10.
+    Exclusion { node: NodeId, epoch: u64 },
 }
 
 /// The response to a [`GroupReadRequest`].
@@ -69,6 +73,7 @@ pub enum GroupReadResponse {
     /// `None` until the member has counted its objects.
     Load(Option<Box<GroupLoad>>),
     Verdicts(Vec<Option<bool>>),
+    Exclusion(Exclusion),
 }
 
 /// A group as one of its members sees it. Unverified, and for display only.

@@ -18,15 +18,27 @@ const GROUPS_MAX: usize = 8;
 const NAME_BYTES_MAX: usize = 255;
 /// Stands for a group in the mark of a removed member. No group name has a space.
 const REMOVED_MEMBER: &str = "a removed member";
+/// Separates the group from the text in the name of a [`Mark`].
+const MARK_SEPARATOR: &str = " had: ";
 
 /// For each other group, the highest version that a value's lineage includes. Sorted by version;
 /// ties are in insertion order. Group names are never reused.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct GroupVersionVector(Vec<(Arc<str>, Version)>);
 
+/// An entry that says something about a group's value, and nothing about its lineage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Mark<'a> {
+    pub group: &'a str,
+    pub text: &'a str,
+    pub version: Version,
+}
+
 impl GroupVersionVector {
     /// The empty vector.
     pub const NONE: &Self = &Self(Vec::new());
+    /// The first word in the mark of a former member's copy, which no quorum may have accepted (rule 28).
+    pub(crate) const COPY: &str = "copy";
 
     /// Takes the entrywise maximum with `other`.
     pub fn merge(&mut self, other: &Self) {
@@ -58,27 +70,63 @@ impl GroupVersionVector {
         self.observe(REMOVED_MEMBER, version);
     }
 
-    /// Returns the newest version with that mark.
-    pub fn removed_upto(&self) -> Option<Version> {
-        self.upto(REMOVED_MEMBER)
+    /// Returns whether an outbox entry's value has that mark. A later write inherits the entry's vector,
+    /// but has a higher version.
+    pub fn is_from_removed_member(&self, value: &Value) -> bool {
+        self.upto(REMOVED_MEMBER).is_some_and(|upto| value.version() <= Some(upto))
+    }
+
+    /// Returns the vector without that mark.
+    #[must_use]
+    pub fn without_removal(mut self) -> Self {
+        self.0.retain(|(name, _)| **name != *REMOVED_MEMBER);
+        self
+    }
+
+    pub(crate) fn add_mark(&mut self, group: &str, text: &str, version: Version) {
+        self.observe(&format!("{group}{MARK_SEPARATOR}{text}"), version);
+    }
+
+    pub(crate) fn marks(&self) -> impl Iterator<Item = Mark<'_>> {
+        self.0.iter().filter_map(|(name, version)| {
+            let (group, text) = name.split_once(MARK_SEPARATOR)?;
+            Some(Mark { group, text, version: *version })
+        })
+    }
+
+    pub(crate) fn without_marks_of(&self, group: &str) -> Self {
+        let is_mark = |name: &str| name.split_once(MARK_SEPARATOR).is_some_and(|it| it.0 == group);
+        Self(self.0.iter().filter(|(name, _)| !is_mark(name)).cloned().collect())
+    }
+
+    /// Returns the newest version of a group that came from a former member's copy.
+    fn copy_upto(&self, group: &str) -> Option<Version> {
+        let copies = self.marks().filter(|it| it.group == group && it.text.starts_with(Self::COPY));
+        copies.map(|mark| mark.version).max()
     }
 
     fn upto(&self, group: &str) -> Option<Version> {
         self.0.iter().find(|(known, _)| **known == *group).map(|(_, upto)| *upto)
     }
 
-    /// Returns the group of the last entry, which has the highest version.
+    /// Returns the group with the highest version.
     pub fn last(&self) -> Option<&Arc<str>> {
-        self.0.last().map(|(group, _)| group)
+        let is_group =
+            |name: &&Arc<str>| !name.contains(MARK_SEPARATOR) && ***name != *REMOVED_MEMBER;
+        self.0.iter().map(|(name, _)| name).rfind(is_group)
     }
 
     /// Returns whether this lineage includes the value with `version` and version vector `of`.
     fn includes(&self, version: Version, of: &Self) -> bool {
         // Some group had that value, and this lineage includes that group's versions at least that
         // far.
-        of.0.iter()
-            .filter(|(_, upto)| version <= *upto)
-            .any(|(group, _)| self.upto(group).is_some_and(|upto| version <= upto))
+        of.0.iter().filter(|(_, upto)| version <= *upto).any(|(group, _)| {
+            let Some(upto) = self.upto(group) else { return false };
+            // If the group has not chosen a copy, it may have chosen lower versions afterwards.
+            let may_lack =
+                self.copy_upto(group) == Some(upto) && of.copy_upto(group) < Some(version);
+            version == upto || version < upto && !may_lack
+        })
     }
 
     fn includes_value(&self, version: Option<Version>, salvaged: &SalvagedValue) -> bool {
@@ -339,6 +387,30 @@ mod tests {
                 "{had}, {now}"
             );
         }
+    }
+
+    /// The group has chosen version 5 after a member that was cut off had accepted version 9.
+    #[test]
+    fn write_on_top_of_an_unconfirmed_copy_conflicts_with_a_lower_chosen_version() {
+        let lineage = |group: &str, upto, copy: Option<u64>| {
+            let mut version_vector = GroupVersionVector::default();
+            if let Some(copy) = copy {
+                version_vector.add_mark("g", GroupVersionVector::COPY, version(copy));
+                version_vector.observe("g", version(copy));
+            }
+            version_vector.observe(group, version(upto));
+            version_vector
+        };
+        let salvaged = SalvagedValue {
+            value: value(12),
+            version_vector: lineage("minority", 12, Some(9)),
+            recorded_conflict: None,
+            from_lost_group: false,
+        };
+        let conflicts = |found, here| salvaged.is_concurrent_with(&value(found), &here, UnixMs(0));
+        assert!(conflicts(5, lineage("g", 5, None)));
+        assert!(!conflicts(9, lineage("g", 9, None)), "the copy was chosen");
+        assert!(!conflicts(5, lineage("other", 5, Some(5))), "another member's copy lags");
     }
 
     #[test]

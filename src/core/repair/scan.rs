@@ -7,15 +7,19 @@ use super::{PART_MAX, RegisterCursor, SharedPart, SharedRegister};
 use crate::{
     group::{
         layout::{Layout, Zones},
+        table::Configuration,
         view::{Liveness, View},
     },
     home::HomeEpoch,
+    home::holder::RECORD_TTL_MS,
     model::{
         checksum::Checksum,
+        hlc,
         node_id::NodeId,
         object::{ObjectId, Version},
+        time::UnixMs,
     },
-    register::{Ballot, SHARDS},
+    register::{Ballot, SHARDS, is_forced},
     repair::digest::{BucketSet, Digest, Fingerprint, bucket_of},
 };
 
@@ -41,6 +45,8 @@ pub struct RepairScope {
     pub zones: Zones,
     /// Registers whose home epochs are at or below this may be purged (home rule 9).
     pub home_floor: HomeEpoch,
+    /// The forced changes of a standalone group, whose excluded members may return (rule 28).
+    pub forced: Vec<Configuration>,
 }
 
 impl RepairScope {
@@ -55,6 +61,7 @@ impl RepairScope {
         }
         let alive = |node: &&NodeId| view.observation(node).liveness == Liveness::Alive;
         let alive = configuration.members.iter().filter(alive).copied().collect();
+        let is_awaited = |it: &&Configuration| !configuration.is_federated() && it.is_forced();
         let scope = Self {
             this,
             group: table.name.clone(),
@@ -63,8 +70,16 @@ impl RepairScope {
             replication_factor: configuration.replication_factor,
             zones: configuration.zones.clone(),
             home_floor: configuration.home_floor(),
+            forced: table.chain.iter().filter(is_awaited).cloned().collect(),
         };
         Some((scope, alive))
+    }
+
+    /// Returns whether a tombstone must stay, because an excluded member could bring its object back. It
+    /// stays as long as a directory would remember the delete.
+    fn retains(&self, id: &ObjectId, version: Version, now: UnixMs) -> bool {
+        now.0 < hlc::to_wall(version).0.saturating_add(RECORD_TTL_MS)
+            && self.forced.iter().any(|change| is_forced(id, change))
     }
 
     /// Returns an object's replicas in rank order.
@@ -136,6 +151,7 @@ impl RegisterScan {
     pub fn run<E>(
         scope: &RepairScope,
         alive: &BTreeSet<NodeId>,
+        now: UnixMs,
         mut read: impl FnMut(u8, Option<&ObjectId>, usize) -> Result<Vec<ScanHead>, E>,
     ) -> Result<Self, E> {
         let mut scan = Self::begin(scope);
@@ -145,7 +161,7 @@ impl RegisterScan {
                 let heads = read(shard, after.as_ref(), READ_MAX)?;
                 let Some(last) = heads.last() else { break };
                 after = Some(last.id.clone());
-                heads.into_iter().for_each(|head| scan.add(scope, alive, head));
+                heads.into_iter().for_each(|head| scan.add(scope, alive, now, head));
             }
         }
         scan.pending_transfers.sort_by_cached_key(|id| !scope.is_responsible_for(id, alive));
@@ -157,7 +173,7 @@ impl RegisterScan {
         Self { shared: others.map(|node| (*node, Digest::default())).collect(), ..Self::default() }
     }
 
-    fn add(&mut self, scope: &RepairScope, alive: &BTreeSet<NodeId>, head: ScanHead) {
+    fn add(&mut self, scope: &RepairScope, alive: &BTreeSet<NodeId>, now: UnixMs, head: ScanHead) {
         self.registers += 1;
         if head.version.is_some() {
             let replicas = scope.replicas(&head.id);
@@ -177,9 +193,13 @@ impl RegisterScan {
             self.pending_transfers.push(head.id.clone());
         }
         let may_go = head.forgotten_from.is_some_and(|least| least <= scope.home_floor);
-        if !head.is_live && may_go && scope.is_responsible_for(&head.id, alive) {
+        let version = head.version.unwrap_or_default();
+        if !head.is_live
+            && may_go
+            && scope.is_responsible_for(&head.id, alive)
+            && !scope.retains(&head.id, version, now)
+        {
             if self.gc_candidates.len() < GC_CANDIDATES_MAX {
-                let version = head.version.unwrap_or_default();
                 self.gc_candidates.push(GcCandidate { id: head.id, version });
             } else {
                 self.has_more_gc_candidates = true;

@@ -66,7 +66,7 @@ pub fn wire(node: &Resources, storage: &Storage, network: &NetworkActors) -> Vec
         peer_links: Arc::clone(&node.peer_links),
         overlay: node.overlay.clone(),
         rescans: Arc::clone(&storage.rescans),
-        former_groups: Arc::clone(&storage.former_groups),
+        hard_state: Arc::clone(&storage.hard_state),
         published: network.publisher_status.complete.subscribe(),
         extent_watch: network.extent.subscribe(),
         tables: Arc::clone(&node.tables),

@@ -383,12 +383,6 @@ impl HomePath {
         self.location_cache.recent(id).filter(|_| self.location_cache.is_remote(id, &own))
     }
 
-    /// Returns whether the network table lists a group, and neither as ended nor as lost.
-    pub(super) fn is_live(&self, group: &str) -> bool {
-        let Some(remote) = self.remote() else { return false };
-        remote.network.status().table.as_ref().is_some_and(|table| table.is_live(group))
-    }
-
     /// Returns whether a group was declared lost.
     pub(super) fn is_lost(&self, group: &str) -> bool {
         let Some(remote) = self.remote() else { return false };

@@ -10,6 +10,7 @@ use crate::{
         table::{TableCommand, TableRefusal},
     },
     membership::*,
+    salvage::DepartureCause,
     world::Position,
 };
 
@@ -419,7 +420,8 @@ fn member_invited_while_leaving_rejoins_afterwards() {
 #[test]
 fn replicas_are_given_up_only_if_the_group_confirms_the_leave() {
     let (harness, _) = removed_member(true);
-    assert_eq!(harness.membership.hard_state().left.as_deref(), Some(GROUP));
+    let departure = |harness: &Harness| harness.membership.hard_state().departure(GROUP, 2);
+    assert_eq!(departure(&harness), Some(DepartureCause::HandedOff));
 
     let mut harness = Harness::new(2, &[1, 2, 3]);
     let asked = harness.receive(1, remove_request(2, true));
@@ -427,17 +429,20 @@ fn replicas_are_given_up_only_if_the_group_confirms_the_leave() {
     let ended = crate::membership::MembershipReport::Dissolved { group: GROUP.into(), into: None };
     assert!(out.contains(&MembershipEffect::Report(ended)), "{out:?}");
     harness.complete_switch(out);
-    assert_eq!(harness.membership.hard_state().left, None);
+    assert!(matches!(
+        departure(&harness),
+        Some(DepartureCause::Dissolved(_) | DepartureCause::MissedDissolution)
+    ));
 }
 
 #[test]
-fn rejoining_member_forgets_that_it_has_left() {
+fn leave_does_not_count_for_the_next_membership() {
     let mut harness = Harness::new(2, &[1, 2, 3]);
     let asked = harness.receive(1, remove_request(2, true));
     harness.receive(1, invite(1, GROUP));
     let out = harness.respond(&asked, 1, MembershipResponse::NoMember { epoch: 3 });
     assert_eq!(join_target(&harness.complete_switch(out)), Some(GROUP));
-    assert_eq!(harness.membership.hard_state().left, None);
+    assert_eq!(harness.membership.hard_state().departure(GROUP, 3), None);
 }
 
 #[test]

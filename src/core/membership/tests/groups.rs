@@ -11,6 +11,7 @@ use crate::{
     },
     membership::*,
     model::wire::CommonVersion,
+    salvage::{Departure, DepartureCause},
     world::Position,
 };
 
@@ -500,9 +501,10 @@ fn lone_permanent_super_peer_retains_its_cell() {
 fn outdated_member_rejoins_with_new_incarnation() {
     let mut harness = Harness::member(2, &[1, 2, 3], false);
     harness.step(MembershipEvent::LeftBehind);
+    let departures = vec![Departure { incarnation: 1, cause: DepartureCause::Removed }];
     assert_eq!(
         *harness.membership.hard_state(),
-        MembershipHardState { incarnation: 2, ..MembershipHardState::default() }
+        MembershipHardState { incarnation: 2, departures, ..MembershipHardState::default() }
     );
     assert_eq!(harness.membership.state(), RoleState::Discovering);
     let removed =

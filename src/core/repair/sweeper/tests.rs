@@ -131,6 +131,7 @@ impl Net {
             members,
             replication_factor: 3,
             home_floor,
+            forced: Vec::new(),
             zones: Default::default(),
         }
     }
@@ -168,7 +169,7 @@ impl Net {
         let or = |fails: bool| if fails { Err(NoResponse) } else { Ok(()) };
         let event = match effect {
             RepairEffect::Scan { ticket, scope, alive } => {
-                let scan = RegisterScan::run(&scope, &alive, |shard, after, limit| {
+                let scan = RegisterScan::run(&scope, &alive, UnixMs(0), |shard, after, limit| {
                     read(&store, shard, after, limit)
                 });
                 RepairEvent::Scanned(ticket, or(fails).and(scan))
@@ -245,7 +246,7 @@ impl Net {
         let by = |shard, after: Option<&ObjectId>, limit| read(store, shard, after, limit);
         match request {
             RepairRequest::Compare { root, .. } => {
-                let scan = RegisterScan::run(&scope, &BTreeSet::new(), by).unwrap();
+                let scan = RegisterScan::run(&scope, &BTreeSet::new(), UnixMs(0), by).unwrap();
                 let digest = scan.shared.get(&from).unwrap();
                 if digest.root() == *root {
                     RepairResponse::Equal
@@ -769,7 +770,7 @@ fn invalid_responses_only_interrupt_comparison() {
         let Some(RepairEffect::Scan { ticket, scope, alive }) = effects.last().cloned() else {
             panic!("{effects:?}")
         };
-        let scan = RegisterScan::run(&scope, &alive, |shard, after, limit| {
+        let scan = RegisterScan::run(&scope, &alive, UnixMs(0), |shard, after, limit| {
             read(&Store::new(), shard, after, limit)
         });
         let effects = sweeper.step(now, RepairEvent::Scanned(ticket, scan), &None);

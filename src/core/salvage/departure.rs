@@ -1,0 +1,33 @@
+//! The durable record of how a membership has ended.
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::time::UnixSecs;
+
+/// The end of one incarnation's membership. It is durable before the node joins another group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Departure {
+    pub incarnation: u64,
+    pub cause: DepartureCause,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DepartureCause {
+    /// The group has removed the node while it had a lease, so no forced change has excluded it.
+    HandedOff,
+    /// The group has removed the node at an unknown time.
+    Removed,
+    /// The group was dissolved at this time, while the node took part in it.
+    Dissolved(UnixSecs),
+    /// The group was dissolved while the node was away.
+    MissedDissolution,
+    /// The node has stopped waiting for its group's majority, or the group was declared lost.
+    Abandoned,
+}
+
+impl Departure {
+    /// Maximum number of departures that a node remembers. A shard needs only that of the last
+    /// membership in which it was opened.
+    pub const RETAINED_MAX: usize = 16;
+}
