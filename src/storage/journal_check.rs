@@ -5,7 +5,7 @@
 //! an object, or silently drop all later batches. A last batch with intact framing but torn values
 //! would prevent the store from opening. This check truncates a torn tail, and refuses corruption
 //! that is followed by intact batches. Layout: fjall 3, `journal/entry.rs`; the checksum covers the
-//! items as written.
+//! items as written. A batch is valid if its framing and checksum are: no limit of this crate applies.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -18,7 +18,6 @@ use tracing::warn;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::StoreOpenError;
-use nomad_core::model::object::ObjectId;
 
 /// The trailer of every batch.
 const MAGIC: &[u8] = b"FJL\x03";
@@ -27,8 +26,9 @@ const TAG_ITEM: u8 = 2;
 const TAG_END: u8 = 3;
 const TAG_CLEAR: u8 = 4;
 const CHUNK_BYTES: usize = 64 << 10;
-/// Maximum key length, reached by the expiry index: two tags, a time and the longest id.
-const KEY_BYTES_MAX: usize = 2 + size_of::<u64>() + ObjectId::HIDDEN_BYTES_MAX;
+/// In a batch that has failed its check, a longer key's length is not trusted to locate the next batch.
+/// Whether a batch is valid never depends on it.
+const TRUSTED_KEY_BYTES: u16 = 1_024;
 /// Maximum sequence number gap across corruption. An apparent batch with a larger gap is part of a
 /// value.
 const SEQNO_STEP_MAX: u64 = 65_536;
@@ -165,12 +165,12 @@ fn check_journal(bytes: &[u8], last: &mut Option<u64>) -> Result<(), JournalFaul
 /// Parses one batch into its sequence number and length in bytes. For an invalid batch, returns the
 /// offset up to which the bytes certainly belong to it.
 fn parse_batch(bytes: &[u8]) -> Result<(u64, usize), usize> {
-    let mut reader = Cursor { bytes, at: 0 };
+    let mut reader = Cursor { bytes, at: 0, doubtful_from: None };
     let parsed = parse_framing(&mut reader);
-    let stopped = reader.at;
+    let stopped = reader.doubtful_from.unwrap_or(reader.at);
     let (seqno, items, checksum) = parsed.ok_or(stopped)?;
     if items.is_some_and(|items| xxh3_64(items) == checksum) {
-        Ok((seqno, stopped))
+        Ok((seqno, reader.at))
     } else {
         Err(stopped)
     }
@@ -190,13 +190,12 @@ fn parse_framing<'a>(reader: &mut Cursor<'a>) -> Option<(u64, Option<&'a [u8]>, 
                 reader.skip(2)?;
                 reader.u64()?;
                 let (key_len, value_len, disk_len) = (reader.u16()?, reader.u32()?, reader.u32()?);
-                // The journal is uncompressed, so the two lengths are equal.
-                if value_len != disk_len || usize::from(key_len) > KEY_BYTES_MAX {
-                    return None;
+                // The journal is uncompressed, so the two lengths are equal unless one is corrupt.
+                if value_len != disk_len || key_len > TRUSTED_KEY_BYTES {
+                    reader.doubtful_from.get_or_insert(reader.at);
                 }
                 reader.skip(usize::from(key_len))?;
-                let value_len = value_len as usize;
-                if reader.skip(value_len).is_none() {
+                if reader.skip(disk_len as usize).is_none() {
                     // Torn inside the value: its bytes must not be taken for a batch.
                     reader.at = reader.bytes.len();
                     return None;
@@ -254,6 +253,8 @@ fn read_without_tail(path: &Path) -> io::Result<Vec<u8>> {
 struct Cursor<'a> {
     bytes: &'a [u8],
     at: usize,
+    /// The offset after the first lengths that may be corrupt.
+    doubtful_from: Option<usize>,
 }
 
 impl<'a> Cursor<'a> {

@@ -9,7 +9,9 @@ use std::{
     time::Duration,
 };
 
+use crate::stores::{TestStore, channel};
 use nomad_core::model::durability::Durability;
+use nomad_ports::object_store::StoreJob;
 use nomad_storage::{Store, StoreOpenError, StoreOptions};
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use tempfile::{TempDir, tempdir};
@@ -202,6 +204,24 @@ async fn forged_batch_in_torn_value_does_not_block_open() {
     file.set_len((len - (8 << 10)) as u64).unwrap();
     assert!(before < len - (8 << 10));
     assert_only_first_object(&crashed).await;
+}
+
+#[test]
+fn journal_with_any_key_that_the_engine_accepts_opens_whole() {
+    for durability in [Durability::default(), Durability::Interval(Duration::from_secs(1))] {
+        let mut test_store = TestStore::fjall(|options| options.durability = durability);
+        // The tag of a local record takes one byte of the key.
+        let names = [1_024, 1_060, usize::from(u16::MAX) - 1, 1].map(|len| "a".repeat(len));
+        for name in &names {
+            let (done, result) = channel();
+            let record = (name.clone(), Some("v".into()));
+            test_store.store.submit(StoreJob::Local(vec![record], done));
+            result.recv().unwrap().unwrap();
+        }
+        test_store.restart();
+        let records = test_store.store.local_records("", None).unwrap();
+        assert_eq!(records.len(), names.len(), "{durability:?}");
+    }
 }
 
 #[tokio::test]

@@ -64,10 +64,6 @@ pub enum ObjectIdError {
 impl ObjectId {
     /// Maximum length of an id.
     pub const BYTES_MAX: usize = 1024;
-    /// Maximum length of a hidden id, reached by a directory entry's: a prefix, the network's id of 16
-    /// digits, a slash and the object's id.
-    #[doc(hidden)]
-    pub const HIDDEN_BYTES_MAX: usize = Self::NETWORK.len() + 16 + 1 + Self::BYTES_MAX;
     /// Prefix of hidden ids, which sort before all others.
     pub const HIDDEN: &str = "\u{1}";
     /// Prefix of the outbox key of a move.
