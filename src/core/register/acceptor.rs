@@ -151,6 +151,7 @@ impl Registers {
             now: step.now.wall,
         };
         if ballot > promised {
+            self.assert_promise(&id, ballot, &register);
             self.raise_ceiling(ballot);
             if self.promises.try_promise(&id, ballot) {
                 return Some((promise, self.pending_writes.pending(&id)));
@@ -194,6 +195,7 @@ impl Registers {
             held => self.promised(&id, held.as_ref()),
         };
         let accepted = PaxosMessage::Accepted { id: id.clone(), ballot };
+        let previous = held.as_ref().map_or(Ballot::NONE, |held| held.accepted);
         if held.is_some_and(|held| held.accepted == ballot && held.value == value) {
             return Some((accepted, self.pending_writes.pending(&id)));
         }
@@ -203,6 +205,7 @@ impl Registers {
         self.promises.forget(&id);
         self.observe_accept(&id, (&value, &history));
         let register = self.accepted_register(ballot, value, history);
+        self.assert_acceptance(&id, previous, &register);
         let ticket = self.pending_writes.write(&id, Some(register));
         Some((accepted, Some(ticket)))
     }

@@ -30,6 +30,7 @@
 //! | `ownership_state`, `ownership` | whether this group is the object's home |
 //! | `feed` | reports chosen values and unknown outcomes |
 //! | `position_delta` | sends moves without their values |
+//! | `invariants` | assertions that debug builds check |
 //!
 #![doc = include_str!("protocol.md")]
 
@@ -45,6 +46,7 @@ pub mod event;
 mod feed;
 pub mod history;
 pub mod intent;
+mod invariants;
 mod last_written;
 mod merge;
 pub mod message;

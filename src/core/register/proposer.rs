@@ -263,6 +263,7 @@ impl Registers {
         let Some(ballot) = self.ballot_above(promised.unwrap_or_default()) else {
             return self.fail(id, &round);
         };
+        self.assert_prepare(id, round.ballot, ballot);
         round.ballot = ballot;
         let (now, this) = (step.now.monotonic, self.owner.node);
         // A write to an object that is new to this replica rarely conflicts, so a thrifty quorum
@@ -450,6 +451,7 @@ impl Registers {
         if round.proposals.len() >= PROPOSALS_MAX {
             return self.give_up(id, round);
         }
+        self.assert_proposal(id, &round, &value);
         self.counts.accepts += 1;
         // The accept also promises the next counter, so reserve it.
         self.counters.observe_counter(round.ballot.counter + 1);
@@ -531,6 +533,7 @@ impl Registers {
         else {
             return self.put_round(id, round);
         };
+        self.assert_chosen(id, &round, accepted);
         self.report_chosen(id, &round, (&value, &results));
         self.combine_until = step.now.monotonic.plus_us(self.options.combine_window_us);
         let here = round.set.index_of(self.owner.node);

@@ -117,6 +117,7 @@ impl Registers {
     ) {
         std::mem::swap(&mut self.out, effects);
         let step = StepContext { now, env };
+        let bounds = self.bounds();
         self.entropy = now.entropy;
         self.check_lease(now.monotonic);
         if now.clock.knows_time() {
@@ -160,6 +161,7 @@ impl Registers {
         self.run_local_work(step);
         self.advance_reconfiguration();
         self.flush();
+        self.assert_step(bounds);
         std::mem::swap(&mut self.out, effects);
     }
 
