@@ -254,6 +254,7 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ("outbox_bytes", Exactly(0.0)),
         ("outbox_oldest_seconds", Exactly(0.0)),
         ("outbox_merging", Exactly(0.0)),
+        ("outbox_retained", Exactly(0.0)),
         ("outbox_drained", Exactly(fast)),
         ("outbox_retried", TestedBy(OUTBOX, "merge_is_retried_after_worker_is_killed")),
         (

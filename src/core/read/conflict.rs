@@ -64,15 +64,16 @@ impl ConflictCause {
     pub fn description(self) -> &'static str {
         match self {
             Self::Merged => {
-                "two groups had both changed an object before they merged: the newer version wins"
+                "two groups had both changed an object before they merged: the newer version wins. Or a \
+                 former member has a copy that no quorum may have accepted: the group's value stays"
             }
             Self::Returned => {
                 "a group that was declared lost has returned with an object that others have \
                  changed since: their version wins"
             }
             Self::Outdated => {
-                "a write is more than a day old, or from before its node's removal, and its object \
-                 does not exist: it may have been deleted since"
+                "a write or a copy is more than a day old, or from before its node's removal, and its \
+                 object does not exist: it may have been deleted since"
             }
             Self::RolledBack => {
                 "a transaction was rolled back, because the group that knew whether it had \
