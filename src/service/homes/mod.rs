@@ -301,6 +301,10 @@ impl HomePath {
         let (moved, retained) =
             (outbox::as_move(id, &value), self.federated_group(id).map(|_| value.clone()));
         if let Some((object, _)) = &moved {
+            // The key is that of the last move. A register would take each later move under the same key
+            // for a retry of the first. The crossings need none, because they have their versions.
+            let mut cx = cx;
+            cx.trace.idempotency_key = None;
             for crossing in outbox::earlier_moves(&value) {
                 let end = match Box::pin(self.run(
                     &"outbox".into(),
