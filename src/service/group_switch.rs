@@ -51,9 +51,9 @@ impl NodeService {
         for _ in 0..2 {
             self.await_group(cx).await?;
             let before = self.view.load_full();
-            let result = read().await?;
+            let result = read().await;
             if group_name(&self.view.load()) == group_name(&before) {
-                return Ok(result);
+                return result;
             }
         }
         Err(ReplicationError::NotReady.into())

@@ -226,7 +226,12 @@ impl ServiceCall {
     /// Lists the triggers whose events the caller may have, by name.
     pub async fn triggers(&self) -> Result<Vec<TriggerInfo>, ServiceError> {
         self.service.await_group(self.cx).await?;
-        let mut rules = self.trigger_peers().catalog.with(|catalog| catalog.triggers().to_vec());
+        let (mut rules, lacks_rules) =
+            self.trigger_peers().catalog.with(|it| (it.triggers().to_vec(), it.lacks_rules));
+        // A new member has yet to ask for them.
+        if lacks_rules && rules.is_empty() {
+            return Err(ReplicationError::NotReady.into());
+        }
         rules.retain(|rule| self.authorize(|access| access.check_events(&rule.name)).is_ok());
         Ok(if rules.is_empty() { Vec::new() } else { self.describe(rules).await })
     }

@@ -21,6 +21,7 @@ use nomad_core::{
     read::listing::{
         CurrentQuery, LISTED_MAX, ListingQuery, ListingRequest, ListingResponse, MemberSpatialPage,
     },
+    register::error::ensure_member,
     spatial::{Effort, Positions, SPATIAL_PAGE_MAX, SpatialSearch, Target},
     world::AREA_BYTES_MAX,
 };
@@ -179,10 +180,12 @@ impl PeerHandler for ListingRpcHandler {
         }
         let deadline = self.system.clock.monotonic().plus_us(REQUEST_TIMEOUT.as_micros() as u64);
         let (actor, name) = (self.actor.clone(), Arc::clone(&self.from));
-        let world = self.view.load().world;
+        let (view, world) = (self.view.clone(), self.view.load().world);
         Box::pin(async move {
             let cx = RequestContext { trace, deadline: Some(deadline) };
-            let response = match request? {
+            let request = request?;
+            let group = request.group().to_owned();
+            let response = match request {
                 ListingRequest::Page { wanted: listing_query, .. } => {
                     let listing_query = ListingQuery {
                         limit: listing_query.limit.min(LISTED_MAX),
@@ -229,6 +232,7 @@ impl PeerHandler for ListingRpcHandler {
                     counted.map(|counted| counted.map(ListingResponse::Density))
                 }
             };
+            ensure_member(&view.load(), &group).map_err(|error| error.to_string())?;
             let response = response.map_err(|error| error.to_string())?;
             codec::encode(codec::ENCODING, &response.map_err(|error| error.to_string())?)
         })

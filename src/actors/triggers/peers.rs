@@ -91,7 +91,9 @@ impl TriggerPeers {
         let response = match (peer, &self.remote) {
             (Peer::Member(node), _) if *node == self.view.load().this.node => {
                 let make = |reply| TriggersMsg::Request { request: request.clone(), reply };
-                self.actor.ask(&LINK, cx, make).await.ok().flatten()
+                let response = self.actor.ask(&LINK, cx, make).await.ok().flatten();
+                // A node that has left has no events, although its former subjects may.
+                response.filter(|_| self.view.load().group().is_some())
             }
             (Peer::Member(node), _) => {
                 handler::ask::<TriggersMsg>(&self.transport, *node, cx.trace, request, limit)

@@ -174,6 +174,16 @@ pub fn ensure_serving(view: &View) -> Result<(), ReplicationError> {
     Ok(())
 }
 
+/// Checks, after a read of the local replicas, that the node is still in the group in which the read began.
+/// Otherwise those replicas may be gone, and what the read has not found may exist.
+///
+/// # Errors
+/// If the node has no group, or another one.
+pub fn ensure_member(view: &View, group: &str) -> Result<(), ReplicationError> {
+    ensure_serving(view)?;
+    view.is_member_of(group).then_some(()).ok_or(ReplicationError::NotReady)
+}
+
 /// Resolves a request to drop a peer's ledger entries. Returns the member to forget, or `None` if
 /// the peer is not a member and so has no entries.
 ///

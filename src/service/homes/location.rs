@@ -82,6 +82,8 @@ impl ServiceCall {
         let (from, cx) = (Arc::clone(self.from), self.cx);
         let now = self.service.system.clock.wall();
         let mut location = self.service.writes.homes.locate(&from, cx, id, now).await?;
+        let own = view.group().map_or("", |table| &*table.name);
+        error::ensure_member(&self.service.view.load(), own)?;
         location.intent.take_if(|intent| self.check(Verb::Read, &intent.primary).is_err());
         let Some(home) = location.home.as_ref().map(|home| &home.group) else {
             return Ok(location);

@@ -17,7 +17,7 @@ use nomad_core::{
         group_read::{GroupReadRequest, GroupReadResponse},
         listing::{Evaluation, LISTED_MAX, ListingPage, ListingRequest, ListingResponse, covers},
     },
-    register::error::ReplicationError,
+    register::error::{ReplicationError, ensure_member},
 };
 use nomad_runtime::RequestContext;
 
@@ -207,12 +207,14 @@ impl ServiceCall {
     }
 
     /// Reads objects that were found at a version, and passes those that still exist to `take`, in order and
-    /// never older. The caller must have checked the grants.
+    /// never older. The caller must have checked the grants. Fails if the node leaves its group meanwhile,
+    /// because an object that is not found may then exist.
     pub(crate) async fn read_listed<T>(
         &self,
         listed: Vec<(ObjectId, Version, T)>,
         mut take: impl FnMut(Object, T),
     ) -> Result<(), ServiceError> {
+        let view = self.service.view.load_full();
         let (wanted, items): (Vec<_>, Vec<_>) =
             listed.into_iter().map(|(id, version, item)| ((id, version), item)).unzip();
         let reads = stream::iter(wanted).map(async |(id, version)| {
@@ -227,6 +229,7 @@ impl ServiceCall {
                 take(object, item);
             }
         }
-        Ok(())
+        let group = view.group().map_or("", |table| &*table.name);
+        Ok(ensure_member(&self.service.view.load(), group)?)
     }
 }

@@ -24,7 +24,7 @@ use nomad_core::{
         LISTED_MAX, ListingEntry, ListingMerge, ListingPage, ListingQuery, ListingRequest,
         ListingResponse, covers,
     },
-    register::error::ReplicationError,
+    register::error::{ReplicationError, ensure_member},
 };
 use nomad_ports::peer_transport::Service;
 use nomad_runtime::RequestContext;
@@ -145,6 +145,7 @@ impl ReadPath {
             merge.add_page(node, page)
         };
         self.ask_members(cx, (view, table), &request, take).await;
+        ensure_member(&self.view.load(), &table.name)?;
         Ok(merge)
     }
 

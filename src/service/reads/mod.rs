@@ -45,7 +45,7 @@ use nomad_core::{
         position::ObjectPosition,
     },
     read::listing::ListingQuery,
-    register::Value,
+    register::{Value, error::ensure_serving},
 };
 use nomad_ports::{ObjectStore, PeerTransport, object_store::StoreError};
 use nomad_runtime::{ActorSystem, Address, AskError, RequestContext};
@@ -141,6 +141,10 @@ impl ReadPath {
         }
         let (is_single_member, home) = {
             let view = self.view.load();
+            // Without a group, the node would take itself for the only replica of every object.
+            if tier == Tier::Group {
+                ensure_serving(&view)?;
+            }
             let may_be_remote = tier == Tier::Group && view.is_federated() && !id.is_hidden();
             let name = || view.group().map(|table| table.name.as_str().into());
             (view.is_single_member(), may_be_remote.then(name).flatten())
@@ -201,7 +205,13 @@ impl ReadPath {
         }
         match fetched {
             Fetched::Live(object) => Ok((Some(object), provenance)),
-            Fetched::Gone(_) | Fetched::Nothing | Fetched::Away(_) => Ok((None, provenance)),
+            Fetched::Gone(_) | Fetched::Nothing | Fetched::Away(_) => {
+                // The node may have left during the read.
+                if tier == Tier::Group {
+                    ensure_serving(&self.view.load())?;
+                }
+                Ok((None, provenance))
+            }
         }
     }
 
