@@ -40,8 +40,6 @@ use crate::{
 
 /// Maximum number of a job's concurrent requests about entries.
 const IN_FLIGHT_MAX: usize = 32;
-/// After this many scans without all members, a group counts as having objects.
-const EMPTINESS_RETRIES_MAX: u32 = 6;
 /// Timeout of the resolution of one fork.
 const FORK_TIMEOUT_US: u64 = 10_000_000;
 
@@ -57,7 +55,7 @@ pub(super) enum Lane {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Goal {
     FormerGroups,
-    /// Find out whether any member has an object.
+    /// Find out whether any member has an object. One member can show that; only all can show the opposite.
     Emptiness,
     Import(TableVersion),
     Rebuild(TableVersion),
@@ -75,7 +73,7 @@ pub(super) enum Goal {
 pub(super) struct ScanJobs {
     jobs: BTreeMap<Lane, ScanJob>,
     pub former: BTreeMap<GroupName, FormerState>,
-    /// The result of [`Goal::Emptiness`].
+    /// The result of [`Goal::Emptiness`], once that is reached.
     pub is_empty: bool,
     /// Hashes of the entries that the target of the handover in progress has.
     copied: (TableVersion, BTreeSet<u64>),
@@ -92,6 +90,8 @@ struct ScanJob {
     after: Option<ScanCursor>,
     /// The members' pages at the cursor; `None` for a member that failed.
     pages: Vec<(NodeId, Option<ScanPage>)>,
+    /// Whether a member has failed to send a page of this pass, in a scan for [`Goal::Emptiness`].
+    has_gap: bool,
     /// Work from the last pages that is not done yet.
     tasks: Vec<Task>,
     in_flight: usize,
@@ -178,6 +178,7 @@ impl Step<'_> {
             layout_epoch: facts.layout_epoch,
             after: None,
             pages: Vec::new(),
+            has_gap: false,
             tasks: Vec::new(),
             in_flight: 0,
             failures: 0,
@@ -223,16 +224,18 @@ impl Step<'_> {
         let pages: Vec<_> = mem::take(&mut job.pages).into_iter().map(|(_, page)| page).collect();
         let missing = failed.len();
         if job.goal == Goal::Emptiness {
-            // A member that is still installing the configuration responds to a retry.
-            if missing > 0 && job.failures < EMPTINESS_RETRIES_MAX {
-                return self.retry_later(job);
-            }
+            job.has_gap |= missing > 0;
             let mut items = pages.iter().flatten().flat_map(|page| &page.items);
             let has_claim = items.any(|item| !item.entry.homes.claims.is_empty());
-            scans.is_empty = missing == 0 && !has_claim || self.node.options.faults().skips_import;
+            scans.is_empty = !has_claim || self.node.options.faults().skips_import;
             job.after = pages.iter().flatten().filter_map(|page| page.next.clone()).min();
-            if !scans.is_empty || job.after.is_none() {
+            if !scans.is_empty || job.after.is_none() && !job.has_gap {
                 job.kinds.clear();
+            } else if job.after.is_none() {
+                // The group stays unlisted. As an importing one it would have to answer every create, and
+                // as an active one it would not report a create that only the silent member has accepted.
+                job.has_gap = false;
+                self.retry_later(job);
             }
             return;
         }

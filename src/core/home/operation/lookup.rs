@@ -31,6 +31,15 @@ use crate::{
 /// pass.
 type QueryCursor = Option<(usize, bool)>;
 
+/// Returns whether a group has done nothing, because too few of its members respond.
+fn lacks_quorum(response: &GroupResponse) -> bool {
+    match response {
+        GroupResponse::Failed(refusal) => matches!(refusal, HomeError::Busy),
+        GroupResponse::Executed(outcome) => matches!(**outcome, RegisterOutcome::NoQuorum { .. }),
+        _ => false,
+    }
+}
+
 impl HomeOp {
     /// Sends the operation to the presumed home.
     pub(super) fn try_at(
@@ -104,6 +113,14 @@ impl HomeOp {
         cursor: QueryCursor,
         response: Result<GroupResponse, GroupRpcError>,
     ) -> Option<HomeOpResult> {
+        // An unlisted group without a quorum is skipped, like one that does not respond.
+        let is_optional = cursor.is_some_and(|(at, _)| self.is_optional(at));
+        let response = match response {
+            Ok(response) if is_optional && lacks_quorum(&response) => {
+                Err(GroupRpcError::NotDelivered)
+            }
+            response => response,
+        };
         cx.record_reachability(group, response.is_ok());
         cx.stats.redirects += u64::from(*group != cx.options.group && is_redirect(&response));
         if mem::take(&mut self.is_cache_hit) && !self.may_be_done(&response) {
