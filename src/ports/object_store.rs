@@ -507,7 +507,7 @@ pub trait ObjectStore: Send + Sync + 'static {
     ) -> SpatialResponse;
 
     /// Like [`spatial_query`](Self::spatial_query), for a search that looks at values. Also returns the
-    /// candidates that could not be read.
+    /// candidates that could not be read or tested.
     fn search(
         &self,
         search: &SpatialSearch,

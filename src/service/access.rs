@@ -191,7 +191,7 @@ impl ServiceCall {
                 return Ok((merge(query, []), DurabilityScope::Local));
             };
             let (object, home, scope) = self.read_current(&id, mode).await?;
-            let hit = hit_of(search, object).await.filter(|hit| {
+            let hit = hit_of(search, object).await?.filter(|hit| {
                 query.wants(hit, now)
                     && bound.is_none_or(|bound| bound.contains(hit.at))
                     && query.after.as_ref().is_none_or(|after| query.rank(hit) > *after)

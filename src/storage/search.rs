@@ -17,7 +17,7 @@ use nomad_core::{
         CandidateSource, Effort, IndexedShape, PlacedObject, Positions, SpatialPage, SpatialQuery,
         SpatialResponse, SpatialSearch, Target, filtered_page,
     },
-    world::{PreparedArea, SMALL_VERTICES_MAX},
+    world::{Area, PreparedArea, SMALL_VERTICES_MAX, STEPS_MAX, StepBudget},
 };
 use nomad_ports::ObjectStore;
 
@@ -26,8 +26,8 @@ const READ_WORK: usize = 32;
 /// The bytes of JSON that are scanned in one unit of work, and the bytes of GeoJSON that are parsed.
 const SCANNED_BYTES: usize = 256;
 const PARSED_BYTES: usize = 16;
-/// The parts of a query's area that are compared with a shape in one unit of work.
-const TESTED_PARTS: usize = 16;
+/// The steps of geometric tests in one unit of work.
+const STEPS_PER_WORK: usize = 16;
 /// A long search lets other threads run after this much work.
 const YIELD_WORK: usize = 64;
 
@@ -48,10 +48,13 @@ impl Searcher<'_> {
         effort: Effort,
     ) -> (SpatialResponse, Vec<ObjectId>) {
         let area = search.query.area.clone().filter(|_| search.target == Target::Shapes);
+        let is_costly = |area: &&Area| search.target == Target::Positions && area.is_costly();
+        let costly_area = search.query.area.as_ref().filter(is_costly);
         let mut run = Run {
             searcher: self,
             search,
             area: area.map(PreparedArea::from),
+            costly_area,
             passes: search.criteria.passes(),
             now,
             positions,
@@ -67,6 +70,8 @@ struct Run<'a> {
     search: &'a SpatialSearch,
     /// Set in a search for shapes.
     area: Option<PreparedArea>,
+    /// Set if the index lists the positions in the area's bounding box, which are then tested within the budget.
+    costly_area: Option<&'a Area>,
     passes: usize,
     now: UnixMs,
     positions: Positions,
@@ -77,9 +82,15 @@ struct Run<'a> {
 
 impl CandidateSource for Run<'_> {
     fn candidates(&mut self, query: &SpatialQuery) -> Option<SpatialPage> {
-        match self.search.target {
-            Target::Positions => self.searcher.positions.page(query, self.now, self.positions),
-            Target::Shapes => self.searcher.shapes.page(query, self.now),
+        match (self.search.target, self.costly_area) {
+            (Target::Positions, Some(area)) => {
+                let query = SpatialQuery { area: Some(area.hull()), ..query.clone() };
+                self.searcher.positions.page(&query, self.now, self.positions)
+            }
+            (Target::Positions, None) => {
+                self.searcher.positions.page(query, self.now, self.positions)
+            }
+            (Target::Shapes, _) => self.searcher.shapes.page(query, self.now),
         }
     }
 
@@ -88,14 +99,14 @@ impl CandidateSource for Run<'_> {
     }
 
     fn test(&mut self, candidate: &PlacedObject, work_max: usize) -> (usize, Option<PlacedObject>) {
-        let cached = self.searcher.cache.get(&candidate.id, candidate.version);
-        let (work, hit) = match cached.filter(|it| it.shape.is_some() || self.area.is_none()) {
-            Some(tested) => {
-                let work = self.work_of(&tested);
-                (work, (work <= work_max && self.matches(&tested)).then(|| candidate.clone()))
-            }
-            None => self.read_and_test(candidate, work_max),
+        let mut steps = StepBudget::unlimited();
+        let is_inside =
+            self.costly_area.is_none_or(|it| it.contains_within(candidate.at, &mut steps));
+        let (work, hit) = match is_inside && !self.search.is_plain() {
+            true => self.test_value(candidate, work_max),
+            false => (1, is_inside.then(|| candidate.clone())),
         };
+        let work = work.saturating_add(steps.spent() / STEPS_PER_WORK);
         if let Some(unyielded) = &mut self.unyielded_work {
             *unyielded += work;
             if *unyielded >= YIELD_WORK {
@@ -108,27 +119,53 @@ impl CandidateSource for Run<'_> {
 }
 
 impl Run<'_> {
+    fn test_value(
+        &mut self,
+        candidate: &PlacedObject,
+        work_max: usize,
+    ) -> (usize, Option<PlacedObject>) {
+        let cached = self.searcher.cache.get(&candidate.id, candidate.version);
+        match cached.filter(|it| it.shape.is_some() || self.area.is_none()) {
+            Some(tested) => {
+                let (work, is_match) = self.matches(&candidate.id, &tested, work_max);
+                (work, is_match.then(|| candidate.clone()))
+            }
+            None => self.read_and_test(candidate, work_max),
+        }
+    }
+
+    /// Returns the work of scanning a value, and of indexing the sides of its shape.
     fn work_of(&self, Tested { document, shape, .. }: &Tested) -> usize {
-        let area = self.area.as_ref().filter(|area| area.point().is_none());
-        let work = |(shape, area): (&PreparedArea, &PreparedArea)| {
-            shape.area().vertices() + area.parts() / TESTED_PARTS
-        };
-        let sides = shape.as_deref().zip(area).map_or(0, work);
+        let needs_sides = self.area.as_ref().is_some_and(|area| area.point().is_none());
+        let sides = shape.as_ref().filter(|_| needs_sides).map_or(0, |it| it.area().vertices());
         1 + document.as_deref().map_or(0, str::len) * self.passes / SCANNED_BYTES + sides
     }
 
-    fn matches(&self, Tested { document, shape, .. }: &Tested) -> bool {
-        let meets = |area: &PreparedArea| match shape {
-            // A copy, so that the cache does not retain an index of the sides.
-            Some(shape)
-                if area.point().is_none() && shape.area().vertices() <= SMALL_VERTICES_MAX =>
-            {
-                PreparedArea::from(shape.area().clone()).intersects(area)
-            }
-            _ => shape.as_ref().is_some_and(|shape| shape.intersects(area)),
+    /// Returns the work of a test, and its result. That is `false` if the work exceeds `work_max`.
+    fn matches(&mut self, id: &ObjectId, tested: &Tested, work_max: usize) -> (usize, bool) {
+        let work = self.work_of(tested);
+        if work > work_max || !self.search.criteria.accepts_document(tested.document.as_deref()) {
+            return (work, false);
+        }
+        let (Some(area), Some(shape)) = (&self.area, &tested.shape) else {
+            return (work, self.area.is_none());
         };
-        self.search.criteria.accepts_document(document.as_deref())
-            && self.area.as_ref().is_none_or(meets)
+        let steps_max = (work_max - work).saturating_mul(STEPS_PER_WORK).min(STEPS_MAX);
+        let mut budget = StepBudget::new(steps_max);
+        let is_met = match area.point().is_none() && shape.area().vertices() <= SMALL_VERTICES_MAX {
+            // A copy, so that the cache does not retain an index of the sides.
+            true => PreparedArea::from(shape.area().clone()).intersects_within(area, &mut budget),
+            false => shape.intersects_within(area, &mut budget),
+        };
+        match is_met {
+            Some(is_met) => (work + budget.spent() / STEPS_PER_WORK, is_met),
+            None if steps_max < STEPS_MAX => (work_max + 1, false),
+            // The node that merges the pages tests the shape again, and refuses the search.
+            None => {
+                self.unreadable.push(id.clone());
+                (work + STEPS_MAX / STEPS_PER_WORK, false)
+            }
+        }
     }
 
     fn read_and_test(
@@ -148,10 +185,9 @@ impl Run<'_> {
         else {
             return (work, None);
         };
-        let work = work + self.work_of(&tested);
-        let is_match = work <= work_max && self.matches(&tested);
+        let (test_work, is_match) = self.matches(&candidate.id, &tested, work_max - work);
         self.searcher.cache.insert(&candidate.id, tested);
-        (work, is_match.then_some(hit))
+        (work + test_work, is_match.then_some(hit))
     }
 
     /// Also returns the object's hit. The store is ahead of the index, so it may have none any more.

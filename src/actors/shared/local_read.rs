@@ -203,7 +203,7 @@ pub fn query(
     let is_match = |value: &Value| {
         value.object().is_some_and(|object| {
             tested_bytes.update(|bytes| bytes + object.value.len());
-            is_too_much() || search.wants(object, now)
+            is_too_much() || search.may_match(object, now)
         })
     };
     let matters = |(id, lock): &(ObjectId, Version)| {
@@ -219,7 +219,7 @@ pub fn query(
         })
     };
     let mut locked: Vec<_> = locks.into_iter().filter(matters).map(|(id, _)| id).collect();
-    let (page, unreadable) = match search.is_plain() {
+    let (page, unreadable) = match search.is_direct() {
         true => (store.spatial_query(query, now, positions), Vec::new()),
         false if is_too_much() => (None, Vec::new()),
         false => store.search(search, now, positions, effort),

@@ -70,6 +70,8 @@ pub enum Feature {
     /// A transfer carries the object's version vector.
     TransferHistory,
     Triggers,
+    /// A group names the shape that it cannot compare with a search's area.
+    ComplexityRefusals,
     /// A group tells a former member which forced changes have excluded it.
     Exclusions,
     /// A group that asks to be listed states its wire version.
@@ -92,7 +94,7 @@ impl Feature {
             | Self::ResendRecords
             | Self::TransferHistory
             | Self::Triggers => 9,
-            Self::Exclusions | Self::VersionedEnlisting => 10,
+            Self::ComplexityRefusals | Self::Exclusions | Self::VersionedEnlisting => 10,
         })
     }
 }

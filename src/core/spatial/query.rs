@@ -257,6 +257,8 @@ pub enum GroupSpatialResponse {
     Counted(Density),
     /// Where the group has shapes; `None` if too few members know.
     ShapeExtent(Option<Extent>),
+    /// The area cannot be compared with this shape within the limit of steps. Since wire version 10.
+    TooComplex(String),
 }
 
 /// One group's page, and whether it is complete.

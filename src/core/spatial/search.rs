@@ -7,7 +7,7 @@ use super::{IndexedShape, PlacedObject, SpatialQuery, query::SHORT_LIMIT_MAX};
 use crate::{
     filter::{Criteria, Filter},
     model::{object::Object, time::UnixMs},
-    world::{Area, PreparedArea},
+    world::{Area, AreaError, PreparedArea, STEPS_MAX, StepBudget},
 };
 
 /// What a search compares with its area.
@@ -66,6 +66,11 @@ impl SpatialSearch {
         self.target == Target::Positions && self.criteria.is_empty()
     }
 
+    /// Returns whether the index fills the page by itself. It has no budget of work, so the area must be cheap to test.
+    pub fn is_direct(&self) -> bool {
+        self.is_plain() && !self.query.area.as_ref().is_some_and(Area::is_costly)
+    }
+
     /// Returns whether release 28ebe2e5 can run it.
     pub fn is_released(&self) -> bool {
         self.is_plain() && !self.query.area.as_ref().is_some_and(Area::has_corridors)
@@ -94,23 +99,41 @@ impl SpatialSearch {
     }
 
     /// Decides the other part: returns an object's hit, unless its value or its shape does not match.
-    pub fn hit(&self, object: &Object) -> Option<PlacedObject> {
+    ///
+    /// # Errors
+    /// [`AreaError::TooComplex`] if the comparison with its shape takes too many steps.
+    pub fn hit(&self, object: &Object) -> Result<Option<PlacedObject>, AreaError> {
         if !self.criteria.accepts(&object.value) {
-            return None;
+            return Ok(None);
         }
         if self.target == Target::Positions {
-            return PlacedObject::of(object);
+            return Ok(PlacedObject::of(object));
         }
-        let area = self.query.area.as_ref()?;
-        let (shape, own) = IndexedShape::of(object, area.geometry())?;
-        PreparedArea::from(own).intersects(&area.clone().into()).then_some(shape.hit)
+        let Some(area) = &self.query.area else { return Ok(None) };
+        let Some((shape, own)) = IndexedShape::of(object, area.geometry()) else { return Ok(None) };
+        let is_met = PreparedArea::from(own)
+            .intersects_within(&area.clone().into(), &mut StepBudget::new(STEPS_MAX))
+            .ok_or_else(|| AreaError::TooComplex { shape: object.id.to_string() })?;
+        Ok(is_met.then_some(shape.hit))
     }
 
-    /// Returns whether an object matches, ignoring the cursor.
-    pub fn wants(&self, object: &Object, now: UnixMs) -> bool {
-        self.hit(object).is_some_and(|hit| match self.target {
-            Target::Positions => self.query.wants(&hit, now),
-            Target::Shapes => self.query.wants_anywhere(&hit, now),
+    /// Returns whether an object may match, ignoring the cursor. A shape or a costly area counts as its bounding box.
+    pub fn may_match(&self, object: &Object, now: UnixMs) -> bool {
+        if !self.criteria.accepts(&object.value) {
+            return false;
+        }
+        let (query, area) = (&self.query, self.query.area.as_ref());
+        if self.target == Target::Shapes {
+            return area.is_some_and(|area| {
+                IndexedShape::of(object, area.geometry()).is_some_and(|(shape, own)| {
+                    query.wants_anywhere(&shape.hit, now)
+                        && own.hull().bounds().touches(&area.hull().bounds())
+                })
+            });
+        }
+        PlacedObject::of(object).is_some_and(|hit| match area.filter(|it| it.is_costly()) {
+            Some(area) => query.wants_anywhere(&hit, now) && area.hull().contains(hit.at),
+            None => query.wants(&hit, now),
         })
     }
 }

@@ -11,6 +11,7 @@ use super::{
     geojson::{self, LongSides, Part},
     polygons::{self, Polygons, Rings, VERTICES_MAX},
     simple_polygon::{CORNERS_MAX, distinct_corners, encloses, polygons_intersect},
+    steps::{STEPS_MAX, StepBudget},
 };
 
 /// Maximum absolute value of an area's coordinates. Worlds are smaller.
@@ -129,6 +130,15 @@ pub enum AreaError {
          `radius`, or a collection of those: {0}"
     )]
     GeoJson(String),
+    /// A search cannot compare its area with a stored shape.
+    #[error(
+        "comparing the area with the shape {shape:?} exceeds the limit of {STEPS_MAX} steps, because \
+         too many of their sides are close together; simplify one of them, or split the area"
+    )]
+    TooComplex {
+        /// The id of the stored shape.
+        shape: String,
+    },
 }
 
 impl TryFrom<Shape> for Area {
@@ -404,11 +414,44 @@ impl Area {
         self.geometry.rectangles(self.bounds)
     }
 
+    /// Returns whether the test of a point can take more steps than for any [`Shape`].
+    #[doc(hidden)]
+    pub fn is_costly(&self) -> bool {
+        let polygons = self.polygons.as_ref().map_or(0, |it| it.crossings_max);
+        let corridors = self.corridors.as_ref().map_or(0, |it| it.crossings_max);
+        self.vertices() > CORNERS_MAX && polygons + corridors > CORNERS_MAX
+    }
+
+    /// Returns a box that contains the area.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn hull(&self) -> Self {
+        let corners = self.rectangles().into_iter().flat_map(|it| [it.min, it.max]);
+        let bounds = Bounds::around(corners).unwrap_or(self.bounds);
+        Self::simple(self.geometry, Shape::Box(bounds), bounds)
+    }
+
     /// Returns whether the area contains a point.
     pub fn contains(&self, point: Position) -> bool {
+        self.test_point(point, &mut StepBudget::unlimited())
+    }
+
+    /// Like [`contains`](Self::contains), within a budget.
+    #[doc(hidden)]
+    pub fn contains_within(&self, point: Position, budget: &mut StepBudget) -> bool {
+        let sides = match (&self.polygons, &self.shape) {
+            (Some(polygons), _) => polygons.crossings_at(point.y),
+            (None, Shape::Polygon(corners)) => corners.len(),
+            (None, Shape::Box(_) | Shape::Circle(_)) => 0,
+        };
+        !budget.spend(sides) || self.test_point(point, budget)
+    }
+
+    /// Only the corridors spend steps here.
+    fn test_point(&self, point: Position, budget: &mut StepBudget) -> bool {
         let Position { x, y } = point;
         match &self.corridors {
-            Some(corridors) if corridors.sides.contain(point) => return true,
+            Some(corridors) if corridors.sides.contain(point, budget) => return true,
             Some(_) if self.polygons.is_none() => return false,
             _ => {}
         }

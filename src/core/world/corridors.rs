@@ -9,6 +9,7 @@ use super::{
     Geometry, Position,
     polygons::turn,
     sides::{Side, Sides},
+    steps::CrossingCounts,
 };
 
 /// The points within a radius of a line. With one vertex it is a circle, and with the radius 0 the line itself.
@@ -37,6 +38,8 @@ pub(super) struct Corridors {
     pub given: Arc<[Corridor]>,
     pub vertices: usize,
     pub sides: Sides,
+    /// The most sides that cross one y.
+    pub crossings_max: usize,
     /// A hash of `given`, which stands for them in comparisons and fingerprints.
     digest: u64,
 }
@@ -52,7 +55,8 @@ impl Corridors {
         }
         let sides = Sides::new(geometry, given.iter().flat_map(|it| it.sides(geometry)));
         let vertices = given.iter().map(|it| it.line.len()).sum();
-        Self { given, vertices, sides, digest: digest.digest() }
+        let crossings_max = CrossingCounts::new(sides.heights()).max();
+        Self { given, vertices, sides, crossings_max, digest: digest.digest() }
     }
 }
 

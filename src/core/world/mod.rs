@@ -13,6 +13,7 @@ mod polygons;
 mod shape;
 mod sides;
 mod simple_polygon;
+mod steps;
 
 pub use crate::model::position::Position;
 pub use area::{AREA_BYTES_MAX, Area, AreaError};
@@ -23,6 +24,7 @@ pub use geometry::{EARTH_RADIUS_M, Geometry, Origin};
 pub use intersection::PreparedArea;
 pub use polygons::{SMALL_VERTICES_MAX, VERTICES_MAX};
 pub use shape::{Bounds, Circle, Shape};
+pub use steps::{STEPS_MAX, StepBudget};
 
 use std::fmt;
 

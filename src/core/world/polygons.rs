@@ -14,7 +14,7 @@ use geo::{
 };
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{AreaError, Bounds, Geometry, Position, sides::Side};
+use super::{AreaError, Bounds, Geometry, Position, sides::Side, steps::CrossingCounts};
 
 /// Maximum number of vertices of an area. The repetition of a ring's first vertex does not count.
 pub const VERTICES_MAX: usize = 100_000;
@@ -37,6 +37,10 @@ pub(super) struct Polygons {
     /// Outer rings run anticlockwise and holes clockwise, so that exactly the points of the union
     /// have a winding number other than 0.
     index: Index,
+    /// `None` if there is no index.
+    crossings: Option<Box<CrossingCounts>>,
+    /// The most sides that cross one y.
+    pub crossings_max: usize,
     /// On Earth, the latitudes of the poles that are inside.
     pub poles: Vec<f64>,
 }
@@ -105,6 +109,11 @@ impl Polygons {
             }
         }
         let bounds = bounding_box(geometry, &boxes).ok_or(AreaError::Vertices { given: 0 })?;
+        let heights = outlines.iter().flat_map(|it| it.exterior().lines());
+        let heights = heights.map(|side| (side.start.y, side.end.y));
+        let crossings =
+            (vertices > SMALL_VERTICES_MAX).then(|| Box::new(CrossingCounts::new(heights)));
+        let crossings_max = crossings.as_ref().map_or(vertices, |it| it.max());
         let index = match vertices {
             ..=SMALL_VERTICES_MAX => Index::None(outlines.into()),
             _ => Index::Tree(IntervalTreeMultiPolygon::new(&MultiPolygon(outlines))),
@@ -115,7 +124,12 @@ impl Polygons {
         };
         let poles = [-90.0, 90.0].into_iter().filter(is_inside).collect();
         let digest = digest.digest();
-        Ok((Self { rings, vertices, digest, index, poles }, bounds))
+        Ok((Self { rings, vertices, digest, index, crossings, crossings_max, poles }, bounds))
+    }
+
+    /// Returns the number of sides that the test of a point at this y looks at.
+    pub fn crossings_at(&self, y: f64) -> usize {
+        self.crossings.as_ref().map_or(self.vertices, |it| it.at(y))
     }
 
     /// The border counts as inside.

@@ -14,10 +14,13 @@ use super::{
     geometry::{cos_latitude, unit_vector},
     polygons::turned,
     simple_polygon::segments_intersect,
+    steps::StepBudget,
 };
 
 /// The accuracy of a distance from a side on Earth, a millimetre, in radians.
 const TOLERANCE: f64 = 0.001 / EARTH_RADIUS_M;
+/// The cost of comparing two chords, which needs trigonometry.
+const CHORD_STEPS: usize = 8;
 
 type Segment = (Position, Position);
 type Vector = [f64; 3];
@@ -65,7 +68,10 @@ impl Side {
     }
 
     /// Returns whether two sides have a point in common.
-    fn meets(&self, other: &Self, geometry: Geometry) -> bool {
+    fn meets(&self, other: &Self, geometry: Geometry, budget: &mut StepBudget) -> bool {
+        if !budget.spend(1) {
+            return true;
+        }
         let distance = self.radius + other.radius;
         if self.is_point() && other.is_point() {
             return geometry.distance(self.from, other.from) <= distance;
@@ -85,7 +91,7 @@ impl Side {
                 .any(|pole| [own, other].iter().all(|(a, b)| a.y == pole || b.y == pole)),
             Geometry::Earth => {
                 let angle = (distance / EARTH_RADIUS_M).min(std::f64::consts::PI);
-                is_within(Chord::of(own), Chord::of(other), 2.0 * sin(angle / 2.0))
+                is_within(Chord::of(own), Chord::of(other), 2.0 * sin(angle / 2.0), budget)
             }
         }
     }
@@ -117,13 +123,16 @@ impl Chord {
 }
 
 /// Returns whether two segments come within a distance through the unit sphere.
-fn is_within(a: Chord, b: Chord, distance: f64) -> bool {
+fn is_within(a: Chord, b: Chord, distance: f64, budget: &mut StepBudget) -> bool {
+    if !budget.spend(CHORD_STEPS) {
+        return true;
+    }
     let (excess, error) = (segment_distance(a.ends, b.ends) - distance, a.deviation + b.deviation);
     if excess.abs() >= error || error <= TOLERANCE {
         return excess <= 0.0;
     }
     let (coarse, fine) = if a.deviation > b.deviation { (a, b) } else { (b, a) };
-    coarse.halves().into_iter().any(|half| is_within(half, fine, distance))
+    coarse.halves().into_iter().any(|half| is_within(half, fine, distance, budget))
 }
 
 fn minus([a, b, c]: Vector, [x, y, z]: Vector) -> Vector {
@@ -183,24 +192,32 @@ impl Sides {
         Self { geometry, tree: RTree::bulk_load(entries.collect()) }
     }
 
+    /// Returns the lowest and the highest y of each side, with its radius.
+    pub fn heights(&self) -> impl Iterator<Item = (f64, f64)> {
+        self.tree.iter().map(|it| {
+            let ([_, low], [_, high]) = (it.geom().lower(), it.geom().upper());
+            (low, high)
+        })
+    }
+
     /// Returns whether a point lies on one of the sides, or within its radius.
-    pub fn contain(&self, point: Position) -> bool {
+    pub fn contain(&self, point: Position, budget: &mut StepBudget) -> bool {
         // The rectangles cover all coordinates that a point on Earth has.
-        self.meet(&Side::new(point, point, 0), AABB::from_point([point.x, point.y]))
+        self.meet(&Side::new(point, point, 0), AABB::from_point([point.x, point.y]), budget)
     }
 
     /// Returns whether a side of each index meets one of the other.
-    pub fn meet_any(&self, other: &Self) -> bool {
+    pub fn meet_any(&self, other: &Self, budget: &mut StepBudget) -> bool {
         let (few, many) =
             if self.tree.size() < other.tree.size() { (self, other) } else { (other, self) };
-        few.tree
-            .iter()
-            .any(|it| many.meet(&it.data, AABB::from_corners(it.geom().lower(), it.geom().upper())))
+        few.tree.iter().any(|it| {
+            many.meet(&it.data, AABB::from_corners(it.geom().lower(), it.geom().upper()), budget)
+        })
     }
 
-    fn meet(&self, side: &Side, within: AABB<[f64; 2]>) -> bool {
+    fn meet(&self, side: &Side, within: AABB<[f64; 2]>, budget: &mut StepBudget) -> bool {
         self.tree
             .locate_in_envelope_intersecting(within)
-            .any(|it| it.data.meets(side, self.geometry))
+            .any(|it| it.data.meets(side, self.geometry, budget))
     }
 }

@@ -29,7 +29,7 @@ use nomad_core::{
         Density, Effort, PartialSpatialPage, PlacedObject, Positions, SPATIAL_PAGE_MAX,
         SpatialMerge, SpatialPage, SpatialSearch, Target, covers_all_writes,
     },
-    world::Area,
+    world::{Area, AreaError},
 };
 use nomad_runtime::RequestContext;
 
@@ -68,7 +68,7 @@ impl GroupSpatialResult {
 
 impl ReadPath {
     /// Returns a page of the objects that match a query. Fails only if this node itself cannot
-    /// serve it.
+    /// serve it, or if a shape is too complex for its area.
     pub async fn query_spatial(
         &self,
         from: &Arc<str>,
@@ -95,7 +95,8 @@ impl ReadPath {
             whole.page.next = found.page.next;
             if whole.page.next.is_none()
                 || whole.page.items.len() >= limit
-                || !search.is_plain() && end.is_some_and(|end| end <= self.system.clock.monotonic())
+                || !search.is_direct()
+                    && end.is_some_and(|end| end <= self.system.clock.monotonic())
             {
                 break;
             }
@@ -214,16 +215,17 @@ impl ReadPath {
         let mut reads = stream::iter(unresolved)
             .map(async |(newest, id)| match self.read_safe(from, cx, &id).await {
                 Ok((object, _)) => match (hit_of(search, object).await, newest) {
-                    (Some(read), Some(newest)) if !is_safe => {
-                        (Some(read.with_live_position(newest)), None)
+                    (Ok(Some(read)), Some(newest)) if !is_safe => {
+                        Ok((Some(read.with_live_position(newest)), None))
                     }
-                    (read, _) => (read, None),
+                    (read, _) => read.map(|read| (read, None)),
                 },
                 // Fall back to the newest version that the members reported.
-                Err(error) => (newest, Some(error)),
+                Err(error) => Ok((newest, Some(error))),
             })
             .buffer_unordered(READS_MAX);
-        while let Some((hit, error)) = reads.next().await {
+        while let Some(read) = reads.next().await {
+            let (hit, error) = read?;
             merge.resolve(hit);
             missing = missing.or(error);
         }
@@ -289,8 +291,8 @@ impl ReadPath {
                     (positions, Effort::Brief),
                 )
             };
-            let inline = (search.is_plain() || search.is_short()).then(inline);
-            let found = match inline.filter(|found| search.is_plain() || found.page.is_some()) {
+            let inline = (search.is_direct() || search.is_short()).then(inline);
+            let found = match inline.filter(|found| search.is_direct() || found.page.is_some()) {
                 Some(found) => found,
                 None => {
                     let search = Box::new(search.clone());
@@ -312,8 +314,11 @@ impl ReadPath {
 }
 
 /// Tests an object, on a blocking thread if its value or the area is large.
-pub(crate) async fn hit_of(search: &SpatialSearch, object: Option<Object>) -> Option<PlacedObject> {
-    let object = object?;
+pub(crate) async fn hit_of(
+    search: &SpatialSearch,
+    object: Option<Object>,
+) -> Result<Option<PlacedObject>, AreaError> {
+    let Some(object) = object else { return Ok(None) };
     let is_small = object.value.len()
         + VERTEX_BYTES * search.query.area.as_ref().map_or(0, Area::vertices)
         <= INLINE_BYTES_MAX;

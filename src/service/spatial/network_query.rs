@@ -17,7 +17,7 @@ use nomad_core::{
         Density, FanOutResult, GroupSpatialRequest, GroupSpatialResponse, GroupState, PlacedObject,
         Rank, SPATIAL_PAGE_MAX, SpatialFanOut, SpatialSearch, Target,
     },
-    world::{Area, Extent},
+    world::{Area, AreaError, Extent},
 };
 use nomad_ports::planted::PlantedBug;
 use nomad_runtime::RequestContext;
@@ -91,8 +91,20 @@ impl SpatialRpcHandler {
     ) -> Result<GroupSpatialResponse, ServiceError> {
         search.query.limit = search.query.limit.min(SPATIAL_PAGE_MAX);
         let mode = if is_safe { RetrievalMode::Safe } else { RetrievalMode::Fast };
-        let found = self.0.query_spatial(&LINK, cx, search, mode).await?;
-        Ok(GroupSpatialResponse::Found(found.into_partial().0))
+        match self.0.query_spatial(&LINK, cx, search, mode).await {
+            Err(ServiceError::Area(AreaError::TooComplex { shape })) if self.may_name_shape() => {
+                Ok(GroupSpatialResponse::TooComplex(shape))
+            }
+            found => Ok(GroupSpatialResponse::Found(found?.into_partial().0)),
+        }
+    }
+
+    /// Returns whether all nodes can decode [`GroupSpatialResponse::TooComplex`].
+    fn may_name_shape(&self) -> bool {
+        let status = self.0.homes.remote().map(|remote| remote.network.status());
+        status.is_some_and(|it| {
+            it.table.as_ref().is_some_and(|table| table.supports(Feature::ComplexityRefusals))
+        })
     }
 }
 
@@ -178,10 +190,10 @@ impl ServiceCall {
             let (local, early) = futures::join!(query_own(), early);
             let (page, missing) = local?.into_partial();
             fan_out.on_response(Arc::clone(&home), Ok(page));
-            early.into_iter().for_each(|response| merge(&mut fan_out, response));
+            early.into_iter().try_for_each(|response| merge(&mut fan_out, response))?;
             loop {
                 while let Some(response) = responses.next().await {
-                    merge(&mut fan_out, response);
+                    merge(&mut fan_out, response)?;
                 }
                 let next = fan_out.next_groups();
                 if next.is_empty() {
@@ -199,7 +211,7 @@ impl ServiceCall {
         }
         if !again.is_empty() {
             let responses = Box::pin(self.ask_groups(again, &request, is_safe).collect::<Vec<_>>());
-            responses.await.into_iter().for_each(|response| merge(&mut fan_out, response));
+            responses.await.into_iter().try_for_each(|response| merge(&mut fan_out, response))?;
         }
         let mut silent: Vec<_> = fan_out.incomplete_groups().map(|group| &**group).collect();
         silent.sort_unstable();
@@ -321,12 +333,15 @@ impl ServiceCall {
     }
 }
 
-fn merge(fan_out: &mut SpatialFanOut, (group, response): GroupOutcome) {
-    let page = response.and_then(|response| match response {
-        GroupSpatialResponse::Found(page) => Ok(page),
-        GroupSpatialResponse::Counted(_) | GroupSpatialResponse::ShapeExtent(_) => {
+fn merge(fan_out: &mut SpatialFanOut, (group, response): GroupOutcome) -> Result<(), AreaError> {
+    let page = match response {
+        Ok(GroupSpatialResponse::Found(page)) => Ok(page),
+        Ok(GroupSpatialResponse::TooComplex(shape)) => return Err(AreaError::TooComplex { shape }),
+        Ok(GroupSpatialResponse::Counted(_) | GroupSpatialResponse::ShapeExtent(_)) => {
             Err(GroupState::Unreachable)
         }
-    });
+        Err(state) => Err(state),
+    };
     fan_out.on_response(group, page);
+    Ok(())
 }
