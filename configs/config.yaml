@@ -93,6 +93,7 @@ overlay:                        # publication of objects to nodes of other group
   mode: full                    # full | pointer | off
   inlineBytes: 64KiB            # largest value that is published within a batch
   maxBytes: 256MiB              # stored on this node for other groups
+  diskPercent: 25               # or this much of the free disk, if that is more and maxBytes is unchanged
   bandwidth: 1MiB               # sent per second for publication and handoff
 
 clock:

@@ -56,6 +56,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "changes on {{ $labels.instance }} have had no copy outside their group for {{ $value | humanizeDuration }}"
+      - alert: NomadObjectsWithoutCopy
+        expr: nomad_objects_without_copy > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} objects that {{ $labels.instance }} publishes have no copy outside their group, because the holders are full"
       - alert: NomadReadOnly
         expr: nomad_store_read_only == 1
         for: 1m

@@ -19,7 +19,7 @@ use super::{
     metrics::{Metrics, StoreStatsFn},
     server::{admission::Admission, connection_limit::ConnectionSlots},
 };
-use nomad_actors::starts::SharedBootRegistry;
+use nomad_actors::{publisher::PublisherStatus, starts::SharedBootRegistry};
 use nomad_config::Config;
 use nomad_core::{
     access::Access,
@@ -91,6 +91,7 @@ pub struct Backend {
     pub service: Arc<NodeService>,
     /// Stats published by the storage actors.
     pub storage_stats: StorageStats,
+    pub publisher: Arc<PublisherStatus>,
     pub network: Network,
     /// Boot records of this node and of the other members.
     pub boots: Arc<SharedBootRegistry>,

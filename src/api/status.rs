@@ -120,7 +120,7 @@ impl Backend {
             overlay: network.overlay.listens.clone(),
             silent_bootstrap: self.unreachable_bootstrap(&network.overlay.unreachable_bootstrap),
             known_groups: self.network.other_groups(&view),
-            warnings: warnings(&view, &groups),
+            warnings: warnings(&view, &groups, self.publisher.stats.read().without_copy),
             groups,
             version: env!("CARGO_PKG_VERSION"),
             at: self.service.system.clock.wall().0,
@@ -174,7 +174,7 @@ impl Backend {
 }
 
 /// Describes the conditions that an operator should correct.
-fn warnings(view: &View, groups: &[NetworkGroup]) -> Vec<String> {
+fn warnings(view: &View, groups: &[NetworkGroup], without_copy: u64) -> Vec<String> {
     let factor = view.settings().replication_factor;
     let small = view.group().map(|own| own.count()).filter(|count| *count < factor).map(|count| {
         format!(
@@ -196,7 +196,14 @@ fn warnings(view: &View, groups: &[NetworkGroup]) -> Vec<String> {
             zones.join(" or ")
         )
     });
-    small.into_iter().chain(zones).chain(unreachable).collect()
+    let uncopied = (without_copy > 0).then(|| {
+        let objects = if without_copy == 1 { "object" } else { "objects" };
+        format!(
+            "the group has {without_copy} {objects} without a copy elsewhere, because the holders \
+             are full; give the nodes of other groups more disk space, or raise their overlay.maxBytes"
+        )
+    });
+    small.into_iter().chain(zones).chain(unreachable).chain(uncopied).collect()
 }
 
 /// The readiness reason of a stopping node.

@@ -325,6 +325,7 @@ impl TestNode {
             guard,
             service,
             storage_stats: storage.stats,
+            publisher: Arc::default(),
             network,
             boots,
             phase: watched,

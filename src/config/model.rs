@@ -177,6 +177,9 @@ sections! {
         /// Maximum bytes that this node stores for other groups, 1 MiB to 1 TiB.
         #[serde(with = "unit::size")]
         pub max_bytes: u64 = 256 * unit::MIB,
+        /// While `max_bytes` has its default, the quota grows to this percentage of the disk space that is free
+        /// or has copies, 0 to 90.
+        pub disk_percent: u64 = 25,
         /// Maximum bytes per second that this node sends for publication and handoff, 1 KiB to 1 GiB.
         #[serde(with = "unit::size")]
         pub bandwidth: u64 = unit::MIB,

@@ -247,6 +247,8 @@ fn store_options(
     dir: &Path,
     faults: Option<FaultInjector>,
 ) -> StoreOptions {
+    // A program that embeds a node sets the field, and the loader's rule does not apply.
+    let is_quota_set = config.overlay.max_bytes != Config::default().overlay.max_bytes;
     StoreOptions {
         sequence: Arc::clone(&sequences.store),
         durability: config.node.storage.durability,
@@ -256,6 +258,7 @@ fn store_options(
         health_check: config.schedule.health_check,
         max_object_bytes: config.node.storage.max_object_bytes,
         held_bytes_max: config.overlay.max_bytes,
+        held_disk_percent: if is_quota_set { 0 } else { config.overlay.disk_percent },
         node_tag: node.tag(),
         clock: Arc::clone(&system.clock),
         faults,

@@ -44,6 +44,12 @@ impl StoreShared {
         stored.unwrap_or(0).min(self.metadata.lock().live_bytes)
     }
 
+    /// Returns the quota for location records. Their own size counts as free, so storing one does not lower it.
+    pub fn held_quota(&self, held_bytes: u64) -> u64 {
+        let available = self.checked_free_bytes.load(Relaxed).saturating_add(held_bytes);
+        self.options.held_bytes_max.max(available / 100 * self.options.held_disk_percent)
+    }
+
     /// Whether not even deletions fit.
     pub fn is_out_of_space(&self) -> bool {
         matches!(self.check_space(0), DiskSpace::None(_))
@@ -56,7 +62,9 @@ impl StoreShared {
         let (min_free, needed) = (self.options.min_free_bytes, self.needed_bytes());
         let rewrite = self.rewrite_bytes().min(REWRITE_RESERVE_BYTES_MAX);
         let reserved = min_free.max(needed).saturating_add(rewrite);
-        let space = match self.free_bytes() {
+        let free = self.free_bytes();
+        self.checked_free_bytes.store(free.unwrap_or(0), Relaxed);
+        let space = match free {
             Some(free) if free < needed => DiskSpace::None(self.shortage_message(
                 free,
                 &format!("the store needs {needed} to go on; free some disk space"),

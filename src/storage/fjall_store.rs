@@ -88,6 +88,8 @@ pub(super) struct StoreShared {
     pub opened: DirIdentity,
     /// Monotonic time of the last free space check.
     pub space_checked_at_us: AtomicU64,
+    /// The free bytes that this check has found; 0 if unknown.
+    pub checked_free_bytes: AtomicU64,
     pub compaction_failed_at: Mutex<Option<MonotonicUs>>,
     pub writer_failed: AtomicBool,
     /// The latest wall time seen, so that a clock that is set back does not revive expired objects.
@@ -136,6 +138,7 @@ impl FjallStore {
             shortage: RwLock::new(StoreHealth::Up),
             opened,
             space_checked_at_us: AtomicU64::new(0),
+            checked_free_bytes: AtomicU64::new(0),
             compaction_failed_at: Mutex::default(),
             writer_failed: AtomicBool::new(false),
             latest_ms: AtomicU64::new(found.latest.0),
@@ -469,7 +472,8 @@ impl LocationStore for FjallStore {
     }
 
     fn location_usage(&self) -> (LocationUsage, u64) {
-        (self.shared.metadata.lock().held, self.shared.options.held_bytes_max)
+        let held = self.shared.metadata.lock().held;
+        (held, self.shared.held_quota(held.bytes))
     }
 
     fn publish_checkpoint(&self) -> Result<Option<PublishCheckpoint>, StoreError> {

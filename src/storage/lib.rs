@@ -105,6 +105,8 @@ pub struct StoreOptions {
     pub max_object_bytes: u64,
     /// Quota for the location records that this node stores as a holder, in bytes.
     pub held_bytes_max: u64,
+    /// That quota grows to this percentage of the disk space that is free or has such records.
+    pub held_disk_percent: u64,
     /// This node's tag in the versions that it assigns.
     pub node_tag: u64,
     /// The durable sequence number of the store's batches.
@@ -133,6 +135,7 @@ impl StoreOptions {
             health_check: Duration::from_secs(20),
             max_object_bytes: 4 << 20,
             held_bytes_max: 256 << 20,
+            held_disk_percent: 0,
             node_tag: 0,
             sequence: Arc::default(),
             clock: Arc::new(SystemClock::new()),

@@ -296,7 +296,7 @@ impl Writer {
             now,
             sweep_from: &mut self.sweep_from,
             no_space_reason,
-            held_max: self.shared.options.held_bytes_max,
+            held_max: self.shared.held_quota(metadata.held.bytes),
             staged: StagedBatch { metadata, ..StagedBatch::default() },
         };
         let staged = stage.run(batch, start);

@@ -232,6 +232,8 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ("overlay_nodes", Exactly(members)),
         ("overlay_held_objects", Exactly(0.0)),
         ("overlay_held_bytes", Exactly(0.0)),
+        ("overlay_quota_bytes", AtLeast(268_435_456.0)),
+        ("objects_without_copy", Exactly(0.0)),
         ("overlay_waiting_objects", Exactly(0.0)),
         ("overlay_lag_seconds", Exactly(0.0)),
         ("overlay_published", Exactly(0.0)),

@@ -28,10 +28,12 @@ async fn total(cluster: &Cluster, metric: &str) -> u64 {
     join_all(nodes.iter().map(|http| http.metric(metric))).await.into_iter().sum()
 }
 
-/// Waits until the nodes have made `count` publications, and have none waiting.
+/// Waits until the nodes have made `count` publications, whether or not the holders had space, and have none waiting.
 async fn wait_until_published(cluster: &Cluster, count: usize) {
     eventually("everything is published", CONVERGE_TIMEOUT, async || {
-        let is_enough = total(cluster, "nomad_overlay_published_total").await >= count as u64;
+        let published = total(cluster, "nomad_overlay_published_total").await;
+        let is_enough =
+            published + total(cluster, "nomad_objects_without_copy").await >= count as u64;
         (is_enough && total(cluster, "nomad_overlay_waiting_objects").await == 0).then_some(())
     })
     .await;

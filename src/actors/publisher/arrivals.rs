@@ -169,8 +169,11 @@ impl PublisherArgs {
             futures::join!(self.send(sender, publications), self.supersede(sender, &records));
         let results = BTreeMap::from_iter(results);
         let finish = |record: &PublishedObject| {
-            let is_sent = results.get(&record.id) == Some(&PublishResult::Done);
+            let result = results.get(&record.id).copied();
+            let is_sent = result.is_some_and(PublishResult::is_settled);
             if is_sent {
+                // Only the regular publication counts an object without a copy.
+                let is_final = is_final && result == Some(PublishResult::Done);
                 self.status.sent_arrivals.insert(clock.monotonic(), record, is_final);
             }
             (key_of(record), is_sent)

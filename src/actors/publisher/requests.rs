@@ -14,7 +14,7 @@ use nomad_core::{
     home::{
         holder_message::{
             CopyOutcome, HOLDERS, HolderRequest, HolderResponse, HomeClaim, PublishedObject,
-            StatementError,
+            PublishedValue, StatementError,
         },
         known_peers::closest_among,
         publisher::{PublishOutcome, PublishResult},
@@ -128,8 +128,11 @@ impl PublisherArgs {
                 results.push((record.id, PublishResult::Failed));
                 continue;
             }
-            holders.retain(|node| !up_to_date.contains(node));
+            let is_held = holders.extract_if(.., |node| up_to_date.contains(node)).count() > 0;
             let mut tally = PublishOutcome::new(record.claim.clone(), holders.len());
+            if is_held || matches!(record.copy, PublishedValue::Tombstone) {
+                tally.set_covered();
+            }
             other_home.iter().for_each(|claim| tally.add_rival(claim));
             tallies.insert(record.id.clone(), (tally, is_guess));
             holders
@@ -150,8 +153,7 @@ impl PublisherArgs {
         }
         for (id, (tally, is_guess)) in tallies {
             // In a large network, no reader would find the copies at nodes that were only guessed.
-            let is_done = tally.is_done() && !is_guess;
-            let result = if is_done { PublishResult::Done } else { PublishResult::Failed };
+            let result = if is_guess { PublishResult::Failed } else { tally.result() };
             if let Some(rival) = tally.rival {
                 self.registers.check_fork(id.clone(), rival);
             }

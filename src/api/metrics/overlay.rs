@@ -21,7 +21,7 @@ pub struct OverlayCollector {
 impl MetricSource for OverlayCollector {
     fn encode(&self, scrape: &mut Scrape<'_>) -> fmt::Result {
         let (published, traffic) = (self.publisher.stats.read(), self.holders.traffic());
-        let (held, _) = self.store.location_usage();
+        let (held, quota_bytes) = self.store.location_usage();
         let now = self.clock.monotonic();
         let lag = published.oldest.map_or(0.0, |oldest| now.since(oldest) as f64 / 1e6);
         let nodes = self.holders.known_peers().borrow().count();
@@ -33,6 +33,16 @@ impl MetricSource for OverlayCollector {
                 held.records as f64,
             ),
             ("overlay_held_bytes", "Bytes stored as a DHT holder", held.bytes as f64),
+            (
+                "overlay_quota_bytes",
+                "Bytes that this node may store as a DHT holder",
+                quota_bytes as f64,
+            ),
+            (
+                "objects_without_copy",
+                "Objects for which no holder had space when this node last published them",
+                published.without_copy as f64,
+            ),
             (
                 "overlay_waiting_objects",
                 "Changed objects of this group not yet published to their holders",

@@ -94,6 +94,7 @@ pub fn backend(
         service,
         guard,
         storage_stats: storage.stats,
+        publisher: Arc::clone(&network_actors.publisher_status),
         network,
         boots: Arc::clone(&node.boots),
         phase,

@@ -211,7 +211,9 @@ pub struct PublisherStats {
     pub waiting: u64,
     /// Time of the oldest unpublished change.
     pub oldest: Option<MonotonicUs>,
-    /// Publications that reached their holders.
+    /// Objects for which no holder had space when this node last published them.
+    pub without_copy: u64,
+    /// Publications that a holder has stored.
     pub published: u64,
     /// Publications that failed and are retried.
     pub failed: u64,

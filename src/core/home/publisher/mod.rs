@@ -15,6 +15,7 @@ mod queue;
 mod recent;
 mod record;
 mod sweep;
+mod uncopied;
 
 use std::sync::Arc;
 
@@ -34,6 +35,7 @@ use self::{
     queue::{COALESCE_US, PublishQueue},
     recent::RecentPublications,
     sweep::Sweep,
+    uncopied::Uncopied,
 };
 use super::{holder::RECORD_TTL_MS, known_peers::KnownPeers, signed_batch::BATCH_RECORDS_MAX};
 use crate::{
@@ -90,6 +92,7 @@ pub struct Publisher {
     moves: PendingMoves,
     searches: BacklogSearches,
     recent: RecentPublications,
+    uncopied: Uncopied,
     sweep: Option<Sweep>,
     sweeps: u64,
     /// Start time of the next sweep.
@@ -128,6 +131,7 @@ impl StateMachine for Publisher {
         self.enqueue_moves(at);
         self.begin_handoff(at);
         self.begin_recent_handoffs(at);
+        self.retry_uncopied(at);
         while let Some(search) = self.searches.begin(at, self.has_spare_capacity()) {
             self.out.push(search);
         }
@@ -151,6 +155,7 @@ impl StateMachine for Publisher {
             self.sweep_at.filter(|_| self.sweep.is_none()),
             self.handoff_due(),
             self.recent.next_due(),
+            self.uncopied.next_due().filter(|_| self.has_spare_capacity()),
             self.searches.next_due(self.has_spare_capacity()).map(|(due, _)| due),
             self.cleanup_at,
             self.checkpoint_at,
@@ -179,6 +184,7 @@ impl Publisher {
             moves: PendingMoves::default(),
             searches: BacklogSearches::default(),
             recent: RecentPublications::default(),
+            uncopied: Uncopied::default(),
             sweep: None,
             sweeps: 0,
             sweep_at: None,
@@ -201,7 +207,7 @@ impl Publisher {
     pub fn stats(&self) -> PublisherStats {
         let waiting = (self.queue.len() + self.moves.len()) as u64;
         let oldest = self.queue.oldest().into_iter().chain(self.moves.oldest()).min();
-        PublisherStats { waiting, oldest, ..self.stats }
+        PublisherStats { waiting, oldest, without_copy: self.uncopied.count(), ..self.stats }
     }
 
     fn handle_event(&mut self, now: Now, event: PublisherEvent) {
@@ -310,18 +316,25 @@ impl Publisher {
         };
         match result {
             PublishResult::Done if self.queue.is_handoff(&id) => self.stats.handoffs += 1,
-            PublishResult::Done => self.stats.published += 1,
+            PublishResult::Done => {
+                self.stats.published += 1;
+                self.uncopied.remove(at, &id);
+            }
+            PublishResult::NoSpace if self.group.is_some() => self.uncopied.insert(at, &id),
             PublishResult::Failed => self.stats.failed += 1,
-            PublishResult::NoHolders | PublishResult::Deferred | PublishResult::Large => {}
+            PublishResult::NoSpace
+            | PublishResult::NoHolders
+            | PublishResult::Deferred
+            | PublishResult::Large => {}
         }
-        if result == PublishResult::Done && self.distributed_among.is_none() {
+        if result.is_settled() && self.distributed_among.is_none() {
             self.distributed_among = self.outsiders.as_ref().map(|(nodes, _)| Arc::clone(nodes));
         }
         if let Some(sweep) = &mut self.sweep {
             if sweep.in_flight_at_start.remove(&id) {
                 let again = PublishTask { id: id.clone(), cause: PublishCause::Unknown };
                 self.queue.push(at, again, None);
-            } else if matches!(result, PublishResult::Done | PublishResult::NoHolders) {
+            } else if result.is_settled() || result == PublishResult::NoHolders {
                 sweep.on_published(&id);
             }
         }
@@ -335,7 +348,7 @@ impl Publisher {
         let before = std::mem::replace(&mut self.group, group.clone());
         let Some(group) = group else {
             (self.queue, self.sweep, self.sweep_at) = (PublishQueue::default(), None, None);
-            (self.recent, self.moves) = Default::default();
+            (self.recent, self.moves, self.uncopied) = Default::default();
             return self.searches.clear();
         };
         let is_whole = group.is_published && !group.is_draining;
@@ -387,6 +400,7 @@ impl Publisher {
 
     fn start_sweep(&mut self, from: SweepCursor) {
         self.sweeps += 1;
+        self.uncopied.on_sweep();
         self.sweep = Some(Sweep::new(self.sweeps, from, self.queue.in_flight_ids()));
     }
 
@@ -411,6 +425,7 @@ impl Publisher {
             self.recent.on_new_node(now);
         }
         self.outsiders = Some((nodes, now));
+        self.uncopied.retry_now(now);
         self.queue.retry_all(now);
     }
 
@@ -443,6 +458,20 @@ impl Publisher {
         let Some((nodes, _)) = &self.outsiders else { return };
         for task in self.recent.take_handoffs(at, nodes) {
             self.enqueue(at, task, None);
+        }
+    }
+
+    fn retry_uncopied(&mut self, at: MonotonicUs) {
+        if self.uncopied.needs_sweep() {
+            self.sweep_at = Some(at);
+        }
+        if self.has_spare_capacity() {
+            for id in self.uncopied.take_attempt(at) {
+                // A change that is queued publishes it anyway.
+                if !self.queue.contains(&id) {
+                    self.enqueue(at, PublishTask { id, cause: PublishCause::Unknown }, None);
+                }
+            }
         }
     }
 
@@ -539,8 +568,9 @@ impl Publisher {
         let Some(group) = self.group.as_ref().filter(|group| !group.is_draining) else { return };
         let unpublished =
             [self.queue.oldest_change(), self.moves.oldest_change(), self.searches.oldest_change()];
-        // A restart would forget the handoff that a group that is alone relies on.
-        let wait_us = self.sweep_at.filter(|_| !self.is_alone()).map_or(0, |due| due.since(at));
+        // A restart would forget the handoff that a group that is alone relies on, and the objects without a copy.
+        let may_wait = !self.is_alone() && self.uncopied.count() == 0;
+        let wait_us = self.sweep_at.filter(|_| may_wait).map_or(0, |due| due.since(at));
         self.out.push(PublisherEffect::Checkpoint(PublishCheckpoint {
             group: group.name.clone(),
             mode: self.mode,

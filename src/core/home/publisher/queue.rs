@@ -59,6 +59,8 @@ pub struct PublishTask {
 pub enum PublishResult {
     /// Enough holders have responded, or this group is not the home.
     Done,
+    /// Enough holders have responded, but none has had space for the object.
+    NoSpace,
     /// No node outside the group is known.
     NoHolders,
     Failed,
@@ -66,6 +68,13 @@ pub enum PublishResult {
     Deferred,
     /// Not sent: the value is too large for a batch.
     Large,
+}
+
+impl PublishResult {
+    /// Returns whether nothing needs to wait for the publication any longer. A full holder delays nothing.
+    pub fn is_settled(self) -> bool {
+        matches!(self, Self::Done | Self::NoSpace)
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -178,8 +187,13 @@ impl PublishQueue {
         let Some(mut waiting) = self.remove(&id) else { return };
         let again = waiting.again.take();
         waiting.stage = match (result, again) {
-            (PublishResult::Done | PublishResult::NoHolders, None) => return,
-            (PublishResult::Done | PublishResult::NoHolders, Some((cause, changed_at))) => {
+            (PublishResult::Done | PublishResult::NoSpace | PublishResult::NoHolders, None) => {
+                return;
+            }
+            (
+                PublishResult::Done | PublishResult::NoSpace | PublishResult::NoHolders,
+                Some((cause, changed_at)),
+            ) => {
                 return self.insert(id, Waiting::new(now, cause, changed_at));
             }
             (PublishResult::Deferred, _) => Stage::Due(now),
@@ -251,6 +265,10 @@ impl PublishQueue {
 
     pub fn parked(&self) -> usize {
         self.parked.len()
+    }
+
+    pub fn contains(&self, id: &ObjectId) -> bool {
+        self.objects.contains_key(id)
     }
 
     pub fn is_handoff(&self, id: &ObjectId) -> bool {

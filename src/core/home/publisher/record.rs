@@ -1,7 +1,7 @@
 //! Builds published records, evaluates the holders' responses, and determines what a draining group
 //! still has to do for an object.
 
-use super::OverlayMode;
+use super::{OverlayMode, PublishResult};
 use crate::{
     home::{
         GroupName, OwnershipPhase, OwnershipState,
@@ -56,6 +56,8 @@ pub struct PublishOutcome {
     claim: HomeClaim,
     /// Number of further holders that must settle the publication.
     missing: usize,
+    /// Whether a holder has the copy, or none is needed.
+    is_covered: bool,
     /// Another home that a holder has a copy of and that may still exist (home rule 18).
     pub rival: Option<HomeClaim>,
 }
@@ -63,7 +65,7 @@ pub struct PublishOutcome {
 impl PublishOutcome {
     /// Starts the tally of a publication under `claim` to this many holders.
     pub fn new(claim: HomeClaim, holders: usize) -> Self {
-        Self { claim, missing: holders.min(HOLDERS_NEEDED), rival: None }
+        Self { claim, missing: holders.min(HOLDERS_NEEDED), is_covered: false, rival: None }
     }
 
     /// Adds a holder's outcome. The caller has verified a rival's copy.
@@ -78,6 +80,20 @@ impl PublishOutcome {
             CopyOutcome::Rejected(_) | CopyOutcome::Unavailable => false,
         };
         self.missing = self.missing.saturating_sub(is_settled.into());
+        self.is_covered |= is_settled && !matches!(outcome, CopyOutcome::Full);
+    }
+
+    /// Notes that it does not matter if these holders are full: the object is deleted, or others have it.
+    pub fn set_covered(&mut self) {
+        self.is_covered = true;
+    }
+
+    pub fn result(&self) -> PublishResult {
+        match (self.is_done(), self.is_covered) {
+            (true, true) => PublishResult::Done,
+            (true, false) => PublishResult::NoSpace,
+            (false, _) => PublishResult::Failed,
+        }
     }
 
     /// Notes that a verified copy of the object was published under `other`.
@@ -143,6 +159,8 @@ mod tests {
         use CopyOutcome::{Full, Stored, Unavailable};
         assert!(!outcome(3, &[Stored, Unavailable]).is_done());
         assert!(outcome(3, &[Stored, Stored]).is_done() && outcome(3, &[Full, Full]).is_done());
+        assert_eq!(outcome(3, &[Full, Full, Stored]).result(), PublishResult::Done);
+        assert_eq!(outcome(3, &[Full, Full, Unavailable]).result(), PublishResult::NoSpace);
         assert!(outcome(1, &[Stored]).is_done() && !outcome(1, &[]).is_done());
     }
 
