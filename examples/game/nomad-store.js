@@ -776,6 +776,82 @@ var Credential = class {
   }
 };
 
+// src/network.ts
+var CLOSE_ABNORMAL = 1006;
+function nodeIdOf(health) {
+  try {
+    return JSON.parse(toText(health)).nodeId;
+  } catch {
+    return "";
+  }
+}
+var Network = class {
+  routes;
+  #platform;
+  #given;
+  #scope;
+  #timeoutMs;
+  #nodeIds = /* @__PURE__ */ new Set();
+  /** The node ids, group names and network id of the last list. Each alone may change. */
+  #identifiers = /* @__PURE__ */ new Set();
+  constructor(platform, given, scope, timeoutMs) {
+    this.routes = platform.routes;
+    this.#platform = platform;
+    this.#given = given;
+    this.#scope = scope;
+    this.#timeoutMs = timeoutMs;
+  }
+  /** Records a list of nodes, unless it is empty or that of another network. */
+  accept({ network, groups }) {
+    const listed = groups.filter(({ nodes }) => nodes.length > 0);
+    const nodeIds = listed.flatMap(({ nodes }) => nodes).map(({ node }) => node);
+    if (nodeIds.length === 0) return false;
+    const identifiers = [...nodeIds, ...listed.map(({ name }) => name), ...network ? [network] : []];
+    if (this.#identifiers.size > 0 && !identifiers.some((identifier) => this.#identifiers.has(identifier))) {
+      warn("a given address now leads to another network; create a new client");
+      return false;
+    }
+    this.#nodeIds = new Set(nodeIds);
+    this.#identifiers = new Set(identifiers);
+    return true;
+  }
+  request(request) {
+    return this.#platform.request(this.#isGiven(request.url) ? request : { ...request, check: () => this.#check(request.url) });
+  }
+  openSocket(url, protocols, handlers) {
+    const httpUrl = url.replace(/^ws/, "http");
+    if (this.#isGiven(httpUrl)) return this.#platform.openSocket(url, protocols, handlers);
+    let socket, isClosed = false;
+    this.#check(httpUrl).then(() => {
+      if (isClosed) throw new Error("the stream was closed");
+      socket = this.#platform.openSocket(url, protocols, handlers);
+    }).catch((error) => handlers.onClose(CLOSE_ABNORMAL, reasonOf(error)));
+    return {
+      send: (text) => socket?.send(text),
+      close: () => {
+        isClosed = true;
+        socket?.close();
+      },
+      setPaused: (isPaused) => socket?.setPaused?.(isPaused)
+    };
+  }
+  close() {
+    this.#platform.close();
+  }
+  #isGiven(url) {
+    return this.#given.some((origin) => url.startsWith(`${origin}/`));
+  }
+  async #check(url) {
+    const exchange = this.#platform.request({ method: "GET", url: new URL("/healthz", url).href, headers: {}, isUnpooled: true });
+    const response = await this.#scope.wait(exchange.response, this.#timeoutMs);
+    if (!response) {
+      exchange.abort();
+      throw new Error(`no response within ${this.#timeoutMs} ms`);
+    }
+    if (!this.#nodeIds.has(nodeIdOf(response.body))) throw new Error("the address leads to no known node of this client's network");
+  }
+};
+
 // src/nodes.ts
 var DISCOVERED_MAX = 64;
 function originOf(address, scheme) {
@@ -1052,9 +1128,9 @@ var Transport = class {
   constructor(addresses, settings, platform) {
     this.nodes = new Nodes(addresses, Boolean(settings.ca) || Boolean(settings.token));
     this.credential = new Credential(settings.token);
-    this.platform = platform;
     this.#usesPipeline = settings.pipeline !== false;
     this.attemptTimeoutMs = checkDuration("attemptTimeoutMs", settings.attemptTimeoutMs ?? 5e3);
+    this.platform = new Network(platform, this.nodes.all, this.scope, this.attemptTimeoutMs);
     this.#timeoutMs = checkDuration("timeoutMs", settings.timeoutMs ?? 15e3);
     this.#resendWindowMs = checkDuration("resendWindowMs", settings.resendWindowMs ?? 5e3, 0);
     this.#discoveryDue = new Deadline(settings.discover === false ? Infinity : 0);
@@ -1205,6 +1281,7 @@ var Transport = class {
   async #readNodes() {
     const decode = (response) => {
       const groups = parseJson(response);
+      if (!this.platform.accept(groups)) return;
       this.nodes.update(groups);
       if (this.platform.routes) this.#router.setGroups(groups, (address) => this.nodes.find(address));
     };
@@ -1881,15 +1958,26 @@ function bind(where, ...values) {
 
 // src/browser.ts
 var browser = {
-  request({ method, url, headers, body }) {
+  request({ method, url, headers, body, check: check2 }) {
     const controller = new AbortController();
     const options = { method, headers, body, signal: controller.signal, keepalive: method === "DELETE" };
-    const response = fetch(url, { ...options, cache: "no-store", redirect: "manual" }).then(async (incoming) => ({
+    let maybeSent = false;
+    const send = () => {
+      maybeSent = true;
+      return fetch(url, { ...options, cache: "no-store", redirect: "manual" });
+    };
+    const response = (check2 ? check2().then(send) : send()).then(async (incoming) => ({
       status: incoming.status,
       header: (name) => incoming.headers.get(name) ?? void 0,
       body: new Uint8Array(await incoming.arrayBuffer())
     }));
-    return { response, maybeSent: true, abort: () => controller.abort() };
+    return {
+      response,
+      get maybeSent() {
+        return maybeSent;
+      },
+      abort: () => controller.abort()
+    };
   },
   openSocket(url, protocols, { onOpen, onMessage, onClose }) {
     const socket = new WebSocket(url, protocols);

@@ -55,6 +55,12 @@ pub(super) struct ApiClient {
     transport: Transport,
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Health {
+    node_id: String,
+}
+
 /// A request, and what it is for.
 #[derive(Debug, Clone)]
 pub(super) struct CliRequest {
@@ -131,12 +137,21 @@ impl ApiClient {
         Ok(Self { connector, scheme: base.scheme, credentials, timeout, transport })
     }
 
-    /// Returns a client for another node, at `host:port`.
-    pub(super) fn with_authority(&self, authority: &str) -> Result<Self, CliError> {
+    /// Returns a client for the node that advertises `host:port`. From this machine, that address
+    /// may lead to another network.
+    pub(super) async fn member(&self, node_id: &str, authority: &str) -> Result<Self, CliError> {
         let is_tls = self.base().scheme == Some(Scheme::Https);
         let scheme = if is_tls { Some(Scheme::Https) } else { self.scheme };
         let base = RestBase { scheme, ..RestBase::at(authority) };
-        Self::new(base, self.credentials.clone(), self.timeout)
+        let client = Self::new(base, self.credentials.clone(), self.timeout)?;
+        let request = CliRequest::get("/healthz", "identify the node");
+        let health: Health = client.without_token()?.send(request).await?.json()?;
+        match health.node_id == node_id {
+            true => Ok(client),
+            false => {
+                Err(CliError::OtherNode { node: one_line(node_id), address: one_line(authority) })
+            }
+        }
     }
 
     /// Returns a client of the same node that sends no token.

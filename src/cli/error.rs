@@ -103,6 +103,11 @@ pub(super) enum CliError {
     NotAdopted,
     #[error("no group has a member {name:?}; nomad groups lists them")]
     NoSuchNode { name: String },
+    #[error(
+        "{node} advertises {address}, but from this machine that leads to another node; give --url \
+         an address that reaches it"
+    )]
+    OtherNode { node: String, address: String },
     #[error("several nodes are named {name:?}; give the id that nomad groups shows")]
     AmbiguousNode { name: String },
     /// There is no such entry in the lost-and-found.

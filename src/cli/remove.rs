@@ -42,7 +42,7 @@ pub(super) async fn run(client: &ApiClient, args: &RemoveArgs) -> Result<Vec<u8>
     let leader = group.nodes.iter().find(|it| Some(&it.node) == group.super_peer.as_ref());
     let other = leader.into_iter().chain(&group.nodes).find(|it| it.node != member.node);
     match other.filter(|_| !is_own) {
-        Some(other) => client.with_authority(&other.rest)?.send(request).await?,
+        Some(other) => client.member(&other.node, &other.rest).await?.send(request).await?,
         None => client.send(request).await?,
     };
     Ok(format!("{name} is removed from {}\n", one_line(&group.name)).into_bytes())

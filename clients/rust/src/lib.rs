@@ -44,6 +44,7 @@ mod error;
 mod event;
 mod filter;
 mod hub;
+mod network;
 mod nodes;
 mod object;
 mod objects;

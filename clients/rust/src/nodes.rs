@@ -10,6 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::{
     Error,
     clock::{after, now, until},
+    network::Network,
     pipeline::PipelineSlot,
     router::{Reachability, Router},
     transport::{Connector, Failure, Request, Tls, Transport},
@@ -68,6 +69,7 @@ pub(crate) struct Node {
 pub(crate) struct Nodes {
     given: Vec<Address>,
     tls: Option<Arc<ClientConfig>>,
+    network: Arc<Network>,
     /// In the order of failover; the first is in use. Never empty.
     ring: Mutex<VecDeque<Arc<Node>>>,
     /// When the next discovery is due. Locked during one.
@@ -81,7 +83,8 @@ impl Nodes {
             return Err(Error::invalid("there is no address; give at least one"));
         }
         let (ring, router) = (Mutex::default(), Router::new());
-        let nodes = Self { given, tls, ring, discovery_due: now().into(), router };
+        let nodes =
+            Self { given, tls, network: Arc::default(), ring, discovery_due: now().into(), router };
         nodes.replace(Vec::new());
         Ok(nodes)
     }
@@ -127,6 +130,9 @@ impl Nodes {
 
     /// Replaces the discovered nodes. A node lists its own group first.
     fn learn(&self, groups: &Groups) {
+        if !self.network.accept(groups) {
+            return;
+        }
         let is_tls = self.given.first().is_some_and(|first| first.is_tls);
         let members = groups.groups.iter().flat_map(|group| &group.nodes);
         let addresses = members
@@ -156,7 +162,10 @@ impl Nodes {
     fn node_at(&self, address: &Address) -> Node {
         let config = self.tls.clone().filter(|_| address.is_tls);
         let tls = config.map(|config| Tls { config, server_name: address.host.clone() });
-        let connector = Connector::new(format!("{}:{}", address.host, address.port), tls);
+        let mut connector = Connector::new(format!("{}:{}", address.host, address.port), tls);
+        if !self.given.contains(address) {
+            connector = self.network.restrict(connector);
+        }
         Node {
             address: address.clone(),
             transport: Transport::new(connector, ""),

@@ -7,16 +7,27 @@ import type { Settings } from "./settings.js";
 export * from "./exports.js";
 
 const browser: Platform = {
-  request({ method, url, headers, body }) {
+  request({ method, url, headers, body, check }) {
     const controller = new AbortController();
     // With `keepalive`, a page can delete its objects as it closes.
     const options = { method, headers, body, signal: controller.signal, keepalive: method === "DELETE" };
-    const response = fetch(url, { ...options, cache: "no-store", redirect: "manual" }).then(async (incoming) => ({
+    let maybeSent = false;
+    const send = () => {
+      maybeSent = true;
+      return fetch(url, { ...options, cache: "no-store", redirect: "manual" });
+    };
+    const response = (check ? check().then(send) : send()).then(async (incoming) => ({
       status: incoming.status,
       header: (name: string) => incoming.headers.get(name) ?? undefined,
       body: new Uint8Array(await incoming.arrayBuffer()),
     }));
-    return { response, maybeSent: true, abort: () => controller.abort() };
+    return {
+      response,
+      get maybeSent() {
+        return maybeSent;
+      },
+      abort: () => controller.abort(),
+    };
   },
 
   openSocket(url, protocols, { onOpen, onMessage, onClose }) {

@@ -21,15 +21,17 @@ class NodePlatform implements Platform {
   readonly #ca: string | undefined;
   readonly #plain = new http.Agent(POOL);
   readonly #secure: https.Agent;
+  /** The connections that have passed a request's check. */
+  readonly #checked = new WeakSet<object>();
 
   constructor(ca: string | undefined) {
     this.#ca = ca;
     this.#secure = new https.Agent({ ...POOL, ca });
   }
 
-  request({ method, url, headers, body }: HttpRequest): Exchange {
-    const isSecure = url.startsWith("https:");
-    const request = (isSecure ? https : http).request(url, { method, headers, agent: isSecure ? this.#secure : this.#plain });
+  request({ method, url, headers, body, check, isUnpooled }: HttpRequest): Exchange {
+    const isSecure = url.startsWith("https:"), pool = isSecure ? this.#secure : this.#plain;
+    const request = (isSecure ? https : http).request(url, { method, headers, ...isUnpooled ? { agent: false, ca: this.#ca } : { agent: pool } });
     const response = new Promise<HttpResponse>((resolve, reject) => {
       request.on("error", reject).on("response", (incoming) => {
         const header = (name: string) => incoming.headers[name]?.toString();
@@ -37,13 +39,23 @@ class NodePlatform implements Platform {
         buffer(incoming).then((bytes) => resolve({ status: incoming.statusCode ?? 0, header, body: new Uint8Array(bytes) }), reject);
       });
     });
-    const exchange = { response, maybeSent: false, abort: () => void request.destroy() };
+    let isConnected = false;
     request.on("socket", (socket) => {
-      if (socket.connecting) socket.once(isSecure ? "secureConnect" : "connect", () => exchange.maybeSent = true);
-      else exchange.maybeSent = true;
+      if (socket.connecting) socket.once(isSecure ? "secureConnect" : "connect", () => isConnected = true);
+      else isConnected = true;
+      if (!check || this.#checked.has(socket)) return void request.end(body);
+      check().then(() => {
+        this.#checked.add(socket);
+        request.end(body);
+      }, (error: Error) => request.destroy(error));
     });
-    request.end(body);
-    return exchange;
+    return {
+      response,
+      get maybeSent() {
+        return isConnected && request.writableEnded;
+      },
+      abort: () => void request.destroy(),
+    };
   }
 
   openSocket(url: string, protocols: string[], { onOpen, onMessage, onClose }: SocketHandlers): Socket {

@@ -5,6 +5,10 @@ export interface HttpRequest {
   url: string;
   headers: Record<string, string>;
   body?: Uint8Array<ArrayBuffer>;
+  /** Must succeed before anything is sent on a new connection. A browser hides its connections, so there it precedes each request. */
+  check?: () => Promise<void>;
+  /** Whether to use a connection of its own, where the platform allows that. */
+  isUnpooled?: boolean;
 }
 
 export interface HttpResponse {

@@ -5,6 +5,7 @@ import {
   Invalid, NotDone, type Problem, Unauthenticated, Unavailable, isUncertainStatus, outcomeUnknown, problemError, reasonOf, warn,
 } from "./errors.js";
 import type { Hub } from "./hub.js";
+import { Network } from "./network.js";
 import { Nodes } from "./nodes.js";
 import { type Operation, pipelinedOperation } from "./operations.js";
 import { OPERATION_CHARS_MAX, OTHER_CALLS_MIN, Pipeline, responseOf } from "./pipeline.js";
@@ -75,7 +76,7 @@ export class Transport {
   readonly scope = new Scope();
   readonly nodes: Nodes;
   readonly credential: Credential;
-  readonly platform: Platform;
+  readonly platform: Network;
   readonly attemptTimeoutMs: number;
   /** The WebSockets that new watches join. */
   hubs: Hub[] = [];
@@ -96,9 +97,9 @@ export class Transport {
   constructor(addresses: readonly string[], settings: Settings, platform: Platform) {
     this.nodes = new Nodes(addresses, Boolean(settings.ca) || Boolean(settings.token));
     this.credential = new Credential(settings.token);
-    this.platform = platform;
     this.#usesPipeline = settings.pipeline !== false;
     this.attemptTimeoutMs = checkDuration("attemptTimeoutMs", settings.attemptTimeoutMs ?? 5000);
+    this.platform = new Network(platform, this.nodes.all, this.scope, this.attemptTimeoutMs);
     this.#timeoutMs = checkDuration("timeoutMs", settings.timeoutMs ?? 15_000);
     this.#resendWindowMs = checkDuration("resendWindowMs", settings.resendWindowMs ?? 5000, 0);
     this.#discoveryDue = new Deadline(settings.discover === false ? Infinity : 0);
@@ -270,6 +271,7 @@ export class Transport {
   async #readNodes(): Promise<void> {
     const decode = (response: HttpResponse) => {
       const groups = parseJson<components["schemas"]["Groups"]>(response);
+      if (!this.platform.accept(groups)) return;
       this.nodes.update(groups);
       if (this.platform.routes) this.#router.setGroups(groups, (address) => this.nodes.find(address));
     };

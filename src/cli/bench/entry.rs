@@ -8,7 +8,7 @@ use tokio::runtime::Builder;
 use crate::{
     Connector,
     args::ConnectionArgs,
-    bench::{self, BenchArgs, BenchProtocol, Scheme},
+    bench::{self, BenchArgs, BenchProtocol, Scheme, grpc},
     client::ApiClient,
     credentials::CredentialArgs,
     cwd,
@@ -90,5 +90,10 @@ async fn find(args: &BenchArgs, connection: ConnectionArgs) -> Result<String, Cl
     let client = ApiClient::new(base, credentials.clone(), connection.timeout)?;
     let status: Status = client.send(status::status_request()).await?.json()?;
     let this = status.members.into_iter().find(|member| member.node_id == status.node_id);
-    Ok(this.map(|member| scheme + &member.storage).unwrap_or_default())
+    let found = this.map(|member| scheme + &member.storage).unwrap_or_default();
+    // The plan reports an address that is not valid.
+    if let Ok(storage) = found.parse() {
+        grpc::check_node(&storage, &status.node_id, credentials, connection.timeout).await?;
+    }
+    Ok(found)
 }

@@ -18,7 +18,7 @@ use super::{
     target::StorageAddress,
     workload::BenchOperation,
 };
-use crate::Connector;
+use crate::{Connector, credentials::Credentials};
 use nomad_proto::{
     groupstorage::{
         DeleteObjectRequest, GetObjectRequest, PutObjectRequest, UpdateObjectRequest,
@@ -26,7 +26,7 @@ use nomad_proto::{
     },
     models::{GameObjectGrpc, Position},
     spatial::{
-        self, Area, NearbyRequest, SetPositionRequest, WithinRequest, area,
+        self, Area, GetWorldRequest, NearbyRequest, SetPositionRequest, WithinRequest, area,
         spatial_service_client::SpatialServiceClient,
     },
 };
@@ -34,6 +34,42 @@ use nomad_proto::{
 /// Allowance for everything in a message except the value.
 const MESSAGE_EXTRA_BYTES: usize = 1024 * 1024;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
+const CHECK_TOKEN_LIFETIME: Duration = Duration::from_secs(3600);
+
+/// Checks that the storage address which a node advertises leads to that node. From this machine, it
+/// may lead to another network.
+pub(super) async fn check_node(
+    storage: &StorageAddress,
+    node_id: &str,
+    credentials: &Credentials,
+    timeout: Duration,
+) -> Result<(), BenchError> {
+    let address = &storage.0.authority;
+    let connector = Connector::new(&storage.0, credentials)?;
+    let mut request = Request::new(GetWorldRequest {});
+    *request.metadata_mut() = metadata(&connector, CHECK_TOKEN_LIFETIME)?;
+    let (connector, endpoint) =
+        connector.for_grpc().map_err(|error| BenchError::connect(address, &*error))?;
+    let endpoint = endpoint.connect_timeout(timeout).timeout(timeout);
+    let connected = endpoint.connect_with_connector(connector).await;
+    let channel = connected.map_err(|error| BenchError::connect(address, &error))?;
+    let world = SpatialServiceClient::new(channel).get_world(request).await;
+    let world = world.map_err(|error| BenchError::connect(address, &error))?;
+    match world.get_ref().node_id == node_id {
+        true => Ok(()),
+        false => Err(BenchError::NoTarget(format!(
+            "the node advertises {address}, but from this machine that leads to another node; \
+             give --storage an address that reaches it"
+        ))),
+    }
+}
+
+/// Returns the metadata that is sent with every call.
+fn metadata(connector: &Connector, token_lifetime: Duration) -> Result<MetadataMap, BenchError> {
+    let authorization = connector.authorization(token_lifetime)?;
+    let headers = HeaderMap::from_iter(authorization.map(|value| (AUTHORIZATION, value)));
+    Ok(MetadataMap::from_headers(headers))
+}
 
 /// Opens the plan's connections and gives each worker a client on one of them.
 pub(super) async fn connect_all(
@@ -42,9 +78,7 @@ pub(super) async fn connect_all(
 ) -> Result<Vec<GrpcClient>, BenchError> {
     let address = &storage.0.authority;
     let connector = Connector::new(&storage.0, &plan.credentials)?;
-    let authorization = connector.authorization(plan.token_lifetime())?;
-    let headers = HeaderMap::from_iter(authorization.map(|value| (AUTHORIZATION, value)));
-    let metadata = MetadataMap::from_headers(headers);
+    let metadata = metadata(&connector, plan.token_lifetime())?;
     let (connector, endpoint) =
         connector.for_grpc().map_err(|error| BenchError::connect(address, &*error))?;
     let endpoint = endpoint

@@ -80,7 +80,8 @@ async fn fetch_member_steps(client: &ApiClient, args: &TraceArgs) -> Vec<TraceSt
         let name = member.name.as_deref().unwrap_or(tail);
         let found = async {
             let response = client
-                .with_authority(&member.rest)?
+                .member(&member.node_id, &member.rest)
+                .await?
                 .send(trace_request(&args.only, args.limit, None))
                 .await?;
             response.json::<TracePage>()

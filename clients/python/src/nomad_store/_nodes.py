@@ -34,24 +34,24 @@ class Nodes:
         given = [addresses] if isinstance(addresses, str) else addresses
         if not given:
             raise Invalid("there is no address; give that of one node, such as localhost:8080")
-        self._given = [_origin(address, "https" if is_secure else "http") for address in given]
-        self.all = list(dict.fromkeys(self._given))
+        self.given = [_origin(address, "https" if is_secure else "http") for address in given]
+        self.all = list(dict.fromkeys(self.given))
         self.current = self.all[0]
 
     def learn(self, addresses: Iterable[str]) -> None:
         """Replaces the discovered addresses."""
-        scheme, found = self._given[0].partition(":")[0], []
+        scheme, found = self.given[0].partition(":")[0], []
         for address in addresses:
             # An address with a scheme of its own could turn TLS off.
             with suppress(Invalid):
                 found.append(_origin(f"{scheme}://{address}", scheme))
-        self.all = list(dict.fromkeys([*self._given, *found[:DISCOVERED_MAX]]))
+        self.all = list(dict.fromkeys([*self.given, *found[:DISCOVERED_MAX]]))
         if self.current not in self.all:
             self.current = self.all[0]
 
     def find(self, address: str) -> str | None:
         """Returns the known node at a discovered address."""
-        scheme = self._given[0].partition(":")[0]
+        scheme = self.given[0].partition(":")[0]
         with suppress(Invalid):
             node = _origin(f"{scheme}://{address}", scheme)
             return node if node in self.all else None

@@ -4,7 +4,6 @@ import asyncio
 import itertools
 import json
 import re
-import ssl
 import time
 from typing import NamedTuple
 
@@ -14,6 +13,7 @@ from websockets.exceptions import WebSocketException
 from . import _wire
 from ._errors import OutcomeUnknown, Unavailable
 from ._model import to_json
+from ._network import Network
 from ._operations import Operation, Put, encode_operation
 from ._websocket import open_websocket
 
@@ -81,11 +81,11 @@ class Pipeline:
             self._unsent.pop(tag, None)
             self.ids.remove(operation.id)
 
-    async def run(self, tls: ssl.SSLContext, timeout: float) -> None:
+    async def run(self, network: Network, timeout: float) -> None:
         connection: ClientConnection | None = None
         reason: str | None = "the client was closed"
         try:
-            connection = await open_websocket(self.node, "/pipeline", self.token, tls, timeout)
+            connection = await open_websocket(self.node, "/pipeline", self.token, network, timeout)
             self.is_open = True
             sender = asyncio.create_task(self._send(connection))
             try:
@@ -151,8 +151,8 @@ class Pipeline:
 class Pipelines:
     """The pipeline in use at each node, and those that are finishing their operations."""
 
-    def __init__(self, tls: ssl.SSLContext, open_timeout: float) -> None:
-        self._tls, self._open_timeout = tls, open_timeout
+    def __init__(self, network: Network, open_timeout: float) -> None:
+        self._network, self._open_timeout = network, open_timeout
         self._current: dict[str, Pipeline] = {}
         self._running: dict[asyncio.Task[None], Pipeline] = {}
 
@@ -162,7 +162,7 @@ class Pipelines:
         if current is None or current.token != token or current.is_replaceable():
             self._current = {at: it for at, it in self._current.items() if not it.is_replaceable()}
             current = self._current[node] = Pipeline(node, token)
-            task = asyncio.create_task(current.run(self._tls, self._open_timeout))
+            task = asyncio.create_task(current.run(self._network, self._open_timeout))
             self._running[task] = current
             task.add_done_callback(self._running.pop)
         return current if current.replace_at is None and id not in current.ids else None

@@ -48,7 +48,7 @@ class Socket:
     """One WebSocket at a time. Its methods raise `Failure`."""
 
     def __init__(self, transport: Transport) -> None:
-        self._tls = transport.tls
+        self._network = transport.network
         self._connection: ClientConnection | None = None
         self._node = ""
 
@@ -60,7 +60,7 @@ class Socket:
         self.abort()
         self._node = node
         try:
-            self._connection = await open_websocket(node, "/watch", token, self._tls, timeout)
+            self._connection = await open_websocket(node, "/watch", token, self._network, timeout)
         except InvalidStatus as refused:
             response = refused.response
             retry_after, body = response.headers.get("retry-after", ""), bytes(response.body)

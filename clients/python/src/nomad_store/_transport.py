@@ -32,6 +32,7 @@ from ._errors import (
     recast,
     unknown,
 )
+from ._network import Network
 from ._nodes import Nodes, backoff
 from ._operations import Operation
 from ._pipeline import OPERATION_BYTES_MAX, OTHER_CALLS_MIN, Pipelined, Pipelines
@@ -173,7 +174,8 @@ class Transport:
         self._next_discovery = -math.inf if discover else math.inf
         uses_tls = any(node.startswith("https:") for node in addresses.all)
         # Loading the system's authorities takes tens of milliseconds.
-        self.tls = tls_context(ca) if uses_tls else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        tls = tls_context(ca) if uses_tls else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self.network = Network(addresses.given, tls)
         self.last_keys: OrderedDict[str, str] = OrderedDict()
         """The key of the last successful write of each recently written id."""
         self._uses_pipeline = pipeline
@@ -188,7 +190,7 @@ class Transport:
         self._calls = asyncio.Semaphore(CALLS_MAX)
         self._in_flight = 0
         self._probes: set[asyncio.Task[None]] = set()
-        self._pipelines = Pipelines(self.tls, self.attempt_timeout / 2)
+        self._pipelines = Pipelines(self.network, self.attempt_timeout / 2)
         # A pool serves one request at a time: httpx's cost grows with the square of a pool's size.
         self._pools: list[httpx.AsyncClient] = []
         self._idle_pools: list[httpx.AsyncClient] = []
@@ -209,7 +211,9 @@ class Transport:
         if self._idle_pools:
             return self._idle_pools.pop()
         limits = httpx.Limits(keepalive_expiry=30)
-        pool = httpx.AsyncClient(verify=self.tls, timeout=None, limits=limits, trust_env=False)
+        pool = httpx.AsyncClient(
+            verify=self.network.tls, timeout=None, limits=limits, trust_env=False
+        )
         self._pools.append(pool)
         return pool
 
@@ -382,6 +386,8 @@ class Transport:
 
         async def trace(step: str, _: object) -> None:
             nonlocal is_sent
+            if step == "connection.connect_tcp.started":
+                await self.network.check(node)
             is_sent |= step.endswith("send_request_headers.started")
 
         timeout = min(self.attempt_timeout, deadline - time.monotonic())
@@ -427,6 +433,7 @@ class Transport:
             return
         with suppress(ValueError, LookupError):
             table: _wire.Groups = response.json()
-            self.nodes.learn(it["rest"] for group in table["groups"] for it in group["nodes"])
+            if self.network.accept(table):
+                self.nodes.learn(it["rest"] for group in table["groups"] for it in group["nodes"])
+                self._router.set_groups(table, self.nodes.find)
             self._next_discovery = now + DISCOVERY_INTERVAL_S
-            self._router.set_groups(table, self.nodes.find)

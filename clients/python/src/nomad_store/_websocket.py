@@ -1,11 +1,12 @@
 """Opens a WebSocket."""
 
+import asyncio
 import logging
-import ssl
 
 from websockets.asyncio.client import ClientConnection, connect
 
 from ._credentials import authorization
+from ._network import Network
 
 MESSAGE_BYTES_MAX = 128 << 20
 """The largest object in base64, and some more."""
@@ -21,16 +22,18 @@ class _ConnectWithoutRedirects(connect):
 
 
 async def open_websocket(
-    node: str, path: str, token: str | None, tls: ssl.SSLContext, timeout: float
+    node: str, path: str, token: str | None, network: Network, timeout: float
 ) -> ClientConnection:
-    return await _ConnectWithoutRedirects(
-        f"ws{node.removeprefix('http')}/nomad/v1{path}",
-        additional_headers=authorization(token),
-        ssl=tls if node.startswith("https:") else None,
-        open_timeout=timeout,
-        max_size=MESSAGE_BYTES_MAX,
-        compression=None,
-        ping_interval=None,
-        proxy=None,
-        logger=_LOGGER,
-    )
+    async with asyncio.timeout(timeout):
+        await network.check(node)
+        return await _ConnectWithoutRedirects(
+            f"ws{node.removeprefix('http')}/nomad/v1{path}",
+            additional_headers=authorization(token),
+            ssl=network.tls if node.startswith("https:") else None,
+            open_timeout=None,
+            max_size=MESSAGE_BYTES_MAX,
+            compression=None,
+            ping_interval=None,
+            proxy=None,
+            logger=_LOGGER,
+        )

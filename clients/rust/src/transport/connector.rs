@@ -23,17 +23,25 @@ pub struct Tls {
     pub server_name: String,
 }
 
+/// Must succeed before each connection.
+pub(crate) type Check = Arc<dyn Fn() -> BoxFuture<'static, Result<(), BoxError>> + Send + Sync>;
+
 /// Connects to one listener, whatever URI it is called with. It displays as that listener's URL.
 #[derive(Clone)]
 pub struct Connector {
     authority: String,
     tls: Option<Tls>,
+    check: Option<Check>,
 }
 
 impl Connector {
     /// `authority` is `host:port`.
     pub fn new(authority: impl Into<String>, tls: Option<Tls>) -> Self {
-        Self { authority: authority.into(), tls }
+        Self { authority: authority.into(), tls, check: None }
+    }
+
+    pub(crate) fn with_check(self, check: Check) -> Self {
+        Self { check: Some(check), ..self }
     }
 
     /// Returns a connector that proposes this ALPN protocol, such as `h2`.
@@ -50,6 +58,9 @@ impl Connector {
 
     /// Connects, and completes the handshake if there is one. The caller sets the deadline.
     pub async fn connect(&self) -> Result<ClientStream, BoxError> {
+        if let Some(check) = &self.check {
+            check().await?;
+        }
         let mut tcp = HttpConnector::new();
         tcp.set_nodelay(true);
         let uri: Uri = format!("http://{}", self.authority).parse()?;
