@@ -8,7 +8,7 @@ use std::{
 
 use tempfile::TempDir;
 
-use crate::support::{node::Builder, report};
+use crate::support::node::Builder;
 
 /// The clocks of some nodes.
 pub struct Clocks {
@@ -19,7 +19,7 @@ pub struct Clocks {
 impl Clocks {
     /// Returns `None`, after reporting the skip, if libfaketime is missing. `NOMAD_FAKETIME`
     /// overrides the library's path.
-    pub fn new(test: &str) -> Option<Self> {
+    pub fn new() -> Option<Self> {
         let usual = || {
             let roots = fs::read_dir("/usr/lib").ok()?.flatten();
             let mut at = roots.map(|dir| dir.path().join("faketime/libfaketimeMT.so.1"));
@@ -27,7 +27,7 @@ impl Clocks {
         };
         let named = std::env::var_os("NOMAD_FAKETIME").map(PathBuf::from);
         let Some(library) = named.or_else(usual) else {
-            report(&format!("{test} is SKIPPED, no libfaketime here: apt-get install faketime"));
+            nomad_doubles::skip_test("libfaketime is missing: apt-get install faketime");
             return None;
         };
         assert!(library.exists(), "NOMAD_FAKETIME={}: there is no such file", library.display());

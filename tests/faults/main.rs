@@ -213,8 +213,7 @@ async fn promise_safe_operations_are_linearizable_while_clocks_jump() {
     if crate::support::skip_long() {
         return;
     }
-    let test = "promise_safe_operations_are_linearizable_while_clocks_jump";
-    let Some(clocks) = Clocks::new(test) else { return };
+    let Some(clocks) = Clocks::new() else { return };
     let (seed, _guard) = (seed(), ONE_AT_A_TIME.lock().await);
     let mut cluster = cluster_with_short_timers();
     for number in 0..MEMBERS {

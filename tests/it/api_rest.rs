@@ -315,8 +315,7 @@ async fn documented_curl_examples_work() {
     for header in [&json_header[..], &[]] {
         let args = [&["-X", "POST", &put], header, &["-d", EXAMPLE]].concat();
         let Some(output) = curl(&args).await else {
-            eprintln!("no curl on this machine");
-            return;
+            return nomad_doubles::skip_test("curl is missing: apt-get install curl");
         };
         let output: Value = serde_json::from_str(&output).unwrap();
         if unix_now() >= EXAMPLE_TTL {

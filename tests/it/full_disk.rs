@@ -14,7 +14,6 @@ use crate::support::{
     eventually,
     node::Node,
     objects::{Client, Edge, Mode, Precondition, RequestError, WriteOutcome, resource_path},
-    report,
 };
 use tempfile::TempDir;
 
@@ -62,7 +61,7 @@ async fn group(min_free: &str) -> Option<(Cluster, Vec<SmallDisk>)> {
         .env("LIMITS_REQUESTTIMEOUT", "5s");
     let disk = |n| SmallDisk::at(&cluster.dir().join(format!("node-{n}")), 160);
     let Some(disks) = (0..3).map(disk).collect::<Option<Vec<_>>>() else {
-        report("skipped: this process may not mount a small file system");
+        nomad_doubles::skip_test("this process may not mount a small file system");
         return None;
     };
     cluster.add_group(Role::SuperPeer, 3).await;

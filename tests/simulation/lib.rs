@@ -19,11 +19,11 @@ pub use random::Random;
 pub use runtime::run;
 pub use world::{World, base_config, until};
 
-/// The long set, a seed and a soak must not pass without the simulation.
+/// The gate, the long set, a seed and a soak must not pass without the simulation.
 #[cfg(not(tokio_unstable))]
 #[test]
 fn guarantees_need_a_seeded_scheduler() {
-    for variable in ["NOMAD_LONG", "NOMAD_SEED", "NOMAD_SOAK"] {
+    for variable in ["NOMAD_LONG", "NOMAD_NO_SKIP", "NOMAD_SEED", "NOMAD_SOAK"] {
         assert!(std::env::var_os(variable).is_none(), "{}", runtime::NO_SEEDED_SCHEDULER);
     }
     println!("SKIPPED: {}", runtime::NO_SEEDED_SCHEDULER);

@@ -74,6 +74,11 @@ impl World {
         config.bootstrap.peers =
             known.iter().map(|it| format!("{}:{port}", it.host.ip())).collect();
         config.node.position = position;
+        self.add_configured(config, is_permanent)
+    }
+
+    /// Like [`add`](Self::add), with the position and the bootstrap addresses of `config`.
+    pub fn add_configured(&self, config: Config, is_permanent: bool) -> Arc<Machine> {
         let machine =
             Arc::new(Machine::new(self.network.clone(), self.random.fork(), config, is_permanent));
         self.machines.lock().push(Arc::clone(&machine));

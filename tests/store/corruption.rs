@@ -290,7 +290,7 @@ impl Drop for SmallDisk {
 #[tokio::test]
 async fn full_disk_refuses_writes_and_recovers_automatically() {
     let Some(disk) = SmallDisk::new(160) else {
-        println!("skipped: this process may not mount a small file system");
+        nomad_doubles::skip_test("this process may not mount a small file system");
         return;
     };
     let ballast = disk.dir.path().join("ballast");

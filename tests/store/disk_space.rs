@@ -27,7 +27,7 @@ impl SmallDisk {
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(dir.path());
         if !mount.output().is_ok_and(|output| output.status.success()) {
-            println!("skipped: this process may not mount a small file system");
+            nomad_doubles::skip_test("this process may not mount a small file system");
             return None;
         }
         Some(Self(dir))
@@ -106,7 +106,7 @@ fn assert_stored(store: &Store, keys: &[u64]) {
 #[tokio::test]
 async fn long_deletes_free_space_on_disk_filled_by_puts() {
     if std::env::var_os("NOMAD_LONG").is_none() {
-        return;
+        return nomad_doubles::skip_test("it needs NOMAD_LONG=1");
     }
     let Some(disk) = SmallDisk::new(512) else { return };
     let store = Store::open(StoreOptions::new(disk.path().join("store"))).unwrap();

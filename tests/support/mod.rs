@@ -128,8 +128,7 @@ pub fn fault_time(seconds: u64) -> Duration {
 pub fn skip_long() -> bool {
     let is_skipped = std::env::var_os("NOMAD_LONG").is_none() && !soak();
     if is_skipped {
-        let test = std::thread::current().name().unwrap_or("a test").to_owned();
-        report(&format!("{test} is SKIPPED without NOMAD_LONG=1"));
+        nomad_doubles::skip_test("it needs NOMAD_LONG=1");
     }
     is_skipped
 }
@@ -141,7 +140,7 @@ pub async fn saturate_processor() -> tokio::sync::MutexGuard<'static, ()> {
     PROCESSOR.lock().await
 }
 
-/// Prints a line even if the test passes: a measurement, or the reason for a skip.
+/// Prints a line even if the test passes: a measurement, for example.
 pub fn report(line: &str) {
     let _ = writeln!(std::io::stderr().lock(), "\n    {line}");
 }

@@ -14,7 +14,7 @@ use std::{
     sync::atomic::{AtomicU32, Ordering},
 };
 
-use super::{host::NetNamespace, report};
+use super::host::NetNamespace;
 
 /// The subnet of every lab; labs are isolated from each other.
 const PREFIX: [u8; 3] = [10, 99, 7];
@@ -49,9 +49,9 @@ impl Lab {
         let prefix = format!("nomad-{}-{number}-", std::process::id());
         let lab = Self { watchdog: watchdog(&prefix), prefix };
         let Err(reason) = lab.probe() else { return Some(lab) };
-        let message = format!("{test} is SKIPPED, no network namespaces here: {reason}");
+        let message = format!("no network namespaces for {test}: {reason}");
         assert!(std::env::var_os("NOMAD_REQUIRE_NETNS").is_none(), "{message}");
-        report(&message);
+        nomad_doubles::skip_test(&message);
         None
     }
 

@@ -305,7 +305,7 @@ mod tests {
 
     fn skipped(ended: io::Result<()>) {
         let error = ended.expect_err("it only ends when the system refuses");
-        eprintln!("skipped: this kernel refuses multicast on loopback: {error}");
+        nomad_doubles::skip_test(&format!("this kernel refuses multicast on loopback: {error}"));
     }
 
     /// Two instances discover each other by real multicast on loopback, regardless of other

@@ -537,6 +537,6 @@ async fn local_nodes_connect_by_mdns_only() {
     };
     tokio::select! {
         () = met => {}
-        line = refused => eprintln!("skipped: this kernel refuses multicast: {line}"),
+        line = refused => nomad_doubles::skip_test(&format!("this kernel refuses multicast: {line}")),
     }
 }

@@ -393,16 +393,11 @@ fn cpu_ticks(pid: u32) -> u64 {
     fields[11].parse::<u64>().unwrap() + fields[12].parse::<u64>().unwrap()
 }
 
-/// Measures the cost of an idle member in a group of five, with the default timings.
+/// Measures the cost of an idle member in a group of five, with the default timings. Without
+/// `NOMAD_SOAK` the measurement is short, and includes the startup traffic.
 #[tokio::test]
 async fn long_idle_member_uses_few_resources() {
     if crate::support::skip_long() {
-        return;
-    }
-    if !soak() {
-        report(
-            "long_idle_member_uses_few_resources is SKIPPED without NOMAD_SOAK: it takes a minute of silence",
-        );
         return;
     }
     let Some(lab) = Lab::new("long_idle_member_uses_few_resources") else { return };
@@ -415,13 +410,13 @@ async fn long_idle_member_uses_few_resources() {
     let (cluster, _) = start_group(&hosts, cluster).await;
     cluster.stop_watching();
     // Skip the startup traffic: connections, adverts and first lookups.
-    tokio::time::sleep(Duration::from_secs(30)).await;
+    tokio::time::sleep(Duration::from_secs(if soak() { 30 } else { 0 })).await;
     let read = || -> Vec<_> {
         let costs = hosts.iter().enumerate();
         costs.map(|(number, host)| (host.sent(), cpu_ticks(cluster.node(number).pid()))).collect()
     };
     let (before, start) = (read(), instant_now());
-    tokio::time::sleep(Duration::from_secs(60)).await;
+    tokio::time::sleep(Duration::from_secs(if soak() { 60 } else { 5 })).await;
     let (after, seconds) = (read(), start.elapsed().as_secs_f64());
     for (number, (((bytes, packets), used), ((bytes_0, packets_0), used_0))) in
         after.into_iter().zip(before).enumerate()

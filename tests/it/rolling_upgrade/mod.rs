@@ -25,7 +25,7 @@ const MEMBERS: usize = 3;
 
 fn previous_release() -> Option<PathBuf> {
     let Some(path) = std::env::var_os("NOMAD_PREVIOUS_RELEASE") else {
-        report("the rolling upgrade is SKIPPED without NOMAD_PREVIOUS_RELEASE");
+        nomad_doubles::skip_test("it needs NOMAD_PREVIOUS_RELEASE");
         return None;
     };
     let found = std::fs::canonicalize(&path);

@@ -227,6 +227,7 @@ fn seed_gives_the_same_run_twice() {
 /// of the nodes changes all runs, so `first_seed` only saves time. `NOMAD_SEED` replaces it.
 fn check_is_caught(bug: PlantedBug, first_seed: u64, symptoms: &[&str]) {
     if !planted::IS_AVAILABLE {
+        assert!(std::env::var_os("NOMAD_NO_SKIP").is_none(), "a release build has no planted bugs");
         return println!("SKIPPED: a release build has no planted bugs");
     }
     let first_seed = number("NOMAD_SEED").unwrap_or(first_seed);

@@ -118,7 +118,7 @@ async fn request_before_identification_is_served() {
 #[tokio::test]
 async fn unspecified_ipv6_listener_accepts_both_families() {
     if let Err(error) = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)) {
-        return eprintln!("skipped: this kernel has no IPv6: {error}");
+        return nomad_doubles::skip_test(&format!("this kernel has no IPv6: {error}"));
     }
     let listen = Ipv6Addr::UNSPECIFIED.into();
     let node = Running::start(OverlayOptions { listen, ..options("n") }).await;
