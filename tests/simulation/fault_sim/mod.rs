@@ -15,6 +15,7 @@ mod operations;
 mod registers;
 mod resends;
 mod restarts;
+mod returns;
 mod salvage;
 mod scenario;
 mod searches;
