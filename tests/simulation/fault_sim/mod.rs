@@ -5,6 +5,7 @@ mod balance;
 mod bank;
 mod clients;
 mod creates;
+mod crossings;
 mod fast_writes;
 mod injector;
 mod join;
