@@ -9,6 +9,7 @@ mod crossings;
 mod fast_writes;
 mod injector;
 mod join;
+mod leaving_reads;
 #[path = "../../support/linearizability.rs"]
 mod linearizability;
 mod losses;
