@@ -6,6 +6,7 @@ mod bank;
 mod clients;
 mod creates;
 mod crossings;
+mod empty_groups;
 mod fast_writes;
 mod injector;
 mod join;
