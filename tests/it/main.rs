@@ -35,6 +35,7 @@ mod command_line_process;
 mod command_line_secure;
 mod command_line_watch;
 mod conditional_mode;
+mod costly_shapes;
 mod crash;
 mod crash_actors;
 mod damaged_disk;
