@@ -64,6 +64,7 @@ mod groups_founding;
 mod hostile;
 mod lagging_replica;
 mod metrics;
+mod missing_copies;
 mod netns;
 mod network;
 mod network_copies;

@@ -8,6 +8,7 @@ mod creates;
 mod crossings;
 mod empty_groups;
 mod fast_writes;
+mod full_holders;
 mod injector;
 mod join;
 mod leaving_reads;
