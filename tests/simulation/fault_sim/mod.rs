@@ -180,7 +180,7 @@ fn check_seeds(
                 while let Some(seed) = next() {
                     let result =
                         run_seed(seed).inspect_err(|error| println!("NOMAD_SEED={seed}: {error}"));
-                    results.lock().push(result.map_err(|_| seed));
+                    results.lock().push(result.map_err(|error| (seed, error)));
                 }
             });
         }
@@ -190,8 +190,12 @@ fn check_seeds(
         *counts.entry(*kind).or_default() += count;
     }
     println!("{} seeds: {counts:?}", results.len());
-    let failed: Vec<_> = results.into_iter().filter_map(Result::err).collect();
-    assert!(failed.is_empty(), "these values of NOMAD_SEED fail: {failed:?}");
+    let failed: BTreeMap<_, _> = results.into_iter().filter_map(Result::err).collect();
+    let describe = |(seed, error): (&u64, &String)| {
+        format!("\nNOMAD_SEED={seed}: {}", error.lines().next().unwrap_or_default())
+    };
+    let list: String = failed.iter().map(describe).collect();
+    assert!(failed.is_empty(), "{} seeds fail:{list}", failed.len());
     counts
 }
 
