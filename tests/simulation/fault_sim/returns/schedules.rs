@@ -4,9 +4,12 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 
-use super::fixture::{
-    CUT_SIDE, MAIN_SIDE, Shape, form_a_group, found_group, has_left, replicas_among, set_sides,
-    settle, start, start_new_nodes, wait_until,
+use super::{
+    fixture::{
+        CUT_SIDE, MAIN_SIDE, Shape, form_a_group, found_group, has_left, replicas_among, set_sides,
+        settle, start, start_new_nodes, wait_until,
+    },
+    workload::losers,
 };
 use crate::{
     Machine, World,
@@ -106,6 +109,21 @@ fn unchosen_value_replaces_no_acknowledged_one_after_its_group_has_merged() {
 }
 
 #[test]
+fn acknowledged_value_of_a_split_standalone_group_is_served_or_in_the_lost_and_found() {
+    simulate(1, async |world: World| {
+        let home = found_group(&world, Shape::full(3)).await.unwrap();
+        let counters = ids("counter", 10);
+        leave_unchosen_values(&world, &home, &counters).await;
+        reunite(&world).await;
+        let losers = home.members[0].operate(losers).await.unwrap().unwrap();
+        for (id, count) in counters.iter().zip(numbers(&home, &counters).await) {
+            let is_retained = losers.contains(&(id.clone(), 8));
+            assert!(matches!(count, 8 | 9) || is_retained, "{id} fell from 8 to {count}");
+        }
+    });
+}
+
+#[test]
 fn member_that_missed_the_loss_of_its_group_restores_only_unchanged_objects() {
     simulate(1, async |world: World| {
         let [lost, adopter] = start_two_groups(&world, Shape::full(3)).await;
@@ -125,8 +143,16 @@ fn member_that_missed_the_loss_of_its_group_restores_only_unchanged_objects() {
         assert!(survivor.network_table().unwrap().is_live(&lost.name));
 
         reunite(&world).await;
-        assert_eq!(count_values(&adopter, &changed, "changed").await, changed.len());
-        assert_eq!(count_values(&adopter, &unchanged, "unpublished").await, unchanged.len());
+        assert_eq!(
+            count_values(&adopter, &changed, "changed").await,
+            changed.len(),
+            "changes are undone"
+        );
+        assert_eq!(
+            count_values(&adopter, &unchanged, "unpublished").await,
+            unchanged.len(),
+            "last copies are lost"
+        );
     });
 }
 

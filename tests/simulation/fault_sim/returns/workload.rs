@@ -1,0 +1,217 @@
+//! Safe increments, creates, deletes and transactions at chosen nodes, and the check of their results.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use futures::future::{join_all, try_join_all};
+use parking_lot::Mutex;
+use tokio::time::sleep;
+
+use super::{
+    fixture::replicas_among,
+    oracle::{Found, Oracle, Write, Writes},
+};
+use crate::{
+    Machine, World,
+    fault_sim::{
+        clients::{Clients, Response, number_in},
+        scenario::seconds,
+    },
+    network::HostId,
+};
+use nomad_core::{group::table::GroupTable, model::edit::Increment};
+use nomad_node::{Node, Transaction};
+use nomad_service::{ReadOptions, ServiceCall, ServiceError, WriteOptions};
+
+const COUNTERS: usize = 5;
+const PAIRS: usize = 2;
+const NOTE_PREFIX: &str = "note:";
+/// How often a read is tried in a settled network, once a second.
+const ATTEMPTS_MAX: usize = 60;
+const CONFLICTS_MAX: usize = 1_000;
+
+/// The circumstances in which the manual admits a conflict. They last until the next check.
+#[derive(Default)]
+pub struct Exposure {
+    /// Nodes that may act for another standalone group than the others do.
+    pub diverged: BTreeSet<HostId>,
+    pub absence: Option<Absence>,
+}
+
+/// Members that are away. An object with two replicas among them has lost its majority.
+pub struct Absence {
+    pub members: Vec<Arc<Machine>>,
+    /// The table of their group, before they went away.
+    pub table: Arc<GroupTable>,
+}
+
+impl Exposure {
+    fn is_forced(&self, id: &str) -> bool {
+        self.absence.as_ref().is_some_and(|it| replicas_among(&it.members, id, &it.table) >= 2)
+    }
+}
+
+pub struct Workload {
+    pub clients: Arc<Clients>,
+    pub oracle: Mutex<Oracle>,
+    pub exposure: Mutex<Exposure>,
+}
+
+impl Workload {
+    pub fn new(world: &World) -> Self {
+        Self { clients: Clients::new(world), oracle: Mutex::default(), exposure: Mutex::default() }
+    }
+
+    /// Sends `count` random requests to some of the machines, at random times within `spread_ms`.
+    pub async fn write(&self, machines: &[Arc<Machine>], count: usize, spread_ms: u64) {
+        let random = &self.clients.world.random;
+        let write = async |_: usize| {
+            sleep(random.millis(0..spread_ms)).await;
+            let at = random.pick(machines).unwrap();
+            match random.below(10) {
+                0..5 => self.increment(at, &format!("counter:{}", random.below(COUNTERS))).await,
+                5..7 => self.create(at, &self.new_note()).await,
+                7 => self.delete(at, 1).await,
+                _ => self.pay(at, random.below(PAIRS)).await,
+            }
+        };
+        join_all((0..count).map(write)).await;
+    }
+
+    pub fn new_note(&self) -> String {
+        format!("{NOTE_PREFIX}{}", self.clients.next_number())
+    }
+
+    fn begin_write(&self, at: &Machine, id: &str) -> Option<Write> {
+        let exposure = self.exposure.lock();
+        let mut oracle = self.oracle.lock();
+        if exposure.diverged.contains(&at.host) || exposure.is_forced(id) {
+            oracle.admit_conflict(id);
+        }
+        oracle.begin_write(id)
+    }
+
+    fn end_write(&self, at: &Machine, id: &str, write: Write, response: &Response<Option<Writes>>) {
+        tracing::debug!(at = %at.host, write = write.bit.trailing_zeros(), ?response, "{id}");
+        let result = self.oracle.lock().end_write(id, write, response);
+        result.unwrap_or_else(|failure| self.clients.fail(failure));
+    }
+
+    async fn increment(&self, at: &Machine, id: &str) {
+        let Some(write) = self.begin_write(at, id) else { return };
+        let request = |node: Arc<Node>| async move {
+            let result = node.increment(id, Increment::by(write.bit), WriteOptions::safe()).await;
+            result.map(|(value, _)| Some(value))
+        };
+        let response = self.clients.request_at(at, id, request).await;
+        self.end_write(at, id, write, &response);
+    }
+
+    pub async fn create(&self, at: &Machine, id: &str) {
+        let Some(write) = self.begin_write(at, id) else { return };
+        let request = |node: Arc<Node>| async move {
+            node.put(id, write.bit.to_string(), WriteOptions::safe()).await.map(|_| None)
+        };
+        let response = self.clients.request_at(at, id, request).await;
+        self.end_write(at, id, write, &response);
+    }
+
+    /// Deletes up to `count` notes. No note is created again.
+    pub async fn delete(&self, at: &Machine, count: usize) {
+        let notes = self.oracle.lock().existing(NOTE_PREFIX);
+        let delete = async |id: &String| {
+            let request = |node: Arc<Node>| async move {
+                node.delete(id, WriteOptions::safe()).await.map(drop)
+            };
+            let response = self.clients.request_at(at, id, request).await;
+            tracing::debug!(at = %at.host, ?response, "delete of {id}");
+            self.oracle.lock().end_delete(id, &response);
+        };
+        join_all(self.clients.world.random.sample(notes, count).iter().map(delete)).await;
+    }
+
+    /// Adds the same write to both objects of a pair, in one transaction.
+    async fn pay(&self, at: &Machine, pair: usize) {
+        let ids = ["a", "b"].map(|side| format!("pair:{pair}:{side}"));
+        let writes = ids.each_ref().map(|id| self.begin_write(at, id));
+        let [Some(first), Some(second)] = writes else { return };
+        self.oracle.lock().add_pair(ids.clone());
+        let payment = Transaction::new()
+            .increment(&ids[0], Increment::by(first.bit))
+            .increment(&ids[1], Increment::by(second.bit));
+        let request =
+            |node: Arc<Node>| async move { node.transaction(payment).await.map(|_| None) };
+        let response = self.clients.request_at(at, &ids[0], request).await;
+        self.end_write(at, &ids[0], first, &response);
+        self.end_write(at, &ids[1], second, &response);
+    }
+
+    /// Reads every object and the lost-and-found of a settled network, and checks them.
+    pub async fn check(&self) -> Result<(), String> {
+        self.clients.result()?;
+        let ids = self.oracle.lock().ids();
+        let served = try_join_all(ids.iter().map(|id| self.read(id))).await?;
+        let retained = self.read_lost_and_found().await?;
+        let exposure = std::mem::take(&mut *self.exposure.lock());
+        let mut oracle = self.oracle.lock();
+        ids.iter().filter(|id| exposure.is_forced(id)).for_each(|id| oracle.admit_conflict(id));
+        let found = ids.into_iter().zip(served).map(|(id, served)| {
+            let retained = retained.get(&id).copied().unwrap_or(0);
+            (id, Found { served, retained })
+        });
+        let losers = oracle.check(&found.collect())?;
+        (0..losers).for_each(|_| self.clients.count("in the lost-and-found"));
+        self.clients.result()
+    }
+
+    async fn read(&self, id: &str) -> Result<Option<Writes>, String> {
+        let world = &self.clients.world;
+        let object = retry(id, async || {
+            let at = world.random.sample(world.running(), 1).pop()?;
+            at.call(|node| async move { node.get(id, ReadOptions::safe()).await }).await
+        });
+        Ok(object.await?.map(|object| number_in(&object.value)))
+    }
+
+    /// Returns the union of each object's values in the lost-and-found of all groups.
+    async fn read_lost_and_found(&self) -> Result<BTreeMap<String, Writes>, String> {
+        let mut retained = BTreeMap::<_, Writes>::new();
+        for members in self.clients.world.groups().into_values() {
+            let losers = retry("the lost-and-found", async || members[0].operate(losers).await);
+            for (id, value) in losers.await? {
+                *retained.entry(id).or_default() |= value;
+            }
+        }
+        Ok(retained)
+    }
+}
+
+/// Returns the ids and the values in a group's lost-and-found.
+pub async fn losers(mut call: ServiceCall) -> Result<Vec<(String, Writes)>, ServiceError> {
+    let mut losers = Vec::new();
+    for (key, _) in call.conflicts(None, CONFLICTS_MAX).await?.items {
+        if let Some((conflict, Some(object))) = call.conflict(&key).await? {
+            tracing::debug!(?conflict, "in the lost-and-found");
+            losers.push((conflict.id.to_string(), number_in(&object.value)));
+        }
+    }
+    Ok(losers)
+}
+
+async fn retry<T>(
+    what: &str,
+    read: impl AsyncFn() -> Option<Result<T, ServiceError>>,
+) -> Result<T, String> {
+    let mut failure = String::new();
+    for _ in 0..ATTEMPTS_MAX {
+        match read().await {
+            Some(Ok(value)) => return Ok(value),
+            Some(Err(error)) => failure = error.to_string(),
+            None => {}
+        }
+        seconds(1).await;
+    }
+    Err(format!("unreadable: {what}: {failure}"))
+}
