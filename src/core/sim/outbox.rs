@@ -494,6 +494,26 @@ fn move_of_missing_object_expires_after_a_minute() {
 }
 
 #[test]
+fn value_that_the_lost_and_found_cannot_take_stays_and_blocks_no_write() {
+    let mut node = Node::ready();
+    let names: Vec<_> = (0..LIMITS.entries).map(|index| format!("k{index}")).collect();
+    for name in &names {
+        node.put(name, "x");
+        node.end(name, MergeOutcome::NoSpace);
+    }
+    node.put("further", "x");
+    node.end("further", MergeOutcome::Done);
+    node.store_all();
+    assert_eq!((node.outbox.stats().retained, node.disk.entries.len()), (100, 100));
+    assert!(node.merges.is_empty(), "the retries wait");
+
+    node.advance(60_000_000);
+    node.end("k0", MergeOutcome::Done);
+    node.store_all();
+    assert_eq!((node.outbox.stats().retained, node.disk.entries.len()), (99, 99));
+}
+
+#[test]
 fn acknowledged_writes_survive_crash() {
     let mut node = Node::ready();
     let versions: Vec<_> = (0..10).map(|index| node.put(&format!("k{index}"), "x")).collect();

@@ -421,6 +421,17 @@ fn member_invited_while_leaving_rejoins_afterwards() {
 fn replicas_are_given_up_only_if_the_group_confirms_the_leave() {
     let (harness, _) = removed_member(true);
     let departure = |harness: &Harness| harness.membership.hard_state().departure(GROUP, 2);
+    assert_eq!(departure(&harness), Some(DepartureCause::Removed), "it had no lease");
+
+    let mut harness = Harness::new(2, &[1, 2, 3]);
+    let reported = harness.wait(S);
+    let suspects = Default::default();
+    let lease =
+        MembershipResponse::Member { epoch: 1, majority: true, grants_lease: true, suspects };
+    harness.respond(&reported, 1, lease);
+    let asked = harness.receive(1, remove_request(2, true));
+    let out = harness.respond(&asked, 1, MembershipResponse::NoMember { epoch: 3 });
+    harness.complete_switch(out);
     assert_eq!(departure(&harness), Some(DepartureCause::HandedOff));
 
     let mut harness = Harness::new(2, &[1, 2, 3]);

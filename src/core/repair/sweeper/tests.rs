@@ -8,8 +8,9 @@ use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom as _};
 use super::*;
 use crate::{
     fixtures::{id, node},
-    home::HomeEpoch,
-    model::time::UnixMs,
+    group::table::{Configuration, OldConfiguration},
+    home::{HomeEpoch, holder::RECORD_TTL_MS},
+    model::{hlc, time::UnixMs},
     register::{Ballot, shard_of},
     repair::{
         GcCandidate, ScanHead, SharedRegister,
@@ -852,5 +853,39 @@ fn replicas_converge_under_random_faults() {
         let before = net.rounds;
         net.run(2 * options().interval_us);
         assert_eq!(net.rounds, before, "{why}: at rest");
+    }
+}
+
+#[test]
+fn tombstone_of_a_forced_object_is_no_candidate_for_a_day() {
+    let scope = Net::new(1, 3).scope(node(1));
+    let forced = |lost: &[u8]| {
+        let old = OldConfiguration {
+            members: scope.members.clone(),
+            replication_factor: 3,
+            lost: lost.iter().copied().map(node).collect(),
+            ..OldConfiguration::default()
+        };
+        Configuration { old: Some(old), ..Configuration::stable(2, [node(1)].into(), 3) }
+    };
+    let head = ScanHead {
+        id: id("a"),
+        accepted: Ballot { epoch: 1, counter: 1, node: 1 },
+        version: Some(Version { time: hlc::from_wall(UnixMs(5)), node: 1 }),
+        checksum: None,
+        is_live: false,
+        forgotten_from: Some(HomeEpoch::NONE),
+        has_pending_transfer: false,
+    };
+    let cases = [(&[2, 3][..], RECORD_TTL_MS - 1, 0), (&[2, 3], RECORD_TTL_MS, 1), (&[2], 0, 1)];
+    for (lost, age_ms, candidates) in cases {
+        let scope = RepairScope { forced: vec![forced(lost)], ..scope.clone() };
+        let scan =
+            RegisterScan::run(&scope, &BTreeSet::new(), UnixMs(5 + age_ms), |shard, after, _| {
+                Ok::<_, NoResponse>(Vec::from_iter(
+                    (shard == 0 && after.is_none()).then(|| head.clone()),
+                ))
+            });
+        assert_eq!(scan.unwrap().gc_candidates.len(), candidates, "{lost:?}, {age_ms} ms");
     }
 }
