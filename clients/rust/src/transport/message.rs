@@ -78,9 +78,11 @@ impl Request {
     }
 
     /// Sets the `Authorization` header, if there is one.
-    pub fn authorization(mut self, value: Option<HeaderValue>) -> Self {
-        self.headers.extend(value.map(|value| (header::AUTHORIZATION, value)));
-        self
+    pub fn authorization(self, value: Option<HeaderValue>) -> Self {
+        match value {
+            Some(value) => self.header(header::AUTHORIZATION, value),
+            None => self,
+        }
     }
 
     /// Sets the body.
