@@ -24,11 +24,6 @@ def group(shared_group):
     return shared_group
 
 
-@pytest.fixture
-def empty_node(tmp_path):
-    yield from single_node(tmp_path, {})
-
-
 @pytest.fixture(scope="session")
 def earth(tmp_path_factory):
     settings = {"NODE_WORLD_KIND": "earth", "TRIGGERS_WEBHOOKHOSTS": "127.0.0.1"}

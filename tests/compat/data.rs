@@ -62,6 +62,13 @@ fn open_cluster(release: &str, name: &str) {
     open_cluster_with(release, name, &Config::default());
 }
 
+/// With relaxed durability, a journal that seems corrupt is truncated instead of refused.
+fn open_cluster_with_relaxed_durability(release: &str, name: &str) {
+    let mut config = Config::default();
+    config.node.storage.durability = Durability::Interval(Duration::from_millis(50));
+    open_cluster_with(release, name, &config);
+}
+
 /// Opens a fixture of several nodes, whose settings start from `base`.
 ///
 /// Outbox entries and DHT records age in a day and the lost-and-found in a week, so the nodes need
@@ -93,6 +100,8 @@ async fn run_cluster(fixture: &Fixture, dir: &Path, base: &Config) {
         if let Some((x, y)) = recorded.position {
             config.node.position = Position { x, y };
         }
+        config.node.group.name.clone_from(&recorded.label);
+        config.node.zone.clone_from(&recorded.zone);
         if fixture.tokens.is_some() {
             config.security.network_key = Some(dir.join("secrets/network.key").into());
         }
@@ -195,15 +204,69 @@ fn longest_ids_of_28ebe2e5_open() {
     open_cluster("28ebe2e5", "long-ids");
 }
 
-/// With relaxed durability, a journal that seems corrupt is truncated instead of refused.
 #[test]
 fn longest_ids_of_28ebe2e5_open_with_relaxed_durability() {
-    let mut config = Config::default();
-    config.node.storage.durability = Durability::Interval(Duration::from_millis(50));
-    open_cluster_with("28ebe2e5", "long-ids", &config);
+    open_cluster_with_relaxed_durability("28ebe2e5", "long-ids");
 }
 
 #[tokio::test]
 async fn snapshot_of_28ebe2e5_restores() {
     restore_snapshot("28ebe2e5").await;
+}
+
+#[tokio::test]
+async fn standalone_node_of_e96d2aa9_opens() {
+    open_standalone("e96d2aa9").await;
+}
+
+#[test]
+fn group_of_e96d2aa9_opens_and_drains_its_outbox() {
+    open_cluster("e96d2aa9", "group");
+}
+
+#[test]
+fn two_groups_of_e96d2aa9_open_with_homes_and_lost_and_found() {
+    open_cluster("e96d2aa9", "two-groups");
+}
+
+#[test]
+fn intents_of_e96d2aa9_are_applied_if_committed_and_else_released() {
+    open_cluster("e96d2aa9", "intents");
+}
+
+#[test]
+fn secure_network_of_e96d2aa9_opens_with_its_tokens_and_revocation() {
+    open_cluster("e96d2aa9", "secure");
+}
+
+#[test]
+fn longest_ids_of_e96d2aa9_open() {
+    open_cluster("e96d2aa9", "long-ids");
+}
+
+#[test]
+fn triggers_of_e96d2aa9_open_with_fences_visits_events_and_shapes() {
+    open_cluster("e96d2aa9", "triggers");
+}
+
+#[test]
+fn balanced_groups_of_e96d2aa9_open_with_their_plan_labels_and_zones() {
+    open_cluster("e96d2aa9", "balanced");
+}
+
+/// e96d2aa9 itself refuses these directories: it takes the key of a long fence's local copy for
+/// corruption of the journal.
+#[test]
+fn longest_fence_of_e96d2aa9_opens() {
+    open_cluster("e96d2aa9", "long-fences");
+}
+
+#[test]
+fn longest_fence_of_e96d2aa9_opens_with_relaxed_durability() {
+    open_cluster_with_relaxed_durability("e96d2aa9", "long-fences");
+}
+
+#[tokio::test]
+async fn snapshot_of_e96d2aa9_restores() {
+    restore_snapshot("e96d2aa9").await;
 }

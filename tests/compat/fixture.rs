@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, process::Command};
 
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::{
@@ -34,6 +34,14 @@ pub struct Fixture {
     overlay_tier: BTreeMap<String, Value>,
     #[serde(default)]
     committed: Vec<CommittedTransaction>,
+    /// By path, the members that a response must have.
+    #[serde(default)]
+    responses: BTreeMap<String, Value>,
+    /// The waiting events of each trigger, ordered by subject and sequence.
+    #[serde(default)]
+    events: BTreeMap<String, Value>,
+    /// The members of the event that is due when its subject leaves its fence.
+    next_exit: Option<Value>,
     /// Of a secure network, whose key is in the archive's directory `secrets`.
     pub tokens: Option<Tokens>,
 }
@@ -62,6 +70,8 @@ pub struct RecordedNode {
     pub dir: String,
     pub super_peer: bool,
     pub position: Option<(f64, f64)>,
+    pub label: Option<String>,
+    pub zone: Option<String>,
     node_id: String,
     group: String,
 }
@@ -109,6 +119,38 @@ pub async fn list(http: &Http) -> Vec<String> {
     items.map(|item| item["id"].as_str().unwrap().to_owned()).collect()
 }
 
+/// Returns whether `found` is `recorded`, apart from members that a later release has added.
+fn includes(found: &Value, recorded: &Value) -> bool {
+    match (found, recorded) {
+        (Value::Object(_), Value::Object(members)) => {
+            members.iter().all(|(name, member)| includes(&found[name], member))
+        }
+        (Value::Array(found), Value::Array(recorded)) => {
+            found.len() == recorded.len() && found.iter().zip(recorded).all(|(a, b)| includes(a, b))
+        }
+        _ => found == recorded,
+    }
+}
+
+/// Waits until `read` includes `recorded`. After a start, fences and shapes load in the background.
+async fn wait_for_recorded(what: &str, recorded: &Value, read: impl AsyncFn() -> Value) {
+    let mut found = Value::Null;
+    let polled = eventually(what, 2 * CONVERGE_TIMEOUT, async || {
+        found = read().await;
+        includes(&found, recorded).then_some(())
+    });
+    let has_timed_out = tokio::time::timeout(CONVERGE_TIMEOUT, polled).await.is_err();
+    assert!(!has_timed_out, "{what}: {found} does not include {recorded}");
+}
+
+/// A trigger's events, ordered by subject and sequence. It takes no lease.
+async fn waiting_events(http: &Http, trigger: &str) -> Vec<Value> {
+    let page = get(http, &format!("/nomad/v1/triggers/{trigger}/events?leaseMs=0")).await.ok();
+    let mut events = page["events"].as_array().unwrap().clone();
+    events.sort_by_key(|it| (it["subject"].as_str().map(str::to_owned), it["sequence"].as_u64()));
+    events
+}
+
 impl RecordedObject {
     /// Reads the same parts of the object from a running node.
     pub async fn read_again(&self, http: &Http, id: &str) -> Self {
@@ -152,11 +194,37 @@ impl Fixture {
             self.assert_replays(http).await;
             self.assert_objects(http, &node.dir).await;
             self.assert_grants(http).await;
+            self.assert_responses(http).await;
         }
         let groups: Vec<_> = groups.into_values().collect();
         self.assert_listings(&groups).await;
         self.assert_lost_and_found(&groups).await;
+        self.assert_next_exit(&clients[0]).await;
         self.assert_writable(&clients[0]).await;
+    }
+
+    /// Triggers, their events, searches and the plan of balancing are as the release showed them.
+    async fn assert_responses(&self, http: &Http) {
+        for (path, recorded) in &self.responses {
+            wait_for_recorded(path, recorded, async || get(http, path).await.ok()).await;
+        }
+        for (trigger, recorded) in &self.events {
+            let read = async || Value::from(waiting_events(http, trigger).await);
+            wait_for_recorded(&format!("the events of {trigger}"), recorded, read).await;
+        }
+    }
+
+    /// A visit that began under the release ends with its next sequence number.
+    async fn assert_next_exit(&self, http: &Http) {
+        let Some(exit) = &self.next_exit else { return };
+        let path = format!("{}/position", resource_path(exit["subject"].as_str().unwrap()));
+        let call = http.call("PUT", &path).header("nomad-mode", "safe");
+        call.json(&json!({ "x": 0, "y": 0 })).send().await.expect(204);
+        let read = async || {
+            let events = waiting_events(http, exit["trigger"].as_str().unwrap()).await;
+            events.into_iter().filter(|it| it["subject"] == exit["subject"]).collect::<Value>()
+        };
+        wait_for_recorded("the next exit", &json!([exit]), read).await;
     }
 
     /// A repeat of a transaction that the release committed returns its first results.

@@ -37,6 +37,12 @@ SITES = ((2, 2), (8, 8), (2, 8))
 DISTANT_EXPIRY = "253402300799"
 # Tokens expire by the system's clock. This is within the 30 years of their authority.
 TOKEN_LIFETIME = "25years"
+# A few objects are enough for a plan, which is made and carried out at once.
+EAGER_BALANCING = {
+    "NETWORK_BALANCEOBJECTS": "10",
+    "NETWORK_BALANCEAFTER": "500ms",
+    "SPATIAL_SETTLEAFTER": "200ms",
+}
 # The headers that describe an object. data.rs compares the ones that are recorded.
 OBJECT_HEADERS = (
     "etag",
@@ -120,6 +126,14 @@ class Secrets:
     token: str
 
 
+@dataclass(frozen=True)
+class Profile:
+    """The label of a node's group, and the node's zone."""
+
+    label: str
+    zone: str
+
+
 class Node:
     """A process of the released binary."""
 
@@ -130,6 +144,7 @@ class Node:
         bootstrap: "Node | None" = None,
         position: tuple[float, float] | None = None,
         secrets: Secrets | None = None,
+        profile: Profile | None = None,
     ) -> None:
         """Starts a peer, or a dedicated super-peer if it has a position."""
         self.secrets = secrets
@@ -153,6 +168,10 @@ class Node:
             command += ["--type", "super-peer"]
         if secrets:
             env["SECURITY_NETWORKKEY"] = str(secrets.directory / "network.key")
+        if profile:
+            self.settings |= {"label": profile.label, "zone": profile.zone}
+            env |= {"NODE_GROUP_NAME": profile.label, "NODE_ZONE": profile.zone}
+            env |= EAGER_BALANCING
         if bootstrap:
             command += ["--bootstrap", bootstrap.running()["overlay"]]
         self.log = release.scratch / (data_dir.replace("/", "-") + ".log")
@@ -527,6 +546,199 @@ def record_long_ids(release: Release) -> None:
     archive(release, "long-ids", expected)
 
 
+def put_shape(node: Node, object_id: str, shape: Json) -> None:
+    headers = {"content-type": "application/geo+json"}
+    node.put(object_id, json.dumps(shape).encode(), headers)
+
+
+def square(x: float, y: float) -> Json:
+    """A square of size 2 around a point."""
+    corners = ((-1, -1), (1, -1), (1, 1), (-1, 1), (-1, -1))
+    ring = [[x + dx, y + dy] for dx, dy in corners]
+    return {"type": "Polygon", "coordinates": [ring]}
+
+
+def create_trigger(node: Node, name: str, rule: Json) -> None:
+    path = f"/nomad/v1/triggers/{name}"
+    node.send_json("PUT", path, rule)
+    wait_until(f"the trigger {name}", lambda: node.call("GET", path).json()["ready"])
+
+
+def drive(node: Node, subject: str, *track: tuple[float, float]) -> None:
+    for x, y in track:
+        node.send_json("PUT", object_path(subject) + "/position", {"x": x, "y": y})
+
+
+def await_events(node: Node, trigger: str, count: int) -> list[Json]:
+    """Waits until a trigger has this many events, and returns them without a lease."""
+    events: list[Json] = []
+
+    def has_all() -> bool:
+        path = f"/nomad/v1/triggers/{trigger}/events?leaseMs=0"
+        events[:] = node.call("GET", path).json()["events"]
+        return len(events) == count
+
+    wait_until(f"{count} events of {trigger}", has_all)
+    return sorted(events, key=lambda event: (event["subject"], event["sequence"]))
+
+
+def read_rules(node: Node) -> Json:
+    """Reads each trigger, without the members that hold a duration or a message."""
+    items = node.call("GET", "/nomad/v1/triggers").json()["items"]
+    return {
+        f"/nomad/v1/triggers/{item['name']}": {
+            member: value
+            for member, value in item.items()
+            if member not in ("lagMs", "invalidFences")
+        }
+        for item in items
+    }
+
+
+def read_hits(node: Node, *queries: str) -> Json:
+    """Reads the ids and sort keys that searches find."""
+    pages: Json = {}
+    for query in queries:
+        path = "/nomad/v1/" + quote(query, safe="?&=,:")
+        hits = [
+            {member: item[member] for member in ("id", "sortKey") if member in item}
+            for item in node.items(path)
+        ]
+        if not hits:
+            raise SystemExit(f"{query} finds nothing")
+        pages[path] = {"items": hits}
+    return pages
+
+
+def record_triggers(release: Release) -> None:
+    """Two groups with triggers, fences of each kind, visits and waiting events."""
+    with ExitStack() as stack:
+        both = west, east = start_groups(stack, release, "triggers", 2)
+        put_shape(west, "site:square", square(2, 2))
+        for name, radius, geometry in (
+            ("circle", 1, {"type": "Point", "coordinates": [8, 8]}),
+            ("corridor", 0.5, {"type": "LineString", "coordinates": [[6, 6], [9, 6]]}),
+        ):
+            shape = {"geometry": geometry, "properties": {"radius": radius}}
+            put_shape(east, f"site:{name}", {"type": "Feature", **shape})
+        west.put("site:broken", b"no shape")
+        prefixes = {"subjects": "van:", "fences": "site:"}
+        create_trigger(west, "visits", prefixes)
+        options = {"where": "load > 1", "kinds": ["enter", "dwell"], "dwellMs": 1}
+        options |= {"exitBuffer": 0.25, "retention": "30d"}
+        create_trigger(east, "stays", prefixes | options)
+        create_trigger(west, "deleted", prefixes)
+        west.call("DELETE", "/nomad/v1/triggers/deleted")
+
+        def put_van(node: Node, name: str, load: int, position: str) -> None:
+            value = json.dumps({"load": load}).encode()
+            node.put(f"van:{name}", value, {"nomad-position": position})
+
+        # This visit has no waiting event, so only its stored state gives the exit.
+        put_van(west, "parked", 0, "2,2")
+        ids = [event["id"] for event in await_events(west, "visits", 1)]
+        west.send_json("POST", "/nomad/v1/triggers/visits/acks", {"ids": ids})
+        put_van(west, "deleted", 0, "2,2")
+        west.call("DELETE", object_path("van:deleted"))
+        put_van(east, "loaded", 2, "8,8")
+        put_van(west, "transferred", 1, "2,2")
+        drive(west, "van:transferred", (4, 4), (7, 6))
+
+        def has_moved_east() -> bool:
+            home = west.get("van:transferred").headers.get("nomad-home")
+            return bool(home == east.status()["group"])
+
+        wait_until("the transfer", has_moved_east)
+        events = {
+            "visits": await_events(west, "visits", 6),
+            "stays": await_events(west, "stays", 2),
+        }
+        responses = read_rules(west) | read_hits(
+            west,
+            "intersects?x=2&y=2",
+            "intersects?bbox=7,6.25,8,7.5",
+            "within?bbox=0,0,10,10&where=load > 0",
+            "objects?scope=network&prefix=van:&orderBy=-load",
+        )
+        expected = read_and_stop(both, ["van:deleted"])
+    visit = {"trigger": "visits", "subject": "van:parked", "fence": "site:square"}
+    visit_exit = {**visit, "kind": "exit", "cause": "moved", "sequence": 2}
+    expected |= {"events": events, "responses": responses, "nextExit": visit_exit}
+    archive(release, "triggers", expected)
+
+
+def record_long_fences(release: Release) -> None:
+    """Two groups with a fence of the longest id, whose local copy has a longer key."""
+    with ExitStack() as stack:
+        both = west, _ = start_groups(stack, release, "long-fences", 2)
+        prefix = "fence:".rjust(22, "x")
+        put_shape(west, prefix.ljust(1_024, "x"), square(2, 2))
+        create_trigger(west, "visits", {"subjects": "van:", "fences": prefix})
+        # A journal that is cut at the long key loses these.
+        for number in range(20):
+            both[number % 2].put(f"later-{number}", b"after the long fence")
+        west.put("van:1", b"", {"nomad-position": "2,2"})
+        events = {"visits": await_events(west, "visits", 1)}
+        expected = {"events": events, "responses": read_rules(west)}
+        expected |= read_and_stop(both, [])
+    archive(release, "long-fences", expected)
+
+
+def record_balanced(release: Release) -> None:
+    """Two killed groups with labels and zones, whose objects a paused plan divides."""
+    with ExitStack() as stack:
+        nodes: list[Node] = []
+        for label in ("first", "second"):
+            for zone in "abc":
+                data_dir = f"balanced/node-{len(nodes)}"
+                bootstrap = nodes[0] if nodes else None
+                node = Node(release, data_dir, bootstrap, profile=Profile(label, zone))
+                nodes.append(stack.enter_context(ready(node)))
+        first, second = nodes[0], nodes[3]
+
+        def balance() -> Json:
+            return first.call("GET", "/nomad/v1/balance").json()
+
+        def is_settled(node: Node) -> bool:
+            status = node.status()
+            return bool(status["survivesZoneLoss"] and not status.get("change"))
+
+        wait_until("three zones", lambda: all(map(is_settled, nodes)))
+        wait_until("two groups", lambda: balance()["state"] == "below-floor")
+        # While balancing is off, the objects without a position stay in the first group.
+        first.send_json("PUT", "/nomad/v1/balance", {"mode": "off"})
+        for number in range(20):
+            first.put(f"crowd-{number}", b"ada", {"nomad-position": f"1,{number / 10}"})
+            first.put(f"item-{number}", b"a sword")
+        first.send_json("PUT", "/nomad/v1/balance", {"mode": "all"})
+
+        def is_even() -> bool:
+            report = balance()
+            loads = [group["load"] for group in report["groups"] if group["load"]]
+            counts = [load["objects"] for load in loads if not load["misplaced"]]
+            return bool(report["state"] == "even" and sum(counts) == 40)
+
+        wait_until("even groups", is_even)
+        first.send_json("PUT", "/nomad/v1/balance", {"paused": True})
+        plans = [
+            {member: group[member] for member in ("name", "label", "plan")}
+            for group in balance()["groups"]
+        ]
+        responses = {
+            "/nomad/v1/balance": {"mode": "all", "paused": True, "groups": plans},
+            "/nomad/v1/status": {"survivesZoneLoss": True},
+        }
+        await_publication(nodes)
+        expected = {
+            "nodes": [describe(node) for node in nodes],
+            "objects": read_objects(first, second),
+            "absent": [],
+            "lost": [],
+            "responses": responses,
+        }
+    archive(release, "balanced", expected)
+
+
 def record_secure(release: Release) -> None:
     """Two groups in mode `enforced`, with their network key, tokens and a revocation."""
     directory = release.scratch / "secure/secrets"
@@ -633,6 +845,12 @@ def record_interfaces(release: Release, commit: str) -> None:
     with ready(Node(release, "interfaces")) as node:
         write_json(out / "openapi.json", node.call("GET", "/nomad/openapi.json").json())
         node.put("item", b"so that the request metrics have samples")
+        if release.has("trigger"):
+            create_trigger(node, "visits", {"subjects": "van:", "fences": "site:"})
+            wait_until(
+                "the trigger's metrics",
+                lambda: b"\nnomad_trigger_ready{" in node.call("GET", "/metrics").body,
+            )
         metrics = metric_lines(node.call("GET", "/metrics").body.decode())
         (out / "metrics.txt").write_text("\n".join(metrics) + "\n", encoding="utf-8")
 
@@ -676,6 +894,10 @@ def main() -> None:
             record_intents(release)
             record_long_ids(release)
             record_secure(release)
+        if release.has("trigger"):
+            record_triggers(release)
+            record_long_fences(release)
+            record_balanced(release)
         shutil.rmtree(target, ignore_errors=True)
         shutil.copytree(release.out, target)
     print(f"recorded {target.relative_to(REPOSITORY)}")

@@ -27,7 +27,7 @@ mod support;
 use std::path::{Path, PathBuf};
 
 /// The released commits, oldest first.
-const RELEASES: [&str; 3] = ["af6396f", "d81b4b0", "28ebe2e5"];
+const RELEASES: [&str; 4] = ["af6396f", "d81b4b0", "28ebe2e5", "e96d2aa9"];
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))

@@ -1,9 +1,11 @@
 //! Metric names, types and label names.
 
+use serde_json::json;
+
 use crate::{
     contract::{Contract, assert_contains_releases},
     read,
-    support::node::Node,
+    support::{RESPONSE_TIMEOUT, eventually, node::Node},
 };
 
 /// Reduces a sample to its name and label names, as `generate.py` does.
@@ -31,7 +33,14 @@ fn parse(line: &str) -> Contract {
 async fn released_metrics_have_their_types_and_labels() {
     let node = Node::builder().started().await;
     node.assert_serves().await;
-    let exposition = node.http().get("/metrics").await.page(200).text();
+    let http = node.http();
+    let rule = json!({ "subjects": "van:", "fences": "site:" });
+    http.put("/nomad/v1/triggers/visits", &rule).await.expect(201);
+    let exposition = eventually("the trigger's metrics", RESPONSE_TIMEOUT, async || {
+        let exposition = http.get("/metrics").await.page(200).text();
+        exposition.contains("\nnomad_trigger_ready{").then_some(exposition)
+    })
+    .await;
     let current = exposition.lines().flat_map(|line| match line {
         _ if line.starts_with("# TYPE ") => parse(line),
         _ if line.starts_with('#') => Contract::new(),

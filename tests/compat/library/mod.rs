@@ -4,5 +4,6 @@
 
 mod af6396f;
 mod d81b4b0;
+mod e96d2aa9;
 #[path = "28ebe2e5/mod.rs"]
 mod r28ebe2e5;
