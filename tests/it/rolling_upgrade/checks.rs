@@ -22,7 +22,7 @@ use crate::{
 
 const CONCURRENCY: usize = 8;
 const LISTING: &str = "/nomad/v1/objects?scope=network&prefix=object:";
-const QUERY: &str = "/nomad/v1/within?bbox=0,0,10,10&partial=refuse";
+const QUERY: &str = "/nomad/v1/within?bbox=0,0,10,10&prefix=object:&partial=refuse";
 
 /// Waits until both groups have all their members, and no node has an intent left.
 pub async fn wait_until_at_rest(network: &Network) {

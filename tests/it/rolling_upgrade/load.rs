@@ -12,7 +12,7 @@ use serde_json::json;
 use tokio::time::{Interval, MissedTickBehavior};
 
 use super::{
-    GROUPS, MEMBERS,
+    GROUPS, MEMBERS, NODES,
     model::{Accounts, CELL_X, Model, Object, State},
 };
 use crate::{
@@ -25,7 +25,6 @@ use crate::{
     },
 };
 
-const NODES: usize = GROUPS * MEMBERS;
 const SAFE_WRITERS: usize = 4;
 const PAYERS: usize = 2;
 /// The least time between a client's requests, which leaves the processor to other tests.
@@ -121,13 +120,19 @@ impl Load {
         *self.counts.borrow_mut().entry(event).or_default() += 1;
     }
 
-    fn client(&self, node: usize) -> Option<Http> {
+    pub fn client(&self, node: usize) -> Option<Http> {
         self.clients.borrow()[node].clone()
     }
 
-    /// Waits for a client's next turn. Returns false once the load ends.
-    async fn next_turn(&self, turns: &mut Interval) -> bool {
+    /// The times at which a client sends its requests.
+    pub fn turns() -> Interval {
+        let mut turns = tokio::time::interval(PERIOD);
         turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        turns
+    }
+
+    /// Waits for a client's next turn. Returns false once the load ends.
+    pub async fn next_turn(&self, turns: &mut Interval) -> bool {
         turns.tick().await;
         !self.is_ending.get()
     }
@@ -136,7 +141,7 @@ impl Load {
     /// ordered. The others are safe, and use any node.
     async fn run_writer(&self, number: usize, mut rng: SmallRng) -> Vec<Object> {
         let mode = if number < NODES { Mode::Fast } else { Mode::Safe };
-        let (mut objects, mut turns) = (Vec::<Object>::new(), tokio::time::interval(PERIOD));
+        let (mut objects, mut turns) = (Vec::<Object>::new(), Self::turns());
         while self.next_turn(&mut turns).await {
             let node = if mode == Mode::Fast { number } else { rng.random_range(0..NODES) };
             let Some(http) = self.client(node) else { continue };
@@ -173,7 +178,7 @@ impl Load {
     ) -> bool {
         let mut call = request(http, write, &object.id, next.as_ref());
         if (object.mode, write) == (Mode::Safe, Write::Update) {
-            // The new release has a record for resends, which the old one must not receive.
+            // A resend leaves a record that both releases must read.
             let key = format!("{:032x}", rand::random::<u128>() | 1);
             call = call.header("nomad-request-id", key).header("nomad-resend", "1");
         }
@@ -211,7 +216,7 @@ impl Load {
             put_with_retry(&http, id, "0", "safe", ("if-none-match", "*")).await.expect(201);
         }
         let mut accounts = Accounts { ids, payments: 0 };
-        let mut turns = tokio::time::interval(PERIOD);
+        let mut turns = Self::turns();
         while self.next_turn(&mut turns).await {
             self.pay(&mut accounts, &mut rng).await;
         }

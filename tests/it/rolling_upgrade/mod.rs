@@ -4,24 +4,29 @@
 //! `tests/compat/build-release` builds.
 
 mod checks;
+mod features;
+mod fleet;
 mod load;
 mod model;
+mod requests;
 
 use std::path::{Path, PathBuf};
 
-use self::load::Load;
+use self::{fleet::Fleet, load::Load, requests::attempt};
 use crate::{
     network_fixture::{Network, table},
     support::{
         cluster::{CONVERGE_TIMEOUT, Cluster, Role},
+        http::Http,
         node::current_binary,
         report, saturate_processor, seed,
     },
 };
-use nomad_core::model::wire::{ENCODING, WIRE_VERSION};
+use nomad_core::model::wire::WIRE_VERSION;
 
 const GROUPS: usize = 2;
 const MEMBERS: usize = 3;
+const NODES: usize = GROUPS * MEMBERS;
 
 fn previous_release() -> Option<PathBuf> {
     let Some(path) = std::env::var_os("NOMAD_PREVIOUS_RELEASE") else {
@@ -32,10 +37,20 @@ fn previous_release() -> Option<PathBuf> {
     Some(found.unwrap_or_else(|error| panic!("NOMAD_PREVIOUS_RELEASE={path:?}: {error}")))
 }
 
-/// Objects follow their positions at once, so that transfers are under way when a node stops.
+/// Objects follow their positions and each plan at once, so that transfers are under way when a
+/// node stops.
 async fn start_network(binary: &Path) -> Network {
-    let cluster = Cluster::new().binary(binary).env("SPATIAL_SETTLEAFTER", "200ms");
+    let cluster = Cluster::new()
+        .binary(binary)
+        .env("SPATIAL_SETTLEAFTER", "200ms")
+        .env("NODE_GROUP_PINNED", false)
+        .env("NETWORK_BALANCEOBJECTS", 10)
+        .env("NETWORK_BALANCEAFTER", "300ms");
     Network::start_in(cluster, &[MEMBERS; GROUPS], MEMBERS).await
+}
+
+async fn wire_version(http: &Http) -> u64 {
+    table(http).await["wireVersion"].as_u64().unwrap()
 }
 
 /// Replaces a node as `docs/operation/maintenance.md` says. It misses some writes meanwhile, and gets a zone.
@@ -45,11 +60,7 @@ async fn upgrade_node(cluster: &mut Cluster, load: &Load, number: usize) {
     load.wait_for_writes(cluster).await;
 
     cluster.reconfigure(number, |builder| {
-        let builder =
-            builder.binary(current_binary()).env("NODE_ZONE", format!("z{}", number % MEMBERS));
-        // These would move objects at once, if an upgrade turned balancing on.
-        let builder = builder.env("NODE_GROUP_PINNED", false).env("NETWORK_BALANCE", "all");
-        builder.env("NETWORK_BALANCEOBJECTS", 1).env("NETWORK_BALANCEAFTER", "100ms")
+        builder.binary(current_binary()).env("NODE_ZONE", format!("z{}", number % MEMBERS))
     });
     cluster.start([number]).await;
     let http = cluster.node(number).http();
@@ -58,53 +69,59 @@ async fn upgrade_node(cluster: &mut Cluster, load: &Load, number: usize) {
     load.set_client(number, Some(http));
 }
 
+/// Node `number` gets the requests that change a trigger and the mode of balancing.
+async fn assert_everything_works(network: &Network, load: &Load, fleet: &Fleet, number: usize) {
+    let http = network.cluster.node(number).http();
+    tokio::join!(
+        load.wait_for_every_operation(&network.cluster),
+        fleet.assert_works(&network.cluster, &http),
+        features::assert_searches_work(network),
+        features::assert_balancing_works(network, &http),
+    );
+}
+
 /// The root group goes first, so that a new root also serves a group that is wholly old.
-async fn upgrade_network(network: &mut Network, load: &Load) {
+async fn upgrade_network(network: &mut Network, load: &Load, fleet: &Fleet, previous_version: u64) {
     load.wait_for_every_operation(&network.cluster).await;
     for group in network.root_first::<GROUPS>().await {
         for number in network.groups[group].nodes.clone() {
-            let version = &table(&network.http(group)).await["wireVersion"];
-            assert!(version.is_null() || *version == ENCODING, "{version} before the last upgrade");
+            let version = wire_version(&network.http(group)).await;
+            assert_eq!(version, previous_version, "before the last upgrade");
             upgrade_node(&mut network.cluster, load, number).await;
-            load.wait_for_every_operation(&network.cluster).await;
+            assert_everything_works(network, load, fleet, number).await;
         }
     }
+    for number in 0..NODES {
+        let http = network.cluster.node(number).http();
+        let is_recorded =
+            async || (wire_version(&http).await == u64::from(WIRE_VERSION)).then_some(());
+        let what = "the table has the new version";
+        network.cluster.eventually(what, CONVERGE_TIMEOUT, is_recorded).await;
+    }
+    assert_everything_works(network, load, fleet, 0).await;
 }
 
-async fn assert_previous_release_is_refused(cluster: &mut Cluster, previous: &Path) {
-    for number in cluster.running() {
-        let http = cluster.node(number).http();
-        let is_recorded =
-            async || (table(&http).await["wireVersion"] == WIRE_VERSION).then_some(());
-        cluster.eventually("the table has the new version", CONVERGE_TIMEOUT, is_recorded).await;
-    }
+async fn assert_previous_release_is_refused(cluster: &Cluster, previous: &Path) {
     let old = cluster.builder(Role::Peer).binary(previous).listening().await;
     let is_refused = async || old.output().text().contains("upgrade that node").then_some(());
     cluster.eventually("the old node learns why it is refused", CONVERGE_TIMEOUT, is_refused).await;
 }
 
-async fn assert_zones_apply_and_balancing_is_off(cluster: &Cluster) {
+async fn assert_zones_apply(cluster: &Cluster) {
     let http = cluster.node(0).http();
     let has_zones = async || {
         let groups = table(&http).await["groups"].as_array()?.clone();
         groups
             .iter()
             .all(|it| it["criticalZones"].as_array().is_some_and(Vec::is_empty))
-            .then_some(groups)
+            .then_some(())
     };
-    for group in
-        cluster.eventually("all groups have their zones", CONVERGE_TIMEOUT, has_zones).await
-    {
-        assert_eq!(
-            (&group["plan"]["site"], group["plan"]["share"].as_f64()),
-            (&group["site"], Some(1.0))
-        );
-    }
-    assert_eq!(http.get("/nomad/v1/balance").await.ok()["state"], "off");
+    cluster.eventually("all groups have their zones", CONVERGE_TIMEOUT, has_zones).await;
 }
 
-/// Goal: every kind of write succeeds in each mix of the two releases, and afterwards nothing that
-/// was acknowledged is lost, nothing deleted is back, and queries are complete.
+/// Goal: every kind of write, triggers, filters and balancing work in each mix of the two releases
+/// and with the new wire version. Afterwards nothing that was acknowledged is lost, nothing deleted
+/// is back, queries are complete, and each crossing of a fence has had its event.
 #[tokio::test]
 async fn long_network_of_the_previous_release_upgrades_node_by_node_under_load() {
     if crate::support::skip_long() {
@@ -113,27 +130,29 @@ async fn long_network_of_the_previous_release_upgrades_node_by_node_under_load()
     let Some(previous) = previous_release() else { return };
     let _processor = saturate_processor().await;
     let mut network = start_network(&previous).await;
+    features::create_crowd(&network.http(0)).await;
+    features::wait_until_crowd_is_spread(&network).await;
+    let fleet = Fleet::create(&network.http(0)).await;
+    let previous_version = wire_version(&network.http(0)).await;
 
+    let seed = seed();
     let load = Load::new(&network.cluster);
-    let model = load.run_during(seed(), upgrade_network(&mut network, &load)).await;
+    let upgrade = upgrade_network(&mut network, &load, &fleet, previous_version);
+    let (model, ()) = tokio::join!(load.run_during(seed, upgrade), fleet.run_during(&load, seed));
     report(&load.summary());
 
     checks::wait_until_at_rest(&network).await;
     checks::assert_serves(&network, &model).await;
+    fleet.assert_events_match_moves(&network.http(0)).await;
     network.cluster.assert_one_history();
-    assert_previous_release_is_refused(&mut network.cluster, &previous).await;
-    assert_zones_apply_and_balancing_is_off(&network.cluster).await;
+    assert_zones_apply(&network.cluster).await;
+    if previous_version < u64::from(WIRE_VERSION) {
+        assert_previous_release_is_refused(&network.cluster, &previous).await;
+    }
 }
 
-/// Requests that need messages which the previous release lacks.
-const SEARCHES: [&str; 3] = [
-    "/nomad/v1/intersects?x=1&y=1",
-    "/nomad/v1/nearby?x=1&y=1&limit=1&where=true",
-    "/nomad/v1/objects?orderBy=a",
-];
-
 #[tokio::test]
-async fn long_adoption_report_searches_and_triggers_are_refused_until_all_nodes_are_upgraded() {
+async fn long_lost_group_is_adopted_with_a_report_during_the_upgrade() {
     if crate::support::skip_long() {
         return;
     }
@@ -145,43 +164,23 @@ async fn long_adoption_report_searches_and_triggers_are_refused_until_all_nodes_
     network.kill(lost);
     let path = format!("/nomad/v1/groups/{}", network.name(lost));
     let members = network.groups[root].nodes.clone();
-    let trigger = serde_json::json!({ "subjects": "van:", "fences": "site:" });
     let cluster = &mut network.cluster;
 
-    for number in members.clone() {
-        cluster.stop(number).await;
-        cluster.reconfigure(number, |builder| builder.binary(current_binary()));
-        cluster.start([number]).await;
-        cluster.wait_for_group(members.clone(), CONVERGE_TIMEOUT).await;
-        if number != members.start {
-            continue;
-        }
-        let http = cluster.node(number).http();
-        let adopt = async || {
-            (http.call("POST", &format!("{path}/adopt")).send().await.status == 200).then_some(())
-        };
-        cluster.eventually("the group is declared lost", CONVERGE_TIMEOUT, adopt).await;
-        let is_refused = async || {
-            let response = http.get(&format!("{path}/adoption")).await;
-            assert_ne!(response.status, 200, "{}", response.text());
-            (response.status == 503 && response.text().contains("finish the upgrade")).then_some(())
-        };
-        cluster.eventually("a refusal with the reason", CONVERGE_TIMEOUT, is_refused).await;
-        let refused = http.put("/nomad/v1/triggers/visits", &trigger).await;
-        assert!(refused.problem(503, "UNAVAILABLE").contains("finish the upgrade"));
-        for search in SEARCHES {
-            assert!(
-                http.get(search).await.problem(503, "UNAVAILABLE").contains("finish the upgrade"),
-                "{search}"
-            );
-        }
-    }
+    cluster.stop(members.start).await;
+    cluster.reconfigure(members.start, |builder| builder.binary(current_binary()));
+    cluster.start([members.start]).await;
+    cluster.wait_for_group(members.clone(), CONVERGE_TIMEOUT).await;
     let http = cluster.node(members.start).http();
-    let report = async || (http.get(&format!("{path}/adoption")).await.status == 200).then_some(());
-    cluster.eventually("the report", CONVERGE_TIMEOUT, report).await;
-    for search in SEARCHES {
-        let is_served = async || (http.get(search).await.status == 200).then_some(());
-        cluster.eventually(search, CONVERGE_TIMEOUT, is_served).await;
+    let adopt = async || {
+        (http.call("POST", &format!("{path}/adopt")).send().await.status == 200).then_some(())
+    };
+    cluster.eventually("the group is declared lost", CONVERGE_TIMEOUT, adopt).await;
+    for number in members {
+        let http = cluster.node(number).http();
+        let has_report = async || {
+            let response = attempt(http.call("GET", &format!("{path}/adoption"))).await?;
+            (response.status == 200).then_some(())
+        };
+        cluster.eventually("the report", CONVERGE_TIMEOUT, has_report).await;
     }
-    http.put("/nomad/v1/triggers/visits", &trigger).await.expect(201);
 }

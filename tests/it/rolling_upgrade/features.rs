@@ -1,0 +1,90 @@
+//! Filters, shapes and balancing, which must work in each mix of the two releases.
+
+use serde_json::{Value, json};
+
+use super::{GROUPS, fleet::FENCE, model::CELL_X, requests::result_of};
+use crate::{
+    network::RETRY_TIMEOUT,
+    network_fixture::{Network, table},
+    support::{http::Http, objects::resource_path},
+};
+
+const BALANCE: &str = "/nomad/v1/balance";
+const CROWD: usize = 24;
+/// With values of this size, the crowd outweighs all objects of the load.
+const PADDING_BYTES: usize = 32 << 10;
+
+/// Searches with the ids that they find.
+const SEARCHES: [(&str, &[&str]); 4] = [
+    ("within?bbox=0,0,10,10&where=rank%3C2", &["crowd:0", "crowd:1"]),
+    ("nearby?x=0&y=0&limit=1&where=rank%3E6", &["crowd:7"]),
+    ("objects?scope=network&prefix=crowd:&orderBy=-rank&limit=2", &["crowd:23", "crowd:22"]),
+    ("intersects?x=0.5&y=2", &[FENCE]),
+];
+
+/// Fills the first group's cell, so that the groups are even only with balancing.
+/// The crowd is near the site, since `spatial.margin` lets a distant object stay in either group.
+pub async fn create_crowd(http: &Http) {
+    for rank in 0..CROWD {
+        let value = json!({ "rank": rank, "padding": "x".repeat(PADDING_BYTES) });
+        let position = format!("{},{}", CELL_X[0], 4.5 + rank as f64 / CROWD as f64);
+        let path = resource_path(&format!("crowd:{rank}"));
+        let put = || http.call("PUT", &path).header("nomad-position", &position).json(&value);
+        assert!(result_of(put).await.status < 300);
+    }
+}
+
+pub async fn assert_searches_work(network: &Network) {
+    let cluster = &network.cluster;
+    for number in cluster.running() {
+        let http = cluster.node(number).http();
+        for (search, ids) in SEARCHES {
+            let finds = async || {
+                let page =
+                    result_of(|| http.call("GET", &format!("/nomad/v1/{search}"))).await.ok();
+                let found = page["items"].as_array().unwrap().iter().map(|item| &item["id"]);
+                (page["complete"] != false && found.eq(ids)).then_some(())
+            };
+            let what = format!("{search} finds {ids:?} at node {number}");
+            cluster.eventually(&what, RETRY_TIMEOUT, finds).await;
+        }
+    }
+}
+
+/// Asserts that the plan is still in force, and that a new one is made and carried out after
+/// balancing was turned off through `http`.
+pub async fn assert_balancing_works(network: &Network, http: &Http) {
+    let balance = result_of(|| http.call("GET", BALANCE)).await.ok();
+    assert_ne!(balance["state"], "upgrading", "{balance}");
+    assert_eq!(balance["mode"], "positions", "{balance}");
+    let table = table(http).await;
+    let is_planned = |it: &Value| it["plan"]["share"] != 1.0 || it["plan"]["site"] != it["site"];
+    assert!(table["groups"].as_array().unwrap().iter().any(is_planned), "{table}");
+
+    set_mode(http, "off").await;
+    wait_for_crowd(network, "the crowd is back in its cell", |counts| counts == [CROWD, 0]).await;
+    set_mode(http, "positions").await;
+    wait_until_crowd_is_spread(network).await;
+}
+
+pub async fn wait_until_crowd_is_spread(network: &Network) {
+    wait_for_crowd(network, "the crowd is spread", |counts| counts.iter().all(|it| *it > 1)).await;
+}
+
+async fn set_mode(http: &Http, mode: &str) {
+    result_of(|| http.call("PUT", BALANCE).json(&json!({ "mode": mode }))).await.ok();
+}
+
+/// Waits until the numbers of the crowd's objects in the groups are as wanted.
+async fn wait_for_crowd(network: &Network, what: &str, is_wanted: fn([usize; GROUPS]) -> bool) {
+    let clients: [Http; GROUPS] = std::array::from_fn(|group| network.http(group));
+    let has_counts = async || {
+        let mut counts = [0; GROUPS];
+        for (count, http) in counts.iter_mut().zip(&clients) {
+            let page = result_of(|| http.call("GET", "/nomad/v1/objects?prefix=crowd:")).await.ok();
+            *count = page["items"].as_array().unwrap().len();
+        }
+        is_wanted(counts).then_some(())
+    };
+    network.cluster.eventually(what, RETRY_TIMEOUT, has_counts).await;
+}
