@@ -12,7 +12,7 @@ import subprocess
 import pytest
 
 import nomad_store as nomad
-from nodes import BINARY, PATIENCE_S, eventually, free_port, single_node
+from nodes import BINARY, PATIENCE_S, eventually, free_port, run_nomad, single_node
 from nomad_store import _transport
 from relay import Relay
 
@@ -126,6 +126,21 @@ def test_routing_to_an_address_ends_when_another_network_takes_it(
     responses = driver.parallel(requests=puts)
     assert stored(other, driver.prefix) == set()
     assert stored(own, driver.prefix) == names, responses
+
+
+def test_client_with_a_token_fails_over_within_a_secure_network(driver, secure, secrets, tmp_path):
+    grant = ["--grant", "admin", "--network-key", secrets / "network.key"]
+    (tmp_path / "token").write_text(run_nomad("token", "create", "test", *grant))
+    credentials = {"caFile": str(secrets / "ca.crt"), "tokenFile": str(tmp_path / "token")}
+    tunnel = Relay(secure.port)
+    try:
+        driver.connect(tunnel.address, **credentials)
+        driver.put(id=driver.id("a"), value="before")
+    finally:
+        tunnel.stop()
+    assert driver.get(id=driver.id("a"))["value"] == "before"
+    driver.watch(ids=[driver.id("a")])
+    driver.next_event("snapshotEnd")
 
 
 def test_python_client_learns_no_address_from_another_network(
