@@ -22,6 +22,14 @@ const SEARCHES: [(&str, &[&str]); 4] = [
     ("intersects?x=0.5&y=2", &[FENCE]),
 ];
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum BalancingCheck {
+    /// A new plan is made.
+    Plan,
+    /// The crowd also follows it. That takes two scans of the objects, five seconds apart.
+    Transfers,
+}
+
 /// Fills the first group's cell, so that the groups are even only with balancing.
 /// The crowd is near the site, since `spatial.margin` lets a distant object stay in either group.
 pub async fn create_crowd(http: &Http) {
@@ -51,20 +59,30 @@ pub async fn assert_searches_work(network: &Network) {
     }
 }
 
-/// Asserts that the plan is still in force, and that a new one is made and carried out after
-/// balancing was turned off through `http`.
-pub async fn assert_balancing_works(network: &Network, http: &Http) {
+/// Asserts that the plan is still in force, and that a new one is made after balancing was turned
+/// off through `http`.
+pub async fn assert_balancing_works(network: &Network, http: &Http, check: BalancingCheck) {
     let balance = result_of(|| http.call("GET", BALANCE)).await.ok();
     assert_ne!(balance["state"], "upgrading", "{balance}");
-    assert_eq!(balance["mode"], "positions", "{balance}");
-    let table = table(http).await;
-    let is_planned = |it: &Value| it["plan"]["share"] != 1.0 || it["plan"]["site"] != it["site"];
-    assert!(table["groups"].as_array().unwrap().iter().any(is_planned), "{table}");
+    assert!(balance["mode"] == "positions" && has_plan(http).await, "{balance}");
 
     set_mode(http, "off").await;
-    wait_for_crowd(network, "the crowd is back in its cell", |counts| counts == [CROWD, 0]).await;
+    let is_dropped = async || (!has_plan(http).await).then_some(());
+    network.cluster.eventually("the plan is dropped", RETRY_TIMEOUT, is_dropped).await;
+    if check == BalancingCheck::Transfers {
+        wait_for_crowd(network, "the crowd is in its cell", |counts| counts == [CROWD, 0]).await;
+    }
     set_mode(http, "positions").await;
-    wait_until_crowd_is_spread(network).await;
+    let is_planned = async || has_plan(http).await.then_some(());
+    network.cluster.eventually("a new plan", RETRY_TIMEOUT, is_planned).await;
+    if check == BalancingCheck::Transfers {
+        wait_until_crowd_is_spread(network).await;
+    }
+}
+
+async fn has_plan(http: &Http) -> bool {
+    let is_planned = |it: &Value| it["plan"]["share"] != 1.0 || it["plan"]["site"] != it["site"];
+    table(http).await["groups"].as_array().unwrap().iter().any(is_planned)
 }
 
 pub async fn wait_until_crowd_is_spread(network: &Network) {

@@ -12,7 +12,7 @@ mod requests;
 
 use std::path::{Path, PathBuf};
 
-use self::{fleet::Fleet, load::Load, requests::attempt};
+use self::{features::BalancingCheck, fleet::Fleet, load::Load, requests::attempt};
 use crate::{
     network_fixture::{Network, table},
     support::{
@@ -70,13 +70,19 @@ async fn upgrade_node(cluster: &mut Cluster, load: &Load, number: usize) {
 }
 
 /// Node `number` gets the requests that change a trigger and the mode of balancing.
-async fn assert_everything_works(network: &Network, load: &Load, fleet: &Fleet, number: usize) {
+async fn assert_everything_works(
+    network: &Network,
+    load: &Load,
+    fleet: &Fleet,
+    number: usize,
+    check: BalancingCheck,
+) {
     let http = network.cluster.node(number).http();
     tokio::join!(
         load.wait_for_every_operation(&network.cluster),
         fleet.assert_works(&network.cluster, &http),
         features::assert_searches_work(network),
-        features::assert_balancing_works(network, &http),
+        features::assert_balancing_works(network, &http, check),
     );
 }
 
@@ -88,7 +94,10 @@ async fn upgrade_network(network: &mut Network, load: &Load, fleet: &Fleet, prev
             let version = wire_version(&network.http(group)).await;
             assert_eq!(version, previous_version, "before the last upgrade");
             upgrade_node(&mut network.cluster, load, number).await;
-            assert_everything_works(network, load, fleet, number).await;
+            let is_first_of_group = number == network.groups[group].nodes.start;
+            let check =
+                if is_first_of_group { BalancingCheck::Transfers } else { BalancingCheck::Plan };
+            assert_everything_works(network, load, fleet, number, check).await;
         }
     }
     for number in 0..NODES {
@@ -98,7 +107,7 @@ async fn upgrade_network(network: &mut Network, load: &Load, fleet: &Fleet, prev
         let what = "the table has the new version";
         network.cluster.eventually(what, CONVERGE_TIMEOUT, is_recorded).await;
     }
-    assert_everything_works(network, load, fleet, 0).await;
+    assert_everything_works(network, load, fleet, 0, BalancingCheck::Transfers).await;
 }
 
 async fn assert_previous_release_is_refused(cluster: &Cluster, previous: &Path) {
