@@ -3,10 +3,15 @@
 #
 #   deploy/build-image.sh
 #   docker compose -f deploy/docker-compose.scale.yml up -d                    one group
-#   docker compose -f deploy/docker-compose.scale.yml up -d --scale node=8     three groups
+#   echo NOMAD_NODES=8 > deploy/.env                                           the nodes beside `entry`
+#   docker compose -f deploy/docker-compose.scale.yml up -d                    three groups
 #   docker compose -f deploy/docker-compose.scale.yml exec entry nomad balance
+#   docker compose -f deploy/docker-compose.scale.yml down                     stops them and retains their data
+#   docker compose -f deploy/docker-compose.scale.yml down -v                  deletes their data too
 #
-# Before you scale down, run `nomad leave` in each container that is to go.
+# `up -d --scale node=8` works too, but the next `up` without the flag stops six nodes. Their objects are then
+# unavailable until you scale up again. Before you scale down for good, run `nomad leave` in the containers
+# with the highest data directories: see "Scaling with Compose" in docs/operation/deployment.md.
 # These nodes are open, so the ports are published only on 127.0.0.1.
 
 name: nomad-scale
@@ -20,17 +25,28 @@ x-node: &node
   read_only: true
   cap_drop: [ALL]
   security_opt: [no-new-privileges]
-  environment:
+  environment: &environment
     NODE_MAXPEERS: "3"
     NETWORK_BALANCE: all
     BOOTSTRAP_DNS: entry,node
-  # A volume without a name, so that each container has its own.
-  volumes: [/var/lib/nomad]
 
 services:
   entry:
     <<: *node
     ports: ["127.0.0.1:8080:8080", "127.0.0.1:6735:6735"]
+    volumes: ["entry:/var/lib/nomad"]
   node:
     <<: *node
-    deploy: {replicas: 2}
+    deploy:
+      replicas: ${NOMAD_NODES:-2}
+    # Compose has no named volume for each replica. So they share one, and each locks the first free
+    # nomad-data/node-N in it.
+    volumes: ["nodes:/var/lib/nomad"]
+    working_dir: /var/lib/nomad
+    environment:
+      <<: *environment
+      NODE_DATADIR: ""
+
+volumes:
+  entry:
+  nodes:
