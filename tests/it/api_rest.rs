@@ -14,8 +14,8 @@ static NODE: SharedNode = SharedNode::new();
 
 /// The object of the documented curl examples.
 const EXAMPLE: &str =
-    r#"{"id":"item:99","creationTime":1700000000,"ttl":1800000000,"value":"eyJ4IjoxfQ=="}"#;
-const EXAMPLE_TTL: i64 = 1_800_000_000;
+    r#"{"id":"item:99","creationTime":1700000000,"ttl":2000000000,"value":"eyJ4IjoxfQ=="}"#;
+const EXAMPLE_TTL: i64 = 2_000_000_000;
 
 async fn put(http: &Http, id: &str, value: &str) -> HttpResponse {
     http.post("/nomad/storage/put", &json!({ "id": id, "value": base64(value) })).await
@@ -318,11 +318,6 @@ async fn documented_curl_examples_work() {
             return nomad_doubles::skip_test("curl is missing: apt-get install curl");
         };
         let output: Value = serde_json::from_str(&output).unwrap();
-        if unix_now() >= EXAMPLE_TTL {
-            // The example's expiry is in January 2027; after that the put is refused.
-            crate::support::assert_mentions(output["detail"].as_str().unwrap(), "1800000000");
-            continue;
-        }
         assert_eq!(output, json!({ "result": true }));
         let object: Value = serde_json::from_str(&curl(&[&get]).await.unwrap()).unwrap();
         assert_eq!(object["id"], "item:99");
