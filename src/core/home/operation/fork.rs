@@ -167,7 +167,10 @@ impl HomeOp {
         }
         let (id, group) = (self.id.clone(), home.group.clone());
         let request = if remote == RivalState::Live {
-            let mut version_vector = GroupVersionVector::default();
+            let mut version_vector = match &self.kind {
+                HomeOpKind::TransferOut(transfer) => transfer.local_lineage.clone(),
+                _ => GroupVersionVector::default(),
+            };
             version_vector.observe(&cx.options.group, value.version().unwrap_or_default());
             // Marked as from a lost group, so that the remote value wins regardless of its version.
             let salvaged = SalvagedValue {

@@ -16,7 +16,7 @@ use crate::{
     },
     model::time::UnixMs,
     model::wire::Feature,
-    register::{RegisterOp, RegisterOutcome, Value},
+    register::{GroupVersionVector, RegisterOp, RegisterOutcome, Value},
 };
 
 /// Number of refusals by the target after which a transfer is abandoned.
@@ -35,6 +35,8 @@ pub(in crate::home) struct Transfer {
     pub(super) is_target_reachable: bool,
     /// The local claim and value at the time of the probe.
     pub(super) local_copy: Option<Box<(HomeClaim, Value)>>,
+    /// The writes of other groups that this value includes.
+    pub(super) local_lineage: GroupVersionVector,
     /// Set for a fork check instead of a transfer: another group's claim, which may or may not be
     /// that of a home (home rule 18).
     pub(super) rival: Option<HomeClaim>,
@@ -264,6 +266,7 @@ impl HomeOp {
                     );
                 }
                 if !transfer.is_target_reachable {
+                    transfer.local_lineage = version_vector;
                     transfer.local_copy = Some(Box::new((claim, value)));
                     let query = GroupRequest::QueryOwnership {
                         id: self.id.clone(),
