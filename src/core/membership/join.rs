@@ -390,7 +390,7 @@ impl Membership {
     }
 
     pub(super) fn has_ended(&self, group: &str) -> bool {
-        self.is_gone(group) || self.ended.iter().any(|(ended, _)| ended == group)
+        self.is_gone(group) || self.ended.iter().any(|ended| ended.name == group)
     }
 
     fn expire_avoided(&mut self) {
@@ -403,7 +403,7 @@ impl Membership {
         self.expire_avoided();
         let now = self.clock.now();
         let avoid = self.avoid.iter().filter(|(_, avoided)| now < avoided.until);
-        let ended = self.ended.iter().map(|(ended, _)| ended);
+        let ended = self.ended.iter().map(|ended| &ended.name);
         let advertised = self.known_adverts.iter().map(|advert| &advert.group);
         let ended = ended.chain(advertised.filter(|group| self.is_gone(group)));
         avoid.map(|(group, _)| group).chain(ended).chain(self.banned_groups()).cloned().collect()

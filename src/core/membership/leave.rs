@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use super::{
-    ActiveTime, AdminError, AdminResult, AskResult, Membership, MembershipEffect,
+    ActiveTime, AdminError, AdminResult, AskResult, EndedGroup, Membership, MembershipEffect,
     MembershipRefusal, MembershipRequest, MembershipResponse, MembershipStage, PendingRequest,
-    RequestId, group_switch::SwitchGoal, join::JoinTarget,
+    RequestId, group_switch::SwitchGoal, join::JoinTarget, member::Dissolved,
 };
 use crate::{
     group::{
@@ -192,7 +192,9 @@ impl Membership {
         }
         match response {
             Ok(MembershipResponse::NoMember { .. }) => self.on_removed(),
-            Ok(MembershipResponse::Dissolved { into }) => self.on_missed_dissolution(into),
+            Ok(MembershipResponse::Dissolved { into }) => {
+                self.on_missed_dissolution(Dissolved { into, may_have_forced: true })
+            }
             _ => {}
         }
     }
@@ -272,7 +274,8 @@ impl Membership {
     /// Leaves a group whose table is dissolved.
     pub(super) fn run_dissolved(&mut self, table: &GroupTable) {
         let into = table.dissolved.as_ref().and_then(|end| end.into.clone());
-        self.remember_end(table.name.clone(), into.clone());
+        let (name, may_have_forced) = (table.name.clone(), table.forced > 0);
+        self.remember_end(EndedGroup { name, into: into.clone(), may_have_forced });
         let announced =
             self.member_state().and_then(|member_state| member_state.successor_advert.clone());
         let advert = self.lead.as_ref().and_then(|lead| lead.into.clone()).or(announced);

@@ -4,10 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    ActiveTime, AdminError, AskResult, ENDED_MAX, HealthReport, Membership, MembershipEffect,
-    MembershipReport, MembershipRequest, MembershipResponse, MembershipStage, PendingRequest,
-    SearchGoal, group_switch::SwitchGoal, leader::joint_change::JointChange,
-    lease::UnreachableSince, leave::PendingLeave, voters::zoned_voter_count,
+    ActiveTime, AdminError, AskResult, ENDED_MAX, EndedGroup, HealthReport, Membership,
+    MembershipEffect, MembershipRefusal, MembershipReport, MembershipRequest, MembershipResponse,
+    MembershipStage, PendingRequest, SearchGoal, group_switch::SwitchGoal,
+    leader::joint_change::JointChange, lease::UnreachableSince, leave::PendingLeave,
+    voters::zoned_voter_count,
 };
 use crate::{
     group::{
@@ -60,6 +61,8 @@ pub(super) struct MemberState {
     /// member.
     void: BTreeSet<(NodeId, u64)>,
     follower_verdicts: FollowerVerdicts,
+    /// Members that have said that they are no longer in this group.
+    departed: BTreeSet<NodeId>,
     /// The group to join after a dissolution, as named by the super-peer.
     pub successor_advert: Option<GroupAdvert>,
     pub leaving: Option<PendingLeave>,
@@ -80,8 +83,9 @@ struct FollowerVerdicts {
 }
 
 #[derive(Debug)]
-struct Dissolved {
-    into: Option<String>,
+pub(super) struct Dissolved {
+    pub into: Option<String>,
+    pub may_have_forced: bool,
 }
 
 /// Progress of this node's rescan for a joint epoch.
@@ -199,7 +203,8 @@ impl Membership {
         let is_lost = network.is_some_and(|network| network.lost_at(&table.name).is_some());
         if table.dissolved.is_none() && has_ended && !self.has_majority() {
             // The others have left; the dissolution may never reach this node's log.
-            return self.on_missed_dissolution(table.draining_into.clone());
+            let into = table.draining_into.clone();
+            return self.on_missed_dissolution(Dissolved { into, may_have_forced: true });
         }
         if is_lost {
             self.on_declared_lost(table.name.clone());
@@ -259,20 +264,20 @@ impl Membership {
     /// Leaves the group once enough members have denied this node's membership.
     fn on_denied(&mut self) {
         match self.member_state_mut().and_then(|it| it.follower_verdicts.dissolution.take()) {
-            Some(Dissolved { into }) => self.on_missed_dissolution(into),
+            Some(dissolved) => self.on_missed_dissolution(dissolved),
             None => self.on_removed(),
         }
     }
 
     /// Leaves a group whose end this node's log does not show. Its replicas are salvaged.
-    pub(super) fn on_missed_dissolution(&mut self, into: Option<String>) {
-        let group = self.hard_state.group.clone().unwrap_or_default();
-        self.remember_end(group, into.clone());
+    pub(super) fn on_missed_dissolution(&mut self, Dissolved { into, may_have_forced }: Dissolved) {
+        let name = self.hard_state.group.clone().unwrap_or_default();
+        self.remember_end(EndedGroup { name, into: into.clone(), may_have_forced });
         let is_current =
             self.member_state().is_some_and(MemberState::knows_table) && self.has_lease();
         self.hard_state.record_departure(match is_current {
             true => DepartureCause::Dissolved(self.wall),
-            false => DepartureCause::MissedDissolution,
+            false => DepartureCause::MissedDissolution { may_have_forced },
         });
         let goal = self.complete_leave().unwrap_or(SwitchGoal::Discover(into));
         self.switch_group(goal);
@@ -346,12 +351,19 @@ impl Membership {
         let grace_us = self.config.quorum_loss_grace_us;
         let Some(member_state) = self.member_state_mut() else { return false };
         let (present, until) = (member_state.has_majority, member_state.majority_at.plus(grace_us));
+        let departed = member_state.departed.len();
         if grace_us == 0 || present || !self.clock.is_due(until) {
             return false;
         }
         let group = self.hard_state.group.clone().unwrap_or_default();
         self.record_given_up(&group);
-        self.hard_state.record_departure(DepartureCause::Abandoned);
+        // Members that have restarted do not remember the dissolution.
+        let has_majority_left =
+            self.table().is_some_and(|table| 2 * departed > table.entries.len());
+        self.hard_state.record_departure(match has_majority_left {
+            true => DepartureCause::MissedDissolution { may_have_forced: true },
+            false => DepartureCause::Abandoned,
+        });
         self.report(MembershipReport::GaveUp { group });
         let goal =
             self.end_leaving(&Err(AdminError::Unknown)).unwrap_or(SwitchGoal::Discover(None));
@@ -554,29 +566,38 @@ impl Membership {
     ) {
         let leader = self.log.leader;
         let Some(epoch) = self.table().map(|table| table.epoch()) else { return };
-        match response {
-            Ok(MembershipResponse::NoMember { epoch: theirs }) if theirs >= epoch => {
-                if self.record_verdict(to, true) {
-                    self.on_denied();
-                }
-                return;
+        let may_have_forced = !matches!(response, Ok(MembershipResponse::DissolvedUnforced { .. }));
+        let Some(member_state) = self.member_state_mut() else { return };
+        match &response {
+            Ok(MembershipResponse::Refused(MembershipRefusal::OtherGroup)) => {
+                member_state.departed.insert(to);
             }
-            Ok(MembershipResponse::Dissolved { into }) => {
-                if let Some(member_state) = self.member_state_mut() {
-                    member_state.follower_verdicts.dissolution = Some(Dissolved { into });
-                }
-                if self.record_verdict(to, true) {
-                    self.on_denied();
-                }
-                return;
+            Ok(_) => _ = member_state.departed.remove(&to),
+            Err(_) => {}
+        }
+        let dissolution = &mut member_state.follower_verdicts.dissolution;
+        let denies = match &response {
+            Ok(MembershipResponse::NoMember { epoch: theirs }) if *theirs >= epoch => Some(true),
+            Ok(
+                MembershipResponse::Dissolved { into }
+                | MembershipResponse::DissolvedUnforced { into },
+            ) => {
+                // One member that has seen the whole history suffices.
+                let may_have_forced =
+                    may_have_forced && dissolution.as_ref().is_none_or(|it| it.may_have_forced);
+                *dissolution = Some(Dissolved { into: into.clone(), may_have_forced });
+                Some(true)
             }
-            Ok(MembershipResponse::Refused(_)) | Err(_) if leader != Some(to) => {
-                if self.record_verdict(to, false) {
-                    self.on_denied();
-                }
-                return;
+            _ if leader == Some(to) => None,
+            Ok(MembershipResponse::Refused(_)) | Err(_) => Some(false),
+            // That member has missed the dissolution too.
+            Ok(_) => dissolution.as_ref().map(|_| false),
+        };
+        if let Some(denies) = denies {
+            if self.record_verdict(to, denies) {
+                self.on_denied();
             }
-            _ => {}
+            return;
         }
         if let Some(member_state) = self.member_state_mut() {
             member_state.follower_verdicts = FollowerVerdicts::default();
@@ -711,12 +732,15 @@ impl Membership {
     }
 
     /// Remembers a group's dissolution, to inform members that missed it.
-    pub(super) fn remember_end(&mut self, group: String, into: Option<String>) {
-        if self.ended.iter().any(|(ended, _)| *ended == group) {
+    pub(super) fn remember_end(&mut self, group: EndedGroup) {
+        if self.ended.iter().any(|ended| ended.name == group.name) {
             return;
         }
-        self.report(MembershipReport::Dissolved { group: group.clone(), into: into.clone() });
-        self.ended.push_back((group, into));
+        self.report(MembershipReport::Dissolved {
+            group: group.name.clone(),
+            into: group.into.clone(),
+        });
+        self.ended.push_back(group);
         if self.ended.len() > ENDED_MAX {
             self.ended.pop_front();
         }

@@ -161,6 +161,8 @@ pub enum MembershipResponse {
     Admitted(Box<GroupCredentials>),
     /// To `Confirm`: like `Bound`, from a joining node that has a profile. Since wire version 9.
     BoundWithProfile(MemberProfile),
+    /// To `Health`: like `Dissolved`, about a group that has never forced a change. Since wire version 10.
+    DissolvedUnforced { into: Option<String> },
 }
 
 /// Reason for refusing a request.

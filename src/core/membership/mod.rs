@@ -99,6 +99,14 @@ pub struct MemberLiveness {
 
 /// Number of dissolved groups remembered, to inform members that missed the dissolution.
 const ENDED_MAX: usize = 8;
+
+/// A group that was dissolved.
+#[derive(Debug)]
+struct EndedGroup {
+    name: String,
+    into: Option<String>,
+    may_have_forced: bool,
+}
 /// Maximum number of temporarily avoided groups.
 const AVOID_MAX: usize = 64;
 
@@ -135,7 +143,7 @@ pub struct Membership {
     groupless_since: ActiveTime,
     /// Time of the next join progress report.
     report_wait_at: ActiveTime,
-    ended: VecDeque<(String, Option<String>)>,
+    ended: VecDeque<EndedGroup>,
     /// This node's copy of the network table.
     network: Option<Arc<NetworkTable>>,
     /// The table floor that the network protocol has asked of a group.

@@ -49,7 +49,15 @@ impl Membership {
             MembershipRequest::Invite { super_peer, group, address } => {
                 self.handle_invite(from, super_peer, group, address)
             }
-            MembershipRequest::Health(health) => self.handle_health(from, health),
+            MembershipRequest::Health(health) => {
+                let group = health.group.clone();
+                match self.handle_health(from, health) {
+                    MembershipResponse::Dissolved { into } if self.may_deny_force(from, &group) => {
+                        MembershipResponse::DissolvedUnforced { into }
+                    }
+                    response => response,
+                }
+            }
             MembershipRequest::Rescanned { group, incarnation, epoch } => {
                 self.check_leader_and_member(from, &group, incarnation).unwrap_or_else(|| {
                     self.record_contact(from);
@@ -117,11 +125,17 @@ impl Membership {
         }
     }
 
+    /// Returns whether a dissolved group has never forced a change, and `to` can be told so (rule 28).
+    fn may_deny_force(&self, to: NodeId, group: &str) -> bool {
+        self.negotiated(to).is_some_and(|it| it.supports(Feature::Exclusions))
+            && self.ended.iter().any(|ended| ended.name == group && !ended.may_have_forced)
+    }
+
     /// Builds the response for a group that this node is not a member of.
     fn other_group_response(&self, group: &str) -> MembershipResponse {
-        let ended = self.ended.iter().find(|(ended, _)| ended == group);
+        let ended = self.ended.iter().find(|ended| ended.name == group);
         match ended {
-            Some((_, into)) => MembershipResponse::Dissolved { into: into.clone() },
+            Some(ended) => MembershipResponse::Dissolved { into: ended.into.clone() },
             None => MembershipResponse::Refused(MembershipRefusal::OtherGroup),
         }
     }

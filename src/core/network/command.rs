@@ -376,8 +376,10 @@ impl<'a> TableDraft<'a> {
         if !entry.slots.is_empty() || self.header.root == *from {
             return Err(NetworkError::Busy);
         }
+        // Its former members must know whether it has forced a change (rule 28).
+        let info = entry.info.clone().filter(|info| info.forced > 0);
         self.cancel_handovers_to(from);
-        self.insert(from, EntryState::Ended);
+        self.groups.insert(from.clone(), GroupEntry::new(EntryState::Ended, info));
         Ok(())
     }
 

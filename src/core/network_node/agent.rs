@@ -95,7 +95,10 @@ impl Step<'_> {
             entry.filter(|entry| entry.state == EntryState::Active && !entry.is_draining());
         self.run_scan(agent, Lane::Cleanup, cleanup.map(|_| Goal::cleanup(table, self.own())));
         let meeting = self.meet_other_networks(agent, table);
-        let is_free = |entry: &GroupEntry| entry.slots.is_empty() && table.root() != self.own();
+        let is_free = |entry: &GroupEntry| {
+            let lists_forces = entry.info.as_ref().is_none_or(|it| it.forced >= facts.info.forced);
+            entry.slots.is_empty() && table.root() != self.own() && lists_forces
+        };
         let end = (facts.is_drained && entry.is_none_or(is_free)).then_some(NetworkCommand::End);
         let command = (self.renewal(agent, table))
             .or(end)

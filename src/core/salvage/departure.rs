@@ -20,8 +20,8 @@ pub enum DepartureCause {
     Removed,
     /// The group was dissolved at this time, while the node took part in it.
     Dissolved(UnixSecs),
-    /// The group was dissolved while the node was away.
-    MissedDissolution,
+    /// The group was dissolved, or most of its members have left it, while the node was away.
+    MissedDissolution { may_have_forced: bool },
     /// The node has stopped waiting for its group's majority, or the group was declared lost.
     Abandoned,
 }

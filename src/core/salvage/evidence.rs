@@ -2,7 +2,7 @@
 
 use crate::{
     group::exclusion::Exclusion,
-    model::{object::Version, time::UnixMs},
+    model::{object::Version, time::UnixMs, wire::Feature},
     network::table::NetworkTable,
     register::Value,
 };
@@ -33,8 +33,14 @@ pub enum GroupState {
     Live(Exclusion),
     /// It is listed and does not respond, is about to be listed, or the table cannot be confirmed.
     Unreachable,
+    /// It is live, but cannot name its forced changes. The table counts them.
+    Undisclosed {
+        may_have_forced: bool,
+    },
     /// It has transferred its objects to other groups.
-    Ended,
+    Ended {
+        may_have_forced: bool,
+    },
     Lost,
     /// It is in no network with this node, and does not respond.
     Unlisted,
@@ -66,16 +72,25 @@ impl GroupState {
 
     fn if_gone(table: &NetworkTable, group: &str) -> Option<Self> {
         let lost = table.lost_at(group).map(|_| Self::Lost);
-        lost.or(table.has_ended(group).then_some(Self::Ended))
+        // A root of an older release retains no count.
+        let may_have_forced = has_forced(table, group) || !table.supports(Feature::Exclusions);
+        lost.or(table.has_ended(group).then_some(Self::Ended { may_have_forced }))
     }
 
     /// Returns the state from a confirmed table (network rule 7), and from the group's response if
     /// it has given one.
     pub fn from_confirmed(table: &NetworkTable, group: &str, response: Option<Exclusion>) -> Self {
         Self::if_gone(table, group).unwrap_or(match (table.is_live(group), response) {
+            (true, Some(Exclusion::Unknown)) => {
+                Self::Undisclosed { may_have_forced: has_forced(table, group) }
+            }
             (true, Some(exclusion)) => Self::Live(exclusion),
             (true, None) | (false, Some(_)) => Self::Unreachable,
             (false, None) => Self::Unlisted,
         })
     }
+}
+
+fn has_forced(table: &NetworkTable, group: &str) -> bool {
+    table.entry(group).and_then(|entry| entry.info.as_ref()).is_some_and(|info| info.forced > 0)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{
     Commit, CopyStatus, Decision, DepartureCause, Evidence, FormerCopy, GroupState, Lineage,
-    Origin, PATIENCE_US, Witness, decide,
+    Origin, PATIENCE_US, Witness, WitnessKind, decide,
 };
 use crate::{
     group::{
@@ -91,7 +91,7 @@ impl FormerMembership {
         read: impl Fn(&ObjectId) -> Result<Register, E>,
     ) -> Result<Vec<OutboxItem>, E> {
         let Register { accepted, value, history, .. } = register;
-        let mut items = self.commit_items(register, read)?;
+        let mut items = self.commit_items(id, register, read)?;
         // The transfer of a sealed object may not have completed.
         let is_home = history.ownership().is_none_or(|ownership| {
             ownership.is_home(value) || matches!(ownership.phase, OwnershipPhase::Sealed { .. })
@@ -125,7 +125,9 @@ impl FormerMembership {
         let mut version_vector = GroupVersionVector::default();
         if stored.is_empty() && self.was_forced(&key) {
             version_vector.observe_lost_member(&self.group, version);
-        } else if (has_continued || status == CopyStatus::Redundant) && !has_directory {
+        } else if (has_continued || matches!(status, CopyStatus::Lagging | CopyStatus::Redundant))
+            && !has_directory
+        {
             version_vector.observe_removed_member(version);
         }
         if stored.is_empty() && !has_continued {
@@ -142,7 +144,7 @@ impl FormerMembership {
                 return CopyStatus::First;
             }
             DepartureCause::Dissolved(_) => return CopyStatus::Dissolved,
-            DepartureCause::MissedDissolution => &self.configuration.participants(),
+            DepartureCause::MissedDissolution { .. } => &self.configuration.participants(),
             DepartureCause::Abandoned => &self.earlier_members,
         };
         let (mut has_any, mut has_majority) = (false, true);
@@ -155,6 +157,11 @@ impl FormerMembership {
             has_majority &= 2 * ahead > replicas.len();
         }
         match (has_majority, has_any) {
+            (true, _)
+                if self.cause == (DepartureCause::MissedDissolution { may_have_forced: false }) =>
+            {
+                CopyStatus::Lagging
+            }
             (true, _) => CopyStatus::Redundant,
             (false, true) => CopyStatus::Later,
             (false, false) => CopyStatus::First,
@@ -236,19 +243,27 @@ impl FormerMembership {
         }
     }
 
-    /// Returns the entries for the new values of the transaction that has locked a register, if this node's
-    /// replica of its primary has the commit.
+    /// Returns the entries for the new values of the transaction that has locked a register: all of them if this
+    /// node's replica of the primary has the commit, and otherwise that of this register, if it is a secondary.
     fn commit_items<E>(
         &self,
+        id: &ObjectId,
         locked: &Register,
         read: impl Fn(&ObjectId) -> Result<Register, E>,
     ) -> Result<Vec<OutboxItem>, E> {
-        let Some(intent) = locked.history.intent() else { return Ok(Vec::new()) };
-        let transaction = &intent.transaction;
+        let Some(own) = locked.history.intent() else { return Ok(Vec::new()) };
+        let transaction = &own.transaction;
         let primary = read(&transaction.primary)?;
         let intent = primary.history.intent().filter(|intent| intent.transaction == *transaction);
         let Some(secondaries) = intent.and_then(|intent| intent.committed.clone()) else {
-            return Ok(Vec::new());
+            if *id == transaction.primary || own.next.is_none() {
+                return Ok(Vec::new());
+            }
+            let (lock, kind) = (transaction.lock, WitnessKind::Primary);
+            let commit =
+                Commit { witnesses: vec![Witness { id: transaction.primary.clone(), lock, kind }] };
+            let (value, stored) = (own.applied_to(&locked.value), locked.history.version_vector());
+            return Ok(Vec::from_iter(self.item(id, &value, stored, Some(&commit))));
         };
         let mut registers = vec![(transaction.primary.clone(), transaction.lock, primary)];
         let (mut commit, mut is_applied) = (Commit::default(), false);
@@ -257,12 +272,13 @@ impl FormerMembership {
             // The issuer of a lock number is a member of the object's home.
             let is_foreign = self.configuration.is_federated()
                 && self.configuration.participants().iter().all(|node| node.tag() != lock.node);
-            let witness = Witness { id: id.clone(), lock, is_foreign };
+            let kind = if is_foreign { WitnessKind::Foreign } else { WitnessKind::Local };
+            let witness = Witness { id: id.clone(), lock, kind };
             is_applied |= witness.confirms(&register.value);
             commit.witnesses.push(witness);
             registers.push((id, lock, register));
         }
-        commit.witnesses.sort_by_key(|witness| !witness.is_foreign);
+        commit.witnesses.sort_by_key(|witness| witness.kind);
         // A secondary that has its new value is a witness already.
         commit.witnesses.truncate(if is_applied { 0 } else { Commit::WITNESSES_MAX });
         let items = registers.iter().filter_map(|(id, lock, Register { value, history, .. })| {

@@ -14,7 +14,7 @@ pub use self::{
     departure::{Departure, DepartureCause},
     evidence::{Evidence, GroupState, HomeValue},
     former::{FormerMembership, OutboxItem},
-    origin::{Commit, Origin, QueuedCopy, Witness},
+    origin::{Commit, Origin, QueuedCopy, Witness, WitnessKind},
 };
 use crate::{
     group::{exclusion::Exclusion, table::Configuration},
@@ -39,6 +39,8 @@ pub enum CopyStatus {
     First,
     /// A minority of the replicas has brought it, so it may have been deleted since.
     Later,
+    /// A majority of the replicas has brought it, from a group that has never forced a change.
+    Lagging,
     /// A majority of the replicas has brought it.
     Redundant,
     /// The group has continued without this node, perhaps by a forced change.
@@ -93,23 +95,60 @@ pub enum Fact {
 
 /// Decides the fate of a copy. The table in rule 28 lists the cases.
 pub fn decide(copy: FormerCopy<'_>, evidence: &Evidence) -> Decision {
+    let decision = decide_value(copy, evidence);
+    let Some(commit) = copy.commit else { return decision };
+    match decision {
+        // Unless a change was forced, the members that have the commit have the lock too.
+        Decision::Merge(lineage) if commit.is_pending() && lineage != Lineage::Excluded => {
+            Decision::Discard
+        }
+        Decision::Merge(lineage) if commit.needs_witness(lineage) => {
+            let rolled_back = Decision::Report(ConflictCause::RolledBack);
+            let if_older =
+                if lineage == Lineage::Excluded { rolled_back } else { Decision::Discard };
+            match evidence.is_commit_witnessed {
+                None => Decision::Need(Fact::Witnesses),
+                Some(true) => decision,
+                Some(false) => compare(copy, evidence, if_older, rolled_back),
+            }
+        }
+        _ => decision,
+    }
+}
+
+/// Decides as if the copy belonged to no transaction that may have been rolled back.
+fn decide_value(copy: FormerCopy<'_>, evidence: &Evidence) -> Decision {
     match copy.status {
         CopyStatus::HandedOff => return Decision::Discard,
         CopyStatus::Dissolved => return Decision::Merge(Lineage::Confirmed),
         CopyStatus::RemovedWrite => return merge_if_present(copy, evidence, Lineage::Confirmed),
-        CopyStatus::First | CopyStatus::Later | CopyStatus::Redundant | CopyStatus::Removed => {}
+        _ => {}
     }
     let Some(group) = &evidence.group else { return Decision::Need(Fact::Group) };
-    let decision = match (group, copy.status) {
+    // The merge of an older copy replaces nothing, but reports a conflict.
+    let doubt = |if_older| compare(copy, evidence, if_older, report(copy, evidence));
+    match (group, copy.status) {
         (GroupState::Unreachable, _) => Decision::Wait,
-        (GroupState::Live(Exclusion::Pending), _) => compare(copy, evidence, Decision::Wait),
-        (GroupState::Live(Exclusion::Complete { forced }), _) => {
-            decide_for_live_group(copy, evidence, forced)
+        (GroupState::Live(Exclusion::Pending), _) => {
+            compare(copy, evidence, Decision::Wait, Decision::Wait)
         }
-        (GroupState::Live(Exclusion::Unknown) | GroupState::Ended, _)
+        (GroupState::Live(Exclusion::Complete { forced }), _) => {
+            decide_after_removal(copy, evidence, forced)
+        }
+        (GroupState::Ended { may_have_forced: false }, _) => {
+            decide_after_removal(copy, evidence, &[])
+        }
+        (GroupState::Undisclosed { may_have_forced: false }, _) => doubt(Decision::Discard),
+        (
+            GroupState::Live(Exclusion::Unknown)
+            | GroupState::Undisclosed { .. }
+            | GroupState::Ended { .. },
+            _,
+        )
         | (GroupState::Unlisted, CopyStatus::Redundant)
-        | (_, CopyStatus::Removed) => compare(copy, evidence, report(copy, evidence)),
+        | (_, CopyStatus::Removed) => doubt(Decision::Merge(Lineage::Excluded)),
         (GroupState::Lost, _) => Decision::Merge(Lineage::Lost),
+        (GroupState::Unlisted, CopyStatus::Lagging) => doubt(Decision::Merge(Lineage::Unconfirmed)),
         (GroupState::Unlisted, CopyStatus::Later) => {
             match merge_if_present(copy, evidence, Lineage::Unconfirmed) {
                 Decision::Report(_) => report(copy, evidence),
@@ -117,29 +156,21 @@ pub fn decide(copy: FormerCopy<'_>, evidence: &Evidence) -> Decision {
             }
         }
         (GroupState::Unlisted, _) => Decision::Merge(Lineage::Unconfirmed),
-    };
-    match (decision, copy.commit) {
-        (Decision::Merge(lineage), Some(commit)) if commit.needs_witness(lineage) => {
-            match evidence.is_commit_witnessed {
-                None => Decision::Need(Fact::Witnesses),
-                Some(true) => decision,
-                Some(false) => compare(copy, evidence, Decision::Report(ConflictCause::RolledBack)),
-            }
-        }
-        _ => decision,
     }
 }
 
-/// Decides for a group that has removed the node, and has named the forced changes that excluded it.
-fn decide_for_live_group(
+/// Decides for a group whose forced changes without the node are known.
+fn decide_after_removal(
     copy: FormerCopy<'_>,
     evidence: &Evidence,
     forced: &[Configuration],
 ) -> Decision {
     let Some(change) = forced.iter().rfind(|change| is_forced(copy.id, change)) else {
-        return match (copy.commit, evidence.home) {
-            (None, _) | (_, Some(HomeValue::Absent)) => Decision::Discard,
-            _ => compare(copy, evidence, Decision::Report(ConflictCause::RolledBack)),
+        let has_commit = copy.commit.is_some_and(|commit| !commit.is_pending());
+        let rolled_back = Decision::Report(ConflictCause::RolledBack);
+        return match has_commit && evidence.home != Some(HomeValue::Absent) {
+            true => compare(copy, evidence, Decision::Discard, rolled_back),
+            false => Decision::Discard,
         };
     };
     let has_survivor = change.old.as_ref().is_some_and(|old| {
@@ -164,15 +195,23 @@ fn merge_if_present(copy: FormerCopy<'_>, evidence: &Evidence, lineage: Lineage)
     }
 }
 
-/// Decides for a copy that must not change its home: `if_newer` applies unless the home has as much.
-fn compare(copy: FormerCopy<'_>, evidence: &Evidence, if_newer: Decision) -> Decision {
+/// Decides for a copy that must not change its home, by whether it is older or newer than the home's
+/// value. Any object is newer than none.
+fn compare(
+    copy: FormerCopy<'_>,
+    evidence: &Evidence,
+    if_older: Decision,
+    if_newer: Decision,
+) -> Decision {
+    let (version, is_live) = (copy.value.version(), copy.value.live(evidence.now).is_some());
     match evidence.home {
         None => Decision::Need(Fact::Home),
-        Some(HomeValue::Present(found)) if Some(found) >= copy.value.version() => Decision::Discard,
-        Some(HomeValue::Absent) if copy.value.live(evidence.now).is_none() => Decision::Discard,
         // The home has no value that the copy could replace.
         Some(HomeValue::Unrecoverable) => Decision::Merge(Lineage::Excluded),
-        Some(HomeValue::Present(_) | HomeValue::Absent) => if_newer,
+        Some(HomeValue::Present(found)) if version > Some(found) => if_newer,
+        Some(HomeValue::Present(found)) if version < Some(found) && is_live => if_older,
+        Some(HomeValue::Absent) if is_live => if_newer,
+        Some(HomeValue::Present(_) | HomeValue::Absent) => Decision::Discard,
     }
 }
 

@@ -11,13 +11,17 @@ use crate::{
     register::{GroupVersionVector, Value},
 };
 
-/// The first word of a witness's mark.
-const FOREIGN_WITNESS: &str = "foreign";
-const LOCAL_WITNESS: &str = "local";
+/// The kinds of witness, by their names in a mark.
+const WITNESS_NAMES: [(WitnessKind, &str); 3] = [
+    (WitnessKind::Foreign, "foreign"),
+    (WitnessKind::Local, "local"),
+    (WitnessKind::Primary, "primary"),
+];
 /// The statuses that are stored, by their names in a mark.
-const STATUS_NAMES: [(CopyStatus, &str); 4] = [
+const STATUS_NAMES: [(CopyStatus, &str); 5] = [
     (CopyStatus::First, "first"),
     (CopyStatus::Later, "later"),
+    (CopyStatus::Lagging, "lagging"),
     (CopyStatus::Redundant, "redundant"),
     (CopyStatus::Removed, "removed"),
 ];
@@ -47,24 +51,33 @@ pub struct QueuedCopy {
     pub commit: Option<Commit>,
 }
 
-/// The other objects of a transaction whose commit a former member has (transaction rule 14).
+/// The other objects of a transaction of which a former member has a new value (transaction rule 14).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Commit {
     /// At most [`Commit::WITNESSES_MAX`], those of other groups first.
     pub witnesses: Vec<Witness>,
 }
 
-/// A secondary of a transaction. If its version is its lock number, the transaction has committed.
+/// Another object of a transaction. If its version is its lock number, the transaction has committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Witness {
     pub id: ObjectId,
     pub lock: Version,
-    /// Whether another group has locked it.
-    pub is_foreign: bool,
+    pub kind: WitnessKind,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum WitnessKind {
+    /// A secondary that another group has locked.
+    Foreign,
+    /// A secondary of the former group.
+    Local,
+    /// The primary. The node has only a secondary's lock, and not the commit.
+    Primary,
 }
 
 impl Witness {
-    /// Returns whether the secondary's value shows that the transaction has committed.
+    /// Returns whether the witness's value shows that the transaction has committed.
     pub fn confirms(&self, value: &Value) -> bool {
         value.version() == Some(self.lock)
     }
@@ -77,23 +90,30 @@ impl Commit {
     /// Returns whether a part of the transaction may have been rolled back: by another group, or by the
     /// members that a forced change has left.
     pub(super) fn needs_witness(&self, lineage: Lineage) -> bool {
-        self.witnesses.iter().any(|it| it.is_foreign || lineage == Lineage::Excluded)
+        let matters =
+            |it: &Witness| it.kind == WitnessKind::Foreign || lineage == Lineage::Excluded;
+        self.witnesses.iter().any(matters)
+    }
+
+    /// Returns whether the node does not know if the transaction has reached its commit.
+    pub(super) fn is_pending(&self) -> bool {
+        self.witnesses.iter().any(|it| it.kind == WitnessKind::Primary)
     }
 
     pub(super) fn mark(&self, group: &str, version_vector: &mut GroupVersionVector) {
-        for Witness { id, lock, is_foreign } in &self.witnesses {
-            let kind = if *is_foreign { FOREIGN_WITNESS } else { LOCAL_WITNESS };
-            version_vector.add_mark(group, &format!("{kind} {id}"), *lock);
+        for Witness { id, lock, kind } in &self.witnesses {
+            if let Some((_, name)) = WITNESS_NAMES.iter().find(|(it, _)| it == kind) {
+                version_vector.add_mark(group, &format!("{name} {id}"), *lock);
+            }
         }
     }
 
     fn find(group: &str, version_vector: &GroupVersionVector) -> Self {
         let marks = version_vector.marks().filter(|mark| mark.group == group);
         let witnesses = marks.filter_map(|mark| {
-            let (kind, id) = mark.text.split_once(' ')?;
-            let is_foreign = kind == FOREIGN_WITNESS;
-            let id = ObjectId::parse(id).ok().filter(|_| is_foreign || kind == LOCAL_WITNESS)?;
-            Some(Witness { id, lock: mark.version, is_foreign })
+            let (name, id) = mark.text.split_once(' ')?;
+            let (kind, _) = WITNESS_NAMES.iter().find(|(_, it)| *it == name)?;
+            Some(Witness { id: ObjectId::parse(id).ok()?, lock: mark.version, kind: *kind })
         });
         Self { witnesses: witnesses.collect() }
     }

@@ -1,9 +1,10 @@
 use std::{collections::BTreeSet, convert::Infallible};
 
 use super::{
-    CopyStatus::{Dissolved, First, HandedOff, Later, Redundant, Removed, RemovedWrite},
+    CopyStatus::{Dissolved, First, HandedOff, Lagging, Later, Redundant, Removed, RemovedWrite},
     Decision::{Discard, Merge, Need, Report, Wait},
     HomeValue::{Absent, Present, Unrecoverable},
+    WitnessKind::{Foreign, Local, Primary},
     *,
 };
 use crate::{
@@ -80,7 +81,8 @@ fn decide_value(value: &Value, status: CopyStatus, evidence: &Evidence) -> Decis
 /// The table of rule 28. The columns: the home has nothing, an older version, a newer version.
 #[test]
 fn every_case_is_decided_as_the_rule_says() {
-    let doubtful = [Report(Outdated), Report(Merged), Discard];
+    let doubt = |if_older| [Report(Outdated), Report(Merged), if_older];
+    let doubtful = doubt(Merge(Lineage::Excluded));
     let merged = |lineage| [Merge(lineage); 3];
     let if_present = |lineage| [Report(Outdated), Merge(lineage), Merge(lineage)];
     let cases = [
@@ -88,7 +90,7 @@ fn every_case_is_decided_as_the_rule_says() {
         (Dissolved, GroupState::Unlisted, 5, merged(Lineage::Confirmed)),
         (RemovedWrite, GroupState::Unlisted, 5, if_present(Lineage::Confirmed)),
         (First, GroupState::Unreachable, 5, [Wait; 3]),
-        (First, GroupState::Live(Exclusion::Pending), 5, [Wait, Wait, Discard]),
+        (First, GroupState::Live(Exclusion::Pending), 5, [Wait; 3]),
         (First, live(Vec::new()), 5, [Discard; 3]),
         (Removed, live(vec![forced(2, &[1])]), 5, [Discard; 3]),
         (Removed, live(vec![forced(2, &[1, 2])]), 5, merged(Lineage::Excluded)),
@@ -96,7 +98,11 @@ fn every_case_is_decided_as_the_rule_says() {
         (Removed, live(vec![forced(2, &[1, 2])]), RECORD_TTL_MS, if_present(Lineage::Excluded)),
         (Removed, live(vec![forced(2, &[1, 2, 3])]), RECORD_TTL_MS, merged(Lineage::Excluded)),
         (First, GroupState::Live(Exclusion::Unknown), 5, doubtful),
-        (First, GroupState::Ended, 5, doubtful),
+        (First, GroupState::Ended { may_have_forced: false }, 5, [Discard; 3]),
+        (First, GroupState::Ended { may_have_forced: true }, 5, doubtful),
+        (First, GroupState::Undisclosed { may_have_forced: false }, 5, doubt(Discard)),
+        (First, GroupState::Undisclosed { may_have_forced: true }, 5, doubtful),
+        (Lagging, GroupState::Unlisted, 5, doubt(Merge(Lineage::Unconfirmed))),
         (Removed, GroupState::Lost, 5, doubtful),
         (Removed, GroupState::Unlisted, 5, doubtful),
         (Redundant, GroupState::Unlisted, 5, doubtful),
@@ -124,6 +130,8 @@ fn doubtful_copy_asks_for_evidence_and_waits_before_it_is_reported() {
     assert_eq!(decide_value(&value, Removed, &known), Wait);
     let deleted = Value::Tombstone(Tombstone { version: version(5) });
     assert_eq!(decide_value(&deleted, Removed, &known), Discard);
+    known.home = Some(Present(version(5)));
+    assert_eq!(decide_value(&value, Removed, &known), Discard);
     known.home = Some(Unrecoverable);
     assert_eq!(decide_value(&value, Removed, &known), Merge(Lineage::Excluded));
 }
@@ -132,22 +140,25 @@ fn doubtful_copy_asks_for_evidence_and_waits_before_it_is_reported() {
 fn commit_is_merged_only_with_a_witness_if_a_part_may_be_rolled_back() {
     let excluded = || live(vec![forced(2, &[1, 2])]);
     let cases = [
-        (GroupState::Lost, false, None, Merge(Lineage::Lost)),
-        (GroupState::Lost, true, None, Need(Fact::Witnesses)),
-        (GroupState::Lost, true, Some(true), Merge(Lineage::Lost)),
-        (GroupState::Lost, true, Some(false), Report(RolledBack)),
-        (excluded(), false, Some(false), Report(RolledBack)),
-        (excluded(), false, Some(true), Merge(Lineage::Excluded)),
-        (live(Vec::new()), false, None, Report(RolledBack)),
-        (GroupState::Ended, false, None, Report(RolledBack)),
+        (GroupState::Lost, Local, None, Merge(Lineage::Lost)),
+        (GroupState::Lost, Foreign, None, Need(Fact::Witnesses)),
+        (GroupState::Lost, Foreign, Some(true), Merge(Lineage::Lost)),
+        (GroupState::Lost, Foreign, Some(false), Report(RolledBack)),
+        (excluded(), Local, Some(false), Report(RolledBack)),
+        (excluded(), Local, Some(true), Merge(Lineage::Excluded)),
+        (live(Vec::new()), Local, None, Report(RolledBack)),
+        (GroupState::Ended { may_have_forced: true }, Local, None, Report(RolledBack)),
+        (excluded(), Primary, Some(true), Merge(Lineage::Excluded)),
+        (excluded(), Primary, Some(false), Report(RolledBack)),
+        (live(Vec::new()), Primary, None, Discard),
+        (GroupState::Lost, Primary, None, Discard),
     ];
-    for (group, is_foreign, is_commit_witnessed, expected) in cases {
-        let commit =
-            Commit { witnesses: vec![Witness { id: id("b"), lock: version(6), is_foreign }] };
+    for (group, kind, is_commit_witnessed, expected) in cases {
+        let commit = Commit { witnesses: vec![Witness { id: id("b"), lock: version(6), kind }] };
         let (id, value) = (id("a"), object("a", version(5)));
         let copy = FormerCopy { id: &id, value: &value, status: First, commit: Some(&commit) };
         let known = Evidence { is_commit_witnessed, ..evidence(group, Present(version(9))) };
-        assert_eq!(decide(copy, &known), expected, "{known:?}, foreign: {is_foreign}");
+        assert_eq!(decide(copy, &known), expected, "{known:?}, {kind:?}");
     }
 }
 
@@ -212,7 +223,8 @@ fn status_follows_from_the_departure_and_from_who_has_joined_first() {
     let cases = [
         (DepartureCause::Dissolved(NOW.secs()), &[2, 3][..], None),
         (DepartureCause::Dissolved(UnixSecs(1)), &[2, 3], Some(Redundant)),
-        (DepartureCause::MissedDissolution, &[4], Some(Redundant)),
+        (DepartureCause::MissedDissolution { may_have_forced: true }, &[4], Some(Redundant)),
+        (DepartureCause::MissedDissolution { may_have_forced: false }, &[4], Some(Lagging)),
         (DepartureCause::Removed, &[4], Some(Removed)),
         (DepartureCause::Abandoned, &[4], None),
         (DepartureCause::Abandoned, &[2, 4], Some(Later)),
@@ -250,7 +262,7 @@ fn copy_that_a_minority_has_only_stored_is_discarded_when_it_merges_back() {
 #[test]
 fn either_register_of_a_committed_transaction_queues_all_its_values() {
     let lock = version(5);
-    let foreign = Witness { id: id("c"), lock: Version { node: 77, ..lock }, is_foreign: true };
+    let foreign = Witness { id: id("c"), lock: Version { node: 77, ..lock }, kind: Foreign };
     let locked = |name: &str, is_committed: bool| {
         let mut register = accepted(object(name, version(9)));
         let secondaries = vec![(id("b"), lock), (foreign.id.clone(), foreign.lock)];
@@ -272,8 +284,12 @@ fn either_register_of_a_committed_transaction_queues_all_its_values() {
             name => Ok(locked(name, is_committed)),
         };
         let items = former.register_items(&id(name), &locked(name, is_committed), read).unwrap();
-        let commits =
-            [id("a").of_commit(), id("b").of_commit()].into_iter().filter(|_| is_committed);
+        let changed = match (is_committed, name) {
+            (true, _) => &["a", "b"][..],
+            (false, "b") => &["b"],
+            (false, _) => &[],
+        };
+        let commits = changed.iter().map(|name| id(name).of_commit());
         let expected: Vec<_> = commits.chain([id(name).of_copy()]).collect();
         assert_eq!(items.iter().map(|item| item.key.clone()).collect::<Vec<_>>(), expected);
         let first = queued(&items[0]).unwrap();

@@ -54,10 +54,16 @@ const GROUP_STATE_TTL_US: u64 = 5_000_000;
 pub(super) struct SalvageState {
     /// For each shard, the last incarnation in which it was found to be current.
     current_shards: [AtomicU64; SHARDS as usize],
-    /// When the last shard was found to be current.
-    joined_at: Mutex<MonotonicUs>,
+    joined: Mutex<Joined>,
     /// Locked during a request, so that concurrent merges share it.
     groups: tokio::sync::Mutex<Vec<KnownGroup>>,
+}
+
+/// When the first shard was found to be current in an incarnation.
+#[derive(Default)]
+struct Joined {
+    incarnation: u64,
+    at: MonotonicUs,
 }
 
 struct KnownGroup {
@@ -120,7 +126,11 @@ impl ConflictResolver {
         let is_current =
             state.is_ok_and(|it| it.is_none_or(|it| it.incarnation == entry.incarnation));
         if is_current {
-            *self.salvage.joined_at.lock() = self.system.clock.monotonic();
+            let mut joined = self.salvage.joined.lock();
+            if joined.incarnation != entry.incarnation {
+                *joined =
+                    Joined { incarnation: entry.incarnation, at: self.system.clock.monotonic() };
+            }
             known.store(entry.incarnation, Relaxed);
         }
         is_current
@@ -181,7 +191,7 @@ impl ConflictResolver {
         copy: FormerCopy<'_>,
         origin: Option<&Origin>,
     ) -> Verdict {
-        let member_us = self.system.clock.monotonic().since(*self.salvage.joined_at.lock());
+        let member_us = self.system.clock.monotonic().since(self.salvage.joined.lock().at);
         let (now, is_overdue) = (self.system.clock.wall(), member_us >= PATIENCE_US);
         let mut evidence = Evidence { is_overdue, now, ..Evidence::default() };
         let source = origin.map_or_else(|| self.group(), |origin| Arc::clone(&origin.group));

@@ -424,11 +424,8 @@ fn replicas_are_given_up_only_if_the_group_confirms_the_leave() {
     assert_eq!(departure(&harness), Some(DepartureCause::Removed), "it had no lease");
 
     let mut harness = Harness::new(2, &[1, 2, 3]);
-    let reported = harness.wait(S);
-    let suspects = Default::default();
-    let lease =
-        MembershipResponse::Member { epoch: 1, majority: true, grants_lease: true, suspects };
-    harness.respond(&reported, 1, lease);
+    let now = harness.membership.clock.monotonic();
+    harness.membership.on_lease_response(now, true);
     let asked = harness.receive(1, remove_request(2, true));
     let out = harness.respond(&asked, 1, MembershipResponse::NoMember { epoch: 3 });
     harness.complete_switch(out);
@@ -442,7 +439,7 @@ fn replicas_are_given_up_only_if_the_group_confirms_the_leave() {
     harness.complete_switch(out);
     assert!(matches!(
         departure(&harness),
-        Some(DepartureCause::Dissolved(_) | DepartureCause::MissedDissolution)
+        Some(DepartureCause::Dissolved(_) | DepartureCause::MissedDissolution { .. })
     ));
 }
 
