@@ -65,7 +65,8 @@ impl Step<'_> {
         let former = self.former_groups(agent);
         let named = former.iter().filter(|(_, state)| *state == FormerState::Named);
         let own = order(&(self.own().clone(), facts.is_unpublished));
-        let is_first = others.first().is_none_or(|other| own < order(other))
+        // A federated group has known another one, whose advertisement a restart may have lost.
+        let is_first = others.first().is_some_and(|other| own < order(other))
             && named.map(|(group, _)| group).all(|group| own.1 < *group);
         let is_candidate = is_first || self.is_due(since.plus_us(FOUNDING_DELAY_US));
         if !is_candidate || !is_prepared || agent.joining.is_founding {
