@@ -11,7 +11,12 @@ use crate::{
         exclusion::Exclusion,
         table::{Configuration, GroupTable},
     },
-    model::{GroupName, node_id::NodeId, object::ObjectId, time::UnixMs},
+    model::{
+        GroupName,
+        node_id::NodeId,
+        object::ObjectId,
+        time::{UnixMs, UnixSecs},
+    },
     register::{
         Ballot, GroupVersionVector, OwnershipPhase, Register, ShardState, Value, is_forced,
     },
@@ -52,11 +57,6 @@ impl FormerMembership {
         let cause = match cause {
             Some(DepartureCause::HandedOff) => DepartureCause::HandedOff,
             _ if state.group == present.name => DepartureCause::Removed,
-            Some(DepartureCause::Dissolved(at))
-                if now.secs().0.saturating_sub(at.0) > PATIENCE_US / 1_000_000 =>
-            {
-                DepartureCause::Abandoned
-            }
             cause => cause.unwrap_or(DepartureCause::Abandoned),
         };
         let before_join = present.chain.iter().rfind(|it| !it.members.contains(&node));
@@ -137,32 +137,40 @@ impl FormerMembership {
     }
 
     fn status(&self, id: &ObjectId) -> CopyStatus {
-        let has_brought_copies = match self.cause {
-            DepartureCause::HandedOff => return CopyStatus::HandedOff,
-            DepartureCause::Removed => return CopyStatus::Removed,
-            DepartureCause::Dissolved(_) if self.configuration.is_federated() => {
-                return CopyStatus::First;
+        let is_recent = |at: UnixSecs| self.now.secs().0 <= at.0 + PATIENCE_US / 1_000_000;
+        match self.cause {
+            DepartureCause::HandedOff => CopyStatus::HandedOff,
+            DepartureCause::Removed => CopyStatus::Removed,
+            DepartureCause::Dissolved(at) if !is_recent(at) => {
+                self.status_after(id, &self.earlier_members, false)
             }
-            DepartureCause::Dissolved(_) => return CopyStatus::Dissolved,
-            DepartureCause::MissedDissolution { .. } => &self.configuration.participants(),
-            DepartureCause::Abandoned => &self.earlier_members,
-        };
+            DepartureCause::Dissolved(_) if self.configuration.is_federated() => CopyStatus::First,
+            DepartureCause::Dissolved(_) => CopyStatus::Dissolved,
+            DepartureCause::MissedDissolution { may_have_forced } => {
+                self.status_after(id, &self.configuration.participants(), may_have_forced)
+            }
+            DepartureCause::Abandoned => self.status_after(id, &self.earlier_members, true),
+        }
+    }
+
+    /// Returns the status of a copy, given that the nodes `ahead` have brought theirs.
+    fn status_after(
+        &self,
+        id: &ObjectId,
+        ahead: &BTreeSet<NodeId>,
+        may_be_excluded: bool,
+    ) -> CopyStatus {
         let (mut has_any, mut has_majority) = (false, true);
         for layout in self.configuration.layouts() {
             let replicas = layout.replicas(id);
-            let is_ahead =
-                |node: &&NodeId| **node != self.node && has_brought_copies.contains(node);
-            let ahead = replicas.iter().filter(is_ahead).count();
-            has_any |= ahead > 0;
-            has_majority &= 2 * ahead > replicas.len();
+            let count =
+                replicas.iter().filter(|it| **it != self.node && ahead.contains(it)).count();
+            has_any |= count > 0;
+            has_majority &= 2 * count > replicas.len();
         }
         match (has_majority, has_any) {
-            (true, _)
-                if self.cause == (DepartureCause::MissedDissolution { may_have_forced: false }) =>
-            {
-                CopyStatus::Lagging
-            }
-            (true, _) => CopyStatus::Redundant,
+            (true, _) if may_be_excluded => CopyStatus::Redundant,
+            (true, _) => CopyStatus::Lagging,
             (false, true) => CopyStatus::Later,
             (false, false) => CopyStatus::First,
         }

@@ -39,7 +39,7 @@ pub enum CopyStatus {
     First,
     /// A minority of the replicas has brought it, so it may have been deleted since.
     Later,
-    /// A majority of the replicas has brought it, from a group that has never forced a change.
+    /// A majority of the replicas has brought it, and no forced change has excluded this node.
     Lagging,
     /// A majority of the replicas has brought it.
     Redundant,

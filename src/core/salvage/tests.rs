@@ -222,7 +222,7 @@ fn queued(item: &OutboxItem) -> Option<QueuedCopy> {
 fn status_follows_from_the_departure_and_from_who_has_joined_first() {
     let cases = [
         (DepartureCause::Dissolved(NOW.secs()), &[2, 3][..], None),
-        (DepartureCause::Dissolved(UnixSecs(1)), &[2, 3], Some(Redundant)),
+        (DepartureCause::Dissolved(UnixSecs(1)), &[2, 3], Some(Lagging)),
         (DepartureCause::MissedDissolution { may_have_forced: true }, &[4], Some(Redundant)),
         (DepartureCause::MissedDissolution { may_have_forced: false }, &[4], Some(Lagging)),
         (DepartureCause::Removed, &[4], Some(Removed)),

@@ -134,7 +134,7 @@ impl Workload {
 
     /// Adds the same write to both objects of a pair, in one transaction.
     async fn pay(&self, at: &Machine, pair: usize) {
-        let ids = ["a", "b"].map(|side| format!("pair:{pair}:{side}"));
+        let ids = pair_ids(pair);
         let writes = ids.each_ref().map(|id| self.begin_write(at, id));
         let [Some(first), Some(second)] = writes else { return };
         self.oracle.lock().add_pair(ids.clone());
@@ -161,7 +161,18 @@ impl Workload {
             let retained = retained.get(&id).copied().unwrap_or(0);
             (id, Found { served, retained })
         });
-        let losers = oracle.check(&found.collect())?;
+        let mut found: BTreeMap<_, _> = found.collect();
+        // A forced change can lose a commit, and the group then releases the secondary's lock.
+        for [primary, secondary] in
+            (0..PAIRS).map(pair_ids).filter(|ids| exposure.is_forced(&ids[0]))
+        {
+            let Some(Found { served, retained }) = found.get(&primary).copied() else { continue };
+            found
+                .entry(secondary.clone())
+                .and_modify(|it| it.retained |= served.unwrap_or(0) | retained);
+            oracle.admit_conflict(&secondary);
+        }
+        let losers = oracle.check(&found)?;
         (0..losers).for_each(|_| self.clients.count("in the lost-and-found"));
         self.clients.result()
     }
@@ -186,6 +197,11 @@ impl Workload {
         }
         Ok(retained)
     }
+}
+
+/// Returns the primary and the secondary of a pair's transactions.
+fn pair_ids(pair: usize) -> [String; 2] {
+    ["a", "b"].map(|side| format!("pair:{pair}:{side}"))
 }
 
 /// Returns the ids and the values in a group's lost-and-found.
