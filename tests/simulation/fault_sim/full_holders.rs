@@ -12,7 +12,7 @@ use crate::{Machine, until};
 use nomad_config::Config;
 use nomad_service::WriteOptions;
 
-const VALUE: [u8; 60_000] = [7; 60_000];
+static VALUE: [u8; 60_000] = [7; 60_000];
 /// A holder has space for this many values.
 const FITTING: usize = 17;
 const REFUSED: usize = 16;
