@@ -71,13 +71,15 @@ pub(super) struct MemberState {
     pub unreachable_since: UnreachableSince,
 }
 
-/// Followers' responses about this node's membership since the last positive one.
+/// Followers' responses about this node's membership since the last one from a super-peer with a majority.
 #[derive(Debug, Default)]
 struct FollowerVerdicts {
     /// Followers that deny the membership.
     denied: BTreeSet<NodeId>,
     /// Followers that do not know or did not respond.
     abstained: BTreeSet<NodeId>,
+    /// Members that still list this node. They may have been removed with it.
+    confirmed: BTreeSet<NodeId>,
     /// Set if one of the denials says that the group has ended.
     dissolution: Option<Dissolved>,
 }
@@ -532,7 +534,11 @@ impl Membership {
             let linked = |node: &&NodeId| **node != this && self.detector.is_linked(**node);
             let others: Vec<_> = table.entries.keys().filter(linked).collect();
             // After a denial, prefer members that have not been asked yet.
-            let new = others.iter().find(|node| !self.has_verdict_from(node)).copied();
+            let confirmed = self.member_state().map(|it| &it.follower_verdicts.confirmed);
+            let is_asked = |node: &NodeId| {
+                self.has_verdict_from(node) || confirmed.is_some_and(|it| it.contains(node))
+            };
+            let new = others.iter().copied().find(|node| !is_asked(node));
             let new = new.filter(|_| self.is_denied());
             let any = others.get((random % others.len().max(1) as u64) as usize).copied();
             let any = new.or(any).copied();
@@ -599,8 +605,12 @@ impl Membership {
             }
             return;
         }
-        if let Some(member_state) = self.member_state_mut() {
+        let (now, is_denied) = (self.clock.now(), self.is_denied());
+        let Some(member_state) = self.member_state_mut() else { return };
+        if !is_denied || matches!(response, Ok(MembershipResponse::Member { majority: true, .. })) {
             member_state.follower_verdicts = FollowerVerdicts::default();
+        } else if member_state.follower_verdicts.confirmed.insert(to) {
+            member_state.health_at = now;
         }
         match response {
             Ok(MembershipResponse::Member { majority, grants_lease, suspects, .. })
