@@ -48,7 +48,7 @@ impl GroupVersionVector {
     /// Records that the lineage includes a group's versions up to `upto`.
     pub fn observe(&mut self, group: &str, upto: Version) {
         let upto = self.upto(group).map_or(upto, |known| known.max(upto));
-        self.0.retain(|(known, _)| **known != *group);
+        self.forget(group);
         let index = self.0.partition_point(|(_, known)| *known <= upto);
         self.0.insert(index, (group.into(), upto));
         if self.0.len() > GROUPS_MAX {
@@ -79,8 +79,12 @@ impl GroupVersionVector {
     /// Returns the vector without that mark.
     #[must_use]
     pub fn without_removal(mut self) -> Self {
-        self.0.retain(|(name, _)| **name != *REMOVED_MEMBER);
+        self.forget(REMOVED_MEMBER);
         self
+    }
+
+    pub(crate) fn forget(&mut self, group: &str) {
+        self.0.retain(|(name, _)| **name != *group);
     }
 
     pub(crate) fn add_mark(&mut self, group: &str, text: &str, version: Version) {

@@ -163,8 +163,11 @@ impl Origin {
     ) -> GroupVersionVector {
         let mut version_vector = stored.without_marks_of(&self.group).without_removal();
         let version = value.version().unwrap_or_default();
-        if lineage == Lineage::Unconfirmed {
-            self.mark(value, &mut version_vector);
+        match lineage {
+            Lineage::Unconfirmed => self.mark(value, &mut version_vector),
+            // A group that has stored the copy meanwhile has taken it for part of the lineage.
+            Lineage::Excluded => version_vector.forget(&self.group),
+            Lineage::Confirmed | Lineage::Lost => {}
         }
         match lineage {
             Lineage::Excluded => version_vector.observe_lost_member(&self.group, version),
@@ -175,15 +178,18 @@ impl Origin {
 }
 
 impl QueuedCopy {
-    /// Reads an entry in the outbox of `node`; `None` if its key is not that of a copy or a commit.
+    /// Reads an entry in the outbox of `node`, a member of `group`; `None` if it needs no decision. A copy
+    /// under its object's own key needs one again if the node is back in the copy's group.
     pub fn parse(
         node: NodeId,
+        group: &str,
         key: &ObjectId,
         value: &Value,
         stored: &GroupVersionVector,
     ) -> Option<Self> {
-        let id = key.copied().or_else(|| key.committed())?;
         let marked = Origin::find(value, stored);
+        let is_back = marked.as_ref().is_some_and(|it| *it.origin.group == *group && !it.has_moved);
+        let id = key.copied().or_else(|| key.committed()).or(is_back.then(|| key.clone()))?;
         // Release 0.3.0 has queued only commits, under the key of a copy and without a mark.
         let is_commit = key.committed().is_some() || marked.is_none();
         let mut origin = marked.map(|it| it.origin).unwrap_or_else(|| Origin {

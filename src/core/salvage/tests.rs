@@ -215,7 +215,7 @@ fn items(former: &FormerMembership, register: &Register) -> Vec<OutboxItem> {
 }
 
 fn queued(item: &OutboxItem) -> Option<QueuedCopy> {
-    QueuedCopy::parse(node(1), &item.key, &item.value, &item.version_vector)
+    QueuedCopy::parse(node(1), "next", &item.key, &item.value, &item.version_vector)
 }
 
 #[test]
@@ -302,7 +302,7 @@ fn either_register_of_a_committed_transaction_queues_all_its_values() {
 fn commit_queued_by_release_0_3_0_keeps_its_group() {
     let (value, mut stored) = (object("a", version(5)), GroupVersionVector::default());
     stored.observe("g", version(5));
-    let copy = QueuedCopy::parse(node(1), &id("a").of_copy(), &value, &stored).unwrap();
+    let copy = QueuedCopy::parse(node(1), "next", &id("a").of_copy(), &value, &stored).unwrap();
     assert_eq!((&*copy.origin.group, copy.commit), ("g", Some(Commit::default())));
 }
 

@@ -152,7 +152,7 @@ impl ConflictResolver {
         stored: GroupVersionVector,
     ) -> MergeOutcome {
         let node = self.view.load().this.node;
-        if let Some(queued) = QueuedCopy::parse(node, key, &value, &stored) {
+        if let Some(queued) = QueuedCopy::parse(node, &self.group(), key, &value, &stored) {
             let lineage = match self.settle(cx, queued.as_copy(), Some(&queued.origin)).await {
                 Verdict::Merge(lineage) => lineage,
                 Verdict::End(end) => return end,

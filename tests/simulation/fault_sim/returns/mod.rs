@@ -18,6 +18,18 @@ fn run_seed(seed: u64) -> Result<Summary, String> {
         .map_err(|error| format!("{error}\n{}", schedule.lock().unwrap().join("\n")))
 }
 
+/// Two members are cut off and forced out, and the group changes an object of which they have the last copy.
+#[test]
+fn last_copy_from_a_split_group_conflicts_with_a_later_write() {
+    run_seed(1397).unwrap();
+}
+
+/// Each confirms the other's membership, while the group denies it.
+#[test]
+fn two_members_that_return_together_learn_of_their_removal() {
+    run_seed(1139).unwrap();
+}
+
 #[test]
 fn safe_writes_survive_the_return_of_former_members() {
     let is_long = number("NOMAD_LONG").is_some();
