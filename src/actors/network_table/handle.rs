@@ -16,7 +16,6 @@ use nomad_core::{
     },
     model::time::UnixMs,
     network::{
-        NetworkId,
         command::NetworkCommand,
         status::{NetworkError, NetworkStatus},
         table::NetworkTable,
@@ -35,8 +34,8 @@ pub struct TableStore {
     status: watch::Sender<Arc<NetworkStatus>>,
     /// The writer, and what it has last stored. Locked for the duration of a write.
     disk: Mutex<(TableWriter, Option<Arc<SignedTable>>)>,
-    /// A network whose last group has ended.
-    ended: Mutex<Option<NetworkId>>,
+    /// A group that this node has seen end as the last one of its network.
+    ended: Mutex<Option<GroupName>>,
     /// The lost and ended groups that a release without a table has stored.
     pub(super) former: LostGroups,
     /// The number of lost groups when the last complete adoption pass of this node began.
@@ -69,9 +68,8 @@ impl TableStore {
     /// Forgets the table if a group that has dissolved was the only one in it. Nobody else could
     /// record that, and the node's next group would wait for it.
     pub fn on_dissolved(&self, group: &str) {
-        let is_last = |table: &Arc<NetworkTable>| table.live_groups().all(|(it, _)| **it == *group);
-        if let Some(table) = self.status().table.clone().filter(is_last) {
-            *self.ended.lock() = Some(table.network());
+        if self.status().table.as_ref().is_some_and(|table| lists_only(table, group)) {
+            *self.ended.lock() = Some(group.into());
             self.install(None);
         }
     }
@@ -96,7 +94,9 @@ impl TableStore {
     }
 
     pub(super) fn install(&self, signed: Option<Arc<SignedTable>>) {
-        let signed = signed.filter(|signed| Some(signed.table.network()) != *self.ended.lock());
+        // A group that this node has only given up may have continued, and lists the node's next group.
+        let ended = self.ended.lock().clone();
+        let signed = signed.filter(|it| ended.is_none_or(|group| !lists_only(&it.table, &group)));
         if signed.is_none() && self.signed.borrow().is_none() {
             return;
         }
@@ -127,6 +127,10 @@ impl TableStore {
             let _ = nomad_ports::spawn_blocking(move || store.flush()).await;
         }
     }
+}
+
+fn lists_only(table: &NetworkTable, group: &str) -> bool {
+    table.live_groups().all(|(it, _)| **it == *group)
 }
 
 /// Access to the network table. Cheap to clone.

@@ -30,6 +30,12 @@ fn two_members_that_return_together_learn_of_their_removal() {
     run_seed(1139).unwrap();
 }
 
+/// Two members give up the only group of a network, which continues without them.
+#[test]
+fn minority_that_has_forgotten_the_network_table_takes_it_again() {
+    run_seed(5473).unwrap();
+}
+
 #[test]
 fn safe_writes_survive_the_return_of_former_members() {
     let is_long = number("NOMAD_LONG").is_some();
