@@ -31,7 +31,7 @@ struct History {
     required: Writes,
     refused: Writes,
     deletion: Deletion,
-    /// Until the next check, a required write may be in the lost-and-found instead.
+    /// Until the next check, a required write or a delete may be in the lost-and-found instead.
     may_conflict: bool,
 }
 
@@ -42,6 +42,8 @@ pub struct Found {
     pub served: Option<Writes>,
     /// The union of the object's values in the lost-and-found.
     pub retained: Writes,
+    /// Whether the lost-and-found has a delete of the object.
+    pub has_retained_delete: bool,
 }
 
 /// A write in flight.
@@ -159,6 +161,8 @@ impl Oracle {
             history.may_conflict = false;
             if is_deleted {
                 history.deletion = Deletion::Checked;
+            } else if history.deletion == Deletion::Recent {
+                history.deletion = Deletion::Possible;
             }
         }
         Ok(losers)
@@ -173,6 +177,7 @@ impl History {
         }
         let missing = self.required & !served;
         match self.deletion {
+            Deletion::Recent if self.may_conflict && found.has_retained_delete => Ok(()),
             Deletion::Recent | Deletion::Checked if found.served.is_some() => {
                 Err(format!("delete undone: {id} is back"))
             }

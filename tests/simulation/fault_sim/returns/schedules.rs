@@ -9,7 +9,7 @@ use super::{
         CUT_SIDE, MAIN_SIDE, Shape, form_a_group, found_group, has_left, replicas_among, set_sides,
         settle, start, start_new_nodes, wait_until,
     },
-    workload::losers,
+    workload::{Loser, losers},
 };
 use crate::{
     Machine, World,
@@ -117,7 +117,7 @@ fn acknowledged_value_of_a_split_standalone_group_is_served_or_in_the_lost_and_f
         reunite(&world).await;
         let losers = home.members[0].operate(losers).await.unwrap().unwrap();
         for (id, count) in counters.iter().zip(numbers(&home, &counters).await) {
-            let is_retained = losers.contains(&(id.clone(), 8));
+            let is_retained = losers.contains(&Loser { id: id.clone(), value: Some(8) });
             assert!(matches!(count, 8 | 9) || is_retained, "{id} fell from 8 to {count}");
         }
     });

@@ -153,20 +153,24 @@ impl Workload {
         self.clients.result()?;
         let ids = self.oracle.lock().ids();
         let served = try_join_all(ids.iter().map(|id| self.read(id))).await?;
-        let retained = self.read_lost_and_found().await?;
+        let losers = self.read_lost_and_found().await?;
         let exposure = std::mem::take(&mut *self.exposure.lock());
         let mut oracle = self.oracle.lock();
         ids.iter().filter(|id| exposure.is_forced(id)).for_each(|id| oracle.admit_conflict(id));
         let found = ids.into_iter().zip(served).map(|(id, served)| {
-            let retained = retained.get(&id).copied().unwrap_or(0);
-            (id, Found { served, retained })
+            let of_object = || losers.iter().filter(|loser| loser.id == id);
+            let retained = of_object().filter_map(|it| it.value).fold(0, |all, it| all | it);
+            let has_retained_delete = of_object().any(|it| it.value.is_none());
+            (id, Found { served, retained, has_retained_delete })
         });
         let mut found: BTreeMap<_, _> = found.collect();
         // A forced change can lose a commit, and the group then releases the secondary's lock.
         for [primary, secondary] in
             (0..PAIRS).map(pair_ids).filter(|ids| exposure.is_forced(&ids[0]))
         {
-            let Some(Found { served, retained }) = found.get(&primary).copied() else { continue };
+            let Some(Found { served, retained, .. }) = found.get(&primary).copied() else {
+                continue;
+            };
             found
                 .entry(secondary.clone())
                 .and_modify(|it| it.retained |= served.unwrap_or(0) | retained);
@@ -186,16 +190,14 @@ impl Workload {
         Ok(object.await?.map(|object| number_in(&object.value)))
     }
 
-    /// Returns the union of each object's values in the lost-and-found of all groups.
-    async fn read_lost_and_found(&self) -> Result<BTreeMap<String, Writes>, String> {
-        let mut retained = BTreeMap::<_, Writes>::new();
+    /// Returns the entries in the lost-and-found of all groups.
+    async fn read_lost_and_found(&self) -> Result<Vec<Loser>, String> {
+        let mut all = Vec::new();
         for members in self.clients.world.groups().into_values() {
-            let losers = retry("the lost-and-found", async || members[0].operate(losers).await);
-            for (id, value) in losers.await? {
-                *retained.entry(id).or_default() |= value;
-            }
+            let read = async || members[0].operate(losers).await;
+            all.extend(retry("the lost-and-found", read).await?);
         }
-        Ok(retained)
+        Ok(all)
     }
 }
 
@@ -204,13 +206,21 @@ fn pair_ids(pair: usize) -> [String; 2] {
     ["a", "b"].map(|side| format!("pair:{pair}:{side}"))
 }
 
-/// Returns the ids and the values in a group's lost-and-found.
-pub async fn losers(mut call: ServiceCall) -> Result<Vec<(String, Writes)>, ServiceError> {
+/// An entry in the lost-and-found.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Loser {
+    pub id: String,
+    /// `None` for a delete.
+    pub value: Option<Writes>,
+}
+
+pub async fn losers(mut call: ServiceCall) -> Result<Vec<Loser>, ServiceError> {
     let mut losers = Vec::new();
     for (key, _) in call.conflicts(None, CONFLICTS_MAX).await?.items {
-        if let Some((conflict, Some(object))) = call.conflict(&key).await? {
+        if let Some((conflict, object)) = call.conflict(&key).await? {
             tracing::debug!(?conflict, "in the lost-and-found");
-            losers.push((conflict.id.to_string(), number_in(&object.value)));
+            let value = object.map(|object| number_in(&object.value));
+            losers.push(Loser { id: conflict.id.to_string(), value });
         }
     }
     Ok(losers)
