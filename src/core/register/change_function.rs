@@ -117,9 +117,30 @@ impl Registers {
             }
             (_, Some(value)) => tracker.observe(found, value),
         }
+        self.mark_if_forced(&mut evaluation, id, task, (found, history));
         self.counts.dropped_events += tracker.dropped;
         evaluation.tracking = Some(tracker.tracking).filter(|it| it != history.tracking());
         evaluation
+    }
+
+    /// Marks the value that a forced change takes over, or else the first one written afterwards (rule 28).
+    fn mark_if_forced(
+        &self,
+        evaluation: &mut Evaluation,
+        id: &ObjectId,
+        task: &RoundTask,
+        (found, history): (&Value, &History),
+    ) {
+        let group = &self.owner.group;
+        if !self.reconfiguration.has_forced(id) || history.version_vector().is_forced(group) {
+            return;
+        }
+        if matches!((task, found), (RoundTask::Rescan, Value::Live(_) | Value::Tombstone(_))) {
+            evaluation.value = Some(found.clone());
+        }
+        if let Some(version) = evaluation.value.as_ref().and_then(Value::version) {
+            evaluation.version_vector.mark_forced(group, version);
+        }
     }
 
     fn apply_task(

@@ -10,17 +10,22 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::{
     Ballot, RegisterEffect, RegisterMessage, RegisterOutcome, Registers, ShardState, StepContext,
-    Timer, placement::is_participant, promises, round::RoundTask,
+    Timer,
+    placement::{is_forced, is_participant},
+    promises,
+    round::RoundTask,
 };
 use crate::{
     group::table::{CHAIN_MAX, Configuration},
-    model::{node_id::NodeId, trace::TraceContext},
+    model::{node_id::NodeId, object::ObjectId, trace::TraceContext},
 };
 
 #[derive(Debug, Default)]
 pub(super) struct Reconfiguration {
     /// The known configurations, without gaps from the installed one on.
     known: BTreeMap<u64, Configuration>,
+    /// Those of them that are forced changes of a standalone group.
+    forced: Vec<Configuration>,
     stage: Stage,
     buffered: VecDeque<BufferedMessage>,
     buffered_bytes: usize,
@@ -71,6 +76,16 @@ impl Reconfiguration {
         self.stage == Stage::Resuming
     }
 
+    /// Returns whether a known change has forced this object while the group was standalone.
+    pub fn has_forced(&self, id: &ObjectId) -> bool {
+        self.forced.iter().any(|change| is_forced(id, change))
+    }
+
+    fn find_forced(&mut self) {
+        let forced = self.known.values().filter(|it| it.is_forced() && !it.is_federated());
+        self.forced = forced.cloned().collect();
+    }
+
     fn trim(&mut self, epoch: u64) {
         while self.known.len() > CHAIN_MAX {
             match self.known.first_key_value() {
@@ -96,6 +111,7 @@ impl Registers {
             }
         }
         self.reconfiguration.trim(epoch);
+        self.reconfiguration.find_forced();
     }
 
     /// Starts a node without state at the newest configuration. It has persisted nothing, as if all
@@ -107,6 +123,7 @@ impl Registers {
             return;
         };
         self.reconfiguration.known = chain.into_iter().map(|next| (next.epoch, next)).collect();
+        self.reconfiguration.find_forced();
         let state = ShardState {
             group: self.owner.group.to_string(),
             incarnation: self.owner.incarnation,

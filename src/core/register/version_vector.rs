@@ -18,6 +18,8 @@ const GROUPS_MAX: usize = 8;
 const NAME_BYTES_MAX: usize = 255;
 /// Stands for a group in the mark of a removed member. No group name has a space.
 const REMOVED_MEMBER: &str = "a removed member";
+/// The text of the mark of a value that its group has had since a forced change (rule 28).
+const FORCED: &str = "forced";
 /// Separates the group from the text in the name of a [`Mark`].
 const MARK_SEPARATOR: &str = " had: ";
 
@@ -98,9 +100,22 @@ impl GroupVersionVector {
         })
     }
 
+    /// Returns the vector without the origin and the witnesses of a copy from `group`.
     pub(crate) fn without_marks_of(&self, group: &str) -> Self {
-        let is_mark = |name: &str| name.split_once(MARK_SEPARATOR).is_some_and(|it| it.0 == group);
+        let is_mark = |name: &str| {
+            name.split_once(MARK_SEPARATOR).is_some_and(|(of, text)| of == group && text != FORCED)
+        };
         Self(self.0.iter().filter(|(name, _)| !is_mark(name)).cloned().collect())
+    }
+
+    /// Records that `group` has had `version` after a forced change of the object, which may have
+    /// dropped earlier versions from the lineage.
+    pub(crate) fn mark_forced(&mut self, group: &str, version: Version) {
+        self.add_mark(group, FORCED, version);
+    }
+
+    pub(crate) fn is_forced(&self, group: &str) -> bool {
+        self.marks().any(|mark| mark.group == group && mark.text == FORCED)
     }
 
     /// Returns the newest version of a group that came from a former member's copy.
@@ -129,7 +144,11 @@ impl GroupVersionVector {
             // If the group has not chosen a copy, it may have chosen lower versions afterwards.
             let may_lack =
                 self.copy_upto(group) == Some(upto) && of.copy_upto(group) < Some(version);
-            version == upto || version < upto && !may_lack
+            // A forced change may have dropped the version of which a former member had the last copy.
+            let may_have_dropped = self.is_forced(group)
+                && of.copy_upto(group) >= Some(version)
+                && self.copy_upto(group) < Some(version);
+            version == upto || version < upto && !may_lack && !may_have_dropped
         })
     }
 
@@ -415,6 +434,28 @@ mod tests {
         assert!(conflicts(5, lineage("g", 5, None)));
         assert!(!conflicts(9, lineage("g", 9, None)), "the copy was chosen");
         assert!(!conflicts(5, lineage("other", 5, Some(5))), "another member's copy lags");
+    }
+
+    #[test]
+    fn unconfirmed_copy_conflicts_only_with_a_write_that_follows_a_forced_change() {
+        let mut copy = GroupVersionVector::default();
+        copy.add_mark("g", GroupVersionVector::COPY, version(5));
+        copy.observe("g", version(5));
+        let salvaged = SalvagedValue {
+            value: value(5),
+            version_vector: copy.clone(),
+            recorded_conflict: None,
+            from_lost_group: false,
+        };
+        let conflicts = |here: &_| salvaged.is_concurrent_with(&value(9), here, UnixMs(0));
+        let mut here = GroupVersionVector::default();
+        here.observe("g", version(9));
+        assert!(!conflicts(&here));
+        here.mark_forced("g", version(7));
+        assert!(conflicts(&here));
+        assert!(conflicts(&here.without_marks_of("g")), "the mark outlives the group");
+        here.merge(&copy);
+        assert!(!conflicts(&here), "the conflict is reported once");
     }
 
     #[test]
