@@ -217,6 +217,7 @@ impl Storage {
             store: Arc::clone(store),
             merge_sink: Arc::new(resolver.clone()),
             catalog: catalog.clone(),
+            hard_state: Arc::clone(&hard_state),
             limits: args.limits,
             node_tag: view.load().this.node.tag(),
             status_cell: Arc::clone(&stats.outbox),

@@ -21,7 +21,7 @@ use strum::IntoStaticStr;
 use thiserror::Error;
 use tracing::warn;
 
-use crate::triggers::SharedCatalog;
+use crate::{replica_writer::HardStateCell, triggers::SharedCatalog};
 use nomad_core::trigger::Catalog;
 
 pub use self::in_flight::{ActiveMerges, MergeSink, PendingMerge};
@@ -29,7 +29,7 @@ use nomad_core::{
     model::{
         change::{WriteRefusal, Written},
         object::{ObjectId, Version},
-        time::MonotonicUs,
+        time::{MonotonicUs, UnixMs},
         trace::TraceContext,
     },
     outbox::{
@@ -173,6 +173,7 @@ pub struct OutboxArgs {
     pub store: Arc<dyn ObjectStore>,
     pub merge_sink: Arc<dyn MergeSink>,
     pub catalog: SharedCatalog,
+    pub hard_state: Arc<HardStateCell>,
     pub limits: OutboxLimits,
     /// This node's tag in the versions that it assigns.
     pub node_tag: u64,
@@ -211,11 +212,14 @@ pub struct OutboxActor {
     merges: Vec<BoxFuture<'static, ()>>,
 }
 
-struct StoreEnv<'a>(&'a dyn ObjectStore, Option<&'a Catalog>);
+struct StoreEnv<'a> {
+    args: &'a OutboxArgs,
+    catalog: Option<&'a Catalog>,
+}
 
 impl OutboxEnv for StoreEnv<'_> {
     fn entry(&self, id: &ObjectId) -> Result<Option<Value>, String> {
-        self.0.outbox_entry(id).map_err(|error| {
+        self.args.store.outbox_entry(id).map_err(|error| {
             if matches!(error, StoreError::Damaged { .. }) {
                 warn!(%error, "a fast write cannot be replicated");
             }
@@ -224,11 +228,15 @@ impl OutboxEnv for StoreEnv<'_> {
     }
 
     fn latest_version(&self) -> Version {
-        self.0.latest_version()
+        self.args.store.latest_version()
+    }
+
+    fn is_merging(&self, now: UnixMs) -> bool {
+        self.args.hard_state.read().is_merging(now)
     }
 
     fn catalog(&self) -> Option<&Catalog> {
-        self.1
+        self.catalog
     }
 }
 
@@ -309,7 +317,8 @@ impl OutboxActor {
 
     fn step(&mut self, cx: &OutboxCx<'_>, event: OutboxEvent) {
         let catalog = self.args.catalog.read();
-        let effects = self.driver.step(cx, event, &StoreEnv(&*self.args.store, catalog.as_deref()));
+        let env = StoreEnv { args: &self.args, catalog: catalog.as_deref() };
+        let effects = self.driver.step(cx, event, &env);
         drop(catalog);
         for effect in effects {
             self.execute(cx, effect);

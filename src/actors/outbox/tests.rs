@@ -89,6 +89,7 @@ impl Harness {
         let status_cell = Arc::new(OutboxStatusCell::default());
         let args = OutboxArgs {
             catalog: Default::default(),
+            hard_state: Arc::default(),
             store: store.clone(),
             merge_sink: registers.clone(),
             limits,
@@ -294,6 +295,7 @@ async fn persisted_entries_are_merged_after_restart() {
     registers.with(|state| state.end = Some(MergeOutcome::Done));
     let args = OutboxArgs {
         catalog: Default::default(),
+        hard_state: Arc::default(),
         store: harness.store.clone(),
         merge_sink: registers.clone(),
         limits: LIMITS,

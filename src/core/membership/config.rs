@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     group::{Settings, profile::MemberProfile},
-    model::time::UnixSecs,
-    salvage::{Departure, DepartureCause},
+    model::time::{UnixMs, UnixSecs},
+    salvage::{Departure, DepartureCause, is_merge_recent},
     world::World,
 };
 
@@ -37,6 +37,13 @@ impl MembershipHardState {
         let recorded = self.departures.iter().find(|it| it.incarnation == incarnation);
         let has_left = self.left.as_deref() == Some(group);
         recorded.map(|it| it.cause).or(has_left.then_some(DepartureCause::HandedOff))
+    }
+
+    /// Returns whether members of the node's dissolved group may still arrive with their copies.
+    pub fn is_merging(&self, now: UnixMs) -> bool {
+        let is_recent =
+            |cause| matches!(cause, DepartureCause::Dissolved(at) if is_merge_recent(at, now));
+        self.departures.iter().any(|departure| is_recent(departure.cause))
     }
 
     /// Records the end of the current membership. The first step of the group switch persists it.

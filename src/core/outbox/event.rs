@@ -8,7 +8,7 @@ use crate::{
     model::{
         change::{Change, WriteRefusal, Written},
         object::{ObjectId, Version},
-        time::MonotonicUs,
+        time::{MonotonicUs, UnixMs},
         trace::TraceContext,
     },
     register::{GroupVersionVector, OpId, RegisterOutcome, Value},
@@ -255,6 +255,11 @@ pub trait OutboxEnv {
 
     /// Returns the highest version known to this node's store.
     fn latest_version(&self) -> Version;
+
+    /// Returns whether members of the node's dissolved group may still arrive with their copies.
+    fn is_merging(&self, _: UnixMs) -> bool {
+        false
+    }
 
     /// Returns the triggers and their fences; `None` = there are none.
     fn catalog(&self) -> Option<&Catalog> {

@@ -255,7 +255,7 @@ impl Outbox {
                     Err(refused) => self.out.push(OutboxEffect::Refuse { op, refused }),
                 }
             }
-            OutboxEvent::Watermark { op } => self.raise_watermark(now, op),
+            OutboxEvent::Watermark { op } => self.raise_watermark(now, op, env),
             OutboxEvent::Stored { ticket, is_durable } => {
                 self.on_stored(now, ticket, is_durable, env);
             }

@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::time::UnixSecs;
+use super::PATIENCE_US;
+use crate::model::time::{UnixMs, UnixSecs};
 
 /// The end of one incarnation's membership. It is durable before the node joins another group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,4 +31,10 @@ impl Departure {
     /// Maximum number of departures that a node remembers. A shard needs only that of the last
     /// membership in which it was opened.
     pub const RETAINED_MAX: usize = 16;
+}
+
+/// Returns whether the members of a group that was dissolved at this time may still bring their copies as
+/// *dissolved*.
+pub fn is_merge_recent(dissolved_at: UnixSecs, now: UnixMs) -> bool {
+    now.secs().0 <= dissolved_at.0 + PATIENCE_US / 1_000_000
 }

@@ -4,19 +4,14 @@ use std::collections::BTreeSet;
 
 use super::{
     Commit, CopyStatus, Decision, DepartureCause, Evidence, FormerCopy, GroupState, Lineage,
-    Origin, PATIENCE_US, Witness, WitnessKind, decide,
+    Origin, Witness, WitnessKind, decide, is_merge_recent,
 };
 use crate::{
     group::{
         exclusion::Exclusion,
         table::{Configuration, GroupTable},
     },
-    model::{
-        GroupName,
-        node_id::NodeId,
-        object::ObjectId,
-        time::{UnixMs, UnixSecs},
-    },
+    model::{GroupName, node_id::NodeId, object::ObjectId, time::UnixMs},
     register::{
         Ballot, GroupVersionVector, OwnershipPhase, Register, ShardState, Value, is_forced,
     },
@@ -137,11 +132,10 @@ impl FormerMembership {
     }
 
     fn status(&self, id: &ObjectId) -> CopyStatus {
-        let is_recent = |at: UnixSecs| self.now.secs().0 <= at.0 + PATIENCE_US / 1_000_000;
         match self.cause {
             DepartureCause::HandedOff => CopyStatus::HandedOff,
             DepartureCause::Removed => CopyStatus::Removed,
-            DepartureCause::Dissolved(at) if !is_recent(at) => {
+            DepartureCause::Dissolved(at) if !is_merge_recent(at, self.now) => {
                 self.status_after(id, &self.earlier_members, false)
             }
             DepartureCause::Dissolved(_) if self.configuration.is_federated() => CopyStatus::First,

@@ -11,7 +11,7 @@ mod origin;
 mod tests;
 
 pub use self::{
-    departure::{Departure, DepartureCause},
+    departure::{Departure, DepartureCause, is_merge_recent},
     evidence::{Evidence, GroupState, HomeValue},
     former::{FormerMembership, OutboxItem},
     origin::{Commit, Origin, QueuedCopy, Witness, WitnessKind},

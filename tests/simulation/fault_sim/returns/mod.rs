@@ -36,6 +36,19 @@ fn minority_that_has_forgotten_the_network_table_takes_it_again() {
     run_seed(5473).unwrap();
 }
 
+/// The sides of the split group meet in a fork (5060, 5456), a drain (5315) or a third group (5438).
+#[test]
+fn last_copy_conflicts_with_a_write_after_a_forced_change_wherever_they_meet() {
+    for seed in [5060, 5315, 5438, 5456] {
+        run_seed(seed).unwrap();
+    }
+}
+
+#[test]
+fn delete_during_a_merge_is_not_undone_by_the_last_member() {
+    run_seed(5368).unwrap();
+}
+
 #[test]
 fn safe_writes_survive_the_return_of_former_members() {
     let is_long = number("NOMAD_LONG").is_some();
