@@ -93,6 +93,11 @@ impl TableStore {
         self.signed.borrow().clone()
     }
 
+    /// Takes the table of a group again that this node has given up, and has joined once more.
+    pub(super) fn on_joined(&self, group: &str) {
+        self.ended.lock().take_if(|ended| **ended == *group);
+    }
+
     pub(super) fn install(&self, signed: Option<Arc<SignedTable>>) {
         // A group that this node has only given up may have continued, and lists the node's next group.
         let ended = self.ended.lock().clone();

@@ -217,6 +217,7 @@ impl NetworkTableActor {
         if self.env.as_ref().map(|env| &*env.group) == group {
             return;
         }
+        group.inspect(|group| self.args.tables.on_joined(group));
         self.env = Environment::new(&view, &self.args);
         self.peers.clear();
         for (_, reply) in self.callers.drain() {

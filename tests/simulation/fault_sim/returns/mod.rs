@@ -36,6 +36,12 @@ fn minority_that_has_forgotten_the_network_table_takes_it_again() {
     run_seed(5473).unwrap();
 }
 
+/// The same, but they join that very group again, which is still the only one.
+#[test]
+fn member_that_rejoins_the_only_group_takes_its_network_table_again() {
+    run_seed(20547).unwrap();
+}
+
 /// The sides of the split group meet in a fork (5060, 5456), a drain (5315) or a third group (5438).
 #[test]
 fn last_copy_conflicts_with_a_write_after_a_forced_change_wherever_they_meet() {
