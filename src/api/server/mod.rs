@@ -7,6 +7,8 @@ mod browser_certificates;
 pub mod connection;
 pub mod connection_limit;
 mod handshake_limit;
+#[doc(hidden)]
+pub mod in_process;
 pub mod listener;
 pub(crate) mod parse_error;
 pub(crate) mod session;
