@@ -37,7 +37,7 @@ impl ReloadTask {
                     tokio::time::sleep(POLL_INTERVAL).await;
                     let security = Arc::clone(&security);
                     // A panic is logged by the hook, and the next poll tries again.
-                    let _ = tokio::task::spawn_blocking(move || security.refresh()).await;
+                    let _ = nomad_ports::spawn_blocking(move || security.refresh()).await;
                 }
             };
             // Separate loops, so that a disk that hangs does not delay a revocation.
