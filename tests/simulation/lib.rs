@@ -10,6 +10,8 @@ mod links;
 mod machine;
 pub mod network;
 mod random;
+#[cfg(all(test, tokio_unstable))]
+mod reference;
 mod runtime;
 mod swarm;
 mod world;

@@ -65,6 +65,7 @@ struct State {
     id: Option<NodeId>,
     /// Replaces that of the configuration.
     zone: Option<String>,
+    has_exact_clock: bool,
     process: Option<Process>,
 }
 
@@ -151,6 +152,11 @@ impl Machine {
     /// Sets `node.zone` for the next start.
     pub fn set_zone(&self, zone: &str) {
         self.state.lock().zone = Some(zone.to_owned());
+    }
+
+    /// Gives the machine the run's wall time, without an offset, from the next start.
+    pub fn synchronize_clock(&self) {
+        self.state.lock().has_exact_clock = true;
     }
 
     /// Kills the node's process, as SIGKILL does.
@@ -321,7 +327,11 @@ impl MachineClock {
         Self {
             run_started,
             process_started: run_started.elapsed(),
-            offset_ms: machine.clock_offset_ms,
+            offset_ms: if machine.state.lock().has_exact_clock {
+                0
+            } else {
+                machine.clock_offset_ms
+            },
         }
     }
 }

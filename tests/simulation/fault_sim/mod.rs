@@ -61,10 +61,10 @@ const EVICTION_TIMEOUT: Duration = Duration::from_secs(420);
 
 /// What a run has done.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Summary {
-    digest: u64,
+pub(crate) struct Summary {
+    pub digest: u64,
     /// The number of faults and of responses, by kind.
-    counts: BTreeMap<&'static str, u64>,
+    pub counts: BTreeMap<&'static str, u64>,
 }
 
 fn run_seed(seed: u64) -> Result<Summary, String> {
@@ -163,7 +163,7 @@ fn number(variable: &str) -> Option<u64> {
 }
 
 /// Runs seeds on all cores, and returns the sums of their counts.
-fn check_seeds(
+pub(crate) fn check_seeds(
     count: u64,
     run_seed: fn(u64) -> Result<Summary, String>,
 ) -> BTreeMap<&'static str, u64> {

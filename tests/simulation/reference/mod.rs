@@ -1,0 +1,43 @@
+//! The reference test of writes: one sequential writer uses the public interfaces, and a plain model predicts each
+//! reply, the objects and the events of a trigger.
+//!
+//! To add an operation, give it a variant or a field in `request`, its effect in `record`, a translation in each
+//! adapter of `interfaces` that has it, and a draw in `generator`.
+
+mod cluster;
+mod faults;
+mod generator;
+mod interfaces;
+mod model;
+mod planted;
+mod program;
+mod record;
+mod request;
+mod schedules;
+mod trigger;
+mod writer;
+
+use self::{interfaces::Interface, program::run_seed};
+use crate::fault_sim::check_seeds;
+
+const QUICK_SEEDS: u64 = 64;
+
+#[test]
+fn random_programs_match_the_model() {
+    let counts = check_seeds(QUICK_SEEDS, run_seed);
+    if std::env::var_os("NOMAD_SEED").is_none() && std::env::var_os("NOMAD_SOAK").is_none() {
+        let steps = ["fast", "safe", "live", "repeat", "query", "fence", "event"];
+        for kind in Interface::ALL.map(Interface::name).into_iter().chain(steps) {
+            assert!(counts.get(kind) > Some(&0), "no program has a {kind}");
+        }
+    }
+}
+
+#[test]
+fn seed_gives_the_same_program_and_run_twice() {
+    for seed in 0..8 {
+        let first = run_seed(seed);
+        // Another thread has other hash keys and thread-local caches.
+        assert_eq!(std::thread::spawn(move || run_seed(seed)).join().unwrap(), first, "{seed}");
+    }
+}

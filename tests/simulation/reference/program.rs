@@ -1,0 +1,175 @@
+//! The random program of a seed: requests, pauses, changes of fences, checks at rest and a restart.
+
+use std::collections::BTreeMap;
+
+use super::{
+    cluster::{Settings, Topology, simulate},
+    faults::Fault,
+    generator::{Generator, REPORT_WINDOW_MS},
+    model::RESTRICTED,
+    request::{Action, Id, Mode, Request, Response},
+    trigger::{FENCES, Rule},
+    writer::Writer,
+};
+use crate::{Random, fault_sim::Summary};
+
+const STEPS_BEFORE_RESTART: usize = 60;
+const STEPS_AFTER_RESTART: usize = 10;
+const FENCE_COUNT: usize = 3;
+
+struct Program {
+    writer: Writer,
+    random: Random,
+    generator: Generator,
+    counts: BTreeMap<&'static str, u64>,
+}
+
+/// With `NOMAD_SEED` and without `NOMAD_SOAK`, it prints the steps.
+pub fn run_seed(seed: u64) -> Result<Summary, String> {
+    // Not the world's generator, so that a change of the nodes changes a program as little as possible.
+    let random = Random::new(!seed);
+    // A run's cost grows with its nodes, so the larger networks get few seeds.
+    let topology = match seed % 32 {
+        0 => Topology::TwoGroups { home: 3, second: 3 },
+        1..4 => Topology::TwoGroups { home: 3, second: 1 },
+        4..16 => Topology::TwoGroups { home: 1, second: 1 },
+        16..25 => Topology::Group,
+        _ => Topology::OneNode,
+    };
+    let settings = Settings {
+        topology,
+        delay_ms: *random.pick(&[1.0, 1.0, 5.0]).unwrap(),
+        has_long_names: random.chance(0.2),
+        has_token: random.chance(0.25),
+    };
+    simulate(seed, settings, async |cluster| {
+        let names = ["van:own1", "van:own2", RESTRICTED, "item:1", "item:2"];
+        let ids = names.map(|name| settings.id(name)).into();
+        let generator = Generator::new(random.fork(), ids, settings.has_token);
+        let writer = Writer::new(cluster);
+        let mut program = Program { writer, random, generator, counts: BTreeMap::new() };
+        let result = program.run().await;
+        if std::env::var_os("NOMAD_SEED").is_some() && std::env::var_os("NOMAD_SOAK").is_none() {
+            println!("{settings:?}\n{}", program.writer.log.join("\n"));
+        }
+        result.map_err(|error| format!("{topology:?}: {error}"))?;
+        let digest = program.writer.cluster.world.network.digest();
+        Ok(Summary { digest, counts: program.counts })
+    })
+}
+
+impl Program {
+    async fn run(&mut self) -> Result<(), String> {
+        for number in 0..FENCE_COUNT {
+            self.writer.write_fence(&self.fence_id(number), Some(self.generator.fence())).await?;
+        }
+        // A trigger that is created later finds subjects inside its fences.
+        let trigger_step = *self.random.pick(&[Some(0), Some(0), Some(0), Some(20), None]).unwrap();
+        for step in 0..STEPS_BEFORE_RESTART {
+            if Some(step) == trigger_step {
+                self.create_trigger().await?;
+            }
+            self.step().await?;
+        }
+        // Otherwise the last events wait through the restart.
+        match self.random.chance(0.5) {
+            true => self.writer.check_at_rest().await?,
+            false => self.writer.rest().await?,
+        }
+        self.writer.restart().await?;
+        self.writer.check_at_rest().await?;
+        for _ in 0..STEPS_AFTER_RESTART {
+            self.step().await?;
+        }
+        self.writer.check_at_rest().await?;
+        self.counts.insert("event", self.writer.model.trigger.event_count() as u64);
+        Ok(())
+    }
+
+    async fn step(&mut self) -> Result<(), String> {
+        match self.random.below(100) {
+            0..2 => self.change_fence().await,
+            2..4 if !self.writer.model.records.is_empty() => self.writer.check_at_rest().await,
+            4..8 => self.writer.rest().await,
+            8..12 => {
+                self.writer.pause(self.random.below(600) as u64).await;
+                Ok(())
+            }
+            _ => self.request().await,
+        }
+    }
+
+    async fn request(&mut self) -> Result<(), String> {
+        // Some requests follow the previous one at once, and then have no room for `recordedAt`.
+        self.writer.pause(if self.random.chance(0.6) { REPORT_WINDOW_MS } else { 0 }).await;
+        let request = self.generator.request(&self.writer.model, self.writer.now_ms());
+        let response = self.writer.send(&request).await?;
+        self.count(request.interface.name());
+        self.count(request.mode.name());
+        request.operations.iter().for_each(|operation| self.count(operation.action.name()));
+        if is_repeatable(&request, &response) && self.random.chance(0.3) {
+            self.count("repeat");
+            self.writer.repeat(&request, &response).await?;
+        }
+        let id = self.generator.focus().clone();
+        if self.is_visible_to_queries(&id) && self.random.chance(0.3) {
+            self.count("query");
+            self.writer.check_query(&id).await?;
+        }
+        Ok(())
+    }
+
+    /// A replica's queries see its own fast moves. Any other change of a position may take some milliseconds.
+    fn is_visible_to_queries(&self, id: &Id) -> bool {
+        let record = self.writer.model.record(id);
+        let unsettled = &record.unsettled;
+        let is_queued_move = !Fault::QueryMissesQueuedMove.is_open()
+            && unsettled.has_fast_move
+            && unsettled.positions.len() == 1
+            && record.position_mode == Some(Mode::Fast);
+        self.writer.model.is_replica
+            && record.position.is_some()
+            && !record.has_queued_value()
+            && (unsettled.positions.is_empty() || is_queued_move)
+    }
+
+    async fn create_trigger(&mut self) -> Result<(), String> {
+        self.writer.rest().await?;
+        let exit_buffer = if self.random.chance(0.25) { 0.5 } else { 0.0 };
+        self.writer.create_trigger(Rule { has_filter: self.random.chance(0.5), exit_buffer }).await
+    }
+
+    async fn change_fence(&mut self) -> Result<(), String> {
+        if Fault::FenceAtPersistedPosition.is_open() {
+            self.writer.rest().await?;
+        } else {
+            // Either version of the fence may decide about a move that is still on its way to the home.
+            self.writer.pause(200).await;
+            self.writer.await_outbox().await?;
+            self.writer.pause(0).await;
+        }
+        let id = self.fence_id(self.random.below(FENCE_COUNT));
+        let is_deleted =
+            self.writer.model.trigger.fences.contains_key(&id) && self.random.chance(0.3);
+        self.count("fence");
+        self.writer.set_fence(&id, (!is_deleted).then(|| self.generator.fence())).await
+    }
+
+    fn fence_id(&self, number: usize) -> Id {
+        self.writer.cluster.settings.id(&format!("{FENCES}{number}"))
+    }
+
+    fn count(&mut self, kind: &'static str) {
+        *self.counts.entry(kind).or_default() += 1;
+    }
+}
+
+/// Nodes remember neither reads nor refusals, and live moves and timed reports have no key.
+fn is_repeatable(request: &Request, response: &Response) -> bool {
+    let Response::Replies(replies) = response else { return false };
+    let has_key = |action: &Action| *action != Action::Get && action.recorded_ms().is_none();
+    request.key.is_some()
+        && request.mode != Mode::Live
+        && request.operations.iter().all(|operation| has_key(&operation.action))
+        && replies.iter().all(|received| received.reply.is_success())
+}

@@ -1,0 +1,61 @@
+//! Schedules of timed reports.
+
+use super::*;
+
+#[test]
+fn second_report_with_the_same_time_is_applied() {
+    check(Fault::EqualTimes, Settings::of(Topology::Group), async |writer| {
+        writer.park(VAN).await?;
+        for (number, mode) in (0..16).zip([Mode::Safe, Mode::Fast].into_iter().cycle()) {
+            writer.pause(100).await;
+            let recorded_ms = writer.now_ms() - 50;
+            writer.write(mode, VAN, report(near(OUTSIDE, number), recorded_ms)).await?;
+            writer.write(mode, VAN, report(near(INSIDE, number), recorded_ms)).await?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn track_with_the_newest_report_first_has_its_events() {
+    check(Fault::UnsortedTrack, Settings::of(Topology::Group), async |writer| {
+        writer.park(VAN).await?;
+        for mode in [Mode::Safe, Mode::Fast] {
+            writer.pause(100).await;
+            let now_ms = writer.now_ms();
+            let reports = [
+                report(near(OUTSIDE, 1), now_ms - 10),
+                report(INSIDE, now_ms - 20),
+                report(OUTSIDE, now_ms - 30),
+            ];
+            writer.send(&track(mode, reports)).await?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn long_track_takes_few_rounds() {
+    const REPORTS: u64 = 10_000;
+    const REPORTS_PER_ROUND_MIN: u64 = 16;
+    check(Fault::RoundPerReport, Settings::of(Topology::Group), async |writer| {
+        writer.park(VAN).await?;
+        writer.pause(REPORTS).await;
+        let sent_ms = writer.now_ms();
+        let reports = (0..REPORTS).map(|number| {
+            let base = if (number / 1_000).is_multiple_of(2) { INSIDE } else { OUTSIDE };
+            report(near(base, number), sent_ms - REPORTS + number)
+        });
+        let request = track(Mode::Safe, reports);
+        let rounds_before = writer.count_rounds().await?;
+        let response = writer.client.send(&request).await;
+        let rounds = writer.count_rounds().await? - rounds_before;
+        // Reports that have timed out took no round, and must not improve the ratio.
+        let Response::Replies(replies) = &response else { return Err(format!("{response:?}")) };
+        let applied = replies.iter().filter(|received| received.reply.is_success()).count() as u64;
+        if rounds * REPORTS_PER_ROUND_MIN > applied {
+            return Err(format!("too many rounds: {rounds} have applied {applied} reports"));
+        }
+        writer.model.check(&request, &response, sent_ms)
+    });
+}
