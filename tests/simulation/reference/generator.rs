@@ -245,6 +245,12 @@ fn is_specified(model: &Model, request: &Request, operation: &Operation, now_ms:
     {
         return false;
     }
+    // A fast put is decided on what the node sees, which may be an object from before its expiry was set.
+    let may_have_expired = record.earliest_expiry_ms.is_some_and(|it| it <= now_ms)
+        && record.may_accept_move_in_vain(mode, model.is_replica, now_ms);
+    if may_have_expired && matches!(action, Action::Put { .. }) {
+        return false;
+    }
     let Action::Move(report) = action else { return true };
     if let Some(recorded_ms) = report.recorded_ms {
         let is_late = Some(recorded_ms) < record.durable_position_ms;

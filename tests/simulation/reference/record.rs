@@ -9,7 +9,7 @@ use nomad_core::world::Position;
 pub const STALE_CACHE_MS: u64 = 7_000;
 
 /// How long an outbox retains the move of an absent object, and a margin.
-const ORPHANED_MOVE_MS: u64 = 75_000;
+pub const ORPHANED_MOVE_MS: u64 = 75_000;
 
 /// The circumstances of an operation.
 #[derive(Debug, Clone, Copy)]
@@ -33,6 +33,8 @@ pub struct Record {
     /// The version of the value, if a reply has shown it.
     pub version: Option<String>,
     pub former_version: Option<String>,
+    /// All earlier positions. A node outside the home may have cached any of them.
+    pub former_positions: Vec<Option<Position>>,
     /// When the value was last written by an operation other than a move.
     pub written_ms: Option<u64>,
     /// The earliest expiry that the id has ever had.
@@ -229,7 +231,9 @@ impl Record {
     }
 
     fn set_position(&mut self, position: Option<Position>, time_ms: u64, context: Context) {
-        self.unsettled.positions.push(std::mem::replace(&mut self.position, position));
+        let former = std::mem::replace(&mut self.position, position);
+        self.unsettled.positions.push(former);
+        self.former_positions.push(former);
         self.position_ms = Some(time_ms);
         self.position_mode = Some(context.mode);
         match context.mode {
@@ -250,6 +254,10 @@ impl Record {
         let mut positions = vec![self.position];
         if !is_safe || self.position_mode != Some(Mode::Safe) || contents.len() > 1 {
             positions.extend(&self.unsettled.positions);
+        }
+        // A queued put has the position that the node had cached.
+        if !is_safe && !context.is_replica && self.has_queued_value() {
+            positions.extend(&self.former_positions);
         }
         let mut replies = Vec::new();
         for content in contents {

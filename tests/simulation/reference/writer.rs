@@ -13,6 +13,7 @@ use super::{
     cluster::{Cluster, Topology},
     interfaces::{Client, Interface, read_position},
     model::Model,
+    record::ORPHANED_MOVE_MS,
     request::{Action, Id, Mode, Operation, Reply, Request, Response},
     trigger::{Event, FENCES, FILTER, Fence, Rule, SUBJECTS},
 };
@@ -114,6 +115,9 @@ impl Writer {
         let records = self.model.records.values().filter(|record| record.content.is_none());
         let orphans =
             records.filter(|record| record.may_have_orphaned_move(start_ms)).count() as u64;
+        // If the object exists again, its move is sent only after a long backoff.
+        let has_backoff = self.model.records.values().any(|it| it.may_have_orphaned_move(start_ms));
+        let wait_max_ms = if has_backoff { ORPHANED_MOVE_MS } else { WAIT_MAX_MS };
         let machine = self.cluster.writer();
         loop {
             let entries = machine.read(|node| node.status().outbox.entries).unwrap();
@@ -121,7 +125,7 @@ impl Writer {
             if entries == 0 || entries <= orphans && waited_ms >= MOVE_DELAY_MS {
                 return Ok(());
             }
-            if waited_ms > WAIT_MAX_MS {
+            if waited_ms > wait_max_ms {
                 return Err("stuck outbox: the writer's fast writes are not replicated".to_owned());
             }
             sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
