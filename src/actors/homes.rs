@@ -7,12 +7,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::future::BoxFuture;
 use rustc_hash::FxHashMap;
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
 use super::{
+    conflicts::ConflictResolver,
     network_table::NetworkHandle,
     publisher::PublisherHandle,
     replica_writer::ShardRouter,
@@ -134,12 +134,6 @@ pub struct ForkedObject {
     pub home: GroupName,
 }
 
-/// Stores the loser of a fork in the lost-and-found. Returns whether it is durable.
-pub type SaveForkLoser = Arc<dyn Fn(ForkedObject) -> BoxFuture<'static, bool> + Send + Sync>;
-
-/// Adds an adoption to the report on its lost group. Returns whether that is durable.
-pub type SaveAdoption = Arc<dyn Fn(Adoption) -> BoxFuture<'static, bool> + Send + Sync>;
-
 #[derive(Clone)]
 pub struct HomesArgs {
     pub own: LocalGroup,
@@ -151,8 +145,7 @@ pub struct HomesArgs {
     pub overlay: Arc<dyn Overlay>,
     pub selector: SelectorProvider,
     pub network: NetworkHandle,
-    pub save_fork_loser: SaveForkLoser,
-    pub save_adoption: SaveAdoption,
+    pub conflicts: ConflictResolver,
     pub status_cell: Arc<HomesStatusCell>,
 }
 
@@ -455,7 +448,9 @@ impl HomesActor {
                 self.driver.spawn(cx, ran, event);
             }
             HomeEffect::PersistLoser { ticket, id, value, winner, home } => {
-                let saved = (self.args.save_fork_loser)(ForkedObject { id, value, winner, home });
+                let conflicts = self.args.conflicts.clone();
+                let fork = ForkedObject { id, value, winner, home };
+                let saved = async move { conflicts.record_fork_loser(fork).await };
                 self.await_persisted(cx, ticket, saved);
             }
             HomeEffect::Publish { ticket, id, state } => {
@@ -474,7 +469,9 @@ impl HomesActor {
             }
             HomeEffect::Adopted { ticket, adoption } => {
                 self.count_adoption(cx, &adoption);
-                self.await_persisted(cx, ticket, (self.args.save_adoption)(adoption));
+                let conflicts = self.args.conflicts.clone();
+                let saved = async move { conflicts.record_adoption(adoption).await };
+                self.await_persisted(cx, ticket, saved);
             }
             HomeEffect::Complete { op, outcome: end } => {
                 let is_here = end.home.is_none() || end.home == self.group;

@@ -10,13 +10,15 @@
 //!   actor. Tasks, RPC handlers, `service`, `node` and tests may ask.
 //! - Actors depend on ports, never on adapters.
 //!
-//! `rpc` and `shared` hold common code that is not an actor. The read and write paths run on the
+//! `rpc`, `shared`, `home_path` and `conflicts` hold common code that is not an actor. The read and write paths run on the
 //! caller's task and are in the `service` crate.
 
 pub mod balancer;
+pub mod conflicts;
 pub mod expiry;
 pub mod feed;
 pub mod group_table;
+pub mod home_path;
 pub mod homes;
 pub mod ledger;
 pub mod live_positions;

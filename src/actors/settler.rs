@@ -6,11 +6,10 @@
 
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tracing::debug;
 
-use super::shared::group_view::GroupView;
+use super::{home_path::HomePath, shared::group_view::GroupView};
 use nomad_core::{
     balance::{Census, HomeSelector},
     home::{
@@ -67,9 +66,6 @@ impl Traceable for SettlerMsg {
 
 actor_message!(SettlerMsg, completion: SettlerEvent);
 
-/// Transfers an object to another group. Returns whether it succeeded.
-pub type TransferFn = Arc<dyn Fn(ObjectId, GroupName) -> BoxFuture<'static, bool> + Send + Sync>;
-
 /// Returns the rule that gives each object a group, as this node knows it.
 pub type SelectorProvider = Arc<dyn Fn() -> Arc<HomeSelector> + Send + Sync>;
 
@@ -89,7 +85,7 @@ pub struct SettlerArgs {
     pub view: GroupView,
     pub selector: SelectorProvider,
     pub census: Arc<CensusCell>,
-    pub transfer: TransferFn,
+    pub homes: HomePath,
     /// Publishes the extent of this node's objects.
     pub extent_watch: Arc<watch::Sender<GroupExtent>>,
     pub status_cell: Arc<SettlerStatusCell>,
@@ -213,8 +209,10 @@ impl SettlerActor {
             }
             SettlerEffect::Transfer { id, to } => {
                 debug!(%id, %to, "transferring an object to the group that it belongs to");
-                let transferred = (self.args.transfer)(id.clone(), Arc::clone(&to));
-                self.driver.spawn(cx, async move { Ok(transferred.await) }, move |transferred| {
+                let (homes, object, target) =
+                    (self.args.homes.clone(), id.clone(), Arc::clone(&to));
+                let transfer = async move { Ok(homes.transfer(&object, target).await) };
+                self.driver.spawn(cx, transfer, move |transferred| {
                     let (id, to) = (id.clone(), Arc::clone(&to));
                     SettlerEvent::Transferred { id, to, is_done: transferred == Ok(true) }
                 });
@@ -227,7 +225,6 @@ impl SettlerActor {
 mod tests {
     use std::time::Duration;
 
-    use futures::FutureExt as _;
     use nomad_core::{
         group::{
             table::TableCommand,
@@ -259,16 +256,19 @@ mod tests {
         let world = World::plane(10.0, 10.0);
         let cells = Cells::new(world, [site("group-a", 0.0), site("group-b", 9.0)]);
         let selector = Arc::new(HomeSelector::from(cells));
+        let view = ViewCell::new(view);
+        let router = crate::replica_writer::ShardRouter::new(Vec::new(), Arc::clone(&system.clock));
+        let transactions = nomad_runtime::Address::new(&system, "transactions", "storage");
         let args = SettlerArgs {
             options: SettlerOptions::new(0.1, 5_000_000, 200),
             store: Arc::new(MemoryStore::new(Arc::clone(&system.clock))),
-            view: ViewCell::new(view),
+            view: Arc::clone(&view),
             census: Arc::default(),
             selector: Arc::new(move || {
                 let _ = scanned.try_send(());
                 Arc::clone(&selector)
             }),
-            transfer: Arc::new(|_: ObjectId, _: GroupName| std::future::ready(true).boxed()),
+            homes: HomePath::new(router, Arc::clone(&view), None, transactions),
             extent_watch: Arc::default(),
             status_cell: Arc::default(),
         };

@@ -4,21 +4,23 @@
 
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
 use rustc_hash::FxHashMap;
 use strum::IntoStaticStr;
 
-use super::replica_writer::ShardRouter;
+use super::{
+    conflicts::ConflictResolver,
+    home_path::{HomePath, HomePathError},
+    replica_writer::ShardRouter,
+};
 use nomad_core::{
-    home::group_message::ObjectOp,
     model::{object::ObjectId, time::MonotonicUs},
     read::listing::ListingQuery,
-    register::{OpId, RegisterOp, RegisterOutcome},
+    register::{OpId, RegisterOp, error::ReplicationError},
     state_machine::NoResponse,
     transaction::{
         Committed, LockedObject, Operation, Priority, StepError, TransactionCoordinator,
-        TransactionEffect, TransactionEnv, TransactionEvent, TransactionFailure,
-        TransactionOptions, TransactionStats, WaitOutcome,
+        TransactionEffect, TransactionEvent, TransactionFailure, TransactionOptions,
+        TransactionStats, WaitOutcome,
     },
 };
 use nomad_ports::ObjectStore;
@@ -80,23 +82,10 @@ impl Traceable for TransactionsMsg {
 
 actor_message!(TransactionsMsg, completion: TransactionEvent, asks: Begin | Wait);
 
-/// The coordinator's access to objects, wherever they live.
-pub trait ObjectAccess: TransactionEnv + Send + Sync + 'static {
-    /// Runs an operation at the object's home, once, without waiting for intents.
-    fn execute(
-        &self,
-        cx: RequestContext,
-        id: ObjectId,
-        operation: ObjectOp,
-    ) -> BoxFuture<'static, Result<RegisterOutcome, StepError>>;
-
-    /// Stores an intent's value in the lost-and-found. Returns whether it is durable.
-    fn save_rolled_back(&self, id: ObjectId, locked: LockedObject) -> BoxFuture<'static, bool>;
-}
-
 #[derive(Clone)]
 pub struct TransactionsArgs {
-    pub objects: Arc<dyn ObjectAccess>,
+    pub homes: HomePath,
+    pub conflicts: ConflictResolver,
     pub store: Arc<dyn ObjectStore>,
     pub router: ShardRouter,
     pub status_cell: Arc<StatusCell<TransactionStats>>,
@@ -112,6 +101,14 @@ pub struct TransactionsActor {
     /// The number of sweeps. Two in a row cover the same page of the intents.
     sweeps: u64,
     sweep_after: Option<String>,
+}
+
+fn step_error(error: HomePathError) -> StepError {
+    match error {
+        HomePathError::Home(error) => StepError::Home(error),
+        HomePathError::Replication(error) => StepError::Replication(error),
+        HomePathError::Ask(_) => StepError::Replication(ReplicationError::Unknown),
+    }
 }
 
 type TransactionsCx<'a> = ActorContext<'a, TransactionsMsg>;
@@ -165,7 +162,7 @@ impl Worker for TransactionsActor {
                 Ok(DriverEvent::Due | DriverEvent::ViewChanged) => self.on_due(cx, now),
             },
         };
-        for effect in self.driver.step(cx, event, &*self.args.objects) {
+        for effect in self.driver.step(cx, event, &self.args.homes) {
             self.execute(cx, effect);
         }
         self.args.status_cell.set(self.driver.machine().stats());
@@ -200,20 +197,25 @@ impl TransactionsActor {
             TransactionEffect::Execute { ticket, id, operation, deadline, trace } => {
                 // The step belongs to its transaction's trace, whichever message has caused it.
                 let request = RequestContext { trace, deadline: Some(deadline) };
-                let executed = self.args.objects.execute(request, id, operation);
+                let (homes, from) = (self.args.homes.clone(), Arc::clone(cx.me.name()));
+                let executed = async move {
+                    let ended = homes.run_once(&from, request, &id, &operation).await;
+                    Ok(ended.map(|(outcome, _)| outcome).map_err(step_error))
+                };
                 let event = move |result: Result<_, NoResponse>| TransactionEvent::Executed {
                     ticket,
                     result: result.unwrap_or(Err(StepError::UNKNOWN)),
                 };
-                self.driver.spawn(&cx.with_request(request), async { Ok(executed.await) }, event);
+                self.driver.spawn(&cx.with_request(request), executed, event);
             }
             TransactionEffect::SaveRolledBack { ticket, id, locked } => {
-                let saved = self.args.objects.save_rolled_back(id, *locked);
+                let conflicts = self.args.conflicts.clone();
+                let saved = async move { Ok(conflicts.record_rolled_back(&id, &locked).await) };
                 let event = move |saved: Result<bool, NoResponse>| TransactionEvent::Saved {
                     ticket,
                     is_durable: saved.unwrap_or(false),
                 };
-                self.driver.spawn(cx, async { Ok(saved.await) }, event);
+                self.driver.spawn(cx, saved, event);
             }
             TransactionEffect::Repair { id } => {
                 let (router, from) = (self.args.router.clone(), Arc::clone(cx.me.name()));

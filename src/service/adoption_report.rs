@@ -1,94 +1,36 @@
-//! Records what becomes of a lost group's objects, and collects the report from all groups (network
-//! rule 13).
+//! Collects the report on a lost group's objects from all groups (network rule 13).
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
 use crate::{
-    ListingError, LossRefusal, ReadPath, ServiceCall, ServiceError, conflicts::ConflictResolver,
-    network::GROUPS_IN_FLIGHT_MAX,
+    ListingError, LossRefusal, ReadPath, ServiceCall, ServiceError, network::GROUPS_IN_FLIGHT_MAX,
 };
-use nomad_actors::{homes::SaveAdoption, rpc::codec};
+use nomad_actors::{conflicts::REPORT_FORMAT, rpc::codec};
 use nomad_core::{
     group::RetrievalMode,
-    home::{
-        GroupName,
-        event::{Adoption, FoundValue},
-    },
+    home::GroupName,
     model::{
-        object::{ObjectId, Tier, Version},
+        object::{ObjectId, Tier},
         time::UnixMs,
         wire::Feature,
     },
     network::status::NetworkError,
     read::{
-        adoption_report::{
-            AdoptionReport, ITEMS_MAX, ReportItem, count_prefix, hidden_id, item_prefix,
-        },
+        adoption_report::{AdoptionReport, ITEMS_MAX, count_prefix, item_prefix},
         group_read::{GroupReadRequest, GroupReadResponse},
         listing::ListingQuery,
     },
 };
 use nomad_runtime::RequestContext;
 
-/// The format version of items and counts.
-const FORMAT: u8 = 1;
 /// Limits on a group's counts, of which each process writes one, and on the intents that are examined.
 const COUNTS_MAX: usize = 4_096;
 const INTENTS_MAX: usize = 10_000;
 /// The number of records that are read concurrently.
 const READS_MAX: usize = 32;
-
-/// This process's count for each lost group: its id, its version and the number.
-type Counts = Mutex<BTreeMap<GroupName, (ObjectId, Version, u64)>>;
-
-impl ConflictResolver {
-    /// Returns the callback that adds an adoption to the report.
-    pub(super) fn adoption_sink(&self) -> SaveAdoption {
-        let (resolver, counts) = (self.clone(), Arc::new(Counts::default()));
-        Arc::new(move |Adoption { id, lost, epoch, found }| {
-            let (resolver, counts) = (resolver.clone(), Arc::clone(&counts));
-            Box::pin(async move {
-                let item = match found {
-                    FoundValue::Deleted => return true,
-                    FoundValue::Whole => {
-                        return resolver.count(&counts, lost, epoch.0).await.is_ok();
-                    }
-                    FoundValue::Pointer => ReportItem::NoValue { id },
-                    FoundValue::Nothing => ReportItem::NoCopy { id },
-                };
-                resolver.report_item(&lost, &item, epoch.0).await.is_ok()
-            })
-        })
-    }
-
-    async fn count(&self, counts: &Counts, lost: GroupName, epoch: Version) -> Result<(), String> {
-        let (id, version, count) = {
-            // Home epochs are unique, so no other process has this id.
-            let first = (hidden_id(&count_prefix(&lost), &epoch.to_string()), epoch, 0);
-            let mut counts = counts.lock();
-            let (id, version, count) = counts.entry(lost).or_insert(first);
-            (version.time, *count) = (epoch.time.max(version.time + 1), *count + 1);
-            (id.clone(), *version, *count)
-        };
-        let value = codec::encode(FORMAT, &count)?;
-        self.retain_record(RequestContext::default(), id, value, version).await
-    }
-
-    pub(super) async fn report_item(
-        &self,
-        lost: &str,
-        item: &ReportItem,
-        version: Version,
-    ) -> Result<(), String> {
-        let (id, value) =
-            (hidden_id(&item_prefix(lost), &item.key()), codec::encode(FORMAT, item)?);
-        self.retain_record(RequestContext::default(), id, value, version).await
-    }
-}
 
 impl ReadPath {
     /// Returns a page of this group's part of the report on a lost group.
@@ -129,7 +71,7 @@ impl ReadPath {
         let reads = stream::iter(page.items).map(async |item| {
             let (object, _) =
                 self.get(from, cx, Tier::Group, &item.id, RetrievalMode::Safe).await?;
-            let record = object.and_then(|object| codec::decode(FORMAT, &object.value).ok());
+            let record = object.and_then(|object| codec::decode(REPORT_FORMAT, &object.value).ok());
             Ok::<_, ServiceError>(record.map(|record| (key(&item.id), record)))
         });
         let records: Vec<_> = reads.buffered(READS_MAX).try_collect().await?;

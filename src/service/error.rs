@@ -6,7 +6,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use thiserror::Error;
 
 use super::{ListingError, LossRefusal};
-use nomad_actors::outbox::OutboxError;
+use nomad_actors::{home_path::HomePathError, outbox::OutboxError};
 use nomad_core::{
     access::Denied,
     group::{ReplicationFactorError, clock_skew::ClockFault, control::ControlError},
@@ -409,6 +409,16 @@ fn control_error_kind(error: &ControlError) -> ErrorKind {
         | E::Declined { .. }
         | E::Refused { .. } => ErrorKind::Unmet,
         E::Unknown { .. } => ErrorKind::OutcomeUnknown,
+    }
+}
+
+impl From<HomePathError> for ServiceError {
+    fn from(error: HomePathError) -> Self {
+        match error {
+            HomePathError::Replication(error) => error.into(),
+            HomePathError::Home(error) => error.into(),
+            HomePathError::Ask(error) => error.into(),
+        }
     }
 }
 

@@ -10,6 +10,7 @@
 //! known and whether to retry.
 
 mod access;
+mod adopt;
 mod adoption_report;
 mod balance;
 mod batch;
@@ -21,16 +22,15 @@ mod durability;
 mod error;
 mod expiring_move;
 mod group_switch;
-mod homes;
 mod idempotency;
 pub mod latency;
 mod leave;
 mod legacy_tier_migration;
 mod listing;
+mod location;
 mod network;
 #[deny(missing_docs, reason = "part of the library API")]
 mod options;
-mod provenance;
 mod reads;
 mod realtime;
 mod recorded_move;
@@ -47,18 +47,17 @@ mod writes;
 use std::{sync::Arc, time::Duration};
 
 pub use self::{
+    adopt::{GroupLoss, LossRefusal},
     balance::BalanceReport,
     batch::{BATCH_MAX, BatchOperation, BatchOutput, BatchResult},
     call::{Frontend, ServiceCall},
-    conflicts::{ConflictCounts, ConflictPage},
+    conflicts::ConflictPage,
     durability::{DurabilityGuarantee, DurabilityScope},
     error::{ErrorKind, RETRY_AFTER, ServiceError},
-    homes::{GroupLoss, HolderReport, HolderStatus, HomePath, Location, LossRefusal, RemoteGroups},
     legacy_tier_migration::LegacyMigration,
     listing::{ListingError, ListingScope},
     network::GroupReadRpcHandler,
     options::{ReadOptions, WriteOptions},
-    provenance::{Provenance, Source},
     reads::ReadPath,
     realtime::{Realtime, WatchBatches, WatchControl},
     recorded_move::RecordedMove,
@@ -73,11 +72,16 @@ pub use self::{
     writes::WritePath,
 };
 use latency::OperationLatencies;
+pub use nomad_actors::{
+    conflicts::ConflictCounts,
+    home_path::{HolderReport, HolderStatus, HomePath, Location, Provenance, RemoteGroups, Source},
+    revocations::RevocationReceipt,
+    triggers::Webhooks,
+};
 use nomad_actors::{
     ledger::LedgerMsg, local_store::LocalStoreMsg, membership::MembershipMsg,
     repair_sweeper::RepairSweeperMsg, shared::group_view::GroupView,
 };
-pub use nomad_actors::{revocations::RevocationReceipt, triggers::Webhooks};
 use nomad_core::model::durability::Durability;
 use nomad_ports::PeerProbe;
 use nomad_runtime::{ActorSystem, Address};

@@ -1,27 +1,21 @@
-//! Transactions: validates a request and passes it to the `transactions` actor, and gives that actor
-//! its access to the objects.
+//! Transactions: validates a request and passes it to the `transactions` actor.
 
 use std::sync::Arc;
 
-use futures::{FutureExt as _, future::BoxFuture};
-
-use crate::{DurabilityScope, HomePath, ServiceCall, ServiceError, conflicts::ConflictResolver};
-use nomad_actors::transactions::{ObjectAccess, TransactionsMsg};
+use crate::{DurabilityScope, ServiceCall, ServiceError};
+use nomad_actors::transactions::TransactionsMsg;
 use nomad_core::{
     access::Verb,
     group::StorageMode,
-    home::{GroupName, group_message::ObjectOp},
     model::{
         change::{Change, WriteRefusal},
         object::ObjectId,
     },
-    register::{RegisterOutcome, error::ReplicationError},
     transaction::{
-        Committed, LockedObject, OPERATIONS_MAX, Operation, OperationOutput, RefusalCause,
-        StepError, TRANSACTION_BYTES_MAX, TransactionEnv, TransactionError, TransactionFailure,
+        Committed, OPERATIONS_MAX, Operation, OperationOutput, RefusalCause, StepError,
+        TRANSACTION_BYTES_MAX, TransactionError, TransactionFailure,
     },
 };
-use nomad_runtime::RequestContext;
 
 impl ServiceCall {
     /// Executes operations on several objects atomically.
@@ -140,42 +134,5 @@ impl From<TransactionFailure> for ServiceError {
             },
         };
         Self::Operation { index, id, current, cause: Box::new(cause) }
-    }
-}
-
-/// Reaches objects through the home path.
-pub(crate) struct HomeAccess {
-    pub homes: HomePath,
-    pub conflicts: ConflictResolver,
-    pub from: Arc<str>,
-}
-
-impl TransactionEnv for HomeAccess {
-    fn is_lost(&self, group: &GroupName) -> bool {
-        self.homes.is_lost(group)
-    }
-}
-
-impl ObjectAccess for HomeAccess {
-    fn execute(
-        &self,
-        cx: RequestContext,
-        id: ObjectId,
-        operation: ObjectOp,
-    ) -> BoxFuture<'static, Result<RegisterOutcome, StepError>> {
-        let (homes, from) = (self.homes.clone(), Arc::clone(&self.from));
-        Box::pin(async move {
-            match homes.run_once(&from, cx, &id, &operation).await {
-                Ok((outcome, _)) => Ok(outcome),
-                Err(ServiceError::Home(error)) => Err(StepError::Home(error)),
-                Err(ServiceError::NotDone(error)) => Err(StepError::Replication(error)),
-                Err(_) => Err(StepError::Replication(ReplicationError::Unknown)),
-            }
-        })
-    }
-
-    fn save_rolled_back(&self, id: ObjectId, locked: LockedObject) -> BoxFuture<'static, bool> {
-        let conflicts = self.conflicts.clone();
-        async move { conflicts.record_rolled_back(&id, &locked).await }.boxed()
     }
 }

@@ -5,16 +5,11 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::runtime::Handle;
 
-use super::{
-    HomePath, ReadPath, RemoteGroups, WritePath,
-    conflicts::{ConflictCounts, ConflictResolver},
-    idempotency::IdempotencyCache,
-    transactions::HomeAccess,
-};
+use super::{HomePath, ReadPath, RemoteGroups, WritePath, idempotency::IdempotencyCache};
 use nomad_actors::{
+    conflicts::{ConflictCounts, ConflictResolver},
     expiry::{ExpiryActor, ExpiryArgs},
     feed::{ChangeFeed, FeedActor, FeedArgs},
-    homes::{SaveAdoption, SaveForkLoser},
     ledger::{LedgerActor, LedgerArgs, LedgerMsg, LedgerStatusCell},
     local_store::{LocalStore, LocalStoreMsg},
     membership::MembershipMsg,
@@ -96,9 +91,8 @@ pub struct Storage {
     pub member_filter: MemberFilter,
     /// Routes register operations to their shards.
     pub router: ShardRouter,
-    /// Stores the loser of a fork in the lost-and-found.
-    pub save_fork_loser: SaveForkLoser,
-    pub save_adoption: SaveAdoption,
+    pub homes: HomePath,
+    pub conflicts: ConflictResolver,
 }
 
 /// The stats of the storage actors.
@@ -198,15 +192,9 @@ impl Storage {
             homes.clone(),
             (outbox.clone(), Arc::clone(&stats.conflicts)),
         );
-        let (save_fork_loser, save_adoption) =
-            (resolver.fork_loser_sink(), resolver.adoption_sink());
-        let from = Arc::clone(homes.transactions.name());
         let transactions_args = TransactionsArgs {
-            objects: Arc::new(HomeAccess {
-                homes: homes.clone(),
-                conflicts: resolver.clone(),
-                from,
-            }),
+            homes: homes.clone(),
+            conflicts: resolver.clone(),
             store: Arc::clone(store),
             router: router.clone(),
             status_cell: Arc::clone(&stats.transactions),
@@ -266,10 +254,10 @@ impl Storage {
         let writes = WritePath {
             store: Arc::clone(store),
             view: Arc::clone(view),
-            homes,
+            homes: homes.clone(),
             outbox,
             reads: reads.clone(),
-            conflicts: resolver,
+            conflicts: resolver.clone(),
             catalog,
             idempotency: IdempotencyCache::default(),
         };
@@ -289,8 +277,8 @@ impl Storage {
             member_filter,
             router,
             register_client,
-            save_fork_loser,
-            save_adoption,
+            homes,
+            conflicts: resolver,
         }
     }
 }

@@ -8,12 +8,11 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     ErrorKind, HomePath, Provenance, ReadPath, ServiceError, Source,
-    conflicts::ConflictResolver,
     idempotency::{IdempotencyCache, IdempotencyState},
 };
 use nomad_actors::{
+    conflicts::ConflictResolver,
     outbox::{OutboxError, OutboxMsg},
-    settler::TransferFn,
     shared::group_view::GroupView,
     triggers::SharedCatalog,
 };
@@ -72,11 +71,6 @@ async fn await_order(is_pending: impl Fn() -> bool) -> Result<(), ServiceError> 
 }
 
 impl WritePath {
-    /// Returns the callback that transfers an object to another group.
-    pub fn transfer_fn(&self) -> TransferFn {
-        self.homes.transfer_fn()
-    }
-
     /// Writes an object. The inner error is a refusal that changed nothing. After an outer error,
     /// the outcome may be unknown.
     pub async fn write(
@@ -168,8 +162,10 @@ impl WritePath {
         change: Change,
     ) -> impl Future<Output = Result<WriteOutcome, ServiceError>> {
         // Boxed, because each of the six enclosing futures would copy it twice.
-        Box::pin(self.homes.run(from, cx, id, ObjectOp::Change(change)))
-            .map(|ended| ended.and_then(|(ended, provenance)| Ok((ended.written()?, provenance))))
+        Box::pin(self.homes.run(from, cx, id, ObjectOp::Change(change))).map(|ended| {
+            let (ended, provenance) = ended?;
+            Ok((ended.written()?, provenance))
+        })
     }
 
     async fn write_fast(
@@ -341,7 +337,7 @@ impl WritePath {
             Ok((ended, _)) => Ok(ended.read()?.map_or(current, Value::Live)),
             // The home is unreachable, but a tombstone was found.
             Err(_) if current != Value::Absent => Ok(current),
-            Err(error) => Err(error),
+            Err(error) => Err(error.into()),
         }
     }
 }

@@ -162,8 +162,7 @@ impl NetworkActors {
             overlay: node.overlay.clone(),
             selector: self.selector(),
             network: remote.network.clone(),
-            save_fork_loser: storage.save_fork_loser.clone(),
-            save_adoption: storage.save_adoption.clone(),
+            conflicts: storage.conflicts.clone(),
             status_cell: Arc::clone(&self.homes_status),
         };
         let (system, homes) = (node.system.clone(), remote.homes.clone());
@@ -209,7 +208,7 @@ impl NetworkActors {
             view: Arc::clone(&node.view),
             selector: self.selector(),
             census: Arc::clone(&storage.reads.census),
-            transfer: storage.writes.transfer_fn(),
+            homes: storage.homes.clone(),
             extent_watch: Arc::clone(&self.extent),
             status_cell: Arc::clone(&self.settler_status),
         };

@@ -7,11 +7,11 @@ use futures::future::{Either, select};
 use tokio::{pin, time::timeout};
 
 use super::{ReadPath, group_read::AbsenceQuorum};
-use crate::{
-    Provenance, ServiceError, Source,
-    homes::{Fallback, RemoteRead},
+use crate::{Provenance, ServiceError, Source};
+use nomad_actors::{
+    home_path::{Fallback, RemoteRead},
+    shared::local_read::{self, Fetched},
 };
-use nomad_actors::shared::local_read::{self, Fetched};
 use nomad_core::{
     group::RetrievalMode,
     model::object::{Object, ObjectId},

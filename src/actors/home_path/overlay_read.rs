@@ -3,9 +3,8 @@
 
 use std::sync::Arc;
 
-use super::HomePath;
-use crate::{Provenance, ServiceError, Source};
-use nomad_actors::shared::{local_read::Fetched, published_copies::read_newest};
+use super::{HomePath, HomePathError, Provenance, Source};
+use crate::shared::{local_read::Fetched, published_copies::read_newest};
 use nomad_core::{
     home::{
         group_message::{HomeError, ObjectOp},
@@ -19,10 +18,10 @@ use nomad_core::{
 use nomad_runtime::RequestContext;
 
 /// The result of a read, and its provenance.
-pub(crate) type RemoteRead = (Fetched, Option<Provenance>);
+pub type RemoteRead = (Fetched, Option<Provenance>);
 
 /// A substitute for the home's response.
-pub(crate) struct Fallback {
+pub struct Fallback {
     pub read: RemoteRead,
     /// Whether it is to be used only once the home has failed or timed out.
     pub is_last_resort: bool,
@@ -30,16 +29,12 @@ pub(crate) struct Fallback {
 
 impl HomePath {
     /// Returns whether the object was last found in another group.
-    pub(crate) fn is_known_remote(&self, id: &ObjectId) -> bool {
+    pub fn is_known_remote(&self, id: &ObjectId) -> bool {
         self.federated_group(id).is_some_and(|own| self.location_cache.is_remote(id, &own))
     }
 
     /// Reads an object from one replica in its cached home. `None` does not show that it is absent.
-    pub(crate) async fn read_from_replica(
-        &self,
-        cx: RequestContext,
-        id: &ObjectId,
-    ) -> Option<RemoteRead> {
+    pub async fn read_from_replica(&self, cx: RequestContext, id: &ObjectId) -> Option<RemoteRead> {
         let remote = self.remote()?;
         let home = self.location_cache.home(id).filter(|_| self.is_known_remote(id))?;
         if remote.network.status().unreachable.contains_key(&home) {
@@ -55,12 +50,12 @@ impl HomePath {
     }
 
     /// Reads an object from a quorum of its cached home, or else looks the home up.
-    pub(crate) async fn read_from_home(
+    pub async fn read_from_home(
         &self,
         from: &Arc<str>,
         cx: RequestContext,
         id: &ObjectId,
-    ) -> Result<RemoteRead, ServiceError> {
+    ) -> Result<RemoteRead, HomePathError> {
         // The node may have left its group during the local lookup. That does not show that the
         // object is absent.
         self.federated_group(id).ok_or(HomeError::NotReady)?;
@@ -70,7 +65,7 @@ impl HomePath {
 
     /// Reads an object's newest published copy. `None` if the holders have no value for it, which
     /// does not show that it is absent.
-    pub(crate) async fn read_published(&self, id: &ObjectId, now: UnixMs) -> Option<Fallback> {
+    pub async fn read_published(&self, id: &ObjectId, now: UnixMs) -> Option<Fallback> {
         let remote = self.remote()?;
         let PublishedCopy { record, is_single_source } =
             read_newest(&*remote.holders, id, now).await?;

@@ -11,10 +11,9 @@ use parking_lot::Mutex;
 
 use super::{ConflictResolver, Side};
 use crate::{
-    ServiceError,
-    homes::{failed_merge, merge_outcome, remote_home},
+    home_path::{HomePathError, failed_merge, merge_outcome, remote_home},
+    outbox::{MergeSink, PendingMerge},
 };
-use nomad_actors::outbox::{MergeSink, PendingMerge};
 use nomad_core::{
     group::exclusion::Exclusion,
     home::{
@@ -38,6 +37,7 @@ use nomad_core::{
         CopyStatus, Decision, Evidence, Fact, FormerCopy, GroupState, HomeValue, Lineage, Origin,
         PATIENCE_US, QueuedCopy, decide,
     },
+    transaction::TransactionEnv as _,
 };
 use nomad_runtime::RequestContext;
 
@@ -316,12 +316,12 @@ impl ConflictResolver {
                 Ok((RegisterOutcome::Concurrent(found), provenance)) => (found, provenance),
                 Ok((ended, provenance)) => return merge_outcome(ended, remote_home(provenance)),
                 // Neither side has a value, so none is lost.
-                Err(ServiceError::Home(HomeError::Outdated))
+                Err(HomePathError::Home(HomeError::Outdated))
                     if salvaged.value.object().is_none() =>
                 {
                     return MergeOutcome::Done;
                 }
-                Err(ServiceError::Home(HomeError::Outdated)) => {
+                Err(HomePathError::Home(HomeError::Outdated)) => {
                     return self.record_outdated(cx, id, &salvaged.value).await;
                 }
                 Err(error) => {

@@ -6,27 +6,24 @@
 //!
 //! A standalone group only ever uses its own registers.
 
-mod adopt;
 mod location;
 mod location_cache;
 mod overlay_read;
+mod provenance;
 
 use std::sync::Arc;
 
-use futures::FutureExt as _;
-
-pub use self::{
-    adopt::{GroupLoss, LossRefusal},
-    location::{HolderReport, HolderStatus, Location},
-};
+use thiserror::Error;
 
 use self::location_cache::LocationCache;
-pub(crate) use self::overlay_read::{Fallback, RemoteRead};
-use super::{Provenance, ServiceError, Source};
-use nomad_actors::{
+pub use self::{
+    location::{HolderReport, HolderStatus, Location},
+    overlay_read::{Fallback, RemoteRead},
+    provenance::{Provenance, Source},
+};
+use crate::{
     homes::HomesMsg, network_table::NetworkHandle, replica_writer::ShardRouter,
-    rpc::group_client::GroupClient, settler::TransferFn, shared::group_view::GroupView,
-    transactions::TransactionsMsg,
+    rpc::group_client::GroupClient, shared::group_view::GroupView, transactions::TransactionsMsg,
 };
 use nomad_core::{
     home::{
@@ -41,10 +38,10 @@ use nomad_core::{
     network::{slot::slot_of, status::NetworkStatus},
     outbox::{self, MergeOutcome},
     register::{RegisterOp, RegisterOutcome, Value, error::ReplicationError},
-    transaction::{Priority, WaitOutcome},
+    transaction::{Priority, StepError, TransactionEnv, WaitOutcome},
 };
 use nomad_ports::Holders;
-use nomad_runtime::{Address, RequestContext};
+use nomad_runtime::{Address, AskError, RequestContext};
 
 /// The longest wait for intents of an operation without a deadline.
 const INTENT_WAIT_US: u64 = 5_000_000;
@@ -76,9 +73,29 @@ pub struct HomePath {
     view: GroupView,
     /// `None` without the network actors, as in the tests of the edges.
     remote: Option<Arc<RemoteGroups>>,
-    pub(super) location_cache: LocationCache,
+    pub location_cache: LocationCache,
     /// The actor that deals with intents.
-    pub(super) transactions: Address<TransactionsMsg>,
+    pub transactions: Address<TransactionsMsg>,
+}
+
+/// The reason why an operation has no outcome.
+#[derive(Debug, Clone, PartialEq, Error)]
+pub enum HomePathError {
+    #[error(transparent)]
+    Replication(#[from] ReplicationError),
+    #[error(transparent)]
+    Home(#[from] HomeError),
+    #[error(transparent)]
+    Ask(#[from] AskError),
+}
+
+impl From<StepError> for HomePathError {
+    fn from(error: StepError) -> Self {
+        match error {
+            StepError::Replication(error) => error.into(),
+            StepError::Home(error) => error.into(),
+        }
+    }
 }
 
 /// The outcome of an operation, and its provenance.
@@ -96,28 +113,21 @@ impl HomePath {
     }
 
     /// Returns the handles to other groups.
-    pub(crate) fn remote(&self) -> Option<&RemoteGroups> {
+    pub fn remote(&self) -> Option<&RemoteGroups> {
         self.remote.as_deref()
     }
 
-    /// Returns the callback with which the settler transfers an object to another group.
-    pub(super) fn transfer_fn(&self) -> TransferFn {
-        let path = self.clone();
-        Arc::new(move |id: ObjectId, to: GroupName| {
-            let path = path.clone();
-            let moved = async move {
-                let operation = ObjectOp::Transfer { to };
-                match path.run(&"settler".into(), RequestContext::default(), &id, operation).await {
-                    Ok((RegisterOutcome::Refused(_), _)) => false,
-                    Ok((ended, _)) => ended.done().is_ok(),
-                    Err(error) => {
-                        tracing::debug!(%id, %error, "transfer failed: the object stays in its group");
-                        false
-                    }
-                }
-            };
-            moved.boxed()
-        })
+    /// Transfers an object to another group, for the settler. Returns whether that has succeeded.
+    pub(crate) async fn transfer(&self, id: &ObjectId, to: GroupName) -> bool {
+        let operation = ObjectOp::Transfer { to };
+        match self.run(&"settler".into(), RequestContext::default(), id, operation).await {
+            Ok((RegisterOutcome::Refused(_), _)) => false,
+            Ok((ended, _)) => ended.done().is_ok(),
+            Err(error) => {
+                tracing::debug!(%id, %error, "transfer failed: the object stays in its group");
+                false
+            }
+        }
     }
 
     /// Returns the name of the node's group, if it is federated and the object may live in another
@@ -136,7 +146,7 @@ impl HomePath {
         cx: RequestContext,
         id: &ObjectId,
         operation: ObjectOp,
-    ) -> Result<HomeOutcome, ServiceError> {
+    ) -> Result<HomeOutcome, HomePathError> {
         match self.run_once(from, cx, id, &operation).await? {
             locked @ (RegisterOutcome::Blocked | RegisterOutcome::Locked(_), _) => {
                 Box::pin(self.run_locked(from, cx, (id, &operation), locked)).await
@@ -152,7 +162,7 @@ impl HomePath {
         cx: RequestContext,
         (id, operation): (&ObjectId, &ObjectOp),
         mut outcome: HomeOutcome,
-    ) -> Result<HomeOutcome, ServiceError> {
+    ) -> Result<HomeOutcome, HomePathError> {
         let clock = self.router.clock();
         let (since, priority) =
             (clock.monotonic(), Priority { started_at: clock.wall(), tiebreak: 0 });
@@ -176,13 +186,13 @@ impl HomePath {
     }
 
     /// Like [`run`](Self::run), but reports an intent instead of waiting for it.
-    pub(super) async fn run_once(
+    pub(crate) async fn run_once(
         &self,
         from: &Arc<str>,
         cx: RequestContext,
         id: &ObjectId,
         operation: &ObjectOp,
-    ) -> Result<HomeOutcome, ServiceError> {
+    ) -> Result<HomeOutcome, HomePathError> {
         let federated = self.federated_group(id);
         // Without a majority, the local round fails with the more helpful error.
         let claims_first = operation.is_create_only() && self.view.load().has_majority;
@@ -213,7 +223,7 @@ impl HomePath {
         id: &ObjectId,
         operation: ObjectOp,
         ownership: Option<Box<Ownership>>,
-    ) -> Result<HomeOutcome, ServiceError> {
+    ) -> Result<HomeOutcome, HomePathError> {
         let Some(remote) = self.remote() else { return Err(HomeError::NotReady.into()) };
         let object_remains = match &operation {
             ObjectOp::Change(change) => !change.is_delete(),
@@ -258,12 +268,12 @@ fn timeout_cause(network: &NetworkStatus, id: &ObjectId, home: Option<GroupName>
 }
 
 /// Returns the home that has responded, if it is another group.
-pub(super) fn remote_home(provenance: Option<Provenance>) -> Option<GroupName> {
+pub(crate) fn remote_home(provenance: Option<Provenance>) -> Option<GroupName> {
     provenance.filter(|provenance| provenance.source == Source::Home)?.home
 }
 
 /// Returns the outcome of a merge that has reached a home. Another group's failure is its own.
-pub(super) fn merge_outcome(ended: RegisterOutcome, remote: Option<GroupName>) -> MergeOutcome {
+pub(crate) fn merge_outcome(ended: RegisterOutcome, remote: Option<GroupName>) -> MergeOutcome {
     match (MergeOutcome::from(ended), remote) {
         (MergeOutcome::NoQuorum | MergeOutcome::Busy | MergeOutcome::NotReady, Some(group)) => {
             MergeOutcome::Stalled(group)
@@ -273,12 +283,12 @@ pub(super) fn merge_outcome(ended: RegisterOutcome, remote: Option<GroupName>) -
 }
 
 /// Returns the outcome of a merge that has reached none.
-pub(super) fn failed_merge(error: &ServiceError) -> MergeOutcome {
+pub(crate) fn failed_merge(error: &HomePathError) -> MergeOutcome {
     let group = match error {
-        ServiceError::Home(
+        HomePathError::Home(
             HomeError::GroupUnreachable { group } | HomeError::DirectoryUnreachable { group },
         ) => Some(group),
-        ServiceError::Home(HomeError::Rebuilding { waits_for }) => waits_for.first(),
+        HomePathError::Home(HomeError::Rebuilding { waits_for }) => waits_for.first(),
         _ => None,
     };
     group.cloned().map_or(MergeOutcome::NoQuorum, MergeOutcome::Stalled)
@@ -292,7 +302,7 @@ fn is_missing(ended: &RegisterOutcome) -> bool {
 impl HomePath {
     /// Merges a fast write into the object's home, last writer wins (home rule 17). Returns the
     /// value as the error if it is too old to tell whether the object was deleted since.
-    pub(super) async fn merge(
+    pub(crate) async fn merge(
         &self,
         cx: RequestContext,
         id: &ObjectId,
@@ -342,7 +352,7 @@ impl HomePath {
                 }
                 Ok(end)
             }
-            (Err(ServiceError::Home(HomeError::Outdated)), Some(value)) => Err(value),
+            (Err(HomePathError::Home(HomeError::Outdated)), Some(value)) => Err(value),
             (Err(error), _) => {
                 tracing::debug!(%id, %error, "merge of a fast write postponed: the request to the object's home failed");
                 Ok(failed_merge(&error))
@@ -353,7 +363,7 @@ impl HomePath {
     /// Returns the group that a merge of the object is likely to need, if that does not respond: its
     /// cached home or, for an object that was not found, the owner of its directory slot or a group that is
     /// importing.
-    pub(super) fn unreachable_home(&self, id: &ObjectId, seen: &Value) -> Option<GroupName> {
+    pub fn unreachable_home(&self, id: &ObjectId, seen: &Value) -> Option<GroupName> {
         let status = self.remote()?.network.status();
         if status.unreachable.is_empty() || id.is_hidden() {
             return None;
@@ -368,12 +378,7 @@ impl HomePath {
     }
 
     /// Returns whether a quorum of this group says that it is not the object's home.
-    pub(super) async fn is_elsewhere(
-        &self,
-        from: &Arc<str>,
-        cx: RequestContext,
-        id: &ObjectId,
-    ) -> bool {
+    pub async fn is_elsewhere(&self, from: &Arc<str>, cx: RequestContext, id: &ObjectId) -> bool {
         self.federated_group(id).is_some()
             && matches!(
                 self.router.run(from, cx, id, RegisterOp::Read).await,
@@ -382,13 +387,14 @@ impl HomePath {
     }
 
     /// Returns a remote object without its value, if it was recently known to exist.
-    pub(super) fn cached_remote_object(&self, id: &ObjectId) -> Option<Object> {
+    pub fn cached_remote_object(&self, id: &ObjectId) -> Option<Object> {
         let own = self.federated_group(id)?;
         self.location_cache.recent(id).filter(|_| self.location_cache.is_remote(id, &own))
     }
+}
 
-    /// Returns whether a group was declared lost.
-    pub(super) fn is_lost(&self, group: &str) -> bool {
+impl TransactionEnv for HomePath {
+    fn is_lost(&self, group: &GroupName) -> bool {
         let Some(remote) = self.remote() else { return false };
         remote.network.status().table.as_ref().is_some_and(|table| table.lost_at(group).is_some())
     }

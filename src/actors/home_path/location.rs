@@ -1,14 +1,11 @@
-//! Diagnostics of an object's location (home, replicas and holders), and manual transfers.
+//! Finds an object's home and holders, and pins an object after a manual transfer.
 
 use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
 
-use super::{HomePath, RemoteGroups};
-use crate::{ServiceCall, ServiceError};
+use super::{HomePath, HomePathError, RemoteGroups};
 use nomad_core::{
-    access::Verb,
-    group::Settings,
     home::{
         GroupName, HomeEpoch, Ownership, OwnershipChange, OwnershipPhase, OwnershipState,
         group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp},
@@ -22,11 +19,7 @@ use nomad_core::{
         time::{Expiry, UnixMs},
         wire::Feature,
     },
-    read::group_read::{GroupReadRequest, GroupReadResponse},
-    register::{
-        RegisterOp, RegisterOutcome, Value,
-        error::{self, ReplicationError},
-    },
+    register::{RegisterOp, RegisterOutcome, Value, error::ReplicationError},
     transaction::IntentSummary,
 };
 use nomad_runtime::RequestContext;
@@ -71,64 +64,9 @@ pub struct HolderReport {
     pub record: Option<PublishedObject>,
 }
 
-impl ServiceCall {
-    /// Looks up an object's home, replicas and holders. Fails if a group that is needed does not
-    /// respond, so a location without a home or a transfer means that the object does not exist.
-    pub async fn locate(&mut self, id: &ObjectId) -> Result<Location, ServiceError> {
-        self.set_object(id);
-        self.authorize(|access| access.check_locate(id))?;
-        let view = self.service.view.load_full();
-        error::ensure_serving(&view)?;
-        let (from, cx) = (Arc::clone(self.from), self.cx);
-        let now = self.service.system.clock.wall();
-        let mut location = self.service.writes.homes.locate(&from, cx, id, now).await?;
-        let own = view.group().map_or("", |table| &*table.name);
-        error::ensure_member(&self.service.view.load(), own)?;
-        location.intent.take_if(|intent| self.check(Verb::Read, &intent.primary).is_err());
-        let Some(home) = location.home.as_ref().map(|home| &home.group) else {
-            return Ok(location);
-        };
-        location.replicas = match view.is_member_of(home) {
-            true => self.service.reads.replicas(cx, id).await,
-            false => self.remote_replicas(home, id).await,
-        };
-        Ok(location)
-    }
-
-    /// Transfers an object to the group `to`, waits until that is its home, and pins it there.
-    ///
-    /// # Errors
-    /// Fails if the object does not exist, or if the transfer is not known to have completed.
-    pub async fn move_home(&mut self, id: &ObjectId, to: GroupName) -> Result<(), ServiceError> {
-        self.set_object(id);
-        error::ensure_serving(&self.service.view.load())?;
-        let homes = &self.service.writes.homes;
-        homes.check_target(self.cx, id, &to).await?;
-        let operation = ObjectOp::Transfer { to: Arc::clone(&to) };
-        let ended = homes.run(self.from, self.cx, id, operation).await;
-        let (ended, provenance) = ended.map_err(ServiceError::of_change)?;
-        self.provenance = provenance;
-        match ended {
-            RegisterOutcome::Refused(refusal) => return Err(refusal.into()),
-            ended => ended.done()?,
-        }
-        homes.pin(self.from, self.cx, id, &to).await
-    }
-
-    /// Asks an object's home for its replicas. Empty if the home does not respond.
-    async fn remote_replicas(&self, home: &GroupName, id: &ObjectId) -> Vec<ReplicaLocation> {
-        let response =
-            self.read_group(self.cx, home, &GroupReadRequest::Replicas(id.clone())).await;
-        let Some(GroupReadResponse::Replicas(mut replicas)) = response else { return Vec::new() };
-        // The response is untrusted: cap it at the largest possible replica set.
-        replicas.truncate(Settings::REPLICATION_FACTOR_MAX as usize);
-        replicas
-    }
-}
-
 impl HomePath {
     /// Checks that the target group is reachable, so that no transfer to a missing group starts.
-    async fn check_target(
+    pub async fn check_target(
         &self,
         cx: RequestContext,
         id: &ObjectId,
@@ -150,13 +88,13 @@ impl HomePath {
     }
 
     /// Pins an object to its home, unless older nodes may have to read that. No plan exists until they are gone.
-    async fn pin(
+    pub async fn pin(
         &self,
         from: &Arc<str>,
         cx: RequestContext,
         id: &ObjectId,
         home: &GroupName,
-    ) -> Result<(), ServiceError> {
+    ) -> Result<(), HomePathError> {
         let has_pins = |it: &&RemoteGroups| {
             it.network.status().table.as_ref().is_some_and(|it| it.supports(Feature::Balancing))
         };
@@ -175,13 +113,14 @@ impl HomePath {
         is_done.then_some(()).ok_or_else(|| ReplicationError::Unknown.into())
     }
 
-    async fn locate(
+    /// Returns the location of an object, without its replicas.
+    pub async fn locate(
         &self,
         from: &Arc<str>,
         cx: RequestContext,
         id: &ObjectId,
         now: UnixMs,
-    ) -> Result<Location, ServiceError> {
+    ) -> Result<Location, HomePathError> {
         let state = self.local_ownership(from, cx, id).await?;
         let mut location = Location {
             version: state.value.version(),
@@ -246,7 +185,7 @@ impl HomePath {
         from: &Arc<str>,
         cx: RequestContext,
         id: &ObjectId,
-    ) -> Result<Box<OwnershipState>, ServiceError> {
+    ) -> Result<Box<OwnershipState>, HomePathError> {
         // A no-op change.
         let query = RegisterOp::ChangeOwnership(OwnershipChange::Refuse { epoch: HomeEpoch::NONE });
         match self.router.run(from, cx, id, query).await? {

@@ -5,8 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::join_all;
 use thiserror::Error;
 
-use super::RemoteGroups;
-use crate::{ServiceCall, ServiceError};
+use crate::{RemoteGroups, ServiceCall, ServiceError};
 use nomad_actors::network_table::is_group_reachable;
 use nomad_core::{
     home::{
