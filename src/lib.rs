@@ -76,10 +76,11 @@ pub use nomad_core::{
         edit::Increment,
         object::{Object, ObjectId, Tier, Version},
         position::{ObjectPosition, Spot},
-        time::{Expiry, UnixSecs},
+        time::{Expiry, UnixMs, UnixSecs},
     },
     read::listing::ListingPage,
     spatial::{PlacedObject, SpatialQuery, SpatialSearch},
+    trigger::{Cause as TriggerCause, EventKind as TriggerEventKind},
     watch::{
         ExitCause, ObjectEventKind, ResumeToken, Ring, Selector, WatchError, WatchEvent, WatchSpec,
         WatchedObject,
@@ -87,8 +88,9 @@ pub use nomad_core::{
     world::{Area, AreaError, Bounds, Circle, Geometry, Position, Shape},
 };
 pub use nomad_node::{
-    Node, NodeAddresses, NodeStatus, OperationReceipt, StartError, StartOptions, Transaction,
-    TransactionReceipt, Watch, WriteReceipt,
+    Move, MoveReceipt, Node, NodeAddresses, NodeStatus, OperationReceipt, StartError, StartOptions,
+    TakeOptions, Transaction, TransactionReceipt, Trigger, TriggerEvent, TriggerEvents,
+    TriggerStatus, Watch, WriteReceipt,
 };
 pub use nomad_service::{
     DurabilityGuarantee, DurabilityScope, ErrorKind, ReadOptions, ServiceError, SpatialResult,

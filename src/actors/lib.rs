@@ -10,7 +10,8 @@
 //!   actor. Tasks, RPC handlers, `service`, `node` and tests may ask.
 //! - Actors depend on ports, never on adapters.
 //!
-//! `rpc`, `shared`, `home_path` and `conflicts` hold common code that is not an actor. The read and write paths run on the
+//! `rpc`, `shared`, `home_path`, `write_order` and `conflicts` hold common code that is not an actor.
+//! The read and write paths run on the
 //! caller's task and are in the `service` crate.
 
 pub mod balancer;
@@ -47,6 +48,7 @@ mod test_tree;
 pub mod transactions;
 pub mod triggers;
 pub mod watcher;
+pub mod write_order;
 
 #[cfg(test)]
 mod golden;

@@ -17,7 +17,7 @@ use crate::{
         group_server::GroupService,
     },
     shared::group_view::GroupView,
-    triggers::SharedCatalog,
+    write_order::EarlierWrites,
 };
 use nomad_core::{
     home::GroupName,
@@ -32,6 +32,7 @@ use nomad_core::{
         time::UnixMs,
         trace::TraceContext,
     },
+    order::WriteOrder,
     register::ReplicaSet,
     state_machine::NoResponse,
     trigger::Catalog,
@@ -47,6 +48,11 @@ use nomad_runtime::{
 const MESSAGE_MOVES_MAX: usize = 1_024;
 /// The mailbox length at which other groups' moves are refused.
 const MAILBOX_LEN_MAX: u64 = 1_024;
+const PERSIST_TIMEOUT_US: u64 = 3_000_000;
+/// Moves that are older than this have been replaced.
+const FORWARD_TIMEOUT_US: u64 = 500_000;
+/// The number of moves that are taken under one lock of the write order, for which other writes wait.
+const LOCKED_MOVES_MAX: usize = 64;
 
 /// A valid move, with the result of a lookup of its object if the caller has made one.
 pub type MoveRequest = (ObjectId, Spot, Option<KnownObject>);
@@ -59,6 +65,8 @@ pub enum LivePositionsMsg {
     Move { moves: Vec<MoveRequest>, reply: Reply<MoveResults> },
     /// Tell: another group has taken moves of this group's objects.
     Forwarded(Vec<LiveMove>),
+    /// Tell: this node has deleted an object.
+    Deleted(ObjectId),
     /// Ask: persists all moves now. Replies once each has succeeded or failed.
     Stop { reply: Reply<()> },
     /// Tell: a completion or tick.
@@ -91,26 +99,13 @@ impl Traceable for LivePositionsMsg {
         match self {
             Self::Move { moves, .. } => moves.first().map(|(id, ..)| id),
             Self::Driver(driver_message) => driver_message.object(),
+            Self::Deleted(id) => Some(id),
             Self::Forwarded(_) | Self::Stop { .. } => None,
         }
     }
 }
 
 actor_message!(LivePositionsMsg, completion: Persisted, asks: Move);
-
-/// The way to objects' homes. Each future ends by a deadline of its own.
-pub trait LiveHomes: Send + Sync + 'static {
-    /// Moves an object at its home, with this version.
-    fn persist(
-        &self,
-        id: ObjectId,
-        spot: Spot,
-        version: Version,
-    ) -> BoxFuture<'static, PersistOutcome>;
-
-    /// Sends moves to any member of another group. They may be lost.
-    fn forward(&self, home: GroupName, moves: Vec<LiveMove>) -> BoxFuture<'static, ()>;
-}
 
 #[derive(Clone)]
 pub struct LivePositionsArgs {
@@ -119,8 +114,7 @@ pub struct LivePositionsArgs {
     pub transport: Arc<dyn PeerTransport>,
     pub view: GroupView,
     pub feed: ChangeFeed,
-    pub catalog: SharedCatalog,
-    pub homes: Arc<dyn LiveHomes>,
+    pub writes: Arc<EarlierWrites>,
     pub status_cell: Arc<StatusCell<LiveStats>>,
 }
 
@@ -133,7 +127,7 @@ pub struct LivePositionsActor {
 
 impl Drop for LivePositionsActor {
     fn drop(&mut self) {
-        self.args.catalog.live_crossings().clear();
+        *self.args.writes.order.lock() = WriteOrder::default();
         if self.driver.machine().stats().objects > 0 {
             self.args.feed.report_loss();
         }
@@ -146,23 +140,37 @@ fn apply(store: &dyn ObjectStore, moves: &[LiveMove], now: UnixMs) {
     store.work().record(moves.iter().map(|it| &it.id));
 }
 
-struct StoreEnv<'a>(&'a dyn ObjectStore, UnixMs, Option<&'a Catalog>);
+struct StoreEnv<'a> {
+    store: &'a dyn ObjectStore,
+    now: UnixMs,
+    catalog: Option<&'a Catalog>,
+    latest_write: Version,
+}
 
 impl LiveEnv for StoreEnv<'_> {
     fn replica(&self, id: &ObjectId) -> Option<KnownObject> {
-        self.0.live_index().known(id, self.1)
+        self.store.live_index().known(id, self.now)
     }
 
     fn queued_move(&self, id: &ObjectId) -> Option<nomad_core::model::position::ObjectPosition> {
-        self.0.outbox_move(id).ok().flatten()
+        self.store.outbox_move(id).ok().flatten()
+    }
+
+    fn latest_write(&self) -> Version {
+        self.latest_write
     }
 
     fn catalog(&self) -> Option<&Catalog> {
-        self.2
+        self.catalog
     }
 }
 
 type LiveCx<'a> = ActorContext<'a, LivePositionsMsg>;
+
+fn new_context(cx: &LiveCx<'_>, timeout_us: u64) -> RequestContext {
+    let deadline = Some(cx.system.clock.monotonic().plus_us(timeout_us));
+    RequestContext { deadline, ..cx.system.new_context() }
+}
 
 impl Worker for LivePositionsActor {
     type Msg = LivePositionsMsg;
@@ -183,6 +191,7 @@ impl Worker for LivePositionsActor {
                 return Ok(reply.end(results, Outcome::Done("taken")));
             }
             LivePositionsMsg::Forwarded(moves) => LiveEvent::Forwarded(moves),
+            LivePositionsMsg::Deleted(id) => LiveEvent::Deleted(id),
             LivePositionsMsg::Stop { reply } => {
                 self.stopping = Some(reply);
                 LiveEvent::Stop
@@ -204,14 +213,20 @@ impl Worker for LivePositionsActor {
 
 impl LivePositionsActor {
     fn take(&mut self, cx: &LiveCx<'_>, moves: Vec<MoveRequest>) -> MoveResults {
-        let (store, catalog) = (&*self.args.store, self.args.catalog.read());
+        let EarlierWrites { catalog, order, .. } = &*self.args.writes;
+        let (store, catalog) = (&*self.args.store, catalog.read());
         self.driver.with_machine(cx, |machine, now| {
-            let env = StoreEnv(store, now.wall, catalog.as_deref());
-            let take = |(id, spot, found): MoveRequest| {
-                let taken = machine.take(now, (&id, &spot), found, &env);
-                taken.map_err(|refusal| Box::new(((id, spot, None), refusal)))
-            };
-            moves.into_iter().map(take).collect()
+            let (catalog, latest_write) = (catalog.as_deref(), order.latest_write());
+            let env = StoreEnv { store, now: now.wall, catalog, latest_write };
+            let (mut results, mut moves) = (Vec::with_capacity(moves.len()), moves.into_iter());
+            while moves.len() > 0 {
+                let mut order = order.lock();
+                results.extend(moves.by_ref().take(LOCKED_MOVES_MAX).map(|(id, spot, found)| {
+                    let taken = machine.take(now, (&id, &spot), found, &mut order, &env);
+                    taken.map_err(|refusal| Box::new(((id, spot, None), refusal)))
+                }));
+            }
+            results
         })
     }
 
@@ -228,7 +243,7 @@ impl LivePositionsActor {
     }
 
     fn execute(&self, cx: &LiveCx<'_>, effect: LiveEffect) {
-        let LivePositionsArgs { store, feed, homes, .. } = &self.args;
+        let LivePositionsArgs { store, feed, writes, .. } = &self.args;
         match effect {
             LiveEffect::Report(moves) => {
                 apply(&**store, &moves, cx.system.clock.wall());
@@ -237,17 +252,26 @@ impl LivePositionsActor {
             LiveEffect::Send { home: None, moves } => self.send_to_replicas(&moves),
             LiveEffect::Send { home: Some(home), moves } => {
                 for part in moves.chunks(MESSAGE_MOVES_MAX) {
-                    cx.tasks.spawn_to_completion(homes.forward(Arc::clone(&home), part.to_vec()));
+                    let (writes, home, moves) =
+                        (Arc::clone(writes), Arc::clone(&home), part.to_vec());
+                    let request = new_context(cx, FORWARD_TIMEOUT_US);
+                    cx.tasks.spawn_to_completion(async move {
+                        if let Some(remote) = writes.homes.remote() {
+                            let _ = remote.live_moves.ask::<_, ()>(request, &home, &moves).await;
+                        }
+                    });
                 }
             }
-            LiveEffect::Crossings { id, has_any: true } => {
-                _ = self.args.catalog.live_crossings().insert(id)
-            }
-            LiveEffect::Crossings { id, has_any: false } => {
-                _ = self.args.catalog.live_crossings().remove(&id)
-            }
+            LiveEffect::Forget(id) => writes.order.lock().forget(&id),
             LiveEffect::Persist { id, spot, version } => {
-                let round = homes.persist(id.clone(), spot, version).map(Ok::<_, NoResponse>);
+                let (writes, from, object) =
+                    (Arc::clone(writes), Arc::clone(cx.me.name()), id.clone());
+                let request = new_context(cx, PERSIST_TIMEOUT_US);
+                let round = async move {
+                    Ok::<_, NoResponse>(
+                        writes.persist_live(&from, request, &object, spot, version).await,
+                    )
+                };
                 // The round is not part of the request whose move happens to start it.
                 let cx = &cx.with_request(RequestContext::default());
                 self.driver.spawn(cx, round, move |outcome| {

@@ -39,7 +39,7 @@ impl Traceable for LocalStoreMsg {
                 ..
             } => "Write",
             Self::Write { change: Change::Delete { .. }, .. } => "Delete",
-            Self::Write { change: Change::Move { .. }, .. } => "Move",
+            Self::Write { change: Change::Move { .. } | Change::Moves(_), .. } => "Move",
             Self::Sweep { .. } => "Sweep",
         }
     }

@@ -9,11 +9,9 @@ use crate::{
     error::{ApiError, ErrorCode},
 };
 use nomad_core::{
-    model::{
-        change::{Change, Content},
-        object::ObjectId,
-    },
+    model::{change::Content, object::ObjectId},
     world::{Area, AreaError, Bounds, Circle, Geometry, Position, Shape, is_geojson_type},
+    write::Op,
 };
 use nomad_proto::spatial::{Around, area::Shape as WireShape};
 
@@ -105,8 +103,9 @@ impl ClaimedShape {
         is_geojson_type(content.content_type.as_deref()).then(|| Self(content.value.clone()))
     }
 
-    pub fn of(change: &Change) -> Option<Self> {
-        if let Change::Write { content, .. } = change { Self::of_content(content) } else { None }
+    pub fn of(op: &Op) -> Option<Self> {
+        let value = op.as_write()?.new_value()?;
+        is_geojson_type(value.content_type.as_deref()).then(|| Self(value.bytes.clone()))
     }
 
     /// Returns why a stored value is no shape, or may be another than was meant. The text fits into a header.

@@ -14,24 +14,18 @@ use nomad_core::{
     group::StorageMode,
     home::GroupName,
     model::{
-        change::{Change, Condition, Content, Written},
+        change::{Condition, Content, Written},
         object::{Object, ObjectId, Version},
-        position::Spot,
-        time::{Expiry, UnixMs},
     },
+    write::{Op, Write},
 };
-use nomad_service::{
-    BATCH_MAX, BatchOperation, BatchOutput, BatchResult, DurabilityGuarantee, DurabilityScope,
-    RecordedMove,
-};
+use nomad_service::{BATCH_MAX, DurabilityGuarantee, DurabilityScope, Outcome, Output};
 
-pub type BatchItem = (ObjectId, BatchOperation);
-
-/// A write, alone or in a batch or a transaction.
-pub type WriteItem = (ObjectId, Change);
+/// An operation with its object: alone, or in a batch or a transaction.
+pub type Item = (ObjectId, Op);
 
 /// An operation with the warnings about its request.
-pub type WarnedItem = (BatchItem, Vec<String>);
+pub type WarnedItem = (Item, Vec<String>);
 
 /// Separates parsed operations from their warnings. One that is invalid has none.
 pub fn split_warnings<T>(
@@ -69,7 +63,7 @@ pub fn put(
     content: Content,
     version: Option<Version>,
     is_new: bool,
-) -> Result<WriteItem, ApiError> {
+) -> Result<Item, ApiError> {
     let condition = match (version, is_new) {
         (None, false) => Condition::Any,
         (None, true) => Condition::Absent,
@@ -81,34 +75,13 @@ pub fn put(
             return Err(ApiError::invalid("create", detail));
         }
     };
-    Ok((id, Change::Write { content, condition }))
+    Ok((id, Write::put(content, condition).into()))
 }
 
 /// Builds a delete, conditional on `version` if given.
-pub fn delete(id: ObjectId, version: Option<Version>) -> WriteItem {
+pub fn delete(id: ObjectId, version: Option<Version>) -> Item {
     let condition = version.map_or(Condition::Any, Condition::Version);
-    (id, Change::Delete { condition })
-}
-
-/// Builds a move to a position.
-pub fn move_to(
-    spot: Spot,
-    recorded_at: Option<UnixMs>,
-    expiry: Option<Option<Expiry>>,
-    is_upsert: bool,
-) -> BatchOperation {
-    match (recorded_at, expiry) {
-        (Some(at), _) => {
-            BatchOperation::Recorded(RecordedMove { spot, at, expiry, creates: is_upsert })
-        }
-        _ if is_upsert => BatchOperation::MoveOrCreate(spot, expiry),
-        (None, Some(expires_at)) => BatchOperation::MoveAndExpire(Some(spot), expires_at),
-        (None, None) => BatchOperation::Change(Change::Move { spot: Some(spot), version: None }),
-    }
-}
-
-pub fn write((id, change): WriteItem) -> BatchItem {
-    (id, BatchOperation::Change(change))
+    (id, Write::delete(condition).into())
 }
 
 /// Checks that a batch has 1 to [`BATCH_MAX`] operations.
@@ -127,23 +100,15 @@ pub fn check_count(count: usize) -> Result<(), ApiError> {
 /// request.
 pub async fn run(
     call: &mut Call,
-    items: Vec<Result<BatchItem, ApiError>>,
+    items: Vec<Result<Item, ApiError>>,
     mode: Option<StorageMode>,
 ) -> Result<Vec<OperationResult>, ApiError> {
     check_count(items.len())?;
-    run_all(call, items, mode).await
-}
-
-/// Like [`run`], without the limit on the count.
-pub async fn run_all(
-    call: &mut Call,
-    items: Vec<Result<BatchItem, ApiError>>,
-    mode: Option<StorageMode>,
-) -> Result<Vec<OperationResult>, ApiError> {
     call.count_items(items.len())?;
     let mut operations = Vec::with_capacity(items.len());
     let mut parsed = Vec::with_capacity(items.len());
-    let shapes: Vec<_> = items.iter().map(|item| claimed_shape(&item.as_ref().ok()?.1)).collect();
+    let shapes: Vec<_> =
+        items.iter().map(|item| ClaimedShape::of(&item.as_ref().ok()?.1)).collect();
     for one in items {
         parsed.push(one.map(|operation| {
             let is_conditional = is_conditional(&operation.1);
@@ -151,7 +116,7 @@ pub async fn run_all(
             is_conditional
         }));
     }
-    let mut done = call.batch(operations, mode).await?.into_iter();
+    let mut done = call.execute_all(operations, mode.map(Into::into)).await?.into_iter();
     let default_durability = call.backend().service.durability(DurabilityScope::Local);
     let result = |item: Result<bool, ApiError>| match item {
         Err(error) => Some(failed(error, default_durability)),
@@ -166,20 +131,18 @@ pub async fn run_all(
 /// Executes a batch of one operation.
 pub async fn run_one(
     call: &mut Call,
-    item: BatchItem,
+    (id, op): Item,
     mode: Option<StorageMode>,
 ) -> OperationResult {
-    let (id, is_conditional) = (item.0.clone(), is_conditional(&item.1));
-    let shape = claimed_shape(&item.1);
-    let mut result = to_result(call.batch_of_one(item, mode).await, is_conditional);
+    let (is_conditional, shape) = (is_conditional(&op), ClaimedShape::of(&op));
+    let mut result = match op.as_write().map_or(Ok(()), |_| call.enter_batch()) {
+        Ok(()) => to_result(call.execute(&id, op, mode.map(Into::into)).await, is_conditional),
+        Err(error) => failed(error.into(), call.durability()),
+    };
     result.warning = ClaimedShape::warning(shape.filter(|_| result.error.is_none()), call).await;
     call.record_denial(&result.error);
     result.home = result.error.is_none().then(|| call.likely_home(&id)).flatten();
     result
-}
-
-fn claimed_shape(operation: &BatchOperation) -> Option<ClaimedShape> {
-    if let BatchOperation::Change(change) = operation { ClaimedShape::of(change) } else { None }
 }
 
 /// Gives each write of a shape that has succeeded its warning.
@@ -195,15 +158,15 @@ pub async fn add_warnings(
     }
 }
 
-fn to_result((result, durability): BatchResult, is_conditional: bool) -> OperationResult {
-    match result {
+fn to_result(Outcome { output, durability, .. }: Outcome, is_conditional: bool) -> OperationResult {
+    match output {
         Ok(done) => succeeded(done, durability),
         Err(error) => failed(map_precondition_error(error.into(), is_conditional), durability),
     }
 }
 
-fn is_conditional(operation: &BatchOperation) -> bool {
-    matches!(operation, BatchOperation::Change(change) if !change.is_unconditional() && !change.is_move())
+fn is_conditional(op: &Op) -> bool {
+    op.as_write().is_some_and(|write| write.condition() != Condition::Any)
 }
 
 /// Reports a conditional operation that finds the object missing or present as a failed
@@ -217,30 +180,30 @@ pub fn map_precondition_error(error: ApiError, is_conditional: bool) -> ApiError
     }
 }
 
-pub fn succeeded(done: BatchOutput, durability: DurabilityGuarantee) -> OperationResult {
-    let number = match done {
-        BatchOutput::Written(Written::Incremented { number, .. }) => Some(number),
-        _ => None,
-    };
-    let is_ignored = matches!(done, BatchOutput::Ignored(_));
-    let (status, version, object) = match done {
-        BatchOutput::Read(Some(object)) => (StatusCode::OK, Some(object.version), Some(object)),
-        BatchOutput::Read(None) => {
+pub fn succeeded(output: Output, durability: DurabilityGuarantee) -> OperationResult {
+    let written = match output {
+        Output::Read(Some(object)) => {
+            let (version, object) = (Some(object.version), Some(*object));
+            return OperationResult { version, object, ..bare(StatusCode::OK, durability) };
+        }
+        Output::Read(None) => {
             let error = ApiError::new(ErrorCode::NotFound, "there is no object with this id");
             return failed(error, durability);
         }
-        BatchOutput::Written(
-            Written::Stored { version, created: true }
-            | Written::Incremented { version, created: true, .. },
-        ) => (StatusCode::CREATED, Some(version), None),
-        BatchOutput::Written(Written::Stored { version, created: false })
-        | BatchOutput::Ignored(version) => (StatusCode::NO_CONTENT, Some(version), None),
-        BatchOutput::Written(Written::Incremented { version, .. }) => {
-            (StatusCode::OK, Some(version), None)
-        }
-        BatchOutput::Written(Written::Removed) => (StatusCode::NO_CONTENT, None, None),
+        Output::Written(written) => written,
     };
-    OperationResult { version, object, number, is_ignored, ..bare(status, durability) }
+    let number =
+        if let Written::Incremented { number, .. } = written { Some(number) } else { None };
+    let (version, is_ignored) = (written.version(), written.is_late());
+    OperationResult { version, number, is_ignored, ..bare(status_of(written), durability) }
+}
+
+pub fn status_of(written: Written) -> StatusCode {
+    match written {
+        _ if written.is_created() => StatusCode::CREATED,
+        Written::Incremented { .. } => StatusCode::OK,
+        _ => StatusCode::NO_CONTENT,
+    }
 }
 
 pub fn failed(error: ApiError, durability: DurabilityGuarantee) -> OperationResult {

@@ -1,14 +1,14 @@
 //! Increments, merge patches and touches: the rules that REST, gRPC and batches share.
 
-use super::error::ApiError;
+use super::{batch::Item, error::ApiError};
 use nomad_core::{
     group::StorageMode,
     model::{
-        change::{Change, Condition},
-        edit::{Edit, Increment, ValueEdit},
+        change::Condition,
+        edit::{Increment, ValueEdit},
         object::{ObjectId, Version},
-        time::{Expiry, UnixSecs},
     },
+    write::{ExpiryChange, Write},
 };
 
 /// An edit whose condition and expiry are fields of a message.
@@ -26,7 +26,7 @@ pub struct EditRequest {
 impl EditRequest {
     /// # Errors
     /// The edit is a touch without an expiry.
-    pub fn into_change(self) -> Result<(ObjectId, Change), ApiError> {
+    pub fn into_item(self) -> Result<Item, ApiError> {
         let Self { id, value, ttl, version, must_exist } = self;
         if value == ValueEdit::Keep && ttl.is_none() {
             let detail = "a touch needs ttl: the new expiry in Unix seconds, or 0 for none";
@@ -37,13 +37,8 @@ impl EditRequest {
             None if must_exist => Condition::Present,
             None => Condition::Any,
         };
-        let expiry = ttl.map(|secs| (secs > 0).then(|| UnixSecs(secs).into()));
-        Ok((id, change(value, expiry, condition)))
+        Ok((id, Write::edit(value, ExpiryChange::from_secs(ttl), condition).into()))
     }
-}
-
-pub fn change(value: ValueEdit, expiry: Option<Option<Expiry>>, condition: Condition) -> Change {
-    Change::Edit(Box::new(Edit::new(value, expiry, condition)))
 }
 
 /// Builds an increment; `by` defaults to 1.

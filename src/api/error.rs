@@ -5,7 +5,7 @@ use std::{fmt, time::Duration};
 use http::StatusCode;
 use tonic::Code;
 
-use crate::live;
+use crate::moves;
 use nomad_core::{
     group::{ModeError, control::ControlError},
     model::{
@@ -181,7 +181,7 @@ invalid_fields! {
 impl From<ModeError> for ApiError {
     fn from(error: ModeError) -> Self {
         match &*error.given {
-            live::MODE => Self::invalid("mode", format!("{error}; {}", live::SCOPE)),
+            moves::LIVE_MODE => Self::invalid("mode", format!("{error}; {}", moves::LIVE_SCOPE)),
             _ => Self::invalid("mode", error.to_string()),
         }
     }

@@ -10,12 +10,13 @@ use nomad_core::{
     access::{Access, Grant},
     group::StorageMode,
     model::{
-        change::{Change, Condition, Content},
-        object::{ObjectId, Tier},
+        change::{Condition, Content},
+        object::ObjectId,
         position::Spot,
     },
     spatial::SpatialQuery,
     world::{Area, Circle, Position, Shape},
+    write::Write,
 };
 use nomad_service::{Frontend, ListingScope, ServiceCall, ServiceError};
 
@@ -78,9 +79,9 @@ async fn restricted_pages_are_full_and_hold_exactly_the_readable_objects() {
         let (id, spot) = (word(rng, 1).parse().unwrap(), Some(Spot::of(position(rng))));
         let value = Bytes::new();
         let content = Content { spot, ..Content::of(value) };
-        let change = Change::Write { content, condition: Condition::Any };
+        let put = Write::put(content, Condition::Any);
         let mut call = call(&node, None);
-        call.write(Tier::Group, &id, change, Some(StorageMode::Safe)).await.unwrap().unwrap();
+        call.execute(&id, put.into(), Some(StorageMode::Safe.into())).await.written().unwrap();
     }
     let all = find(call(&node, None), SpatialQuery::near(position(rng), 1_000)).await.unwrap();
     let mut found = 0;

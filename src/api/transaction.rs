@@ -5,21 +5,17 @@ use http::StatusCode;
 
 use super::{
     backend::Call,
-    batch::{self, OperationResult, WriteItem},
+    batch::{self, Item, OperationResult},
     error::{ApiError, FailedOperation},
 };
 use crate::area::ClaimedShape;
 use nomad_core::{
     group::StorageMode,
-    model::{
-        change::Condition,
-        object::{ObjectId, Version},
-    },
-    transaction::{OPERATIONS_MAX, Operation, OperationOutput, TransactionError},
+    model::{change::Condition, object::Version},
+    transaction::{OPERATIONS_MAX, OperationOutput, TransactionError},
+    write::Op,
 };
-use nomad_service::{BatchOutput, DurabilityGuarantee, ServiceError};
-
-pub type TransactionItem = (ObjectId, Operation);
+use nomad_service::{DurabilityGuarantee, Output, ServiceError};
 
 /// The results of a committed transaction, in the order of its operations.
 #[derive(Debug)]
@@ -34,19 +30,15 @@ pub fn version_condition(version: Option<Version>) -> Condition {
     version.map_or(Condition::Any, Condition::Version)
 }
 
-pub fn write((id, change): WriteItem) -> TransactionItem {
-    (id, Operation::Change(change))
-}
-
 /// Adds `mustExist` and `mustNotExist` to the condition that an operation has.
 ///
 /// # Errors
 /// The conditions contradict each other.
 pub fn with_existence(
-    (id, mut operation): TransactionItem,
+    (id, mut operation): Item,
     must_exist: bool,
     must_not_exist: bool,
-) -> Result<TransactionItem, ApiError> {
+) -> Result<Item, ApiError> {
     let condition = operation.condition_mut().ok_or_else(|| refusal(TransactionError::Move))?;
     *condition = match (*condition, must_exist, must_not_exist) {
         (given, false, false) | (given @ Condition::Version(_), true, false) => given,
@@ -68,7 +60,7 @@ pub fn with_existence(
 /// Nothing was changed, unless the error says that the outcome is unknown.
 pub async fn run(
     call: &mut Call,
-    items: impl ExactSizeIterator<Item = Result<TransactionItem, ApiError>>,
+    items: impl ExactSizeIterator<Item = Result<Item, ApiError>>,
     mode: Option<StorageMode>,
 ) -> Result<TransactionResults, ApiError> {
     if mode == Some(StorageMode::Fast) {
@@ -84,15 +76,11 @@ pub async fn run(
         (Vec::with_capacity(count), Vec::with_capacity(count), Vec::with_capacity(count));
     for (index, item) in items.enumerate() {
         let (id, mut operation) = item.map_err(|error| invalid_operation(index, error))?;
-        are_checks.push(matches!(operation, Operation::Check(_)));
+        are_checks.push(matches!(operation, Op::Check(_)));
         are_conditional.push(operation.condition_mut().is_some_and(|it| *it != Condition::Any));
         operations.push((id, operation));
     }
-    let shape = |(_, operation): &TransactionItem| match operation {
-        Operation::Change(change) => ClaimedShape::of(change),
-        _ => None,
-    };
-    let shapes = operations.iter().map(shape).collect();
+    let shapes = operations.iter().map(|(_, op)| ClaimedShape::of(op)).collect();
     let committed = call.transaction(operations).await.map_err(|error| {
         let error = ApiError::from(error);
         let failed = error.operation.as_ref().and_then(|it| are_conditional.get(it.index));
@@ -130,9 +118,9 @@ fn result(
         }
         // A replayed get has only its version.
         OperationOutput::Checked(version @ Some(_)) => return bare(StatusCode::OK, version),
-        OperationOutput::Checked(None) => BatchOutput::Read(None),
-        OperationOutput::Read(object) => BatchOutput::Read(object),
-        OperationOutput::Written(written) => BatchOutput::Written(written),
+        OperationOutput::Checked(None) => Output::Read(None),
+        OperationOutput::Read(object) => Output::Read(object.map(Box::new)),
+        OperationOutput::Written(written) => Output::Written(written),
     };
     batch::succeeded(output, durability)
 }

@@ -20,6 +20,7 @@ pub mod membership;
 pub mod model;
 pub mod network;
 pub mod network_node;
+pub mod order;
 pub mod outbox;
 pub mod overlay;
 pub mod position;
@@ -37,3 +38,4 @@ pub mod trigger;
 pub mod watch;
 #[deny(missing_docs, reason = "part of the library API")]
 pub mod world;
+pub mod write;

@@ -7,13 +7,13 @@ use super::Node;
 use nomad_api::{backend::NodePhase, status::NodeStatus};
 use nomad_core::{
     model::{
-        change::{Change, Condition, Content, WriteRefusal, Written},
+        change::{Condition, Content, Written},
         object::{Object, ObjectId, Tier, Version},
-        position::Spot,
     },
     read::listing::ListingPage,
     spatial::SpatialQuery,
     world::Area,
+    write::Write,
 };
 use nomad_runtime::Outcome;
 use nomad_service::{
@@ -95,38 +95,6 @@ impl Node {
         self.write_value("update", id, value.into(), (Condition::Present, options)).await
     }
 
-    /// Moves an object; `None` removes its position. The receipt holds the version of the position.
-    /// The value's version is unchanged, unless the options have an expiry: setting that is a safe
-    /// write of the same value.
-    ///
-    /// # Errors
-    /// [`ErrorKind::Missing`] if the object does not exist. See [`ServiceError`] for the others.
-    pub async fn move_to(
-        &self,
-        id: &str,
-        spot: Option<Spot>,
-        options: WriteOptions,
-    ) -> Result<WriteReceipt, ServiceError> {
-        self.write("move", id, Change::Move { spot, version: None }, &options).await
-    }
-
-    /// Moves an object, or creates it there with an empty value. The create is always safe.
-    ///
-    /// # Errors
-    /// The same as for [`move_to`](Self::move_to), but never [`ErrorKind::Missing`].
-    pub async fn move_or_create(
-        &self,
-        id: &str,
-        spot: Spot,
-        options: WriteOptions,
-    ) -> Result<WriteReceipt, ServiceError> {
-        let id = ObjectId::parse(id)?;
-        let mut call = self.begin("move", options.timeout);
-        let written =
-            call.move_or_create(&id, spot, options.expires_at.map(Some), options.mode).await;
-        Ok(end_write(call, written)?.1)
-    }
-
     /// Deletes an object.
     ///
     /// # Errors
@@ -137,7 +105,7 @@ impl Node {
         options: WriteOptions,
     ) -> Result<WriteReceipt, ServiceError> {
         let condition = options.condition.unwrap_or(Condition::Present);
-        self.write("delete", id, Change::Delete { condition }, &options).await
+        Ok(self.write("delete", id, Write::delete(condition), &options).await?.1)
     }
 
     /// Reads an object. Returns `None` if it does not exist.
@@ -240,54 +208,31 @@ impl Node {
             spot: options.spot.clone(),
         };
         let condition = options.condition.unwrap_or(default_condition);
-        self.write(kind, id, Change::Write { content, condition }, &options).await
+        Ok(self.write(kind, id, Write::put(content, condition), &options).await?.1)
     }
 
     pub(super) async fn write(
         &self,
         kind: &'static str,
         id: &str,
-        change: Change,
-        options: &WriteOptions,
-    ) -> Result<WriteReceipt, ServiceError> {
-        Ok(self.execute(kind, id, change, options).await?.1)
-    }
-
-    pub(super) async fn execute(
-        &self,
-        kind: &'static str,
-        id: &str,
-        change: Change,
+        write: Write,
         options: &WriteOptions,
     ) -> Result<(Written, WriteReceipt), ServiceError> {
         let id = ObjectId::parse(id)?;
         let mut call = self.begin(kind, options.timeout);
-        let mode = match options.condition {
-            Some(Condition::Any) | None => options.mode,
-            Some(_) => call.conditional_mode(options.mode),
-        };
-        let written = match (change, options.expires_at) {
-            (Change::Move { spot, .. }, at @ Some(_)) => call.move_with_expiry(&id, spot, at).await,
-            (change, _) => call.write(Tier::Group, &id, change, mode).await,
-        };
-        end_write(call, written)
+        let op = write.with_implied_condition(options.condition.is_none()).into();
+        let outcome = call.execute(&id, op, options.mode.map(Into::into)).await;
+        end(call, WriteReceipt::of(outcome))
     }
 }
 
-fn end_write(
-    call: ServiceCall,
-    written: Result<Result<Written, WriteRefusal>, ServiceError>,
-) -> Result<(Written, WriteReceipt), ServiceError> {
-    let (assurance, replicas) = (call.durability(), call.replicas().unwrap_or(1));
-    let written = match written {
-        Ok(Ok(written)) => {
-            let (version, created) = (written.version(), written.is_created());
-            Ok((written, WriteReceipt { version, created, assurance, replicas }))
-        }
-        Ok(Err(refusal)) => Err(refusal.into()),
-        Err(error) => Err(error),
-    };
-    end(call, written)
+impl WriteReceipt {
+    pub(super) fn of(outcome: nomad_service::Outcome) -> Result<(Written, Self), ServiceError> {
+        let (assurance, replicas) = (outcome.durability, outcome.replicas.unwrap_or(1));
+        let written = outcome.written()?;
+        let (version, created) = (written.version(), written.is_created());
+        Ok((written, Self { version, created, assurance, replicas }))
+    }
 }
 
 /// Ends a call and records its outcome in the trace.

@@ -5,11 +5,11 @@ use bytes::Bytes;
 use crate::{Node, Transaction, WriteReceipt};
 use nomad_core::{
     model::{
-        change::{Change, Condition, Written},
-        edit::{Edit, Increment, ValueEdit},
+        change::{Condition, Written},
+        edit::{Increment, ValueEdit},
         time::Expiry,
     },
-    transaction::Operation,
+    write::{ExpiryChange, Write},
 };
 use nomad_service::{ServiceError, WriteOptions};
 
@@ -54,8 +54,8 @@ impl Node {
         options: WriteOptions,
     ) -> Result<WriteReceipt, ServiceError> {
         let condition = options.condition.unwrap_or(Condition::Any);
-        let edit = Edit::new(ValueEdit::Keep, Some(expires_at), condition);
-        self.write("touch", id, Change::Edit(Box::new(edit)), &options).await
+        let touch = Write::edit(ValueEdit::Keep, ExpiryChange::to(expires_at), condition);
+        Ok(self.write("touch", id, touch, &options).await?.1)
     }
 
     async fn edit(
@@ -66,29 +66,28 @@ impl Node {
         options: &WriteOptions,
     ) -> Result<(Written, WriteReceipt), ServiceError> {
         let condition = options.condition.unwrap_or(Condition::Any);
-        let edit = Edit::new(value, options.expires_at.map(Some), condition);
-        self.execute(kind, id, Change::Edit(Box::new(edit)), options).await
+        let expiry = options.expires_at.map_or(ExpiryChange::Keep, ExpiryChange::Set);
+        self.write(kind, id, Write::edit(value, expiry, condition), options).await
     }
 }
 
 impl Transaction {
     /// Adds to an integer. A missing object or member counts as 0.
     pub fn increment(self, id: &str, increment: Increment) -> Self {
-        self.edit(id, ValueEdit::Increment(increment), None)
+        self.edit(id, ValueEdit::Increment(increment), ExpiryChange::Keep)
     }
 
     /// Applies a JSON merge patch (RFC 7396) to an existing object.
     pub fn patch(self, id: &str, patch: impl Into<Bytes>) -> Self {
-        self.edit(id, ValueEdit::Patch(patch.into()), None)
+        self.edit(id, ValueEdit::Patch(patch.into()), ExpiryChange::Keep)
     }
 
     /// Gives an existing object a new expiry; `None` means never.
     pub fn touch(self, id: &str, expires_at: Option<Expiry>) -> Self {
-        self.edit(id, ValueEdit::Keep, Some(expires_at))
+        self.edit(id, ValueEdit::Keep, ExpiryChange::to(expires_at))
     }
 
-    fn edit(self, id: &str, value: ValueEdit, expiry: Option<Option<Expiry>>) -> Self {
-        let edit = Edit::new(value, expiry, Condition::Any);
-        self.push(id, Operation::Change(Change::Edit(Box::new(edit))))
+    fn edit(self, id: &str, value: ValueEdit, expiry: ExpiryChange) -> Self {
+        self.push(id, Write::edit(value, expiry, Condition::Any).into())
     }
 }

@@ -18,6 +18,8 @@ mod identity;
 mod limits;
 mod membership_config;
 mod membership_file;
+#[deny(missing_docs, reason = "part of the library API")]
+mod moves;
 mod network_file;
 #[doc(hidden)]
 pub mod ports;
@@ -32,6 +34,8 @@ mod state_file;
 mod transaction;
 mod tree;
 #[deny(missing_docs, reason = "part of the library API")]
+mod triggers;
+#[deny(missing_docs, reason = "part of the library API")]
 mod watch;
 
 use std::{io::ErrorKind, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
@@ -44,8 +48,10 @@ use self::{boot::Boot, data_dir::DataDir, ports::NodePorts, resources::Resources
 pub use self::{
     client_api::WriteReceipt,
     data_dir::DataDirError,
+    moves::{Move, MoveReceipt},
     security::CredentialsError,
     transaction::{OperationReceipt, Transaction, TransactionReceipt},
+    triggers::{TakeOptions, Trigger, TriggerEvent, TriggerEvents, TriggerStatus},
     watch::Watch,
 };
 use nomad_actors::membership::MembershipMsg;

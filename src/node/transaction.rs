@@ -7,10 +7,11 @@ use bytes::Bytes;
 use crate::{Node, client_api::end};
 use nomad_core::{
     model::{
-        change::{Change, Condition, Content, Written},
+        change::{Condition, Content, Written},
         object::{Object, ObjectId, Version},
     },
-    transaction::{Operation, OperationOutput},
+    transaction::OperationOutput,
+    write::{Op, Write},
 };
 use nomad_service::{DurabilityGuarantee, ServiceError, WriteOptions};
 
@@ -19,7 +20,7 @@ use nomad_service::{DurabilityGuarantee, ServiceError, WriteOptions};
 #[derive(Debug, Clone, Default)]
 #[must_use = "a transaction does nothing until it is passed to Node::transaction"]
 pub struct Transaction {
-    operations: Vec<(String, Operation)>,
+    operations: Vec<(String, Op)>,
     timeout: Option<Duration>,
 }
 
@@ -55,12 +56,12 @@ impl Transaction {
 
     /// Reads an object, which may be absent.
     pub fn get(self, id: &str) -> Self {
-        self.push(id, Operation::Get(Condition::Any))
+        self.push(id, Op::Get(Condition::Any))
     }
 
     /// Requires a condition of an object, without reading its value.
     pub fn check(self, id: &str, condition: Condition) -> Self {
-        self.push(id, Operation::Check(condition))
+        self.push(id, Op::Check(condition))
     }
 
     /// Creates or replaces an object. Unlike [`Node::put`], it does not require it to be absent.
@@ -74,12 +75,12 @@ impl Transaction {
         let content =
             Content { value: value.into(), creation_time: None, expires_at, content_type, spot };
         let condition = condition.unwrap_or(Condition::Any);
-        self.push(id, Operation::Change(Change::Write { content, condition }))
+        self.push(id, Write::put(content, condition).into())
     }
 
     /// Deletes an object, which may be absent.
     pub fn delete(self, id: &str) -> Self {
-        self.push(id, Operation::Change(Change::Delete { condition: Condition::Any }))
+        self.push(id, Write::delete(Condition::Any).into())
     }
 
     /// Sets the condition of the operation that was added last.
@@ -97,7 +98,7 @@ impl Transaction {
         Self { timeout: Some(timeout), ..self }
     }
 
-    pub(crate) fn push(mut self, id: &str, operation: Operation) -> Self {
+    pub(crate) fn push(mut self, id: &str, operation: Op) -> Self {
         self.operations.push((id.to_owned(), operation));
         self
     }
@@ -113,7 +114,7 @@ impl OperationReceipt {
             OperationOutput::Written(written) => {
                 let number = match written {
                     Written::Incremented { number, .. } => Some(number),
-                    Written::Stored { .. } | Written::Removed => None,
+                    Written::Stored { .. } | Written::Removed | Written::Late(_) => None,
                 };
                 let (version, created) = (written.version(), written.is_created());
                 Self { version, created, number, object: None }

@@ -9,14 +9,7 @@ use std::{
 use futures::{Stream, StreamExt as _};
 
 use super::{Node, client_api::end};
-use nomad_core::{
-    model::{
-        change::WriteRefusal,
-        object::{ObjectId, Version},
-        position::Spot,
-    },
-    watch::{Selector, WatchEvent, WatchSpec},
-};
+use nomad_core::watch::{Selector, WatchEvent, WatchSpec};
 use nomad_service::{Frontend, ServiceError, WatchBatches, WatchControl};
 
 /// A running watch: a stream of [`WatchEvent`]s. Dropping it ends the watch.
@@ -74,29 +67,5 @@ impl Node {
         let (control, batches) = self.backend.service.open_watches(Frontend::Embedded);
         end(call, control.start(0, spec).await)?;
         Ok(Watch { control, batches: Some(batches), events: Vec::new().into_iter() })
-    }
-
-    /// Moves an object in mode `live`, and returns the version of the position. The move is in this
-    /// node's memory, and is persisted within `spatial.persistEvery`.
-    ///
-    /// # Errors
-    /// [`ErrorKind::Missing`](nomad_service::ErrorKind::Missing) if the object does not exist. See
-    /// [`ServiceError`] for the others.
-    pub async fn move_live(&self, id: &str, spot: Spot) -> Result<Version, ServiceError> {
-        let mut results = self.move_live_batch(vec![(ObjectId::parse(id)?, spot)]).await?;
-        results.pop().unwrap_or(Err(WriteRefusal::Missing.into()))
-    }
-
-    /// Like [`move_live`](Self::move_live) for many objects, with one result per move.
-    ///
-    /// # Errors
-    /// Fails as a whole if the node cannot take live moves now.
-    pub async fn move_live_batch(
-        &self,
-        moves: Vec<(ObjectId, Spot)>,
-    ) -> Result<Vec<Result<Version, ServiceError>>, ServiceError> {
-        let mut call = self.begin("move", None);
-        let results = call.move_live(moves).await;
-        end(call, results)
     }
 }

@@ -383,11 +383,22 @@ impl StoreError {
     }
 }
 
+/// An object's position in this node's outbox. It counts until the object has a position as new.
+#[derive(Debug)]
+pub struct QueuedPosition {
+    pub id: ObjectId,
+    /// `None` = the outbox has none any more, so that the last one lapses like a live position.
+    pub position: Option<(Spot, Version)>,
+}
+
 /// The live positions in a store's spatial index. They are in memory only, and count for a few
 /// seconds, until a newer or the persisted one replaces them.
 pub trait LiveIndex {
     /// Applies moves. Those of objects that have no indexed position, or a newer one, are ignored.
     fn put(&self, moves: &[LiveMove], now: UnixMs);
+
+    /// Applies the changes of this node's outbox, in order.
+    fn put_queued(&self, changes: &[QueuedPosition]);
 
     /// Returns an object's live position. Nearly free while nothing moves.
     fn get(&self, id: &ObjectId, now: UnixMs) -> Option<(Spot, Version)>;

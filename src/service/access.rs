@@ -16,11 +16,7 @@ use crate::{
 use nomad_core::{
     access::{Access, Denied, IdRange, Verb},
     group::RetrievalMode,
-    model::{
-        change::Change,
-        edit::ValueEdit,
-        object::{Object, ObjectId, Tier},
-    },
+    model::object::{Object, ObjectId, Tier},
     read::listing::ListingPage,
     register::error::ReplicationError,
     spatial::{SPATIAL_PAGE_MAX, SpatialQuery, SpatialSearch, Target},
@@ -53,20 +49,6 @@ impl ServiceCall {
         self.authorize(|access| access.check(verb, id))
     }
 
-    pub(super) fn check_change(&self, id: &ObjectId, change: &Change) -> Result<(), ServiceError> {
-        match change {
-            // Its result and its refusals show the value.
-            Change::Edit(edit) if matches!(edit.value, ValueEdit::Increment(_)) => {
-                self.check(Verb::Write, id).and_then(|()| self.check(Verb::Read, id))
-            }
-            Change::Write { .. } | Change::Edit(_) | Change::CreateAt { .. } => {
-                self.check(Verb::Write, id)
-            }
-            Change::Delete { .. } => self.check(Verb::Delete, id),
-            Change::Move { .. } => self.check(Verb::Move, id),
-        }
-    }
-
     /// Returns the caller's grants, unless it may see everything.
     pub(super) fn restriction(&self) -> Option<Arc<Access>> {
         self.access.as_ref().filter(|access| !access.sees_everything()).cloned()
@@ -81,12 +63,13 @@ impl ServiceCall {
 
     /// Omits an object's home from the response if the caller has a bound, since homes follow positions.
     pub(super) fn hide_home(&mut self, id: &ObjectId) {
-        self.provenance.take_if(|_| self.access.as_ref().is_some_and(|it| !it.may_locate(id)));
+        if !self.may_locate(id) {
+            self.provenance = None;
+        }
     }
 
-    /// Checks a move that sets the expiry, by which it could delete the object.
-    pub(super) fn check_expiring_move(&self, id: &ObjectId) -> Result<(), ServiceError> {
-        self.check(Verb::Move, id).and_then(|()| self.check(Verb::Write, id))
+    pub(super) fn may_locate(&self, id: &ObjectId) -> bool {
+        self.access.as_ref().is_none_or(|access| access.may_locate(id))
     }
 
     /// Removes a position that lies outside the caller's bound.

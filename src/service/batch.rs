@@ -2,10 +2,11 @@
 //!
 //! A batch is not a transaction: each operation succeeds or fails on its own, and other clients see
 //! the intermediate states. Operations on the same object run in order; all others in any order.
+//! Only adjacent reports with a time are sorted by it.
 
 use std::{
     collections::BTreeMap,
-    sync::atomic::{AtomicI64, AtomicU32, Ordering::Relaxed},
+    sync::atomic::{AtomicI64, Ordering::Relaxed},
 };
 
 use bytes::Bytes;
@@ -14,20 +15,17 @@ use futures::{
     stream::{self, FuturesUnordered},
 };
 
-use super::{
-    DurabilityGuarantee, DurabilityScope, ServiceCall, ServiceError, writes::WriteOutcome,
-};
-use crate::RecordedMove;
+use super::{DurabilityScope, Outcome, ServiceCall, ServiceError, execute::PreparedWrite};
 use nomad_core::{
     access::Verb,
     group::{RetrievalMode, StorageMode},
     model::{
-        change::{Change, Written},
-        object::{Object, ObjectId, Tier, Version},
-        position::Spot,
-        time::Expiry,
+        change::Change,
+        object::{Object, ObjectId, Tier},
     },
+    write::{Op, TrackRound, Write, WriteMode, track_rounds},
 };
+use nomad_runtime::RequestContext;
 
 /// The maximum number of operations in a batch.
 pub const BATCH_MAX: usize = 1_000;
@@ -40,194 +38,169 @@ const VALUE_READS_MAX: usize = 16;
 /// message limit of gRPC clients.
 const HIT_OVERHEAD_BYTES: usize = 256;
 
-/// One operation of a batch.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum BatchOperation {
-    Get,
-    Change(Change),
-    /// Moves the object and replaces its expiry. That is a new version of its value.
-    MoveAndExpire(Option<Spot>, Option<Expiry>),
-    /// See [`ServiceCall::move_or_create`].
-    MoveOrCreate(Spot, Option<Option<Expiry>>),
-    /// See [`ServiceCall::move_recorded`].
-    Recorded(RecordedMove),
+/// A move of a track. Those of one round differ only in their index.
+struct TrackItem {
+    index: usize,
+    mode: StorageMode,
+    is_creation_denied: bool,
 }
-
-/// The output of a successful operation.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum BatchOutput {
-    /// `None` if the object does not exist.
-    Read(Option<Object>),
-    Written(Written),
-    /// A recorded move has changed nothing, because the object's position has this newer version.
-    Ignored(Version),
-}
-
-/// The result of an operation, and its durability.
-pub type BatchResult = (Result<BatchOutput, ServiceError>, DurabilityGuarantee);
 
 /// The value bytes that the response may still hold. Negative once a value did not fit.
-struct ResponseBudget {
+pub(crate) struct ResponseBudget {
     left: AtomicI64,
     max_bytes: u64,
 }
 
 impl ResponseBudget {
-    fn new(max_bytes: u64) -> Self {
+    pub fn new(max_bytes: u64) -> Self {
         Self { left: AtomicI64::new(max_bytes as i64), max_bytes }
     }
 
-    fn check(&self) -> Result<(), ServiceError> {
+    pub fn check(&self) -> Result<(), ServiceError> {
         let full = ServiceError::BatchFull { max_bytes: self.max_bytes };
         if self.left.load(Relaxed) < 0 { Err(full) } else { Ok(()) }
     }
 
-    fn take(&self, object: Option<&Object>) -> Result<(), ServiceError> {
+    pub fn take(&self, object: Option<&Object>) -> Result<(), ServiceError> {
         let bytes = object.map_or(0, |object| object.value.len() as i64);
         self.left.fetch_sub(bytes, Relaxed);
         self.check()
     }
 }
 
+/// Returns the context of an operation. Its idempotency key is the same in a retry of the batch.
+fn part_context(mut cx: RequestContext, index: usize) -> RequestContext {
+    cx.trace.idempotency_key = cx.trace.idempotency_key.map(|key| key.part(index));
+    cx
+}
+
 impl ServiceCall {
-    /// Executes up to [`BATCH_MAX`] operations and returns their results in order. `mode` overrides
-    /// the node's modes for all of them.
+    /// Like [`execute`](Self::execute) for each operation. Returns their outcomes in order.
     ///
     /// # Errors
-    /// Fails if the idempotency key belongs to another request. No operation has started then.
-    pub async fn batch(
+    /// Fails if the idempotency key belongs to another request, or if the node takes no live moves. No
+    /// operation has started then.
+    pub async fn execute_all(
         &mut self,
-        operations: Vec<(ObjectId, BatchOperation)>,
-        mode: Option<StorageMode>,
-    ) -> Result<Vec<BatchResult>, ServiceError> {
+        items: Vec<(ObjectId, Op)>,
+        mode: Option<WriteMode>,
+    ) -> Result<Vec<Outcome>, ServiceError> {
+        let mode = mode.map(|mode| mode.of_batch(items.iter().map(|(_, op)| op)));
+        if mode == Some(WriteMode::Live) {
+            if let [(id, _)] = &items[..] {
+                self.set_object(id);
+            }
+            return self.execute_live(items).await;
+        }
         // A read-only batch ignores its idempotency key.
-        if operations.iter().any(|(_, operation)| *operation != BatchOperation::Get) {
+        if items.iter().any(|(_, op)| op.as_write().is_some()) {
             self.register_idempotency_key(self.cx)?;
         }
-        let budget = ResponseBudget::new(self.service.limits.object_bytes_max);
-        let mut queues = BTreeMap::<ObjectId, Vec<(usize, BatchOperation)>>::new();
-        for (index, (id, operation)) in operations.into_iter().enumerate() {
-            queues.entry(id).or_default().push((index, operation));
-        }
-        let (mut done, replicas) = (Vec::new(), AtomicU32::new(u32::MAX));
-        {
-            let (call, mut running) = (&*self, FuturesUnordered::new());
-            let mut waiting = queues.into_iter();
-            loop {
-                let free = CONCURRENCY - running.len();
-                running.extend(
-                    waiting
-                        .by_ref()
-                        .take(free)
-                        .map(|queue| call.run_queue(queue, mode, &budget, &replicas)),
-                );
-                let Some(results) = running.next().await else { break };
-                done.extend(results);
-            }
-        }
-        done.sort_unstable_by_key(|(index, ..)| *index);
-        let is_quorum =
-            !done.is_empty() && done.iter().all(|(_, _, scope)| *scope == DurabilityScope::Quorum);
+        let outcomes = Box::pin(self.run_queues(items, mode)).await;
+        let is_quorum = !outcomes.is_empty()
+            && outcomes.iter().all(|it| it.durability.reach == DurabilityScope::Quorum);
         self.scope = if is_quorum { DurabilityScope::Quorum } else { DurabilityScope::Local };
-        self.replicas = Some(replicas.into_inner()).filter(|count| *count != u32::MAX);
-        let with_guarantee = |(_, result, scope)| (result, self.service.durability(scope));
-        Ok(done.into_iter().map(with_guarantee).collect())
+        self.replicas = outcomes.iter().filter_map(|outcome| outcome.replicas).min();
+        Ok(outcomes)
     }
 
-    /// Like [`batch`](Self::batch), for a single operation.
-    pub async fn batch_of_one(
-        &mut self,
-        (id, operation): (ObjectId, BatchOperation),
-        mode: Option<StorageMode>,
-    ) -> BatchResult {
-        if operation != BatchOperation::Get
-            && let Err(error) = self.register_idempotency_key(self.cx)
-        {
-            return (Err(error.into()), self.durability());
+    /// Makes the request's one write the first of a batch, so that a retry may come in either form.
+    ///
+    /// # Errors
+    /// Fails if the idempotency key belongs to another request.
+    pub fn enter_batch(&mut self) -> Result<(), ServiceError> {
+        self.register_idempotency_key(self.cx)?;
+        self.cx = part_context(self.cx, 0);
+        Ok(())
+    }
+
+    async fn run_queues(
+        &self,
+        items: Vec<(ObjectId, Op)>,
+        mode: Option<WriteMode>,
+    ) -> Vec<Outcome> {
+        let budget = ResponseBudget::new(self.service.limits.object_bytes_max);
+        let mut done = Vec::with_capacity(items.len());
+        let mut queues = BTreeMap::<ObjectId, Vec<(usize, Op)>>::new();
+        for (index, (id, op)) in items.into_iter().enumerate() {
+            queues.entry(id).or_default().push((index, op));
         }
-        let (budget, replicas) =
-            (ResponseBudget::new(self.service.limits.object_bytes_max), AtomicU32::new(0));
-        let (result, scope) =
-            self.run_operation(&id, (0, operation), mode, &budget, &replicas).await;
-        (result, self.service.durability(scope))
+        let (mut waiting, mut running) = (queues.into_iter(), FuturesUnordered::new());
+        loop {
+            let next = waiting.by_ref().take(CONCURRENCY - running.len());
+            running.extend(next.map(|(id, queue)| self.run_queue(id, queue, mode, &budget)));
+            let Some(outcomes) = running.next().await else { break };
+            done.extend(outcomes);
+        }
+        done.sort_unstable_by_key(|(index, _)| *index);
+        done.into_iter().map(|(_, outcome)| outcome).collect()
     }
 
-    /// Executes the operations on one object, in order. Each write lowers `replicas` to its own
-    /// number of replicas.
+    /// Executes the operations on one object, in order.
     async fn run_queue(
         &self,
-        (id, operations): (ObjectId, Vec<(usize, BatchOperation)>),
-        mode: Option<StorageMode>,
+        id: ObjectId,
+        queue: Vec<(usize, Op)>,
+        mode: Option<WriteMode>,
         budget: &ResponseBudget,
-        replicas: &AtomicU32,
-    ) -> Vec<(usize, Result<BatchOutput, ServiceError>, DurabilityScope)> {
-        let mut done = Vec::with_capacity(operations.len());
-        for (index, operation) in operations {
-            let (result, scope) =
-                self.run_operation(&id, (index, operation), mode, budget, replicas).await;
-            done.push((index, result, scope));
+    ) -> Vec<(usize, Outcome)> {
+        let (mut done, mut track) = (Vec::with_capacity(queue.len()), Vec::new());
+        let mut queue = queue.into_iter().peekable();
+        let is_timed = |op: &Op| op.as_write().is_some_and(|write| write.recorded_at().is_some());
+        while let Some((index, op)) = queue.next() {
+            match op {
+                Op::Write(write) if write.recorded_at().is_some() => track.push((index, write)),
+                op => {
+                    let cx = part_context(self.cx, index);
+                    done.push((index, self.run_op(cx, &id, op, mode, budget).await));
+                }
+            }
+            if !track.is_empty() && !queue.peek().is_some_and(|(_, next)| is_timed(next)) {
+                let track = std::mem::take(&mut track);
+                done.extend(Box::pin(self.run_track(self.cx, &id, track, mode)).await);
+            }
         }
         done
     }
 
-    async fn run_operation(
+    /// Executes moves of one object in the order of their times, in as few rounds as possible.
+    pub(crate) async fn run_track(
         &self,
+        cx: RequestContext,
         id: &ObjectId,
-        (index, operation): (usize, BatchOperation),
-        mode: Option<StorageMode>,
-        budget: &ResponseBudget,
-        replicas: &AtomicU32,
-    ) -> (Result<BatchOutput, ServiceError>, DurabilityScope) {
-        // Each operation derives its own idempotency key, which is the same in a retry of the
-        // batch.
-        let mut cx = self.cx;
-        cx.trace.idempotency_key = cx.trace.idempotency_key.map(|key| key.part(index));
-        let written = |((written, provenance), scope): (WriteOutcome, DurabilityScope)| {
-            if written.is_ok() {
-                replicas.fetch_min(self.count_replicas(id, provenance.as_ref()), Relaxed);
+        track: Vec<(usize, Write)>,
+        mode: Option<WriteMode>,
+    ) -> Vec<(usize, Outcome)> {
+        let (mut done, mut valid) =
+            (Vec::with_capacity(track.len()), Vec::with_capacity(track.len()));
+        for (index, write) in track {
+            match self.prepare(id, write, mode).await {
+                Ok(PreparedWrite {
+                    change: Change::Moves(mut moves),
+                    mode,
+                    is_creation_denied,
+                }) => {
+                    valid.extend(
+                        moves
+                            .list
+                            .pop()
+                            .map(|it| (TrackItem { index, mode, is_creation_denied }, it)),
+                    );
+                }
+                Ok(_) => unreachable!("a track has only moves"),
+                Err(error) => done.push((index, self.local_outcome(Err(error)))),
             }
-            (written.map(BatchOutput::Written).map_err(Into::into), scope)
-        };
-        let checked = match &operation {
-            BatchOperation::Get => self.check(Verb::Read, id),
-            BatchOperation::Change(change) => self.check_change(id, change),
-            BatchOperation::MoveAndExpire(..) => self.check_expiring_move(id),
-            BatchOperation::MoveOrCreate(_, expiry)
-            | BatchOperation::Recorded(RecordedMove { expiry, .. }) => {
-                self.check_upsert(id, *expiry)
-            }
-        };
-        if let Err(denied) = checked {
-            return (Err(denied), DurabilityScope::Local);
         }
-        let ended = match operation {
-            BatchOperation::Get => {
-                let read = self.get_one(id, mode, budget).await;
-                read.map(|(object, scope)| (Ok(BatchOutput::Read(object)), scope))
-            }
-            BatchOperation::Change(change) => {
-                let is_conditional = !change.is_unconditional() && !change.is_move();
-                let mode = if is_conditional { self.conditional_mode(mode) } else { mode };
-                self.change(cx, Tier::Group, id, change, mode).await.map(written)
-            }
-            BatchOperation::MoveAndExpire(spot, expires_at) => {
-                Box::pin(self.move_and_expire(cx, id, spot, expires_at)).await.map(written)
-            }
-            BatchOperation::Recorded(recorded) => {
-                let own = Some(recorded.version());
-                let ended = Box::pin(self.record(cx, id, recorded, mode)).await.map(written);
-                ended.map(|ended| match ended {
-                    (Ok(BatchOutput::Written(it)), scope) if it.version() != own => {
-                        (Ok(BatchOutput::Ignored(it.version().unwrap_or_default())), scope)
-                    }
-                    ended => ended,
-                })
-            }
-            BatchOperation::MoveOrCreate(spot, expiry) => {
-                Box::pin(self.upsert(cx, id, spot, expiry, mode)).await.map(written)
-            }
-        };
-        ended.unwrap_or_else(|error| (Err(error), DurabilityScope::Local))
+        for TrackRound { labels, moves } in track_rounds(valid) {
+            let Some(&TrackItem { index, mode, is_creation_denied }) = labels.first() else {
+                continue;
+            };
+            let write =
+                PreparedWrite { change: Change::Moves(moves.into()), mode, is_creation_denied };
+            let outcomes = self.run_write(part_context(cx, index), id, write).await;
+            done.extend(labels.iter().map(|item| item.index).zip(outcomes));
+        }
+        done
     }
 
     /// Reads the values of the objects in order, until the next one would not fit into a response.
@@ -251,22 +224,5 @@ impl ServiceCall {
             values.push(object.map(|object| object.value));
         }
         Ok(values)
-    }
-
-    async fn get_one(
-        &self,
-        id: &ObjectId,
-        mode: Option<StorageMode>,
-        budget: &ResponseBudget,
-    ) -> Result<(Option<Object>, DurabilityScope), ServiceError> {
-        let mode = mode.map(|mode| match mode {
-            StorageMode::Fast => RetrievalMode::Fast,
-            StorageMode::Safe => RetrievalMode::Safe,
-        });
-        budget.check()?;
-        let ((mut object, _), scope) = self.fetch(Tier::Group, id, mode).await?;
-        self.hide_position(&mut object).await?;
-        budget.take(object.as_ref())?;
-        Ok((object, scope))
     }
 }

@@ -7,25 +7,20 @@ use std::{
     time::Duration,
 };
 
-use futures::FutureExt as _;
-
-use super::{
-    DurabilityGuarantee, DurabilityScope, NodeService, Provenance, ServiceError, Source,
-    writes::WriteOutcome,
-};
+use super::{DurabilityGuarantee, DurabilityScope, NodeService, Provenance, ServiceError, Source};
 use nomad_actors::{
     ledger::LedgerMsg, membership::MembershipMsg, repair_sweeper::RepairSweeperMsg,
 };
 use nomad_core::{
     access::{Access, Verb},
     group::{
-        RetrievalMode, SettingChange, Settings, StorageMode,
+        RetrievalMode, SettingChange, Settings,
         control::{ControlError, ControlRequest},
     },
     home::GroupName,
     ledger::{ENTRIES_MAX, LedgerPage},
     model::{
-        change::{Change, ContentError, WriteRefusal, Written},
+        change::WriteRefusal,
         object::{Object, ObjectId, Tier},
         time::{MonotonicUs, UnixMs},
         trace::{IdempotencyKey, Resend, SpanId, TraceContext, TraceId},
@@ -295,49 +290,11 @@ impl ServiceCall {
         self.service.reads.get(self.from, self.cx, Tier::Group, id, mode).await
     }
 
-    /// Writes in `mode`, or by default in the node's mode. The overlay tier always uses mode
-    /// `fast`.
-    ///
-    /// The outer error is an invalid change or a failure. The inner one is a refusal that changed
-    /// nothing.
-    pub async fn write(
-        &mut self,
-        tier: Tier,
-        id: &ObjectId,
-        change: Change,
-        mode: Option<StorageMode>,
-    ) -> Result<Result<Written, WriteRefusal>, ServiceError> {
-        self.set_object(id);
-        (self.scope, self.provenance) = (DurabilityScope::Local, None);
-        self.check_change(id, &change)?;
-        let ended = self.change(self.cx, tier, id, change, mode).await?;
-        Ok(self.record_write(id, ended))
-    }
-
-    /// Returns the mode of a write with an explicit condition. In mode `fast`, several writers could
-    /// all find it to hold.
-    pub fn conditional_mode(&self, mode: Option<StorageMode>) -> Option<StorageMode> {
-        mode.or(self.service.limits.has_safe_conditions.then_some(StorageMode::Safe))
-    }
-
-    /// Takes the response's durability, provenance and number of replicas from a write.
-    pub(super) fn record_write(
-        &mut self,
-        id: &ObjectId,
-        ((written, provenance), scope): (WriteOutcome, DurabilityScope),
-    ) -> Result<Written, WriteRefusal> {
-        self.replicas = written.is_ok().then(|| self.count_replicas(id, provenance.as_ref()));
-        (self.scope, self.provenance) = (scope, provenance);
-        self.hide_home(id);
-        written
-    }
-
     /// Returns the group in which this node last found an object, as a hint for clients. `None` in a
     /// standalone group, or if the caller may not know.
     pub fn likely_home(&self, id: &ObjectId) -> Option<GroupName> {
         let view = self.service.view.load();
-        let may_locate = self.access.as_ref().is_none_or(|access| access.may_locate(id));
-        let own = view.group().filter(|_| view.is_federated() && may_locate)?;
+        let own = view.group().filter(|_| view.is_federated() && self.may_locate(id))?;
         let cached = self.service.writes.homes.location_cache.home(id);
         Some(cached.unwrap_or_else(|| own.name.as_str().into()))
     }
@@ -357,66 +314,6 @@ impl ServiceCall {
         let info = network.table.as_ref().and_then(|table| table.entry(&remote)?.info.as_ref());
         // A group that this node's table does not describe yet has at least one.
         info.map_or(1, |info| info.member_count.min(info.replication_factor))
-    }
-
-    /// Validates and applies a change, and returns the outcome with its durability scope.
-    pub(super) async fn change(
-        &self,
-        cx: RequestContext,
-        tier: Tier,
-        id: &ObjectId,
-        mut change: Change,
-        mode: Option<StorageMode>,
-    ) -> Result<(WriteOutcome, DurabilityScope), ServiceError> {
-        let service = &self.service;
-        service.await_group(cx).await?;
-        self.validate(&mut change)?;
-        let mode = match tier {
-            _ if matches!(change, Change::Edit(_)) => StorageMode::Safe,
-            Tier::Group => mode.unwrap_or_else(|| service.view.load().settings.storage_mode),
-            Tier::Overlay => StorageMode::Fast,
-        };
-        let system = &service.system;
-        if let Err(refusal) = self.register_idempotency_key(cx) {
-            return Ok(((Err(refusal), None), DurabilityScope::Local));
-        }
-        let start = system.clock.monotonic();
-        let write = || {
-            let write = service.writes.write(self.from, cx, id, change.clone(), mode);
-            write.map(|written| written.map_err(ServiceError::of_change))
-        };
-        let written = service.in_any_group(cx, write).await;
-        service.latencies.on_write(mode, system.clock.monotonic().since(start));
-        if let Ok((Err(late @ WriteRefusal::LateResend), _)) = written {
-            return Err(late.into());
-        }
-        let is_quorum = mode == StorageMode::Safe;
-        Ok((written?, if is_quorum { DurabilityScope::Quorum } else { DurabilityScope::Local }))
-    }
-
-    /// Validates a change, independently of the stored object, and gives an edit its size limit.
-    pub(super) fn validate(&self, change: &mut Change) -> Result<(), ServiceError> {
-        let NodeService { system, view, limits, .. } = &*self.service;
-        if let Some(spot) = change.spot() {
-            spot.check()?;
-            view.load().world.position(spot.at.x, spot.at.y)?;
-        }
-        let now = system.clock.wall();
-        // First, because an expiry that a wrong clock has derived from a duration is no client's error.
-        if let Some(fault) = change.expires_at().and_then(|_| system.clock.fault()) {
-            return Err(ServiceError::Clock(fault));
-        }
-        match change {
-            Change::Write { content, .. } => content.check(now, limits.object_bytes_max)?,
-            Change::Edit(edit) => {
-                edit.max_bytes = limits.object_bytes_max;
-                edit.check()?;
-                ContentError::check_expiry(edit.expiry.flatten(), now)?;
-            }
-            Change::CreateAt { expires_at, .. } => ContentError::check_expiry(*expires_at, now)?,
-            Change::Delete { .. } | Change::Move { .. } => {}
-        }
-        Ok(())
     }
 
     /// Registers a write's idempotency key, if it has one. Refuses a key that another request has

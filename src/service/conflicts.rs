@@ -2,16 +2,17 @@
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::{ServiceCall, ServiceError};
+use super::{ServiceCall, ServiceError, execute::PreparedWrite};
 use nomad_actors::{conflicts::CONFLICT_FORMAT, rpc::codec};
 use nomad_core::{
     access::Verb,
     group::RetrievalMode,
     model::{
-        change::{Change, Condition},
+        change::Condition,
         object::{Object, ObjectId, Tier},
     },
     read::conflict::{Conflict, ConflictKey},
+    write::Write,
 };
 
 /// The number of reports read concurrently.
@@ -102,9 +103,13 @@ impl ServiceCall {
         // The report is deleted last, so that a failed removal can be retried.
         let mut is_deleted = false;
         for id in [key.value_id(), key.report_id()] {
-            let delete = Change::Delete { condition: Condition::Any };
-            let ended = self.change(self.cx, Tier::Group, &id, delete, None).await?;
-            is_deleted = self.record_write(&id, ended).is_ok();
+            self.service.await_group(self.cx).await?;
+            let change = Write::delete(Condition::Any).into_change();
+            let mode = self.service.view.load().settings.storage_mode;
+            let write = PreparedWrite { change, mode, is_creation_denied: false };
+            let outcome = self.run_write(self.cx, &id, write).await.swap_remove(0);
+            self.record(&outcome);
+            is_deleted = outcome.written_or_refused()?.is_ok();
         }
         Ok(is_deleted)
     }

@@ -34,7 +34,11 @@ impl ServiceCall {
             Err(error) => Err(error),
         };
         if !matches!(result, Ok(Ok(_))) {
-            self.service.writes.outbox.tell(self.from, self.cx, OutboxMsg::Reopen { until });
+            self.service.writes.earlier.outbox.tell(
+                self.from,
+                self.cx,
+                OutboxMsg::Reopen { until },
+            );
         }
         result
     }
@@ -43,7 +47,7 @@ impl ServiceCall {
         // Without a group there is nothing to leave, and `membership` says why.
         while self.service.view.load().group().is_some() {
             let make = |reply| OutboxMsg::Close { until, reply };
-            let left = self.service.writes.outbox.ask(self.from, self.cx, make).await?;
+            let left = self.service.writes.earlier.outbox.ask(self.from, self.cx, make).await?;
             if left.as_ref().is_some_and(|left| left.entries == 0) {
                 break;
             }

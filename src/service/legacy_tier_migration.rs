@@ -11,13 +11,14 @@ use futures::FutureExt as _;
 use super::{Frontend, NodeService, ServiceCall, ServiceError};
 use nomad_actors::local_store::LocalStoreMsg;
 use nomad_core::{
-    group::{RetrievalMode, StorageMode},
+    group::RetrievalMode,
     model::{
         backoff,
         change::{Change, Condition, Content},
         object::{Object, ObjectId, Tier},
     },
     read::listing::ListingQuery,
+    write::{Write, WriteMode},
 };
 use nomad_ports::object_store::StoreError;
 use nomad_runtime::{ActorContext, HandlerResult, Outcome, RequestContext, Worker, actor_message};
@@ -107,8 +108,9 @@ impl NodeService {
         let Object { value, version, creation_time, expires_at, content_type, .. } = object.clone();
         let creation_time = Some(creation_time);
         let content = Content { value, creation_time, expires_at, content_type, spot: None };
-        let change = Change::Write { content, condition: Condition::Absent };
-        if let Err(refusal) = call.write(Tier::Group, id, change, Some(StorageMode::Fast)).await? {
+        let create = Write::put(content, Condition::Absent).into();
+        let outcome = call.execute(id, create, Some(WriteMode::Fast)).await;
+        if let Err(refusal) = outcome.written_or_refused()? {
             let existing = call.get(Tier::Group, id, Some(RetrievalMode::Fast)).await?;
             let existing = existing.ok_or(refusal)?;
             // An equal value means that the object was migrated before the node was last stopped.

@@ -20,7 +20,7 @@ mod conflicts;
 mod durability;
 #[deny(missing_docs, reason = "part of the library API")]
 mod error;
-mod expiring_move;
+mod execute;
 mod group_switch;
 mod idempotency;
 pub mod latency;
@@ -33,14 +33,12 @@ mod network;
 mod options;
 mod reads;
 mod realtime;
-mod recorded_move;
 mod revocations;
 mod spatial;
 #[cfg(test)]
 mod tests;
 mod transactions;
 mod triggers;
-mod upsert;
 mod wiring;
 mod writes;
 
@@ -49,18 +47,18 @@ use std::{sync::Arc, time::Duration};
 pub use self::{
     adopt::{GroupLoss, LossRefusal},
     balance::BalanceReport,
-    batch::{BATCH_MAX, BatchOperation, BatchOutput, BatchResult},
+    batch::BATCH_MAX,
     call::{Frontend, ServiceCall},
     conflicts::ConflictPage,
     durability::{DurabilityGuarantee, DurabilityScope},
     error::{ErrorKind, RETRY_AFTER, ServiceError},
+    execute::{Outcome, Output},
     legacy_tier_migration::LegacyMigration,
     listing::{ListingError, ListingScope},
     network::GroupReadRpcHandler,
     options::{ReadOptions, WriteOptions},
     reads::ReadPath,
     realtime::{Realtime, WatchBatches, WatchControl},
-    recorded_move::RecordedMove,
     revocations::RevocationsHandle,
     spatial::{
         group_reports::GroupReports,

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{HomePath, ReadPath, ServiceError};
-use nomad_actors::replica_writer::ReplicaRpcHandler;
+use nomad_actors::{home_path::HomePathError, replica_writer::ReplicaRpcHandler};
 use nomad_core::{
     group::{RetrievalMode, view::Liveness},
     home::group_message::HomeError,
@@ -60,7 +60,7 @@ async fn remote_read_without_group_fails_as_not_ready() {
     let cx = member.context(1_000);
     // The node is not in a federated group, as after its group has ended.
     let result = homes(member).read_from_home(&group.from, cx, &object("a")).await;
-    assert!(matches!(result, Err(ServiceError::Home(HomeError::NotReady))));
+    assert!(matches!(result, Err(HomePathError::Home(HomeError::NotReady))));
     group.stop().await;
 }
 

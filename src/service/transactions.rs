@@ -1,20 +1,21 @@
 //! Transactions: validates a request and passes it to the `transactions` actor.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
+
+use futures::future::try_join_all;
 
 use crate::{DurabilityScope, ServiceCall, ServiceError};
 use nomad_actors::transactions::TransactionsMsg;
 use nomad_core::{
     access::Verb,
     group::StorageMode,
-    model::{
-        change::{Change, WriteRefusal},
-        object::ObjectId,
-    },
+    model::{change::WriteRefusal, object::ObjectId},
+    order::Dependency,
     transaction::{
         Committed, OPERATIONS_MAX, Operation, OperationOutput, RefusalCause, StepError,
         TRANSACTION_BYTES_MAX, TransactionError, TransactionFailure,
     },
+    write::{Op, WriteMode},
 };
 
 impl ServiceCall {
@@ -24,31 +25,35 @@ impl ServiceCall {
     /// Nothing has changed, unless the error's outcome is unknown. Then all of it may take effect.
     pub async fn transaction(
         &mut self,
-        mut operations: Vec<(ObjectId, Operation)>,
+        items: Vec<(ObjectId, Op)>,
     ) -> Result<Committed, ServiceError> {
         (self.scope, self.provenance) = (DurabilityScope::Local, None);
-        if !(1..=OPERATIONS_MAX).contains(&operations.len()) {
-            return Err(TransactionError::Count { count: operations.len() }.into());
+        if !(1..=OPERATIONS_MAX).contains(&items.len()) {
+            return Err(TransactionError::Count { count: items.len() }.into());
         }
         let service = Arc::clone(&self.service);
         service.await_group(self.cx).await?;
-        let mut sent_bytes = 0;
-        for (index, (id, operation)) in operations.iter_mut().enumerate() {
-            self.check_operation(id, operation, &mut sent_bytes).map_err(|cause| {
-                ServiceError::Operation {
-                    index,
-                    id: id.clone(),
-                    current: None,
-                    cause: cause.into(),
+        let (mut operations, mut sent_bytes) = (Vec::with_capacity(items.len()), 0);
+        for (index, (id, op)) in items.into_iter().enumerate() {
+            match self.check_operation(&id, op, &mut sent_bytes).await {
+                Ok(operation) => operations.push((id, operation)),
+                Err(cause) => {
+                    return Err(ServiceError::Operation {
+                        index,
+                        id,
+                        current: None,
+                        cause: cause.into(),
+                    });
                 }
-            })?;
+            }
         }
         let changes = operations.iter().filter_map(|(id, it)| Some((id, it.change()?)));
         let mut replicas = None;
         for (id, change) in changes {
             service.writes.check_store(change)?;
-            if change.is_delete() {
-                service.writes.homes.location_cache.forget(id);
+            match change.is_delete() {
+                true => service.writes.homes.location_cache.forget(id),
+                false => service.writes.homes.location_cache.forget_object(id),
             }
             replicas = replicas.into_iter().chain([self.count_replicas(id, None)]).min();
         }
@@ -56,7 +61,10 @@ impl ServiceCall {
             self.register_idempotency_key(self.cx)?;
         }
         let ids: Vec<_> = operations.iter().map(|(id, _)| id.clone()).collect();
-        service.writes.await_fast_writes(ids.iter()).await;
+        let earlier =
+            |id| service.writes.earlier.replicate(self.from, self.cx, id, Dependency::Value);
+        let distinct: Vec<_> = BTreeSet::from_iter(&ids).into_iter().map(earlier).collect();
+        try_join_all(distinct).await.map_err(ServiceError::Outbox)?;
 
         let start = service.system.clock.monotonic();
         let make = |reply| TransactionsMsg::Begin { operations, reply };
@@ -71,6 +79,10 @@ impl ServiceCall {
         self.replicas = replicas;
         for (id, output) in ids.into_iter().zip(&mut committed.outputs) {
             if let OperationOutput::Written(written) = output {
+                written.version().inspect(|it| service.writes.earlier.order.observe(*it));
+                if written.version().is_none() {
+                    self.on_deleted(&id);
+                }
                 service.reads.commits.record(id, *written, now);
             }
             // The transaction has committed, so a bound that cannot be read hides the position.
@@ -84,25 +96,28 @@ impl ServiceCall {
     }
 
     /// Checks an operation's grants and content, and adds its value's size to `sent_bytes`.
-    fn check_operation(
+    async fn check_operation(
         &self,
         id: &ObjectId,
-        operation: &mut Operation,
+        op: Op,
         sent_bytes: &mut u64,
-    ) -> Result<(), ServiceError> {
-        let change = match operation {
-            Operation::Get(_) | Operation::Check(_) => return self.check(Verb::Read, id),
-            Operation::Change(Change::Move { .. }) => return Err(TransactionError::Move.into()),
-            Operation::Change(change) => change,
+    ) -> Result<Operation, ServiceError> {
+        let change = match op {
+            Op::Get(condition) => {
+                return self.check(Verb::Read, id).map(|()| Operation::Get(condition));
+            }
+            Op::Check(condition) => {
+                return self.check(Verb::Read, id).map(|()| Operation::Check(condition));
+            }
+            Op::Write(write) if write.is_move() => return Err(TransactionError::Move.into()),
+            Op::Write(write) => self.prepare(id, write, Some(WriteMode::Safe)).await?.change,
         };
-        self.check_change(id, change)?;
-        self.validate(change)?;
         *sent_bytes += change.value_bytes() as u64;
         match *sent_bytes {
             len_bytes if len_bytes > TRANSACTION_BYTES_MAX => {
                 Err(TransactionError::TooLarge { len_bytes }.into())
             }
-            _ => Ok(()),
+            _ => Ok(Operation::Change(change)),
         }
     }
 }

@@ -27,6 +27,7 @@ use nomad_actors::{
     starts::SharedBootRegistry,
     transactions::{TransactionsActor, TransactionsArgs},
     triggers::{SharedCatalog, TriggersMsg, load_catalog},
+    write_order::{EarlierWrites, SharedOrder},
 };
 use nomad_core::{
     feed::FeedOptions, outbox::OutboxLimits, register::SHARDS, transaction::TransactionStats,
@@ -201,11 +202,13 @@ impl Storage {
         };
         let transactions_spec =
             worker_at::<TransactionsActor>(system, &homes.transactions, transactions_args);
+        let order = SharedOrder::default();
         let outbox_args = OutboxArgs {
             store: Arc::clone(store),
             merge_sink: Arc::new(resolver.clone()),
             catalog: catalog.clone(),
             hard_state: Arc::clone(&hard_state),
+            order: order.clone(),
             limits: args.limits,
             node_tag: view.load().this.node.tag(),
             status_cell: Arc::clone(&stats.outbox),
@@ -255,7 +258,14 @@ impl Storage {
             store: Arc::clone(store),
             view: Arc::clone(view),
             homes: homes.clone(),
-            outbox,
+            earlier: Arc::new(EarlierWrites {
+                store: Arc::clone(store),
+                clock: Arc::clone(&system.clock),
+                outbox,
+                homes: homes.clone(),
+                catalog: catalog.clone(),
+                order,
+            }),
             reads: reads.clone(),
             conflicts: resolver.clone(),
             catalog,

@@ -3,8 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::FutureExt as _;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::{
     ErrorKind, HomePath, Provenance, ReadPath, ServiceError, Source,
@@ -15,14 +14,16 @@ use nomad_actors::{
     outbox::{OutboxError, OutboxMsg},
     shared::group_view::GroupView,
     triggers::SharedCatalog,
+    write_order::EarlierWrites,
 };
 use nomad_core::{
     group::{StorageMode, view::RoleState},
     home::group_message::ObjectOp,
     model::{
-        change::{Change, Condition, WriteRefusal, Written},
+        change::{Applied, Change, Condition, WriteRefusal, Written},
         object::ObjectId,
     },
+    order::{Dependency, OrderStep, Writer},
     outbox::{FastWrite, OutboxRefusal},
     register::{
         Value,
@@ -30,19 +31,17 @@ use nomad_core::{
     },
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
-use nomad_runtime::{Address, RequestContext};
+use nomad_runtime::RequestContext;
 
 /// The time that a fast write which may create its object waits for other groups.
 const REMOTE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a safe write waits for this node's fast write of the same object, and how often it looks.
-const OWN_WRITE_TIMEOUT: Duration = Duration::from_millis(500);
-const OWN_WRITE_INTERVAL: Duration = Duration::from_millis(1);
-/// The same for any change of a subject. A move may stay in the outbox for half a second before its merge.
-const SUBJECT_TIMEOUT: Duration = Duration::from_millis(1_500);
-
-/// The result or refusal of a write, and its provenance if there are several groups.
-pub type WriteOutcome = (Result<Written, WriteRefusal>, Option<Provenance>);
+/// The results of a change, or its refusal, which has changed nothing.
+pub(crate) struct ChangeEnd {
+    pub result: Result<Applied, WriteRefusal>,
+    /// Set if there are several groups.
+    pub provenance: Option<Provenance>,
+}
 
 /// Writes objects. Cheap to clone.
 #[derive(Clone)]
@@ -50,7 +49,7 @@ pub struct WritePath {
     pub(super) store: Arc<dyn ObjectStore>,
     pub(super) view: GroupView,
     pub(super) homes: HomePath,
-    pub(super) outbox: Address<OutboxMsg>,
+    pub(super) earlier: Arc<EarlierWrites>,
     /// Reads the current value for a fast write.
     pub(super) reads: ReadPath,
     pub(super) conflicts: ConflictResolver,
@@ -58,63 +57,53 @@ pub struct WritePath {
     pub(super) idempotency: IdempotencyCache,
 }
 
-/// Waits for the earlier changes of a subject.
-async fn await_order(is_pending: impl Fn() -> bool) -> Result<(), ServiceError> {
-    let replicated = async {
-        while is_pending() {
-            sleep(OWN_WRITE_INTERVAL).await;
-        }
-    };
-    timeout(SUBJECT_TIMEOUT, replicated)
-        .await
-        .map_err(|_| ServiceError::Outbox(OutboxRefusal::Unordered))
+fn creates_by_moving(change: &Change) -> bool {
+    matches!(change, Change::Moves(moves) if moves.creates())
 }
 
 impl WritePath {
-    /// Writes an object. The inner error is a refusal that changed nothing. After an outer error,
-    /// the outcome may be unknown.
-    pub async fn write(
+    /// Applies a change. After an error, the outcome may be unknown.
+    pub(crate) async fn write(
         &self,
         from: &Arc<str>,
         cx: RequestContext,
         id: &ObjectId,
         change: Change,
         mode: StorageMode,
-    ) -> Result<WriteOutcome, ServiceError> {
+    ) -> Result<ChangeEnd, ServiceError> {
         self.check_store(&change)?;
         // A standalone single node is its own quorum, so both modes cost one fsync.
         let is_standalone = {
             let view = self.view.load();
             view.is_single_member() && !view.is_federated()
         };
-        let (is_move, is_subject) = (change.is_move(), self.catalog.is_subject(id));
-        if is_subject && self.catalog.has_live_crossings(id) {
-            Box::pin(await_order(|| self.catalog.has_live_crossings(id))).await?;
-        }
-        let outcome = if mode == StorageMode::Safe || is_standalone {
-            if is_subject {
-                Box::pin(self.await_subject(id)).await?;
-            } else if change.reads_value() && !is_move && self.has_fast_write(id) {
-                Box::pin(self.await_fast_writes([id].into_iter())).await;
+        // A device's time says nothing about the nodes' clocks.
+        let is_timed = change.is_timed();
+        // Boxed, because the futures take kilobytes, which every enclosing future would copy.
+        let end = match mode == StorageMode::Safe || is_standalone {
+            true => Box::pin(self.write_safe(from, cx, id, change, false)).await?,
+            false => Box::pin(self.write_fast(from, cx, id, change)).await?,
+        };
+        match &end.result {
+            Ok(applied) => {
+                let last = applied.results.last().filter(|_| !is_timed).or(applied.value.as_ref());
+                last.and_then(|it| it.version()).inspect(|it| self.earlier.order.observe(*it));
+                if let Some(written) = applied.value.filter(|_| !is_standalone) {
+                    let now = self.reads.system.clock.monotonic();
+                    self.reads.own_writes.record(id.clone(), written, now);
+                }
             }
-            let outcome = self.write_safe(from, cx, id, change).await?;
-            // A single node's reads already show a salvaged object, which its register lacks until
-            // the outbox has merged it.
-            if is_standalone
-                && outcome.0 == Err(WriteRefusal::Missing)
-                && matches!(self.store.outbox_entry(id)?, Some(Value::Live(_)))
+            // A single node's reads already show a salvaged object, which its register lacks until the
+            // outbox has merged it.
+            Err(WriteRefusal::Missing)
+                if is_standalone
+                    && matches!(self.store.outbox_entry(id)?, Some(Value::Live(_))) =>
             {
                 return Err(ReplicationError::NotReady.into());
             }
-            outcome
-        } else {
-            // Boxed, because the future takes kilobytes, which every enclosing future would copy.
-            Box::pin(self.write_fast(from, cx, id, change)).await?
-        };
-        if let (Ok(written), false) = (&outcome.0, is_standalone || is_move) {
-            self.reads.own_writes.record(id.clone(), *written, self.reads.system.clock.monotonic());
+            Err(_) => {}
         }
-        Ok(outcome)
+        Ok(end)
     }
 
     /// Fails if this node's store would refuse a change.
@@ -128,44 +117,19 @@ impl WritePath {
         Ok(())
     }
 
-    fn has_fast_write(&self, id: &ObjectId) -> bool {
-        matches!(self.store.outbox_entry(id), Ok(Some(_)))
-    }
-
-    /// Waits until this node's fast writes of objects are replicated, so that a client's condition or
-    /// edit which follows one finds it in the register. Without a quorum, the round fails anyway.
-    pub(crate) async fn await_fast_writes(&self, ids: impl Iterator<Item = &ObjectId>) {
-        let replicated = async {
-            for id in ids {
-                let has_moves =
-                    || self.catalog.has_live_crossings(id) || self.has_fast_write(&id.of_move());
-                while self.has_fast_write(id) || self.catalog.is_subject(id) && has_moves() {
-                    sleep(OWN_WRITE_INTERVAL).await;
-                }
-            }
-        };
-        let _ = timeout(OWN_WRITE_TIMEOUT, replicated).await;
-    }
-
-    /// Waits until this node's fast changes of a subject are replicated, so that a safe one does not overtake
-    /// them (trigger rule 4).
-    pub(crate) async fn await_subject(&self, id: &ObjectId) -> Result<(), ServiceError> {
-        let moved = id.of_move();
-        await_order(|| self.has_fast_write(id) || self.has_fast_write(&moved)).await
-    }
-
-    fn write_safe(
+    /// Runs a round, after the earlier writes on which it depends.
+    async fn write_safe(
         &self,
         from: &Arc<str>,
         cx: RequestContext,
         id: &ObjectId,
         change: Change,
-    ) -> impl Future<Output = Result<WriteOutcome, ServiceError>> {
-        // Boxed, because each of the six enclosing futures would copy it twice.
-        Box::pin(self.homes.run(from, cx, id, ObjectOp::Change(change))).map(|ended| {
-            let (ended, provenance) = ended?;
-            Ok((ended.written()?, provenance))
-        })
+        was_fast: bool,
+    ) -> Result<ChangeEnd, ServiceError> {
+        let earlier = self.earlier.replicate(from, cx, id, Dependency::of(&change, was_fast));
+        earlier.await.map_err(ServiceError::Outbox)?;
+        let (ended, provenance) = self.homes.run(from, cx, id, ObjectOp::Change(change)).await?;
+        Ok(ChangeEnd { result: ended.applied()?, provenance })
     }
 
     async fn write_fast(
@@ -174,76 +138,104 @@ impl WritePath {
         cx: RequestContext,
         id: &ObjectId,
         change: Change,
-    ) -> Result<WriteOutcome, ServiceError> {
+    ) -> Result<ChangeEnd, ServiceError> {
         let guard = match cx.trace.idempotency_key.map(|key| self.idempotency.begin(key)) {
-            Some(IdempotencyState::Done(written)) => return Ok((Ok(written), None)),
+            Some(IdempotencyState::Done(written)) => {
+                let applied = Applied { results: vec![written], value: None };
+                return Ok(ChangeEnd { result: Ok(applied), provenance: None });
+            }
             Some(IdempotencyState::Running) => return Err(ReplicationError::Running.into()),
             Some(IdempotencyState::First(guard)) => Some(guard),
             None => None,
         };
-        let current = match self.current_value(from, cx, id, &change).await {
+        let end = match self.try_fast(from, cx, id, &change).await? {
+            Some(result) => {
+                // The write is on the local disk. Its home is determined later.
+                let is_federated = self.view.load().is_federated();
+                let provenance = is_federated.then_some(Provenance::new(None, Source::Local));
+                ChangeEnd { result, provenance }
+            }
+            None => {
+                let end = Box::pin(self.write_safe(from, cx, id, change, true)).await?;
+                // The replicas that lag lack this write, too.
+                if let Ok(Applied { value: Some(written), .. }) = end.result {
+                    self.reads.commits.supersede(id, written);
+                }
+                end
+            }
+        };
+        let last = end.result.as_ref().ok().and_then(|applied| applied.results.last());
+        if let Some((guard, written)) = guard.zip(last) {
+            guard.complete(*written);
+        }
+        Ok(end)
+    }
+
+    /// Puts a write into the outbox, after the subject's live moves. Returns `None` if it must run as a
+    /// safe one.
+    async fn try_fast(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        id: &ObjectId,
+        change: &Change,
+    ) -> Result<Option<Result<Applied, WriteRefusal>>, ServiceError> {
+        let current = match self.current_value(from, cx, id, change).await {
             // The local copy is corrupt. A round reads the other replicas and repairs it. Only a
             // round can replace a value that is lost, too.
             Err(
                 ServiceError::Store(StoreError::Damaged { .. })
                 | ServiceError::NotDone(ReplicationError::Unrecoverable),
-            ) => {
-                return self.write_safe(from, cx, id, change).await;
-            }
+            ) => return Ok(None),
             current => current?,
         };
-        let (current_version, is_move) = (current.version(), change.is_move());
-        let queued = match self.needs_quorum(from, cx, id, (&change, &current)).await {
-            true => None,
-            false => self.enqueue(from, cx, id, (&change, current)).await?,
-        };
-        let Some(ended) = queued else {
-            match self.catalog.is_subject(id) {
-                true => Box::pin(self.await_subject(id)).await?,
-                false => Box::pin(self.await_fast_writes([id].into_iter())).await,
+        if self.needs_quorum(from, cx, id, (change, &current)).await {
+            return Ok(None);
+        }
+        for step in self.earlier.begin(id, Writer::Fast).unwrap_or_default() {
+            let OrderStep::Enqueue(moves) = step else {
+                unreachable!("a fast write runs no round")
+            };
+            let (mut cx, live) = (cx, Change::Moves(moves.clone()));
+            cx.trace.idempotency_key = None;
+            match Box::pin(self.enqueue(from, cx, id, live, current.clone())).await? {
+                Some(Ok(_)) => self.earlier.order.lock().on_stored(id, &moves),
+                Some(Err(_)) | None => return Ok(None),
             }
-            let outcome = self.write_safe(from, cx, id, change).await?;
-            if let Ok(written) = outcome.0 {
-                // The replicas that lag lack this write, too.
-                if !is_move {
-                    self.reads.commits.supersede(id, written);
+        }
+        let seen = current.version();
+        match self.enqueue(from, cx, id, change.clone(), current).await? {
+            // A fast create would replace, with its empty value, one that this node has not received yet.
+            Some(Err(WriteRefusal::Missing)) if creates_by_moving(change) => Ok(None),
+            queued => {
+                if let Some(Ok(Applied { value: Some(written), .. })) = queued {
+                    self.reads.record_own_write(id, written, seen);
                 }
-                guard.into_iter().for_each(|guard| guard.complete(written));
+                Ok(queued)
             }
-            return Ok(outcome);
-        };
-        if let Ok(written) = &ended
-            && !is_move
-        {
-            self.reads.record_own_write(id, *written, current_version);
         }
-        if let (Some(guard), Ok(written)) = (guard, &ended) {
-            guard.complete(*written);
-        }
-        // The write is on the local disk. Its home is determined later.
-        let is_federated = self.view.load().is_federated();
-        Ok((ended, is_federated.then_some(Provenance::new(None, Source::Local))))
     }
 
-    /// Puts a write into the outbox. Returns `None` if it must run as a safe one: the node is leaving, or
-    /// the write would hide a visit.
+    /// Asks the outbox. Returns `None` if the node is leaving, or if the write would hide a visit.
     async fn enqueue(
         &self,
         from: &Arc<str>,
         cx: RequestContext,
         id: &ObjectId,
-        (change, seen): (&Change, Value),
-    ) -> Result<Option<Result<Written, WriteRefusal>>, ServiceError> {
+        change: Change,
+        seen: Value,
+    ) -> Result<Option<Result<Applied, WriteRefusal>>, ServiceError> {
         if self.view.load().state == RoleState::Leaving {
             return Ok(None);
         }
         let unreachable_home = self.homes.unreachable_home(id, &seen);
-        let write = Box::new(FastWrite { change: change.clone(), seen, unreachable_home });
+        let count = if let Change::Moves(moves) = &change { moves.list.len() } else { 1 };
+        let write = Box::new(FastWrite { change, seen, unreachable_home });
         let make = |reply| OutboxMsg::Put { id: id.clone(), write, reply };
-        match self.outbox.ask(from, cx, make).await? {
+        match self.earlier.outbox.ask(from, cx, make).await? {
             Err(OutboxError::Refused(OutboxRefusal::Closed | OutboxRefusal::Unordered)) => Ok(None),
             Err(OutboxError::Refused(OutboxRefusal::Late(version))) => {
-                Ok(Some(Ok(Written::Stored { version, created: false })))
+                Ok(Some(Ok(Applied { results: vec![Written::Late(version); count], value: None })))
             }
             ended => Ok(Some(ended?)),
         }
@@ -252,7 +244,7 @@ impl WritePath {
     /// Returns whether a fast write must run as a safe one: it would be evaluated against the value from
     /// before this node's transaction, or refused because of the value from before another of its writes.
     /// A quorum has to confirm the latter, because fast writes continue without one.
-    async fn needs_quorum(
+    pub(crate) async fn needs_quorum(
         &self,
         from: &Arc<str>,
         cx: RequestContext,
@@ -289,7 +281,7 @@ impl WritePath {
         {
             return Ok(Value::Live(object));
         }
-        let requires_existing = change.check(None).is_err();
+        let requires_existing = change.is_move() || change.check(None).is_err();
         let may_be_remote = self.view.load().is_federated() && !id.is_hidden();
         let read = self.reads.read_for_write(from, cx, id, must_confirm);
         let current = match may_be_remote && !requires_existing {
@@ -309,6 +301,8 @@ impl WritePath {
             {
                 Ok(Value::Absent)
             }
+            // The round that creates the object confirms its absence.
+            Ok(current) if creates_by_moving(change) => Ok(current),
             Ok(current) if requires_existing && current.object().is_none() => {
                 Box::pin(self.confirm_absent(from, cx, id, current)).await
             }

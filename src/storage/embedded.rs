@@ -199,9 +199,9 @@ impl Store {
     ) -> Result<Version, StoreWriteError> {
         let expires_at = ttl.map(Expiry::from);
         let content = Content { expires_at, ..Content::of(value) };
-        match self.change(id, Change::Write { content, condition }).await? {
-            Written::Stored { version, .. } | Written::Incremented { version, .. } => Ok(version),
-            Written::Removed => unreachable!("a write of content never removes the object"),
+        match self.change(id, Change::Write { content, condition }).await?.version() {
+            Some(version) => Ok(version),
+            None => unreachable!("a write of content never removes the object"),
         }
     }
 }

@@ -50,6 +50,7 @@ mod earth_worlds;
 mod edits;
 mod embedded;
 mod embedded_move_expiry;
+mod embedded_moves;
 mod exact_floats;
 mod exact_radius;
 mod floods;

@@ -58,7 +58,7 @@ fn document_links_resolve() {
 #[test]
 fn architecture_references_existing_files_and_functions() {
     let read = |page| fs::read_to_string(root().join("docs/internals").join(page)).unwrap();
-    let pages = ["architecture.md", "extending.md"].map(read);
+    let pages = ["architecture.md", "extending.md", "join.md"].map(read);
     let prose = pages.iter().flat_map(|text| text.split("```").step_by(2));
     let (mut file, mut count, mut wrong) = (("", String::new()), 0, Vec::new());
     for name in prose.flat_map(|part| part.split('`').skip(1).step_by(2)) {

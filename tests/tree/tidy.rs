@@ -45,7 +45,7 @@ const ALLOWED_IMPORTS: [(&str, &[&str]); 15] = [
 ];
 
 /// The modules of `core`. Each imports only those before it.
-const CORE_LAYERS: [&str; 27] = [
+const CORE_LAYERS: [&str; 29] = [
     "model",
     "filter",
     "state_machine",
@@ -63,6 +63,8 @@ const CORE_LAYERS: [&str; 27] = [
     "home",
     "overlay",
     "repair",
+    "write",
+    "order",
     "outbox",
     "transaction",
     "live",

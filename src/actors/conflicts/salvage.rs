@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::{ConflictResolver, Side};
 use crate::{
-    home_path::{HomePathError, failed_merge, merge_outcome, remote_home},
+    home_path::{HomePathError, Outdated, failed_merge, merge_outcome, remote_home},
     outbox::{MergeSink, PendingMerge},
 };
 use nomad_core::{
@@ -25,7 +25,7 @@ use nomad_core::{
         time::MonotonicUs,
         wire::Feature,
     },
-    outbox::MergeOutcome,
+    outbox::{MergeOutcome, as_moves},
     read::{
         conflict::ConflictCause,
         group_read::{GroupReadRequest, GroupReadResponse},
@@ -99,7 +99,7 @@ impl MergeSink for ConflictResolver {
                 return MergeOutcome::NotReady;
             }
             match resolver.store.outbox_version_vector(&id) {
-                Ok(stored) if stored.is_empty() => resolver.merge_write(cx, &id, value).await,
+                Ok(stored) if stored.is_empty() => resolver.merge_write(cx, &id, value, true).await,
                 // The rare path is boxed, because its future takes kilobytes.
                 Ok(stored) => Box::pin(resolver.merge_former(cx, &id, value, stored)).await,
                 Err(_) => MergeOutcome::NoQuorum,
@@ -136,10 +136,24 @@ impl ConflictResolver {
         is_current
     }
 
-    async fn merge_write(&self, cx: RequestContext, id: &ObjectId, value: Value) -> MergeOutcome {
-        match self.homes.merge(cx, id, value).await {
+    /// Merges a fast write. `may_create` applies to moves.
+    async fn merge_write(
+        &self,
+        cx: RequestContext,
+        key: &ObjectId,
+        value: Value,
+        may_create: bool,
+    ) -> MergeOutcome {
+        let merged = match as_moves(key, &value) {
+            Some((id, moves)) => self.homes.merge_moves(cx, &id, moves, may_create).await,
+            None => self.homes.merge_value(cx, key, value).await,
+        };
+        match merged {
             Ok(end) => end,
-            Err(value) => Box::pin(self.record_outdated(cx, id, &value)).await,
+            Err(Outdated(value)) => {
+                let id = key.moved().unwrap_or_else(|| key.clone());
+                Box::pin(self.record_outdated(cx, &id, &value)).await
+            }
         }
     }
 
@@ -165,7 +179,8 @@ impl ConflictResolver {
             return self.merge_salvaged(cx, &id, salvaged).await;
         }
         if key.is_hidden() {
-            return self.merge_write(cx, key, value).await;
+            let may_create = !stored.is_from_removed_member(&value);
+            return self.merge_write(cx, key, value, may_create).await;
         }
         if stored.is_from_removed_member(&value) {
             let status = CopyStatus::RemovedWrite;
@@ -176,7 +191,7 @@ impl ConflictResolver {
         }
         let version_vector = stored.without_removal();
         let Some(group) = version_vector.last() else {
-            return self.merge_write(cx, key, value).await;
+            return self.merge_write(cx, key, value, true).await;
         };
         let from_lost_group = self.homes.is_lost(group);
         let salvaged =

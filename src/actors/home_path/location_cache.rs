@@ -84,6 +84,13 @@ impl LocationCache {
         }
     }
 
+    /// Evicts what is known of an object, apart from its home.
+    pub fn forget_object(&self, id: &ObjectId) {
+        if let Some(known) = self.known.lock().peek_mut(id) {
+            known.seen = None;
+        }
+    }
+
     /// Evicts an object that may no longer exist.
     pub fn forget(&self, id: &ObjectId) {
         self.known.lock().remove(id);

@@ -8,6 +8,8 @@
 
 mod location;
 mod location_cache;
+mod merge;
+mod older_nodes;
 mod overlay_read;
 mod provenance;
 
@@ -16,6 +18,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use self::location_cache::LocationCache;
+pub(crate) use self::merge::{Outdated, failed_merge, merge_outcome, remote_home};
 pub use self::{
     location::{HolderReport, HolderStatus, Location},
     overlay_read::{Fallback, RemoteRead},
@@ -31,12 +34,12 @@ use nomad_core::{
         group_message::{HomeError, ObjectOp},
     },
     model::{
-        change::{Change, WriteRefusal},
+        change::{Change, WriteRefusal, Written},
         object::{Object, ObjectId},
         position::ObjectPosition,
+        wire::Feature,
     },
     network::{slot::slot_of, status::NetworkStatus},
-    outbox::{self, MergeOutcome},
     register::{RegisterOp, RegisterOutcome, Value, error::ReplicationError},
     transaction::{Priority, StepError, TransactionEnv, WaitOutcome},
 };
@@ -45,6 +48,8 @@ use nomad_runtime::{Address, AskError, RequestContext};
 
 /// The longest wait for intents of an operation without a deadline.
 const INTENT_WAIT_US: u64 = 5_000_000;
+/// The longest wait of moves for the primary of a transaction that may have committed.
+const PRIMARY_WAIT_US: u64 = 1_000_000;
 
 /// Handles to everything outside the node's own group.
 pub struct RemoteGroups {
@@ -147,9 +152,56 @@ impl HomePath {
         id: &ObjectId,
         operation: ObjectOp,
     ) -> Result<HomeOutcome, HomePathError> {
-        match self.run_once(from, cx, id, &operation).await? {
+        let outcome = match &operation {
+            ObjectOp::Change(Change::Moves(moves)) if !self.supports(Feature::Moves) => {
+                Box::pin(self.run_split(from, cx, id, moves)).await?
+            }
+            _ => self.run_whole(from, cx, id, &operation).await?,
+        };
+        if outcome.1.is_some() {
+            self.update_cache(id, &operation, &outcome.0);
+        }
+        Ok(outcome)
+    }
+
+    /// Returns whether all nodes of the group and of the network understand a feature.
+    pub fn supports(&self, feature: Feature) -> bool {
+        let in_network = |remote: &RemoteGroups| {
+            remote.network.status().table.as_ref().is_none_or(|table| table.supports(feature))
+        };
+        self.view.load().group().is_none_or(|own| own.wire_version().supports(feature))
+            && self.remote().is_none_or(in_network)
+    }
+
+    /// Keeps the cached object as new as this node's writes.
+    fn update_cache(&self, id: &ObjectId, operation: &ObjectOp, outcome: &RegisterOutcome) {
+        let last_move = match (operation, outcome) {
+            (ObjectOp::Change(Change::Moves(moves)), RegisterOutcome::Moved(applied)) => {
+                moves.list.last().zip(applied.results.last()).filter(|_| applied.value.is_none())
+            }
+            (ObjectOp::Change(_), _) if outcome.may_have_changed() || is_missing(outcome) => None,
+            (ObjectOp::Merge(Value::Tombstone(_)), _) => None,
+            _ => return,
+        };
+        match last_move {
+            Some((moved, Written::Stored { version, .. })) => {
+                let position = ObjectPosition::new(id, moved.spot().cloned(), *version);
+                self.location_cache.update_position(id, position);
+            }
+            _ => self.location_cache.forget_object(id),
+        }
+    }
+
+    async fn run_whole(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        id: &ObjectId,
+        operation: &ObjectOp,
+    ) -> Result<HomeOutcome, HomePathError> {
+        match self.run_once(from, cx, id, operation).await? {
             locked @ (RegisterOutcome::Blocked | RegisterOutcome::Locked(_), _) => {
-                Box::pin(self.run_locked(from, cx, (id, &operation), locked)).await
+                Box::pin(self.run_locked(from, cx, (id, operation.clone()), locked)).await
             }
             outcome => Ok(outcome),
         }
@@ -160,7 +212,7 @@ impl HomePath {
         &self,
         from: &Arc<str>,
         cx: RequestContext,
-        (id, operation): (&ObjectId, &ObjectOp),
+        (id, mut operation): (&ObjectId, ObjectOp),
         mut outcome: HomeOutcome,
     ) -> Result<HomeOutcome, HomePathError> {
         let clock = self.router.clock();
@@ -174,11 +226,30 @@ impl HomePath {
                 (RegisterOutcome::Locked(locked), provenance) => (Some(locked), provenance),
                 outcome => return Ok(outcome),
             };
-            let make =
-                |reply| TransactionsMsg::Wait { id: id.clone(), read, priority, since, reply };
-            let waited = self.transactions.ask(from, cx, make).await;
-            outcome = match waited.map_err(|_| ReplicationError::Locked)? {
-                WaitOutcome::Retry => self.run_once(from, cx, id, operation).await?,
+            let wait = |cx, read| {
+                let make =
+                    |reply| TransactionsMsg::Wait { id: id.clone(), read, priority, since, reply };
+                self.transactions.ask(from, cx, make)
+            };
+            if let (ObjectOp::Change(Change::Moves(moves)), Some(locked)) = (&mut operation, &read)
+            {
+                // Moves wait only for a transaction that is known to have committed (trigger rule 9).
+                let (lock, until) =
+                    (locked.intent.lock, clock.monotonic().plus_us(PRIMARY_WAIT_US));
+                let brief = RequestContext { deadline: cx.deadline.min(Some(until)), ..cx };
+                match wait(brief, read).await {
+                    Ok(WaitOutcome::Read(Some(object))) if object.version == lock => {
+                        outcome = (RegisterOutcome::Blocked, provenance);
+                        continue;
+                    }
+                    Ok(WaitOutcome::Retry) => {}
+                    _ => moves.passed_lock = Some(lock),
+                }
+                outcome = self.run_once(from, cx, id, &operation).await?;
+                continue;
+            }
+            outcome = match wait(cx, read).await.map_err(|_| ReplicationError::Locked)? {
+                WaitOutcome::Retry => self.run_once(from, cx, id, &operation).await?,
                 WaitOutcome::Read(object) => (RegisterOutcome::Read(object), provenance),
                 WaitOutcome::Failed(error) => return Err(error.into()),
             };
@@ -267,99 +338,12 @@ fn timeout_cause(network: &NetworkStatus, id: &ObjectId, home: Option<GroupName>
     }
 }
 
-/// Returns the home that has responded, if it is another group.
-pub(crate) fn remote_home(provenance: Option<Provenance>) -> Option<GroupName> {
-    provenance.filter(|provenance| provenance.source == Source::Home)?.home
-}
-
-/// Returns the outcome of a merge that has reached a home. Another group's failure is its own.
-pub(crate) fn merge_outcome(ended: RegisterOutcome, remote: Option<GroupName>) -> MergeOutcome {
-    match (MergeOutcome::from(ended), remote) {
-        (MergeOutcome::NoQuorum | MergeOutcome::Busy | MergeOutcome::NotReady, Some(group)) => {
-            MergeOutcome::Stalled(group)
-        }
-        (end, _) => end,
-    }
-}
-
-/// Returns the outcome of a merge that has reached none.
-pub(crate) fn failed_merge(error: &HomePathError) -> MergeOutcome {
-    let group = match error {
-        HomePathError::Home(
-            HomeError::GroupUnreachable { group } | HomeError::DirectoryUnreachable { group },
-        ) => Some(group),
-        HomePathError::Home(HomeError::Rebuilding { waits_for }) => waits_for.first(),
-        _ => None,
-    };
-    group.cloned().map_or(MergeOutcome::NoQuorum, MergeOutcome::Stalled)
-}
-
 /// Returns whether the outcome says that the object does not exist.
 fn is_missing(ended: &RegisterOutcome) -> bool {
     matches!(ended, RegisterOutcome::Read(None) | RegisterOutcome::Refused(WriteRefusal::Missing))
 }
 
 impl HomePath {
-    /// Merges a fast write into the object's home, last writer wins (home rule 17). Returns the
-    /// value as the error if it is too old to tell whether the object was deleted since.
-    pub(crate) async fn merge(
-        &self,
-        cx: RequestContext,
-        id: &ObjectId,
-        value: Value,
-    ) -> Result<MergeOutcome, Value> {
-        let (moved, retained) =
-            (outbox::as_move(id, &value), self.federated_group(id).map(|_| value.clone()));
-        if let Some((object, _)) = &moved {
-            // The key is that of the last move. A register would take each later move under the same key
-            // for a retry of the first. The crossings need none, because they have their versions.
-            let mut cx = cx;
-            cx.trace.idempotency_key = None;
-            for crossing in outbox::earlier_moves(&value) {
-                let end = match Box::pin(self.run(
-                    &"outbox".into(),
-                    cx,
-                    object,
-                    ObjectOp::Change(crossing),
-                ))
-                .await
-                {
-                    Ok((ended, provenance)) => merge_outcome(ended, remote_home(provenance)),
-                    Err(error) => failed_merge(&error),
-                };
-                // A version from a wrong clock is given up, and the last move gets a new one.
-                if !matches!(end, MergeOutcome::Done | MergeOutcome::FutureVersion(_)) {
-                    return Ok(end);
-                }
-            }
-        }
-        let (id, operation) = match &moved {
-            Some((object, change)) => (object, ObjectOp::Change(change.clone())),
-            None => (id, ObjectOp::Merge(value)),
-        };
-        match (self.run(&"outbox".into(), cx, id, operation).await, retained) {
-            (Ok((ended, provenance)), retained) => {
-                let home = remote_home(provenance);
-                let end = merge_outcome(ended, home.clone());
-                if end != MergeOutcome::Done {
-                    return Ok(end);
-                }
-                if let Some((id, Change::Move { spot, version: Some(version) })) = moved {
-                    self.location_cache
-                        .update_position(&id, ObjectPosition::new(&id, spot, version));
-                } else if let (Some(Value::Live(object)), Some(home)) = (retained, home) {
-                    self.location_cache.insert(&object, home);
-                }
-                Ok(end)
-            }
-            (Err(HomePathError::Home(HomeError::Outdated)), Some(value)) => Err(value),
-            (Err(error), _) => {
-                tracing::debug!(%id, %error, "merge of a fast write postponed: the request to the object's home failed");
-                Ok(failed_merge(&error))
-            }
-        }
-    }
-
     /// Returns the group that a merge of the object is likely to need, if that does not respond: its
     /// cached home or, for an object that was not found, the owner of its directory slot or a group that is
     /// importing.

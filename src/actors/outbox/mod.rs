@@ -21,13 +21,13 @@ use strum::IntoStaticStr;
 use thiserror::Error;
 use tracing::warn;
 
-use crate::{replica_writer::HardStateCell, triggers::SharedCatalog};
+use crate::{replica_writer::HardStateCell, triggers::SharedCatalog, write_order::SharedOrder};
 use nomad_core::trigger::Catalog;
 
 pub use self::in_flight::{ActiveMerges, MergeSink, PendingMerge};
 use nomad_core::{
     model::{
-        change::{WriteRefusal, Written},
+        change::{Applied, WriteRefusal},
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},
         trace::TraceContext,
@@ -41,7 +41,7 @@ use nomad_core::{
 };
 use nomad_ports::{
     ObjectStore,
-    object_store::{OutboxChange, OutboxJob, StoreError, StoreJob},
+    object_store::{OutboxChange, OutboxJob, QueuedPosition, StoreError, StoreJob},
 };
 use nomad_runtime::{
     ActorContext, HandlerResult, Outcome, Reply, RequestContext, StatusCell, Traceable, Worker,
@@ -67,7 +67,7 @@ pub enum OutboxError {
     Store(#[from] StoreError),
 }
 
-pub type PutResult = Result<Result<Written, WriteRefusal>, OutboxError>;
+pub type PutResult = Result<Result<Applied, WriteRefusal>, OutboxError>;
 
 #[derive(Debug, IntoStaticStr)]
 pub enum OutboxMsg {
@@ -82,6 +82,9 @@ pub enum OutboxMsg {
         version_vector: GroupVersionVector,
         reply: Reply<PutResult>,
     },
+    /// Ask: replicates an object's entries at once: see [`OutboxEvent::Flush`]. Replies whether that has
+    /// succeeded by `until`.
+    Flush { id: ObjectId, with_moves: bool, until: MonotonicUs, reply: Reply<bool> },
     /// Ask: the version up to which this node will never submit another write (rule 12).
     Watermark {
         /// The watermark is durable and holds across restarts.
@@ -146,7 +149,7 @@ impl Traceable for OutboxMsg {
 
     fn object(&self) -> Option<&ObjectId> {
         match self {
-            Self::Put { id, .. } | Self::Salvage { id, .. } => Some(id),
+            Self::Put { id, .. } | Self::Salvage { id, .. } | Self::Flush { id, .. } => Some(id),
             Self::Driver(driver_message) => driver_message.object(),
             _ => None,
         }
@@ -166,13 +169,14 @@ impl Traceable for OutboxMsg {
     }
 }
 
-actor_message!(OutboxMsg, completion: OutboxCompletion, asks: Put | Salvage | Watermark);
+actor_message!(OutboxMsg, completion: OutboxCompletion, asks: Put | Salvage | Flush | Watermark);
 
 #[derive(Clone)]
 pub struct OutboxArgs {
     pub store: Arc<dyn ObjectStore>,
     pub merge_sink: Arc<dyn MergeSink>,
     pub catalog: SharedCatalog,
+    pub order: SharedOrder,
     pub hard_state: Arc<HardStateCell>,
     pub limits: OutboxLimits,
     /// This node's tag in the versions that it assigns.
@@ -188,13 +192,14 @@ pub type OutboxStatusCell = StatusCell<OutboxStats>;
 /// A caller that waits for the state machine.
 enum Caller {
     Put(Reply<PutResult>, RequestContext),
+    Flush(Reply<bool>),
     Watermark(Reply<Result<Version, OutboxError>>),
 }
 
 /// A write that is not submitted yet, and its caller.
 struct BufferedPut {
     ticket: Ticket,
-    caller: Option<(Reply<PutResult>, Written, CommitSpan)>,
+    caller: Option<(Reply<PutResult>, Applied, CommitSpan)>,
 }
 
 pub struct OutboxActor {
@@ -208,6 +213,8 @@ pub struct OutboxActor {
     change: OutboxChange,
     puts: Vec<BufferedPut>,
     put_bytes: usize,
+    /// The changes of the spatial index that go with the next job.
+    positions: Vec<QueuedPosition>,
     /// The merges that have not started yet.
     merges: Vec<BoxFuture<'static, ()>>,
 }
@@ -228,7 +235,7 @@ impl OutboxEnv for StoreEnv<'_> {
     }
 
     fn latest_version(&self) -> Version {
-        self.args.store.latest_version()
+        self.args.store.latest_version().max(self.args.order.latest_write())
     }
 
     fn is_merging(&self, now: UnixMs) -> bool {
@@ -258,6 +265,7 @@ impl Worker for OutboxActor {
             change: OutboxChange::default(),
             puts: Vec::new(),
             put_bytes: 0,
+            positions: Vec::new(),
             merges: Vec::new(),
         };
         actor.step(cx, OutboxEvent::Tick);
@@ -273,6 +281,10 @@ impl Worker for OutboxActor {
             OutboxMsg::Salvage { id, value, version_vector, reply } => {
                 let op = self.register_caller(Caller::Put(reply, cx.request));
                 OutboxEvent::Salvage { op, id, value: Box::new(value), version_vector }
+            }
+            OutboxMsg::Flush { id, with_moves, until, reply } => {
+                let op = self.register_caller(Caller::Flush(reply));
+                OutboxEvent::Flush { op, id, with_moves, until }
             }
             OutboxMsg::Watermark { reply } => {
                 OutboxEvent::Watermark { op: self.register_caller(Caller::Watermark(reply)) }
@@ -297,7 +309,7 @@ impl Worker for OutboxActor {
     }
 
     fn has_buffered(&self) -> bool {
-        !self.puts.is_empty() || !self.merges.is_empty()
+        !self.puts.is_empty() || !self.positions.is_empty() || !self.merges.is_empty()
     }
 
     fn flush(&mut self, cx: &OutboxCx<'_>) {
@@ -354,6 +366,11 @@ impl OutboxActor {
                     self.change.version_vectors.push((id.clone(), version_vector));
                 }
                 self.change.remove.extend(replaces.map(|version| (id.clone(), version)));
+                let position = value.object().and_then(|entry| entry.position.as_deref());
+                if let Some((id, position)) = id.moved().zip(position) {
+                    let position = position.spot.clone().map(|spot| (spot, position.version));
+                    self.positions.push(QueuedPosition { id, position });
+                }
                 self.change.put.push((id, value));
                 if is_alone || self.put_bytes >= JOB_BYTES_MAX {
                     self.submit_puts(cx);
@@ -378,6 +395,14 @@ impl OutboxActor {
                 let trace = trace.unwrap_or_else(|| cx.system.recorder.new_trace());
                 self.merge(cx, trace, id, value);
             }
+            OutboxEffect::MovesGone(id) => {
+                self.positions.push(QueuedPosition { id, position: None })
+            }
+            OutboxEffect::Flushed { op } => {
+                if let Some(Caller::Flush(reply)) = self.callers.remove(&op) {
+                    reply.send(true);
+                }
+            }
             OutboxEffect::Refuse { op, refused } => self.refuse(op, refused),
             OutboxEffect::Promised { op, watermark } => {
                 if let Some(Caller::Watermark(reply)) = self.callers.remove(&op) {
@@ -398,6 +423,7 @@ impl OutboxActor {
             (Some(Caller::Watermark(reply)), refused) => {
                 reply.send(Err(OutboxError::Refused(refused)))
             }
+            (Some(Caller::Flush(reply)), _) => reply.send(false),
             (None, _) => {}
         }
     }
@@ -412,6 +438,11 @@ impl OutboxActor {
 
     /// Submits the buffered writes as one job, in the trace of the first.
     fn submit_puts(&mut self, cx: &OutboxCx<'_>) {
+        // First, so that a query which follows a response finds the new position.
+        if !self.positions.is_empty() {
+            self.args.store.live_index().put_queued(&self.positions);
+            self.positions.clear();
+        }
         let Some(first) = self.puts.first() else { return };
         let trace = first.caller.as_ref().map_or(cx.request.trace, |(.., commit)| commit.trace);
         let (change, puts) = (mem::take(&mut self.change), mem::take(&mut self.puts));

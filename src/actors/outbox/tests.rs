@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
 use super::*;
 use crate::test_tree::object;
+use nomad_core::model::change::Written;
 use nomad_core::model::change::{Change, Condition, Content};
 use nomad_ports::object_store::StoreHealth;
 use nomad_runtime::{
@@ -90,6 +91,7 @@ impl Harness {
         let args = OutboxArgs {
             catalog: Default::default(),
             hard_state: Arc::default(),
+            order: Default::default(),
             store: store.clone(),
             merge_sink: registers.clone(),
             limits,
@@ -143,7 +145,7 @@ fn write(value: &str) -> Change {
 
 fn version(response: Result<PutResult, AskError>) -> Version {
     match response {
-        Ok(Ok(Ok(Written::Stored { version, .. }))) => version,
+        Ok(Ok(Ok(Applied { value: Some(Written::Stored { version, .. }), .. }))) => version,
         other => panic!("{other:?}"),
     }
 }
@@ -242,7 +244,7 @@ async fn kill_under_load_loses_no_acknowledged_write() {
         }
         let id = format!("k{}", index % 7);
         match harness.put(&id).await {
-            Ok(Ok(Ok(Written::Stored { version, .. }))) => {
+            Ok(Ok(Ok(Applied { value: Some(Written::Stored { version, .. }), .. }))) => {
                 assert!(version > watermark);
                 let last = acknowledged.insert(object(&id), version);
                 assert!(last < Some(version));
@@ -296,6 +298,7 @@ async fn persisted_entries_are_merged_after_restart() {
     let args = OutboxArgs {
         catalog: Default::default(),
         hard_state: Arc::default(),
+        order: Default::default(),
         store: harness.store.clone(),
         merge_sink: registers.clone(),
         limits: LIMITS,

@@ -1,14 +1,11 @@
 //! The node's catalog of triggers, which the `triggers` actor changes and rounds read.
 
-use std::{
-    collections::BTreeSet,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::SeqCst},
-    },
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::SeqCst},
 };
 
-use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
+use parking_lot::{RwLock, RwLockReadGuard};
 
 use super::TriggersMsg;
 use nomad_core::{
@@ -31,8 +28,6 @@ struct Shared {
     /// Spares a node without triggers the lock.
     is_used: AtomicBool,
     has_dropped: AtomicBool,
-    /// The subjects with live moves across a border that are not persisted yet.
-    live_crossings: Mutex<BTreeSet<ObjectId>>,
     actor: Option<Address<TriggersMsg>>,
 }
 
@@ -67,14 +62,6 @@ impl SharedCatalog {
 
     pub fn is_subject(&self, id: &ObjectId) -> bool {
         self.read().is_some_and(|catalog| catalog.is_subject(id))
-    }
-
-    pub fn has_live_crossings(&self, id: &ObjectId) -> bool {
-        self.0.live_crossings.lock().contains(id)
-    }
-
-    pub(crate) fn live_crossings(&self) -> MutexGuard<'_, BTreeSet<ObjectId>> {
-        self.0.live_crossings.lock()
     }
 
     /// Returns a function to call once the store has written these registers; `None` if none is a subject's.

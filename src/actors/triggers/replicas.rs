@@ -2,7 +2,12 @@
 
 use nomad_core::{
     group::view::{Liveness, View},
-    model::{node_id::NodeId, object::ObjectId, time::UnixMs},
+    model::{
+        node_id::NodeId,
+        object::{ObjectId, Version},
+        position::Spot,
+        time::UnixMs,
+    },
     register::{Register, ReplicaSet, SHARDS},
     spatial::{Positions, Rank, SpatialQuery},
     state_machine::NoResponse,
@@ -35,6 +40,10 @@ impl DispatcherEnv for StoreEnv<'_> {
             return Ok(None);
         }
         Ok(self.store.register(id).map_err(|_| NoResponse)?.and_then(Register::into_subject))
+    }
+
+    fn live_position(&self, id: &ObjectId, now: UnixMs) -> Option<(Spot, Version)> {
+        self.store.live_index().get(id, now)
     }
 
     fn is_responsible(&self, id: &ObjectId) -> bool {

@@ -23,7 +23,7 @@ use super::{metadata, status};
 use crate::{
     backend::{Call, durability_header, set_placement_headers},
     error::{ApiError, ErrorCode},
-    live,
+    moves,
     server::connection::RetainedBytes,
 };
 use nomad_core::{group::ModeError, model::trace::TraceId};
@@ -101,7 +101,7 @@ impl GrpcCall {
 
     /// Returns whether `nomad-mode` is `live`.
     pub(super) fn has_live_mode(&self) -> bool {
-        live::is_requested(&self.headers)
+        moves::is_live_requested(&self.headers)
     }
 
     /// Has the response state the durability of a live move.
@@ -119,7 +119,7 @@ impl GrpcCall {
         let Self { call, value_bytes, is_live, warning, .. } = self;
         let mut response_headers = HeaderMap::with_capacity(8);
         let durability = match is_live {
-            true => HeaderValue::from_static(live::DURABILITY),
+            true => HeaderValue::from_static(moves::LIVE_DURABILITY),
             false => durability_header(call.durability()),
         };
         response_headers.insert(DURABILITY, durability);

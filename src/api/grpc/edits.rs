@@ -35,6 +35,6 @@ pub(super) async fn change_existing(
 
 async fn execute(ctx: &mut GrpcCall, request: EditRequest) -> Result<Option<Written>, ApiError> {
     edit::check_mode(ctx.mode()?)?;
-    let (id, change) = request.into_change()?;
-    storage::write(ctx, Tier::Group, &id, change).await
+    let (id, op) = request.into_item()?;
+    storage::execute(ctx, Tier::Group, &id, op).await
 }

@@ -2,47 +2,66 @@
 
 use super::object;
 use crate::{
-    batch::{self, BatchItem, WriteItem},
+    batch::{self, Item},
     edit::{self, EditRequest},
     error::ApiError,
-    transaction::{self, TransactionItem},
+    moves, transaction,
 };
 use nomad_core::{
-    model::{change::Condition, edit::ValueEdit},
-    transaction::Operation,
+    model::{change::Condition, edit::ValueEdit, moves::Report},
+    write::{ExpiryChange, Op, Write},
 };
-use nomad_proto::groupstorage::{
-    BatchPut, DeleteObjectRequest, IncrementRequest, PatchRequest, TouchRequest,
-    TransactionOperation, TransactionRead, batch_operation::Operation as InBatch,
-    transaction_operation::Operation as InTransaction,
+use nomad_proto::{
+    groupstorage::{
+        BatchPut, DeleteObjectRequest, IncrementRequest, PatchRequest, TouchRequest,
+        TransactionOperation, TransactionRead, batch_operation::Operation as InBatch,
+        transaction_operation::Operation as InTransaction,
+    },
+    spatial::SetPositionRequest,
 };
-use nomad_service::BatchOperation;
 
-pub(super) fn decode_operation(operation: InBatch) -> Result<BatchItem, ApiError> {
-    let write = match operation {
-        InBatch::Get(get) => return Ok((object::id("id", &get.id)?, BatchOperation::Get)),
+pub(super) fn decode_operation(operation: InBatch) -> Result<Item, ApiError> {
+    match operation {
+        InBatch::Get(get) => Ok((object::id("id", &get.id)?, Op::Get(Condition::Any))),
         InBatch::Put(request) => decode_put(request),
         InBatch::Delete(request) => decode_delete(&request),
-        InBatch::Increment(request) => decode_increment(request)?.into_change(),
-        InBatch::Patch(request) => decode_patch(request)?.into_change(),
-        InBatch::Touch(request) => decode_touch(&request)?.into_change(),
-    };
-    write.map(batch::write)
+        InBatch::Increment(request) => decode_increment(request)?.into_item(),
+        InBatch::Patch(request) => decode_patch(request)?.into_item(),
+        InBatch::Touch(request) => decode_touch(&request)?.into_item(),
+        InBatch::Move(request) => {
+            Ok((object::id("id", &request.id)?, decode_move(request)?.into()))
+        }
+    }
 }
 
-pub(super) fn decode_in_transaction(
-    operation: TransactionOperation,
-) -> Result<TransactionItem, ApiError> {
-    use transaction::write;
+/// Decodes a move, apart from its id. It removes the position if it has none.
+pub(super) fn decode_move(request: SetPositionRequest) -> Result<Write, ApiError> {
+    let SetPositionRequest { id: _, position, detail, upsert, recorded_at, patch, ttl } = request;
+    let (spot, recorded_at) = (object::spot(position, &detail)?, moves::recorded_at(recorded_at));
+    if spot.is_none() && (upsert || recorded_at.is_some()) {
+        let field = if recorded_at.is_some() { "recordedAt" } else { "upsert" };
+        return Err(ApiError::invalid("position", format!("{field} needs a position; set one")));
+    }
+    let report = spot.map(|spot| Report { spot, recorded_at });
+    let patch = (!patch.is_empty()).then_some(patch);
+    Ok(Write::move_to(report, patch, ExpiryChange::from_secs(decode_ttl(ttl)?), upsert))
+}
+
+fn decode_ttl(ttl: Option<i64>) -> Result<Option<u64>, ApiError> {
+    let ttl = ttl.map(|secs| object::seconds("ttl", secs)).transpose()?;
+    Ok(ttl.map(|at| at.map_or(0, |at| at.0)))
+}
+
+pub(super) fn decode_in_transaction(operation: TransactionOperation) -> Result<Item, ApiError> {
     let TransactionOperation { operation, must_exist, must_not_exist } = operation;
     let item = match operation {
-        Some(InTransaction::Get(get)) => decode_read(&get, Operation::Get)?,
-        Some(InTransaction::Check(check)) => decode_read(&check, Operation::Check)?,
-        Some(InTransaction::Put(request)) => write(decode_put(request)?),
-        Some(InTransaction::Delete(request)) => write(decode_delete(&request)?),
-        Some(InTransaction::Increment(request)) => write(decode_increment(request)?.into_change()?),
-        Some(InTransaction::Patch(request)) => write(decode_patch(request)?.into_change()?),
-        Some(InTransaction::Touch(request)) => write(decode_touch(&request)?.into_change()?),
+        Some(InTransaction::Get(get)) => decode_read(&get, Op::Get)?,
+        Some(InTransaction::Check(check)) => decode_read(&check, Op::Check)?,
+        Some(InTransaction::Put(request)) => decode_put(request)?,
+        Some(InTransaction::Delete(request)) => decode_delete(&request)?,
+        Some(InTransaction::Increment(request)) => decode_increment(request)?.into_item()?,
+        Some(InTransaction::Patch(request)) => decode_patch(request)?.into_item()?,
+        Some(InTransaction::Touch(request)) => decode_touch(&request)?.into_item()?,
         None => {
             let detail = "it is empty; set get, check, put, delete, increment, patch or touch";
             return Err(ApiError::invalid("operations", detail));
@@ -51,21 +70,18 @@ pub(super) fn decode_in_transaction(
     transaction::with_existence(item, must_exist, must_not_exist)
 }
 
-fn decode_put(BatchPut { object, create }: BatchPut) -> Result<WriteItem, ApiError> {
+fn decode_put(BatchPut { object, create }: BatchPut) -> Result<Item, ApiError> {
     let object::GrpcObject { id, content, version } = object::decode(object)?;
     let version = object::version(&version).map_err(object::qualify_field)?;
     batch::put(id, content, version, create)
 }
 
-fn decode_delete(request: &DeleteObjectRequest) -> Result<WriteItem, ApiError> {
+fn decode_delete(request: &DeleteObjectRequest) -> Result<Item, ApiError> {
     let version = object::version(&request.version)?;
     Ok(batch::delete(object::id("id", &request.id)?, version))
 }
 
-fn decode_read(
-    read: &TransactionRead,
-    operation: fn(Condition) -> Operation,
-) -> Result<TransactionItem, ApiError> {
+fn decode_read(read: &TransactionRead, operation: fn(Condition) -> Op) -> Result<Item, ApiError> {
     let condition = transaction::version_condition(object::version(&read.version)?);
     Ok((object::id("id", &read.id)?, operation(condition)))
 }
@@ -90,8 +106,7 @@ fn decode_edit(
     version: &str,
     ttl: Option<i64>,
 ) -> Result<EditRequest, ApiError> {
-    let ttl = ttl.map(|secs| object::seconds("ttl", secs)).transpose()?;
-    let ttl = ttl.map(|at| at.map_or(0, |at| at.0));
+    let ttl = decode_ttl(ttl)?;
     let (id, version) = (object::id("id", id)?, object::version(version)?);
     Ok(EditRequest { id, value, ttl, version, must_exist: false })
 }

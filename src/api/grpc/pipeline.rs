@@ -7,25 +7,20 @@ use tonic::{Request, Streaming};
 use super::{
     batch::to_proto,
     call::{GrpcCall, GrpcResult, MessageStream},
-    object,
     operation::decode_operation,
     spatial, status,
 };
 use crate::{
     batch,
     error::ApiError,
-    live,
     pipeline::{Key, Operation, Output, Pipeline, RequestMessage, Results, Tag, Work},
     server::session::SessionContext,
     spatial::Search,
 };
 use nomad_core::model::trace::IdempotencyKey;
-use nomad_proto::{
-    groupstorage::{
-        PipelineOperation, PipelineRequest, PipelineResponse, PipelineResult,
-        pipeline_operation::Spatial,
-    },
-    spatial::SetPositionRequest,
+use nomad_proto::groupstorage::{
+    PipelineOperation, PipelineRequest, PipelineResponse, PipelineResult,
+    batch_operation::Operation as InBatch, pipeline_operation::Spatial,
 };
 use nomad_service::Frontend;
 
@@ -64,13 +59,7 @@ fn operation(message: PipelineOperation) -> Result<Operation, ApiError> {
     let work = match (operation.operation, message.spatial) {
         (Some(operation), None) => Work::Item(decode_operation(operation)?),
         (None, Some(Spatial::Move(request))) => {
-            let SetPositionRequest { id, position, detail, upsert, recorded_at } = request;
-            Work::of_move(
-                object::id("id", &id)?,
-                object::spot(position, &detail)?,
-                live::recorded_at(recorded_at),
-                upsert,
-            )?
+            Work::Item(decode_operation(InBatch::Move(request))?)
         }
         (None, Some(Spatial::Nearby(request))) => Work::Query(Box::new(spatial::nearby(request)?)),
         (None, Some(Spatial::Within(request))) => {

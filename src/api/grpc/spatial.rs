@@ -5,23 +5,23 @@ use tonic::{Request, Streaming};
 use super::{
     Services,
     call::{GrpcCall, GrpcResult, MessageStream, unary_service},
-    object, trigger_events, watch,
+    object,
+    operation::decode_move,
+    trigger_events, watch,
 };
 use crate::{
     area,
     error::{ApiError, ErrorCode},
-    groups, live,
+    groups, moves,
     spatial::{self, Search, SpatialHit, SpatialHits, SpatialParams},
     status::PositionStatus,
     world::{self, CellStatus, LostGroupStatus, PlacedNode, WorldStatus},
 };
 use nomad_core::{
     group::StorageMode,
-    model::{
-        change::{Change, WriteRefusal, Written},
-        object::{ObjectId, Tier, Version},
-    },
+    model::{change::WriteRefusal, object::ObjectId},
     world::Position,
+    write::WriteMode,
 };
 use nomad_proto::spatial::{
     Area, Cell, Corner, Filter, GetWorldRequest, Group, Item, LostGroup, NearbyRequest,
@@ -29,7 +29,6 @@ use nomad_proto::spatial::{
     SetPositionResponse, TriggerEventsRequest, TriggerEventsResponse, WatchRequest, WatchResponse,
     WithinRequest, World, area::Shape, spatial_service_server::SpatialService,
 };
-use nomad_service::RecordedMove;
 
 unary_service! {
     SpatialService, ctx {
@@ -144,50 +143,22 @@ async fn set_position(
     ctx: &mut GrpcCall,
     request: SetPositionRequest,
 ) -> Result<(bool, String, bool, bool), ApiError> {
-    let SetPositionRequest { id, position, detail, upsert, recorded_at } = request;
-    let id = ObjectId::parse(&id)?;
-    if let Some(at) = live::recorded_at(recorded_at) {
-        let spot = object::spot(position, &detail)?;
-        let spot = spot
-            .ok_or_else(|| ApiError::invalid("position", "recordedAt needs a position; set one"))?;
-        let mode = if ctx.has_live_mode() { Some(StorageMode::Fast) } else { ctx.mode()? };
-        let recorded = RecordedMove { spot, at, expiry: None, creates: upsert };
-        let own = recorded.version();
-        return moved(ctx.call.move_recorded(&id, recorded, mode).await?, Some(own));
-    }
-    if ctx.has_live_mode() {
-        let spot = object::spot(position, &detail)?;
-        let spot = spot.ok_or_else(|| live::misuse("position", "remove a position"))?;
-        ctx.set_live();
-        return match live::move_one(&mut ctx.call, (id, spot), upsert).await {
-            Ok(version) => Ok((true, version.to_string(), false, false)),
-            Err(ApiError { code: ErrorCode::NotFound, .. }) => Ok(Default::default()),
-            Err(error) => Err(error),
-        };
-    }
-    let (spot, mode) = (object::spot(position, &detail)?, ctx.mode()?);
-    let written = match spot {
-        Some(spot) if upsert => Box::pin(ctx.call.move_or_create(&id, spot, None, mode)).await?,
-        None if upsert => {
-            return Err(ApiError::invalid("position", "upsert needs a position; set one"));
-        }
-        spot => {
-            ctx.call.write(Tier::Group, &id, Change::Move { spot, version: None }, mode).await?
-        }
+    let (id, write) = (ObjectId::parse(&request.id)?, decode_move(request)?);
+    let mode = match ctx.has_live_mode() {
+        true => Some(WriteMode::Live),
+        false => ctx.mode::<StorageMode>()?.map(Into::into),
     };
-    moved(written, None)
-}
-
-/// `own` is the version that a move with `recordedAt` has, unless it was ignored.
-fn moved(
-    written: Result<Written, WriteRefusal>,
-    own: Option<Version>,
-) -> Result<(bool, String, bool, bool), ApiError> {
-    match written {
-        Ok(
-            Written::Stored { version, created } | Written::Incremented { version, created, .. },
-        ) => Ok((true, version.to_string(), created, own.is_some_and(|own| own != version))),
-        Ok(Written::Removed) | Err(WriteRefusal::Missing) => Ok(Default::default()),
+    moves::check_mode("position", &write, mode)?;
+    let outcome = ctx.call.execute(&id, write.into(), mode).await;
+    if outcome.is_live {
+        ctx.set_live();
+    }
+    match outcome.written_or_refused()? {
+        Ok(written) => {
+            let version = written.version().unwrap_or_default().to_string();
+            Ok((true, version, written.is_created(), written.is_late()))
+        }
+        Err(WriteRefusal::Missing) => Ok(Default::default()),
         Err(refusal) => Err(refusal.into()),
     }
 }

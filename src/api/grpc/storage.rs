@@ -10,9 +10,13 @@ use super::{
 };
 use crate::area::ClaimedShape;
 use crate::error::{ApiError, ErrorCode};
-use nomad_core::model::{
-    change::{Change, Condition, WriteRefusal, Written},
-    object::{ObjectId, Tier},
+use nomad_core::{
+    group::StorageMode,
+    model::{
+        change::{Condition, WriteRefusal, Written},
+        object::{ObjectId, Tier},
+    },
+    write::{Op, Write},
 };
 use nomad_proto::{
     groupstorage::{
@@ -129,18 +133,13 @@ async fn put(
     object: Option<GameObjectGrpc>,
 ) -> Result<WriteResponse, ApiError> {
     let object::GrpcObject { id, content, .. } = object::decode(object)?;
-    let change = Change::Write { content, condition: Condition::Absent };
-    let written = write(ctx, tier, &id, change).await.map_err(object::qualify_field)?;
+    let request = Write::put(content, Condition::Absent);
+    let written = write(ctx, tier, &id, request).await.map_err(object::qualify_field)?;
     Ok(write_response(ctx, written))
 }
 
 pub(super) fn write_response(ctx: &GrpcCall, written: Option<Written>) -> WriteResponse {
-    let version = match written {
-        Some(Written::Stored { version, .. } | Written::Incremented { version, .. }) => {
-            version.to_string()
-        }
-        Some(Written::Removed) | None => String::new(),
-    };
+    let version = written.and_then(Written::version).map(|it| it.to_string()).unwrap_or_default();
     (written.is_some(), version, ctx.call.durability().text().into_owned())
 }
 
@@ -152,8 +151,8 @@ async fn update(
 ) -> Result<WriteResponse, ApiError> {
     let object::GrpcObject { id, content, version } = object::decode(object)?;
     let condition = condition(&version).map_err(object::qualify_field)?;
-    let change = Change::Write { content, condition };
-    let written = write(ctx, tier, &id, change).await.map_err(object::qualify_field)?;
+    let request = Write::put(content, condition);
+    let written = write(ctx, tier, &id, request).await.map_err(object::qualify_field)?;
     Ok(write_response(ctx, written))
 }
 
@@ -165,9 +164,9 @@ async fn upsert(
     let object::GrpcObject { id, content, version } = object::decode(object)?;
     let version = object::version(&version).map_err(object::qualify_field)?;
     let condition = version.map_or(Condition::Any, Condition::Version);
-    let change = Change::Write { content, condition };
+    let request = Write::put(content, condition);
     let Some(written) =
-        write(ctx, Tier::Group, &id, change).await.map_err(object::qualify_field)?
+        write(ctx, Tier::Group, &id, request).await.map_err(object::qualify_field)?
     else {
         let detail =
             format!("there is no object {:?} whose version could be replaced", id.as_str());
@@ -181,8 +180,8 @@ async fn upsert(
 /// Deletes an object. Returns `false` if it is missing; a version mismatch is an error.
 async fn delete(ctx: &mut GrpcCall, tier: Tier, id: &str, version: &str) -> Result<bool, ApiError> {
     let id = ObjectId::parse(id)?;
-    let change = Change::Delete { condition: condition(version)? };
-    Ok(write(ctx, tier, &id, change).await?.is_some())
+    let request = Write::delete(condition(version)?);
+    Ok(write(ctx, tier, &id, request).await?.is_some())
 }
 
 /// Returns the precondition of an update or a delete.
@@ -190,21 +189,28 @@ fn condition(version: &str) -> Result<Condition, ApiError> {
     Ok(object::version(version)?.map_or(Condition::Present, Condition::Version))
 }
 
-/// Executes a write. An unexpectedly present or missing object is a normal result, `None`; a
-/// version mismatch is an error.
-pub(super) async fn write(
+/// Executes a put or a delete. Only a version is a condition that the client has asked for.
+async fn write(
     ctx: &mut GrpcCall,
     tier: Tier,
     id: &ObjectId,
-    change: Change,
+    write: Write,
 ) -> Result<Option<Written>, ApiError> {
-    let mode = match change.condition() {
-        Condition::Version(_) => ctx.call.conditional_mode(ctx.mode()?),
-        // These are implied by the call, and the client has not asked for them.
-        Condition::Any | Condition::Absent | Condition::Present => ctx.mode()?,
-    };
-    let shape = ClaimedShape::of(&change);
-    match ctx.call.write(tier, id, change, mode).await? {
+    let is_implied = !matches!(write.condition(), Condition::Version(_));
+    execute(ctx, tier, id, write.with_implied_condition(is_implied).into()).await
+}
+
+/// Executes a write. An unexpectedly present or missing object is a normal result, `None`; a
+/// version mismatch is an error.
+pub(super) async fn execute(
+    ctx: &mut GrpcCall,
+    tier: Tier,
+    id: &ObjectId,
+    op: Op,
+) -> Result<Option<Written>, ApiError> {
+    let (requested, shape) = (ctx.mode()?, ClaimedShape::of(&op));
+    let mode = if tier == Tier::Overlay { Some(StorageMode::Fast) } else { requested };
+    match ctx.call.execute(id, op, mode.map(Into::into)).await.written_or_refused()? {
         Ok(written) => {
             ctx.warning = ClaimedShape::warning(shape, &ctx.call).await;
             Ok(Some(written))

@@ -7,7 +7,7 @@ use http::StatusCode;
 use crate::{
     access::lease::Lease,
     backend::{Backend, Call},
-    batch::{self, BatchItem, OperationResult},
+    batch::{self, Item, OperationResult},
     error::ApiError,
     request_id,
     spatial::{self, SpatialHits, SpatialParams},
@@ -15,48 +15,23 @@ use crate::{
 use nomad_core::{
     group::{ModeError, RetrievalMode, StorageMode},
     model::{
-        change::Change,
         object::ObjectId,
-        position::Spot,
-        time::UnixMs,
         trace::{IdempotencyKey, TraceContext, TraceId},
     },
 };
-use nomad_service::{BatchOperation, Frontend};
+use nomad_service::Frontend;
 
 /// The name of an operation in traces and metrics.
 const KIND: &str = "PipelineOperation";
 
 /// What an operation does.
 pub enum Work {
-    Item(BatchItem),
+    Item(Item),
     Query(Box<SpatialParams>),
 }
 
 /// The result of an operation, and the page of a query.
 pub type Output = (OperationResult, Option<Box<SpatialHits>>);
-
-impl Work {
-    /// Returns a move, which removes the position if there is none.
-    pub fn of_move(
-        id: ObjectId,
-        spot: Option<Spot>,
-        recorded_at: Option<UnixMs>,
-        is_upsert: bool,
-    ) -> Result<Self, ApiError> {
-        let operation = match spot {
-            Some(spot) => batch::move_to(spot, recorded_at, None, is_upsert),
-            None if recorded_at.is_some() => {
-                return Err(ApiError::invalid("position", "recordedAt needs a position; set one"));
-            }
-            None if is_upsert => {
-                return Err(ApiError::invalid("position", "upsert needs a position; set one"));
-            }
-            None => BatchOperation::Change(Change::Move { spot: None, version: None }),
-        };
-        Ok(Self::Item((id, operation)))
-    }
-}
 
 pub struct Operation {
     work: Work,

@@ -133,7 +133,7 @@ pub struct ShownResult<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     number_text: Option<AsText<i64>>,
-    /// In a pipeline, whether a move has changed nothing, because the position is newer than its `recordedAt`.
+    /// Whether a move has changed nothing, because the position is newer than its `recordedAt`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     ignored: bool,
     /// Durability of the result, as in `Nomad-Durability`.
@@ -189,8 +189,9 @@ impl<'a> ShownResult<'a> {
 /// Executes up to 1,000 reads and writes.
 ///
 /// A batch is not a transaction: each operation succeeds or fails independently and has its own
-/// result. Operations on the same object run in the given order, others in any order. `Nomad-Mode`
-/// applies to gets, puts and deletes; the other operations are always safe. With
+/// result. Operations on the same object run in the given order, others in any order; only adjacent moves
+/// with `recordedAt` are sorted by it. `Nomad-Mode`
+/// applies to gets, puts, deletes and moves; edits, and moves with a patch or a ttl, are always safe. With
 /// `application/x-ndjson`, the request has one operation per line and the response one result per
 /// line.
 #[utoipa::path(

@@ -11,7 +11,7 @@ use super::{
     json,
     request::{RestRequest, check_escapes},
 };
-use crate::{error::ApiError, live};
+use crate::{error::ApiError, moves};
 use nomad_core::{
     group::{ModeError, RetrievalMode, StorageMode},
     model::{
@@ -57,7 +57,7 @@ parameters! {
         /// this node (`fast`) or on a quorum (`safe`); defaults to the node's setting. A live move takes
         /// no expiry.
         #[param(value_type = Option<String>, pattern = "^(fast|safe|live)$")]
-        "Nomad-Mode" => is_live: bool = header_is(live::MODE),
+        "Nomad-Mode" => is_live: bool = header_is(moves::LIVE_MODE),
     }
 }
 

@@ -15,9 +15,10 @@ use crate::{backend::Call, error::ApiError, request_id::KeyHeaders};
 use nomad_core::{
     group::{RetrievalMode, StorageMode},
     model::{
-        change::{Change, Condition, WriteRefusal},
+        change::{Condition, WriteRefusal, Written},
         object::{ObjectId, Tier, Version},
     },
+    write::Write,
 };
 
 /// Whether a write took effect.
@@ -63,8 +64,7 @@ pub async fn update(call: &mut Call, request: &RestRequest) -> RestResult {
     let mode = request.storage_mode()?;
     let RestObject { id, content, version } = RestObject::read(&request.body()?)?;
     let condition = condition(request, version)?;
-    let change = Change::Write { content, condition };
-    let written = call.write(Tier::Group, &id, change, mode).await?;
+    let written = execute(call, &id, Write::put(content, condition), mode).await?;
     written.map_err(|refusal| refused(&id, refusal))?;
     Ok(response::ok(&Done { result: true }))
 }
@@ -90,8 +90,7 @@ pub async fn update_by_post(call: &mut Call, request: &RestRequest) -> RestResul
 )]
 pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
     let (id, mode) = (request.id()?, request.storage_mode()?);
-    let change = Change::Delete { condition: Condition::Any };
-    let result = match call.write(Tier::Group, &id, change, mode).await? {
+    let result = match execute(call, &id, Write::delete(Condition::Any), mode).await? {
         Ok(_) => true,
         Err(WriteRefusal::Missing) => false,
         Err(refusal) => return Err(refused(&id, refusal)),
@@ -184,9 +183,21 @@ async fn create(
         given => given,
     };
     let RestObject { id, content, .. } = RestObject::read(&request.body()?)?;
-    let change = Change::Write { content, condition: Condition::Absent };
-    call.write(tier, &id, change, mode).await?.map_err(|refusal| refused(&id, refusal))?;
+    let mode = if tier == Tier::Overlay { Some(StorageMode::Fast) } else { mode };
+    let written = execute(call, &id, Write::put(content, Condition::Absent), mode).await?;
+    written.map_err(|refusal| refused(&id, refusal))?;
     Ok(response::ok(&Done { result: true }))
+}
+
+/// Executes a write. On these paths, no condition makes it safe.
+async fn execute(
+    call: &mut Call,
+    id: &ObjectId,
+    write: Write,
+    mode: Option<StorageMode>,
+) -> Result<Result<Written, WriteRefusal>, ApiError> {
+    let op = write.with_implied_condition(true).into();
+    Ok(call.execute(id, op, mode.map(Into::into)).await.written_or_refused()?)
 }
 
 /// Returns the precondition of an update. The expected version is optional, and may be in the body

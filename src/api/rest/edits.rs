@@ -17,7 +17,10 @@ use super::{
     response,
 };
 use crate::{backend::Call, edit, error::ApiError, request_id::KeyHeaders};
-use nomad_core::model::{change::Written, edit::ValueEdit, object::Version};
+use nomad_core::{
+    model::{change::Written, edit::ValueEdit, object::Version},
+    write::{ExpiryChange, Write},
+};
 
 members! {
     /// An increment. Its integers have 64 bits, and may also be given as strings of digits.
@@ -120,7 +123,8 @@ async fn execute(call: &mut Call, request: &RestRequest, value: ValueEdit) -> Re
         return Err(ApiError::invalid("nomad-position", detail));
     }
     let expected = Preconditions::read(request, matches!(value, ValueEdit::Increment(_)))?;
-    let make = |condition| edit::change(value.clone(), expiry, condition);
+    let expiry = expiry.map_or(ExpiryChange::Keep, ExpiryChange::to);
+    let make = |condition| Write::edit(value.clone(), expiry, condition);
     let written = expected.write(call, &id, None, make).await?;
     let mut response = written_response(&id, written);
     if let Written::Incremented { version, created, number } = written {

@@ -6,7 +6,9 @@
 use std::{borrow::Cow, fmt};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bytes::Bytes;
 use serde::de::{Deserialize, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde_json::value::RawValue;
 
 use crate::error::ApiError;
 use nomad_core::model::{byte_order_mark, time::UnixMs, truncate};
@@ -23,6 +25,9 @@ const SHOWN_CHARS_MAX: usize = 100;
 /// 2^53, up to which an `f64` represents every integer exactly.
 const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;
 
+/// The member whose text is retained, so that a merge patch keeps its exact numbers and its arrays.
+const RAW_MEMBER: &str = "patch";
+
 /// A JSON value in its original form.
 #[derive(Debug, Clone, PartialEq)]
 enum JsonValue<'a> {
@@ -34,6 +39,8 @@ enum JsonValue<'a> {
     Text(Cow<'a, str>),
     Array,
     Object(Members<'a>),
+    /// The text of a top-level member [`RAW_MEMBER`].
+    Raw(&'a str),
 }
 
 /// The members of a JSON object.
@@ -187,6 +194,22 @@ impl<'a> Members<'a> {
         }
     }
 
+    /// Returns the text of a JSON merge patch, if present.
+    pub fn merge_patch(&self, name: &'static str) -> Result<Option<Bytes>, ApiError> {
+        Ok(self.raw(name).filter(|text| *text != "null").map(|text| text.to_owned().into()))
+    }
+
+    /// Like [`merge_patch`](Self::merge_patch), for one that is required, and may be `null`.
+    pub fn required_patch(&self, name: &'static str) -> Result<Bytes, ApiError> {
+        self.raw(name).map(|text| text.to_owned().into()).ok_or_else(|| {
+            ApiError::invalid(name, "patch is missing; give a JSON merge patch, such as {\"hp\":9}")
+        })
+    }
+
+    fn raw(&self, name: &str) -> Option<&'a str> {
+        if let JsonValue::Raw(text) = self.get(name)? { Some(text) } else { None }
+    }
+
     /// Decodes a member in padded standard base64; empty if absent.
     pub fn base64(&self, name: &'static str) -> Result<Vec<u8>, ApiError> {
         let Some(text) = self.text(name)? else { return Ok(Vec::new()) };
@@ -305,6 +328,7 @@ impl fmt::Display for JsonValue<'_> {
             Self::Float(number) => number.fmt(f),
             Self::Text(text) => write!(f, "{:?}", shorten(text)),
             Self::Array => f.write_str("an array"),
+            Self::Raw(text) => f.write_str(&shorten(text)),
             Self::Object(_) => f.write_str("an object"),
         }
     }
@@ -336,7 +360,11 @@ impl<'de> Visitor<'de> for MembersVisitor {
                 let text = format_args!("it has more than {MEMBERS_MAX} members");
                 return Err(A::Error::custom(text));
             }
-            members.push((key, map.next_value()?));
+            let value = match key == RAW_MEMBER {
+                true => JsonValue::Raw(map.next_value::<&RawValue>()?.get()),
+                false => map.next_value()?,
+            };
+            members.push((key, value));
         }
         Ok(Members(members))
     }

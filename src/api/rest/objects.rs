@@ -27,11 +27,14 @@ use crate::{
     error::{ApiError, ErrorCode},
     request_id::KeyHeaders,
 };
-use nomad_core::model::{
-    change::{Change, Content, WriteRefusal, Written},
-    object::{Object, ObjectId, Tier, Version},
-    position::Spot,
-    time::UnixSecs,
+use nomad_core::{
+    model::{
+        change::{Content, WriteRefusal, Written},
+        object::{Object, ObjectId, Tier, Version},
+        position::Spot,
+        time::UnixSecs,
+    },
+    write::Write,
 };
 use nomad_service::ServiceError;
 
@@ -340,7 +343,7 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
     let value = request.body()?;
     let creation_time = request.seconds("nomad-creation-time")?.filter(|at| *at > 0).map(UnixSecs);
     let content = Content { value, creation_time, expires_at, content_type, spot };
-    let make = |condition| Change::Write { content: content.clone(), condition };
+    let make = |condition| Write::put(content.clone(), condition);
     let mut response = written_response(&id, expected.write(call, &id, mode, make).await?);
     let warning = ClaimedShape::warning(ClaimedShape::of_content(&content), call).await;
     response.headers_mut().extend(warning.and_then(|it| Some((WARNING, it.try_into().ok()?))));
@@ -359,7 +362,7 @@ pub fn written_response(id: &ObjectId, written: Written) -> Response {
             }
             response
         }
-        Written::Removed => response::empty(StatusCode::NO_CONTENT),
+        Written::Removed | Written::Late(_) => response::empty(StatusCode::NO_CONTENT),
     }
 }
 
@@ -400,7 +403,7 @@ fn spot(request: &RestRequest) -> Result<Option<Spot>, ApiError> {
 pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
     let (id, mode) = (request.id()?, request.storage_mode()?);
     let expected = Preconditions::read(request, false)?;
-    expected.write(call, &id, mode, |condition| Change::Delete { condition }).await?;
+    expected.write(call, &id, mode, Write::delete).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 

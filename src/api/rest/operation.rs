@@ -2,7 +2,7 @@
 //!
 //! Edits and transactions refuse unknown members, since a misspelt bound or condition must not be ignored.
 
-use std::{collections::BTreeMap, ops::Deref, sync::LazyLock};
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use serde::Deserialize;
@@ -20,12 +20,13 @@ use super::{
     fields::members,
     json::Members,
     object_json::{NewObject, RestObject},
+    positions::{MOVE_MEMBERS, NewMove},
 };
 use crate::{
-    batch::{self, WarnedItem, WriteItem},
+    batch::{self, Item, WarnedItem},
     edit::{self, EditRequest},
     error::ApiError,
-    transaction::{self, TransactionItem},
+    transaction,
 };
 use nomad_core::{
     model::{
@@ -34,11 +35,10 @@ use nomad_core::{
         object::{ObjectId, Version},
         truncate::truncate,
     },
-    transaction::Operation,
+    write::{ExpiryChange, Op},
 };
-use nomad_service::BatchOperation;
 
-pub const WANTED: &str = r#"{"put":{"id":..,"value":..}}, {"get":{"id":..}}, or likewise delete, increment, patch or touch"#;
+pub const WANTED: &str = r#"{"put":{"id":..,"value":..}}, {"get":{"id":..}}, or likewise delete, increment, patch, touch or move"#;
 
 /// Maximum characters of a parser's message, which may quote the body.
 const REASON_CHARS_MAX: usize = 200;
@@ -66,11 +66,19 @@ pub enum NewOperation<'a> {
     /// Sets or removes an object's expiry.
     #[schema(value_type = BatchTouch)]
     Touch(Members<'a>),
+    /// Moves an object. The `version` in its result is that of the position.
+    #[schema(value_type = BatchMove)]
+    Move(Members<'a>),
 }
 
 /// The members of a put: those of an object that was read, and `create`.
 static PUT_MEMBERS: LazyLock<Vec<&str>> =
     LazyLock::new(|| [NewObject::NAMES, &["positionVersion", "create"]].concat());
+
+static BATCH_MOVE_MEMBERS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let names = MOVE_MEMBERS.iter().filter(|name| **name != "positionVersion");
+    names.chain(MoveOptions::NAMES).copied().collect()
+});
 
 impl NewOperation<'_> {
     pub fn check_and_read(&self) -> Result<WarnedItem, ApiError> {
@@ -78,7 +86,7 @@ impl NewOperation<'_> {
         let write = match self {
             Self::Get(members) => {
                 let warnings = members.check_names(NamedObject::NAMES)?;
-                return Ok(((NamedObject::read(members)?.id, BatchOperation::Get), warnings));
+                return Ok(((NamedObject::read(members)?.id, Op::Get(Condition::Any)), warnings));
             }
             Self::Put(members) => {
                 warnings = members.check_names(&PUT_MEMBERS)?;
@@ -96,7 +104,7 @@ impl NewOperation<'_> {
                 BatchIncrement::read(members)?.into_write()
             }
             Self::Patch(text) => {
-                let members = PatchMembers::parse(text)?;
+                let members = Members::read(text.get().as_bytes())?;
                 members.refuse_unknown(BatchPatch::NAMES)?;
                 BatchPatch::read(&members)?.into_write()
             }
@@ -104,8 +112,12 @@ impl NewOperation<'_> {
                 members.refuse_unknown(BatchTouch::NAMES)?;
                 BatchTouch::read(members)?.into_write()
             }
+            Self::Move(members) => {
+                members.refuse_unknown(&BATCH_MOVE_MEMBERS)?;
+                BatchMove::read(members)
+            }
         };
-        Ok((batch::write(write?), warnings))
+        Ok((write?, warnings))
     }
 }
 
@@ -137,39 +149,40 @@ pub enum TransactionOperation<'a> {
     Touch(Members<'a>),
 }
 
-pub fn read_in_transaction(text: &RawValue) -> Result<TransactionItem, ApiError> {
+pub fn read_in_transaction(text: &RawValue) -> Result<Item, ApiError> {
     let operation = serde_json::from_str(text.get()).map_err(|error| {
         let advice = "Send {\"get\":{\"id\":..}}, or likewise check, put, delete, increment, patch \
                       or touch. There is no move, but a put may have a position";
         malformed(&error, advice)
     })?;
-    let write = |write: Result<WriteItem, ApiError>| write.map(transaction::write);
-    let read = |object: ReadObject, operation: fn(Condition) -> Operation| {
+    let read = |object: ReadObject, operation: fn(Condition) -> Op| {
         Ok((object.id, operation(transaction::version_condition(object.version))))
     };
     match operation {
         TransactionOperation::Get(members) => {
-            TransactionRead::read(&members)?.into_item(|it| read(it, Operation::Get))
+            TransactionRead::read(&members)?.into_item(|it| read(it, Op::Get))
         }
         TransactionOperation::Check(members) => {
-            TransactionRead::read(&members)?.into_item(|it| read(it, Operation::Check))
+            TransactionRead::read(&members)?.into_item(|it| read(it, Op::Check))
         }
         TransactionOperation::Put(members) => {
             if let Some(point) = members.object("position")? {
                 point.refuse_unknown(&POINT_MEMBERS)?;
             }
-            TransactionPut::read(&members)?.into_item(|it| write(it.into_write()))
+            TransactionPut::read(&members)?.into_item(|it| it.into_write())
         }
         TransactionOperation::Delete(members) => {
-            TransactionDelete::read(&members)?.into_item(|it| write(it.into_write()))
+            TransactionDelete::read(&members)?.into_item(|it| it.into_write())
         }
         TransactionOperation::Increment(members) => {
-            TransactionIncrement::read(&members)?.into_item(|it| write(it.into_write()))
+            TransactionIncrement::read(&members)?.into_item(|it| it.into_write())
         }
-        TransactionOperation::Patch(text) => TransactionPatch::read(&PatchMembers::parse(text)?)?
-            .into_item(|it| write(it.into_write())),
+        TransactionOperation::Patch(text) => {
+            TransactionPatch::read(&Members::read(text.get().as_bytes())?)?
+                .into_item(|it| it.into_write())
+        }
         TransactionOperation::Touch(members) => {
-            TransactionTouch::read(&members)?.into_item(|it| write(it.into_write()))
+            TransactionTouch::read(&members)?.into_item(|it| it.into_write())
         }
     }
 }
@@ -183,35 +196,6 @@ impl Members<'_> {
     /// Unlike in an object, 0 differs from absent.
     fn expiry(&self, name: &'static str) -> Result<Option<u64>, ApiError> {
         self.integer(name)?.map(|_| self.unsigned(name)).transpose()
-    }
-}
-
-/// An operation with its text, so that the patch retains its exact numbers.
-pub struct PatchMembers<'a> {
-    members: Members<'a>,
-    text: &'a RawValue,
-}
-
-impl<'a> Deref for PatchMembers<'a> {
-    type Target = Members<'a>;
-
-    fn deref(&self) -> &Members<'a> {
-        &self.members
-    }
-}
-
-impl<'a> PatchMembers<'a> {
-    fn parse(text: &'a RawValue) -> Result<Self, ApiError> {
-        Ok(Self { members: Members::read(text.get().as_bytes())?, text })
-    }
-
-    fn patch(&self, name: &'static str) -> Result<Bytes, ApiError> {
-        let texts: BTreeMap<String, &RawValue> =
-            serde_json::from_str(self.text.get()).unwrap_or_default();
-        let patch = texts.get(name).ok_or_else(|| {
-            ApiError::invalid(name, "patch is missing; give a JSON merge patch, such as {\"hp\":9}")
-        })?;
-        Ok(Bytes::copy_from_slice(patch.get().as_bytes()))
     }
 }
 
@@ -240,23 +224,23 @@ members! {
 }
 
 impl BatchIncrement {
-    fn into_write(self) -> Result<WriteItem, ApiError> {
+    fn into_write(self) -> Result<Item, ApiError> {
         let Self { id, by, pointer, min, max, must_exist, version, ttl } = self;
         let (value, must_exist) =
             (edit::increment(by, pointer, min, max), must_exist == Some(true));
-        EditRequest { id, value, ttl, version, must_exist }.into_change()
+        EditRequest { id, value, ttl, version, must_exist }.into_item()
     }
 }
 
 members! {
     /// A merge patch in a batch.
-    pub struct BatchPatch from PatchMembers<'_> {
+    pub struct BatchPatch {
         /// The object's id.
         #[schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
         "id" => id: ObjectId = id,
         /// The JSON merge patch (RFC 7396) itself, not in base64.
         #[schema(value_type = serde_json::Value)]
-        "patch" => patch: Bytes = patch,
+        "patch" => patch: Bytes = required_patch,
         /// Change only this version.
         #[schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$")]
         "version" => version: Option<Version> = version,
@@ -266,10 +250,10 @@ members! {
 }
 
 impl BatchPatch {
-    fn into_write(self) -> Result<WriteItem, ApiError> {
+    fn into_write(self) -> Result<Item, ApiError> {
         let Self { id, patch, version, ttl } = self;
         let value = ValueEdit::Patch(patch);
-        EditRequest { id, value, ttl, version, must_exist: false }.into_change()
+        EditRequest { id, value, ttl, version, must_exist: false }.into_item()
     }
 }
 
@@ -289,9 +273,44 @@ members! {
 }
 
 impl BatchTouch {
-    fn into_write(self) -> Result<WriteItem, ApiError> {
+    fn into_write(self) -> Result<Item, ApiError> {
         let Self { id, ttl, version } = self;
-        EditRequest { id, value: ValueEdit::Keep, ttl, version, must_exist: false }.into_change()
+        EditRequest { id, value: ValueEdit::Keep, ttl, version, must_exist: false }.into_item()
+    }
+}
+
+members! {
+    /// What a move in a batch has in place of headers and query parameters.
+    pub struct MoveOptions {
+        /// Create a missing object, with an empty value; default false. That needs the grant `write`.
+        "upsert" => upsert: Option<bool> = flag,
+        /// The new expiry time, in Unix seconds; 0 = never, absent = unchanged. It makes the move a safe write.
+        "ttl" => ttl: Option<u64> = expiry,
+    }
+}
+
+/// A move in a batch.
+pub struct BatchMove;
+
+impl BatchMove {
+    fn read(members: &Members<'_>) -> Result<Item, ApiError> {
+        let (moved, options) = (NewMove::read(members)?, MoveOptions::read(members)?);
+        let (id, write) =
+            moved.into_write(ExpiryChange::from_secs(options.ttl), options.upsert == Some(true));
+        Ok((id, write.into()))
+    }
+}
+
+impl PartialSchema for BatchMove {
+    fn schema() -> RefOr<Schema> {
+        let [moved, options] = [NewMove::name(), MoveOptions::name()].map(Ref::from_schema_name);
+        AllOfBuilder::new().item(moved).item(options).into()
+    }
+}
+
+impl ToSchema for BatchMove {
+    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+        schemas.push((MoveOptions::name().into(), MoveOptions::schema()));
     }
 }
 
@@ -309,7 +328,7 @@ impl NewPut {
         })
     }
 
-    fn into_write(self) -> Result<WriteItem, ApiError> {
+    fn into_write(self) -> Result<Item, ApiError> {
         let RestObject { id, content, version } = self.object.into();
         batch::put(id, content, version, self.create)
     }
@@ -349,7 +368,7 @@ members! {
 }
 
 impl OldObject {
-    fn into_write(self) -> Result<WriteItem, ApiError> {
+    fn into_write(self) -> Result<Item, ApiError> {
         Ok(batch::delete(self.id, self.version))
     }
 }
@@ -378,11 +397,11 @@ members! {
 
 /// Defines each operation of a transaction as another one with the members of [`Existence`].
 macro_rules! with_existence {
-    ($($name:ident: $base:ty, $names:expr, $source:ident;)+) => {$(
+    ($($name:ident: $base:ty, $names:expr;)+) => {$(
         pub struct $name($base, Existence);
 
         impl $name {
-            fn read(members: &$source<'_>) -> Result<Self, ApiError> {
+            fn read(members: &Members<'_>) -> Result<Self, ApiError> {
                 let more = Existence::NAMES.iter().filter(|name| !$names.contains(name));
                 members.refuse_unknown(&Vec::from_iter($names.iter().chain(more).copied()))?;
                 Ok(Self(<$base>::read(members)?, Existence::read(members)?))
@@ -390,8 +409,8 @@ macro_rules! with_existence {
 
             fn into_item(
                 self,
-                convert: impl FnOnce($base) -> Result<TransactionItem, ApiError>,
-            ) -> Result<TransactionItem, ApiError> {
+                convert: impl FnOnce($base) -> Result<Item, ApiError>,
+            ) -> Result<Item, ApiError> {
                 let Self(operation, Existence { must_exist, must_not_exist }) = self;
                 transaction::with_existence(convert(operation)?, must_exist == Some(true), must_not_exist == Some(true))
             }
@@ -414,10 +433,10 @@ macro_rules! with_existence {
 }
 
 with_existence! {
-    TransactionRead: ReadObject, ReadObject::NAMES, Members;
-    TransactionPut: NewPut, PUT_MEMBERS, Members;
-    TransactionDelete: OldObject, OldObject::NAMES, Members;
-    TransactionIncrement: BatchIncrement, BatchIncrement::NAMES, Members;
-    TransactionPatch: BatchPatch, BatchPatch::NAMES, PatchMembers;
-    TransactionTouch: BatchTouch, BatchTouch::NAMES, Members;
+    TransactionRead: ReadObject, ReadObject::NAMES;
+    TransactionPut: NewPut, PUT_MEMBERS;
+    TransactionDelete: OldObject, OldObject::NAMES;
+    TransactionIncrement: BatchIncrement, BatchIncrement::NAMES;
+    TransactionPatch: BatchPatch, BatchPatch::NAMES;
+    TransactionTouch: BatchTouch, BatchTouch::NAMES;
 }

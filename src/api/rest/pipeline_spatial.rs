@@ -1,32 +1,25 @@
-//! The JSON form of the operations that only a pipeline has: moves and spatial queries.
+//! The JSON form of the operations that only a pipeline has: spatial queries.
 
 use std::num::NonZeroUsize;
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::{
-    area_json, coordinates, json::Members, nearby::FilterQuery, operation::malformed,
-    positions::NewMove,
-};
+use super::{area_json, coordinates, nearby::FilterQuery, operation::malformed};
 use crate::{
     area,
     error::ApiError,
     pipeline::Work,
     spatial::{Search, SpatialParams},
 };
-use nomad_core::{model::position::Spot, world::Position};
 use nomad_proto::spatial::{Filter, area::Shape};
 
-const MOVE_MEMBERS: [&str; 9] =
-    ["id", "x", "y", "z", "lon", "lat", "detail", "recordedAt", "upsert"];
 const ADVICE: &str = r#"Send {"move":{"id":..,"x":..,"y":..}}, {"nearby":{"x":..,"y":..,"limit":..}} or {"within":{"area":..}}"#;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum SpatialJson<'a> {
     #[serde(borrow)]
-    Move(Members<'a>),
     Nearby(Box<QueryJson<'a>>),
     Within(Box<QueryJson<'a>>),
     Intersects(Box<QueryJson<'a>>),
@@ -59,24 +52,16 @@ enum Partial {
     Refuse,
 }
 
-/// Returns whether the text of an operation names a move or a query.
+/// Returns whether the text of an operation names a query.
 pub fn is_spatial(text: &str) -> bool {
     let name = text.strip_prefix('{').unwrap_or_default().trim_start();
-    [r#""move""#, r#""nearby""#, r#""within""#, r#""intersects""#]
-        .iter()
-        .any(|it| name.starts_with(it))
+    [r#""nearby""#, r#""within""#, r#""intersects""#].iter().any(|it| name.starts_with(it))
 }
 
 pub fn read(text: &str) -> Result<Work, ApiError> {
     match serde_json::from_str(text)
         .map_err(|error| ApiError { field: Some("operation"), ..malformed(&error, ADVICE) })?
     {
-        SpatialJson::Move(members) => {
-            members.refuse_unknown(&MOVE_MEMBERS)?;
-            let NewMove { id, detail, x, y, z, recorded_at } = NewMove::read(&members)?;
-            let spot = Spot { at: Position { x, y }, z, detail: detail.into() };
-            Work::of_move(id, Some(spot), recorded_at, members.flag("upsert")? == Some(true))
-        }
         SpatialJson::Nearby(query) => query.near().map(|search| query.into_work(search)),
         SpatialJson::Within(query) => {
             query.area().map(|area| query.into_work(Search::Within(area)))

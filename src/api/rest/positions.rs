@@ -1,10 +1,11 @@
 //! Endpoints that read and set object positions, singly or in bulk. A move does not change
-//! the value, nor its `ETag` unless it sets an expiry.
+//! the value or its `ETag`, unless it has a patch or sets an expiry.
 
 use std::borrow::Cow;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use http::{HeaderValue, StatusCode};
+use bytes::Bytes;
+use http::HeaderValue;
 use serde::Serialize;
 use utoipa::ToSchema;
 use warp::reply::Response;
@@ -24,24 +25,24 @@ use crate::{
     backend::{Call, WARNING},
     batch,
     error::{ApiError, ErrorCode},
-    live::{self, LiveMove, MOVES_MAX},
+    moves::{self, MOVES_MAX},
     request_id::KeyHeaders,
 };
 use nomad_core::{
-    group::StorageMode,
     model::{
-        change::{Change, Written},
-        object::{ObjectId, Tier, Version},
+        change::Written,
+        moves::Report,
+        object::{ObjectId, Version},
         position::Spot,
         time::UnixMs,
     },
     world::Position,
+    write::{ExpiryChange, Write, WriteMode},
 };
-use nomad_service::RecordedMove;
 
 /// The members of a move in bulk. A single move has no id.
-const MOVE_MEMBERS: [&str; 9] =
-    ["id", "x", "y", "z", "lon", "lat", "detail", "recordedAt", "positionVersion"];
+pub const MOVE_MEMBERS: [&str; 10] =
+    ["id", "x", "y", "z", "lon", "lat", "detail", "recordedAt", "patch", "positionVersion"];
 
 /// Says that a move has changed nothing.
 const IGNORED: &str = "nomad-ignored";
@@ -86,6 +87,18 @@ members! {
         /// The move is ignored if the object has a newer position. In mode live, such a move is a fast write.
         #[schema(value_type = Option<u64>)]
         "recordedAt" => recorded_at: Option<UnixMs> = instant,
+        /// A JSON merge patch (RFC 7396) of the value, not in base64. It takes effect together with the position, in a safe
+        /// write, and needs the grant `write`. Not allowed in mode live.
+        #[schema(value_type = Option<serde_json::Value>)]
+        "patch" => patch: Option<Bytes> = merge_patch,
+    }
+}
+
+impl NewPosition {
+    fn into_write(self, expiry: ExpiryChange, is_upsert: bool) -> Write {
+        let Self { detail, x, y, z, recorded_at, patch } = self;
+        let spot = Spot { at: Position { x, y }, z, detail: detail.into() };
+        Write::move_to(Some(Report { spot, recorded_at }), patch, expiry, is_upsert)
     }
 }
 
@@ -108,6 +121,16 @@ members! {
         /// the request fast writes.
         #[schema(value_type = Option<u64>)]
         "recordedAt" => recorded_at: Option<UnixMs> = instant,
+        /// A JSON merge patch (RFC 7396) of the value, not in base64. As in a single move.
+        #[schema(value_type = Option<serde_json::Value>)]
+        "patch" => patch: Option<Bytes> = merge_patch,
+    }
+}
+
+impl NewMove {
+    pub fn into_write(self, expiry: ExpiryChange, is_upsert: bool) -> (ObjectId, Write) {
+        let Self { id, detail, x, y, z, recorded_at, patch } = self;
+        (id, NewPosition { detail, x, y, z, recorded_at, patch }.into_write(expiry, is_upsert))
     }
 }
 
@@ -188,15 +211,15 @@ async fn show(call: &mut Call, request: &RestRequest) -> RestResult {
 
 /// Moves an object.
 ///
-/// Its value and `ETag` do not change. With `Nomad-Ttl` or `Nomad-Expires`, the move is a safe write
-/// of the same value, which gives it a new `ETag`.
+/// Its value and `ETag` do not change. With a `patch`, `Nomad-Ttl` or `Nomad-Expires`, the move is one
+/// safe write of position, value and expiry, which gives the object a new `ETag`.
 #[utoipa::path(
     put, path = "/nomad/v1/objects/{id}/position", operation_id = "moveObjectTo", tag = "objects",
     params(IdPath, MoveModeHeader, KeyHeaders, ExpiryHeaders, UpsertQuery), request_body = NewPosition,
     responses(
         (status = 201, description = "`upsert` has created the object; not reported in mode live", headers(("Nomad-Position-Version" = String), ("Location" = String))),
         (status = 204, description = "The object was moved", headers(("Nomad-Position-Version" = String), ("Nomad-Ignored" = bool, description = "`true` if nothing has changed, because the position is newer than `recordedAt`"), ("Nomad-Warning" = String, description = "The members of the body that were ignored"))),
-        (status = 400), (status = 404), (status = 415), (status = 413), (status = 422)
+        (status = 400), (status = 404), (status = 409), (status = 415), (status = 413), (status = 422)
     )
 )]
 pub async fn put(call: &mut Call, request: &RestRequest) -> MaybeObject {
@@ -207,12 +230,8 @@ async fn move_one(call: &mut Call, request: &RestRequest) -> RestResult {
     let body = body::small(request.headers(), request.body())?;
     let members = Members::read(&body)?;
     let warnings = members.check_names(&MOVE_MEMBERS[1..])?;
-    let NewPosition { detail, x, y, z, recorded_at } = NewPosition::read(&members)?;
-    let spot = Spot { at: Position { x, y }, z, detail: detail.into() };
-    let mut response = match recorded_at {
-        Some(at) => Box::pin(move_recorded(call, request, spot, at)).await?,
-        None => apply_move(call, request, Some(spot)).await?,
-    };
+    let write = NewPosition::read(&members)?.into_write(expiry(request)?, is_upsert(request)?);
+    let mut response = apply_move(call, request, write).await?;
     let text = warnings.join("; ").replace(|letter: char| !letter.is_ascii(), "?");
     if let Some(text) = HeaderValue::try_from(text).ok().filter(|text| !text.is_empty()) {
         response.headers_mut().insert(WARNING, text);
@@ -230,16 +249,23 @@ pub async fn delete(call: &mut Call, request: &RestRequest) -> MaybeObject {
     if let Some(refusal) = upsert_refusal(request) {
         return refusal;
     }
-    or_object(apply_move(call, request, None).await)
+    let write = expiry(request).map(|expiry| Write::move_to(None, None, expiry, false));
+    or_object(async { apply_move(call, request, write?).await }.await)
 }
 
-/// Returns whether the request is in mode `live`, which takes no expiry.
-fn is_live(request: &RestRequest) -> Result<bool, ApiError> {
-    let MoveModeHeader { is_live } = MoveModeHeader::read(request)?;
-    if is_live && request.new_expiry()?.is_some() {
-        return Err(live::misuse("mode", "set an expiry"));
+/// Returns the request's mode. The mode `live` takes no expiry.
+fn mode(request: &RestRequest) -> Result<Option<WriteMode>, ApiError> {
+    if !MoveModeHeader::read(request)?.is_live {
+        return Ok(request.storage_mode()?.map(Into::into));
     }
-    Ok(is_live)
+    match expiry(request)? {
+        ExpiryChange::Keep => Ok(Some(WriteMode::Live)),
+        _ => Err(moves::live_misuse("mode", "set an expiry")),
+    }
+}
+
+fn expiry(request: &RestRequest) -> Result<ExpiryChange, ApiError> {
+    Ok(request.new_expiry()?.map_or(ExpiryChange::Keep, ExpiryChange::to))
 }
 
 fn is_upsert(request: &RestRequest) -> Result<bool, ApiError> {
@@ -247,70 +273,32 @@ fn is_upsert(request: &RestRequest) -> Result<bool, ApiError> {
 }
 
 fn with_live_durability(mut response: Response) -> Response {
-    response.headers_mut().insert(response::DURABILITY, HeaderValue::from_static(live::DURABILITY));
+    response
+        .headers_mut()
+        .insert(response::DURABILITY, HeaderValue::from_static(moves::LIVE_DURABILITY));
     response
 }
 
-async fn apply_move(call: &mut Call, request: &RestRequest, spot: Option<Spot>) -> RestResult {
-    let is_upsert = is_upsert(request)?;
-    if is_live(request)? {
-        let spot = spot.ok_or_else(|| live::misuse("mode", "remove a position"))?;
-        let version = live::move_one(call, (request.id()?, spot), is_upsert).await?;
-        let mut response = response::empty(StatusCode::NO_CONTENT);
-        set_position_version(response.headers_mut(), version);
-        return Ok(with_live_durability(response));
+async fn apply_move(call: &mut Call, request: &RestRequest, write: Write) -> RestResult {
+    let (id, mode) = (request.id()?, mode(request)?);
+    moves::check_mode("mode", &write, mode)?;
+    let outcome = call.execute(&id, write.into(), mode).await;
+    let (is_live, written) = (outcome.is_live, outcome.written()?);
+    let mut response = response::empty(batch::status_of(written));
+    set_position_version(response.headers_mut(), written.version().unwrap_or_default());
+    if written.is_created() {
+        set_location(response.headers_mut(), &id);
     }
-    let (id, mode) = (request.id()?, request.storage_mode()?);
-    let written = match (spot, request.new_expiry()?) {
-        (Some(spot), expiry) if is_upsert => {
-            Box::pin(call.move_or_create(&id, spot, expiry, mode)).await?
-        }
-        (spot, Some(expires_at)) => call.move_with_expiry(&id, spot, expires_at).await?,
-        (spot, None) => {
-            call.write(Tier::Group, &id, Change::Move { spot, version: None }, mode).await?
-        }
-    };
-    Ok(moved(&id, written?))
-}
-
-/// Returns the mode of moves that are not live, although the request's may be.
-fn write_mode(request: &RestRequest) -> Result<Option<StorageMode>, ApiError> {
-    if is_live(request)? { Ok(Some(StorageMode::Fast)) } else { request.storage_mode() }
-}
-
-async fn move_recorded(
-    call: &mut Call,
-    request: &RestRequest,
-    spot: Spot,
-    at: UnixMs,
-) -> RestResult {
-    let recorded =
-        RecordedMove { spot, at, expiry: request.new_expiry()?, creates: is_upsert(request)? };
-    let (id, own) = (request.id()?, recorded.version());
-    let written = call.move_recorded(&id, recorded, write_mode(request)?).await??;
-    let is_ignored = written.version() != Some(own);
-    let mut response = moved(&id, written);
-    if is_ignored {
+    if written.is_late() {
         response.headers_mut().insert(IGNORED, HeaderValue::from_static("true"));
     }
-    Ok(response)
-}
-
-fn moved(id: &ObjectId, written: Written) -> Response {
-    let mut response = response::empty(StatusCode::NO_CONTENT);
-    if let Written::Stored { version, created } = written {
-        set_position_version(response.headers_mut(), version);
-        if created {
-            *response.status_mut() = StatusCode::CREATED;
-            set_location(response.headers_mut(), id);
-        }
-    }
-    response
+    Ok(if is_live { with_live_durability(response) } else { response })
 }
 
 /// Moves up to 10,000 objects.
 ///
-/// Each move succeeds or fails independently and has its own result. With `application/x-ndjson`,
+/// Each move succeeds or fails independently and has its own result. Adjacent moves of an object that have
+/// `recordedAt` are applied in the order of those times. With `application/x-ndjson`,
 /// the request has one move per line and the response one result per line.
 #[utoipa::path(
     post, path = "/nomad/v1/positions", operation_id = "moveObjects", tag = "objects",
@@ -321,72 +309,38 @@ fn moved(id: &ObjectId, written: Written) -> Response {
     )
 )]
 pub async fn positions(call: &mut Call, request: &RestRequest) -> RestResult {
-    let (is_live, mode, body) = (is_live(request)?, write_mode(request)?, request.body()?);
+    let (mode, body) = (mode(request)?, request.body()?);
     let (use_ndjson, is_upsert) = (is_ndjson(request.headers()), is_upsert(request)?);
-    let (moves, expiry) = (array(&body, use_ndjson, MOVES_MAX)?, request.new_expiry()?);
-    let mut is_recorded = false;
-    let parsed = moves.iter().map(|members| {
-        let (item, recorded_at, warnings) = read_move(members)?;
-        is_recorded |= recorded_at.is_some();
-        Ok(((item, recorded_at), warnings))
-    });
-    let (items, warnings) = batch::split_warnings(parsed);
-    if is_live && !is_recorded {
-        let items = items.into_iter().map(|item| item.map(|(item, _)| item));
-        return Ok(live_response(
-            &live::move_all(call, items, is_upsert).await?,
-            warnings,
-            use_ndjson,
-        ));
-    }
-    let operation = |((id, spot), at)| (id, batch::move_to(spot, at, expiry, is_upsert));
-    let items = items.into_iter().map(|item| item.map(operation)).collect();
-    let results = batch::run_all(call, items, mode).await?;
-    let shown = results.iter().zip(warnings).map(|(result, warnings)| MoveResult {
-        warnings,
-        status: result.status.as_u16(),
-        position_version: result.version.map(AsText),
-        ignored: result.is_ignored,
-        durability: result.durability.text(),
-        code: result.error.as_ref().map(|error| error.code.as_str()),
-        detail: result.error.as_ref().map(|error| &*error.detail),
-    });
-    Ok(results_response(shown, use_ndjson))
-}
-
-/// Parses a move, and returns it with its `recordedAt` and its warnings.
-fn read_move(members: &Members<'_>) -> Result<(LiveMove, Option<UnixMs>, Vec<String>), ApiError> {
-    let warnings = members.check_names(&MOVE_MEMBERS)?;
-    let NewMove { id, detail, x, y, z, recorded_at } = NewMove::read(members)?;
-    Ok(((id, Spot { at: Position { x, y }, z, detail: detail.into() }), recorded_at, warnings))
-}
-
-fn live_response(
-    results: &[Result<Version, ApiError>],
-    warnings: Vec<Vec<String>>,
-    use_ndjson: bool,
-) -> Response {
-    let shown = results.iter().zip(warnings).map(|(result, warnings)| {
-        let error = result.as_ref().err();
+    let (members, expiry) = (array(&body, use_ndjson, MOVES_MAX)?, expiry(request)?);
+    let (items, warnings) = batch::split_warnings(members.iter().map(|members| {
+        let warnings = members.check_names(&MOVE_MEMBERS)?;
+        let (id, write) = NewMove::read(members)?.into_write(expiry, is_upsert);
+        moves::check_mode("mode", &write, mode)?;
+        Ok(((id, write.into()), warnings))
+    }));
+    let moves::MoveResults { items, is_live } =
+        moves::run_all(call, items.into_iter(), mode).await?;
+    let shown = items.iter().zip(warnings).map(|(item, warnings)| {
+        let (written, error) = (item.written.as_ref().ok().copied(), item.written.as_ref().err());
+        let status =
+            item.written.as_ref().map_or_else(|it| it.code.http(), |it| batch::status_of(*it));
         MoveResult {
             warnings,
-            status: error.map_or(StatusCode::NO_CONTENT, |error| error.code.http()).as_u16(),
-            position_version: result.as_ref().ok().copied().map(AsText),
-            ignored: false,
-            durability: live::DURABILITY.into(),
+            status: status.as_u16(),
+            position_version: written.and_then(Written::version).map(AsText),
+            ignored: written.is_some_and(Written::is_late),
+            durability: if is_live {
+                moves::LIVE_DURABILITY.into()
+            } else {
+                item.durability.text()
+            },
             code: error.map(|error| error.code.as_str()),
             detail: error.map(|error| &*error.detail),
         }
     });
-    with_live_durability(results_response(shown, use_ndjson))
-}
-
-fn results_response<'a>(
-    results: impl Iterator<Item = MoveResult<'a>>,
-    use_ndjson: bool,
-) -> Response {
-    match use_ndjson {
-        true => response::ndjson(results),
-        false => response::ok(&MoveResults { results: results.collect() }),
-    }
+    let response = match use_ndjson {
+        true => response::ndjson(shown),
+        false => response::ok(&MoveResults { results: shown.collect() }),
+    };
+    Ok(if is_live { with_live_durability(response) } else { response })
 }

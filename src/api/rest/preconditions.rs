@@ -18,9 +18,10 @@ use crate::{
 use nomad_core::{
     group::StorageMode,
     model::{
-        change::{Change, Condition, WriteRefusal, Written},
-        object::{ObjectId, Tier, Version},
+        change::{Condition, WriteRefusal, Written},
+        object::{ObjectId, Version},
     },
+    write::Write,
 };
 
 /// Maximum attempts of a write whose object changes meanwhile.
@@ -70,12 +71,12 @@ impl Preconditions {
         call: &mut Call,
         id: &ObjectId,
         mode: Option<StorageMode>,
-        make: impl Fn(Condition) -> Change,
+        make: impl Fn(Condition) -> Write,
     ) -> Result<Written, ApiError> {
         let mut condition = self.first;
-        let mode = if condition == Condition::Any { mode } else { call.conditional_mode(mode) };
         for _ in 0..ATTEMPTS_MAX {
-            condition = match call.write(Tier::Group, id, make(condition), mode).await? {
+            let outcome = call.execute(id, make(condition).into(), mode.map(Into::into)).await;
+            condition = match outcome.written_or_refused()? {
                 Ok(written) => return Ok(written),
                 Err(refusal) => self.next_condition(id, refusal)?,
             };

@@ -10,11 +10,11 @@ use super::{EventOptions, QueuedReply, REPLY_BYTES_MAX, Reply, RequestError, Sta
 use crate::{
     access::{Caller, lease::Lease},
     backend::{Backend, Call},
-    error::ApiError,
-    live::{self, MOVES_MAX},
+    error::{ApiError, ErrorCode},
+    moves::{self, MOVES_MAX, MoveResults},
     server::session::SessionContext,
 };
-use nomad_core::{model::object::Version, watch::ResumeToken, world::Geometry};
+use nomad_core::{watch::ResumeToken, world::Geometry, write::WriteMode};
 use nomad_proto::spatial::{
     Cancel, Move, PositionAck, PositionBatch, Refusal, Start, Update, WatchRequest,
     watch_request::Request,
@@ -26,6 +26,7 @@ const BATCH_KIND: &str = "PositionBatch";
 
 /// Only the first refusals of a batch have a message, so that the reply stays near its size.
 const REFUSAL_MESSAGES_MAX: usize = 100;
+const LATE: &str = "the move was ignored, because the object's position is newer than recordedAt";
 
 /// The half of a session that takes the client's requests.
 pub(crate) struct RequestHandler {
@@ -200,7 +201,14 @@ impl RequestHandler {
             self.renew(&token).await?;
         }
         let refused = match self.apply(&moves, upsert).await {
-            Ok(results) => refusals(moves, results.iter().map(|result| result.as_ref().err())),
+            Ok(MoveResults { items, .. }) => {
+                let late = ApiError::new(ErrorCode::FailedPrecondition, LATE);
+                let errors = items.iter().map(|item| match &item.written {
+                    Ok(written) => written.is_late().then_some(&late),
+                    Err(error) => Some(&**error),
+                });
+                refusals(moves, errors)
+            }
             Err(error) => refusals(moves, std::iter::repeat(Some(&error))),
         };
         if wants_ack || !refused.is_empty() {
@@ -212,23 +220,13 @@ impl RequestHandler {
     }
 
     /// Admits, executes and records a batch as one request.
-    async fn apply(
-        &self,
-        moves: &[Move],
-        is_upsert: bool,
-    ) -> Result<Vec<Result<Version, ApiError>>, ApiError> {
+    async fn apply(&self, moves: &[Move], is_upsert: bool) -> Result<MoveResults, ApiError> {
         let mut call = Call::begin(&self.backend, self.frontend, BATCH_KIND, None, None);
         let results = match self.admit().and_then(|caller| Ok((caller, self.context.admit()?))) {
             Ok((caller, _permit)) => {
                 call.set_caller(caller);
-                if moves.iter().any(|it| it.recorded_at > 0) {
-                    let timed =
-                        |it| Ok((request::live_move(it)?, live::recorded_at(it.recorded_at)));
-                    Box::pin(live::move_all_recorded(&mut call, moves.iter().map(timed), is_upsert))
-                        .await
-                } else {
-                    live::move_all(&mut call, moves.iter().map(request::live_move), is_upsert).await
-                }
+                let parsed = moves.iter().map(|it| request::decode_move(it, is_upsert));
+                moves::run_all(&mut call, parsed, Some(WriteMode::Live)).await
             }
             Err(error) => Err(error),
         };

@@ -7,11 +7,12 @@ use bytes::Bytes;
 
 use crate::{
     area::{AreaSource, id},
+    batch::Item,
     error::ApiError,
-    live::LiveMove,
+    moves,
 };
 use nomad_core::{
-    model::{object::ObjectId, position::Spot},
+    model::{moves::Report, object::ObjectId, position::Spot},
     watch::{ObjectEventKind, ResumeToken, Ring, Selector, WatchSpec},
     world::{Geometry, Position},
 };
@@ -103,12 +104,15 @@ fn kind(number: i32) -> Result<ObjectEventKind, ApiError> {
     }
 }
 
-pub(super) fn live_move(Move { id, position, detail, .. }: &Move) -> Result<LiveMove, ApiError> {
+pub(super) fn decode_move(message: &Move, is_upsert: bool) -> Result<Item, ApiError> {
+    let Move { id, position, detail, recorded_at } = message;
     let id = ObjectId::parse(id)?;
     let position = position.as_ref().ok_or_else(|| {
         ApiError::invalid("position", "the move has no position; set its field `position`")
     })?;
     // Copied, because a slice would pin the whole message for as long as the position stands.
     let detail = Bytes::copy_from_slice(detail);
-    Ok((id, Spot { at: Position { x: position.x, y: position.y }, z: position.z, detail }))
+    let spot = Spot { at: Position { x: position.x, y: position.y }, z: position.z, detail };
+    let report = Report { recorded_at: moves::recorded_at(*recorded_at), ..Report::now(spot) };
+    Ok((id, moves::plain(report, is_upsert).into()))
 }

@@ -153,13 +153,8 @@ impl Client for GrpcClient {
             }
             OpKind::Move => {
                 let (position, detail) = (proto_position(), Default::default());
-                let message = SetPositionRequest {
-                    recorded_at: 0,
-                    id: id(),
-                    position,
-                    detail,
-                    upsert: false,
-                };
+                let message =
+                    SetPositionRequest { id: id(), position, detail, ..Default::default() };
                 let request = self.request(op.kind, message);
                 let response = self.spatial.set_position(request).await.map_err(failure)?;
                 (response.into_inner().result, 0)

@@ -15,13 +15,14 @@ use super::{
 use crate::{
     model::{
         change::{Change, Condition, WriteRefusal},
-        object::ObjectId,
+        object::{ObjectId, Version},
         time::UnixMs,
         trace::IdempotencyKey,
+        wire::Feature,
     },
     register::{
-        GroupVersionVector, History, IDEMPOTENCY_RECORDS_MAX, IdempotencyRecord, RegisterOp,
-        RegisterOutcome, SalvagedValue, Value, intent::TransactionStep,
+        GroupVersionVector, History, IDEMPOTENCY_RECORDS_MAX, IdempotencyRecord, RecordedEffect,
+        RegisterOp, RegisterOutcome, SalvagedValue, Value, intent::TransactionStep,
     },
     trigger::{EVENTS_MAX, Tracking, TriggerStep},
     world::Position,
@@ -228,18 +229,27 @@ impl ObjectOp {
 
     /// Returns whether the operation delivers a write that is acknowledged already, and so is retried.
     pub(super) fn is_delivery(&self) -> bool {
-        matches!(
-            self,
-            Self::Merge(_) | Self::Salvage(_) | Self::Change(Change::Move { version: Some(_), .. })
-        )
+        match self {
+            Self::Change(Change::Moves(moves)) => moves.are_accepted(),
+            Self::Change(Change::Move { version, .. }) => version.is_some(),
+            _ => matches!(self, Self::Merge(_) | Self::Salvage(_)),
+        }
     }
 
     /// Returns the value that the operation delivers to the home.
-    pub(super) fn incoming_value(&self) -> Option<&Value> {
+    fn incoming_value(&self) -> Option<&Value> {
         match self {
             Self::Merge(value) => Some(value),
             Self::Salvage(salvaged) => Some(&salvaged.value),
             _ => None,
+        }
+    }
+
+    /// Returns the version of an acknowledged write that would create the object.
+    pub(super) fn delivered_version(&self) -> Option<Version> {
+        match self {
+            Self::Change(Change::Moves(moves)) => moves.accepted_creation()?.accepted,
+            _ => Some(self.incoming_value()?.version().unwrap_or_default()),
         }
     }
 
@@ -285,10 +295,16 @@ impl GroupRequest {
     }
 
     /// Returns the request that installs an object, in a form that all nodes of the network read.
-    pub(super) fn install(mut payload: Box<TransferPayload>, has_history: bool) -> Self {
+    pub(super) fn install(
+        mut payload: Box<TransferPayload>,
+        supports: impl Fn(Feature) -> bool,
+    ) -> Self {
         let version_vector = std::mem::take(&mut payload.version_vector);
         let tracking = std::mem::take(&mut payload.tracking);
-        if has_history {
+        if !supports(Feature::Moves) {
+            payload.idempotency_records.retain(|it| it.effect != RecordedEffect::Reported);
+        }
+        if supports(Feature::TransferHistory) {
             return Self::InstallWithVector(payload, version_vector, tracking);
         }
         let records = payload.idempotency_records.iter().filter_map(|it| it.downgraded());

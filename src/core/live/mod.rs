@@ -4,7 +4,8 @@
 //! the newest to the object's replicas or home once per tick, and persists it with its own version:
 //! the first at once, later ones at an interval and when the object comes to rest.
 //!
-//! A subject of triggers also persists each move that crosses a border, in order (trigger rule 4).
+//! [`WriteOrder`] retains the earlier moves of a trigger's subject, which go with the newest. A likely crossing
+//! is persisted at once (trigger rule 4).
 //!
 //! Invariant: a reported move is persisted, unless a newer one is, the object is gone, or the node
 //! stops.
@@ -12,7 +13,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use slab::Slab;
@@ -28,6 +29,7 @@ use crate::{
         position::{ObjectPosition, Spot},
         time::{MonotonicUs, UnixMs},
     },
+    order::{Behind, WriteOrder},
     state_machine::{Now, StateMachine},
     trigger::Catalog,
     world::Position,
@@ -42,8 +44,6 @@ const PHASES: u64 = 50;
 const PERSISTS_MIN: usize = 2;
 const QUEUEING_DELAY_MAX_US: u64 = 400_000;
 const RETRY_DELAY_US: u64 = 500_000;
-/// Maximum number of crossings of one subject that wait to be persisted.
-const CROSSINGS_MAX: usize = 1_024;
 /// How long a move waits for an object that its home lacks: it may still be in an outbox.
 const MISSING_TIMEOUT_US: u64 = 60_000_000;
 /// Marks the versions of live moves. It is the highest bit of the counter, which other clocks
@@ -89,6 +89,11 @@ pub trait LiveEnv {
         None
     }
 
+    /// Returns the highest version that this node has acknowledged to a client.
+    fn latest_write(&self) -> Version {
+        Version::default()
+    }
+
     /// Returns the triggers and their fences; `None` = there are none.
     fn catalog(&self) -> Option<&Catalog> {
         None
@@ -120,6 +125,8 @@ pub struct LiveOptions {
 pub enum LiveEvent {
     /// Moves that another group has taken for objects of this one. This node takes them too.
     Forwarded(Vec<LiveMove>),
+    /// This node has deleted the object.
+    Deleted(ObjectId),
     /// Completion of [`LiveEffect::Persist`].
     Persisted {
         id: ObjectId,
@@ -144,9 +151,9 @@ pub enum LiveEffect {
     Report(Vec<LiveMove>),
     /// Send these moves to the other replicas, or to any member of another group. They may be lost.
     Send { home: Option<GroupName>, moves: Vec<LiveMove> },
-    /// From now on, a subject has crossings that are not persisted, or has none.
-    Crossings { id: ObjectId, has_any: bool },
-    /// Move the object at its home, with this version. Completes with [`LiveEvent::Persisted`].
+    /// The subject no longer moves here: see [`WriteOrder::forget`].
+    Forget(ObjectId),
+    /// Move the object at its home, after the steps that [`WriteOrder::begin`] returns. Completes with [`LiveEvent::Persisted`].
     Persist { id: ObjectId, spot: Spot, version: Version },
 }
 
@@ -162,8 +169,9 @@ struct MovingObject {
     /// The newest move. Its `previous` is the position that was last sent.
     newest: LiveMove,
     home: Option<GroupName>,
-    /// Whether the last move found a local replica. If the next does not, the object may be gone.
-    has_replica: bool,
+    /// Whether the object may be gone if the next move finds no local replica: the last move has found one, or
+    /// a delete has followed it.
+    needs_lookup: bool,
     is_unsent: bool,
     moved_at: MonotonicUs,
     /// The version that the home is known to have.
@@ -175,6 +183,14 @@ struct MovingObject {
     timer_at: MonotonicUs,
     /// Since when the home has lacked the object.
     missing_since: Option<MonotonicUs>,
+    /// Subjects only: the version of the last likely crossing.
+    crossing: Option<Version>,
+}
+
+impl MovingObject {
+    fn has_unpersisted_crossing(&self) -> bool {
+        self.crossing > Some(self.persisted)
+    }
 }
 
 /// A move that is being persisted.
@@ -195,10 +211,8 @@ pub struct LivePositions {
     objects: Slab<MovingObject>,
     /// One entry for each object that is not due or being persisted. It may be early, but never late.
     timers: BTreeSet<(MonotonicUs, usize)>,
-    /// The moves that must be persisted before the newest, oldest first. No queue is empty.
-    crossings: BTreeMap<usize, VecDeque<(Spot, Version)>>,
-    /// The effects for the queues that have begun or ended since the last step.
-    crossing_changes: Vec<LiveEffect>,
+    /// The subjects that were removed in this step.
+    forgotten: Vec<ObjectId>,
     unreported: Vec<LiveMove>,
     unsent: Vec<usize>,
     send_at: MonotonicUs,
@@ -217,6 +231,10 @@ impl StateMachine for LivePositions {
         let time = now.monotonic;
         match event {
             LiveEvent::Forwarded(moves) => moves.into_iter().for_each(|it| self.adopt(now, it)),
+            LiveEvent::Deleted(id) => {
+                let object = self.slots.get(&id).and_then(|slot| self.objects.get_mut(*slot));
+                object.into_iter().for_each(|object| object.needs_lookup = true);
+            }
             LiveEvent::Persisted { id, outcome } => self.on_persisted(time, &id, outcome),
             LiveEvent::Stop => {
                 self.is_stopping = true;
@@ -236,7 +254,7 @@ impl StateMachine for LivePositions {
         }
         self.run_timers(time);
         self.start_persists(time, &mut effects);
-        effects.append(&mut self.crossing_changes);
+        effects.extend(self.forgotten.drain(..).map(LiveEffect::Forget));
         effects
     }
 
@@ -257,8 +275,7 @@ impl LivePositions {
             slots: BTreeMap::new(),
             objects: Slab::new(),
             timers: BTreeSet::new(),
-            crossings: BTreeMap::new(),
-            crossing_changes: Vec::new(),
+            forgotten: Vec::new(),
             unreported: Vec::new(),
             unsent: Vec::new(),
             send_at: MonotonicUs(0),
@@ -279,6 +296,7 @@ impl LivePositions {
         now: Now,
         (id, spot): (&ObjectId, &Spot),
         found: Option<KnownObject>,
+        order: &mut WriteOrder,
         env: &dyn LiveEnv,
     ) -> Result<Version, LiveRefusal> {
         let (replica, slot) = (env.replica(id), self.slots.get(id).copied());
@@ -286,7 +304,7 @@ impl LivePositions {
         let own = slot.and_then(|slot| self.objects.get(slot));
         let mut known = match (replica.or(found), own) {
             (Some(known), _) => known,
-            (None, Some(own)) if !own.has_replica && own.missing_since.is_none() => {
+            (None, Some(own)) if !own.needs_lookup && own.missing_since.is_none() => {
                 let LiveMove { spot, persisted, version, .. } = &own.newest;
                 let (home, at) = (own.home.clone(), Some(spot.at));
                 KnownObject { home, at, persisted: *persisted, version: *version }
@@ -299,34 +317,38 @@ impl LivePositions {
         }
         let own = own.map(|own| &own.newest).filter(|own| own.version >= known.version);
         let previous = own.map(|own| own.spot.at).or(known.at);
-        let version = self.next_version(now.wall, own.map_or(known.version, |own| own.version));
-        let is_crossing = env.catalog().is_some_and(|catalog| match own {
-            Some(own) => !catalog.is_same_place(id, Some(own.spot.at), Some(spot.at)),
-            None => catalog.is_subject(id),
-        });
-        let queued = slot.filter(|_| is_crossing).and_then(|slot| self.crossings.get(&slot));
-        if queued.is_some_and(|queued| queued.len() >= CROSSINGS_MAX) {
-            return Err(LiveRefusal::Behind);
+        let mut base = own.map_or(known.version, |own| own.version);
+        if slot.is_none() && self.slots.len() >= self.options.objects_max {
+            return Err(LiveRefusal::Full);
         }
+        let catalog = env.catalog().filter(|catalog| catalog.is_subject(id));
+        // The home's clock may be ahead, and has given the subject's last write its version.
+        if catalog.is_some() && order.is_interrupted(id) {
+            base = base.max(env.latest_write());
+        }
+        let version = self.next_version(now.wall, base);
+        let is_crossing = match catalog {
+            Some(catalog) => {
+                order.take_live(id, spot, version, catalog).map_err(|Behind| LiveRefusal::Behind)?
+            }
+            None => false,
+        };
         let persisted = known.persisted;
         let taken = LiveMove { id: id.clone(), spot: spot.clone(), version, previous, persisted };
         self.insert(now.monotonic, slot, taken, (known.home, has_replica))?;
         if is_crossing {
-            self.queue_crossing(now.monotonic, id, (spot.clone(), version));
+            self.persist_crossing(now.monotonic, id, version);
         }
         Ok(version)
     }
 
-    fn queue_crossing(&mut self, now: MonotonicUs, id: &ObjectId, crossing: (Spot, Version)) {
+    fn persist_crossing(&mut self, now: MonotonicUs, id: &ObjectId, version: Version) {
         let Some(&slot) = self.slots.get(id) else { return };
-        let queue = self.crossings.entry(slot).or_default();
-        queue.push_back(crossing);
-        if queue.len() > 1 {
-            return;
-        }
-        self.crossing_changes.push(LiveEffect::Crossings { id: id.clone(), has_any: true });
-        let timer_at = self.objects.get(slot).map(|it| it.timer_at);
-        if timer_at.is_some_and(|at| self.timers.remove(&(at, slot))) {
+        let Some(object) = self.objects.get_mut(slot) else { return };
+        // An earlier crossing is due already, or its persist has failed and backs off.
+        let is_due = object.has_unpersisted_crossing();
+        object.crossing = Some(version);
+        if !is_due && self.timers.remove(&(object.timer_at, slot)) {
             self.set_timer(slot, now);
         }
     }
@@ -361,7 +383,7 @@ impl LivePositions {
                 // No query finds an object without a persisted position.
                 let is_unplaced = object.newest.persisted.is_some() && taken.persisted.is_none();
                 object.newest = LiveMove { previous, ..taken.clone() };
-                (object.home, object.has_replica, object.moved_at) = (home, has_replica, now);
+                (object.home, object.needs_lookup, object.moved_at) = (home, has_replica, now);
                 if !std::mem::replace(&mut object.is_unsent, true) {
                     self.unsent.push(slot);
                 }
@@ -378,7 +400,7 @@ impl LivePositions {
                 let slot = self.objects.insert(MovingObject {
                     newest: taken.clone(),
                     home,
-                    has_replica,
+                    needs_lookup: has_replica,
                     is_unsent: true,
                     moved_at: now,
                     persisted: Version::default(),
@@ -386,6 +408,7 @@ impl LivePositions {
                     persist_at: now,
                     timer_at: now,
                     missing_since: None,
+                    crossing: None,
                 });
                 self.slots.insert(taken.id.clone(), slot);
                 self.set_timer(slot, now);
@@ -404,7 +427,7 @@ impl LivePositions {
                 continue;
             };
             // Another group would persist it, ahead of the crossings.
-            if object.home.is_some() && self.crossings.contains_key(&slot) {
+            if object.home.is_some() && object.has_unpersisted_crossing() {
                 self.unsent.push(slot);
                 continue;
             }
@@ -427,7 +450,7 @@ impl LivePositions {
                 // Another move may come, and may be due before the object is at rest.
                 let next = due.max(now.plus_us(self.options.tick_us));
                 self.set_timer(slot, next);
-            } else if due <= now || self.is_stopping || self.crossings.contains_key(&slot) {
+            } else if due <= now || self.is_stopping || object.has_unpersisted_crossing() {
                 // The own group has the empty name.
                 self.due.push(Some(object.home.clone().unwrap_or_default()), slot);
             } else {
@@ -441,8 +464,6 @@ impl LivePositions {
             // An object is removed only by its timer or at the end of a persist.
             let Some(object) = self.objects.get_mut(slot) else { continue };
             let LiveMove { id, spot, version, .. } = object.newest.clone();
-            let crossing = self.crossings.get(&slot).and_then(VecDeque::front);
-            let (spot, version) = crossing.cloned().unwrap_or((spot, version));
             object.persisting = Some(RunningPersist { version, at: spot.at, queue, since: now });
             // The first interval varies, so that objects which start together are not persisted
             // together from then on.
@@ -466,12 +487,6 @@ impl LivePositions {
                 self.stats.persists += 1;
                 (object.persisted, object.newest.persisted) = (version, Some(at));
                 (object.home, object.missing_since) = (home, None);
-                if let Some(queue) = self.crossings.get_mut(&slot) {
-                    queue.pop_front_if(|(_, crossing)| *crossing <= version);
-                    if queue.is_empty() {
-                        self.end_crossings(slot, id);
-                    }
-                }
                 self.set_timer(slot, now);
                 return;
             }
@@ -499,13 +514,7 @@ impl LivePositions {
     fn remove(&mut self, slot: usize) {
         if let Some(object) = self.objects.try_remove(slot) {
             self.slots.remove(&object.newest.id);
-            self.end_crossings(slot, &object.newest.id);
-        }
-    }
-
-    fn end_crossings(&mut self, slot: usize, id: &ObjectId) {
-        if self.crossings.remove(&slot).is_some() {
-            self.crossing_changes.push(LiveEffect::Crossings { id: id.clone(), has_any: false });
+            self.forgotten.extend(object.crossing.map(|_| object.newest.id));
         }
     }
 }

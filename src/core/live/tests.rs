@@ -44,7 +44,7 @@ impl Harness {
     fn step(&mut self, event: LiveEvent) {
         for effect in self.live.step(self.now(), event, &()) {
             match effect {
-                LiveEffect::Report(_) | LiveEffect::Crossings { .. } => {}
+                LiveEffect::Report(_) | LiveEffect::Forget(_) => {}
                 LiveEffect::Send { home, moves } => {
                     self.sent.extend(moves.iter().map(|taken| (home.clone(), taken.spot.at.x)));
                 }
@@ -63,7 +63,13 @@ impl Harness {
         found: Option<KnownObject>,
     ) -> Result<Version, LiveRefusal> {
         let (id, spot) = (id.parse().unwrap(), Spot::of(Position { x, y: 0.0 }));
-        let taken = self.live.take(self.now(), (&id, &spot), found, &self.replica);
+        let taken = self.live.take(
+            self.now(),
+            (&id, &spot),
+            found,
+            &mut WriteOrder::default(),
+            &self.replica,
+        );
         self.step(LiveEvent::Tick);
         taken
     }
@@ -168,12 +174,22 @@ fn stop_persists_every_move_at_once() {
     );
 }
 
+#[test]
+fn move_after_a_delete_needs_a_lookup() {
+    let mut harness = Harness::new();
+    harness.replica = Replica(None);
+    harness.take("a", 1.0, Some(KnownObject::default())).unwrap();
+    harness.take("a", 2.0, None).unwrap();
+    harness.step(LiveEvent::Deleted("a".parse().unwrap()));
+    assert_eq!(harness.take("a", 3.0, None), Err(LiveRefusal::Unknown));
+}
+
 /// A replica at a node that has a trigger.
 struct WithTrigger(Catalog);
 
 impl LiveEnv for WithTrigger {
     fn replica(&self, _: &ObjectId) -> Option<KnownObject> {
-        Some(KnownObject::default())
+        Some(KnownObject { persisted: Some(Position::default()), ..KnownObject::default() })
     }
 
     fn catalog(&self) -> Option<&Catalog> {
@@ -182,19 +198,15 @@ impl LiveEnv for WithTrigger {
 }
 
 #[test]
-fn each_crossing_of_a_subject_is_persisted_at_once_and_in_order() {
+fn likely_crossing_of_a_subject_is_persisted_at_once() {
     let env = WithTrigger(crate::fixtures::catalog(crate::trigger::TriggerSpec::new("s", "f")));
-    let (mut harness, id) = (Harness::new(), "s1".parse().unwrap());
-    let take = |harness: &mut Harness, x| {
-        harness.live.take(harness.now(), (&id, &Spot::of(Position { x, y: 5.0 })), None, &env)
-    };
+    let (mut harness, mut order, id) =
+        (Harness::new(), WriteOrder::default(), "s1".parse().unwrap());
     for x in [20.0, 19.0, 9.0, 8.0, 12.0, 13.0] {
-        take(&mut harness, x).unwrap();
+        let spot = Spot::of(Position { x, y: 5.0 });
+        harness.live.take(harness.now(), (&id, &spot), None, &mut order, &env).unwrap();
+        harness.step(LiveEvent::Tick);
+        harness.wait(10);
     }
-    harness.wait(100);
-    assert_eq!(Vec::from_iter(harness.persisted.iter().map(|(_, x)| *x)), [20.0, 9.0, 12.0]);
-
-    let mut track = [5.0, 15.0].into_iter().cycle();
-    assert!(track.by_ref().take(CROSSINGS_MAX).all(|x| take(&mut harness, x).is_ok()));
-    assert_eq!(take(&mut harness, 5.0), Err(LiveRefusal::Behind));
+    assert_eq!(harness.persisted, [(0, 20.0), (20, 9.0), (40, 12.0)]);
 }

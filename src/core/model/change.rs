@@ -8,6 +8,7 @@ use thiserror::Error;
 
 use crate::model::{
     edit::{Edit, EditRefusal, ValueEdit},
+    moves::{Move, Moves},
     object::{Object, ObjectId, Version, plain_bytes},
     position::{ObjectPosition, Spot},
     time::{Expiry, UnixMs, UnixSecs},
@@ -65,7 +66,8 @@ pub enum Change {
         /// The precondition.
         condition: Condition,
     },
-    /// Change the position of an existing object. Its value and version stay unchanged.
+    /// Change the position of an existing object. Its value and version stay unchanged. Only for
+    /// nodes that lack [`Moves`](Self::Moves).
     Move {
         /// The new position; `None` removes the position.
         spot: Option<Spot>,
@@ -76,7 +78,7 @@ pub enum Change {
     /// Compute the new content from the current object. Only a round can do that.
     Edit(Box<Edit>),
     /// Create an object with an empty value, at a position that has an earlier version. Since wire
-    /// version 9.
+    /// version 9, and only for nodes that lack [`Moves`](Self::Moves).
     CreateAt {
         /// The position.
         spot: Spot,
@@ -85,6 +87,8 @@ pub enum Change {
         /// The object's expiry.
         expires_at: Option<Expiry>,
     },
+    /// Apply moves in order. Since wire version 10.
+    Moves(Moves),
 }
 
 /// The effect of a write whose precondition holds.
@@ -122,15 +126,39 @@ pub enum Written {
         /// The integer after the increment.
         number: i64,
     },
+    /// A move has changed nothing, because the position has this newer version.
+    Late(Version),
+}
+
+/// The results of a change that has succeeded.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Applied {
+    /// One for each move, with the version of the position; one for any other change.
+    pub results: Vec<Written>,
+    /// The last change of the value, if there is one.
+    pub value: Option<Written>,
+}
+
+impl From<Written> for Applied {
+    fn from(written: Written) -> Self {
+        Self { results: vec![written], value: Some(written) }
+    }
 }
 
 impl Written {
     /// Returns the object's new version; `None` if it was deleted.
     pub fn version(self) -> Option<Version> {
         match self {
-            Self::Stored { version, .. } | Self::Incremented { version, .. } => Some(version),
+            Self::Stored { version, .. }
+            | Self::Incremented { version, .. }
+            | Self::Late(version) => Some(version),
             Self::Removed => None,
         }
+    }
+
+    /// Returns whether a move has changed nothing.
+    pub fn is_late(self) -> bool {
+        matches!(self, Self::Late(_))
     }
 
     /// Returns whether the write has created the object.
@@ -207,7 +235,11 @@ pub enum ContentError {
 
 impl Condition {
     /// Checks the condition against the `current` object.
-    pub(crate) fn check(self, current: Option<&Object>) -> Result<(), WriteRefusal> {
+    ///
+    /// # Errors
+    /// Fails if the condition does not hold.
+    #[doc(hidden)]
+    pub fn check(self, current: Option<&Object>) -> Result<(), WriteRefusal> {
         match (self, current) {
             (Self::Absent, Some(object)) => Err(WriteRefusal::Exists { version: object.version }),
             (Self::Present | Self::Version(_), None) => Err(WriteRefusal::Missing),
@@ -247,6 +279,12 @@ impl ContentError {
     }
 }
 
+impl From<Move> for Change {
+    fn from(moved: Move) -> Self {
+        Self::Moves(vec![moved].into())
+    }
+}
+
 impl Change {
     /// Returns whether the change is a delete.
     pub fn is_delete(&self) -> bool {
@@ -259,6 +297,9 @@ impl Change {
             Self::Write { content, .. } => content.expires_at,
             Self::Edit(edit) => edit.expiry.flatten(),
             Self::CreateAt { expires_at, .. } => *expires_at,
+            Self::Moves(moves) => {
+                moves.list.iter().filter_map(|it| it.edit.as_ref()?.expiry?).next_back()
+            }
             Self::Delete { .. } | Self::Move { .. } => None,
         }
     }
@@ -267,7 +308,8 @@ impl Change {
     pub fn condition(&self) -> Condition {
         match self {
             Self::Write { condition, .. } | Self::Delete { condition } => *condition,
-            Self::Move { .. } => Condition::Present,
+            Self::Moves(moves) if moves.creates() => Condition::Any,
+            Self::Move { .. } | Self::Moves(_) => Condition::Present,
             Self::CreateAt { .. } => Condition::Absent,
             Self::Edit(edit) => edit.condition,
         }
@@ -284,23 +326,30 @@ impl Change {
             Self::Write { content, .. } => content.spot.as_ref(),
             Self::Move { spot, .. } => spot.as_ref(),
             Self::CreateAt { spot, .. } => Some(spot),
+            Self::Moves(moves) => moves.list.last().and_then(Move::spot),
             Self::Delete { .. } | Self::Edit(_) => None,
         }
     }
 
     /// Returns whether the outcome depends on the current value or version.
     pub fn reads_value(&self) -> bool {
-        !self.is_unconditional() || matches!(self, Self::Edit(_))
+        !self.is_unconditional() || matches!(self, Self::Edit(_) | Self::Moves(_))
     }
 
-    /// Returns whether the change affects only the position.
+    /// Returns whether the change consists of moves.
     pub fn is_move(&self) -> bool {
-        matches!(self, Self::Move { .. })
+        matches!(self, Self::Move { .. } | Self::Moves(_))
+    }
+
+    /// Returns whether the change has a move with a recorded time.
+    pub fn is_timed(&self) -> bool {
+        matches!(self, Self::Moves(moves) if moves.list.iter().any(|it| it.recorded_at().is_some()))
     }
 
     /// Returns whether applying the change twice is harmless.
     pub fn is_repeatable(&self) -> bool {
         matches!(self, Self::Move { version: Some(_), .. })
+            || matches!(self, Self::Moves(moves) if moves.is_repeatable())
     }
 
     /// Returns the size of the value in the change, or 0 if it has none.
@@ -311,6 +360,7 @@ impl Change {
                 ValueEdit::Patch(patch) => patch.len(),
                 ValueEdit::Keep | ValueEdit::Increment(_) => 0,
             },
+            Self::Moves(moves) => moves.list.iter().filter_map(Move::patch_bytes).sum(),
             Self::Delete { .. } | Self::Move { .. } | Self::CreateAt { .. } => 0,
         }
     }
@@ -361,6 +411,7 @@ impl Change {
             }
             (Self::Delete { .. } | Self::Move { .. }, _) => return WriteDecision::Remove,
             (Self::Edit(_), _) => unreachable!("an edit is resolved to a write first"),
+            (Self::Moves(_), _) => unreachable!("moves are applied one by one"),
         };
         let creation_time =
             current.map(|object| object.creation_time).or(content.creation_time).unwrap_or(now);

@@ -17,6 +17,7 @@ mod epoch;
 pub(crate) mod hex;
 pub mod hlc;
 pub mod log_limiter;
+pub mod moves;
 pub mod node_id;
 #[deny(missing_docs, reason = "part of the library API")]
 pub mod object;

@@ -72,6 +72,11 @@ impl KeyDigest {
     /// Stands for no request.
     pub const NONE: Self = Self(0);
 
+    /// Returns the digest of a report with this time and this hash of its position.
+    pub(crate) fn of_report(at: UnixMs, hash: u64) -> Self {
+        Self(u128::from(xxh3_64_with_seed(&at.0.to_be_bytes(), hash)) << 64)
+    }
+
     /// Returns the half that all keys with the same request id share.
     pub fn id_hash(self) -> u64 {
         (self.0 >> 64) as u64

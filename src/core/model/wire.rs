@@ -74,6 +74,8 @@ pub enum Feature {
     ComplexityRefusals,
     /// A group tells a former member which forced changes have excluded it.
     Exclusions,
+    /// One round applies several moves, each with its edit, and records the reports that have the same time.
+    Moves,
     /// A group that asks to be listed states its wire version.
     VersionedEnlisting,
 }
@@ -94,7 +96,10 @@ impl Feature {
             | Self::ResendRecords
             | Self::TransferHistory
             | Self::Triggers => 9,
-            Self::ComplexityRefusals | Self::Exclusions | Self::VersionedEnlisting => 10,
+            Self::ComplexityRefusals
+            | Self::Exclusions
+            | Self::Moves
+            | Self::VersionedEnlisting => 10,
         })
     }
 }

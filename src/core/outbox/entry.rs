@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use super::subjects::ValueOrder;
 use crate::{
     home::GroupName,
     model::{object::Version, time::MonotonicUs, trace::TraceContext},
@@ -33,6 +34,12 @@ pub struct OutboxEntry {
     pub merge_started_at: MonotonicUs,
     /// Whether the entry is finished and awaits removal.
     pub is_removing: bool,
+    /// Whether the newest value is known to have no bytes. An entry of moves then has only its position.
+    pub is_empty: bool,
+    /// Whether the object's other entry must be merged first.
+    pub is_waiting: bool,
+    /// Values only.
+    pub(super) order: ValueOrder,
     /// Moves only: whether a write of the object's value was also in the outbox when the current
     /// merge began.
     pub is_behind: bool,
@@ -59,6 +66,12 @@ impl OutboxEntry {
     /// Returns whether a merge or removal is in flight.
     pub fn is_busy(&self) -> bool {
         self.merging.is_some() || self.is_removing
+    }
+
+    /// Returns the newest version, unless a quorum has it.
+    pub fn unmerged(&self) -> Option<Version> {
+        let newest = self.pending.back().and_then(Value::version).or(self.persisted);
+        newest.filter(|newest| Some(*newest) != self.merged)
     }
 
     /// Returns the oldest version that could still be submitted.

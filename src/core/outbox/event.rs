@@ -6,7 +6,7 @@ use super::OutboxLimits;
 use crate::{
     home::GroupName,
     model::{
-        change::{Change, WriteRefusal, Written},
+        change::{Applied, Change, WriteRefusal},
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},
         trace::TraceContext,
@@ -35,6 +35,15 @@ pub enum OutboxEvent {
         value: Box<Value>,
         /// The value's version vector, covering the former group and earlier ones.
         version_vector: GroupVersionVector,
+    },
+    /// Requests a response once the object's present entries are replicated, which are merged without delay.
+    Flush {
+        op: OpId,
+        id: ObjectId,
+        /// Whether its moves count too, or only its value.
+        with_moves: bool,
+        /// The time at which the request is refused.
+        until: MonotonicUs,
     },
     /// Completion of a store effect. If it is not durable, the outcome is unknown.
     Stored {
@@ -125,7 +134,9 @@ pub enum MergeOutcome {
 impl From<RegisterOutcome> for MergeOutcome {
     fn from(ended: RegisterOutcome) -> Self {
         match ended {
-            RegisterOutcome::Done | RegisterOutcome::Written { .. } => Self::Done,
+            RegisterOutcome::Done | RegisterOutcome::Written { .. } | RegisterOutcome::Moved(_) => {
+                Self::Done
+            }
             RegisterOutcome::Refused(WriteRefusal::Missing) => Self::Missing,
             RegisterOutcome::NotReady => Self::NotReady,
             RegisterOutcome::Busy | RegisterOutcome::Blocked => Self::Busy,
@@ -177,7 +188,7 @@ pub enum OutboxRefusal {
     /// The watermark could not be persisted.
     #[error("the watermark could not be made durable")]
     NotPersisted,
-    /// A recorded move is no newer than the position, which has this version.
+    /// All moves are older than the position, which has this version.
     #[error("the object has a newer position")]
     Late(Version),
     /// The change must not replace or overtake the subject's last one (trigger rule 4).
@@ -195,7 +206,7 @@ pub enum OutboxEffect {
     Persist {
         ticket: Ticket,
         /// The request and its response; `None` = no caller is waiting.
-        reply: Option<(OpId, Written)>,
+        reply: Option<(OpId, Applied)>,
         id: ObjectId,
         /// Replaces any older value.
         value: Value,
@@ -225,6 +236,10 @@ pub enum OutboxEffect {
         /// The originating request; `None` for a retry or a recovered entry.
         trace: Option<TraceContext>,
     },
+    /// The outbox has no moves of this object any more.
+    MovesGone(ObjectId),
+    /// Respond to a flush.
+    Flushed { op: OpId },
     /// Respond with a refusal.
     Refuse { op: OpId, refused: OutboxRefusal },
     /// Respond with a watermark: every entry and every future version is above it.
@@ -253,7 +268,7 @@ pub trait OutboxEnv {
     /// Reads the entry of an object.
     fn entry(&self, id: &ObjectId) -> Result<Option<Value>, String>;
 
-    /// Returns the highest version known to this node's store.
+    /// Returns the highest version that this node has stored, or acknowledged to a client.
     fn latest_version(&self) -> Version;
 
     /// Returns whether members of the node's dissolved group may still arrive with their copies.

@@ -1,8 +1,8 @@
 //! The outbox of fast writes: persists each write locally, then merges it into its register, in
 //! order per object.
 //!
-//! Each object has at most one entry for its value and one for its position; a newer write replaces
-//! an older one. An entry is removed only once a quorum has that version or a newer one. The outbox
+//! Each object has at most one entry for its value and one for its moves; a newer write replaces
+//! an older one, unless a trigger could tell them apart. An entry is removed only once a quorum has that version or a newer one. The outbox
 //! decides what is persisted, when merges start and are retried, and the watermark at or below
 //! which this node submits nothing more (rule 12).
 //!
@@ -12,7 +12,9 @@
 mod backlog;
 mod entry;
 mod event;
+mod flush;
 mod position_update;
+mod put;
 mod recovery;
 mod salvage;
 mod subjects;
@@ -24,18 +26,18 @@ pub use self::event::{
     FastWrite, LoadedEntry, MergeOutcome, OutboxEffect, OutboxEnv, OutboxEvent, OutboxRefusal,
     OutboxStats, Undrained,
 };
-use self::{backlog::Backlog, entry::OutboxEntry};
-pub use self::{position_update::as_move, subjects::earlier_moves};
+pub use self::position_update::as_moves;
+use self::{backlog::Backlog, entry::OutboxEntry, flush::Flushes};
 use crate::{
     home::GroupName,
     model::{
         backoff,
-        change::{Change, WriteDecision, Written},
+        change::Applied,
         hlc::{self, HybridClock},
         object::{ObjectId, Version},
         time::MonotonicUs,
     },
-    register::{GroupVersionVector, OpId, Tombstone, Value},
+    register::{GroupVersionVector, OpId, Value},
     state_machine::{Now, StateMachine, Ticket},
 };
 
@@ -105,6 +107,7 @@ pub struct Outbox {
     backlogs: BTreeMap<GroupName, Backlog>,
     /// The entries that wait for space in the lost-and-found. The limits do not count them.
     retained: BTreeSet<ObjectId>,
+    flushes: Flushes,
     /// No write is accepted before this time, because the node is about to leave.
     closed_until: MonotonicUs,
     /// All entries, by the oldest version that each could still submit.
@@ -147,6 +150,7 @@ impl StateMachine for Outbox {
     ) -> Vec<OutboxEffect> {
         self.begin_loading(now);
         self.handle_event(now, event, env);
+        self.expire_flushes(now.monotonic);
         self.begin_merges(now, env);
         self.begin_removal();
         std::mem::take(&mut self.out)
@@ -159,7 +163,9 @@ impl StateMachine for Outbox {
             LoadPhase::Ready => {
                 let first = self.due.first().filter(|_| self.in_flight < IN_FLIGHT_MAX);
                 let backlogs = self.backlogs.values().filter_map(Backlog::next_due);
-                Some(backlogs.chain(first.map(|(at, _)| *at)).min()?.max(self.next_merge_at()))
+                let merge = backlogs.chain(first.map(|(at, _)| *at)).min();
+                let merge = merge.map(|at| at.max(self.next_merge_at()));
+                merge.into_iter().chain(self.flushes.next_due()).min()
             }
             LoadPhase::Loading => None,
         }
@@ -179,6 +185,7 @@ impl Outbox {
             due: BTreeSet::new(),
             backlogs: BTreeMap::new(),
             retained: BTreeSet::new(),
+            flushes: Flushes::default(),
             closed_until: MonotonicUs(0),
             oldest: BTreeSet::new(),
             bytes: 0,
@@ -233,6 +240,7 @@ impl Outbox {
         match event {
             OutboxEvent::Put { .. }
             | OutboxEvent::Salvage { .. }
+            | OutboxEvent::Flush { .. }
             | OutboxEvent::Watermark { .. }
                 if !matches!(self.phase, LoadPhase::Ready) =>
             {
@@ -255,6 +263,9 @@ impl Outbox {
                     Err(refused) => self.out.push(OutboxEffect::Refuse { op, refused }),
                 }
             }
+            OutboxEvent::Flush { op, id, with_moves, until } => {
+                self.flush(op, &id, with_moves, until)
+            }
             OutboxEvent::Watermark { op } => self.raise_watermark(now, op, env),
             OutboxEvent::Stored { ticket, is_durable } => {
                 self.on_stored(now, ticket, is_durable, env);
@@ -274,88 +285,6 @@ impl Outbox {
         }
     }
 
-    fn put(
-        &mut self,
-        now: Now,
-        op: OpId,
-        id: ObjectId,
-        write: FastWrite,
-        env: &dyn OutboxEnv,
-    ) -> Result<OutboxEffect, OutboxRefusal> {
-        let FastWrite { change, seen, unreachable_home } = write;
-        if now.monotonic < self.closed_until {
-            return Err(OutboxRefusal::Closed);
-        }
-        if change.expires_at().is_some() && !now.clock.is_confirmed() {
-            return Err(OutboxRefusal::Clock);
-        }
-        let base = self.newest(&id, seen, env)?;
-        change.check(base.live(now.wall))?;
-        let bytes = entry_bytes(&id, change.value_bytes());
-        let entry_id = if change.is_move() { id.of_move() } else { id.clone() };
-        self.check_capacity(&entry_id, bytes)?;
-        let new_backlog = unreachable_home.filter(|_| !self.entries.contains_key(&entry_id));
-        if let Some(group) = &new_backlog {
-            self.check_backlogs(group, (1, bytes))?;
-        } else if let Some(entry) = self.entries.get(&entry_id).filter(|it| bytes > it.bytes)
-            && let Some(group) = &entry.backlog
-        {
-            self.check_backlogs(group, (0, bytes - entry.bytes))?;
-        }
-
-        self.clock.observe(env.latest_version());
-        self.correct_clock(now);
-        let version = self.clock.tick_above(now.wall, base.latest_version(), now.skew);
-        let (value, written) = self.entry_for((now, version), (&id, &base), change, env)?;
-        if new_backlog.is_some() {
-            self.entries.insert(entry_id.clone(), OutboxEntry::default());
-            self.set_backlog(&entry_id, new_backlog);
-        }
-        let bytes = entry_bytes(&id, value.len_bytes());
-        let entry = (value, GroupVersionVector::default());
-        Ok(self.persist(Some((op, written)), entry_id, entry, (version, bytes)))
-    }
-
-    /// Returns the entry that a valid change gives, with its result. `base` is the object's newest value.
-    fn entry_for(
-        &self,
-        (now, version): (Now, Version),
-        (id, base): (&ObjectId, &Value),
-        change: Change,
-        env: &dyn OutboxEnv,
-    ) -> Result<(Value, Written), OutboxRefusal> {
-        let current = base.live(now.wall);
-        let subject = self.unreplicated((id, current), env)?;
-        if let Change::Move { spot, version: recorded } = change {
-            if let Some(recorded) = recorded {
-                let queued = self.newest(&id.of_move(), Value::Absent, env)?.position_version();
-                if let Some(held) = queued.max(base.position_version()).filter(|it| *it >= recorded)
-                {
-                    return Err(OutboxRefusal::Late(held));
-                }
-            }
-            let moved = (spot, recorded.unwrap_or(version));
-            let crossings = subject.map(|it| it.after_move(moved.clone(), version)).transpose()?;
-            let written = Written::Stored { version: moved.1, created: false };
-            let issued = (version, now.wall.secs());
-            return Ok((
-                position_update::entry(id, moved, crossings.unwrap_or_default(), issued),
-                written,
-            ));
-        }
-        let has_spot = change.spot().is_some();
-        let (value, written) = match change.apply(id, current, now.wall.secs(), version) {
-            WriteDecision::Store { object, created } => {
-                let is_recreated = created && *base != Value::Absent;
-                let object = if is_recreated { object.begun_anew() } else { object };
-                (Value::Live(object), Written::Stored { version, created })
-            }
-            WriteDecision::Remove => (Value::Tombstone(Tombstone { version }), Written::Removed),
-        };
-        subject.map_or(Ok(()), |it| it.check_write(&value, has_spot))?;
-        Ok((value, written))
-    }
-
     /// Undoes the drift left by a wrong clock, once the clock is known to be right (rule 23).
     fn correct_clock(&mut self, now: Now) {
         if now.clock.knows_time() {
@@ -365,13 +294,15 @@ impl Outbox {
 
     fn persist(
         &mut self,
-        reply: Option<(OpId, Written)>,
+        reply: Option<(OpId, Applied)>,
         id: ObjectId,
         (value, version_vector): (Value, GroupVersionVector),
         (version, bytes): (Version, u64),
     ) -> OutboxEffect {
         let entry = self.entries.entry(id.clone()).or_default();
         entry.missing_since = None;
+        entry.is_empty = value.len_bytes() == 0;
+        entry.order = Default::default();
         entry.pending.push_back(value.clone());
         let replaces = entry.stale;
         self.set_bytes(&id, bytes);
@@ -395,19 +326,6 @@ impl Outbox {
             None => env.entry(id).map_err(OutboxRefusal::Unreadable)?.unwrap_or_default(),
         };
         Ok(seen.merged(own))
-    }
-
-    fn check_capacity(&self, id: &ObjectId, bytes: u64) -> Result<(), OutboxRefusal> {
-        let (before, is_new) = match self.entries.get(id) {
-            Some(entry) => (entry.bytes, false),
-            None => (0, true),
-        };
-        let entries = (self.entries.len() - self.retained.len()) as u64;
-        let has_capacity = bytes <= before || self.bytes - before + bytes <= self.limits.bytes;
-        if has_capacity && (!is_new || entries < self.limits.entries) {
-            return Ok(());
-        }
-        Err(OutboxRefusal::Full { entries, bytes: self.bytes, limits: self.limits })
     }
 
     fn on_stored(&mut self, now: Now, ticket: Ticket, is_durable: bool, env: &dyn OutboxEnv) {
@@ -486,8 +404,14 @@ impl Outbox {
 
     fn begin_merge(&mut self, now: Now, id: ObjectId, env: &dyn OutboxEnv) -> Option<OutboxEffect> {
         let is_behind = self.is_behind_its_object(&id);
+        let is_waiting = self.must_wait_for_other_entry(&id, env);
         let entry = self.entries.get_mut(&id)?;
-        entry.due = None;
+        (entry.due, entry.is_waiting) = (None, is_waiting);
+        if is_waiting {
+            // The other entry waits too, if a write has reversed their order.
+            self.wake_other_entry(&id);
+            return None;
+        }
         entry.is_behind = is_behind;
         let fresh = self.fresh.remove(&id);
         let value = match fresh.map_or_else(|| env.entry(&id), |value| Ok(Some(value))) {
@@ -556,9 +480,14 @@ impl Outbox {
             self.merge_us = (7 * self.merge_us + now.monotonic.since(entry.merge_started_at)) / 8;
         }
         let mut at = turn;
+        let is_behind = is_behind || entry.is_behind;
+        let is_settled = match end {
+            MergeOutcome::Missing => !is_behind,
+            _ => matches!(end, MergeOutcome::Done | MergeOutcome::NoSpace),
+        };
         let end = match end {
             // The write that creates the object is still in this outbox.
-            MergeOutcome::Missing if is_behind || entry.is_behind => MergeOutcome::NoQuorum,
+            MergeOutcome::Missing if is_behind => MergeOutcome::NoQuorum,
             // It may be in another member's outbox. After the timeout, the object counts as deleted
             // and the move is dropped.
             MergeOutcome::Missing => {
@@ -613,6 +542,9 @@ impl Outbox {
                 }
             }
         }
+        if is_settled {
+            self.on_settled(id, Some(version));
+        }
         self.schedule_if_idle(id, at);
     }
 
@@ -658,6 +590,7 @@ impl Outbox {
                 entry.attempts += 1;
                 at = at.plus_us(backoff_us(entry.attempts, now.entropy));
             }
+            self.on_settled(&id, Some(version));
             self.schedule_if_idle(&id, at);
         }
     }
@@ -706,6 +639,8 @@ impl Outbox {
                 self.entries.remove(id);
                 self.retained.remove(id);
                 self.fresh.remove(id);
+                self.out.extend(id.moved().map(OutboxEffect::MovesGone));
+                self.on_settled(id, None);
             }
         }
     }

@@ -29,6 +29,7 @@ impl Outbox {
             self.held.push(event);
         } else if let OutboxEvent::Put { op, .. }
         | OutboxEvent::Salvage { op, .. }
+        | OutboxEvent::Flush { op, .. }
         | OutboxEvent::Watermark { op } = event
         {
             self.out.push(OutboxEffect::Refuse { op, refused: OutboxRefusal::NotLoaded });

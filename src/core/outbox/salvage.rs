@@ -29,6 +29,6 @@ impl Outbox {
             _ => Written::Removed,
         };
         let bytes = entry_bytes(&id, value.len_bytes());
-        Ok(self.persist(Some((op, written)), id, (value, version_vector), (version, bytes)))
+        Ok(self.persist(Some((op, written.into())), id, (value, version_vector), (version, bytes)))
     }
 }

@@ -1,207 +1,119 @@
-//! Fast writes of the subjects of triggers, which lose no visit by being coalesced (trigger rule 4).
+//! The order between the two entries of a trigger's subject (trigger rule 4).
 //!
-//! The entry of a move retains, as its value, the moves that cross a border. The entry of a value has no
-//! such queue, so a change that a trigger could tell from it waits until it is replicated.
+//! The entry with the lower version is merged first. A write that joins the older entry therefore moves that
+//! entry behind the other, and is refused unless no trigger can tell.
 
-use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-
-use super::{Outbox, OutboxEnv, OutboxRefusal};
+use super::{Outbox, OutboxEnv, OutboxRefusal, position_update};
 use crate::{
     model::{
-        change::Change,
         object::{Object, ObjectId, Version},
-        position::{ObjectPosition, Spot},
+        time::MonotonicUs,
     },
     register::Value,
-    trigger::Catalog,
 };
 
-/// Maximum number of queued crossings of one subject. Each takes a round within one merge.
-const CROSSINGS_MAX: usize = 64;
-
-#[derive(Debug, Clone, Serialize, Deserialize)]
-struct Crossing {
-    spot: Option<Spot>,
-    version: Version,
-    /// The version of the entry that first had it.
-    queued: Version,
+/// What is known of the writes in the entry of a subject's value. After a restart, nothing is.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct ValueOrder {
+    /// Whether no trigger can tell when they happen among the subject's moves.
+    is_neutral: bool,
+    /// Whether the entry's position comes from one of them, and not from what this node believes to be stored.
+    has_position: bool,
 }
 
-fn crossings(entry: &Value) -> Vec<Crossing> {
-    let encoded = entry.object().map(|object| &object.value).filter(|value| !value.is_empty());
-    encoded.and_then(|value| postcard::from_bytes(value).ok()).unwrap_or_default()
-}
-
-/// Returns the moves that must be merged before that of this entry, oldest first.
-pub fn earlier_moves(entry: &Value) -> Vec<Change> {
-    let earlier =
-        crossings(entry).into_iter().filter(|it| Some(it.version) < entry.position_version());
-    earlier.map(|it| Change::Move { spot: it.spot, version: Some(it.version) }).collect()
-}
-
-/// A subject's state at this node, with what is not replicated yet.
-pub(super) struct Unreplicated<'a> {
-    catalog: &'a Catalog,
-    id: &'a ObjectId,
-    current: Option<Object>,
-    has_write: bool,
-    last_move: Option<Crossing>,
-    crossings: Vec<Crossing>,
+/// Returns the key of an object's other entry.
+fn other_key(key: &ObjectId) -> ObjectId {
+    key.moved().unwrap_or_else(|| key.of_move())
 }
 
 impl Outbox {
-    /// Returns `None` unless the object is a subject.
-    pub(super) fn unreplicated<'a>(
+    /// Returns the version of an entry that later writes must not overtake. Moves whose object is missing,
+    /// and a value that belongs in the lost-and-found, hold nothing up.
+    fn pending_version(&self, key: &ObjectId) -> Option<Version> {
+        let entry = self.entries.get(key).filter(|entry| entry.missing_since.is_none())?;
+        entry.unmerged().filter(|_| !self.retained.contains(key))
+    }
+
+    fn value_order(&self, id: &ObjectId) -> ValueOrder {
+        self.entries.get(id).map(|entry| entry.order).unwrap_or_default()
+    }
+
+    /// Checks that a subject's moves may join its entry.
+    pub(super) fn check_move_order(&self, id: &ObjectId) -> Result<(), OutboxRefusal> {
+        match (self.pending_version(&id.of_move()), self.pending_version(id)) {
+            (Some(moves), Some(value)) if moves < value && !self.value_order(id).is_neutral => {
+                Err(OutboxRefusal::Unordered)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that a put or a delete, from `current` to `next`, may join its object's entry. Returns what is
+    /// known of the entry then.
+    pub(super) fn check_value_order(
         &self,
-        (id, current): (&'a ObjectId, Option<&Object>),
-        env: &'a dyn OutboxEnv,
-    ) -> Result<Option<Unreplicated<'a>>, OutboxRefusal> {
-        let Some(catalog) = env.catalog().filter(|it| it.is_subject(id)) else { return Ok(None) };
-        let entry = self.newest(&id.of_move(), Value::Absent, env)?;
-        let merged = self.entries.get(&id.of_move()).and_then(|entry| entry.merged);
-        let moved =
-            entry.object().and_then(|object| Some((object.position.clone()?, object.version)));
-        let current = current.cloned().map(|object| {
-            let position = ObjectPosition::newer(object.position, moved.clone().map(|it| it.0));
-            Object { position, ..object }
-        });
-        let last_move =
-            moved.map(|(it, queued)| Crossing { spot: it.spot, version: it.version, queued });
-        let is_pending = |crossing: &Crossing| Some(crossing.queued) > merged;
-        Ok(Some(Unreplicated {
-            catalog,
-            id,
-            current,
-            has_write: self.entries.contains_key(id),
-            last_move: last_move.filter(is_pending),
-            crossings: crossings(&entry).into_iter().filter(is_pending).collect(),
-        }))
-    }
-}
-
-impl Unreplicated<'_> {
-    /// Returns the value of the entry for a new move, which has the version `queued`.
-    pub fn after_move(
-        mut self,
-        (spot, version): (Option<Spot>, Version),
-        queued: Version,
-    ) -> Result<Bytes, OutboxRefusal> {
-        let from = self.current.as_ref().and_then(Object::spot).map(|spot| spot.at);
-        if !self.catalog.is_same_place(self.id, from, spot.as_ref().map(|spot| spot.at)) {
-            if self.has_write || self.crossings.len() >= CROSSINGS_MAX {
-                return Err(OutboxRefusal::Unordered);
-            }
-            // It may be a crossing too: this node's copy of the position before it can lag.
-            let last_move = self.last_move.filter(|_| self.crossings.is_empty());
-            self.crossings.extend(last_move.into_iter().chain([Crossing {
-                spot,
-                version,
-                queued,
-            }]));
-        }
-        // Encoding cannot fail.
-        let encoded =
-            (!self.crossings.is_empty()).then(|| postcard::to_stdvec(&self.crossings).ok());
-        Ok(encoded.flatten().unwrap_or_default().into())
-    }
-
-    /// Checks that a write or a delete may replace or overtake what is not replicated yet.
-    pub fn check_write(self, next: &Value, has_spot: bool) -> Result<(), OutboxRefusal> {
-        let mut next = next.object().cloned();
-        if let Some((next, current)) =
-            next.as_mut().zip(self.current.as_ref()).filter(|_| !has_spot)
-        {
-            next.position.clone_from(&current.position);
-        }
-        let is_pending = self.has_write || self.last_move.is_some();
-        let is_same = || self.catalog.is_same_state(self.id, self.current.as_ref(), next.as_ref());
-        let is_safe = !is_pending || self.crossings.is_empty() && is_same();
-        is_safe.then_some(()).ok_or(OutboxRefusal::Unordered)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{
-        fixtures::{catalog, id},
-        model::time::UnixSecs,
-        outbox::position_update,
-        trigger::TriggerSpec,
-        world::Position,
-    };
-
-    fn version(time: u64) -> Version {
-        Version { time, node: 1 }
-    }
-
-    fn spot(x: f64) -> Option<Spot> {
-        Some(Spot::of(Position { x, y: 5.0 }))
-    }
-
-    fn object(id: &ObjectId, x: f64) -> Object {
-        let position = Some(Box::new(ObjectPosition::new(id, spot(x), version(1))));
-        Object { position, ..Object::plain(id.clone(), Bytes::new(), version(1), UnixSecs(1)) }
-    }
-
-    /// Queues moves of a subject that starts outside the fence, and returns the x of those that are merged.
-    fn merged_moves(track: &[f64]) -> Result<Vec<f64>, OutboxRefusal> {
-        let (catalog, id) = (catalog(TriggerSpec::new("s", "f")), id("s1"));
-        let (mut entry, mut last_move, mut x_before) = (Value::Absent, None, 20.0);
-        for (time, &x) in (2..).zip(track) {
-            let (current, crossings) = (Some(object(&id, x_before)), crossings(&entry));
-            let subject = Unreplicated {
-                catalog: &catalog,
-                id: &id,
-                current,
-                has_write: false,
-                last_move,
-                crossings,
-            };
-            let (moved, queued) = ((spot(x), version(time)), version(time));
-            let value = subject.after_move(moved.clone(), queued)?;
-            entry = position_update::entry(&id, moved, value, (queued, UnixSecs(1)));
-            (last_move, x_before) = (Some(Crossing { spot: spot(x), version: queued, queued }), x);
-        }
-        let last = position_update::as_move(&id.of_move(), &entry).unwrap().1;
-        Ok(earlier_moves(&entry)
-            .iter()
-            .chain([&last])
-            .map(|change| change.spot().unwrap().at.x)
-            .collect())
-    }
-
-    #[test]
-    fn only_moves_in_the_same_fences_are_coalesced() {
-        assert_eq!(merged_moves(&[19.0, 18.0, 17.0]), Ok(vec![17.0]));
-        assert_eq!(merged_moves(&[9.0, 8.0, 7.0, 12.0, 13.0, 14.0]), Ok(vec![9.0, 12.0, 14.0]));
-    }
-
-    #[test]
-    fn crossing_beyond_the_limit_is_refused() {
-        let track: Vec<_> = [5.0, 15.0].into_iter().cycle().take(CROSSINGS_MAX + 1).collect();
-        assert_eq!(merged_moves(&track[..CROSSINGS_MAX]).as_deref(), Ok(&track[..CROSSINGS_MAX]));
-        assert_eq!(merged_moves(&track), Err(OutboxRefusal::Unordered));
-    }
-
-    #[test]
-    fn write_replaces_a_queued_one_only_if_no_trigger_can_tell() {
-        let (catalog, id) = (catalog(TriggerSpec::new("s", "f")), id("s1"));
-        let check = |next: Value| {
-            let (current, crossings) = (Some(object(&id, 5.0)), Vec::new());
-            Unreplicated {
-                catalog: &catalog,
-                id: &id,
-                current,
-                has_write: true,
-                last_move: None,
-                crossings,
-            }
-            .check_write(&next, true)
+        id: &ObjectId,
+        current: Option<&Object>,
+        next: Option<&Object>,
+        has_spot: bool,
+        env: &dyn OutboxEnv,
+    ) -> Result<ValueOrder, OutboxRefusal> {
+        let Some(catalog) = env.catalog().filter(|it| it.is_subject(id)) else {
+            return Ok(ValueOrder::default());
         };
-        assert_eq!(check(Value::Live(object(&id, 6.0))), Ok(()));
-        assert_eq!(check(Value::Live(object(&id, 16.0))), Err(OutboxRefusal::Unordered));
-        assert_eq!(check(Value::Absent), Err(OutboxRefusal::Unordered));
+        let key = id.of_move();
+        let moves = self.unmerged_moves(&key, &self.newest(&key, Value::Absent, env)?);
+        // The value carries the newest position, which must not overtake a crossing.
+        let is_neutral = !has_spot
+            && current.is_some()
+            && next.is_some()
+            && moves.run_count() <= 1
+            && catalog.matches_alike(id, current, next);
+        let own = ValueOrder {
+            is_neutral,
+            has_position: has_spot || current.is_none() || next.is_none(),
+        };
+        let Some(value) = self.pending_version(id) else { return Ok(own) };
+        let queued = self.value_order(id);
+        let joined = ValueOrder {
+            is_neutral: own.is_neutral && queued.is_neutral,
+            has_position: own.has_position || queued.has_position,
+        };
+        let may_join = match self.pending_version(&key) {
+            Some(moves) if value < moves => joined.is_neutral,
+            _ if queued.is_neutral => true,
+            _ if own.has_position => {
+                queued.has_position
+                    && current.is_some() == next.is_some()
+                    && catalog.is_same_state(id, current, next)
+            }
+            _ => catalog.matches_alike(id, current, next),
+        };
+        may_join.then_some(joined).ok_or(OutboxRefusal::Unordered)
+    }
+
+    /// Returns whether an entry's merge must wait for that of the object's other entry. Moves that may
+    /// create their object wait for its value too.
+    pub(super) fn must_wait_for_other_entry(&self, key: &ObjectId, env: &dyn OutboxEnv) -> bool {
+        let (own, other) = (self.pending_version(key), self.pending_version(&other_key(key)));
+        if other.is_none() || own <= other {
+            return false;
+        }
+        let id = key.moved();
+        let creates = || {
+            let entry = self.newest(key, Value::Absent, env).unwrap_or_default();
+            position_update::decode(&entry).moves().any(|moved| moved.creates)
+        };
+        env.catalog().is_some_and(|catalog| catalog.is_subject(id.as_ref().unwrap_or(key)))
+            || id.is_some() && creates()
+    }
+
+    /// Queues the object's other entry, if that waits for this one.
+    pub(super) fn wake_other_entry(&mut self, key: &ObjectId) {
+        let other = other_key(key);
+        let entry = self.entries.get(&other);
+        if entry.is_some_and(|entry| entry.is_waiting && entry.due.is_none() && !entry.is_busy()) {
+            self.schedule(&other, MonotonicUs(0));
+        }
     }
 }

@@ -4,12 +4,13 @@ use super::{
     GroupVersionVector, History, IdempotencyRecord, OpId, Ownership, RecordedEffect,
     RegisterOutcome, Registers, SalvageOutcome, SalvagedValue, StepContext, Tombstone, Value,
     intent::Intent,
+    moves::MoveTarget,
     round::{Outcomes, PendingOp, RoundTask},
     tracker::Tracker,
 };
 use crate::{
     model::{
-        change::{Change, WriteDecision, WriteRefusal},
+        change::{Change, WriteDecision, WriteRefusal, Written},
         hlc::{self, Skew},
         object::{ObjectId, Version},
         time::UnixMs,
@@ -93,7 +94,14 @@ impl Evaluation {
             let first = version.map(hlc::to_wall).unwrap_or_default();
             return Some(RegisterOutcome::Refused(WriteRefusal::IdempotencyKeyReused { first }));
         }
-        Some(effect.outcome(version.filter(|_| !change.is_delete())))
+        let outcome = effect.outcome(version.filter(|_| !change.is_delete()));
+        Some(match (change, outcome) {
+            (
+                Change::Moves(moves),
+                RegisterOutcome::Written { version: Some(version), created },
+            ) => RegisterOutcome::Moved(moves.replayed(Written::Stored { version, created })),
+            (_, outcome) => outcome,
+        })
     }
 }
 
@@ -235,8 +243,8 @@ impl Registers {
                 continue;
             }
             let intent = self.blocking_intent(history);
-            if intent.is_some_and(|intent| !change.is_move() || !intent.allows_moves(found)) {
-                evaluation.results.push((*op, RegisterOutcome::Blocked));
+            if let Some(ended) = intent.and_then(|it| tracker.meet_intent(change, found, it)) {
+                evaluation.results.push((*op, ended));
                 continue;
             }
             let value = evaluation.value.as_ref().unwrap_or(found);
@@ -251,6 +259,13 @@ impl Registers {
             let is_unrecoverable = matches!(value, Value::Unrecoverable(_));
             if is_unrecoverable && change.reads_value() {
                 evaluation.results.push((*op, RegisterOutcome::Unrecoverable));
+                continue;
+            }
+            if let Change::Moves(moves) = change {
+                let (value, exists) = (value.clone(), current.is_some());
+                let target = MoveTarget { op: *op, id, key, value, exists, history };
+                let ended = self.evaluate_moves(time, tracker, target, moves, &mut evaluation);
+                evaluation.results.push((*op, ended));
                 continue;
             }
             if let Err(refusal) = change.check(current)
@@ -297,17 +312,9 @@ impl Registers {
                 }
                 WriteDecision::Remove => (Value::Tombstone(Tombstone { version }), None, false),
             };
-            let faults = self.options.faults().triggers;
-            if !faults.events_apart && !faults.coalesces_visits {
-                tracker.observe(value, &next);
-            }
+            self.observe_change(tracker, value, &next);
             evaluation.value = Some(next);
-            let is_resent = key.is_some_and(|key| key.resend.is_some());
-            let effect =
-                match is_resent && self.options.wire_version.supports(Feature::ResendRecords) {
-                    true => RecordedEffect::Resent { created, number },
-                    false => RecordedEffect::new(created, number),
-                };
+            let effect = self.recorded_effect(key, created, number);
             let record = key.map(|key| IdempotencyRecord {
                 key: key.digest,
                 version: Some(version),
@@ -317,6 +324,27 @@ impl Registers {
             evaluation.results.push((*op, effect.outcome(written)));
         }
         evaluation
+    }
+
+    /// Adds the events of one change in a batch.
+    pub(super) fn observe_change(&self, tracker: &mut Tracker<'_>, before: &Value, after: &Value) {
+        let faults = self.options.faults().triggers;
+        if !faults.events_apart && !faults.coalesces_visits {
+            tracker.observe(before, after);
+        }
+    }
+
+    pub(super) fn recorded_effect(
+        &self,
+        key: Option<IdempotencyKey>,
+        created: bool,
+        number: Option<i64>,
+    ) -> RecordedEffect {
+        let is_resent = key.is_some_and(|key| key.resend.is_some());
+        match is_resent && self.options.wire_version.supports(Feature::ResendRecords) {
+            true => RecordedEffect::Resent { created, number },
+            false => RecordedEffect::new(created, number),
+        }
     }
 
     /// Returns the outcome of a fast move that changes nothing: a newer position exists, whose

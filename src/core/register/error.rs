@@ -11,7 +11,7 @@ use crate::{
     },
     model::{
         GroupName,
-        change::{WriteRefusal, Written},
+        change::{Applied, WriteRefusal, Written},
         node_id::NodeId,
         object::Object,
     },
@@ -117,6 +117,14 @@ impl RegisterOutcome {
         }
     }
 
+    /// Like [`written`](Self::written), for any change.
+    pub fn applied(self) -> Result<Result<Applied, WriteRefusal>, ReplicationError> {
+        match self {
+            Self::Moved(applied) => Ok(Ok(applied)),
+            other => Ok(other.written()?.map(Applied::from)),
+        }
+    }
+
     /// Returns the result of a read.
     pub fn read(self) -> Result<Option<Object>, ReplicationError> {
         match self {
@@ -159,6 +167,7 @@ impl RegisterOutcome {
             | Self::Ownership(_)
             | Self::Step(_)
             | Self::Tracked(_)
+            | Self::Moved(_)
             | Self::FutureVersion { .. }
             | Self::Concurrent(_) => ReplicationError::Unknown,
         }

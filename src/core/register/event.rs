@@ -14,7 +14,7 @@ use crate::{
     group::table::Configuration,
     model::{
         HomeEpoch, TableVersion,
-        change::{Change, WriteRefusal},
+        change::{Applied, Change, WriteRefusal},
         node_id::NodeId,
         object::{Object, ObjectId, Version},
         time::MonotonicUs,
@@ -195,6 +195,8 @@ pub enum RegisterOutcome {
     Locked(Box<LockedObject>),
     /// The chosen tracking after a trigger's step. Since wire version 9.
     Tracked(Tracking),
+    /// The results of [`Change::Moves`]. Since wire version 10.
+    Moved(Applied),
 }
 
 /// Effects, to be executed in order.
@@ -277,9 +279,11 @@ impl RegisterOp {
     /// Returns whether the operation can change what readers see.
     pub fn may_change(&self) -> bool {
         match self {
-            // A published copy keeps the position that it had when it was published.
-            Self::Change(change) => !change.is_move(),
-            Self::Merge(_) | Self::Salvage(_) | Self::Expire | Self::Create { .. } => true,
+            Self::Change(_)
+            | Self::Merge(_)
+            | Self::Salvage(_)
+            | Self::Expire
+            | Self::Create { .. } => true,
             Self::ChangeOwnership(step) => step.makes_home(),
             Self::Transaction(_) => true,
             Self::Granted { operation, .. } => operation.may_change(),
@@ -304,6 +308,7 @@ impl RegisterOutcome {
             self,
             Self::Written { .. }
                 | Self::Incremented { .. }
+                | Self::Moved(_)
                 | Self::Done
                 | Self::Unknown
                 | Self::Ownership(_)

@@ -9,6 +9,7 @@ use super::{
     round::{Round, RoundTask},
 };
 use crate::{
+    model::change::Change,
     model::object::{ObjectId, Version},
     world::Position,
 };
@@ -73,7 +74,13 @@ impl RoundTask {
     /// later than such writes (home rule 15).
     fn is_write(&self, results: Results<'_>) -> bool {
         let may_write = match self {
-            Self::Changes(changes) => changes.iter().any(|(_, change)| !change.is_move()),
+            Self::Changes(changes) => {
+                let has_value = |outcome: &_| matches!(outcome, RegisterOutcome::Moved(it) if it.value.is_some());
+                let may_have_value = |change: &Change| matches!(change, Change::Moves(it) if it.has_edit() || it.creates());
+                changes.iter().any(|(_, change)| {
+                    !change.is_move() || results.is_empty() && may_have_value(change)
+                }) || results.iter().any(|(_, outcome)| has_value(outcome))
+            }
             Self::Merge(..) | Self::Salvage(..) | Self::Expire => true,
             Self::Step(_, step) => step.may_write(),
             Self::ChangeOwnership(_, change) => change.makes_home(),

@@ -35,8 +35,14 @@ const OTHER_RECORDS_MAX: usize = 8;
 const TRANSACTION_RECORDS_MAX: usize = 256;
 /// The same for changes that a resend executed. Their first attempts may still arrive.
 const RESENT_RECORDS_MAX: usize = 128;
-pub(crate) const IDEMPOTENCY_RECORDS_MAX: usize =
-    INCREMENT_RECORDS_MAX + OTHER_RECORDS_MAX + TRANSACTION_RECORDS_MAX + RESENT_RECORDS_MAX + 1;
+/// The same for reports that have the time of another (trigger rule 8).
+const REPORT_RECORDS_MAX: usize = 16;
+pub(crate) const IDEMPOTENCY_RECORDS_MAX: usize = REPORT_RECORDS_MAX
+    + INCREMENT_RECORDS_MAX
+    + OTHER_RECORDS_MAX
+    + TRANSACTION_RECORDS_MAX
+    + RESENT_RECORDS_MAX
+    + 1;
 
 /// Typical memory of a version vector and an ownership.
 const EXTENSION_BYTES: usize = 384;
@@ -49,11 +55,18 @@ enum RecordClass {
     Transaction,
     Resent,
     Adoption,
+    Report,
 }
 
 impl RecordClass {
-    const ALL: [Self; 5] =
-        [Self::Other, Self::Increment, Self::Transaction, Self::Resent, Self::Adoption];
+    const ALL: [Self; 6] = [
+        Self::Other,
+        Self::Increment,
+        Self::Transaction,
+        Self::Resent,
+        Self::Adoption,
+        Self::Report,
+    ];
 
     fn limit(self) -> usize {
         match self {
@@ -62,6 +75,7 @@ impl RecordClass {
             Self::Transaction => TRANSACTION_RECORDS_MAX,
             Self::Resent => RESENT_RECORDS_MAX,
             Self::Adoption => 1,
+            Self::Report => REPORT_RECORDS_MAX,
         }
     }
 }
@@ -226,12 +240,20 @@ pub enum RecordedEffect {
     },
     /// No request: the object was adopted, and all earlier records are lost. Since wire version 9.
     Adopted,
+    /// No request: a report was applied that has the time of another. Since wire version 10.
+    Reported,
 }
 
 impl IdempotencyRecord {
     /// Returns the record that marks an adoption at this home epoch.
     pub(crate) fn of_adoption(epoch: HomeEpoch) -> Self {
         Self { key: KeyDigest::NONE, version: Some(epoch.0), effect: RecordedEffect::Adopted }
+    }
+
+    /// Returns the record of a report with this version.
+    pub(super) fn of_report(version: Version) -> Self {
+        let key = KeyDigest::of_report(hlc::to_wall(version), version.node);
+        Self { key, version: None, effect: RecordedEffect::Reported }
     }
 
     /// Returns what a node of the oldest wire version can store of this record.
@@ -274,6 +296,7 @@ impl RecordedEffect {
             Self::Transaction { .. } => RecordClass::Transaction,
             Self::Resent { .. } => RecordClass::Resent,
             Self::Adopted => RecordClass::Adoption,
+            Self::Reported => RecordClass::Report,
         }
     }
 }

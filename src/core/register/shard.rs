@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     model::{
+        change::Change,
         node_id::NodeId,
         object::{ObjectId, Version},
         time::MonotonicUs,
@@ -506,6 +507,7 @@ impl Registers {
 fn is_valid_for(operation: &RegisterOp, id: &ObjectId) -> bool {
     let is_its_own = |value: &Value| value.is_valid_for(id) && value.is_readable();
     match operation {
+        RegisterOp::Change(Change::Moves(moves)) => moves.is_valid(),
         RegisterOp::Merge(value) => is_its_own(value),
         RegisterOp::Transaction(step) => !id.is_hidden() && step.is_valid(),
         // An object that was published only as a pointer is adopted without its value.

@@ -3,9 +3,10 @@
 use super::{
     History, OpId, RegisterOp, RegisterOutcome, Registers, StepContext, Value,
     change_function::{Evaluation, TaskTime},
+    intent::{Intent, LockedObject},
 };
 use crate::{
-    model::{hlc, object::ObjectId, time::UnixMs},
+    model::{change::Change, hlc, object::ObjectId, time::UnixMs},
     trigger::{Advance, Catalog, Cause, Observation, Tracking, TriggerStep},
 };
 
@@ -47,6 +48,27 @@ impl<'a> Tracker<'a> {
             _ => return,
         };
         self.apply(after, (cause, version.map_or(self.now, hlc::to_wall)), Catalog::advance);
+    }
+
+    /// Returns the outcome of a change that cannot pass an intent. Moves pass it if it leaves them their
+    /// object, but not unasked if it would change whether a trigger applies (trigger rule 9).
+    pub fn meet_intent(
+        &self,
+        change: &Change,
+        found: &Value,
+        intent: &Intent,
+    ) -> Option<RegisterOutcome> {
+        if !change.is_move() || !intent.allows_moves(found) {
+            return Some(RegisterOutcome::Blocked);
+        }
+        let Change::Moves(moves) = change else { return None };
+        if moves.has_edit() || moves.creates() && found.object().is_none() {
+            return Some(RegisterOutcome::Blocked);
+        }
+        let next = intent.next.as_ref().filter(|_| moves.passed_lock != Some(intent.lock))?;
+        let is_same = self.catalog?.matches_alike(self.id, found.object(), next.object());
+        let locked = || LockedObject { value: found.clone(), intent: intent.clone() };
+        (!is_same).then(|| RegisterOutcome::Locked(Box::new(locked())))
     }
 
     /// Announces that the subject has come without all its events, and evaluates it.

@@ -12,6 +12,7 @@ use crate::{
         table::{Configuration, GroupTable},
     },
     model::{GroupName, node_id::NodeId, object::ObjectId, time::UnixMs},
+    outbox,
     register::{
         Ballot, GroupVersionVector, OwnershipPhase, Register, ShardState, Value, is_forced,
     },
@@ -109,23 +110,27 @@ impl FormerMembership {
         let (version, copied) = (value.version()?, key.copied().or_else(|| key.committed()));
         let source = Origin::find(&value, stored).map(|marked| marked.origin.group);
         let is_from_this_salvage = source.as_ref().or(stored.last()) == Some(&self.group);
-        if is_from_this_salvage || key.is_hidden() && copied.is_none() {
+        // Other moves cannot undo a delete.
+        let created =
+            outbox::as_moves(&key, &value).filter(|(_, it)| it.creates()).map(|(id, _)| id);
+        if is_from_this_salvage || key.is_hidden() && copied.is_none() && created.is_none() {
             return None;
         }
-        let status = self.status(copied.as_ref().unwrap_or(&key));
+        let status = self.status(copied.as_ref().or(created.as_ref()).unwrap_or(&key));
         let has_continued = matches!(status, CopyStatus::HandedOff | CopyStatus::Removed);
         // Only a directory remembers the deletes whose tombstones are purged (rule 12).
         let has_directory =
             self.configuration.is_federated() && self.present.configuration().is_federated();
         let mut version_vector = GroupVersionVector::default();
-        if stored.is_empty() && self.was_forced(&key) {
+        let is_first_write = stored.is_empty() && created.is_none();
+        if is_first_write && self.was_forced(&key) {
             version_vector.observe_lost_member(&self.group, version);
         } else if (has_continued || matches!(status, CopyStatus::Lagging | CopyStatus::Redundant))
             && !has_directory
         {
             version_vector.observe_removed_member(version);
         }
-        if stored.is_empty() && !has_continued {
+        if is_first_write && !has_continued {
             version_vector.observe(&self.group, version);
         }
         (!version_vector.is_empty()).then_some(OutboxItem { key, value, version_vector })

@@ -9,6 +9,7 @@ pub mod kernel;
 #[path = "../../../tests/support/linearizability.rs"]
 mod linearizability;
 mod membership;
+mod order;
 mod outbox;
 mod registers;
 pub mod seeds;

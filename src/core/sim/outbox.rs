@@ -7,6 +7,7 @@ use crate::{
     model::{
         change::{Change, Condition, Content, WriteRefusal, Written},
         hlc::ClockStatus,
+        moves::Move,
         object::{Object, ObjectId, Version},
         time::{Expiry, MonotonicUs, UnixMs, UnixSecs},
         trace::TraceContext,
@@ -125,8 +126,8 @@ impl Node {
         for effect in self.outbox.step(self.now, event, &self.disk) {
             match effect {
                 OutboxEffect::Persist { ticket, reply, id, value, replaces, .. } => {
-                    if let Some(reply) = reply {
-                        self.pending_replies.insert(ticket, reply);
+                    if let Some((op, applied)) = reply {
+                        self.pending_replies.insert(ticket, (op, applied.results[0]));
                     }
                     self.disk.jobs.push_back((ticket, Job::Put(id, value, replaces)));
                 }
@@ -152,6 +153,8 @@ impl Node {
                     assert!(self.merges.len() <= IN_FLIGHT_MAX);
                 }
                 OutboxEffect::Refuse { op, refused } => self.respond(op, Err(refused)),
+                OutboxEffect::MovesGone(_) => {}
+                OutboxEffect::Flushed { .. } => unreachable!("nothing flushes here"),
                 OutboxEffect::Promised { op, watermark } => self.promised.push((op, watermark)),
             }
         }
@@ -451,7 +454,7 @@ fn slow_merges_coalesce_moves() {
     let mut last = None;
     for step in 0..120 {
         if step < 100 {
-            let op = node.begin("a", Change::Move { spot: None, version: None }, seen.clone());
+            let op = node.begin("a", Move::default().into(), seen.clone());
             node.store_all();
             let Ok(Written::Stored { version, .. }) = node.responses[&op] else { panic!() };
             last = Some(version);
@@ -475,7 +478,7 @@ fn slow_merges_coalesce_moves() {
 fn move_of_missing_object_expires_after_a_minute() {
     let mut node = Node::ready();
     let (seen, name) = (live("a", Version { time: 1, node: 1 }, None), object("a").of_move());
-    node.begin("a", Change::Move { spot: None, version: None }, seen);
+    node.begin("a", Move::default().into(), seen);
     node.store_all();
     node.merges.remove(&name);
     node.step(OutboxEvent::Merged { id: name.clone(), end: MergeOutcome::NoQuorum });

@@ -92,7 +92,15 @@ struct SlotExtra {
     expires_at: Option<UnixSecs>,
     motion: Motion,
     /// A live position that is newer than the persisted one. The box contains both.
-    live: Option<Box<(Spot, Version)>>,
+    live: Option<Box<LivePosition>>,
+}
+
+#[derive(Debug, PartialEq)]
+struct LivePosition {
+    spot: Spot,
+    version: Version,
+    /// Whether it is in this node's outbox. It then counts regardless of its age.
+    is_queued: bool,
 }
 
 impl SlotExtra {
@@ -104,7 +112,7 @@ impl SlotExtra {
 }
 
 impl Slot {
-    fn new(item: PlacedObject, motion: Motion, live: Option<Box<(Spot, Version)>>) -> Self {
+    fn new(item: PlacedObject, motion: Motion, live: Option<Box<LivePosition>>) -> Self {
         let PlacedObject { id, at, z, moved, version, expires_at } = item;
         let extra = SlotExtra { version, z, expires_at, motion, live };
         Self {
@@ -115,9 +123,9 @@ impl Slot {
         }
     }
 
-    fn live(&self, now: UnixMs) -> Option<&(Spot, Version)> {
+    fn live(&self, now: UnixMs) -> Option<&LivePosition> {
         let live = self.extra.as_ref()?.live.as_deref();
-        live.filter(|(_, version)| is_recent(*version, now))
+        live.filter(|live| live.is_queued || is_recent(live.version, now))
     }
 
     fn motion(&self) -> Motion {
@@ -131,7 +139,7 @@ impl Slot {
             None => (moved, None, None),
         };
         let live = self.live(now).filter(|_| positions == Positions::Live);
-        let (at, z, moved) = live.map_or((at, z, moved), |(spot, moved)| (spot.at, spot.z, *moved));
+        let (at, z, moved) = live.map_or((at, z, moved), |it| (it.spot.at, it.spot.z, it.version));
         PlacedObject { id: self.id.clone(), at, z, moved, version, expires_at }
     }
 }
@@ -170,9 +178,9 @@ impl PositionIndex {
         let before = held.motion();
         let live = held.extra.as_mut().and_then(|extra| extra.live.take());
         let (was_live, root) = (live.is_some(), self.tree.root());
-        let live = live.filter(|live| live.1 > item.moved);
+        let live = live.filter(|live| live.version > item.moved);
         let motion = match &live {
-            Some(live) => before.around(live.0.at, root).including(item.at),
+            Some(live) => before.around(live.spot.at, root).including(item.at),
             // The box has reached from the last persisted position to the live one.
             None if was_live => before.around(item.at, root),
             None if held.at == item.at => before,
@@ -184,18 +192,43 @@ impl PositionIndex {
 
     /// Records a live position, unless the object has a newer one.
     pub fn put_live(&mut self, id: &ObjectId, spot: &Spot, version: Version) {
-        let Some(&slot) = self.by_id.get(id) else { return self.unplaced.put(id, spot, version) };
+        match self.by_id.get(id) {
+            Some(&slot) => self.put_newer(slot, spot, version, false),
+            None => self.unplaced.put(id, spot, version),
+        }
+    }
+
+    /// Records the position of a move in this node's outbox, unless the object has a newer one or none.
+    pub fn put_queued(&mut self, id: &ObjectId, spot: &Spot, version: Version) {
+        if let Some(&slot) = self.by_id.get(id) {
+            self.put_newer(slot, spot, version, true);
+        }
+    }
+
+    /// Lets a position from the outbox lapse like a live one, because its entry is gone.
+    pub fn release_queued(&mut self, id: &ObjectId) {
+        let held = self.by_id.get(id).and_then(|slot| self.slots.get_mut(*slot as usize)?.as_mut());
+        if let Some(live) = held.and_then(|held| held.extra.as_mut()?.live.as_mut()) {
+            live.is_queued = false;
+        }
+    }
+
+    fn put_newer(&mut self, slot: u32, spot: &Spot, version: Version, is_queued: bool) {
         let Some(Some(held)) = self.slots.get_mut(slot as usize) else { return };
         let Slot { at, moved, .. } = *held;
         let extra = held.extra.get_or_insert_with(|| Box::new(SlotExtra::plain(at, moved)));
-        let (from, newest) = extra.live.as_ref().map_or((at, moved), |live| (live.0.at, live.1));
+        let (from, newest) =
+            extra.live.as_ref().map_or((at, moved), |live| (live.spot.at, live.version));
         if version <= newest {
             return;
         }
         let before = extra.motion;
         extra.motion = before.after_step(from, spot.at, self.tree.root()).including(at);
-        **extra.live.get_or_insert_with(|| Box::new((spot.clone(), version))) =
-            (spot.clone(), version);
+        let position = LivePosition { spot: spot.clone(), version, is_queued };
+        match &mut extra.live {
+            Some(live) => **live = position,
+            none => *none = Some(Box::new(position)),
+        }
         let after = extra.motion;
         self.move_leaf(slot, before, after);
     }
@@ -211,7 +244,7 @@ impl PositionIndex {
     /// removal of its position.
     pub fn live(&self, id: &ObjectId, now: UnixMs) -> Option<(Spot, Version)> {
         match self.by_id.get(id) {
-            Some(slot) => self.at(*slot)?.live(now).cloned(),
+            Some(slot) => self.at(*slot)?.live(now).map(|it| (it.spot.clone(), it.version)),
             None => self.unplaced.get(id, now).cloned(),
         }
     }
@@ -223,7 +256,8 @@ impl PositionIndex {
         if extra.and_then(|extra| extra.expires_at).is_some_and(|at| at.0 <= now.secs().0 + 1) {
             return None;
         }
-        let (at, moved) = held.live(now).map_or((held.at, held.moved), |(spot, it)| (spot.at, *it));
+        let (at, moved) =
+            held.live(now).map_or((held.at, held.moved), |it| (it.spot.at, it.version));
         let version = extra.map_or(moved, |extra| extra.version.max(moved));
         Some(KnownObject { home: None, at: Some(at), persisted: Some(held.at), version })
     }
@@ -250,7 +284,7 @@ impl PositionIndex {
             self.tree.remove(&Leaf { bounds: held.motion().bounds, slot });
             self.free.push(slot);
             if let Some(live) = held.extra.and_then(|extra| extra.live) {
-                self.unplaced.put(id, &live.0, live.1);
+                self.unplaced.put(id, &live.spot, live.version);
             }
         }
     }

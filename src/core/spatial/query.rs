@@ -49,12 +49,12 @@ impl PlacedObject {
         })
     }
 
-    /// Takes the position of another copy of the object, if that is a newer live one.
+    /// Takes the position of another copy of the object, if that is a newer live or queued one.
     #[doc(hidden)]
     #[must_use]
     pub fn with_live_position(self, other: Self) -> Self {
-        let Self { at, z, moved, .. } = other;
-        if crate::live::is_live(moved) && moved > self.moved {
+        let Self { at, z, moved, version, .. } = other;
+        if moved > self.moved && (crate::live::is_live(moved) || version >= self.version) {
             Self { at, z, moved, ..self }
         } else {
             self

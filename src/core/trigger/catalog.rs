@@ -107,11 +107,15 @@ impl Catalog {
     /// Returns whether no trigger can tell two states of an object apart.
     pub fn is_same_state(&self, id: &ObjectId, a: Option<&Object>, b: Option<&Object>) -> bool {
         let at = |object: Option<&Object>| Some(object?.spot()?.at);
+        self.is_same_place(id, at(a), at(b)) && self.matches_alike(id, a, b)
+    }
+
+    /// Returns whether each trigger's filter has the same result for two values of an object.
+    pub fn matches_alike(&self, id: &ObjectId, a: Option<&Object>, b: Option<&Object>) -> bool {
         let mut filters = self.covering(id).filter_map(|rule| rule.spec.filter.as_ref());
-        self.is_same_place(id, at(a), at(b))
-            && filters.all(|filter| {
-                let matches = |object: &Object| filter.matches(&object.value);
-                a.is_some_and(matches) == b.is_some_and(matches)
-            })
+        filters.all(|filter| {
+            let matches = |object: &Object| filter.matches(&object.value);
+            a.is_some_and(matches) == b.is_some_and(matches)
+        })
     }
 }

@@ -9,7 +9,8 @@ use strum::{EnumString, IntoStaticStr};
 use super::TriggerError;
 use crate::model::{hex, object::ObjectId, position::Spot, time::UnixMs, truncate::truncate};
 
-/// Variant order is part of the format.
+/// The kind of a trigger's event.
+// Variant order is part of the format.
 #[derive(
     Debug,
     Clone,
@@ -24,9 +25,13 @@ use crate::model::{hex, object::ObjectId, position::Spot, time::UnixMs, truncate
     IntoStaticStr,
 )]
 #[strum(serialize_all = "lowercase")]
+#[non_exhaustive]
 pub enum EventKind {
+    /// The subject has entered a fence.
     Enter,
+    /// It has left a fence.
     Exit,
+    /// It has stayed in a fence for the dwell time.
     Dwell,
     /// Events of the subject may be missing or repeated here.
     Gap,
@@ -41,9 +46,11 @@ impl EventKind {
     }
 }
 
-/// Variant order is part of the format.
+/// The cause of a trigger's event.
+// Variant order is part of the format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
 #[strum(serialize_all = "lowercase")]
+#[non_exhaustive]
 pub enum Cause {
     /// The subject's position has changed.
     Moved,
@@ -51,7 +58,9 @@ pub enum Cause {
     Filter,
     /// The fence or the trigger has changed.
     Area,
+    /// The subject was deleted.
     Deleted,
+    /// The subject has expired.
     Expired,
     /// The dwell time has passed.
     Stayed,

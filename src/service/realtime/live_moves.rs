@@ -1,43 +1,99 @@
-//! The path of a live move: from a request to the `live_positions` actor, and from there to the
-//! object's home.
+//! The path of live moves, from a request to the `live_positions` actor.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
-use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
+use futures::{StreamExt as _, stream};
 
-use crate::{ServiceCall, ServiceError, Source, writes::WritePath};
-use nomad_actors::live_positions::{LiveHomes, LivePositionsMsg, MoveRequest, MoveResults};
+use crate::{Outcome, Output, ServiceCall, ServiceError};
+use nomad_actors::live_positions::{LivePositionsMsg, MoveRequest, MoveResults};
 use nomad_core::{
     access::Verb,
-    home::{GroupName, group_message::ObjectOp},
-    live::{KnownObject, LiveMove, LiveRefusal, PersistOutcome},
+    live::{KnownObject, LiveRefusal},
     model::{
-        change::{Change, WriteRefusal},
+        change::{WriteRefusal, Written},
+        moves::{Move, Report},
         object::{ObjectId, Version},
         position::Spot,
     },
-    outbox::{MergeOutcome, OutboxRefusal},
+    outbox::OutboxRefusal,
+    register::Value,
+    write::{ExpiryChange, Op, Write, WriteMode},
 };
-use nomad_runtime::{ActorSystem, RequestContext};
 
-/// The number of objects that one request looks up concurrently.
+/// The number of objects that one request looks up, or creates, concurrently.
 const LOOKUPS_MAX: usize = 64;
-const PERSIST_TIMEOUT_US: u64 = 3_000_000;
-/// Moves that are older than this have been replaced.
-const FORWARD_TIMEOUT_US: u64 = 500_000;
 
 type MoveResult = Result<Version, ServiceError>;
 
 impl ServiceCall {
-    /// Moves objects in mode `live`, in order. Returns each move's version or refusal. A move that
-    /// succeeds is in this node's memory.
-    pub async fn move_live(
-        &mut self,
+    /// Executes moves that can all be live, in order. A move that succeeds is in this node's memory.
+    pub(crate) async fn execute_live(
+        &self,
+        items: Vec<(ObjectId, Op)>,
+    ) -> Result<Vec<Outcome>, ServiceError> {
+        let (mut moves, mut upserts) = (Vec::with_capacity(items.len()), Vec::new());
+        for (index, (id, op)) in items.into_iter().enumerate() {
+            let Op::Write(write) = op else { unreachable!("a read is not live") };
+            let creates = write.creates();
+            let Some(Report { spot, .. }) = write.into_report() else {
+                unreachable!("a live move has a position")
+            };
+            if creates {
+                upserts.push((index, (id.clone(), spot.clone())));
+            }
+            moves.push((id, spot));
+        }
+        let mut results = self.move_live(moves).await?;
+        let missing = Err(WriteRefusal::Missing.into());
+        upserts.retain(|(index, _)| results.get(*index) == Some(&missing));
+        if !upserts.is_empty() {
+            Box::pin(self.create_absent(upserts, &mut results)).await;
+        }
+        let outcome = |result: MoveResult| {
+            let written = result.map(|version| Written::Stored { version, created: false });
+            Outcome { is_live: true, ..self.local_outcome(written.map(Output::Written)) }
+        };
+        Ok(results.into_iter().map(outcome).collect())
+    }
+
+    /// Reports a delete, so that the object's next live move is not accepted on the strength of an earlier one.
+    pub(crate) fn on_deleted(&self, id: &ObjectId) {
+        let realtime = &self.service.realtime;
+        if realtime.live_stats.read().objects > 0 {
+            realtime.live.tell(self.from, self.cx, LivePositionsMsg::Deleted(id.clone()));
+        }
+    }
+
+    /// Repeats moves as safe ones that create their objects.
+    async fn create_absent(
+        &self,
+        upserts: Vec<(usize, (ObjectId, Spot))>,
+        results: &mut [MoveResult],
+    ) {
+        let mut tracks = BTreeMap::<_, Vec<_>>::new();
+        for (index, (id, spot)) in upserts {
+            let write = Write::move_to(Some(Report::now(spot)), None, ExpiryChange::Keep, true);
+            tracks.entry(id).or_default().push((index, write));
+        }
+        // A live move has no idempotency key.
+        let mut cx = self.cx;
+        cx.trace.idempotency_key = None;
+        let create = |(id, track)| async move {
+            self.run_track(cx, &id, track, Some(WriteMode::Safe)).await
+        };
+        let creates: Vec<_> = tracks.into_iter().map(create).collect();
+        let outcomes: Vec<_> = stream::iter(creates).buffer_unordered(LOOKUPS_MAX).concat().await;
+        for (index, outcome) in outcomes {
+            if let Some(result) = results.get_mut(index) {
+                *result = outcome.written().map(|written| written.version().unwrap_or_default());
+            }
+        }
+    }
+
+    async fn move_live(
+        &self,
         moves: Vec<(ObjectId, Spot)>,
     ) -> Result<Vec<MoveResult>, ServiceError> {
-        if let [(id, _)] = &moves[..] {
-            self.set_object(id);
-        }
         self.service.await_group(self.cx).await?;
         if let Some(fault) = self.service.system.clock.fault() {
             return Err(ServiceError::LiveClock(fault));
@@ -110,8 +166,14 @@ impl ServiceCall {
 
     /// Finds an object as a fast move does.
     async fn look_up(&self, id: ObjectId) -> Result<KnownObject, ServiceError> {
-        let (writes, change) = (&self.service.writes, Change::Move { spot: None, version: None });
+        let (writes, change) = (&self.service.writes, Move::default().into());
         let current = writes.current_value(self.from, self.cx, &id, &change).await?;
+        // A cached object may have a delete in the outbox.
+        let mut current = current.merged(writes.store.outbox_entry(&id)?.unwrap_or_default());
+        if writes.needs_quorum(self.from, self.cx, &id, (&change, &current)).await {
+            let (object, _) = Box::pin(writes.reads.read_safe(self.from, self.cx, &id)).await?;
+            current = object.map_or(Value::Absent, Value::Live);
+        }
         let object = current.live(self.service.system.clock.wall()).ok_or(WriteRefusal::Missing)?;
         let at = object.position.as_ref().and_then(|it| it.spot.as_ref()).map(|spot| spot.at);
         let home =
@@ -122,67 +184,5 @@ impl ServiceCall {
             persisted: at,
             version: current.latest_version().unwrap_or_default(),
         })
-    }
-}
-
-/// Takes the actor's moves to their homes. Cheap to clone.
-#[derive(Clone)]
-pub(super) struct MovePath {
-    system: ActorSystem,
-    writes: Arc<WritePath>,
-    from: Arc<str>,
-}
-
-impl MovePath {
-    pub fn new(system: ActorSystem, writes: WritePath) -> Self {
-        Self { system, writes: Arc::new(writes), from: "live_positions".into() }
-    }
-
-    fn context(&self, timeout_us: u64) -> RequestContext {
-        let deadline = Some(self.system.clock.monotonic().plus_us(timeout_us));
-        RequestContext { deadline, ..self.system.new_context() }
-    }
-}
-
-impl LiveHomes for MovePath {
-    fn persist(
-        &self,
-        id: ObjectId,
-        spot: Spot,
-        version: Version,
-    ) -> BoxFuture<'static, PersistOutcome> {
-        let (path, cx) = (self.clone(), self.context(PERSIST_TIMEOUT_US));
-        let operation = ObjectOp::Change(Change::Move { spot: Some(spot), version: Some(version) });
-        let outcome = async move {
-            if path.writes.catalog.is_subject(&id)
-                && Box::pin(path.writes.await_subject(&id)).await.is_err()
-            {
-                return PersistOutcome::Failed;
-            }
-            let Ok((ended, provenance)) =
-                path.writes.homes.run(&path.from, cx, &id, operation).await
-            else {
-                return PersistOutcome::Failed;
-            };
-            match MergeOutcome::from(ended) {
-                MergeOutcome::Done => PersistOutcome::Done(
-                    provenance.filter(|it| it.source == Source::Home).and_then(|it| it.home),
-                ),
-                // No quorum will take a version from a wrong clock.
-                MergeOutcome::Missing | MergeOutcome::FutureVersion(_) => PersistOutcome::Missing,
-                _ => PersistOutcome::Failed,
-            }
-        };
-        outcome.boxed()
-    }
-
-    fn forward(&self, home: GroupName, moves: Vec<LiveMove>) -> BoxFuture<'static, ()> {
-        let (homes, cx) = (self.writes.homes.clone(), self.context(FORWARD_TIMEOUT_US));
-        let sent = async move {
-            if let Some(remote) = homes.remote() {
-                let _ = remote.live_moves.ask::<_, ()>(cx, &home, &moves).await;
-            }
-        };
-        sent.boxed()
     }
 }

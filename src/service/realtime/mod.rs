@@ -13,8 +13,8 @@ use std::{
 use futures::future::join_all;
 
 pub(crate) use self::fences::FenceWatches;
+use self::sources::GroupSources;
 pub use self::watches::{WatchBatches, WatchControl};
-use self::{live_moves::MovePath, sources::GroupSources};
 use crate::{NodeService, Storage, WorldMap};
 use nomad_actors::{
     live_positions::{LivePositionsActor, LivePositionsArgs, LivePositionsMsg, LiveRpcHandler},
@@ -60,8 +60,7 @@ impl Realtime {
             transport: Arc::clone(&reads.transport),
             view: Arc::clone(view),
             feed: feed.clone(),
-            catalog: writes.catalog.clone(),
-            homes: Arc::new(MovePath::new(system.clone(), writes.clone())),
+            writes: Arc::clone(&writes.earlier),
             status_cell: Arc::clone(&live_stats),
         };
         let (live, live_spec) =

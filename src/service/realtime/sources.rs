@@ -14,6 +14,7 @@ use nomad_core::{
     group::RetrievalMode,
     home::{GroupName, remote_groups::Contact},
     model::object::ObjectId,
+    order::Dependency,
     read::{
         group_read::{GroupReadRequest, GroupReadResponse},
         listing::{LISTED_MAX, ListingQuery},
@@ -116,7 +117,9 @@ impl WatchSources for GroupSources {
     fn load_geofence(&self, id: ObjectId) -> BoxFuture<'static, Option<Result<Area, String>>> {
         let (paths, read) = (Arc::clone(&self.0), self.read(id.clone()));
         let loaded = async move {
-            paths.writes.await_fast_writes([&id].into_iter()).await;
+            // A fence that this node has just written in mode fast counts. Without a quorum, the read fails anyway.
+            let cx = paths.context(READ_TIMEOUT);
+            let _ = paths.writes.earlier.replicate(&paths.from, cx, &id, Dependency::Value).await;
             let (object, geometry) = (read.await?.object, paths.reads.view.load().world.geometry);
             let area = paths.map.geofences.area(geometry, &id, object).await;
             Some(area.map_err(|error| error.to_string()))

@@ -6,18 +6,14 @@ use futures::future::join_all;
 
 use super::{
     SETTLE_TIMEOUT,
-    scenario::{Group, ids, keyed_call, retry, run, seconds},
+    scenario::{Group, ids, keyed_call, move_to, retry, run, seconds},
 };
 use crate::{Machine, until};
 use nomad_core::{
-    group::StorageMode,
-    model::{
-        change::Change,
-        object::{ObjectId, Tier},
-        position::Spot,
-    },
+    model::{object::ObjectId, position::Spot},
     trigger::{EventKind, SubjectEvent, TriggerSpec},
     world::Position,
+    write::WriteMode,
 };
 use nomad_node::Node;
 use nomad_service::{EventQuery, Frontend, ServiceCall};
@@ -44,12 +40,12 @@ async fn create_trigger(group: &Group) {
 /// Sends each move as soon as the previous one is acknowledged.
 async fn drive(machine: &Machine, id: &str, first_key: u128) {
     for (key, x) in (first_key..).zip(TRACK) {
-        let change = Change::Move { spot: Some(Spot::of(Position { x, y: 1.0 })), version: None };
+        let op = move_to(Spot::of(Position { x, y: 1.0 }));
         let send = |node: Arc<Node>| async move {
-            let (id, mode) = (ObjectId::parse(id).unwrap(), Some(StorageMode::Fast));
-            keyed_call(&node, key, None).write(Tier::Group, &id, change, mode).await
+            let (id, mode) = (ObjectId::parse(id).unwrap(), Some(WriteMode::Fast));
+            keyed_call(&node, key, None).execute(&id, op, mode).await.written()
         };
-        machine.call(send).await.unwrap().unwrap().unwrap();
+        machine.call(send).await.unwrap().unwrap();
     }
 }
 

@@ -2,15 +2,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::scenario::{Group, keyed_call, run, seconds};
+use super::scenario::{Group, keyed_call, move_to, run, seconds};
 use nomad_core::{
     group::StorageMode,
     model::{
-        change::{Change, Condition, Content},
-        object::{ObjectId, Tier},
+        change::{Condition, Content},
+        object::ObjectId,
         position::Spot,
     },
     world::Position,
+    write::{Write, WriteMode},
 };
 use nomad_node::Node;
 
@@ -18,12 +19,12 @@ async fn put(group: &Group, member: usize, key: u128, resend_after: Option<Durat
     let (value, id) = (key.to_string().into(), ObjectId::parse("score").unwrap());
     let content =
         Content { value, creation_time: None, expires_at: None, content_type: None, spot: None };
-    let change = Change::Write { content, condition: Condition::Any };
+    let op = Write::put(content, Condition::Any).into();
     let put = |node: Arc<Node>| async move {
         let mut call = keyed_call(&node, key, resend_after);
-        call.write(Tier::Group, &id, change, Some(StorageMode::Safe)).await
+        call.execute(&id, op, Some(WriteMode::Safe)).await.written()
     };
-    group.members[member].call(put).await.unwrap().unwrap().unwrap();
+    group.members[member].call(put).await.unwrap().unwrap();
 }
 
 #[test]
@@ -46,16 +47,16 @@ fn late_first_attempt_does_not_overwrite_the_writes_after_its_resend() {
 
 /// Moves the object to a position that depends on the key, through a member of `group`.
 async fn move_by_key(group: &Group, key: u128, mode: StorageMode) -> Option<Spot> {
-    let spot = Some(Spot::of(Position { x: 9.0, y: key as f64 / 10.0 }));
-    let change = Change::Move { spot: spot.clone(), version: None };
+    let spot = Spot::of(Position { x: 9.0, y: key as f64 / 10.0 });
+    let op = move_to(spot.clone());
     let send = |node: Arc<Node>| async move {
         let id = ObjectId::parse("score").unwrap();
-        keyed_call(&node, key, None).write(Tier::Group, &id, change, Some(mode)).await
+        keyed_call(&node, key, None).execute(&id, op, Some(mode.into())).await.written()
     };
-    group.members[0].call(send).await.unwrap().unwrap().unwrap();
+    group.members[0].call(send).await.unwrap().unwrap();
     // Longer than the clocks differ.
     seconds(1).await;
-    spot
+    Some(spot)
 }
 
 #[test]

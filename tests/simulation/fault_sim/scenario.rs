@@ -14,15 +14,16 @@ use crate::{
 use nomad_config::Config;
 use nomad_core::{
     model::{
-        change::{Change, Condition},
-        edit::{Edit, Increment, ValueEdit},
+        change::Condition,
+        edit::{Increment, ValueEdit},
+        moves::Report,
         object::{Object, ObjectId},
         position::Spot,
         trace::TraceContext,
     },
     spatial::SpatialQuery,
-    transaction::Operation,
     world::Position,
+    write::{ExpiryChange, Op, Write},
 };
 use nomad_node::Node;
 use nomad_service::{Frontend, ReadOptions, ServiceCall, ServiceError, WriteOptions};
@@ -94,9 +95,16 @@ pub fn keyed_call(node: &Node, key: u128, resend_after: Option<Duration>) -> Ser
     call
 }
 
-pub fn add_one(id: &str) -> (ObjectId, Operation) {
-    let edit = Edit::new(ValueEdit::Increment(Increment::by(1)), None, Condition::Any);
-    (ObjectId::parse(id).unwrap(), Operation::Change(Change::Edit(edit.into())))
+pub fn add_one(id: &str) -> (ObjectId, Op) {
+    let increment = ValueEdit::Increment(Increment::by(1));
+    (
+        ObjectId::parse(id).unwrap(),
+        Write::edit(increment, ExpiryChange::Keep, Condition::Any).into(),
+    )
+}
+
+pub fn move_to(spot: Spot) -> Op {
+    Write::move_to(Some(Report::now(spot)), None, ExpiryChange::Keep, false).into()
 }
 
 /// Returns the positions of all objects, if the result of the query is called complete.

@@ -10,11 +10,12 @@ use super::clients::Clients;
 use crate::machine::Machine;
 use nomad_core::{
     group::StorageMode,
-    model::{object::ObjectId, position::Spot, time::UnixMs},
+    model::{moves::Report, object::ObjectId, position::Spot, time::UnixMs},
     trigger::{Event, EventKind, SubjectEvent, TriggerSpec},
     world::Position,
+    write::{ExpiryChange, Write},
 };
-use nomad_service::{EventQuery, RecordedMove, WriteOptions};
+use nomad_service::{EventQuery, WriteOptions};
 
 const TRIGGER: &str = "visits";
 /// The sites are strips across the world, of width 1 and at a distance of 1.
@@ -130,14 +131,16 @@ impl Visits {
             return false;
         };
         let mode = Some(if van.machine.is_some() { StorageMode::Fast } else { StorageMode::Safe });
-        let recorded = RecordedMove {
-            spot: Spot::of(at),
-            at: UnixMs(START_MS + 1_000 * number),
-            expiry: None,
-            creates: number == 1,
-        };
+        let report =
+            Report { spot: Spot::of(at), recorded_at: Some(UnixMs(START_MS + 1_000 * number)) };
+        let (op, mode) = (
+            Write::move_to(Some(report), None, ExpiryChange::Keep, number == 1).into(),
+            mode.map(Into::into),
+        );
         let result = machine
-            .operate(|mut call| async move { call.move_recorded(&van.id, recorded, mode).await })
+            .operate(|mut call| async move {
+                call.execute(&van.id, op, mode).await.written_or_refused()
+            })
             .await;
         tracing::debug!(at = %machine.host, ?result, "move {number} of {} to {at:?}", van.id);
         let is_acknowledged = matches!(result, Some(Ok(Ok(_))));

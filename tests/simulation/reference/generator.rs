@@ -3,7 +3,6 @@
 use serde_json::{Value, json};
 
 use super::{
-    faults::{EXPECTED_FAILURES, Fault},
     interfaces::Interface,
     model::{Model, RESTRICTED},
     request::{Action, COUNTER, Condition, Content, Expiry, Id, Mode, Move, Operation, Request},
@@ -87,7 +86,7 @@ impl Generator {
                 if self.random.chance(0.25) {
                     report.recorded_ms = Some(self.late_time(model, &id).unwrap_or(self.time(0)));
                 } else if mode != Mode::Live && !report.is_upsert && self.random.chance(0.15) {
-                    report.to = None;
+                    (report.to, report.patch) = (None, None);
                 }
                 Action::Move(report)
             }
@@ -101,7 +100,7 @@ impl Generator {
                 },
             },
             11..13 => Action::Delete { condition: self.version_condition(model, &id, mode) },
-            13..15 => Action::Patch(json!({ "state": self.state(), "serial": null })),
+            13..15 => Action::Patch(self.patch()),
             15 => Action::Increment(self.pick(&[-3, 1, 2])),
             16 => Action::Touch(self.expiry()),
             _ => Action::Get,
@@ -113,14 +112,14 @@ impl Generator {
     fn track(&mut self, model: &Model, mode: Mode) -> Vec<Operation> {
         let shared = self.report(mode);
         let is_timed = self.random.chance(0.5);
-        let is_long = is_timed && !Fault::RoundPerReport.is_open() && self.random.chance(0.05);
+        let is_long = is_timed && self.random.chance(0.05);
         let length = if is_long { 40 } else { 2 + self.random.below(4) };
         let is_one_object = is_long || self.random.chance(0.6);
         let mut track = Vec::new();
         let mut offset_ms = 0;
         for index in 0..length {
             let id = if is_one_object { self.focus.clone() } else { self.id() };
-            let has_equal_time = !Fault::EqualTimes.is_open() && self.random.chance(0.3);
+            let has_equal_time = self.random.chance(0.3);
             offset_ms += u64::from(!has_equal_time);
             let recorded_ms = match is_timed {
                 // Only a long pause leaves room for so many times.
@@ -129,10 +128,11 @@ impl Generator {
                 true => Some(self.time(offset_ms)),
                 false => None,
             };
-            let report = Move { to: Some(self.position()), recorded_ms, ..shared.clone() };
+            let Move { to, patch, .. } = self.report(mode);
+            let report = Move { to, patch, recorded_ms, ..shared.clone() };
             track.push(Operation { id, action: Action::Move(report) });
         }
-        if is_timed && is_one_object && !Fault::UnsortedTrack.is_open() && self.random.chance(0.5) {
+        if is_timed && is_one_object && self.random.chance(0.5) {
             track = self.random.sample(track, length);
         }
         track
@@ -144,7 +144,12 @@ impl Generator {
             recorded_ms: None,
             is_upsert: self.random.chance(0.35),
             expiry: (mode != Mode::Live && self.random.chance(0.2)).then(|| self.expiry()),
+            patch: (mode != Mode::Live && self.random.chance(0.15)).then(|| self.patch()),
         }
+    }
+
+    fn patch(&self) -> Value {
+        json!({ "state": self.state(), "serial": null })
     }
 
     /// Returns a time after the previous request.
@@ -215,10 +220,7 @@ impl Generator {
         let mut model = model.clone();
         request.execution_order().into_iter().all(|index| {
             let operation = &request.operations[index];
-            let meets_fault = EXPECTED_FAILURES
-                .iter()
-                .any(|open| open.fault.is_met_by(&model, request, operation, self.now_ms));
-            let is_usable = !meets_fault && is_specified(&model, request, operation, self.now_ms);
+            let is_usable = is_specified(&model, request, operation, self.now_ms);
             model.apply(request, operation, self.now_ms);
             is_usable
         })
@@ -231,7 +233,7 @@ fn is_specified(model: &Model, request: &Request, operation: &Operation, now_ms:
     let record = model.record(id);
     let mode = request.mode_of(action);
     // Only edits, conditions, transactions and the writes of a subject wait for the node's own fast write.
-    let waits = action.is_edit()
+    let waits = action.is_always_safe()
         || *action.condition() != Condition::Any
         || request.interface.is_transaction()
         || model.trigger.is_subject(id);
@@ -258,13 +260,13 @@ fn is_specified(model: &Model, request: &Request, operation: &Operation, now_ms:
         let is_newest = Some(recorded_ms) >= earliest_ms.max(record.removed_ms)
             && recorded_ms > model.last_response_ms;
         // Between the two, the home may not have the newer position yet. In mode `fast`, neither may the node.
-        if !(is_newest || is_late && (mode == Mode::Safe || report.expiry.is_none())) {
+        if !(is_newest || is_late) {
             return false;
         }
     }
     // A live move of an object that was just deleted may be accepted without effect.
     let may_be_lost = mode == Mode::Live && report.is_upsert && record.was_removed_recently(now_ms);
-    // The manual requires the grant to write of every upsert, and the nodes only of one that creates.
+    // An upsert needs the grant to write if the node finds the object absent.
     let may_be_denied = request.has_token && report.is_upsert && id.0.starts_with(RESTRICTED);
     !may_be_lost && !may_be_denied
 }

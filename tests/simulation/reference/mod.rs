@@ -5,7 +5,6 @@
 //! adapter of `interfaces` that has it, and a draw in `generator`.
 
 mod cluster;
-mod faults;
 mod generator;
 mod interfaces;
 mod model;

@@ -96,7 +96,9 @@ impl Model {
                 _ => "filter",
             };
             let recorded_ms = operation.action.recorded_ms();
-            self.observe(&operation.id, Observation { cause, recorded_ms });
+            let is_fast_put =
+                request.mode == Mode::Fast && matches!(operation.action, Action::Put { .. });
+            self.observe(&operation.id, Observation { cause, recorded_ms, is_fast_put });
         }
         permitted
     }
@@ -147,7 +149,7 @@ impl Model {
         for (Operation { id, action }, received) in request.operations.iter().zip(replies) {
             match action {
                 _ if !received.reply.is_success() => {}
-                Action::Get | Action::Move(Move { expiry: None, .. }) => {}
+                Action::Get | Action::Move(Move { expiry: None, patch: None, .. }) => {}
                 // The reply to a move has the version of the position.
                 Action::Move(_) | Action::Delete { .. } => _ = versions.remove(id),
                 _ => _ = versions.insert(id, &received.version),
@@ -233,7 +235,7 @@ impl Model {
 fn is_denied(operation: &Operation) -> bool {
     let is_granted = matches!(
         operation.action,
-        Action::Get | Action::Move(Move { expiry: None, is_upsert: false, .. })
+        Action::Get | Action::Move(Move { expiry: None, patch: None, is_upsert: false, .. })
     );
     operation.id.0.starts_with(RESTRICTED) && !is_granted
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use super::{
     cluster::{Settings, Topology, simulate},
-    faults::Fault,
     generator::{Generator, REPORT_WINDOW_MS},
     model::RESTRICTED,
     request::{Action, Id, Mode, Request, Response},
@@ -123,9 +122,8 @@ impl Program {
     fn is_visible_to_queries(&self, id: &Id) -> bool {
         let record = self.writer.model.record(id);
         let unsettled = &record.unsettled;
-        let is_queued_move = !Fault::QueryMissesQueuedMove.is_open()
-            && unsettled.has_fast_move
-            && unsettled.positions.len() == 1
+        let is_queued_move = unsettled.has_fast_move
+            && matches!(unsettled.positions[..], [Some(_)])
             && record.position_mode == Some(Mode::Fast);
         self.writer.model.is_replica
             && record.position.is_some()
@@ -140,14 +138,10 @@ impl Program {
     }
 
     async fn change_fence(&mut self) -> Result<(), String> {
-        if Fault::FenceAtPersistedPosition.is_open() {
-            self.writer.rest().await?;
-        } else {
-            // Either version of the fence may decide about a move that is still on its way to the home.
-            self.writer.pause(200).await;
-            self.writer.await_outbox().await?;
-            self.writer.pause(0).await;
-        }
+        // Either version of the fence may decide about a move that is still on its way to the home.
+        self.writer.pause(200).await;
+        self.writer.await_outbox().await?;
+        self.writer.pause(0).await;
         let id = self.fence_id(self.random.below(FENCE_COUNT));
         let is_deleted =
             self.writer.model.trigger.fences.contains_key(&id) && self.random.chance(0.3);

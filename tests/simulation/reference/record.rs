@@ -8,9 +8,6 @@ use nomad_core::world::Position;
 /// How long a node outside the home may go by an object's former state: five seconds, and a margin.
 pub const STALE_CACHE_MS: u64 = 7_000;
 
-/// How long an outbox retains the move of an absent object, and a margin.
-pub const ORPHANED_MOVE_MS: u64 = 75_000;
-
 /// The circumstances of an operation.
 #[derive(Debug, Clone, Copy)]
 pub struct Context {
@@ -42,8 +39,6 @@ pub struct Record {
     /// When the object was last deleted or expired.
     pub removed_ms: Option<u64>,
     pub last_live_move_ms: Option<u64>,
-    /// When a fast move last became one of an absent object.
-    pub orphaned_move_ms: Option<u64>,
     /// The mode of the last write that set or removed the position.
     pub position_mode: Option<Mode>,
     pub unsettled: Unsettled,
@@ -57,7 +52,6 @@ pub struct Unsettled {
     /// The positions that a lagging replica may have.
     pub positions: Vec<Option<Position>>,
     pub has_fast_move: bool,
-    pub has_transaction: bool,
 }
 
 impl Record {
@@ -86,10 +80,6 @@ impl Record {
                 // A live move consults the replica, not the outbox.
                 Mode::Live => may_be_cached || self.has_queued_value(),
             }
-    }
-
-    pub fn may_have_orphaned_move(&self, now_ms: u64) -> bool {
-        self.orphaned_move_ms.is_some_and(|since_ms| now_ms < since_ms + ORPHANED_MOVE_MS)
     }
 
     pub fn has_queued_value(&self) -> bool {
@@ -141,9 +131,6 @@ impl Record {
         self.position_ms = None;
         self.durable_position_ms = None;
         self.removed_ms = Some(context.now_ms);
-        if self.unsettled.has_fast_move {
-            self.orphaned_move_ms = self.removed_ms;
-        }
     }
 
     fn meets(&self, condition: &Condition) -> bool {
@@ -160,9 +147,6 @@ impl Record {
         if is_created && !report.is_upsert {
             let may_be_accepted =
                 self.may_accept_move_in_vain(context.mode, context.is_replica, context.now_ms);
-            if may_be_accepted && context.mode == Mode::Fast {
-                self.orphaned_move_ms = Some(context.now_ms);
-            }
             return [404]
                 .into_iter()
                 .chain(may_be_accepted.then_some(204))
@@ -171,7 +155,10 @@ impl Record {
         }
         if report.recorded_ms.is_some() && report.recorded_ms < self.position_ms {
             if context.mode == Mode::Safe {
-                return vec![Reply::ignored()];
+                // Adjacent reports with a patch share a round, which is refused as a whole.
+                let is_text = self.content.as_ref().is_some_and(|it| it.value.is_string());
+                let refusal = (is_text && report.patch.is_some()).then(|| Reply::of(409));
+                return [Reply::ignored()].into_iter().chain(refusal).collect();
             }
             // A node that lacks the newer position queues the report, and shows it until then.
             self.unsettled.positions.push(report.to);
@@ -183,8 +170,11 @@ impl Record {
         // The create of an upsert is safe in every mode.
         let is_safe = is_created && !may_be_queued;
         let context = if is_safe { Context { mode: Mode::Safe, ..context } } else { context };
-        if is_created || report.expiry.is_some() {
+        if is_created || report.writes_value() {
             let mut content = self.content.clone().unwrap_or(Content::EMPTY);
+            if report.patch.as_ref().is_some_and(|patch| merge(&mut content, patch).is_none()) {
+                return vec![Reply::of(409)];
+            }
             content.expiry = report.expiry.unwrap_or(content.expiry);
             self.set_content(Some(content), context);
         }
@@ -227,7 +217,6 @@ impl Record {
             Mode::Fast | Mode::Live => self.unsettled.contents.push(former),
         }
         self.former_version = self.version.take().or(self.former_version.take());
-        self.unsettled.has_transaction |= context.is_transaction;
     }
 
     fn set_position(&mut self, position: Option<Position>, time_ms: u64, context: Context) {

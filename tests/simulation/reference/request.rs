@@ -51,6 +51,7 @@ pub struct Move {
     pub is_upsert: bool,
     /// `None` retains the expiry.
     pub expiry: Option<Expiry>,
+    pub patch: Option<Value>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -175,6 +176,12 @@ impl Content {
     }
 }
 
+impl Move {
+    pub fn writes_value(&self) -> bool {
+        self.expiry.is_some() || self.patch.is_some()
+    }
+}
+
 impl Action {
     pub fn as_move(&self) -> Option<&Move> {
         if let Self::Move(report) = self { Some(report) } else { None }
@@ -191,9 +198,12 @@ impl Action {
         }
     }
 
-    /// Edits are safe in every mode.
     pub fn is_edit(&self) -> bool {
         matches!(self, Self::Patch(_) | Self::Increment(_) | Self::Touch(_))
+    }
+
+    pub fn is_always_safe(&self) -> bool {
+        self.is_edit() || self.as_move().is_some_and(Move::writes_value)
     }
 
     pub fn sets_position(&self) -> bool {
@@ -223,7 +233,7 @@ impl Request {
     pub fn mode_of(&self, action: &Action) -> Mode {
         let has_times = || self.operations.iter().any(|it| it.action.recorded_ms().is_some());
         match self.mode {
-            _ if action.is_edit() => Mode::Safe,
+            _ if action.is_always_safe() => Mode::Safe,
             Mode::Live if has_times() => Mode::Fast,
             mode => mode,
         }

@@ -31,6 +31,8 @@ pub struct Observation {
     /// The cause of its events, unless the filter decides.
     pub cause: &'static str,
     pub recorded_ms: Option<u64>,
+    /// A later fast put within the same fences may replace a fast put, and gives the events its position.
+    pub is_fast_put: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -80,7 +82,7 @@ impl Fence {
 
 impl Observation {
     pub fn of(cause: &'static str) -> Self {
-        Self { cause, recorded_ms: None }
+        Self { cause, recorded_ms: None, is_fast_put: false }
     }
 }
 
@@ -119,7 +121,7 @@ impl Trigger {
             kind: if visits.contains(fence) { "enter" } else { "exit" }.to_owned(),
             fence: fence.clone(),
             cause: cause.to_owned(),
-            position: position.filter(|_| cause == "moved"),
+            position: position.filter(|_| cause == "moved" && !observation.is_fast_put),
             time_ms: observation.recorded_ms,
         };
         let events: Vec<_> = visits.symmetric_difference(&subject.visits).map(event).collect();

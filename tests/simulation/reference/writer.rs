@@ -13,7 +13,6 @@ use super::{
     cluster::{Cluster, Topology},
     interfaces::{Client, Interface, read_position},
     model::Model,
-    record::ORPHANED_MOVE_MS,
     request::{Action, Id, Mode, Operation, Reply, Request, Response},
     trigger::{Event, FENCES, FILTER, Fence, Rule, SUBJECTS},
 };
@@ -24,8 +23,6 @@ const POLL_INTERVAL_MS: u64 = 50;
 const WAIT_MAX_MS: u64 = 10_000;
 /// A live position is persisted a second after the last move.
 const LIVE_REST_MS: u64 = 1_100;
-/// A fast move may stay in the outbox for half a second before it is sent.
-const MOVE_DELAY_MS: u64 = 1_000;
 /// The time in which a change reaches all replicas, or a changed fence all nodes.
 const SPREAD_MS: u64 = 400;
 /// No step begins this close to an expiry, so that the model knows which comes first.
@@ -109,27 +106,17 @@ impl Writer {
         }
     }
 
-    /// Waits until the writer's fast writes are replicated. The moves of absent objects may stay.
+    /// Waits until the writer's fast writes are replicated.
     pub async fn await_outbox(&mut self) -> Result<(), String> {
-        let start_ms = self.now_ms();
-        let records = self.model.records.values().filter(|record| record.content.is_none());
-        let orphans =
-            records.filter(|record| record.may_have_orphaned_move(start_ms)).count() as u64;
-        // If the object exists again, its move is sent only after a long backoff.
-        let has_backoff = self.model.records.values().any(|it| it.may_have_orphaned_move(start_ms));
-        let wait_max_ms = if has_backoff { ORPHANED_MOVE_MS } else { WAIT_MAX_MS };
+        let deadline_ms = self.now_ms() + WAIT_MAX_MS;
         let machine = self.cluster.writer();
-        loop {
-            let entries = machine.read(|node| node.status().outbox.entries).unwrap();
-            let waited_ms = self.now_ms() - start_ms;
-            if entries == 0 || entries <= orphans && waited_ms >= MOVE_DELAY_MS {
-                return Ok(());
-            }
-            if waited_ms > wait_max_ms {
+        while machine.read(|node| node.status().outbox.entries).unwrap() > 0 {
+            if self.now_ms() > deadline_ms {
                 return Err("stuck outbox: the writer's fast writes are not replicated".to_owned());
             }
             sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
         }
+        Ok(())
     }
 
     /// Waits until all replicas have every write.

@@ -68,11 +68,10 @@ async fn spatial_queries_find_objects_before_and_after_move() {
     assert_eq!((ids(&rest), &*rest.next), (vec!["c"], ""));
 
     let moved = SetPositionRequest {
-        recorded_at: 0,
         id: "c".into(),
         position: at(1.0, 2.0),
         detail: vec![7].into(),
-        upsert: false,
+        ..Default::default()
     };
     let safe = [("nomad-mode", "safe")];
     let response = call_with::<SetPositionResponse>(&edge, MOVE, &safe, &moved).await.1.unwrap();

@@ -13,6 +13,7 @@ mod if_none_match;
 mod large_pages;
 mod live;
 mod move_expiry;
+mod move_patch;
 mod network;
 mod node;
 mod objects;

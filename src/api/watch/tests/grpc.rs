@@ -6,7 +6,7 @@ use prost::Message as _;
 use tonic::{Code, Status, client::Grpc, transport::Endpoint};
 
 use super::{Fixture, GrpcWatch, move_to, until, within};
-use crate::{live::MOVES_MAX, watch::MESSAGE_BYTES_MAX};
+use crate::{moves::MOVES_MAX, watch::MESSAGE_BYTES_MAX};
 use nomad_proto::{
     models::Position,
     spatial::{
@@ -190,11 +190,10 @@ async fn set_position_takes_mode_live_and_queries_refuse_around() {
     let mut client = fixture.client().await;
     let live = |id: &str, position| {
         let message = SetPositionRequest {
-            recorded_at: 0,
             id: id.into(),
             position,
             detail: Bytes::new(),
-            upsert: false,
+            ..Default::default()
         };
         let mut request = tonic::Request::new(message);
         request.metadata_mut().insert("nomad-mode", "live".parse().unwrap());

@@ -91,7 +91,7 @@ impl HomeOp {
                     *ended,
                     RegisterOutcome::Written { created: true, .. }
                         | RegisterOutcome::Incremented { created: true, .. }
-                );
+                ) || matches!(&*ended, RegisterOutcome::Moved(it) if it.results.iter().any(|it| it.is_created()));
                 Some(self.end(is_created.then(|| group.clone()), Ok(*ended)))
             }
             // The request had no effect. Any group can be the home, so create the object here; it

@@ -445,8 +445,7 @@ impl HomeOp {
         {
             return Some(self.end(None, Ok(outcome)));
         }
-        if let Some(value) = operation.incoming_value() {
-            let version = value.version().unwrap_or_default();
+        if let Some(version) = operation.delivered_version() {
             let newer = self.lookup_state.deleted.filter(|deleted| *deleted >= version);
             if let Some(newer) = newer.filter(|_| !cx.faults().merges_blindly) {
                 // The object was deleted after this write. A salvaged value may be concurrent with

@@ -15,7 +15,6 @@ use crate::{
         holder_message::HomeClaim,
     },
     model::time::UnixMs,
-    model::wire::Feature,
     register::{GroupVersionVector, RegisterOp, RegisterOutcome, Value},
 };
 
@@ -321,10 +320,9 @@ impl HomeOp {
         if cx.is_gone(&to) {
             return self.unseal(cx);
         }
-        let request = GroupRequest::install(
-            payload,
-            cx.table().is_some_and(|it| it.supports(Feature::TransferHistory)),
-        );
+        let request = GroupRequest::install(payload, |feature| {
+            cx.table().is_some_and(|it| it.supports(feature))
+        });
         self.ask_group(cx, HomeOpState::TransferOut(TransferStage::Install), to, request)
     }
 

@@ -117,19 +117,6 @@ impl Operation {
         }
     }
 
-    /// Returns the condition; `None` for a move, which has none.
-    pub fn condition_mut(&mut self) -> Option<&mut Condition> {
-        match self {
-            Self::Get(condition)
-            | Self::Check(condition)
-            | Self::Change(Change::Write { condition, .. } | Change::Delete { condition }) => {
-                Some(condition)
-            }
-            Self::Change(Change::Edit(edit)) => Some(&mut edit.condition),
-            Self::Change(Change::Move { .. } | Change::CreateAt { .. }) => None,
-        }
-    }
-
     /// Returns whether the outcome depends on the current value or version.
     pub(crate) fn reads_value(&self) -> bool {
         self.change().is_none_or(Change::reads_value)

@@ -12,7 +12,6 @@ use crate::{
         object::{ObjectId, Version},
         position::Spot,
     },
-    outbox,
     register::{Register, RegisterOp, RegisterOutcome, Value},
     world::Position,
 };
@@ -109,13 +108,4 @@ impl World {
             "the move {done} of {id} is lost: {object:?}"
         );
     }
-}
-
-/// An outbox entry decodes to the move that it was made from.
-#[test]
-fn outbox_move_entry_decodes_as_move() {
-    let id = super::object('s', 0);
-    assert!(outbox::as_move(&id, &Value::Absent).is_none());
-    let (moved, change) = outbox::as_move(&id.of_move(), &Value::Absent).unwrap();
-    assert_eq!((moved, change), (id, Change::Move { spot: None, version: None }));
 }

@@ -139,6 +139,7 @@ impl Oracle {
             | RegisterOutcome::Refused(WriteRefusal::Edit(_)) => {
                 panic!("{id}: no client sent an edit")
             }
+            RegisterOutcome::Moved(_) => panic!("{id}: no client sent a list of moves"),
             RegisterOutcome::Tracked(_) => panic!("{id}: there is no trigger"),
             RegisterOutcome::Step(_) | RegisterOutcome::Blocked | RegisterOutcome::Locked(_) => {
                 panic!("{id}: no client sent a transaction")

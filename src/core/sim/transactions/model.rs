@@ -231,7 +231,9 @@ impl Slot {
             Some(Change::Move { spot, .. }) => {
                 return Self { stored: Some(Stored { x: x_of(spot.as_ref()), ..old }), ..self };
             }
-            Some(Change::CreateAt { .. }) => panic!("no transaction has a recorded move"),
+            Some(Change::CreateAt { .. } | Change::Moves(_)) => {
+                panic!("no transaction has a recorded move")
+            }
             Some(Change::Delete { .. }) => None,
             Some(Change::Write { content, .. }) => Some(Stored {
                 number: number_of(&content.value),

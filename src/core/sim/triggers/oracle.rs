@@ -66,8 +66,8 @@ impl Operation {
 
     pub fn end(&mut self, now: u64, outcome: &RegisterOutcome) {
         (self.ended, self.is_unknown) = (Some(now), *outcome == RegisterOutcome::Unknown);
-        if let RegisterOutcome::Written { version, .. } = outcome {
-            self.version = *version;
+        if let Ok(Ok(applied)) = outcome.clone().applied() {
+            self.version = applied.results[0].version();
         }
     }
 }

@@ -12,6 +12,7 @@ use crate::{
     model::{
         change::{Change, Condition, Content},
         hlc,
+        moves::{Move, Report},
         object::{ObjectId, Version},
         position::{Position, Spot},
         time::{Expiry, MonotonicUs},
@@ -103,7 +104,7 @@ impl World {
                         condition,
                     }
                 }
-                _ => Change::Move { spot, version: None },
+                _ => Move { report: spot.map(Report::now), ..Move::default() }.into(),
             };
             let is_busy = (1..4).contains(&kind).then_some(is_busy);
             let operation =

@@ -128,8 +128,11 @@ impl World {
         });
         let now = self.time();
         let live = &mut self.process(n).live;
-        let taken = live.take(now, (id, spot), None, &NoReplicas);
-        if let Ok(version) = taken.or_else(|_| live.take(now, (id, spot), found, &NoReplicas)) {
+        let order = &mut crate::order::WriteOrder::default();
+        let taken = live.take(now, (id, spot), None, order, &NoReplicas);
+        if let Ok(version) =
+            taken.or_else(|_| live.take(now, (id, spot), found, order, &NoReplicas))
+        {
             self.trace(n, || format!("moves {id} live to {spot} as {version:?}"));
             self.positions.insert((id.clone(), version), Some(spot.clone()));
             self.live.insert((id.clone(), version));

@@ -327,7 +327,7 @@ impl World {
         for effect in self.process(n).live.step(now, event, &()) {
             match effect {
                 LiveEffect::Report(moves) => self.step_feed(n, FeedEvent::Moved(moves)),
-                LiveEffect::Crossings { .. } => unreachable!("there is no trigger"),
+                LiveEffect::Forget(_) => unreachable!("there is no trigger"),
                 // The replicas' live positions serve only fast queries.
                 LiveEffect::Send { home: None, .. } => {}
                 LiveEffect::Send { home: Some(home), moves } => {

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     model::{
         object::{Object, ObjectId, Version},
+        position::Spot,
         time::UnixMs,
     },
     state_machine::NoResponse,
@@ -30,6 +31,11 @@ pub trait DispatcherEnv {
 
     /// Returns whether this node is the subject's first live replica.
     fn is_responsible(&self, id: &ObjectId) -> bool;
+
+    /// Returns the subject's live position with its version, if this node knows one.
+    fn live_position(&self, _: &ObjectId, _: UnixMs) -> Option<(Spot, Version)> {
+        None
+    }
 }
 
 /// Local subjects to examine.

@@ -26,7 +26,7 @@ use super::{
 use crate::{
     model::{
         backoff,
-        object::{ObjectId, Version},
+        object::{Object, ObjectId, Version},
         time::{MonotonicUs, UnixMs},
     },
     state_machine::{NoResponse, Now, StateMachine},
@@ -45,6 +45,8 @@ const OTHERS_DELAY_US: u64 = 3_000_000;
 const CHECK_DELAY_US: u64 = 2_000_000;
 /// The time for a fence's change to arrive by itself.
 const DOUBT_DELAY_US: u64 = 1_000_000;
+/// How often a subject is examined while its live position is on its way to the register.
+const LIVE_DELAY_US: u64 = 500_000;
 const RETRY_US: (u64, u64) = (50_000, 5_000_000);
 /// The longest timer, since the wall clock may be set meanwhile.
 const TIMER_MAX_US: u64 = 600_000_000;
@@ -333,6 +335,9 @@ impl Dispatcher {
         if known.is_none() && !is_stale && count == 0 && advance.doubt.is_none() {
             return (None, deadline);
         }
+        if is_stale && object.is_some_and(|object| has_moved_on(object, time, env)) {
+            return (None, Some(now.monotonic.plus_us(LIVE_DELAY_US)));
+        }
         let (is_responsible, mut is_current) = (env.is_responsible(id), true);
         for queue in self.queues.values_mut() {
             match is_responsible {
@@ -360,6 +365,15 @@ impl Dispatcher {
         }
         self.timers.extend(due.map(|due| (due, id.clone())));
     }
+}
+
+/// Returns whether a trigger can tell a subject's stored position from its newer live one. A changed fence
+/// is then compared with the live position, by the round that stores it (trigger rule 3).
+fn has_moved_on(object: &Object, now: UnixMs, env: &dyn DispatcherEnv) -> bool {
+    let Some((live, version)) = env.live_position(&object.id, now) else { return false };
+    let stored = object.spot().map(|spot| spot.at);
+    object.position.as_ref().is_none_or(|position| position.version < version)
+        && !env.catalog().is_same_place(&object.id, stored, Some(live.at))
 }
 
 impl Subject {

@@ -67,6 +67,8 @@ pub fn set_position(id: &Id, report: &Move) -> spatial::SetPositionRequest {
         position: report.to.map(position),
         upsert: report.is_upsert,
         recorded_at: report.recorded_ms.unwrap_or(0),
+        patch: report.patch.as_ref().map(Value::to_string).unwrap_or_default().into(),
+        ttl: report.expiry.map(|expiry| expiry.ttl() as i64),
         ..Default::default()
     }
 }
@@ -98,7 +100,7 @@ pub fn batch_operation(Operation { id, action }: &Operation) -> storage::BatchOp
         Action::Patch(members) => InBatch::Patch(patch(id, members)),
         Action::Increment(by) => InBatch::Increment(increment(id, *by)),
         Action::Touch(expiry) => InBatch::Touch(touch(id, *expiry)),
-        Action::Move(_) => unreachable!("a batch has no moves"),
+        Action::Move(report) => InBatch::Move(set_position(id, report)),
     };
     storage::BatchOperation { operation: Some(operation) }
 }
@@ -113,6 +115,7 @@ pub fn transaction_operation(operation: &Operation) -> storage::TransactionOpera
         InBatch::Patch(patch) => InTransaction::Patch(patch),
         InBatch::Increment(increment) => InTransaction::Increment(increment),
         InBatch::Touch(touch) => InTransaction::Touch(touch),
+        InBatch::Move(_) => unreachable!("a transaction has no moves"),
     };
     storage::TransactionOperation {
         operation: Some(encoded),

@@ -14,13 +14,14 @@ use nomad_core::model::{
     position::Spot,
     time,
 };
-use nomad_node::{Node, OperationReceipt, Transaction, WriteReceipt};
+use nomad_node::{MoveReceipt, Node, OperationReceipt, Transaction, WriteReceipt};
 use nomad_service::{ErrorKind, ReadOptions, ServiceError, WriteOptions};
 
 pub async fn send(node: Arc<Node>, request: &Request) -> Response {
     let first = &request.operations[0];
     match request.interface {
         Interface::LibraryTransaction => transaction(&node, &request.operations).await,
+        Interface::LibraryMoves => moves(&node, request).await,
         Interface::LibraryLiveBatch => live_batch(&node, &request.operations).await,
         _ => {
             let received = single(&node, first, request.mode).await;
@@ -35,8 +36,7 @@ async fn single(
     mode: Mode,
 ) -> Result<Received, ServiceError> {
     let id = &id.0;
-    let base = if mode == Mode::Safe { WriteOptions::safe() } else { WriteOptions::fast() };
-    let options = write_options(action, base);
+    let options = write_options(action, in_mode(mode));
     let receipt = match action {
         Action::Get => {
             let options =
@@ -50,6 +50,9 @@ async fn single(
         Action::Move(report) if mode == Mode::Live => {
             node.move_live(id, Spot::of(report.to.unwrap())).await?;
             return Ok(received(Reply::of(204), None));
+        }
+        Action::Move(report) if report.recorded_ms.is_some() || report.patch.is_some() => {
+            return Ok(moved(node.apply_move(id, library_move(report), options).await?));
         }
         Action::Move(report) => move_to(node, id, report, options).await?,
         Action::Put { content, condition: Condition::Present, .. } => {
@@ -69,10 +72,39 @@ async fn move_to(
     report: &Move,
     options: WriteOptions,
 ) -> Result<WriteReceipt, ServiceError> {
-    let options = WriteOptions { expires_at: report.expiry.and_then(expires_at), ..options };
     match report.to.map(Spot::of) {
         Some(spot) if report.is_upsert => node.move_or_create(id, spot, options).await,
         spot => node.move_to(id, spot, options).await,
+    }
+}
+
+fn library_move(report: &Move) -> nomad_node::Move {
+    let mut moved = nomad_node::Move::to(Spot::of(report.to.unwrap()));
+    if let Some(recorded_ms) = report.recorded_ms {
+        moved = moved.recorded_at(time::UnixMs(recorded_ms));
+    }
+    if let Some(patch) = &report.patch {
+        moved = moved.patch(patch.to_string());
+    }
+    if report.is_upsert { moved.upsert() } else { moved }
+}
+
+fn moved(receipt: MoveReceipt) -> Received {
+    received(Reply { is_ignored: receipt.is_late, ..Reply::written(receipt.created) }, None)
+}
+
+/// All operations are moves with the same expiry.
+async fn moves(node: &Node, Request { operations, mode, .. }: &Request) -> Response {
+    let encode = |Operation { id, action }: &Operation| {
+        (ObjectId::parse(&id.0).unwrap(), library_move(action.as_move().unwrap()))
+    };
+    let decode = |(result, operation): (Result<_, _>, &Operation)| {
+        result.map_or_else(|error| failed(&operation.action, &error), moved)
+    };
+    let options = write_options(&operations[0].action, in_mode(*mode));
+    match node.apply_moves(operations.iter().map(encode).collect(), options).await {
+        Ok(results) => Response::Replies(results.into_iter().zip(operations).map(decode).collect()),
+        Err(error) => refused(operations, &error),
     }
 }
 
@@ -117,6 +149,10 @@ async fn transaction(node: &Node, operations: &[Operation]) -> Response {
     }
 }
 
+fn in_mode(mode: Mode) -> WriteOptions {
+    if mode == Mode::Safe { WriteOptions::safe() } else { WriteOptions::fast() }
+}
+
 fn write_options(action: &Action, base: WriteOptions) -> WriteOptions {
     match action {
         Action::Put { content, position, condition: wanted } => WriteOptions {
@@ -125,6 +161,9 @@ fn write_options(action: &Action, base: WriteOptions) -> WriteOptions {
             ..base.when(condition(wanted))
         },
         Action::Delete { condition: wanted } => base.when(condition(wanted)),
+        Action::Move(report) => {
+            WriteOptions { expires_at: report.expiry.and_then(expires_at), ..base }
+        }
         _ => base,
     }
 }
@@ -168,7 +207,7 @@ fn found(object: Option<object::Object>) -> Received {
 fn failed(action: &Action, error: &ServiceError) -> Received {
     let status = match error.kind() {
         ErrorKind::Missing if *action.condition() == Condition::Any => 404,
-        ErrorKind::Unmet if action.is_edit() => 409,
+        ErrorKind::Unmet if action.is_always_safe() => 409,
         ErrorKind::Missing | ErrorKind::Exists | ErrorKind::Unmet => 412,
         ErrorKind::Invalid => 400,
         ErrorKind::Unavailable => 503,

@@ -24,6 +24,7 @@ pub enum Interface {
     Pipeline,
     PositionStream,
     Library,
+    LibraryMoves,
     LibraryLiveBatch,
     LibraryTransaction,
 }
@@ -36,7 +37,7 @@ pub struct Client {
 }
 
 impl Interface {
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Rest,
         Self::RestBatch,
         Self::RestPositions,
@@ -47,6 +48,7 @@ impl Interface {
         Self::Pipeline,
         Self::PositionStream,
         Self::Library,
+        Self::LibraryMoves,
         Self::LibraryLiveBatch,
         Self::LibraryTransaction,
     ];
@@ -63,6 +65,7 @@ impl Interface {
             Self::Pipeline => "pipeline",
             Self::PositionStream => "position stream",
             Self::Library => "library",
+            Self::LibraryMoves => "library moves",
             Self::LibraryLiveBatch => "library live batch",
             Self::LibraryTransaction => "library transaction",
         }
@@ -74,11 +77,21 @@ impl Interface {
 
     /// The library has neither idempotency keys nor tokens.
     pub fn is_library(self) -> bool {
-        matches!(self, Self::Library | Self::LibraryLiveBatch | Self::LibraryTransaction)
+        matches!(
+            self,
+            Self::Library | Self::LibraryMoves | Self::LibraryLiveBatch | Self::LibraryTransaction
+        )
     }
 
     pub fn takes_tracks(self) -> bool {
-        matches!(self, Self::RestPositions | Self::PositionStream)
+        matches!(
+            self,
+            Self::RestBatch
+                | Self::RestPositions
+                | Self::GrpcBatch
+                | Self::PositionStream
+                | Self::LibraryMoves
+        )
     }
 
     pub fn reports_creates(self, request: &Request) -> bool {
@@ -91,7 +104,6 @@ impl Interface {
         let is_live = mode == Mode::Live;
         let moves: Vec<_> = actions.iter().filter_map(|action| action.as_move()).collect();
         let all_moves = |check: fn(&Move) -> bool| moves.iter().all(|report| check(report));
-        let has_expiry = !all_moves(|report| report.expiry.is_none());
         let is_timed = !all_moves(|report| report.recorded_ms.is_none());
         let is_upsert = !all_moves(|report| !report.is_upsert);
         let has_update = actions.iter().any(|action| *action.condition() == Condition::Present);
@@ -103,13 +115,17 @@ impl Interface {
                     && report.expiry == moves[0].expiry
             });
         match self {
-            Self::Rest => is_single,
-            Self::Grpc => is_single && !has_expiry,
+            Self::Rest | Self::Grpc => is_single,
             // In `WriteOptions`, no expiry means that a move retains the present one.
-            Self::Library if !all_moves(|report| report.expiry != Some(Expiry::Never)) => false,
-            Self::Library => is_single && !is_timed && !(is_live && is_upsert),
-            Self::RestBatch | Self::GrpcBatch => moves.is_empty() && !has_update,
-            Self::Pipeline => !is_live && !has_expiry && !has_update,
+            Self::Library | Self::LibraryMoves
+                if !all_moves(|report| report.expiry != Some(Expiry::Never)) =>
+            {
+                false
+            }
+            Self::Library => is_single && !(is_live && (is_timed || is_upsert)),
+            Self::LibraryMoves => is_track && !is_live,
+            Self::RestBatch if !all_moves(|report| report.to.is_some()) => false,
+            Self::RestBatch | Self::GrpcBatch | Self::Pipeline => !is_live && !has_update,
             Self::RestPositions => is_track,
             Self::PositionStream => is_track && is_live,
             Self::LibraryLiveBatch => is_track && is_live && !is_timed && !is_upsert,
@@ -136,7 +152,10 @@ impl Client {
             Interface::GrpcTransaction => grpc::transaction(self, request).await,
             Interface::Pipeline => grpc::pipeline(self, request).await,
             Interface::PositionStream => grpc::position_stream(self, request).await,
-            Interface::Library | Interface::LibraryLiveBatch | Interface::LibraryTransaction => {
+            Interface::Library
+            | Interface::LibraryMoves
+            | Interface::LibraryLiveBatch
+            | Interface::LibraryTransaction => {
                 self.machine.call(|node| library::send(node, request)).await.unwrap()
             }
         }

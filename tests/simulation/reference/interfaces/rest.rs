@@ -157,6 +157,9 @@ fn move_json(report: &Move) -> Value {
     if let Some(recorded_ms) = report.recorded_ms {
         members["recordedAt"] = recorded_ms.into();
     }
+    if let Some(patch) = &report.patch {
+        members["patch"] = patch.clone();
+    }
     members
 }
 
@@ -182,7 +185,14 @@ fn operation_json(Operation { id, action }: &Operation) -> Value {
         Action::Patch(patch) => json!({ "patch": patch }),
         Action::Increment(by) => increment(*by),
         Action::Touch(expiry) => json!({ "ttl": expiry.ttl() }),
-        Action::Move(_) => unreachable!("a batch has no moves"),
+        Action::Move(report) => {
+            let mut members = move_json(report);
+            members["upsert"] = report.is_upsert.into();
+            if let Some(expiry) = report.expiry {
+                members["ttl"] = expiry.ttl().into();
+            }
+            members
+        }
     };
     members["id"] = id.0.clone().into();
     match action.condition() {

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn fast_upsert_of_an_object_that_was_rebalanced_here_and_deleted_creates_it() {
-    check(Fault::UpsertOfCachedObject, Settings::of(TWO_GROUPS), async |writer| {
+    check(Settings::of(TWO_GROUPS), async |writer| {
         writer.park(VAN).await?;
         let machine = writer.cluster.writer();
         let mut number = 0;
@@ -32,7 +32,7 @@ fn fast_upsert_of_an_object_that_was_rebalanced_here_and_deleted_creates_it() {
 
 #[test]
 fn subject_can_be_written_after_a_fast_move_and_a_fast_delete() {
-    check(Fault::MoveOfDeletedSubject, Settings::of(Topology::Group), async |writer| {
+    check(Settings::of(Topology::Group), async |writer| {
         writer.park(VAN).await?;
         // The trigger then cannot tell the subject from an absent one, so the delete does not wait for the moves.
         writer.write(Mode::Safe, VAN, Action::Patch(json!({ "state": "off" }))).await?;
@@ -45,11 +45,9 @@ fn subject_can_be_written_after_a_fast_move_and_a_fast_delete() {
     });
 }
 
-/// The move begins at a replica while the coordinator's last step, which resolves the intent, is on its way there.
-
 #[test]
 fn subject_can_be_written_after_a_delete_and_a_live_move_outside_the_home() {
-    check(Fault::LiveMoveOfDeletedSubject, Settings::of(TWO_GROUPS), async |writer| {
+    check(Settings::of(TWO_GROUPS), async |writer| {
         writer.park(VAN).await?;
         writer.write(Mode::Live, VAN, move_to(near(OUTSIDE, 1))).await?;
         writer.write(Mode::Safe, VAN, Action::Delete { condition: Condition::Any }).await?;
@@ -60,7 +58,7 @@ fn subject_can_be_written_after_a_delete_and_a_live_move_outside_the_home() {
 
 #[test]
 fn live_move_after_a_delete_does_not_position_the_next_object() {
-    check(Fault::LiveMoveSurvivesDelete, Settings::of(TWO_GROUPS), async |writer| {
+    check(Settings::of(TWO_GROUPS), async |writer| {
         writer.park("item:1").await?;
         writer.write(Mode::Live, "item:1", move_to(near(OUTSIDE, 1))).await?;
         writer.write(Mode::Fast, "item:1", Action::Delete { condition: Condition::Any }).await?;
@@ -76,7 +74,7 @@ fn live_move_after_a_delete_does_not_position_the_next_object() {
 
 #[test]
 fn fast_move_outside_the_home_finds_an_object_whose_expiry_was_removed() {
-    check(Fault::CachedExpiryRefusesMove, Settings::of(TWO_GROUPS), async |writer| {
+    check(Settings::of(TWO_GROUPS), async |writer| {
         writer.park("item:1").await?;
         let soon = Expiry::At(writer.now_ms() / 1_000 + 3);
         writer.write(Mode::Safe, "item:1", Action::Touch(soon)).await?;

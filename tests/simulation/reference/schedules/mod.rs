@@ -1,4 +1,4 @@
-//! A directed schedule for each known fault. Each asserts the correct behaviour.
+//! Directed schedules for the sequences that random programs seldom reach.
 
 mod absence;
 mod order;
@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 
 use super::{
     cluster::{SECOND_SITE, Settings, Topology, simulate},
-    faults::Fault,
     interfaces::Interface,
     request::{Action, Condition, Content, Expiry, Id, Mode, Move, Operation, Request, Response},
     trigger::{Fence, Rule},
@@ -22,12 +21,8 @@ const INSIDE: Position = Position { x: 1.5, y: 1.5 };
 const OUTSIDE: Position = Position { x: 3.5, y: 3.5 };
 const TWO_GROUPS: Topology = Topology::TwoGroups { home: 3, second: 3 };
 
-/// Runs a schedule with a trigger and a fence around [`INSIDE`]. It must pass, unless its fault is an expected failure.
-fn check(
-    fault: Fault,
-    settings: Settings,
-    schedule: impl AsyncFnOnce(&mut Writer) -> Result<(), String>,
-) {
+/// Runs a schedule with a trigger and a fence around [`INSIDE`].
+fn check(settings: Settings, schedule: impl AsyncFnOnce(&mut Writer) -> Result<(), String>) {
     let result = simulate(1, settings, async |cluster| {
         let mut writer = Writer::new(cluster);
         writer.write_fence(&id("site:1"), Some(Fence::square(1.0, 1.0, 1.0))).await?;
@@ -39,14 +34,7 @@ fn check(
         writer.log.iter().for_each(|step| println!("{step:.600}"));
         result
     });
-    match (result, fault.expected_failure()) {
-        (Ok(()), None) => {}
-        (Ok(()), Some(_)) => panic!("the schedule passes; remove {fault:?} from EXPECTED_FAILURES"),
-        (Err(error), Some(expected)) if error.starts_with(expected.symptom) => {
-            println!("EXPECTED FAILURE of {fault:?}: {error}");
-        }
-        (Err(error), _) => panic!("{error}"),
-    }
+    result.unwrap_or_else(|error| panic!("{error}"));
 }
 
 fn id(name: &str) -> Id {

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn live_visit_after_a_safe_exit_outside_the_home_has_its_events() {
-    check(Fault::LiveVisitAfterOtherWrite, Settings::of(TWO_GROUPS), async |writer| {
+    check(Settings::of(TWO_GROUPS), async |writer| {
         writer.park(VAN).await?;
         writer.write(Mode::Live, VAN, move_to(INSIDE)).await?;
         writer.write(Mode::Safe, VAN, move_to(OUTSIDE)).await?;
@@ -16,7 +16,7 @@ fn live_visit_after_a_safe_exit_outside_the_home_has_its_events() {
 #[test]
 fn transaction_after_fast_visits_on_a_slow_network_loses_none() {
     let settings = Settings { delay_ms: 30.0, ..Settings::of(Topology::Group) };
-    check(Fault::TransactionOvertakesMoves, settings, async |writer| {
+    check(settings, async |writer| {
         writer.park(VAN).await?;
         writer.visit_ten_times().await?;
         writer.move_in_transaction().await
@@ -26,7 +26,7 @@ fn transaction_after_fast_visits_on_a_slow_network_loses_none() {
 #[test]
 fn transaction_after_fast_visits_at_a_node_that_was_cut_off_loses_none() {
     let settings = Settings { delay_ms: 10.0, ..Settings::of(Topology::Group) };
-    check(Fault::TransactionOvertakesMoves, settings, async |writer| {
+    check(settings, async |writer| {
         writer.park(VAN).await?;
         let world = writer.cluster.world.clone();
         world.machines().iter().for_each(|machine| world.network.set_sides(machine.host, 1));
@@ -38,10 +38,11 @@ fn transaction_after_fast_visits_at_a_node_that_was_cut_off_loses_none() {
     });
 }
 
+/// The move begins at a replica while the coordinator's last step, which resolves the intent, is on its way there.
 #[test]
 fn subject_that_a_transaction_has_taken_out_of_the_filter_enters_no_fence() {
     let settings = Settings { delay_ms: 10.0, ..Settings::of(TWO_GROUPS) };
-    check(Fault::MoveBeforeIntentIsResolved, settings, async |writer| {
+    check(settings, async |writer| {
         for (number, replica) in writer.cluster.home_members().iter().enumerate() {
             let van = format!("van:{number}");
             writer.park(&van).await?;
@@ -59,7 +60,7 @@ fn subject_that_a_transaction_has_taken_out_of_the_filter_enters_no_fence() {
 
 #[test]
 fn fence_around_a_former_position_of_a_live_subject_has_no_events() {
-    check(Fault::FenceAtPersistedPosition, Settings::of(Topology::Group), async |writer| {
+    check(Settings::of(Topology::Group), async |writer| {
         writer.park(VAN).await?;
         writer.write(Mode::Live, VAN, move_to(OUTSIDE)).await?;
         for number in 0..15 {
@@ -76,7 +77,7 @@ fn fence_around_a_former_position_of_a_live_subject_has_no_events() {
 
 #[test]
 fn fast_query_at_a_replica_finds_its_fast_move() {
-    check(Fault::QueryMissesQueuedMove, Settings::of(Topology::Group), async |writer| {
+    check(Settings::of(Topology::Group), async |writer| {
         for name in ["item:1", VAN] {
             writer.park(name).await?;
             for at in [INSIDE, OUTSIDE, near(OUTSIDE, 100)] {
@@ -90,7 +91,7 @@ fn fast_query_at_a_replica_finds_its_fast_move() {
 
 #[test]
 fn fast_visit_after_a_late_report_outside_the_home_has_its_events() {
-    check(Fault::FastVisitAfterOtherWrite, Settings::of(TWO_GROUPS), async |writer| {
+    check(Settings::of(TWO_GROUPS), async |writer| {
         writer.park(VAN).await?;
         writer.write(Mode::Fast, VAN, move_to(INSIDE)).await?;
         writer.rest().await?;
@@ -110,7 +111,7 @@ fn fast_visit_after_a_late_report_outside_the_home_has_its_events() {
 
 #[test]
 fn fast_exit_after_a_safe_entry_outside_the_home_has_the_first_position() {
-    check(Fault::FastVisitAfterOtherWrite, Settings::of(TWO_GROUPS), async |writer| {
+    check(Settings::of(TWO_GROUPS), async |writer| {
         writer.park(VAN).await?;
         writer.write(Mode::Fast, VAN, move_to(near(OUTSIDE, 1))).await?;
         writer.write(Mode::Safe, VAN, move_to(INSIDE)).await?;
@@ -121,7 +122,7 @@ fn fast_exit_after_a_safe_entry_outside_the_home_has_the_first_position() {
 
 #[test]
 fn repeat_of_a_move_with_an_expiry_after_a_fast_put_changes_nothing() {
-    check(Fault::RepeatOfExpiringMove, Settings::of(Topology::Group), async |writer| {
+    check(Settings::of(Topology::Group), async |writer| {
         writer.park(VAN).await?;
         writer.write(Mode::Fast, VAN, put(near(OUTSIDE, 1))).await?;
         let expiry = Some(Expiry::At(writer.now_ms() / 1_000 + 3_600));

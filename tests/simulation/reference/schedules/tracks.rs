@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn second_report_with_the_same_time_is_applied() {
-    check(Fault::EqualTimes, Settings::of(Topology::Group), async |writer| {
+    check(Settings::of(Topology::Group), async |writer| {
         writer.park(VAN).await?;
         for (number, mode) in (0..16).zip([Mode::Safe, Mode::Fast].into_iter().cycle()) {
             writer.pause(100).await;
@@ -18,7 +18,7 @@ fn second_report_with_the_same_time_is_applied() {
 
 #[test]
 fn track_with_the_newest_report_first_has_its_events() {
-    check(Fault::UnsortedTrack, Settings::of(Topology::Group), async |writer| {
+    check(Settings::of(Topology::Group), async |writer| {
         writer.park(VAN).await?;
         for mode in [Mode::Safe, Mode::Fast] {
             writer.pause(100).await;
@@ -38,7 +38,7 @@ fn track_with_the_newest_report_first_has_its_events() {
 fn long_track_takes_few_rounds() {
     const REPORTS: u64 = 10_000;
     const REPORTS_PER_ROUND_MIN: u64 = 16;
-    check(Fault::RoundPerReport, Settings::of(Topology::Group), async |writer| {
+    check(Settings::of(Topology::Group), async |writer| {
         writer.park(VAN).await?;
         writer.pause(REPORTS).await;
         let sent_ms = writer.now_ms();

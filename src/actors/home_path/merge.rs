@@ -1,0 +1,107 @@
+//! Delivers the outbox's fast writes to their homes (home rule 17).
+
+use bytes::Bytes;
+
+use super::{HomePath, HomePathError, Provenance, Source};
+use nomad_core::{
+    home::{
+        GroupName,
+        group_message::{HomeError, ObjectOp},
+    },
+    model::{
+        change::Change,
+        hlc,
+        moves::Moves,
+        object::{Object, ObjectId},
+        position::ObjectPosition,
+    },
+    outbox::MergeOutcome,
+    register::{RegisterOutcome, Value},
+};
+use nomad_runtime::RequestContext;
+
+/// A value that would create its object, and is too old to tell whether that was deleted since.
+pub(crate) struct Outdated(pub Value);
+
+impl HomePath {
+    /// Merges a put or a delete, last writer wins.
+    pub(crate) async fn merge_value(
+        &self,
+        cx: RequestContext,
+        id: &ObjectId,
+        value: Value,
+    ) -> Result<MergeOutcome, Outdated> {
+        let retained = self.federated_group(id).map(|_| value.clone());
+        match (self.run(&"outbox".into(), cx, id, ObjectOp::Merge(value)).await, retained) {
+            (Ok((ended, provenance)), retained) => {
+                let home = remote_home(provenance);
+                let end = merge_outcome(ended, home.clone());
+                if let (MergeOutcome::Done, Some(Value::Live(object)), Some(home)) =
+                    (&end, retained, home)
+                {
+                    self.location_cache.insert(&object, home);
+                }
+                Ok(end)
+            }
+            (Err(HomePathError::Home(HomeError::Outdated)), Some(value)) => Err(Outdated(value)),
+            (Err(error), _) => Ok(postponed(id, &error)),
+        }
+    }
+
+    /// Applies acknowledged moves. Without `may_create`, the object's group may have purged a later delete.
+    pub(crate) async fn merge_moves(
+        &self,
+        cx: RequestContext,
+        id: &ObjectId,
+        mut moves: Moves,
+        may_create: bool,
+    ) -> Result<MergeOutcome, Outdated> {
+        let creation = moves.accepted_creation().cloned();
+        moves.list.iter_mut().for_each(|moved| moved.creates &= may_create);
+        let ended =
+            self.run(&"outbox".into(), cx, id, ObjectOp::Change(Change::Moves(moves))).await;
+        let is_outdated = ended == Err(HomePathError::Home(HomeError::Outdated));
+        let end = match ended {
+            Ok((ended, provenance)) => merge_outcome(ended, remote_home(provenance)),
+            Err(error) => postponed(id, &error),
+        };
+        let is_withheld = end == MergeOutcome::Missing && !may_create;
+        let Some(moved) = creation.filter(|_| is_outdated || is_withheld) else { return Ok(end) };
+        let version = moved.accepted.unwrap_or_default();
+        let object = Object::plain(id.clone(), Bytes::new(), version, hlc::to_wall(version).secs());
+        let position = Some(Box::new(ObjectPosition::new(id, moved.spot().cloned(), version)));
+        Err(Outdated(Value::Live(Object { position, ..object })))
+    }
+}
+
+fn postponed(id: &ObjectId, error: &HomePathError) -> MergeOutcome {
+    tracing::debug!(%id, %error, "merge of a fast write postponed: the request to the object's home failed");
+    failed_merge(error)
+}
+
+/// Returns the home that has responded, if it is another group.
+pub(crate) fn remote_home(provenance: Option<Provenance>) -> Option<GroupName> {
+    provenance.filter(|provenance| provenance.source == Source::Home)?.home
+}
+
+/// Returns the outcome of a merge that has reached a home. Another group's failure is its own.
+pub(crate) fn merge_outcome(ended: RegisterOutcome, remote: Option<GroupName>) -> MergeOutcome {
+    match (MergeOutcome::from(ended), remote) {
+        (MergeOutcome::NoQuorum | MergeOutcome::Busy | MergeOutcome::NotReady, Some(group)) => {
+            MergeOutcome::Stalled(group)
+        }
+        (end, _) => end,
+    }
+}
+
+/// Returns the outcome of a merge that has reached none.
+pub(crate) fn failed_merge(error: &HomePathError) -> MergeOutcome {
+    let group = match error {
+        HomePathError::Home(
+            HomeError::GroupUnreachable { group } | HomeError::DirectoryUnreachable { group },
+        ) => Some(group),
+        HomePathError::Home(HomeError::Rebuilding { waits_for }) => waits_for.first(),
+        _ => None,
+    };
+    group.cloned().map_or(MergeOutcome::NoQuorum, MergeOutcome::Stalled)
+}

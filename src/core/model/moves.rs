@@ -1,0 +1,199 @@
+//! Moves as a round applies them: positions, each with an optional edit of the value (trigger rule 8).
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    change::{Applied, Written},
+    edit::{Edit, ValueEdit},
+    hlc,
+    object::Version,
+    position::Spot,
+    time::UnixMs,
+};
+
+/// Maximum number of moves in one round.
+pub const ROUND_MOVES_MAX: usize = 256;
+
+/// A position that a client reports.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    pub spot: Spot,
+    /// When a device has recorded the position; `None` = now.
+    pub recorded_at: Option<UnixMs>,
+}
+
+/// One move of an object. Its position and its edit take effect together, or not at all.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Move {
+    /// `None` removes the position.
+    pub report: Option<Report>,
+    /// A patch of the value, a new expiry, or both.
+    pub edit: Option<Box<Edit>>,
+    /// Whether an absent object is created, with an empty value.
+    pub creates: bool,
+    /// The version under which a node has acknowledged the move, from its memory or its outbox.
+    pub accepted: Option<Version>,
+}
+
+/// The moves of one object that one round applies, in order. Since wire version 10.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Moves {
+    /// 1 to [`ROUND_MOVES_MAX`].
+    pub list: Vec<Move>,
+    /// The lock of a transaction that had not committed when the moves began (trigger rule 9).
+    pub passed_lock: Option<Version>,
+}
+
+/// How a move that has a time compares with its object's position. Each variant has the version of
+/// the move's result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Placement {
+    Newer(Version),
+    /// Another report at the position's time. It follows that position.
+    Tie(Version),
+    /// The move has been applied before.
+    Repeat(Version),
+    Late(Version),
+}
+
+impl Report {
+    pub fn now(spot: Spot) -> Self {
+        Self { spot, recorded_at: None }
+    }
+
+    /// Returns the version of a report with a time, unless it ties with another.
+    pub fn recorded_version(&self) -> Option<Version> {
+        self.recorded_at.map(|at| self.spot.recorded_version(at))
+    }
+}
+
+impl Move {
+    /// Returns a move that a node has acknowledged under `version`.
+    pub fn accepted(spot: Option<Spot>, version: Version) -> Self {
+        Self { report: spot.map(Report::now), accepted: Some(version), ..Self::default() }
+    }
+
+    pub fn spot(&self) -> Option<&Spot> {
+        self.report.as_ref().map(|report| &report.spot)
+    }
+
+    pub fn recorded_at(&self) -> Option<UnixMs> {
+        self.report.as_ref()?.recorded_at
+    }
+
+    /// Returns the position's version, unless the round is to issue one.
+    pub fn given_version(&self) -> Option<Version> {
+        self.report.as_ref().and_then(Report::recorded_version).or(self.accepted)
+    }
+
+    /// Returns the size of the patch; `None` if there is none.
+    pub fn patch_bytes(&self) -> Option<usize> {
+        match &self.edit.as_ref()?.value {
+            ValueEdit::Patch(patch) => Some(patch.len()),
+            ValueEdit::Keep | ValueEdit::Increment(_) => None,
+        }
+    }
+
+    /// Compares the move with a position of version `held`. `is_known` tells whether a report with the
+    /// time of that position has been applied. Returns `None` if the move has no time.
+    pub fn place(
+        &self,
+        held: Option<Version>,
+        is_known: impl FnOnce(Version) -> bool,
+    ) -> Option<Placement> {
+        let given = self.given_version()?;
+        let Some(held) = held else { return Some(Placement::Newer(given)) };
+        let is_same_time = self.recorded_at() == Some(hlc::to_wall(held));
+        Some(match is_same_time {
+            _ if held == given => Placement::Repeat(held),
+            true if held.node == given.node => Placement::Repeat(held),
+            true if is_known(given) => Placement::Repeat(given),
+            true => Placement::Tie(Version { time: held.time.saturating_add(1) | 1, ..given }),
+            false if held < given => Placement::Newer(given),
+            false => Placement::Late(held),
+        })
+    }
+}
+
+impl From<Vec<Move>> for Moves {
+    fn from(list: Vec<Move>) -> Self {
+        Self { list, passed_lock: None }
+    }
+}
+
+impl Moves {
+    pub fn creates(&self) -> bool {
+        self.list.iter().any(|moved| moved.creates)
+    }
+
+    pub fn has_edit(&self) -> bool {
+        self.list.iter().any(|moved| moved.edit.is_some())
+    }
+
+    /// Returns whether applying the moves twice is harmless, so that they need no idempotency key.
+    pub fn is_repeatable(&self) -> bool {
+        self.list.iter().all(|it| it.given_version().is_some() && it.patch_bytes().is_none())
+    }
+
+    /// Returns whether a node has acknowledged the moves already.
+    pub fn are_accepted(&self) -> bool {
+        self.list.iter().all(|moved| moved.accepted.is_some())
+    }
+
+    /// Returns the last acknowledged move that creates an absent object.
+    pub fn accepted_creation(&self) -> Option<&Move> {
+        self.list.iter().rfind(|moved| moved.creates && moved.accepted.is_some())
+    }
+
+    /// Returns the results of a request whose idempotency record has the result `last`. Earlier reports of a
+    /// track are late, as in a resend without a key.
+    pub fn replayed(&self, last: Written) -> Applied {
+        let version = last.version().unwrap_or_default();
+        let result = |moved: &Move| match moved.recorded_at() {
+            Some(at) if at < hlc::to_wall(version) => Written::Late(version),
+            _ => last,
+        };
+        Applied { results: self.list.iter().map(result).collect(), value: None }
+    }
+
+    /// Checks moves from another node.
+    pub fn is_valid(&self) -> bool {
+        (1..=ROUND_MOVES_MAX).contains(&self.list.len())
+            && self.list.iter().filter_map(Move::spot).all(Spot::is_valid)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::position::Position;
+
+    fn timed(x: f64, at: u64) -> Move {
+        let spot = Spot::of(Position { x, y: 0.0 });
+        Move { report: Some(Report { spot, recorded_at: Some(UnixMs(at)) }), ..Move::default() }
+    }
+
+    #[test]
+    fn only_a_strictly_older_report_is_late() {
+        for x in (1..50).map(f64::from) {
+            let held = timed(0.0, 5).given_version().unwrap();
+            let place = |moved: Move| moved.place(Some(held), |_| false).unwrap();
+            assert_eq!(place(timed(x, 4)), Placement::Late(held));
+            assert_eq!(place(timed(0.0, 5)), Placement::Repeat(held));
+            assert!(matches!(place(timed(x, 6)), Placement::Newer(_)));
+            let Placement::Tie(tie) = place(timed(x, 5)) else { panic!("{x} is no tie") };
+            assert!(tie > held && hlc::to_wall(tie) == UnixMs(5));
+            assert_eq!(timed(x, 5).place(Some(tie), |_| false), Some(Placement::Repeat(tie)));
+            assert_eq!(timed(0.0, 5).place(Some(tie), |_| true), Some(Placement::Repeat(held)));
+        }
+    }
+
+    #[test]
+    fn acknowledged_move_without_a_time_is_ordered_by_its_version() {
+        let [old, new] = [1, 3].map(|time| Version { time, node: 1 });
+        let place = |given, held| Move::accepted(None, given).place(Some(held), |_| false);
+        assert_eq!(place(old, new), Some(Placement::Late(new)));
+        assert_eq!(place(new, old), Some(Placement::Newer(new)));
+        assert_eq!(Move::default().place(Some(new), |_| false), None);
+    }
+}

@@ -1,0 +1,193 @@
+//! The part of the change function that applies moves (trigger rules 8 and 10).
+
+use bytes::Bytes;
+
+use super::{
+    History, IdempotencyRecord, OpId, RecordedEffect, RegisterOutcome, Registers, Value,
+    change_function::{Evaluation, TaskTime},
+    tracker::Tracker,
+};
+use crate::model::{
+    change::{Applied, Change, Condition, Content, WriteDecision, WriteRefusal, Written},
+    moves::{Move, Moves, Placement},
+    object::{Object, ObjectId, Version},
+    position::ObjectPosition,
+    trace::IdempotencyKey,
+};
+
+/// The register that moves are applied to.
+pub(super) struct MoveTarget<'a> {
+    pub op: OpId,
+    pub id: &'a ObjectId,
+    pub key: Option<IdempotencyKey>,
+    /// The value after the earlier changes of the round.
+    pub value: Value,
+    /// Whether that value is an object that has not expired.
+    pub exists: bool,
+    pub history: &'a History,
+}
+
+/// The effects of the moves so far. They count only if no move is refused.
+#[derive(Default)]
+struct Progress {
+    /// The value after each move that has changed it.
+    states: Vec<Value>,
+    results: Vec<Written>,
+    written_value: Option<Written>,
+    records: Vec<IdempotencyRecord>,
+    /// Whether a move has found neither its object nor a later delete.
+    has_missing: bool,
+}
+
+impl Registers {
+    /// Applies moves to `evaluation`, and returns their outcome. Each move is compared with the fences by
+    /// itself, together with its edit.
+    pub(super) fn evaluate_moves(
+        &mut self,
+        time: TaskTime,
+        tracker: &mut Tracker<'_>,
+        target: MoveTarget<'_>,
+        moves: &Moves,
+        evaluation: &mut Evaluation,
+    ) -> RegisterOutcome {
+        let here = target.value.latest_version();
+        let given = moves.list.iter().map(|it| it.given_version().max(it.accepted)).max().flatten();
+        if self.is_future_version(time.now, time.skew, given, here) {
+            self.counts.future_versions += 1;
+            return RegisterOutcome::FutureVersion { here };
+        }
+        let ownership =
+            self.ownership_on_create((&target.value, target.history), self.create_epoch(target.op));
+        // A new home's versions must be above its home epoch.
+        let floor = ownership.as_ref().map(|ownership| ownership.epoch.0);
+        let mut progress = Progress::default();
+        for moved in &moves.list {
+            match self.apply_move(time, &target, floor, moved, evaluation, &mut progress) {
+                Ok(result) => progress.results.push(result),
+                Err(refusal) => return RegisterOutcome::Refused(refusal),
+            }
+        }
+        let Progress { states, results, written_value, records, has_missing } = progress;
+        let Some(last) = states.last() else {
+            return match has_missing {
+                true => RegisterOutcome::Refused(WriteRefusal::Missing),
+                false => RegisterOutcome::Moved(Applied { results, value: None }),
+            };
+        };
+        if let Some(key) = target.key {
+            if target.history.may_have_evicted(key, RecordedEffect::Changed) {
+                return RegisterOutcome::Refused(WriteRefusal::LateResend);
+            }
+            let effect = self.recorded_effect(target.key, !target.exists, None);
+            let version = last.position_version();
+            let record = IdempotencyRecord { key: key.digest, version, effect };
+            evaluation.idempotency_records.push(record);
+        }
+        evaluation.idempotency_records.extend(records);
+        evaluation.ownership = evaluation.ownership.take().or(ownership);
+        let mut before = target.value;
+        for after in states {
+            self.observe_change(tracker, &before, &after);
+            before = after;
+        }
+        evaluation.value = Some(before);
+        RegisterOutcome::Moved(Applied { results, value: written_value })
+    }
+
+    fn apply_move(
+        &mut self,
+        time: TaskTime,
+        target: &MoveTarget<'_>,
+        floor: Option<Version>,
+        moved: &Move,
+        evaluation: &Evaluation,
+        progress: &mut Progress,
+    ) -> Result<Written, WriteRefusal> {
+        let value = progress.states.last().unwrap_or(&target.value);
+        let current = value.object().filter(|_| target.exists || !progress.states.is_empty());
+        if current.is_none() {
+            let is_deleted_later = moved.accepted.is_some_and(|it| value.version() > Some(it));
+            if is_deleted_later || !moved.creates {
+                progress.has_missing |= !is_deleted_later;
+                return Ok(Written::Late(value.version().unwrap_or_default()));
+            }
+        }
+        let held = current.and_then(|object| object.position.as_ref()).map(|it| it.version);
+        let is_known = |version| {
+            let lists = [
+                target.history.idempotency_records(),
+                &evaluation.idempotency_records,
+                &progress.records,
+            ];
+            lists.iter().any(|records| records.contains(&IdempotencyRecord::of_report(version)))
+        };
+        let placement = moved.place(held, is_known);
+        let mut ties = Vec::new();
+        match placement {
+            Some(Placement::Late(held)) => {
+                self.counts.late_moves += 1;
+                return Ok(Written::Late(held));
+            }
+            Some(Placement::Repeat(version)) if moved.edit.is_none() => {
+                return Ok(Written::Stored { version, created: false });
+            }
+            Some(Placement::Tie(version)) => {
+                ties.extend(held.filter(|held| !is_known(*held)).into_iter().chain([version]));
+            }
+            _ => {}
+        }
+
+        let created = current.is_none();
+        let writes_value = created || moved.edit.is_some();
+        // The empty value must lose against every write that follows the acknowledged move.
+        let issued = match moved.accepted.filter(|_| created) {
+            Some(accepted) => accepted,
+            None if writes_value || placement.is_none() => {
+                self.counters.next_version(time.now, value.latest_version().max(floor), time.skew)
+            }
+            None => Version::default(),
+        };
+        let mut object = match current.filter(|_| !writes_value) {
+            Some(object) => object.clone(),
+            None => edited(target.id, current, moved, time, issued)?,
+        };
+        let version = match placement {
+            None => issued,
+            Some(
+                Placement::Newer(it)
+                | Placement::Tie(it)
+                | Placement::Repeat(it)
+                | Placement::Late(it),
+            ) => it,
+        };
+        if !matches!(placement, Some(Placement::Repeat(_))) {
+            let position = ObjectPosition::new(target.id, moved.spot().cloned(), version);
+            object.position = Some(Box::new(position));
+        }
+        if writes_value {
+            progress.written_value = Some(Written::Stored { version: issued, created });
+        }
+        progress.records.extend(ties.into_iter().map(IdempotencyRecord::of_report));
+        progress.states.push(Value::Live(object));
+        Ok(Written::Stored { version, created })
+    }
+}
+
+/// Returns the object after a move's edit, or the one that the move creates.
+fn edited(
+    id: &ObjectId,
+    current: Option<&Object>,
+    moved: &Move,
+    time: TaskTime,
+    version: Version,
+) -> Result<Object, WriteRefusal> {
+    let content = match &moved.edit {
+        Some(edit) => edit.evaluate(current)?.0,
+        None => Content::of(Bytes::new()),
+    };
+    let write = Change::Write { content, condition: Condition::Any };
+    match write.apply(id, current, time.now.secs(), version) {
+        WriteDecision::Store { object, .. } => Ok(object),
+        WriteDecision::Remove => unreachable!("a write stores its object"),
+    }
+}

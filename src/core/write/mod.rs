@@ -1,0 +1,221 @@
+//! The one model of a request on an object. Every interface translates to an [`Op`].
+
+mod older_nodes;
+mod plan;
+mod track;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+pub use self::{
+    older_nodes::{SplitMove, split},
+    plan::{Plan, WriteDefaults, WriteMode},
+    track::{TrackRound, track_rounds},
+};
+use crate::model::{
+    change::{Change, Condition, Content},
+    edit::{Edit, Increment, ValueEdit},
+    moves::{Move, Report},
+    time::{Expiry, UnixMs, UnixSecs},
+};
+
+/// An operation on an object: alone, or in a batch or a transaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Op {
+    /// Reads the object, if the condition holds.
+    Get(Condition),
+    /// Only checks the condition.
+    Check(Condition),
+    Write(Write),
+}
+
+/// A write. The constructors admit only the combinations that exist.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Write {
+    value: ValueChange,
+    position: PositionChange,
+    expiry: ExpiryChange,
+    condition: Condition,
+    /// Whether the condition comes with the call, as for a create, and the client has not asked for it.
+    is_condition_implied: bool,
+    /// Whether a move creates an absent object.
+    creates: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum ValueChange {
+    Keep,
+    Set(NewValue),
+    Patch(Bytes),
+    Increment(Box<Increment>),
+    Delete,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewValue {
+    pub bytes: Bytes,
+    pub content_type: Option<Arc<str>>,
+    creation_time: Option<UnixSecs>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum PositionChange {
+    Keep,
+    Report(Report),
+    Remove,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ExpiryChange {
+    #[default]
+    Keep,
+    Set(Expiry),
+    Remove,
+}
+
+impl ExpiryChange {
+    /// Returns the change to an expiry; `None` means never.
+    pub fn to(expires_at: Option<Expiry>) -> Self {
+        expires_at.map_or(Self::Remove, Self::Set)
+    }
+
+    /// Converts a field in Unix seconds: 0 removes the expiry, and `None` retains it.
+    pub fn from_secs(secs: Option<u64>) -> Self {
+        secs.map_or(Self::Keep, |secs| Self::to((secs > 0).then(|| UnixSecs(secs).into())))
+    }
+
+    fn in_edit(self) -> Option<Option<Expiry>> {
+        match self {
+            Self::Keep => None,
+            Self::Set(at) => Some(Some(at)),
+            Self::Remove => Some(None),
+        }
+    }
+}
+
+impl Op {
+    /// Returns the condition; `None` for a move, which has none of its own.
+    pub fn condition_mut(&mut self) -> Option<&mut Condition> {
+        match self {
+            Self::Get(condition) | Self::Check(condition) => Some(condition),
+            Self::Write(write) if write.is_move() => None,
+            Self::Write(write) => Some(&mut write.condition),
+        }
+    }
+
+    pub fn as_write(&self) -> Option<&Write> {
+        if let Self::Write(write) = self { Some(write) } else { None }
+    }
+}
+
+impl From<Write> for Op {
+    fn from(write: Write) -> Self {
+        Self::Write(write)
+    }
+}
+
+impl Write {
+    fn new(value: ValueChange, condition: Condition) -> Self {
+        let (position, expiry) = (PositionChange::Keep, ExpiryChange::Keep);
+        Self { value, position, expiry, condition, is_condition_implied: false, creates: false }
+    }
+
+    /// Creates or replaces an object.
+    pub fn put(content: Content, condition: Condition) -> Self {
+        let Content { value, creation_time, expires_at, content_type, spot } = content;
+        let value = ValueChange::Set(NewValue { bytes: value, content_type, creation_time });
+        let position =
+            spot.map_or(PositionChange::Keep, |it| PositionChange::Report(Report::now(it)));
+        Self { position, expiry: ExpiryChange::to(expires_at), ..Self::new(value, condition) }
+    }
+
+    pub fn delete(condition: Condition) -> Self {
+        Self::new(ValueChange::Delete, condition)
+    }
+
+    /// Increments, patches or touches an object.
+    pub fn edit(value: ValueEdit, expiry: ExpiryChange, condition: Condition) -> Self {
+        let value = match value {
+            ValueEdit::Keep => ValueChange::Keep,
+            ValueEdit::Increment(increment) => ValueChange::Increment(Box::new(increment)),
+            ValueEdit::Patch(patch) => ValueChange::Patch(patch),
+        };
+        Self { expiry, ..Self::new(value, condition) }
+    }
+
+    /// Moves an object, or removes its position. `creates` applies only with a report.
+    pub fn move_to(
+        report: Option<Report>,
+        patch: Option<Bytes>,
+        expiry: ExpiryChange,
+        creates: bool,
+    ) -> Self {
+        let value = patch.map_or(ValueChange::Keep, ValueChange::Patch);
+        Self {
+            creates: creates && report.is_some(),
+            position: report.map_or(PositionChange::Remove, PositionChange::Report),
+            expiry,
+            ..Self::new(value, Condition::Any)
+        }
+    }
+
+    /// Marks the condition as one that comes with the call. Such a condition makes no write safe.
+    #[must_use]
+    pub fn with_implied_condition(self, is_condition_implied: bool) -> Self {
+        Self { is_condition_implied, ..self }
+    }
+
+    pub fn condition(&self) -> Condition {
+        self.condition
+    }
+
+    pub fn is_move(&self) -> bool {
+        self.position != PositionChange::Keep && !matches!(self.value, ValueChange::Set(_))
+    }
+
+    /// Returns the value of a put.
+    pub fn new_value(&self) -> Option<&NewValue> {
+        if let ValueChange::Set(value) = &self.value { Some(value) } else { None }
+    }
+
+    /// Returns the time of a move's report, if it has one.
+    pub fn recorded_at(&self) -> Option<UnixMs> {
+        if let PositionChange::Report(report) = &self.position { report.recorded_at } else { None }
+    }
+
+    /// Returns whether the write is a move that creates an absent object.
+    pub fn creates(&self) -> bool {
+        self.creates
+    }
+
+    /// Returns the position that the write sets, which is all that a live move has.
+    pub fn into_report(self) -> Option<Report> {
+        if let PositionChange::Report(report) = self.position { Some(report) } else { None }
+    }
+
+    /// Returns the change that a round or the outbox applies.
+    pub fn into_change(self) -> Change {
+        let Self { value, position, expiry, condition, creates, .. } = self;
+        let is_move = position != PositionChange::Keep;
+        let report = if let PositionChange::Report(it) = position { Some(it) } else { None };
+        let value = match value {
+            ValueChange::Delete => return Change::Delete { condition },
+            ValueChange::Set(NewValue { bytes, content_type, creation_time }) => {
+                let (expires_at, spot) = (expiry.in_edit().flatten(), report.map(|it| it.spot));
+                let content =
+                    Content { value: bytes, creation_time, expires_at, content_type, spot };
+                return Change::Write { content, condition };
+            }
+            ValueChange::Keep => ValueEdit::Keep,
+            ValueChange::Patch(patch) => ValueEdit::Patch(patch),
+            ValueChange::Increment(increment) => ValueEdit::Increment(*increment),
+        };
+        let has_edit = value != ValueEdit::Keep || expiry != ExpiryChange::Keep;
+        let edit = || Box::new(Edit::new(value, expiry.in_edit(), condition));
+        match is_move {
+            true => Move { report, edit: has_edit.then(edit), creates, accepted: None }.into(),
+            false => Change::Edit(edit()),
+        }
+    }
+}

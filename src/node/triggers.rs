@@ -1,0 +1,240 @@
+//! The client API for triggers.
+
+use std::time::Duration;
+
+use crate::{Node, client_api::end};
+use nomad_core::{
+    filter::Filter,
+    model::{object::ObjectId, position::Spot, time::UnixMs},
+    trigger::{Cause, Event, EventKind, SubjectEvent, TriggerError, TriggerSpec, Webhook},
+};
+use nomad_security::webhook::{SECRET_FORM, parse_secret};
+use nomad_service::{EventQuery, ServiceError, TriggerInfo};
+
+/// The definition of a trigger, for [`Node::put_trigger`].
+#[derive(Debug, Clone)]
+#[must_use = "a trigger does nothing until it is passed to Node::put_trigger"]
+pub struct Trigger(Result<TriggerSpec, TriggerError>);
+
+/// A trigger, and its state in the whole network.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TriggerStatus {
+    /// The trigger's name.
+    pub name: String,
+    /// The prefix of the objects that move.
+    pub subjects: String,
+    /// The prefix of the objects whose values are the areas.
+    pub fences: String,
+    /// Whether all nodes have the trigger and its fences.
+    pub is_loaded: bool,
+    /// The number of fences.
+    pub fence_count: u64,
+    /// The first objects under the prefix of the fences that are no areas, each with the reason.
+    pub invalid_fences: Vec<(ObjectId, String)>,
+    /// The groups and members that have not responded.
+    pub missing: Vec<String>,
+}
+
+/// An event of a trigger.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TriggerEvent {
+    /// Identifies the event, also if it is delivered again.
+    pub id: String,
+    /// The object that the event is about.
+    pub subject: ObjectId,
+    /// Counts the subject's events from 1.
+    pub sequence: u64,
+    /// What has happened.
+    pub kind: EventKind,
+    /// Why.
+    pub cause: Cause,
+    /// The fence of an entry, an exit or a stay.
+    pub fence: Option<ObjectId>,
+    /// The subject's position.
+    pub spot: Option<Spot>,
+    /// When it has happened; for a move with a recorded time, that time.
+    pub time: UnixMs,
+    /// For [`EventKind::Dropped`], the number of events; else 0.
+    pub count: u64,
+}
+
+/// The result of [`Node::take_events`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TriggerEvents {
+    /// Those of one subject are in order.
+    pub events: Vec<TriggerEvent>,
+    /// The groups and members that have not responded, and may have further events.
+    pub missing: Vec<String>,
+}
+
+/// Options for [`Node::take_events`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TakeOptions {
+    /// The maximum number of events: 1 to 1,000, by default 100.
+    pub limit: u32,
+    /// How long to wait for the first event: by default not at all, and at most half of `limits.requestTimeout`.
+    pub wait: Duration,
+    /// How long the events' subjects are withheld from other consumers, by default 30 s.
+    pub lease: Duration,
+}
+
+impl Default for TakeOptions {
+    fn default() -> Self {
+        let EventQuery { limit, wait_ms, lease_ms } = EventQuery::default();
+        Self { limit, wait: Duration::from_millis(wait_ms), lease: Duration::from_millis(lease_ms) }
+    }
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl Trigger {
+    /// Creates a trigger for the entries and exits of the objects with the prefix `subjects`, in the areas with
+    /// the prefix `fences`.
+    pub fn new(subjects: impl Into<String>, fences: impl Into<String>) -> Self {
+        Self(Ok(TriggerSpec::new(subjects, fences)))
+    }
+
+    /// Counts a subject whose value does not match as in no fence.
+    pub fn filter(self, filter: Filter) -> Self {
+        self.with(|spec| spec.filter = Some(filter))
+    }
+
+    /// Sets the kinds of events to store.
+    pub fn kinds(self, kinds: impl IntoIterator<Item = EventKind>) -> Self {
+        self.with(|spec| spec.kinds = kinds.into_iter().collect())
+    }
+
+    /// Adds an event for each visit that lasts this long.
+    pub fn dwell(self, stay: Duration) -> Self {
+        self.with(|spec| {
+            spec.dwell_ms = millis(stay);
+            if !spec.kinds.contains(&EventKind::Dwell) {
+                spec.kinds.push(EventKind::Dwell);
+            }
+        })
+    }
+
+    /// Sets how far a subject must be from a fence to have left it.
+    pub fn exit_buffer(self, distance: f64) -> Self {
+        self.with(|spec| spec.exit_buffer = distance)
+    }
+
+    /// Sets how long unacknowledged events are retained, by default a week.
+    pub fn retention(self, retention: Duration) -> Self {
+        self.with(|spec| spec.retention_ms = millis(retention))
+    }
+
+    /// Posts the events to a URL, signed with a secret of the form `whsec_<base64>`.
+    pub fn webhook(self, url: impl Into<String>, secret: &str) -> Self {
+        match parse_secret(secret) {
+            Some(secret) => {
+                self.with(|spec| spec.webhook = Some(Webhook { url: url.into(), secret }))
+            }
+            None => Self(Err(TriggerError::invalid("secret", format!("must be {SECRET_FORM}")))),
+        }
+    }
+
+    fn with(mut self, change: impl FnOnce(&mut TriggerSpec)) -> Self {
+        if let Ok(spec) = &mut self.0 {
+            change(spec);
+        }
+        self
+    }
+}
+
+impl TriggerStatus {
+    fn of(TriggerInfo { rule, report, missing }: TriggerInfo) -> Self {
+        Self {
+            name: rule.name.to_string(),
+            subjects: rule.spec.subjects,
+            fences: rule.spec.fences,
+            is_loaded: report.is_loaded,
+            fence_count: report.fences,
+            invalid_fences: report.invalid,
+            missing,
+        }
+    }
+}
+
+impl TriggerEvent {
+    fn of(stored: SubjectEvent) -> Self {
+        let id = stored.id().to_string();
+        let Event { sequence, kind, cause, fence, spot, time, count, .. } = stored.event;
+        Self { id, subject: stored.subject, sequence, kind, cause, fence, spot, time, count }
+    }
+}
+
+impl Node {
+    /// Creates or changes a trigger, and waits a few seconds for the nodes to load its fences.
+    ///
+    /// # Errors
+    /// [`ServiceError::Trigger`] if the definition is invalid, or would change the prefixes of a trigger.
+    pub async fn put_trigger(
+        &self,
+        name: &str,
+        trigger: Trigger,
+    ) -> Result<TriggerStatus, ServiceError> {
+        let (spec, call) = (trigger.0?, self.begin("putTrigger", None));
+        let result = call.put_trigger(name, spec, Vec::new()).await;
+        end(call, result.map(|(info, _)| TriggerStatus::of(info)))
+    }
+
+    /// Returns a trigger.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Missing`](nomad_service::ErrorKind::Missing) if there is none of this name.
+    pub async fn trigger(&self, name: &str) -> Result<TriggerStatus, ServiceError> {
+        let call = self.begin("getTrigger", None);
+        let result = call.trigger(name).await;
+        end(call, result.map(TriggerStatus::of))
+    }
+
+    /// Lists the triggers, by name.
+    pub async fn triggers(&self) -> Result<Vec<TriggerStatus>, ServiceError> {
+        let call = self.begin("listTriggers", None);
+        let result = call.triggers().await;
+        end(call, result.map(|all| all.into_iter().map(TriggerStatus::of).collect()))
+    }
+
+    /// Deletes a trigger with its events.
+    pub async fn delete_trigger(&self, name: &str) -> Result<(), ServiceError> {
+        let call = self.begin("deleteTrigger", None);
+        let result = call.delete_trigger(name).await;
+        end(call, result)
+    }
+
+    /// Takes unacknowledged events. Each is delivered again after its lease, until it is
+    /// [acknowledged](Self::acknowledge_events).
+    pub async fn take_events(
+        &self,
+        name: &str,
+        options: TakeOptions,
+    ) -> Result<TriggerEvents, ServiceError> {
+        let TakeOptions { limit, wait, lease } = options;
+        let query = EventQuery { limit, wait_ms: millis(wait), lease_ms: millis(lease) };
+        let call = self.begin("takeEvents", None);
+        let result = call.take_events(name, query).await.map(|page| TriggerEvents {
+            events: page.events.into_iter().map(TriggerEvent::of).collect(),
+            missing: page.missing,
+        });
+        end(call, result)
+    }
+
+    /// Removes up to 1,000 events, by their ids. Those that are gone already are ignored.
+    pub async fn acknowledge_events(
+        &self,
+        name: &str,
+        ids: impl IntoIterator<Item = impl AsRef<str>>,
+    ) -> Result<(), ServiceError> {
+        let ids = ids.into_iter().map(|id| id.as_ref().parse()).collect::<Result<_, _>>()?;
+        let call = self.begin("acknowledgeEvents", None);
+        let result = call.acknowledge(name, ids).await;
+        end(call, result)
+    }
+}
