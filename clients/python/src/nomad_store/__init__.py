@@ -16,8 +16,31 @@ from ._errors import (
     Unavailable,
 )
 from ._filter import bind
-from ._model import Entry, Event, Mode, Object, ObjectInfo, Point, Position, RefusedMove, Value
-from ._operations import Check, Delete, Get, Increment, Operation, Patch, Put, Result, Touch
+from ._model import (
+    Entry,
+    Event,
+    Mode,
+    MoveResult,
+    Object,
+    ObjectInfo,
+    Point,
+    Position,
+    RefusedMove,
+    Value,
+)
+from ._operations import (
+    BatchOperation,
+    Check,
+    Delete,
+    Get,
+    Increment,
+    Move,
+    Operation,
+    Patch,
+    Put,
+    Result,
+    Touch,
+)
 from ._positions import AsyncPositionStream
 from ._triggers import Trigger, TriggerEvent
 from ._view import AsyncView
@@ -30,6 +53,7 @@ __all__ = [
     "AsyncPositionStream",
     "AsyncView",
     "AsyncWatch",
+    "BatchOperation",
     "Box",
     "Check",
     "Circle",
@@ -44,6 +68,8 @@ __all__ = [
     "Increment",
     "Invalid",
     "Mode",
+    "Move",
+    "MoveResult",
     "NomadError",
     "NotDone",
     "NotFound",

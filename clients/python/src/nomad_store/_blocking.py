@@ -269,6 +269,7 @@ class Client:
     batch = _call(AsyncClient.batch)
     transaction = _call(AsyncClient.transaction)
     move = _call(AsyncClient.move)
+    report = _call(AsyncClient.report)
     count = _call(AsyncClient.count)
     put_trigger = _call(AsyncClient.put_trigger)
     delete_trigger = _call(AsyncClient.delete_trigger)

@@ -21,6 +21,7 @@ from ._model import (
     Entry,
     Event,
     Mode,
+    MoveResult,
     Object,
     ObjectInfo,
     Point,
@@ -29,30 +30,33 @@ from ._model import (
     decode_detail,
     decode_hit,
     decode_info,
-    encode_detail,
     encode_point,
     encode_value,
     present,
     to_json,
+    to_ms,
 )
 from ._nodes import Nodes, backoff
 from ._operations import (
+    BatchOperation,
     Delete,
     Get,
     Increment,
+    Move,
     Operation,
     Patch,
     Put,
     Result,
     decode_results,
     has_condition,
+    move_body,
 )
 from ._positions import AsyncPositionStream
 from ._requests import JSON, condition, expiry, object_path, with_query, write
 from ._router import Subject
 from ._stream import Registry
 from ._transport import Request, Resend, Response, Transport
-from ._triggers import Trigger, TriggerEvent, consume, decode_trigger, to_ms, trigger_path
+from ._triggers import Trigger, TriggerEvent, consume, decode_trigger, trigger_path
 from ._view import AsyncView
 from ._watch import AsyncWatch, Selector, encode_rings, start_request
 
@@ -283,7 +287,7 @@ class AsyncClient:
     @checked
     async def batch(
         self,
-        operations: Iterable[Operation],
+        operations: Iterable[BatchOperation],
         *,
         mode: Mode | None = None,
         timeout: float | None = None,
@@ -317,6 +321,7 @@ class AsyncClient:
         id: str,
         position: Point,
         *,
+        patch: object = None,
         ttl: int | None = None,
         upsert: bool = False,
         detail: bytes | None = None,
@@ -327,12 +332,45 @@ class AsyncClient:
         """Changes the position. With `upsert`, a missing object is created with an empty value.
 
         `recorded_at` is the device's time in Unix seconds. A newer position is not overwritten.
+        `patch` is a JSON merge patch of the value. The position, the patch and the expiry change
+        together or not at all. `report` also returns whether the move was late.
         """
-        suffix = with_query("/position", {"upsert": upsert or None})
-        headers = {**JSON, **expiry(ttl)}
-        more = {"detail": encode_detail(detail), "recordedAt": to_ms(recorded_at)}
-        body = to_json({**encode_point(position), **present(more)})
-        await self._send(write("PUT", id, suffix, mode or self._mode, headers, body), timeout)
+        move = Move(
+            id,
+            position,
+            patch=patch,
+            ttl=ttl,
+            upsert=upsert,
+            detail=detail,
+            recorded_at=recorded_at,
+        )
+        await self._move(move, mode, timeout)
+
+    @checked
+    async def report(
+        self,
+        id: str,
+        position: Point,
+        *,
+        patch: object = None,
+        ttl: int | None = None,
+        upsert: bool = False,
+        detail: bytes | None = None,
+        recorded_at: float | None = None,
+        mode: Mode | Literal["live"] | None = None,
+        timeout: float | None = None,
+    ) -> MoveResult:
+        """Like `move`, and returns whether the move was applied, or ignored as late."""
+        move = Move(
+            id,
+            position,
+            patch=patch,
+            ttl=ttl,
+            upsert=upsert,
+            detail=detail,
+            recorded_at=recorded_at,
+        )
+        return await self._move(move, mode, timeout)
 
     @checked
     async def list(
@@ -574,8 +612,19 @@ class AsyncClient:
         """
         return consume(self._transport, trigger, page_size, lease, timeout)
 
+    async def _move(self, move: Move, mode: str | None, timeout: float | None) -> MoveResult:
+        mode = mode or self._mode
+        # A node executes it as a safe write, so it may be resent as one.
+        if move.patch is not None and mode == "fast":
+            mode = "safe"
+        suffix = with_query("/position", {"upsert": move.upsert or None})
+        headers = {**JSON, **expiry(move.ttl)}
+        request = write("PUT", move.id, suffix, mode, headers, to_json(move_body(move)))
+        response = await self._send(request, timeout, move)
+        return MoveResult(ignored=response.headers.get("nomad-ignored") == "true")
+
     async def _send(
-        self, request: Request, timeout: float | None, operation: Operation | None = None
+        self, request: Request, timeout: float | None, operation: BatchOperation | None = None
     ) -> Response:
         return await self._transport.send(request, self._transport.deadline(timeout), operation)
 

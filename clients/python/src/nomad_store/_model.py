@@ -119,6 +119,12 @@ class Event(_Decodable):
 
 
 @dataclass(frozen=True, slots=True)
+class MoveResult:
+    ignored: bool
+    """Whether the move was late: the object has a newer position, and nothing has changed."""
+
+
+@dataclass(frozen=True, slots=True)
 class RefusedMove:
     id: str
     code: str
@@ -142,6 +148,13 @@ def to_utf8(text: str) -> bytes:
         return text.encode()
     except (AttributeError, UnicodeError):
         raise Invalid(f"{text!r:.80} is not Unicode text") from None
+
+
+def to_ms(seconds: float | None) -> int | None:
+    try:
+        return None if seconds is None else round(seconds * 1000)
+    except (ValueError, OverflowError):
+        raise Invalid(f"{seconds} is not a number of seconds") from None
 
 
 def encode_value(value: Value) -> tuple[bytes, str]:

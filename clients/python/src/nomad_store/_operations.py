@@ -4,13 +4,23 @@ import base64
 import math
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass, field, fields
+from dataclasses import KW_ONLY, dataclass, field, fields
 from typing import TypeAlias
 
 from . import _wire
 from ._arguments import check_types
 from ._errors import Invalid, NomadError, OutcomeUnknown, Unavailable, kind_of_status, unknown
-from ._model import Object, Point, Value, decode_object, encode_point, encode_value, present
+from ._model import (
+    Object,
+    Point,
+    Value,
+    decode_object,
+    encode_detail,
+    encode_point,
+    encode_value,
+    present,
+    to_ms,
+)
 
 
 @dataclass(frozen=True)
@@ -19,10 +29,6 @@ class _Conditional:
     if_version: str | None = field(default=None, kw_only=True)
     must_exist: bool = field(default=False, kw_only=True)
     must_not_exist: bool = field(default=False, kw_only=True)
-
-    def _check(self) -> None:
-        optional = [it.name for it in fields(self) if not it.default]
-        check_types(type(self).__name__, vars(self), optional)
 
 
 @dataclass(frozen=True)
@@ -68,7 +74,22 @@ class Touch(_Conditional):
     ttl: int
 
 
+@dataclass(frozen=True)
+class Move:
+    """A move, with the options of `move`. For batches."""
+
+    id: str
+    position: Point
+    _: KW_ONLY
+    patch: object = None
+    ttl: int | None = None
+    upsert: bool = False
+    detail: bytes | None = None
+    recorded_at: float | None = None
+
+
 Operation: TypeAlias = Get | Check | Put | Delete | Increment | Patch | Touch
+BatchOperation: TypeAlias = Operation | Move
 
 
 @dataclass(frozen=True)
@@ -79,9 +100,11 @@ class Result:
     number: int | None = None
     object: Object | None = None
     error: NomadError | None = None
+    ignored: bool | None = None
+    """For a move, whether it was late: the object has a newer position, and nothing has changed."""
 
 
-def is_write(operation: Operation) -> bool:
+def is_write(operation: BatchOperation) -> bool:
     return not isinstance(operation, Get | Check)
 
 
@@ -95,9 +118,27 @@ def _expiry(ttl: int | None) -> int | None:
     return None if ttl is None else math.ceil(time.time() + ttl)
 
 
+def _check(operation: _Conditional | Move) -> None:
+    optional = [it.name for it in fields(operation) if not it.default]
+    check_types(type(operation).__name__, vars(operation), optional)
+
+
+def move_body(move: Move) -> dict[str, object]:
+    """Returns the members that a move has both as a request and as an operation."""
+    detail = encode_detail(move.detail)
+    options = {"detail": detail, "recordedAt": to_ms(move.recorded_at), "patch": move.patch}
+    return {**encode_point(move.position), **present(options)}
+
+
+def _encode_move(move: Move) -> dict[str, object]:
+    _check(move)
+    options = {"upsert": bool(move.upsert) or None, "ttl": _expiry(move.ttl)}
+    return {"move": {"id": move.id, **move_body(move), **present(options)}}
+
+
 def _members(operation: Operation) -> tuple[str, dict[str, object]]:
     if isinstance(operation, _Conditional):
-        operation._check()
+        _check(operation)
     match operation:
         case Get():
             return "get", {}
@@ -124,7 +165,14 @@ def _members(operation: Operation) -> tuple[str, dict[str, object]]:
     raise Invalid(f"{operation!r:.80} is not an operation such as Get, Put or Increment")
 
 
-def encode_operation(operation: Operation, *, in_batch: bool) -> dict[str, object]:
+def encode_operation(operation: BatchOperation, *, in_batch: bool) -> dict[str, object]:
+    if isinstance(operation, Move):
+        if not in_batch:
+            raise Invalid(
+                f"a transaction cannot have the move of {operation.id!r:.80}; "
+                "use a batch, or a Put with a position"
+            )
+        return _encode_move(operation)
     name, members = _members(operation)
     # A node ignores the conditions that a batch does not support.
     if in_batch and (
@@ -145,14 +193,19 @@ def encode_operation(operation: Operation, *, in_batch: bool) -> dict[str, objec
 
 
 def decode_results(
-    operations: Sequence[Operation], results: Sequence[_wire.ShownResult], *, was_resent: bool
+    operations: Sequence[BatchOperation], results: Sequence[_wire.ShownResult], *, was_resent: bool
 ) -> list[Result]:
     pairs = zip(operations, results, strict=True)
     return [_decode_result(operation, result, was_resent) for operation, result in pairs]
 
 
-def _decode_result(operation: Operation, result: _wire.ShownResult, was_resent: bool) -> Result:
+def _decode_result(
+    operation: BatchOperation, result: _wire.ShownResult, was_resent: bool
+) -> Result:
     status, found = result["status"], result.get("object")
+    if status < 400 and isinstance(operation, Move):
+        # The node sends the version of the position, which `if_version` does not take.
+        return Result(ignored=result.get("ignored", False))
     if status < 400 or (status == 404 and isinstance(operation, Get | Delete)):
         decoded = None if found is None else decode_object(found)
         return Result(result.get("version"), result.get("number"), decoded)

@@ -14,7 +14,7 @@ from . import _wire
 from ._errors import OutcomeUnknown, Unavailable
 from ._model import to_json
 from ._network import Network
-from ._operations import Operation, Put, encode_operation
+from ._operations import BatchOperation, Move, Put, encode_operation
 from ._websocket import open_websocket
 
 OTHER_CALLS_MIN = 4
@@ -32,13 +32,14 @@ class Pipelined(NamedTuple):
     text: bytes
 
     @classmethod
-    def of(cls, operation: Operation, mode: str) -> "Pipelined | None":
+    def of(cls, operation: BatchOperation, mode: str) -> "Pipelined | None":
         """Returns None unless the operation means the same as the request."""
+        version = None if isinstance(operation, Move) else operation.if_version
         if (
             mode not in ("safe", "fast")
             or getattr(operation, "ttl", None) is not None
             or (isinstance(operation, Put) and operation.must_exist)
-            or (operation.if_version is not None and not VERSION.fullmatch(operation.if_version))
+            or (version is not None and not VERSION.fullmatch(version))
         ):
             return None
         text = to_json(encode_operation(operation, in_batch=True))

@@ -5,7 +5,7 @@ from urllib.parse import quote, urlencode
 
 from ._errors import Invalid
 from ._model import present, to_json, to_utf8
-from ._operations import Operation, encode_operation, is_write
+from ._operations import BatchOperation, encode_operation, is_write
 from ._transport import Request, Resend
 
 JSON = {"content-type": "application/json"}
@@ -59,7 +59,7 @@ def write(
     return Request(method, object_path(id) + suffix, resend, headers, body, id, subject=id)
 
 
-def several(operations: Sequence[Operation], mode: str, *, in_batch: bool) -> Request:
+def several(operations: Sequence[BatchOperation], mode: str, *, in_batch: bool) -> Request:
     body = to_json({"operations": [encode_operation(it, in_batch=in_batch) for it in operations]})
     written = [operation.id for operation in operations if is_write(operation)]
     if not written:

@@ -34,7 +34,7 @@ from ._errors import (
 )
 from ._network import Network
 from ._nodes import Nodes, backoff
-from ._operations import Operation
+from ._operations import BatchOperation
 from ._pipeline import OPERATION_BYTES_MAX, OTHER_CALLS_MIN, Pipelined, Pipelines
 from ._router import Router, Subject
 
@@ -121,6 +121,7 @@ def response_of(node: str, result: _wire.ShownResult) -> Response:
     headers, found = {"etag": result.get("version") or ""}, result.get("object")
     headers["nomad-home"] = result.get("home") or ""
     headers["nomad-warning"] = "; ".join(result.get("warnings", ()))
+    headers["nomad-ignored"] = "true" if result.get("ignored") else ""
     if result["status"] >= 300:
         raise Failure.of_response(node, result["status"], "1", json.dumps(result).encode())
     if found is None:
@@ -236,7 +237,7 @@ class Transport:
         await self._pipelines.close()
 
     async def send(
-        self, request: Request, deadline: float, operation: Operation | None = None
+        self, request: Request, deadline: float, operation: BatchOperation | None = None
     ) -> Response:
         """`operation` is the same call in the form that a pipeline takes."""
         self.enter_loop()

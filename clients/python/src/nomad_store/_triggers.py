@@ -7,7 +7,7 @@ from urllib.parse import quote
 
 from . import _wire
 from ._errors import Invalid, Unavailable
-from ._model import Position, decode_detail, decode_point, to_json, to_utf8
+from ._model import Position, decode_detail, decode_point, to_json, to_ms, to_utf8
 from ._nodes import backoff
 from ._requests import JSON, with_query
 from ._transport import Request, Resend, Transport
@@ -50,13 +50,6 @@ def trigger_path(name: str) -> str:
     if name in ("", ".", ".."):
         raise Invalid(f"{name!r} is not the name of a trigger")
     return f"/triggers/{quote(to_utf8(name), safe='')}"
-
-
-def to_ms(seconds: float | None) -> int | None:
-    try:
-        return None if seconds is None else round(seconds * 1000)
-    except (ValueError, OverflowError):
-        raise Invalid(f"{seconds} is not a number of seconds") from None
 
 
 def decode_trigger(item: _wire.Trigger) -> Trigger:

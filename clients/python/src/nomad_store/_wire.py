@@ -205,6 +205,11 @@ class Migration(TypedDict):
     migration: bool
 
 
+class MoveOptions(TypedDict):
+    ttl: NotRequired[int | None]
+    upsert: NotRequired[bool | None]
+
+
 class MoveResult(TypedDict):
     code: NotRequired[str | None]
     detail: NotRequired[str | None]
@@ -259,6 +264,7 @@ class NewIncrement(TypedDict):
 class NewMove(TypedDict):
     detail: NotRequired[str | None]
     id: str
+    patch: NotRequired[Any]
     recordedAt: NotRequired[int | None]
     x: float
     y: float
@@ -289,6 +295,7 @@ class NewPoint(TypedDict):
 
 class NewPosition(TypedDict):
     detail: NotRequired[str | None]
+    patch: NotRequired[Any]
     recordedAt: NotRequired[int | None]
     x: float
     y: float
@@ -669,6 +676,10 @@ class AskedArea(TypedDict):
     polygon: NotRequired[list[list[float]] | None]
 
 
+class BatchMove(NewMove, MoveOptions):
+    pass
+
+
 class Capture(TypedDict):
     kept: int
     limit: int
@@ -810,6 +821,10 @@ class NewObject(TypedDict):
 
 class NewOperation3(TypedDict):
     delete: OldObject
+
+
+class NewOperation7(TypedDict):
+    move: BatchMove
 
 
 class NewPut(NewObject):
@@ -1009,6 +1024,7 @@ NewOperation: TypeAlias = (
     | NewOperation4
     | NewOperation5
     | NewOperation6
+    | NewOperation7
 )
 
 
