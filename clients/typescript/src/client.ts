@@ -4,8 +4,8 @@ import { Invalid, NotFound, PreconditionFailed, Unavailable, warn } from "./erro
 import { type Area, type Position, asArea, queryArea, toPoint } from "./geometry.js";
 import { type Hit, type StoredObject, decodeSortKey, hitOf, objectOfResponse, versionOf } from "./objects.js";
 import {
-  type Condition, type IncrementOptions, type Operation, type OperationResult, type PutOptions,
-  batchOperation, batchResend, conditionHeaders, conditionOf, decodeResults, incrementBody, isWrite, transactionOperation,
+  type BatchOperation, type Condition, type IncrementOptions, type MoveChanges, type MoveOperation, type Operation, type OperationResult, type PutOptions,
+  batchOperation, batchResend, conditionHeaders, conditionOf, decodeResults, incrementBody, isConditional, isWrite, moveBody, transactionOperation,
 } from "./operations.js";
 import { checkOperations, checkOptions } from "./options.js";
 import type { HttpResponse, Platform } from "./platform.js";
@@ -14,7 +14,7 @@ import { type Deadline, backoffMs } from "./scope.js";
 import { type CallOptions, type Mode, type ModeOptions, type Settings, checkMode } from "./settings.js";
 import { type Call, type Resend, Transport, parseJson } from "./transport.js";
 import { type EventsOptions, type Trigger, type TriggerEvent, type TriggerOptions, consume, encodeTrigger, triggerPath } from "./triggers.js";
-import { type Query, type Value, checkId, checkInteger, encodeDetail, encodeValue, objectPath, toBytes, toJson, withQuery } from "./values.js";
+import { type Query, type Value, checkId, checkInteger, encodeValue, objectPath, toBytes, toJson, withQuery } from "./values.js";
 import { View, type ViewOptions } from "./view.js";
 import { Watch, type WatchOptions } from "./watch.js";
 import type { components } from "./wire.js";
@@ -27,16 +27,13 @@ type Request = Omit<Call<unknown>, "decode" | "isApplied">;
 export type Identity = Schemas["Identity"];
 export type World = Schemas["WorldSides"];
 
-export interface MoveOptions extends CallOptions {
+export interface MoveOptions extends CallOptions, MoveChanges {
   mode?: Mode | "live";
-  /** Whole seconds from now. Without it, the expiry stays. */
-  ttl?: number;
-  /** Creates a missing object, with an empty value. */
-  upsert?: boolean;
-  /** The payload of the position: up to 64 bytes, such as heading and speed. */
-  detail?: Uint8Array;
-  /** When the device has recorded the position, in Unix milliseconds. A newer position is not overwritten. */
-  recordedAt?: number;
+}
+
+export interface MoveResult {
+  /** Whether the move was late: the object has a newer position, and nothing has changed. */
+  ignored: boolean;
 }
 
 export interface ListOptions extends CallOptions {
@@ -177,10 +174,10 @@ export class BaseClient {
   }
 
   /** Executes up to 1,000 operations independently. Check the `error` of each result. */
-  async batch(operations: readonly Operation[], options: ModeOptions = {}): Promise<OperationResult[]> {
+  async batch(operations: readonly BatchOperation[], options: ModeOptions = {}): Promise<OperationResult[]> {
     checkOptions("batch", options);
     checkOperations(operations);
-    const mode = this.#modeOf(options, operations.some(conditionOf));
+    const mode = this.#modeOf(options, operations.some(isConditional));
     const request = jsonRequest("POST", "/nomad/v1/batch", { operations: operations.map(batchOperation) }, { "Nomad-Mode": mode });
     return await this.#execute({ ...request, resend: batchResend(operations, mode === "safe") }, operations, options);
   }
@@ -193,13 +190,16 @@ export class BaseClient {
     return await this.#execute({ ...request, resend: operations.some(isWrite) ? "withinWindow" : undefined }, operations, options);
   }
 
-  /** Changes an object's position, but not its value. */
+  /** Changes an object's position, and with `patch` its value. */
   async move(id: string, position: Position, options: MoveOptions = {}): Promise<void> {
     checkOptions("move", options);
-    const mode = checkMode(options.mode ?? this.#mode, ["safe", "fast", "live"]), { x, y, z } = toPoint(position);
-    const body: Schemas["NewPosition"] = { x, y, z, detail: encodeDetail(options.detail), recordedAt: options.recordedAt };
-    const path = withQuery(`${objectPath(id)}/position`, { upsert: options.upsert || undefined });
-    await this.#call({ ...jsonRequest("PUT", path, body, { "Nomad-Mode": mode, ...ttlHeader(options.ttl) }), id, resend: resendOf(mode) }, options, () => {});
+    await this.#move(id, position, options);
+  }
+
+  /** Like `move`, and returns whether the move was applied, or ignored as late. */
+  async report(id: string, position: Position, options: MoveOptions = {}): Promise<MoveResult> {
+    checkOptions("report", options);
+    return await this.#move(id, position, options);
   }
 
   /** Creates or changes a trigger. The result has its webhook's secret. */
@@ -327,7 +327,19 @@ export class BaseClient {
     return this.#call({ ...request, id, headers, resend: resendOf("safe", options) }, options, decode);
   }
 
-  #execute(request: Request, operations: readonly Operation[], options: CallOptions): Promise<OperationResult[]> {
+  #move(id: string, position: Position, options: MoveOptions): Promise<MoveResult> {
+    const { patch, ttl, upsert, detail, recordedAt } = options;
+    const move: MoveOperation = { op: "move", id, position, patch, ttl, upsert, detail, recordedAt }, body = moveBody(move);
+    const asked = checkMode(options.mode ?? this.#mode, ["safe", "fast", "live"]);
+    // A node executes a move with a patch as a safe write, so it may be resent as one.
+    const mode = asked === "fast" && body.patch !== undefined ? "safe" : asked;
+    const path = withQuery(`${objectPath(id)}/position`, { upsert: upsert || undefined });
+    const request = { ...jsonRequest("PUT", path, body, { "Nomad-Mode": mode, ...ttlHeader(ttl) }), id, resend: resendOf(mode) };
+    const decode = (response: HttpResponse) => ({ ignored: response.header("nomad-ignored") === "true" });
+    return this.#call({ ...request, operation: mode === "live" ? undefined : move }, options, decode);
+  }
+
+  #execute(request: Request, operations: readonly BatchOperation[], options: CallOptions): Promise<OperationResult[]> {
     // The caller may reuse its array while the call runs.
     const sent = [...operations];
     return this.#transport.call({

@@ -1,13 +1,13 @@
 // The public items besides `Client`.
 
-export type { CountOptions, Identity, ListedObject, ListOptions, MoveOptions, NearbyOptions, QueryOptions, World } from "./client.js";
+export type { CountOptions, Identity, ListedObject, ListOptions, MoveOptions, MoveResult, NearbyOptions, QueryOptions, World } from "./client.js";
 export {
   EditRefused, Invalid, NomadError, NotDone, NotFound, OutcomeUnknown, PermissionDenied, PreconditionFailed, Unauthenticated, Unavailable,
 } from "./errors.js";
 export { type FilterValue, bind } from "./filter.js";
 export { type Area, type Around, Point, type Position } from "./geometry.js";
 export type { Entry, Hit, StoredObject } from "./objects.js";
-export type { Condition, IncrementOptions, Operation, OperationResult, PutOptions } from "./operations.js";
+export type { BatchOperation, Condition, IncrementOptions, MoveOperation, Operation, OperationResult, PutOptions } from "./operations.js";
 export type { PositionStream, PositionStreamOptions, RefusedMove } from "./positions.js";
 export type { CallOptions, Mode, ModeOptions, Settings } from "./settings.js";
 export type { EventsOptions, Trigger, TriggerEvent, TriggerOptions } from "./triggers.js";

@@ -4,7 +4,7 @@ import { Invalid, type NomadError, isUncertainStatus, outcomeUnknown, problemErr
 import { type Position, toPoint } from "./geometry.js";
 import { type StoredObject, objectOfJson } from "./objects.js";
 import type { Resend } from "./transport.js";
-import { type Value, checkHeader, checkId, checkInteger, encodeValue, toBase64 } from "./values.js";
+import { type Value, checkHeader, checkId, checkInteger, encodeDetail, encodeValue, toBase64 } from "./values.js";
 import type { components } from "./wire.js";
 
 type Schemas = components["schemas"];
@@ -43,6 +43,28 @@ export type Operation = { id: string } & Condition & (
   | { op: "touch"; ttl: number }
 );
 
+/** What a move changes besides the position. */
+export interface MoveChanges {
+  /** A JSON merge patch of the value. The position, the patch and the expiry change together or not at all. */
+  patch?: Value;
+  /** Whole seconds from now. Without it, the expiry stays. */
+  ttl?: number;
+  /** Creates a missing object, with an empty value. */
+  upsert?: boolean;
+  /** The payload of the position: up to 64 bytes, such as heading and speed. */
+  detail?: Uint8Array;
+  /** When the device has recorded the position, in Unix milliseconds. A newer position is not overwritten. */
+  recordedAt?: number;
+}
+
+export interface MoveOperation extends MoveChanges {
+  op: "move";
+  id: string;
+  position: Position;
+}
+
+export type BatchOperation = Operation | MoveOperation;
+
 export interface OperationResult {
   version?: string;
   /** The result of an increment, rounded above 2^53. */
@@ -51,6 +73,8 @@ export interface OperationResult {
   bigint?: bigint;
   /** The result of a get, unless the object is absent. */
   object?: StoredObject;
+  /** Whether a move was late: the object has a newer position, and nothing has changed. */
+  ignored?: boolean;
   /** Only in a batch. */
   error?: NomadError;
 }
@@ -98,6 +122,20 @@ export function incrementBody({ by, pointer, min, max }: IncrementOptions): Sche
 /** Rounds up, so that an object lives for at least its ttl. */
 const expiry = (ttl: number) => Math.ceil(Date.now() / 1000) + checkInteger("ttl", ttl, 1);
 
+/** Returns the members that a move has both as a request and as an operation. */
+export function moveBody({ position, detail, recordedAt, patch }: MoveOperation): Schemas["NewPosition"] {
+  const { x, y, z } = toPoint(position);
+  return { x, y, z, detail: encodeDetail(detail), recordedAt, patch: patch ?? undefined };
+}
+
+function moveOperation(operation: MoveOperation): { move: object } {
+  const { id, ttl, upsert } = operation, condition = conditionOf(operation as Condition);
+  if (condition) throw new Invalid(`a move cannot have ${condition}; use a put with a position`);
+  return { move: { id: checkId(id), ...moveBody(operation), upsert: upsert || undefined, ttl: ttl === undefined ? undefined : expiry(ttl) } };
+}
+
+export const isConditional = (operation: BatchOperation): boolean => operation.op !== "move" && conditionOf(operation) !== undefined;
+
 export function transactionOperation(operation: Operation): Schemas["TransactionOperation"] {
   const condition = conditionOf(operation);
   const flag = condition && condition !== "ifVersion" ? { [condition]: true } : {};
@@ -115,11 +153,12 @@ export function transactionOperation(operation: Operation): Schemas["Transaction
       const position = operation.position && toPoint(operation.position);
       return { put: { ...target, value: toBase64(bytes), contentType, ttl: ttlOf(operation), position } };
     }
-    default: throw new Invalid(`op is ${JSON.stringify((operation as Operation).op)}, but must be get, put, delete, increment, patch, touch or check`);
+    default: throw new Invalid(`op is ${JSON.stringify((operation as Operation).op)}, but must be get, put, delete, increment, patch, touch or check, or in a batch move`);
   }
 }
 
-export function batchOperation(operation: Operation): Schemas["TransactionOperation"] {
+export function batchOperation(operation: BatchOperation): Schemas["TransactionOperation"] | { move: object } {
+  if (operation.op === "move") return moveOperation(operation);
   const { op } = operation, encoded = transactionOperation(operation), condition = conditionOf(operation), allowed = BATCH_CONDITIONS[op];
   if (!allowed || (condition && !allowed.includes(condition))) {
     throw new Invalid(`a batch cannot have a ${op}${allowed ? ` with ${condition}` : ""}; use a transaction`);
@@ -128,23 +167,24 @@ export function batchOperation(operation: Operation): Schemas["TransactionOperat
 }
 
 /** Returns a call as an operation of a batch in JSON, if that means the same. */
-export function pipelinedOperation(operation: Operation): string | undefined {
+export function pipelinedOperation(operation: BatchOperation): string | undefined {
+  if (operation.op === "move") return operation.ttl === undefined ? JSON.stringify(moveOperation(operation)) : undefined;
   const condition = conditionOf(operation), hasTtl = "ttl" in operation && operation.ttl !== undefined;
   if (hasTtl || (condition && !BATCH_CONDITIONS[operation.op]?.includes(condition))) return undefined;
   if (operation.ifVersion !== undefined && !/^[0-9a-f]{16}-[0-9a-f]{16}$/.test(operation.ifVersion)) return undefined;
   return JSON.stringify(batchOperation(operation));
 }
 
-export const isWrite = ({ op }: Operation): boolean => op !== "get" && op !== "check";
+export const isWrite = ({ op }: BatchOperation): boolean => op !== "get" && op !== "check";
 
-export function batchResend(operations: readonly Operation[], isSafe: boolean): Resend | undefined {
+export function batchResend(operations: readonly BatchOperation[], isSafe: boolean): Resend | undefined {
   const written = operations.filter(isWrite).map(({ id }) => id);
   if (written.length === 0) return undefined;
   return isSafe && new Set(written).size === written.length ? "withinWindow" : "never";
 }
 
 export function decodeResults(
-  operations: readonly Operation[], { results }: Schemas["BatchResults"], wasUncertain: boolean, requestId?: string,
+  operations: readonly BatchOperation[], { results }: Schemas["BatchResults"], wasUncertain: boolean, requestId?: string,
 ): OperationResult[] {
   return operations.map((operation, index) => {
     const result = results[index];
@@ -155,6 +195,8 @@ export function decodeResults(
       const error = problemError({ status, code: code ?? "", detail: detail ?? `status ${status}`, requestId });
       return { error: isWrite(operation) && (wasUncertain || isUncertainStatus(status)) ? outcomeUnknown(error) : error };
     }
+    // The node sends the version of the position, which `ifVersion` does not take.
+    if (operation.op === "move") return { ignored: result.ignored === true };
     return {
       ...version && { version },
       ...numberText && { number: Number(numberText), bigint: BigInt(numberText) },

@@ -13,6 +13,7 @@ const CONDITION = ["ifVersion", "mustExist", "mustNotExist"];
 const FILTER = ["prefix", "where", "minZ", "maxZ"];
 const QUERY = [...FILTER, "orderBy", "limit", "values", "pageSize"];
 const VIEW = [...FILTER, "ids", "area", "values", "maxHz", "rings", "margin", "dwellMs"];
+const MOVE = ["patch", "ttl", "upsert", "detail", "recordedAt"];
 
 /** The options of each call, besides `mode` and `timeoutMs`. */
 const OPTIONS = {
@@ -23,7 +24,8 @@ const OPTIONS = {
   increment: [...CONDITION, "by", "pointer", "min", "max", "ttl"],
   patch: [...CONDITION, "ttl"],
   touch: CONDITION,
-  move: ["ttl", "upsert", "detail", "recordedAt"],
+  move: MOVE,
+  report: MOVE,
   list: ["prefix", "where", "orderBy", "pageSize"],
   nearby: [...QUERY, "radius"],
   within: QUERY,
@@ -45,7 +47,7 @@ function inheritedOptions(call: string): string[] {
 }
 
 /** The members of an operation that are arguments of the single call. */
-const ARGUMENTS: Record<string, string[] | undefined> = { put: ["value"], patch: ["patch"], touch: ["ttl"] };
+const ARGUMENTS: Record<string, string[] | undefined> = { put: ["value"], patch: ["patch"], touch: ["ttl"], move: ["position"] };
 
 function check(call: string, options: unknown, names: readonly string[]): void {
   const known = [...new Set(names)];

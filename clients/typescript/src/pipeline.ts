@@ -30,6 +30,7 @@ export function responseOf(result: WireResult, requestId?: string): HttpResponse
     "etag": version ?? undefined,
     "retry-after": "1",
     "nomad-home": result.home ?? undefined,
+    "nomad-ignored": result.ignored ? "true" : undefined,
     "nomad-warning": result.warnings?.join("; "),
     "content-type": object?.contentType ?? "application/octet-stream",
     "nomad-expires": String(object?.ttl ?? 0),

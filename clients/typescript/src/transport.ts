@@ -7,7 +7,7 @@ import {
 import type { Hub } from "./hub.js";
 import { Network } from "./network.js";
 import { Nodes } from "./nodes.js";
-import { type Operation, pipelinedOperation } from "./operations.js";
+import { type BatchOperation, pipelinedOperation } from "./operations.js";
 import { OPERATION_CHARS_MAX, OTHER_CALLS_MIN, Pipeline, responseOf } from "./pipeline.js";
 import type { Exchange, HttpRequest, HttpResponse, Platform } from "./platform.js";
 import { Router, type Subject } from "./router.js";
@@ -36,7 +36,7 @@ export interface Call<T> {
   /** What the call is about, if that is not `id`. */
   subject?: Subject;
   /** The same call in the form that a pipeline takes. */
-  operation?: Operation;
+  operation?: BatchOperation;
   /** Whether all of a write has succeeded; by default, it has if its response says so. */
   isApplied?: (value: T) => boolean;
   /** Decodes a successful response. If it throws, the response is not nomad's. */

@@ -498,6 +498,11 @@ export interface components {
              */
             detail?: string | null;
             /**
+             * @description A JSON merge patch (RFC 7396) of the value, not in base64. It takes effect together with the position, in a safe
+             *     write, and needs the grant `write`. Not allowed in mode live.
+             */
+            patch?: unknown;
+            /**
              * Format: int64
              * @description When the device has recorded the position, in Unix milliseconds or as a text in RFC 3339; default now.
              *     The move is ignored if the object has a newer position. In mode live, such a move is a fast write.
@@ -764,7 +769,7 @@ export interface components {
             field?: string | null;
             /** @description In a pipeline, the group that is probably the object's home, if there are several groups. */
             home?: string | null;
-            /** @description In a pipeline, whether a move has changed nothing, because the position is newer than its `recordedAt`. */
+            /** @description Whether a move has changed nothing, because the position is newer than its `recordedAt`. */
             ignored?: boolean;
             /**
              * Format: int64
