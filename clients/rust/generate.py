@@ -54,7 +54,7 @@ STRICT = {"ActorTree", "LogLevel", "RepairBegun", "RevocationReceipt"}
 SUPERSETS = {"NetworkGroup": "GroupSummary"}
 RENAMED = {"PlaceItem": "Hit", "PlacePage": "HitPage", "ShownResult": "OperationResult"}
 # A further field would break the programs that construct these released types.
-OMITTED = {"NewPosition": "recordedAt", "ShownResult": "ignored"}
+OMITTED = {"NewPosition": ["patch", "recordedAt"], "ShownResult": ["ignored"]}
 # `Integer` may also be a string of digits, which this client never sends.
 BUILT_IN = {"Integer": "u64"}
 SCALARS = {"boolean": "bool", "number": "f64", "string": "String"}
@@ -169,7 +169,8 @@ class Generator:
         else:
             head, derived = f"struct {title}", "Default, "
             properties, required = self.members(schema)
-            properties.pop(OMITTED.get(name, ""), None)
+            for omitted in OMITTED.get(name, []):
+                properties.pop(omitted, None)
             if not properties:
                 raise ValueError(f"{name} is neither an object with properties nor a choice")
             fields = sorted(properties.items())

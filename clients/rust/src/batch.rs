@@ -1,13 +1,15 @@
 //! Batches and transactions.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, time::Duration};
 
 use http::Method;
+use serde::{Deserialize, Serialize};
 
 use crate::{
     Call, Client, Error, ErrorDetail, Mode, Object, Position,
     attempts::Resend,
     clock::unix_secs,
+    moves::MoveOperation,
     op::{AnyOperation, Condition, Increment, Operation, Patch, Put, Verb, ttl_secs},
     transport::{Failure, Request, Response},
     wire::{self, TransactionOperation as Encoded},
@@ -24,12 +26,42 @@ pub struct OperationResult {
     /// The object of a get, unless it is absent. If a transaction was resent after it had
     /// committed, its gets have only the `version`.
     pub object: Option<Object>,
+    /// For a move, whether it was late: the object has a newer position, and nothing has changed.
+    pub ignored: Option<bool>,
+}
+
+/// A result as a node sends it. The released [`wire::OperationResult`] cannot gain a field.
+#[derive(Debug, Deserialize)]
+pub(crate) struct WireResult {
+    #[serde(flatten)]
+    pub result: wire::OperationResult,
+    #[serde(default)]
+    pub ignored: bool,
+}
+
+#[derive(Deserialize)]
+struct WireResults {
+    results: Vec<WireResult>,
+}
+
+/// An operation of a batch: a move, or one that a transaction has too, in the same JSON.
+#[derive(Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum BatchOperation {
+    Move(MoveOperation),
+    #[serde(untagged)]
+    Common(Encoded),
+}
+
+#[derive(Serialize)]
+struct Operations<T> {
+    operations: Vec<T>,
 }
 
 impl From<wire::OperationResult> for OperationResult {
     fn from(result: wire::OperationResult) -> Self {
         let wire::OperationResult { version, number, object, .. } = result;
-        Self { version, number, object: object.map(Into::into) }
+        Self { version, number, object: object.map(Into::into), ignored: None }
     }
 }
 
@@ -51,9 +83,9 @@ impl Client {
                 Mode::Safe if !repeats_id => Resend::WithinWindow,
                 _ => Resend::Never,
             };
-            let request = mode.add_to(request("/nomad/v1/batch", &operations)?);
+            let request = mode.add_to(request("/nomad/v1/batch", &operations, encode_for_batch)?);
             let decode = |response: Response, is_uncertain| {
-                let wire::BatchResults { results } = response.json()?;
+                let WireResults { results } = response.json()?;
                 let results = one_each(results, &operations)?.into_iter().zip(&operations);
                 let key = response.header("nomad-request-id");
                 Ok(results.map(|(result, it)| settle(result, it, is_uncertain, key)).collect())
@@ -77,7 +109,7 @@ impl Client {
         Call::new(self, |target| async move {
             let writes = operations.iter().any(|it| is_write(&it));
             let resend = if writes { Resend::WithinWindow } else { Resend::Read };
-            let request = request("/nomad/v1/transaction", &operations)?;
+            let request = request("/nomad/v1/transaction", &operations, encode)?;
             let decode = |response: Response| {
                 let wire::CommittedTransaction { results, .. } = response.json()?;
                 Ok(one_each(results, &operations)?.into_iter().map(Into::into).collect())
@@ -100,6 +132,12 @@ fn is_write(operation: &&Operation<Verb>) -> bool {
 
 /// A batch has fewer conditions than a transaction, and would ignore some of the others.
 pub(crate) fn check_for_batch(operation: &Operation<Verb>) -> Result<(), Error> {
+    if matches!(operation.verb, Verb::Move(_)) && operation.condition.is_some() {
+        let id = &operation.id;
+        return Err(Error::invalid(format!(
+            "the move of {id:?} cannot have a condition; use a put with a position"
+        )));
+    }
     let is_supported = match (&operation.verb, &operation.condition) {
         (Verb::Check, _) | (Verb::Get, Some(_)) => false,
         (_, None | Some(Condition::Version(_))) => true,
@@ -112,10 +150,7 @@ pub(crate) fn check_for_batch(operation: &Operation<Verb>) -> Result<(), Error> 
     })
 }
 
-fn one_each(
-    results: Vec<wire::OperationResult>,
-    operations: &[Operation<Verb>],
-) -> Result<Vec<wire::OperationResult>, Failure> {
+fn one_each<T>(results: Vec<T>, operations: &[Operation<Verb>]) -> Result<Vec<T>, Failure> {
     match results.len() == operations.len() {
         true => Ok(results),
         false => Err(Failure::unexpected("it does not have one result for each operation")),
@@ -123,11 +158,15 @@ fn one_each(
 }
 
 fn settle(
-    result: wire::OperationResult,
+    WireResult { result, ignored }: WireResult,
     operation: &Operation<Verb>,
     is_uncertain: bool,
     request_id: Option<&str>,
 ) -> Result<OperationResult, Error> {
+    if result.status < 300 && matches!(operation.verb, Verb::Move(_)) {
+        // The node sends the version of the position, which `if_version` does not take.
+        return Ok(OperationResult { ignored: Some(ignored), ..OperationResult::default() });
+    }
     let is_absence = result.status == 404 && matches!(operation.verb, Verb::Get | Verb::Delete);
     if result.status < 300 || is_absence {
         return Ok(result.into());
@@ -145,13 +184,30 @@ fn settle(
     }
 }
 
-/// The operations of a batch are a subset of those of a transaction, in the same JSON.
-fn request(path: &str, operations: &[Operation<Verb>]) -> Result<Request, Error> {
+fn request<T: Serialize>(
+    path: &str,
+    operations: &[Operation<Verb>],
+    encode: fn(Operation<Verb>) -> Result<T, Error>,
+) -> Result<Request, Error> {
     let operations = operations.iter().cloned().map(encode).collect::<Result<_, _>>()?;
-    Ok(Request::new(Method::POST, path).json(&wire::NewTransaction { operations }))
+    Ok(Request::new(Method::POST, path).json(&Operations { operations }))
 }
 
-pub(crate) fn encode(operation: Operation<Verb>) -> Result<Encoded, Error> {
+/// Returns the Unix time at which a ttl ends, rounded up to a whole second.
+fn expiry(ttl: Option<Duration>) -> Result<Option<u64>, Error> {
+    Ok(ttl.map(ttl_secs).transpose()?.map(|seconds| seconds.saturating_add(unix_secs() + 1)))
+}
+
+pub(crate) fn encode_for_batch(operation: Operation<Verb>) -> Result<BatchOperation, Error> {
+    match operation {
+        Operation { id, verb: Verb::Move(verb), ttl, .. } => {
+            MoveOperation::new(id, verb, expiry(ttl)?).map(BatchOperation::Move)
+        }
+        operation => encode(operation).map(BatchOperation::Common),
+    }
+}
+
+fn encode(operation: Operation<Verb>) -> Result<Encoded, Error> {
     let Operation { id, verb, condition, ttl, .. } = operation;
     condition.iter().try_for_each(Condition::check)?;
     let (version, must_exist, must_not_exist) = match condition {
@@ -161,8 +217,7 @@ pub(crate) fn encode(operation: Operation<Verb>) -> Result<Encoded, Error> {
         Some(Condition::Absent) => (None, None, Some(true)),
     };
     let ttl = ttl.filter(|ttl| !(ttl.is_zero() && matches!(verb, Verb::Touch)));
-    // The expiry is rounded up to a whole second.
-    let ttl = ttl.map(ttl_secs).transpose()?.map(|seconds| seconds.saturating_add(unix_secs() + 1));
+    let ttl = expiry(ttl)?;
     Ok(match verb {
         Verb::Get => {
             Encoded::Get(wire::TransactionRead { id, version, must_exist, must_not_exist })
@@ -211,6 +266,11 @@ pub(crate) fn encode(operation: Operation<Verb>) -> Result<Encoded, Error> {
         Verb::Touch => {
             let ttl = ttl.unwrap_or(0);
             Encoded::Touch(wire::TransactionTouch { id, ttl, version, must_exist, must_not_exist })
+        }
+        Verb::Move(_) => {
+            return Err(Error::invalid(format!(
+                "a transaction cannot have the move of {id:?}; use a batch, or a put with a position"
+            )));
         }
     })
 }

@@ -44,6 +44,7 @@ mod error;
 mod event;
 mod filter;
 mod hub;
+mod moves;
 mod network;
 mod nodes;
 mod object;
@@ -74,8 +75,8 @@ pub use self::{
     error::{Error, ErrorDetail},
     event::{Event, EventKind},
     filter::bind,
+    moves::{Move, MoveResult},
     object::{Entry, Object, Position, Value},
-    objects::Move,
     positions::{Positions, RefusedMove},
     query::{Intersects, List, Nearby, Query, Within},
     triggers::Events,

@@ -1,13 +1,13 @@
 //! Calls on one object.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use http::{HeaderName, HeaderValue, Method, header};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    Call, Client, Error, ErrorDetail, Mode, Object, Position, Target, Value,
+    Call, Client, Error, ErrorDetail, Mode, Object, Target, Value,
     attempts::Resend,
     client::header_value,
     clock::{slack, unix_secs},
@@ -24,7 +24,7 @@ const TTL: HeaderName = HeaderName::from_static("nomad-ttl");
 const EXPIRES: HeaderName = HeaderName::from_static("nomad-expires");
 const POSITION: HeaderName = HeaderName::from_static("nomad-position");
 /// A node sends it with every successful write.
-const DURABILITY: &str = "nomad-durability";
+pub(crate) const DURABILITY: &str = "nomad-durability";
 
 impl Client {
     /// Reads an object; `None` if it is absent.
@@ -92,20 +92,6 @@ impl Client {
         })
     }
 
-    /// Moves an object, without a change of its value or version.
-    pub fn move_to(&self, id: impl Into<String>, position: impl Into<Position>) -> Move {
-        let (id, position) = (id.into(), position.into());
-        Move {
-            id,
-            position,
-            ttl: None,
-            upsert: false,
-            detail: None,
-            recorded_at: None,
-            target: Target::new(self),
-        }
-    }
-
     async fn fetch(
         &self,
         id: &str,
@@ -146,7 +132,7 @@ async fn swap(
     }
 }
 
-fn request(method: Method, id: &str, resource: &str) -> Result<Request, Error> {
+pub(crate) fn request(method: Method, id: &str, resource: &str) -> Result<Request, Error> {
     if matches!(id, "" | "." | "..") {
         return Err(Error::invalid(format!("the id {id:?} cannot be in a URL; choose another")));
     }
@@ -189,7 +175,7 @@ impl<V: Sync> Operation<V, Target> {
     }
 
     /// Like [`Self::send`], for a call that may use the pipeline.
-    async fn send_or_pipeline<T>(
+    pub(crate) async fn send_or_pipeline<T>(
         &self,
         request: Request,
         mode: Mode,
@@ -261,78 +247,6 @@ impl Operation<Touch, Target> {
     }
 }
 
-#[derive(serde::Serialize)]
-struct MoveBody {
-    #[serde(flatten)]
-    position: wire::NewPosition,
-    #[serde(rename = "recordedAt", skip_serializing_if = "Option::is_none")]
-    recorded_at: Option<u64>,
-}
-
-/// The call of [`Client::move_to`].
-#[derive(Debug, Clone)]
-#[must_use = "a move does nothing until it is awaited"]
-pub struct Move {
-    id: String,
-    position: Position,
-    ttl: Option<Duration>,
-    upsert: bool,
-    detail: Option<wire::Base64>,
-    recorded_at: Option<SystemTime>,
-    target: Target,
-}
-
-impl Move {
-    /// Expires the object after this, rounded up to seconds.
-    pub fn ttl(self, ttl: Duration) -> Self {
-        Self { ttl: Some(ttl), ..self }
-    }
-
-    /// The payload of the position: up to 64 bytes, such as heading and speed.
-    pub fn detail(self, detail: impl Into<bytes::Bytes>) -> Self {
-        Self { detail: Some(wire::Base64(detail.into())), ..self }
-    }
-
-    /// When the device has recorded the position. The move is ignored if the object has a newer one.
-    pub fn recorded_at(self, time: SystemTime) -> Self {
-        Self { recorded_at: Some(time), ..self }
-    }
-
-    /// Whether to create a missing object, with an empty value.
-    pub fn upsert(self, upsert: bool) -> Self {
-        Self { upsert, ..self }
-    }
-
-    /// Overrides the client's mode.
-    pub fn mode(mut self, mode: Mode) -> Self {
-        self.target.mode = Some(mode);
-        self
-    }
-
-    /// Overrides the client's deadline.
-    pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.target.timeout = timeout;
-        self
-    }
-
-    async fn run(self) -> Result<(), Error> {
-        let Self { id, position, ttl, upsert, detail, recorded_at, target } = self;
-        let since_epoch = recorded_at.map(|at| at.duration_since(UNIX_EPOCH).unwrap_or_default());
-        let Position { x, y, z } = position.checked()?;
-        let request = request(Method::PUT, &id, "/position")?
-            .query([("upsert", upsert.then(|| "true".to_owned()))])
-            .json(&MoveBody {
-                position: wire::NewPosition { x, y, z, detail },
-                recorded_at: since_epoch.map(|it| it.as_millis() as u64),
-            });
-        let mode = target.mode(false);
-        let resend = if mode == Mode::Safe { Resend::WithinWindow } else { Resend::Never };
-        let decode = |response: Response| response.require(DURABILITY).map(drop);
-        let request = mode.add_to(with_ttl(request, ttl)?);
-        target.client.execute(request, &id, resend, target.deadline(), decode).await
-    }
-}
-
 macro_rules! run_when_awaited {
     ($($call:ty => $output:ty,)+) => {$(
         impl IntoFuture for $call {
@@ -352,5 +266,4 @@ run_when_awaited! {
     Operation<Increment, Target> => i64,
     Operation<Patch, Target> => String,
     Operation<Touch, Target> => String,
-    Move => (),
 }

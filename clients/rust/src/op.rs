@@ -2,9 +2,12 @@
 //! [transaction](crate::Client::transaction); the methods of [`Client`](crate::Client) with the same
 //! names make them to be awaited alone.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use crate::{Error, Mode, Position, Target, Value, wire::NewIncrement};
+use crate::{
+    Error, Mode, Position, Target, Value,
+    wire::{Base64, NewIncrement},
+};
 
 /// An operation with the verb `V`. If `T` is a [`Target`], awaiting it executes it.
 #[derive(Debug, Clone)]
@@ -68,6 +71,16 @@ pub struct Patch(pub(crate) serde_json::Value);
 #[derive(Debug, Clone)]
 pub struct Touch;
 
+/// The verb of [`move_to`].
+#[derive(Debug, Clone)]
+pub struct MoveTo {
+    pub(crate) position: Position,
+    pub(crate) detail: Option<Base64>,
+    pub(crate) recorded_at: Option<SystemTime>,
+    pub(crate) patch: Option<serde_json::Value>,
+    pub(crate) upsert: bool,
+}
+
 fn new<V>(id: impl Into<String>, verb: V) -> Operation<V> {
     Operation { id: id.into(), verb, condition: None, ttl: None, target: () }
 }
@@ -105,6 +118,12 @@ pub fn patch(id: impl Into<String>, merge_patch: serde_json::Value) -> Operation
 /// Sets an object's expiry to `ttl` from now. Zero removes it.
 pub fn touch(id: impl Into<String>, ttl: Duration) -> Operation<Touch> {
     Operation { ttl: Some(ttl), ..new(id, Touch) }
+}
+
+/// Moves an object, in a batch. It takes no condition.
+pub fn move_to(id: impl Into<String>, position: impl Into<Position>) -> Operation<MoveTo> {
+    let position = position.into();
+    new(id, MoveTo { position, detail: None, recorded_at: None, patch: None, upsert: false })
 }
 
 /// An operation has one condition: the last one that was set.
@@ -205,6 +224,38 @@ impl<T> Operation<Patch, T> {
     }
 }
 
+impl<T> Operation<MoveTo, T> {
+    /// Applies a JSON merge patch (RFC 7396) to the value. The position, the patch and the expiry
+    /// change together or not at all, in a safe write. `null` is no patch.
+    pub fn patch(mut self, merge_patch: serde_json::Value) -> Self {
+        self.verb.patch = Some(merge_patch).filter(|patch| !patch.is_null());
+        self
+    }
+
+    /// Expires the object after this, rounded up to seconds.
+    pub fn ttl(self, ttl: Duration) -> Self {
+        Self { ttl: Some(ttl), ..self }
+    }
+
+    /// The payload of the position: up to 64 bytes, such as heading and speed.
+    pub fn detail(mut self, detail: impl Into<bytes::Bytes>) -> Self {
+        self.verb.detail = Some(Base64(detail.into()));
+        self
+    }
+
+    /// When the device has recorded the position. The move is ignored if the object has a newer one.
+    pub fn recorded_at(mut self, time: SystemTime) -> Self {
+        self.verb.recorded_at = Some(time);
+        self
+    }
+
+    /// Whether to create a missing object, with an empty value.
+    pub fn upsert(mut self, upsert: bool) -> Self {
+        self.verb.upsert = upsert;
+        self
+    }
+}
+
 /// Rounds a ttl up to seconds.
 pub(crate) fn ttl_secs(ttl: Duration) -> Result<u64, Error> {
     match ttl.as_secs().saturating_add(u64::from(ttl.subsec_nanos() > 0)) {
@@ -226,6 +277,7 @@ pub(crate) enum Verb {
     Increment(Increment),
     Patch(Patch),
     Touch,
+    Move(MoveTo),
 }
 
 macro_rules! into_any_operation {
@@ -247,4 +299,5 @@ into_any_operation! {
     Increment => Verb::Increment,
     Patch => Verb::Patch,
     Touch => |_| Verb::Touch,
+    MoveTo => Verb::Move,
 }

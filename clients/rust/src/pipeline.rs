@@ -19,11 +19,11 @@ use tokio_tungstenite::tungstenite::{self, Message};
 
 use crate::{
     attempts::{Attempt, Key},
+    batch::WireResult,
     clock::{after, now},
     pipelined::Pipelined,
     socket,
     transport::Failure,
-    wire::OperationResult,
 };
 
 pub(crate) const OTHER_CALLS_MIN: usize = 4;
@@ -33,7 +33,7 @@ const IDLE: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// `None` if the node has not read the operation, and never will.
-type Outcome = Option<Result<OperationResult, Failure>>;
+type Outcome = Option<Result<WireResult, Failure>>;
 
 /// The pipeline in use at one node.
 #[derive(Debug, Default)]
@@ -67,7 +67,7 @@ struct Reply {
 #[derive(Deserialize)]
 struct Tagged {
     tag: u64,
-    result: OperationResult,
+    result: WireResult,
 }
 
 /// Removes an operation when its call ends or is dropped.

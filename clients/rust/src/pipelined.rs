@@ -6,10 +6,10 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use crate::{
     Mode, Position,
     attempts::Key,
-    batch,
+    batch::{self, WireResult},
+    moves::IGNORED,
     op::{AnyOperation, Condition, Verb},
     transport::{Failure, Refusal, Request, Response},
-    wire::OperationResult,
 };
 
 const OPERATION_BYTES_MAX: usize = 16 << 10;
@@ -32,7 +32,7 @@ impl Pipelined {
         }
         batch::check_for_batch(&operation).ok()?;
         let id = operation.id.clone();
-        let json = serde_json::to_string(&batch::encode(operation).ok()?).ok()?;
+        let json = serde_json::to_string(&batch::encode_for_batch(operation).ok()?).ok()?;
         (json.len() <= OPERATION_BYTES_MAX).then_some(Self { id, mode, json })
     }
 
@@ -56,7 +56,9 @@ fn is_version(text: &str) -> bool {
 }
 
 /// Returns the response that the operation would have had as a request.
-pub(crate) fn response_of(mut result: OperationResult) -> Result<Response, Failure> {
+pub(crate) fn response_of(
+    WireResult { mut result, ignored }: WireResult,
+) -> Result<Response, Failure> {
     let status = u16::try_from(result.status).ok().and_then(|it| StatusCode::from_u16(it).ok());
     let status = status.ok_or_else(|| Failure::unexpected("a result has no status"))?;
     let mut headers = HeaderMap::new();
@@ -65,6 +67,7 @@ pub(crate) fn response_of(mut result: OperationResult) -> Result<Response, Failu
     };
     set("retry-after", (status == StatusCode::TOO_MANY_REQUESTS).then_some("1"));
     set("etag", result.version.as_deref());
+    set(IGNORED, ignored.then_some("true"));
     set("nomad-home", result.home.as_deref());
     set("nomad-warning", result.warnings.first().map(String::as_str));
     set("nomad-durability", Some(&result.durability));
