@@ -102,7 +102,7 @@ commands! {
         /// Read and change several objects in a transaction: all or nothing
         #[command(after_help = transaction::help())]
         Txn(transaction::TransactionArgs) => call(transaction::start),
-        /// Change an object's position, leaving its value and version unchanged
+        /// Change an object's position, and optionally its value and expiry
         #[command(after_help = move_to::MOVE_HELP)]
         Move(move_to::MoveArgs) => print(move_to::move_to, connection),
         /// List the objects near a point, nearest first

@@ -113,16 +113,19 @@ pub(super) fn result_document(response: &CliResponse, id: &str, what: &str) -> V
     })
 }
 
+pub(super) fn print_warning(response: &CliResponse) {
+    if let Some(warning) = response.header("nomad-warning") {
+        print_status(&format!("warning: {warning}"));
+    }
+}
+
 pub(super) fn format_result(
     response: &CliResponse,
     id: &str,
     what: &str,
     output: Output,
 ) -> Vec<u8> {
-    response
-        .header("nomad-warning")
-        .into_iter()
-        .for_each(|it| print_status(&format!("warning: {it}")));
+    print_warning(response);
     let version = response.version();
     let durability = response.header("nomad-durability");
     match output {

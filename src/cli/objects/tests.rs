@@ -17,6 +17,7 @@ use crate::{
     delete::delete,
     get::get,
     help,
+    move_to::move_to,
     put::{put, update},
 };
 
@@ -78,6 +79,7 @@ impl MockNode {
         let done = match Cli::from_arg_matches(&matches).unwrap().command {
             Command::Put(args) => put(&self.client, &args).await,
             Command::Update(args) => update(&self.client, &args).await,
+            Command::Move(args) => move_to(&self.client, &args).await,
             Command::Get(args) => get(&self.client, &args, write).await.map(|()| written.take()),
             Command::Delete(args) => {
                 delete(&self.client, &args, write).await.map(|()| written.take())
@@ -127,6 +129,46 @@ async fn put_sends_all_flags_as_headers() {
         has_header(&requests[0], "nomad-expires: 99") && requests[0].2 == b"-1",
         "{requests:?}"
     );
+}
+
+#[tokio::test]
+async fn move_sends_position_patch_and_expiry_in_one_request() {
+    let node = MockNode::responding(204, &[("nomad-durability", "quorum")], "").await;
+    let patch = r#"{"odometer":123456789012345678901234567890,"stop":null}"#;
+    for (flag, value, header) in
+        [("--ttl", "10m", "nomad-ttl: 600"), ("--expires", "0", "nomad-expires: 0")]
+    {
+        let (printed, requests) =
+            node.run(&["move", "bus", "1,2", "--patch", patch, flag, value]).await;
+        assert!(printed.unwrap().starts_with("moved bus to "));
+        let [request] = &requests[..] else { panic!("{requests:?}") };
+        assert_eq!(request.0, "PUT /nomad/v1/objects/bus/position");
+        assert!(has_header(request, header), "{header} in {request:?}");
+        let body = format!(r#"{{"x":1.0,"y":2.0,"z":null,"detail":null,"patch":{patch}}}"#);
+        assert_eq!(String::from_utf8_lossy(&request.2), body);
+    }
+}
+
+#[tokio::test]
+async fn late_move_is_shown_as_ignored() {
+    let node = MockNode::responding(204, &[("nomad-ignored", "true")], "").await;
+    let line = ["move", "bus", "1,2", "--recorded-at", "1000", "--patch", "{}"];
+    let (printed, requests) = node.run(&line).await;
+    assert_eq!(printed.unwrap(), "ignored: bus has a newer position\n");
+    assert_eq!(serde_json::from_slice::<Value>(&requests[0].2).unwrap()["recordedAt"], "1000");
+    let (printed, _) = node.run(&[&line[..], &["--output", "json"]].concat()).await;
+    assert_eq!(serde_json::from_str::<Value>(&printed.unwrap()).unwrap()["result"], "ignored");
+}
+
+#[test]
+fn move_refuses_a_malformed_patch_and_two_expiries() {
+    for (flags, advice) in
+        [("--patch {speed:31}", "write JSON"), ("--ttl 1m --expires 0", "cannot be used with")]
+    {
+        let line = "nomad move bus 1,2".split(' ').chain(flags.split(' '));
+        let error = help::command().try_get_matches_from(line).unwrap_err().to_string();
+        assert!(error.contains(advice), "{error}");
+    }
 }
 
 #[tokio::test]
