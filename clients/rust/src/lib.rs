@@ -44,6 +44,7 @@ mod error;
 mod event;
 mod filter;
 mod hub;
+mod move_queue;
 mod moves;
 mod network;
 mod nodes;

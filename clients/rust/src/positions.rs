@@ -1,10 +1,6 @@
 //! A stream of live moves.
 
-use std::{
-    collections::{HashMap, VecDeque},
-    convert::Infallible,
-    pin::pin,
-};
+use std::{collections::HashSet, convert::Infallible, pin::pin, time::SystemTime};
 
 use bytes::Bytes;
 use http::StatusCode;
@@ -16,7 +12,9 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::{
     Call, Client, Error, ErrorDetail, Position,
     attempts::{Attempts, Resend},
-    socket::{Socket, failure_of, within},
+    clock::unix_ms,
+    move_queue::{MoveQueue, QueuedMove},
+    socket::{IndexedRefusal, Socket, failure_of, within},
     transport::{Failure, Refusal},
     wire::Base64,
 };
@@ -27,9 +25,6 @@ const REFUSED_MAX: usize = 100;
 /// A node's limit. Longer ids could make a message too large to ever be accepted.
 const ID_BYTES_MAX: usize = 1024;
 const DETAIL_BYTES_MAX: usize = 64;
-
-/// A position and its payload.
-type Spot = (Position, Option<Base64>);
 
 /// A move that a node has refused for good.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -52,10 +47,9 @@ pub struct Positions {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The keys of `waiting`, oldest first.
-    order: VecDeque<String>,
-    waiting: HashMap<String, Spot>,
-    in_flight: HashMap<String, Spot>,
+    waiting: MoveQueue,
+    /// In the order of their message.
+    in_flight: Vec<QueuedMove>,
     upsert: bool,
     refused: Vec<RefusedMove>,
     error: Option<Error>,
@@ -80,9 +74,9 @@ impl Client {
 
 impl Positions {
     /// Queues a move, in place of any unsent one of the same object. It fails if 10,000 other
-    /// objects are waiting, or the stream has been refused for good.
+    /// moves are waiting, or the stream has been refused for good.
     pub fn send(&self, id: impl Into<String>, position: impl Into<Position>) -> Result<(), Error> {
-        self.queue(id.into(), (position.into().checked()?, None))
+        self.queue(id.into(), position.into(), None, None)
     }
 
     /// Like [`send`](Self::send), with a payload of up to 64 bytes, such as heading and speed.
@@ -92,14 +86,30 @@ impl Positions {
         position: impl Into<Position>,
         detail: impl Into<Bytes>,
     ) -> Result<(), Error> {
-        let detail = detail.into();
-        if detail.len() > DETAIL_BYTES_MAX {
-            let size = detail.len();
-            return Err(Error::invalid(format!(
-                "a detail has {size} bytes; the limit is {DETAIL_BYTES_MAX}"
-            )));
-        }
-        self.queue(id.into(), (position.into().checked()?, Some(Base64(detail))))
+        self.queue(id.into(), position.into(), Some(detail.into()), None)
+    }
+
+    /// Queues a position with the time at which the device has recorded it. Such a move replaces
+    /// none and is never replaced. If the object has a newer position, [`flush`](Self::flush) yields
+    /// the move with the code `FAILED_PRECONDITION`.
+    pub fn send_recorded(
+        &self,
+        id: impl Into<String>,
+        position: impl Into<Position>,
+        recorded_at: SystemTime,
+    ) -> Result<(), Error> {
+        self.queue(id.into(), position.into(), None, Some(recorded_at))
+    }
+
+    /// Like [`send_recorded`](Self::send_recorded), with a payload of up to 64 bytes.
+    pub fn send_recorded_with_detail(
+        &self,
+        id: impl Into<String>,
+        position: impl Into<Position>,
+        recorded_at: SystemTime,
+        detail: impl Into<Bytes>,
+    ) -> Result<(), Error> {
+        self.queue(id.into(), position.into(), Some(detail.into()), Some(recorded_at))
     }
 
     /// Whether the moves create missing objects, with an empty value.
@@ -109,15 +119,31 @@ impl Positions {
         self
     }
 
-    fn queue(&self, id: String, position: Spot) -> Result<(), Error> {
-        let mut result = Ok(());
-        if id.len() > ID_BYTES_MAX {
-            let size = id.len();
-            return Err(Error::invalid(format!(
-                "an id has {size} bytes; the limit is {ID_BYTES_MAX}"
-            )));
+    fn queue(
+        &self,
+        id: String,
+        position: Position,
+        detail: Option<Bytes>,
+        recorded_at: Option<SystemTime>,
+    ) -> Result<(), Error> {
+        check_size("a detail", detail.as_ref().map_or(0, Bytes::len), DETAIL_BYTES_MAX)?;
+        check_size("an id", id.len(), ID_BYTES_MAX)?;
+        let recorded_at_ms = recorded_at.map(unix_ms);
+        // A node would take 0 for no time.
+        if recorded_at_ms == Some(0) {
+            let message = format!(
+                "the move of {id:?} is recorded at or before the Unix epoch; give the device's time"
+            );
+            return Err(Error::invalid(message));
         }
-        self.state.send_modify(|state| result = state.add(id, position));
+        let new = QueuedMove {
+            id,
+            position: position.checked()?,
+            detail: detail.map(Base64),
+            recorded_at_ms,
+        };
+        let mut result = Ok(());
+        self.state.send_modify(|state| result = state.add(new));
         result
     }
 
@@ -142,60 +168,55 @@ impl Positions {
     }
 }
 
+fn check_size(what: &str, size_bytes: usize, bytes_max: usize) -> Result<(), Error> {
+    match size_bytes <= bytes_max {
+        true => Ok(()),
+        false => {
+            Err(Error::invalid(format!("{what} has {size_bytes} bytes; the limit is {bytes_max}")))
+        }
+    }
+}
+
 impl State {
-    fn add(&mut self, id: String, position: Spot) -> Result<(), Error> {
+    fn add(&mut self, new: QueuedMove) -> Result<(), Error> {
         if let Some(error) = &self.error {
             return Err(error.clone());
         }
-        if self.waiting.len() >= WAITING_MAX && !self.waiting.contains_key(&id) {
-            let full = format!("the moves of {WAITING_MAX} objects are waiting; flush first");
+        if self.waiting.len() >= WAITING_MAX && !self.waiting.replaces(&new) {
+            let full = format!("{WAITING_MAX} moves are waiting; flush first");
             return Err(Error::Unavailable(ErrorDetail::new(full)));
         }
-        if self.waiting.insert(id.clone(), position).is_none() {
-            self.order.push_back(id);
-        }
+        self.waiting.add(new);
         Ok(())
     }
 
     /// Puts the oldest moves in flight, and returns them for a message.
-    fn take(&mut self) -> Vec<Value> {
-        let ids = self.order.drain(..self.order.len().min(MESSAGE_MOVES_MAX));
-        self.in_flight = ids.filter_map(|id| self.waiting.remove_entry(&id)).collect();
-        let encode = |(id, (at, detail)): (&String, &Spot)| match detail {
-            Some(detail) => json!({ "id": id, "position": at, "detail": detail }),
-            None => json!({ "id": id, "position": at }),
-        };
-        self.in_flight.iter().map(encode).collect()
-    }
-
-    /// Queues a move in flight again, unless there is a newer one.
-    fn resend(&mut self, id: String) {
-        if let Some(position) = self.in_flight.remove(&id)
-            && !self.waiting.contains_key(&id)
-        {
-            self.order.push_back(id.clone());
-            self.waiting.insert(id, position);
-        }
+    fn take(&mut self) -> Value {
+        self.in_flight = self.waiting.take(MESSAGE_MOVES_MAX);
+        json!(self.in_flight)
     }
 
     fn resend_all(&mut self) {
-        let ids: Vec<_> = self.in_flight.keys().cloned().collect();
-        ids.into_iter().for_each(|id| self.resend(id));
+        self.waiting.put_back(std::mem::take(&mut self.in_flight));
     }
 
     /// Ends the flight of a message. Returns a refusal if all its moves must be resent.
-    fn settle(&mut self, refused: Vec<RefusedMove>) -> Option<Refusal> {
+    fn settle(&mut self, refusals: Vec<IndexedRefusal>) -> Option<Refusal> {
         let mut first = None;
-        for refused in refused {
+        let mut indexes = HashSet::new();
+        for IndexedRefusal { index, refused } in refusals {
             let refusal = Refusal::of_code(refused.code.clone(), refused.message.clone());
             if refusal.is_transient() || refusal.status == StatusCode::UNAUTHORIZED {
                 first.get_or_insert(refusal);
-                self.resend(refused.id);
+                indexes.insert(index);
             } else if self.refused.len() < REFUSED_MAX {
                 self.refused.push(refused);
             }
         }
-        let is_all_resent = std::mem::take(&mut self.in_flight).is_empty();
+        let is_all_resent = indexes.len() == self.in_flight.len();
+        let sent = std::mem::take(&mut self.in_flight).into_iter().enumerate();
+        let again = sent.filter_map(|(index, it)| indexes.contains(&index).then_some(it));
+        self.waiting.put_back(again.collect());
         first.filter(|_| is_all_resent)
     }
 }
@@ -255,7 +276,7 @@ impl Sender {
 
     /// Sends one message, and waits for its acknowledgement.
     async fn exchange(&self, socket: &mut Socket) -> Result<(), Failure> {
-        let mut moves = Vec::new();
+        let mut moves = Value::Null;
         self.state.send_modify(|state| moves = state.take());
         // One message is in flight, so its number only has to differ from 0.
         let upsert = self.state.borrow().upsert;

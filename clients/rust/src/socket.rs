@@ -40,7 +40,16 @@ pub(crate) struct Reply {
 #[derive(Debug, Deserialize)]
 pub(crate) struct Ack {
     #[serde(default)]
-    pub refused: Vec<RefusedMove>,
+    pub refused: Vec<IndexedRefusal>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct IndexedRefusal {
+    /// The move's place in its message, which can have several moves of one id.
+    #[serde(default)]
+    pub index: usize,
+    #[serde(flatten)]
+    pub refused: RefusedMove,
 }
 
 /// Returns the failure that an `error` event reports.

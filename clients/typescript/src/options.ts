@@ -34,7 +34,7 @@ const OPTIONS = {
   watch: [...VIEW, "snapshot", "kinds", "resume"],
   view: [...VIEW, "onChange"],
   positions: ["upsert"],
-  send: ["detail"],
+  send: ["detail", "recordedAt"],
   putTrigger: ["subjects", "fences", "where", "kinds", "dwellMs", "exitBuffer", "retentionMs", "webhook", "secret"],
   deleteTrigger: [],
   events: ["pageSize", "leaseMs"],

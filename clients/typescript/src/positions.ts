@@ -1,13 +1,14 @@
 // A stream of live moves.
 
 import { Invalid, OutcomeUnknown, Unavailable, streamError } from "./errors.js";
-import { type Point, type Position, toPoint } from "./geometry.js";
+import { type Position, toPoint } from "./geometry.js";
 import { Dialer, Link, type Message } from "./link.js";
+import { MoveQueue, type QueuedMove } from "./move-queue.js";
 import { checkOptions } from "./options.js";
 import { Deadline, backoffMs } from "./scope.js";
 import type { CallOptions } from "./settings.js";
 import type { Transport } from "./transport.js";
-import { checkId, encodeDetail } from "./values.js";
+import { checkId, checkInteger, encodeDetail } from "./values.js";
 
 const WAITING_MAX = 10_000;
 const MESSAGE_MOVES_MAX = 400;
@@ -24,7 +25,6 @@ export interface PositionStreamOptions extends CallOptions {
   upsert?: boolean;
 }
 
-type Moves = Map<string, { position: Point; detail?: string }>;
 type Refusals = NonNullable<NonNullable<Message["acks"]>[number]["refused"]>;
 
 export class PositionStream {
@@ -32,8 +32,7 @@ export class PositionStream {
   readonly #dialer: Dialer;
   readonly #upsert: boolean | undefined;
   #link: Link | undefined;
-  /** The newest unsent position of each id. */
-  readonly #waiting: Moves = new Map();
+  readonly #waiting = new MoveQueue();
   readonly #refused: RefusedMove[] = [];
   #seq = 0;
   /** Runs while there are unacknowledged moves. */
@@ -61,14 +60,20 @@ export class PositionStream {
     return stream;
   }
 
-  /** Moves an object soon. A newer position replaces one that is not sent yet. `detail` has up to 64 bytes. */
-  send(id: string, position: Position, options: { detail?: Uint8Array } = {}): void {
+  /**
+   * Moves an object soon. A newer position replaces one that is not sent yet. `detail` has up to 64 bytes.
+   * A move with `recordedAt`, in Unix milliseconds, replaces none and is never replaced.
+   */
+  send(id: string, position: Position, options: { detail?: Uint8Array; recordedAt?: number } = {}): void {
     checkOptions("send", options);
     if (this.#dialer.scope.isClosed) throw this.#failure ?? new Invalid("the position stream is closed; open a new one");
-    if (this.#waiting.size >= WAITING_MAX && !this.#waiting.has(id)) {
-      throw new Unavailable(`the moves of ${WAITING_MAX} objects are waiting; await flush() before you send more`);
+    // A node would take 0 for no time, and refuse the whole message for a negative one or a fraction.
+    const recordedAt = options.recordedAt === undefined ? undefined : checkInteger("recordedAt", options.recordedAt, 1);
+    const move = { id: checkId(id), position: toPoint(position), detail: encodeDetail(options.detail), recordedAt };
+    if (this.#waiting.size >= WAITING_MAX && !this.#waiting.replaces(move)) {
+      throw new Unavailable(`${WAITING_MAX} moves are waiting; await flush() before you send more`);
     }
-    this.#waiting.set(checkId(id), { position: toPoint(position), detail: encodeDetail(options.detail) });
+    this.#waiting.add(move);
     this.#sender ??= this.#sendAll();
   }
 
@@ -101,14 +106,9 @@ export class PositionStream {
         // A node closes an idle stream, which is no reason to leave it.
         const link = this.#link = this.#link?.isClosed === false ? this.#link : await this.#connect();
         if (!link) break;
-        const moves: Moves = new Map();
-        for (const [id, position] of this.#waiting) {
-          this.#waiting.delete(id);
-          if (moves.set(id, position).size === MESSAGE_MOVES_MAX) break;
-        }
-        await this.#deliver(link, moves);
-        for (const [id, position] of moves) if (!this.#waiting.has(id)) this.#waiting.set(id, position);
-        stalls = moves.size > 0 && !link.isClosed ? stalls + 1 : 0;
+        const again = await this.#deliver(link, this.#waiting.take(MESSAGE_MOVES_MAX));
+        this.#waiting.putBack(again);
+        stalls = again.length > 0 && !link.isClosed ? stalls + 1 : 0;
         if (stalls > 0) await this.#dialer.scope.sleep(backoffMs(stalls));
       }
     } catch (error) {
@@ -118,27 +118,28 @@ export class PositionStream {
     this.#sender = undefined;
   }
 
-  /** Sends one message, and leaves in `moves` those that must be sent again. */
-  async #deliver(link: Link, moves: Moves): Promise<void> {
+  /** Sends one message, and returns the moves that must be sent again. */
+  async #deliver(link: Link, moves: QueuedMove[]): Promise<QueuedMove[]> {
     try {
       const refusals = await this.#exchange(link, moves);
       const transient = refusals.filter(({ code }) => streamError(code) instanceof Unavailable), [first] = transient;
       // A node that takes none of the moves may be cut off from the others.
-      if (first && first.code !== "RESOURCE_EXHAUSTED" && transient.length === moves.size) throw streamError(first.code, first.message);
-      const again = new Set(transient.map(({ id }) => id));
-      for (const id of moves.keys()) if (!again.has(id)) moves.delete(id);
-      for (const { id, code, message = "" } of refusals) {
-        if (!again.has(id) && this.#refused.length < REFUSED_MAX) this.#refused.push({ id, code, message });
+      if (first && first.code !== "RESOURCE_EXHAUSTED" && transient.length === moves.length) throw streamError(first.code, first.message);
+      const again = new Set(transient.map(({ index }) => index));
+      for (const { index, id, code, message = "" } of refusals) {
+        if (!again.has(index) && this.#refused.length < REFUSED_MAX) this.#refused.push({ id, code, message });
       }
       this.#dialer.onProgress();
+      return moves.filter((_, index) => again.has(index));
     } catch (error) {
       this.#dialer.onFailure(link, error);
+      return moves;
     }
   }
 
-  async #exchange(link: Link, moves: Moves): Promise<Refusals> {
+  async #exchange(link: Link, moves: QueuedMove[]): Promise<Refusals> {
     const seq = ++this.#seq, deadline = new Deadline(this.#transport.attemptTimeoutMs);
-    link.send(JSON.stringify({ positions: { seq, upsert: this.#upsert, moves: Array.from(moves, ([id, move]) => ({ id, ...move })) } }));
+    link.send(JSON.stringify({ positions: { seq, upsert: this.#upsert, moves } }));
     for (;;) {
       const { acks = [], events = [] } = await link.receive(deadline.remainingMs);
       const ack = acks.find((it) => it.seq === seq), error = events.find(({ kind }) => kind === "error");

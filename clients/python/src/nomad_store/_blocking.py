@@ -161,10 +161,20 @@ class View(_BlockingStream[AsyncView], EntryMap):
 class PositionStream(_BlockingStream[AsyncPositionStream]):
     """Sends live moves in the background, through another node if its own fails."""
 
-    def send(self, id: str, position: Point, *, detail: bytes | None = None) -> None:
-        """Queues a move, in place of any unsent one of this object. `detail` has up to 64 bytes."""
+    def send(
+        self,
+        id: str,
+        position: Point,
+        *,
+        detail: bytes | None = None,
+        recorded_at: float | None = None,
+    ) -> None:
+        """Queues a move, in place of any unsent one of this object. `detail` has up to 64 bytes.
+
+        A move with `recorded_at`, in Unix seconds, replaces none and is never replaced.
+        """
         self._loop.check_process()
-        self._stream.send(id, position, detail=detail)
+        self._stream.send(id, position, detail=detail, recorded_at=recorded_at)
 
     def flush(self, *, timeout: float | None = None) -> list[RefusedMove]:
         """Waits until all moves are acknowledged. Returns those refused since the last flush."""

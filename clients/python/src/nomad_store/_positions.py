@@ -1,14 +1,14 @@
-"""A stream of live moves that retains only each object's newest position."""
+"""A stream of live moves that retains each object's newest position, and all timed reports."""
 
 import asyncio
-import itertools
 import math
 import threading
 import time
 
-from ._arguments import checked
+from ._arguments import check_types, checked
 from ._errors import Invalid, NomadError, OutcomeUnknown, Unavailable, stream_error
-from ._model import Point, RefusedMove, encode_detail, encode_point, to_json, to_utf8
+from ._model import Point, RefusedMove, encode_detail, encode_point, to_json, to_ms, to_utf8
+from ._move_queue import MoveQueue, QueuedMove
 from ._stream import Dialer, Refusal, Registry, Socket, Stream, cancel, when_collected
 from ._transport import Failure, Transport
 
@@ -17,9 +17,18 @@ MESSAGE_MOVES_MAX = 400
 """This many moves fit into a message of 1 MiB, whatever their ids."""
 REFUSALS_MAX = 100
 ID_BYTES_MAX = 1024
+RECORDED_AT_MS_MAX = 2**53 - 1
 
-Moves = dict[str, dict[str, object]]
-"""The moves as they are sent, by id."""
+Moves = list[QueuedMove]
+
+
+def _recorded_at_ms(recorded_at: float) -> int:
+    check_types("send", {"recorded_at": recorded_at}, ())
+    time_ms = to_ms(recorded_at)
+    # A node would take 0 for no time, and refuse the whole message for a negative one.
+    if time_ms is None or not 0 < time_ms <= RECORDED_AT_MS_MAX:
+        raise Invalid(f"recorded_at is {recorded_at}, but must be a time in Unix seconds above 0")
+    return time_ms
 
 
 class AsyncPositionStream(Stream):
@@ -31,25 +40,38 @@ class AsyncPositionStream(Stream):
         self._dialer, self._socket = Dialer(transport), Socket(transport)
         self._lock = threading.Lock()
         """Guards the next two, since any thread may send."""
-        self._waiting: Moves = {}
+        self._waiting = MoveQueue()
         self._is_sending = False
         self._refused: list[RefusedMove] = []
         self._seq = 0
         self._task: asyncio.Task[None] | None = None
         """Runs while there are unacknowledged moves."""
 
-    def send(self, id: str, position: Point, *, detail: bytes | None = None) -> None:
-        """Queues a move, in place of any unsent one of this object. `detail` has up to 64 bytes."""
+    def send(
+        self,
+        id: str,
+        position: Point,
+        *,
+        detail: bytes | None = None,
+        recorded_at: float | None = None,
+    ) -> None:
+        """Queues a move, in place of any unsent one of this object. `detail` has up to 64 bytes.
+
+        A move with `recorded_at`, in Unix seconds, replaces none and is never replaced.
+        """
         loop = self._running_loop()
         if not 0 < len(to_utf8(id)) <= ID_BYTES_MAX:
             raise Invalid(f"the id {id!r:.80} does not have 1 to {ID_BYTES_MAX} bytes")
-        move: dict[str, object] = {"id": id, "position": encode_point(position)}
+        members: dict[str, object] = {"id": id, "position": encode_point(position)}
         if detail is not None:
-            move["detail"] = encode_detail(detail)
+            members["detail"] = encode_detail(detail)
+        if recorded_at is not None:
+            members["recordedAt"] = _recorded_at_ms(recorded_at)
+        move = QueuedMove(id, members)
         with self._lock:
-            if len(self._waiting) >= WAITING_MAX and id not in self._waiting:
+            if len(self._waiting) >= WAITING_MAX and not self._waiting.replaces(move):
                 raise Unavailable(f"{WAITING_MAX} moves are waiting to be sent; flush first")
-            self._waiting[id] = move
+            self._waiting.add(move)
             was_sending, self._is_sending = self._is_sending, True
         if not was_sending:
             loop.call_soon_threadsafe(self._ensure_task)
@@ -108,13 +130,12 @@ class AsyncPositionStream(Stream):
             return self._is_sending
 
     async def _send_some(self) -> None:
-        moves: Moves = {}
+        moves: Moves = []
         try:
             if not self._socket.is_open:
                 await self._connect(self._transport.deadline())
             with self._lock:
-                ids = list(itertools.islice(self._waiting, MESSAGE_MOVES_MAX))
-                moves = {id: self._waiting.pop(id) for id in ids}
+                moves = self._waiting.take(MESSAGE_MOVES_MAX)
             refusals = await self._exchange(moves)
             moves = self._record(moves, refusals)
             if moves:
@@ -122,13 +143,13 @@ class AsyncPositionStream(Stream):
             self._dialer.succeed()
         except Failure as failure:
             with self._lock:
-                self._waiting = moves | self._waiting
+                self._waiting.put_back(moves)
             self._socket.abort()
             self._dialer.recover(failure, math.inf)
 
     async def _exchange(self, moves: Moves) -> list[Refusal]:
         self._seq += 1
-        batch = {"seq": self._seq, "moves": [*moves.values()], "upsert": self._upsert}
+        batch = {"seq": self._seq, "moves": [it.members for it in moves], "upsert": self._upsert}
         deadline = self._transport.deadline(self._transport.attempt_timeout)
         await self._socket.send(to_json({"positions": batch}), deadline - time.monotonic())
         while True:
@@ -142,11 +163,11 @@ class AsyncPositionStream(Stream):
 
     def _record(self, moves: Moves, refusals: list[Refusal]) -> Moves:
         """Records the final refusals, and returns the moves that another attempt may get in."""
-        again = {}
+        again = set()
         for refusal in refusals:
             id, code = refusal.get("id", ""), refusal["code"]
-            if code in ("UNAVAILABLE", "RESOURCE_EXHAUSTED", "DEADLINE_EXCEEDED") and id in moves:
-                again[id] = moves[id]
+            if code in ("UNAVAILABLE", "RESOURCE_EXHAUSTED", "DEADLINE_EXCEEDED"):
+                again.add(refusal.get("index", 0))
             elif len(self._refused) < REFUSALS_MAX:
                 self._refused.append(RefusedMove(id, code, refusal.get("message", "")))
-        return again
+        return [move for index, move in enumerate(moves) if index in again]

@@ -27,6 +27,7 @@ WARNINGS_MAX = 3
 
 
 class Refusal(TypedDict):
+    index: NotRequired[int]
     id: NotRequired[str]
     code: str
     message: NotRequired[str]
