@@ -14,7 +14,7 @@ import nomad_store as nomad
 
 Json = dict[str, Any]
 
-OPERATIONS: dict[str, Callable[..., nomad.Operation]] = {
+OPERATIONS: dict[str, Callable[..., nomad.BatchOperation]] = {
     "get": nomad.Get,
     "check": nomad.Check,
     "put": nomad.Put,
@@ -22,6 +22,7 @@ OPERATIONS: dict[str, Callable[..., nomad.Operation]] = {
     "increment": nomad.Increment,
     "patch": nomad.Patch,
     "touch": nomad.Touch,
+    "move": nomad.Move,
 }
 
 AREAS: dict[str, Callable[[Any], object]] = {
@@ -48,7 +49,7 @@ def arguments(request: Json) -> Json:
             value = value.encode()
         elif name == "operations":
             value = [OPERATIONS[it["op"]](**arguments(it)) for it in value]
-        converted["merge_patch" if name == "patch" else name] = value
+        converted["merge_patch" if name == request["op"] == "patch" else name] = value
     del converted["op"]
     return converted
 

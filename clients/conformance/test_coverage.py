@@ -74,7 +74,7 @@ class TestParameters:
 
     def test_rust(self, operation):
         call, _ = CALLS[operation]
-        file = {"watch": "watch", "move": "objects", "increment": "op"}.get(call, "query")
+        file = {"watch": "watch", "move": "moves", "increment": "op"}.get(call, "query")
         source = (ROOT / f"clients/rust/src/{file}.rs").read_text()
         offered = set(re.findall(r"pub fn (\w+)", source)) | set(re.findall(r"(\w+): i64", source))
         # `where` is a keyword.

@@ -4,10 +4,12 @@ import re
 
 import pytest
 
-from drivers import COMMANDS
+from drivers import COMMANDS, Driver
 from nodes import eventually
+from proxy import Proxy
 
 OTHER_CALLS_MIN = 4
+PAST_MS = 1_700_000_000_000
 
 
 # The threads of python_sync start their calls in no fixed order.
@@ -36,7 +38,7 @@ def without_versions(response):
     if "error" in response:
         return response["error"]["kind"], response["error"].get("code")
     result = response.get("ok")
-    if isinstance(result, dict):
+    if isinstance(result, dict) and "version" in result:
         return {**result, "id": None, "version": len(result["version"])}
     return len(result) if isinstance(result, str) else result
 
@@ -55,6 +57,10 @@ def test_pipelined_calls_have_the_results_of_requests(client, proxy):
         {"op": "increment", "pointer": "/n", "by": 2},
         {"op": "increment", "pointer": "/n", "max": 1},
         {"op": "patch", "patch": {"n": None, "m": 1}},
+        {"op": "move", "position": [5, 6, 7], "detail": "north"},
+        {"op": "move", "position": [99, 99]},
+        {"op": "report", "position": [5, 6], "upsert": True, "patch": {"m": 1}},
+        {"op": "report", "position": [5, 6], "recordedAtMs": PAST_MS, "patch": {"m": 1}},
     ]
 
     def outcomes(name, run):
@@ -90,6 +96,26 @@ def test_lost_results_are_resent_and_apply_once(client, proxy):
     assert concurrently(client, increments(client)) == [{"ok": 1}] * 10
     assert any(body.startswith(b'{"increment"') for _, body in proxy.writes)
     assert [client.get(id=it["id"])["value"] for it in increments(client)] == ["1"] * 10
+
+
+def test_lost_results_of_moves_are_resent_and_still_say_which_were_late(
+    client: Driver, proxy: Proxy
+) -> None:
+    client.put(id=client.id("late"), value="{}", position=[1, 1])
+    report = {"op": "report", "position": [2, 2], "upsert": True, "recordedAtMs": PAST_MS}
+    reports = [{**report, "id": client.id(name), "patch": {"n": 1}} for name in ["late", "new"]]
+    proxy.loses_results = True
+    assert concurrently(client, reports) == [{"ok": {"ignored": True}}, {"ok": {"ignored": False}}]
+    assert any(body.startswith(b'{"move"') for _, body in proxy.writes)
+    assert [client.get(id=it["id"])["value"] for it in reports] == ["{}", '{"n":1}']
+
+
+def test_live_and_expiring_moves_are_requests(client: Driver, proxy: Proxy) -> None:
+    move = {"op": "move", "position": [1, 1], "upsert": True}
+    options = [{"mode": "live"}, {"ttl": 100}, {}]
+    moves = [{**move, "id": client.id(str(n)), **it} for n, it in enumerate(options)]
+    assert concurrently(client, moves) == [{}] * 3
+    assert len(proxy.writes) == 2
 
 
 def test_lost_result_of_a_fast_write_is_unknown(client, proxy):

@@ -65,6 +65,10 @@ def test_bad_arguments_are_invalid_and_change_nothing(store):
         lambda: store.get(id, timeout="5"),
         lambda: store.transaction([nomad.Increment(id, None)]),
         lambda: store.move(id, (1, 1), detail="north"),
+        lambda: store.report(id, (1, 1), patch={1, 2}, upsert=True),
+        lambda: store.batch([nomad.Move(id, (1, 1), recorded_at="now", upsert=True)]),
+        lambda: store.positions(upsert=True).send(id, (1, 1), recorded_at="now"),
+        lambda: store.positions(upsert=True).send(id, (1, 1), recorded_at=-1),
         lambda: store.watch(id, kinds="put"),
         lambda: store.view(nomad.Circle((1, 1), 1), rings=[5]),
     ]:

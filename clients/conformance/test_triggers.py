@@ -5,6 +5,7 @@ import time
 
 import pytest
 
+from drivers import Driver
 from nodes import eventually
 
 SITE = json.dumps({"type": "Polygon", "coordinates": [[[1, 1], [3, 1], [3, 3], [1, 3], [1, 1]]]})
@@ -33,6 +34,16 @@ def test_events_have_the_recorded_times_and_a_late_move_has_none(client, trigger
         ["enter", client.id("v"), client.id("site:a"), start + 1000, 1],
         ["exit", client.id("v"), client.id("site:a"), start + 3001, 2],
     ]
+
+
+def test_track_on_a_position_stream_has_all_its_events(client: Driver, trigger: str) -> None:
+    times = [int(time.time() - 60) * 1000 + step for step in range(20)]
+    for step, at in enumerate(times):
+        client.send(id=client.id("v"), position=[2 + step % 2 * 3, 2], upsert=True, recordedAtMs=at)
+    assert client.flush() == []
+    client.events(name=trigger)
+    events = [(event[1], event[4]) for event in client.nextEvents(count=len(times))]
+    assert events == [*zip(["enter", "exit"] * 10, times, strict=True)]
 
 
 def test_only_an_unfinished_page_is_delivered_again(client, group, trigger):

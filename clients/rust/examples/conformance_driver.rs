@@ -3,7 +3,7 @@
 
 use std::{
     sync::Arc,
-    time::{Duration, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use futures::future::{join_all, try_join_all};
@@ -116,6 +116,10 @@ impl Request {
         self.ttl.map(Duration::from_secs)
     }
 
+    fn recorded_at(&self) -> Option<SystemTime> {
+        self.recorded_at_ms.map(|ms| UNIX_EPOCH + Duration::from_millis(ms))
+    }
+
     fn area(&self) -> Area {
         match required(self.area.clone(), "an area") {
             AreaJson::Box(min_x, min_y, max_x, max_y) => Area::bbox((min_x, min_y), (max_x, max_y)),
@@ -190,6 +194,13 @@ impl Request {
             "increment" => self.increment(op::increment(id, self.by.unwrap_or(1))).into(),
             "patch" => self.condition(op::patch(id, self.patch.clone())).into(),
             "touch" => self.condition(op::touch(id, required(self.ttl(), "a ttl"))).into(),
+            "move" => op::move_to(id, required(self.position, "a position"))
+                .patch(self.patch.clone())
+                .upsert(self.upsert)
+                .optional(self.ttl(), |it, ttl| it.ttl(ttl))
+                .optional(self.detail.clone(), |it, detail| it.detail(detail))
+                .optional(self.recorded_at(), |it, time| it.recorded_at(time))
+                .into(),
             other => panic!("{other:?} is not an operation"),
         }
     }
@@ -237,13 +248,19 @@ impl Request {
             "transaction" => {
                 client.transaction(operations).await?.into_iter().map(result).collect()
             }
-            "move" => {
-                let call = client.move_to(id, required(self.position, "a position"));
-                let call = call.optional(self.detail.clone(), |it, detail| it.detail(detail));
-                let call = call.optional(self.recorded_at_ms, |it, ms| {
-                    it.recorded_at(UNIX_EPOCH + Duration::from_millis(ms))
-                });
-                call.upsert(self.upsert).optional(self.mode, |it, mode| it.mode(mode)).await?.into()
+            "move" | "report" => {
+                let call = client
+                    .move_to(id, required(self.position, "a position"))
+                    .patch(self.patch.clone())
+                    .upsert(self.upsert)
+                    .optional(self.ttl(), |it, ttl| it.ttl(ttl))
+                    .optional(self.detail.clone(), |it, detail| it.detail(detail))
+                    .optional(self.recorded_at(), |it, time| it.recorded_at(time))
+                    .optional(self.mode, |it, mode| it.mode(mode));
+                match self.op.as_str() {
+                    "move" => call.await?.into(),
+                    _ => json!({ "ignored": call.report().await?.ignored }),
+                }
             }
             "putTrigger" => {
                 let (subjects, fences) = (self.subjects.clone(), self.fences.clone());
@@ -366,9 +383,14 @@ impl Driver {
                     return Ok(refused.map(|it| json!({ "id": it.id, "code": it.code })).collect());
                 }
                 let position = required(request.position, "a position");
-                match request.detail.clone() {
-                    Some(detail) => positions.send_with_detail(&request.id, position, detail)?,
-                    None => positions.send(&request.id, position)?,
+                let id = &request.id;
+                match (request.recorded_at(), request.detail.clone()) {
+                    (None, None) => positions.send(id, position)?,
+                    (None, Some(detail)) => positions.send_with_detail(id, position, detail)?,
+                    (Some(time), None) => positions.send_recorded(id, position, time)?,
+                    (Some(time), Some(detail)) => {
+                        positions.send_recorded_with_detail(id, position, time, detail)?
+                    }
                 }
             }
             "parallel" => {
@@ -410,7 +432,7 @@ fn entry(entry: Entry) -> Value {
 }
 
 fn result(result: OperationResult) -> Value {
-    json!({ "version": result.version, "number": result.number, "object": result.object.map(object) })
+    json!({ "version": result.version, "number": result.number, "object": result.object.map(object), "ignored": result.ignored })
 }
 
 fn error(error: &Error) -> Value {

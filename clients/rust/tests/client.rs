@@ -5,14 +5,18 @@
     reason = "a failed unwrap here is a failed test"
 )]
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use futures::{SinkExt as _, StreamExt as _};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use nomad_client::{
-    Client, ClientBuilder, Error, Selector,
+    Client, ClientBuilder, Error, Mode, Selector, op,
     transport::{Refusal, Request, encode},
 };
 use parking_lot::Mutex;
@@ -210,4 +214,98 @@ async fn position_stream_is_bounded_and_resends_moves_refused_for_overload() {
     let (moves, ()) = tokio::join!(node, player);
     let newest = json!({ "id": "0", "position": { "x": 2.0, "y": 2.0 } });
     assert_eq!((moves.len(), moves.iter().filter(|it| **it == newest).count()), (10_001, 2));
+}
+
+fn at_ms(unix_ms: u64) -> SystemTime {
+    UNIX_EPOCH + Duration::from_millis(unix_ms)
+}
+
+async fn receive(socket: &mut WebSocketStream<TcpStream>) -> Option<Value> {
+    serde_json::from_str(socket.next().await?.ok()?.to_text().ok()?).ok()
+}
+
+/// Returns the x of each move in a message.
+fn xs(message: &Value) -> Vec<f64> {
+    let moves = message["positions"]["moves"].as_array().unwrap();
+    moves.iter().map(|it| it["position"]["x"].as_f64().unwrap()).collect()
+}
+
+#[tokio::test]
+async fn position_stream_retains_timed_reports_in_order_up_to_its_limit() {
+    let (listener, client) = listen().await;
+    let node = async {
+        let (mut socket, first) = accept(&listener).await;
+        let mut next = Some(first);
+        let mut times = Vec::new();
+        while let Some(message) = next {
+            let moves = message["positions"]["moves"].as_array().unwrap();
+            times.extend(moves.iter().map(|it| it["recordedAt"].as_u64().unwrap()));
+            send(&mut socket, json!({ "acks": [{ "seq": 1 }] })).await;
+            next = receive(&mut socket).await;
+        }
+        times
+    };
+    let device = async {
+        let positions = client.build().unwrap().positions().await.unwrap();
+        let report = |time_ms| positions.send_recorded("a", (1.0, 1.0), at_ms(time_ms));
+        assert!(matches!(report(0), Err(Error::Invalid(_))));
+        // On this runtime, nothing is sent before the next await.
+        (1..=10_000).for_each(|time_ms| report(time_ms).unwrap());
+        assert!(matches!(report(10_001), Err(Error::Unavailable(_))));
+        assert!(matches!(positions.send("a", (1.0, 1.0)), Err(Error::Unavailable(_))));
+        assert_eq!(positions.flush().await.unwrap(), []);
+    };
+    assert_eq!(tokio::join!(node, device).0, Vec::from_iter(1..=10_000));
+}
+
+#[tokio::test]
+async fn position_stream_resends_only_the_refused_reports_and_before_newer_ones() {
+    let (listener, client) = listen().await;
+    let client = client.build().unwrap();
+    let (positions, mut socket) = tokio::join!(client.positions().into_future(), async {
+        accept_async(listener.accept().await.unwrap().0).await.unwrap()
+    });
+    let positions = positions.unwrap();
+    let report = |x: u32| positions.send_recorded("a", (f64::from(x), 0.0), at_ms(x.into()));
+    (1..=4).for_each(|x| report(x).unwrap());
+    assert_eq!(xs(&receive(&mut socket).await.unwrap()), [1.0, 2.0, 3.0, 4.0]);
+
+    report(5).unwrap();
+    positions.send("a", (6.0, 0.0)).unwrap();
+    positions.send("a", (7.0, 0.0)).unwrap();
+    let refused = json!([
+        { "index": 0, "id": "a", "code": "FAILED_PRECONDITION" },
+        { "index": 2, "id": "a", "code": "UNAVAILABLE" },
+        { "index": 3, "id": "a", "code": "UNAVAILABLE" },
+    ]);
+    send(&mut socket, json!({ "acks": [{ "seq": 1, "refused": refused }] })).await;
+    assert_eq!(xs(&receive(&mut socket).await.unwrap()), [3.0, 4.0, 5.0, 7.0]);
+
+    send(&mut socket, json!({ "acks": [{ "seq": 1 }] })).await;
+    let codes = Vec::from_iter(positions.flush().await.unwrap().into_iter().map(|it| it.code));
+    assert_eq!(codes, ["FAILED_PRECONDITION"]);
+}
+
+#[tokio::test]
+async fn move_with_a_patch_is_safe_unless_it_is_live() {
+    let (client, requests) = serve(vec![(400, r#"{"code":"INVALID_ARGUMENT"}"#); 3]).await;
+    let client = client.mode(Mode::Fast).build().unwrap();
+    let plain = || client.move_to("a", (1.0, 1.0));
+    for call in [plain(), plain().patch(json!({})), plain().patch(json!({})).mode(Mode::Live)] {
+        assert!(matches!(call.report().await, Err(Error::Invalid(_))));
+    }
+    let modes = Vec::from_iter(requests.lock().iter().map(|it| it["nomad-mode"].clone()));
+    assert_eq!(modes, ["fast", "safe", "live"]);
+}
+
+#[tokio::test]
+async fn move_with_a_condition_or_in_a_transaction_is_invalid_before_anything_is_sent() {
+    let (client, requests) = serve(Vec::new()).await;
+    let client = client.build().unwrap();
+    let plain = || op::move_to("a", (1.0, 1.0));
+    for conditional in [plain().if_version("v"), plain().must_exist(), plain().must_not_exist()] {
+        assert!(matches!(client.batch([conditional.into()]).await, Err(Error::Invalid(_))));
+    }
+    assert!(matches!(client.transaction([plain().into()]).await, Err(Error::Invalid(_))));
+    assert!(requests.lock().is_empty());
 }

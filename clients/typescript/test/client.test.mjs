@@ -61,6 +61,9 @@ test("arguments that JSON or a URL would distort are refused, and nothing is sen
     () => client.put("a", Promise.resolve(1)),
     () => client.move("a", [1, 1], { ifVersion: "v1" }),
     () => client.move("a", [1, 1], { detail: "north" }),
+    () => client.report("a", [1, 1], { patch: { speed: NaN } }),
+    () => client.batch([{ op: "move", id: "a", position: [1, 1], ifVersion: "v1" }]),
+    () => client.batch([{ op: "move", id: "a" }]),
     () => client.update("a", 1),
     () => client.transaction([{ op: "put", id: "a", value: "", mustnotexist: true }]),
     () => client.batch({ op: "get", id: "a" }),
@@ -170,4 +173,37 @@ test("an abandoned watch closes its socket", async (t) => {
     runInNewContext("gc")();
     await setTimeout(10);
   }
+});
+
+/** Starts a server that acknowledges each message of moves, with the refusals that `refuse` returns. */
+async function startStream(t, refuse = () => []) {
+  const messages = [];
+  const onSocket = (socket, first) => {
+    const acknowledge = ({ positions: { seq, moves } }) => socket.send(JSON.stringify({ acks: [{ seq, refused: refuse(messages.push(moves)) }] }));
+    socket.on("message", (text) => acknowledge(JSON.parse(text)));
+    acknowledge(first);
+  };
+  const { client } = await start(t, { onSocket });
+  return { stream: await client.positions(), messages };
+}
+
+test("a position stream retains timed reports in order, up to its limit", async (t) => {
+  const { stream, messages } = await startStream(t), times = Array.from({ length: 10_000 }, (_, index) => index + 1);
+  for (const recordedAt of [0, -1, 1.5, "1"]) assert.throws(() => stream.send("a", [1, 1], { recordedAt }), Invalid);
+  for (const recordedAt of times) stream.send("a", [1, 1], { recordedAt });
+  for (const recordedAt of [10_001, undefined]) assert.throws(() => stream.send("a", [1, 1], { recordedAt }), Unavailable);
+  assert.deepEqual(await stream.flush(), []);
+  assert.deepEqual([messages.length, messages.flat().map(({ recordedAt }) => recordedAt)], [25, times]);
+});
+
+test("a position stream resends only the refused reports, and before newer ones", async (t) => {
+  const { stream, messages } = await startStream(t, (count) => {
+    if (count > 1) return [];
+    stream.send("a", [5, 0], { recordedAt: 5 });
+    for (const x of [6, 7]) stream.send("a", [x, 0]);
+    return [[0, "FAILED_PRECONDITION"], [2, "UNAVAILABLE"], [3, "UNAVAILABLE"]].map(([index, code]) => ({ index, id: "a", code }));
+  });
+  for (const x of [1, 2, 3, 4]) stream.send("a", [x, 0], { recordedAt: x });
+  assert.deepEqual(await stream.flush(), [{ id: "a", code: "FAILED_PRECONDITION", message: "" }]);
+  assert.deepEqual(messages.map((moves) => moves.map(({ position }) => position.x)), [[1, 2, 3, 4], [3, 4, 5, 7]]);
 });

@@ -15,9 +15,11 @@ function areaOf({ box, circle, polygon, geojson, fence, around }) {
 
 const selector = (request) => ({ ...request, area: request.area && areaOf(request.area), rings: request.rings?.map(([radius, hz]) => ({ radius, hz })) });
 const bytesOf = (text) => text && new TextEncoder().encode(text);
+const moveOf = ({ detail, recordedAtMs, ...others }) => ({ ...others, detail: bytesOf(detail), recordedAt: recordedAtMs });
+const operationOf = (request) => request.op === "move" ? moveOf(request) : request;
 const show = (item) => item && { ...item, detail: item.detail && new TextDecoder().decode(item.detail), value: item.value && item.text(), position: item.position && Object.values(item.position) };
 const showError = (error) => error && { kind: error.name, message: error.message, code: error.code, operation: error.operation };
-const showResults = (results) => results.map(({ version, bigint, object, error }) => ({ version, number: bigint, object: show(object), error: showError(error) }));
+const showResults = (results) => results.map(({ version, bigint, object, ignored, error }) => ({ version, number: bigint, object: show(object), ignored, error: showError(error) }));
 
 async function collect(iterator, transform = show) {
   const items = [];
@@ -39,9 +41,10 @@ const calls = {
   patch: ({ id, patch, ...options }) => client.patch(id, patch, options),
   touch: ({ id, ttl, ...options }) => client.touch(id, ttl, options),
   update: ({ id, append }) => client.update(id, (object) => (object?.text() ?? "") + append),
-  batch: async ({ operations }) => showResults(await client.batch(operations)),
+  batch: async ({ operations }) => showResults(await client.batch(operations.map(operationOf))),
   transaction: async ({ operations }) => showResults(await client.transaction(operations)),
-  move: ({ id, position, detail, recordedAtMs, ...options }) => client.move(id, position, { ...options, detail: bytesOf(detail), recordedAt: recordedAtMs }),
+  move: ({ id, position, ...options }) => client.move(id, position, moveOf(options)),
+  report: ({ id, position, ...options }) => client.report(id, position, moveOf(options)),
   putTrigger: ({ name, ...options }) => client.putTrigger(name, options),
   deleteTrigger: ({ name }) => client.deleteTrigger(name),
   events({ name, ...options }) {
@@ -81,9 +84,9 @@ const calls = {
   bookmark: () => watch.bookmark,
   setArea: ({ area }) => view.setArea(areaOf(area)),
   entries: () => ({ isCurrent: view.isCurrent, entries: [...view.values()].map(show) }),
-  async send({ id, position, detail, upsert }) {
+  async send({ id, position, upsert, ...options }) {
     positions ??= await client.positions({ upsert });
-    positions.send(id, position, { detail: bytesOf(detail) });
+    positions.send(id, position, moveOf(options));
   },
   flush: () => positions.flush(),
   parallel: ({ requests }) => Promise.all(requests.map(respond)),
