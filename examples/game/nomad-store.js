@@ -275,6 +275,16 @@ function incrementBody({ by, pointer, min, max }) {
   return { by: integer("by", by), pointer, min: integer("min", min), max: integer("max", max) };
 }
 var expiry = (ttl) => Math.ceil(Date.now() / 1e3) + checkInteger("ttl", ttl, 1);
+function moveBody({ position, detail, recordedAt, patch }) {
+  const { x, y, z } = toPoint(position);
+  return { x, y, z, detail: encodeDetail(detail), recordedAt, patch: patch ?? void 0 };
+}
+function moveOperation(operation) {
+  const { id, ttl, upsert } = operation, condition = conditionOf(operation);
+  if (condition) throw new Invalid(`a move cannot have ${condition}; use a put with a position`);
+  return { move: { id: checkId(id), ...moveBody(operation), upsert: upsert || void 0, ttl: ttl === void 0 ? void 0 : expiry(ttl) } };
+}
+var isConditional = (operation) => operation.op !== "move" && conditionOf(operation) !== void 0;
 function transactionOperation(operation) {
   const condition = conditionOf(operation);
   const flag = condition && condition !== "ifVersion" ? { [condition]: true } : {};
@@ -299,10 +309,11 @@ function transactionOperation(operation) {
       return { put: { ...target, value: toBase64(bytes), contentType, ttl: ttlOf(operation), position } };
     }
     default:
-      throw new Invalid(`op is ${JSON.stringify(operation.op)}, but must be get, put, delete, increment, patch, touch or check`);
+      throw new Invalid(`op is ${JSON.stringify(operation.op)}, but must be get, put, delete, increment, patch, touch or check, or in a batch move`);
   }
 }
 function batchOperation(operation) {
+  if (operation.op === "move") return moveOperation(operation);
   const { op } = operation, encoded = transactionOperation(operation), condition = conditionOf(operation), allowed = BATCH_CONDITIONS[op];
   if (!allowed || condition && !allowed.includes(condition)) {
     throw new Invalid(`a batch cannot have a ${op}${allowed ? ` with ${condition}` : ""}; use a transaction`);
@@ -310,6 +321,7 @@ function batchOperation(operation) {
   return "put" in encoded && condition === "mustNotExist" ? { put: { ...encoded.put, mustNotExist: void 0, create: true } } : encoded;
 }
 function pipelinedOperation(operation) {
+  if (operation.op === "move") return operation.ttl === void 0 ? JSON.stringify(moveOperation(operation)) : void 0;
   const condition = conditionOf(operation), hasTtl = "ttl" in operation && operation.ttl !== void 0;
   if (hasTtl || condition && !BATCH_CONDITIONS[operation.op]?.includes(condition)) return void 0;
   if (operation.ifVersion !== void 0 && !/^[0-9a-f]{16}-[0-9a-f]{16}$/.test(operation.ifVersion)) return void 0;
@@ -331,6 +343,7 @@ function decodeResults(operations, { results }, wasUncertain, requestId) {
       const error = problemError({ status, code: code ?? "", detail: detail ?? `status ${status}`, requestId });
       return { error: isWrite(operation) && (wasUncertain || isUncertainStatus(status)) ? outcomeUnknown(error) : error };
     }
+    if (operation.op === "move") return { ignored: result.ignored === true };
     return {
       ...version && { version },
       ...numberText && { number: Number(numberText), bigint: BigInt(numberText) },
@@ -366,6 +379,7 @@ var CONDITION = ["ifVersion", "mustExist", "mustNotExist"];
 var FILTER = ["prefix", "where", "minZ", "maxZ"];
 var QUERY = [...FILTER, "orderBy", "limit", "values", "pageSize"];
 var VIEW = [...FILTER, "ids", "area", "values", "maxHz", "rings", "margin", "dwellMs"];
+var MOVE = ["patch", "ttl", "upsert", "detail", "recordedAt"];
 var OPTIONS = {
   Client: ["attemptTimeoutMs", "resendWindowMs", "discover", "pipeline", "token", "ca"],
   get: [],
@@ -381,7 +395,8 @@ var OPTIONS = {
   increment: [...CONDITION, "by", "pointer", "min", "max", "ttl"],
   patch: [...CONDITION, "ttl"],
   touch: CONDITION,
-  move: ["ttl", "upsert", "detail", "recordedAt"],
+  move: MOVE,
+  report: MOVE,
   list: ["prefix", "where", "orderBy", "pageSize"],
   nearby: [...QUERY, "radius"],
   within: QUERY,
@@ -390,7 +405,7 @@ var OPTIONS = {
   watch: [...VIEW, "snapshot", "kinds", "resume"],
   view: [...VIEW, "onChange"],
   positions: ["upsert"],
-  send: ["detail"],
+  send: ["detail", "recordedAt"],
   putTrigger: ["subjects", "fences", "where", "kinds", "dwellMs", "exitBuffer", "retentionMs", "webhook", "secret"],
   deleteTrigger: [],
   events: ["pageSize", "leaseMs"]
@@ -399,7 +414,7 @@ function inheritedOptions(call) {
   if (call === "view") return OPTIONS.watch;
   return ["list", "within", "intersects", "count"].includes(call) ? OPTIONS.nearby : [];
 }
-var ARGUMENTS = { put: ["value"], patch: ["patch"], touch: ["ttl"] };
+var ARGUMENTS = { put: ["value"], patch: ["patch"], touch: ["ttl"], move: ["position"] };
 function check(call, options, names) {
   const known = [...new Set(names)];
   if (Object.prototype.toString.call(options) !== "[object Object]") {
@@ -618,6 +633,51 @@ var Dialer = class {
   }
 };
 
+// src/move-queue.ts
+var areUntimed = (move, other) => other !== void 0 && move.recordedAt === void 0 && other.recordedAt === void 0;
+var MoveQueue = class {
+  #tracks = /* @__PURE__ */ new Map();
+  #size = 0;
+  get size() {
+    return this.#size;
+  }
+  /** Whether adding the move would replace another. */
+  replaces(move) {
+    return areUntimed(move, this.#tracks.get(move.id)?.at(-1));
+  }
+  add(move) {
+    const track = this.#trackOf(move.id);
+    if (this.replaces(move)) track.pop();
+    else this.#size++;
+    track.push(move);
+  }
+  take(countMax) {
+    const moves = [];
+    for (const [id, track] of this.#tracks) {
+      this.#tracks.delete(id);
+      moves.push(...track.splice(0, countMax - moves.length));
+      if (track.length > 0) this.#tracks.set(id, track);
+      if (moves.length === countMax) break;
+    }
+    this.#size -= moves.length;
+    return moves;
+  }
+  /** Queues taken moves again, each before the newer ones of its object. */
+  putBack(moves) {
+    for (const move of [...moves].reverse()) {
+      const track = this.#trackOf(move.id);
+      if (areUntimed(move, track[0])) continue;
+      track.unshift(move);
+      this.#size++;
+    }
+  }
+  #trackOf(id) {
+    const track = this.#tracks.get(id) ?? [];
+    this.#tracks.set(id, track);
+    return track;
+  }
+};
+
 // src/positions.ts
 var WAITING_MAX = 1e4;
 var MESSAGE_MOVES_MAX = 400;
@@ -627,8 +687,7 @@ var PositionStream = class _PositionStream {
   #dialer;
   #upsert;
   #link;
-  /** The newest unsent position of each id. */
-  #waiting = /* @__PURE__ */ new Map();
+  #waiting = new MoveQueue();
   #refused = [];
   #seq = 0;
   /** Runs while there are unacknowledged moves. */
@@ -653,14 +712,19 @@ var PositionStream = class _PositionStream {
     stream.#dialer.onProgress();
     return stream;
   }
-  /** Moves an object soon. A newer position replaces one that is not sent yet. `detail` has up to 64 bytes. */
+  /**
+   * Moves an object soon. A newer position replaces one that is not sent yet. `detail` has up to 64 bytes.
+   * A move with `recordedAt`, in Unix milliseconds, replaces none and is never replaced.
+   */
   send(id, position, options = {}) {
     checkOptions("send", options);
     if (this.#dialer.scope.isClosed) throw this.#failure ?? new Invalid("the position stream is closed; open a new one");
-    if (this.#waiting.size >= WAITING_MAX && !this.#waiting.has(id)) {
-      throw new Unavailable(`the moves of ${WAITING_MAX} objects are waiting; await flush() before you send more`);
+    const recordedAt = options.recordedAt === void 0 ? void 0 : checkInteger("recordedAt", options.recordedAt, 1);
+    const move = { id: checkId(id), position: toPoint(position), detail: encodeDetail(options.detail), recordedAt };
+    if (this.#waiting.size >= WAITING_MAX && !this.#waiting.replaces(move)) {
+      throw new Unavailable(`${WAITING_MAX} moves are waiting; await flush() before you send more`);
     }
-    this.#waiting.set(checkId(id), { position: toPoint(position), detail: encodeDetail(options.detail) });
+    this.#waiting.add(move);
     this.#sender ??= this.#sendAll();
   }
   /** Waits until all moves are acknowledged. Returns those that were refused since the last flush, at most 100. */
@@ -687,14 +751,9 @@ var PositionStream = class _PositionStream {
       for (let stalls = 0; this.#waiting.size > 0; ) {
         const link = this.#link = this.#link?.isClosed === false ? this.#link : await this.#connect();
         if (!link) break;
-        const moves = /* @__PURE__ */ new Map();
-        for (const [id, position] of this.#waiting) {
-          this.#waiting.delete(id);
-          if (moves.set(id, position).size === MESSAGE_MOVES_MAX) break;
-        }
-        await this.#deliver(link, moves);
-        for (const [id, position] of moves) if (!this.#waiting.has(id)) this.#waiting.set(id, position);
-        stalls = moves.size > 0 && !link.isClosed ? stalls + 1 : 0;
+        const again = await this.#deliver(link, this.#waiting.take(MESSAGE_MOVES_MAX));
+        this.#waiting.putBack(again);
+        stalls = again.length > 0 && !link.isClosed ? stalls + 1 : 0;
         if (stalls > 0) await this.#dialer.scope.sleep(backoffMs(stalls));
       }
     } catch (error) {
@@ -703,25 +762,26 @@ var PositionStream = class _PositionStream {
     }
     this.#sender = void 0;
   }
-  /** Sends one message, and leaves in `moves` those that must be sent again. */
+  /** Sends one message, and returns the moves that must be sent again. */
   async #deliver(link, moves) {
     try {
       const refusals = await this.#exchange(link, moves);
       const transient = refusals.filter(({ code }) => streamError(code) instanceof Unavailable), [first] = transient;
-      if (first && first.code !== "RESOURCE_EXHAUSTED" && transient.length === moves.size) throw streamError(first.code, first.message);
-      const again = new Set(transient.map(({ id }) => id));
-      for (const id of moves.keys()) if (!again.has(id)) moves.delete(id);
-      for (const { id, code, message = "" } of refusals) {
-        if (!again.has(id) && this.#refused.length < REFUSED_MAX) this.#refused.push({ id, code, message });
+      if (first && first.code !== "RESOURCE_EXHAUSTED" && transient.length === moves.length) throw streamError(first.code, first.message);
+      const again = new Set(transient.map(({ index }) => index));
+      for (const { index, id, code, message = "" } of refusals) {
+        if (!again.has(index) && this.#refused.length < REFUSED_MAX) this.#refused.push({ id, code, message });
       }
       this.#dialer.onProgress();
+      return moves.filter((_, index) => again.has(index));
     } catch (error) {
       this.#dialer.onFailure(link, error);
+      return moves;
     }
   }
   async #exchange(link, moves) {
     const seq = ++this.#seq, deadline = new Deadline(this.#transport.attemptTimeoutMs);
-    link.send(JSON.stringify({ positions: { seq, upsert: this.#upsert, moves: Array.from(moves, ([id, move]) => ({ id, ...move })) } }));
+    link.send(JSON.stringify({ positions: { seq, upsert: this.#upsert, moves } }));
     for (; ; ) {
       const { acks = [], events = [] } = await link.receive(deadline.remainingMs);
       const ack = acks.find((it) => it.seq === seq), error = events.find(({ kind }) => kind === "error");
@@ -910,6 +970,7 @@ function responseOf(result, requestId) {
     "etag": version ?? void 0,
     "retry-after": "1",
     "nomad-home": result.home ?? void 0,
+    "nomad-ignored": result.ignored ? "true" : void 0,
     "nomad-warning": result.warnings?.join("; "),
     "content-type": object?.contentType ?? "application/octet-stream",
     "nomad-expires": String(object?.ttl ?? 0),
@@ -1777,7 +1838,7 @@ var BaseClient = class {
   async batch(operations, options = {}) {
     checkOptions("batch", options);
     checkOperations(operations);
-    const mode = this.#modeOf(options, operations.some(conditionOf));
+    const mode = this.#modeOf(options, operations.some(isConditional));
     const request = jsonRequest("POST", "/nomad/v1/batch", { operations: operations.map(batchOperation) }, { "Nomad-Mode": mode });
     return await this.#execute({ ...request, resend: batchResend(operations, mode === "safe") }, operations, options);
   }
@@ -1788,14 +1849,15 @@ var BaseClient = class {
     const request = jsonRequest("POST", "/nomad/v1/transaction", { operations: operations.map(transactionOperation) }, { "Nomad-Mode": "safe" });
     return await this.#execute({ ...request, resend: operations.some(isWrite) ? "withinWindow" : void 0 }, operations, options);
   }
-  /** Changes an object's position, but not its value. */
+  /** Changes an object's position, and with `patch` its value. */
   async move(id, position, options = {}) {
     checkOptions("move", options);
-    const mode = checkMode(options.mode ?? this.#mode, ["safe", "fast", "live"]), { x, y, z } = toPoint(position);
-    const body = { x, y, z, detail: encodeDetail(options.detail), recordedAt: options.recordedAt };
-    const path = withQuery(`${objectPath(id)}/position`, { upsert: options.upsert || void 0 });
-    await this.#call({ ...jsonRequest("PUT", path, body, { "Nomad-Mode": mode, ...ttlHeader(options.ttl) }), id, resend: resendOf(mode) }, options, () => {
-    });
+    await this.#move(id, position, options);
+  }
+  /** Like `move`, and returns whether the move was applied, or ignored as late. */
+  async report(id, position, options = {}) {
+    checkOptions("report", options);
+    return await this.#move(id, position, options);
   }
   /** Creates or changes a trigger. The result has its webhook's secret. */
   async putTrigger(name, options) {
@@ -1902,6 +1964,16 @@ var BaseClient = class {
   #edit(id, request, options, decode) {
     const headers = { ...request.headers, "Nomad-Mode": "safe", ...conditionHeaders(options) };
     return this.#call({ ...request, id, headers, resend: resendOf("safe", options) }, options, decode);
+  }
+  #move(id, position, options) {
+    const { patch, ttl, upsert, detail, recordedAt } = options;
+    const move = { op: "move", id, position, patch, ttl, upsert, detail, recordedAt }, body = moveBody(move);
+    const asked = checkMode(options.mode ?? this.#mode, ["safe", "fast", "live"]);
+    const mode = asked === "fast" && body.patch !== void 0 ? "safe" : asked;
+    const path = withQuery(`${objectPath(id)}/position`, { upsert: upsert || void 0 });
+    const request = { ...jsonRequest("PUT", path, body, { "Nomad-Mode": mode, ...ttlHeader(ttl) }), id, resend: resendOf(mode) };
+    const decode = (response) => ({ ignored: response.header("nomad-ignored") === "true" });
+    return this.#call({ ...request, operation: mode === "live" ? void 0 : move }, options, decode);
   }
   #execute(request, operations, options) {
     const sent = [...operations];
