@@ -215,8 +215,10 @@ async fn status_shows_names_and_majority_and_repair_runs() {
 #[tokio::test]
 async fn new_node_never_logs_the_role_of_one_that_stops() {
     let node = Node::builder().started().await;
+    // A view takes effect before its changes are logged.
+    let message = "the node's role changed";
+    node.output().wait_for_msg(message, RESPONSE_TIMEOUT).expect("a change of the role");
     let lines = node.output().json_lines();
-    let changes = Vec::from_iter(lines.iter().filter(|it| it["msg"] == "the node's role changed"));
-    assert!(!changes.is_empty(), "{lines:?}");
+    let changes = Vec::from_iter(lines.iter().filter(|it| it["msg"] == message));
     assert!(changes.iter().all(|it| it["state"] != "leaving"), "{changes:?}");
 }
