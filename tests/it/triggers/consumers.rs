@@ -88,13 +88,13 @@ async fn stream_of_positions_refuses_a_late_report() {
         let position = Some(Position { x, y: 2.0, z: None });
         Move { id: "van:1".into(), position, recorded_at: start + ms, ..Move::default() }
     };
-    let moves = [(INSIDE, 10), (OUTSIDE, 5), (OUTSIDE, 20)].map(report).into();
-    let batches =
-        futures::stream::iter([PositionBatch { moves, upsert: true, ..Default::default() }]);
+    let batch = |moves| PositionBatch { moves, upsert: true, ..Default::default() };
+    let (first, second) = ([(INSIDE, 10)].map(report), [(OUTSIDE, 20), (OUTSIDE, 5)].map(report));
+    let batches = futures::stream::iter([batch(first.into()), batch(second.into())]);
     let mut client = SpatialServiceClient::new(grpc::channel(&node.storage).await);
-    let mut acks = client.stream_positions(batches).await.unwrap().into_inner();
-    let refused =
-        within("the response", RESPONSE_TIMEOUT, acks.next()).await.unwrap().unwrap().refused;
+    let acks = client.stream_positions(batches).await.unwrap().into_inner();
+    let acks = within("the responses", RESPONSE_TIMEOUT, acks.take(2).collect::<Vec<_>>()).await;
+    let refused: Vec<_> = acks.into_iter().flat_map(|ack| ack.unwrap().refused).collect();
     assert_eq!(
         Vec::from_iter(refused.iter().map(|it| (it.index, &*it.code))),
         [(1, "FAILED_PRECONDITION")]

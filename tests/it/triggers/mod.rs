@@ -178,11 +178,15 @@ async fn late_report_is_ignored_and_says_so() {
         let id = format!("van:{mode}");
         let fix =
             |(x, ms): (f64, u64)| json!({ "id": id, "x": x, "y": 2, "recordedAt": start + ms });
-        let track = [(OUTSIDE, 0), (INSIDE, 2_000), (OUTSIDE, 1_000), (OUTSIDE, 30_000)];
-        let results = send_moves(&http, mode, track.map(fix).into()).await;
-        let ignored: Vec<_> =
-            results.as_array().unwrap().iter().map(|it| it["ignored"] == true).collect();
-        assert_eq!(ignored, [false, false, true, false], "{results}");
+        for (track, expected) in [
+            ([(INSIDE, 2_000), (OUTSIDE, 0)], [false, false]),
+            ([(OUTSIDE, 1_000), (OUTSIDE, 30_000)], [true, false]),
+        ] {
+            let results = send_moves(&http, mode, track.map(fix).into()).await;
+            let ignored: Vec<_> =
+                results.as_array().unwrap().iter().map(|it| it["ignored"] == true).collect();
+            assert_eq!(ignored, expected, "{results}");
+        }
         let events = consume(&http, 3).await;
         assert_eq!(kinds(&events), ["enter moved", "dwell stayed", "exit moved"]);
         let times: Vec<_> = events.iter().map(|it| it["time"].as_u64().unwrap() - start).collect();
