@@ -110,6 +110,11 @@ pub(super) fn is_super_peer(index: usize) -> bool {
     site_and_number(index).1 == 0
 }
 
+/// Returns the index of a node's super-peer, if the node is in one of the first groups.
+pub(super) fn first_super_peer(index: usize) -> Option<usize> {
+    (index < NODES).then_some(index % GROUPS)
+}
+
 /// Returns a node's position. A super-peer is at its site, and the others are beside it.
 pub(super) fn node_position(index: usize, region: Region) -> Position {
     let ((x, y), number) = site_and_number(index);

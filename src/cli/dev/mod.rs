@@ -239,7 +239,14 @@ async fn start_nodes(
     // The demo's peers start once they can choose among all sites.
     let waves = if plan.is_demo { vec![plan.super_peers, count] } else { vec![count] };
     for end in waves {
-        let wave = (nodes.len()..end).map(|index| start(index, Some(overlay.clone())));
+        // On a busy machine, a peer may learn of no other group than that of its bootstrap node.
+        let bootstrap = |index| {
+            let super_peer = demo::first_super_peer(index).filter(|_| plan.is_demo);
+            let started = super_peer.and_then(|it| nodes.get(it)?.as_ref());
+            started.map_or(&overlay, |dev| &dev.node.addresses().overlay).clone()
+        };
+        let wave: Vec<_> =
+            (nodes.len()..end).map(|index| start(index, Some(bootstrap(index)))).collect();
         let mut error = None;
         for started in join_all(wave).await {
             match started {
