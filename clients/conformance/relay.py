@@ -22,6 +22,8 @@ class Relay(ThreadingTCPServer):
         """Addresses that are replaced in responses, each by one of the same length."""
         self.requests = bytearray()
         """All that clients have sent."""
+        self.port_after_check: int | None = None
+        """The next `GET /healthz` is the last request that is forwarded to the former port."""
         self._drops = 0.0
         self._clients: list[socket.socket] = []
         self._lock = threading.Lock()
@@ -43,6 +45,16 @@ class Relay(ThreadingTCPServer):
             self._clients.append(client)
             return self.port
 
+    def on_request(self, client: socket.socket, data: bytes) -> None:
+        with self._lock:
+            self.requests += data
+            if self.port_after_check is None or not data.startswith(b"GET /healthz"):
+                return
+            self.port, self.port_after_check = self.port_after_check, None
+            for other in self._clients:
+                if other is not client:
+                    _shut_down(other)
+
     def stop(self) -> None:
         self.shutdown()
         self.server_close()
@@ -62,7 +74,7 @@ class _Connection(BaseRequestHandler):
             responses.start()
             with contextlib.suppress(OSError):
                 while data := self.request.recv(65536):
-                    self.server.requests += data
+                    self.server.on_request(self.request, data)
                     node.sendall(data)
             _shut_down(node)
             responses.join()

@@ -108,6 +108,20 @@ def test_address_in_use_is_left_when_another_network_takes_it(
     assert stored(own, driver.prefix) == {"before", "failover", "after"}
 
 
+def test_address_that_another_network_takes_right_after_the_check_is_not_used(
+    driver, tunnel, advertised, own, other
+):
+    advertised.cut(port=own.port)
+    advertised.port_after_check = other.port
+    driver.connect(tunnel.address)
+    driver.put(id=driver.id("before"), value="")
+    tunnel.cut(drops=DROPS)
+    driver.put(id=driver.id("after"), value="")
+    assert advertised.port == other.port
+    assert stored(other, driver.prefix) == set()
+    assert stored(own, driver.prefix) == {"before", "after"}
+
+
 def test_routing_to_an_address_ends_when_another_network_takes_it(
     driver, tunnel, advertised, own, other
 ):

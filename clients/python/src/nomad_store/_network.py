@@ -35,7 +35,7 @@ class Network:
     async def check(self, node: str) -> None:
         """Raises `ConnectionError` unless an address was given, or leads to a listed node.
 
-        It precedes each connection. The caller sets the deadline.
+        It precedes the first use of each connection. The caller sets the deadline.
         """
         if node in self._given:
             return

@@ -384,12 +384,16 @@ class Transport:
         if self._is_closed:
             raise Failure(Invalid("the client is closed; create a new one"))
         is_sent, pool = False, self._take_pool()
+        is_new_connection = False
 
         async def trace(step: str, _: object) -> None:
-            nonlocal is_sent
-            if step == "connection.connect_tcp.started":
-                await self.network.check(node)
-            is_sent |= step.endswith("send_request_headers.started")
+            nonlocal is_sent, is_new_connection
+            is_new_connection |= step == "connection.connect_tcp.complete"
+            if step.endswith("send_request_headers.started"):
+                # If the address changes hands after the check, the connection ends.
+                if is_new_connection:
+                    await self.network.check(node)
+                is_sent = True
 
         timeout = min(self.attempt_timeout, deadline - time.monotonic())
         # The node then says what it has waited for, before the attempt ends.

@@ -23,7 +23,7 @@ pub struct Tls {
     pub server_name: String,
 }
 
-/// Must succeed before each connection.
+/// Must succeed before anything is sent on a new connection.
 pub(crate) type Check = Arc<dyn Fn() -> BoxFuture<'static, Result<(), BoxError>> + Send + Sync>;
 
 /// Connects to one listener, whatever URI it is called with. It displays as that listener's URL.
@@ -58,13 +58,14 @@ impl Connector {
 
     /// Connects, and completes the handshake if there is one. The caller sets the deadline.
     pub async fn connect(&self) -> Result<ClientStream, BoxError> {
-        if let Some(check) = &self.check {
-            check().await?;
-        }
         let mut tcp = HttpConnector::new();
         tcp.set_nodelay(true);
         let uri: Uri = format!("http://{}", self.authority).parse()?;
         let stream = tcp.call(uri).await?.into_inner();
+        // If the address changes hands after the check, this connection does not reach the new owner.
+        if let Some(check) = &self.check {
+            check().await?;
+        }
         let Some(Tls { config, server_name }) = &self.tls else { return Ok(stream.into()) };
         let name = ServerName::try_from(server_name.trim_matches(['[', ']']).to_owned())
             .map_err(|_| format!("{server_name:?} is neither a DNS name nor an IP address"))?;
