@@ -92,7 +92,7 @@ fn network(groups: usize) -> NetworkTable {
     table
 }
 
-fn signed(table: &NetworkTable) -> SignedTable {
+pub(crate) fn signed(table: &NetworkTable) -> SignedTable {
     let signature = Signed::unsigned(table.digest(table.root().clone()));
     SignedTable { table: Arc::new(table.clone()), signature }
 }

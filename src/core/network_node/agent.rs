@@ -29,6 +29,8 @@ use crate::{
 pub(super) const BACKOFF_US: u64 = 50_000;
 /// Minimum interval between descriptions that differ only in addresses, site or size.
 const DESCRIBE_INTERVAL_US: u64 = 1_000_000;
+/// How long a drained group that its table does not list waits for the root to record its end.
+pub(super) const END_TIMEOUT_US: u64 = 30_000_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Agent {
@@ -39,6 +41,8 @@ pub(super) struct Agent {
     describe_at: MonotonicUs,
     /// Whether this agent has asked to be listed.
     has_described: bool,
+    /// Since when the group has been drained without an entry in its table.
+    drained_since: Option<MonotonicUs>,
     /// The last floor that membership was asked for, and when to repeat that.
     requested_floor: Option<(TableVersion, MonotonicUs)>,
     /// The floor that a takeover has asked for.
@@ -69,9 +73,13 @@ impl Step<'_> {
     fn act(&mut self, agent: &mut Agent) {
         let (facts, table) = (self.facts(), self.table());
         let entry = table.as_ref().and_then(|table| table.entry(self.own()));
-        let was_never_listed = facts.floor.is_none() && entry.is_none() && !agent.has_described;
+        let seems_unlisted = facts.floor.is_none() && entry.is_none() && !agent.has_described;
         let has_ended = entry.is_some_and(|entry| entry.state == EntryState::Ended);
-        let is_released = has_ended || (facts.is_drained && was_never_listed);
+        // A former super-peer, or this one before a restart, may have asked the table's root to list it.
+        let is_released = has_ended
+            || facts.is_drained
+                && seems_unlisted
+                && (table.is_none() || self.is_end_overdue(agent));
         if is_released && agent.release_at.is_none_or(|at| self.is_due(at)) {
             agent.release_at = Some(self.repeat_at());
             self.out.push(NetworkEffect::Release);
@@ -113,6 +121,11 @@ impl Step<'_> {
         if let Some((to, command)) = next {
             self.send_command(agent, table, to, command);
         }
+    }
+
+    fn is_end_overdue(&mut self, agent: &mut Agent) -> bool {
+        let since = *agent.drained_since.get_or_insert(self.now.monotonic);
+        self.is_due(since.plus_us(END_TIMEOUT_US))
     }
 
     /// Finds out whether this unlisted group has objects. Returns whether it may ask to be listed.

@@ -26,6 +26,8 @@ mod root;
 pub mod scan;
 mod scan_job;
 mod takeover;
+#[cfg(test)]
+mod tests;
 pub mod update;
 mod upgrade;
 

@@ -55,6 +55,12 @@ fn delete_during_a_merge_is_not_undone_by_the_last_member() {
     run_seed(5368).unwrap();
 }
 
+/// A group of one asks to be listed, and loses its power before the response.
+#[test]
+fn group_that_restarts_while_it_is_listed_does_not_remain_in_the_table() {
+    run_seed(21963).unwrap();
+}
+
 #[test]
 fn safe_writes_survive_the_return_of_former_members() {
     let is_long = number("NOMAD_LONG").is_some();
