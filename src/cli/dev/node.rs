@@ -1,8 +1,14 @@
 //! A node of `nomad dev`. In the demo it has a runtime of its own, which a kill shuts down.
 
-use std::time::Duration;
+use std::{
+    thread::{self, JoinHandle},
+    time::Duration,
+};
 
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::{
+    runtime::{Builder, Handle},
+    sync::oneshot,
+};
 use tokio_util::context::TokioContext;
 
 use crate::{error::CliError, runtime};
@@ -17,22 +23,36 @@ pub(super) struct DevNode {
     runtime: NodeRuntime,
 }
 
-/// A node's own runtime, if it has one. Unlike a [`Runtime`], it may be dropped in async code.
-struct NodeRuntime(Option<Runtime>);
+/// A node's own runtime, if it has one.
+struct NodeRuntime(Option<RuntimeThread>);
+
+/// A runtime with one thread, which polls no task once its shutdown has begun. The worker of a
+/// multi-threaded runtime goes on for a moment, and could answer a request with 503.
+struct RuntimeThread {
+    handle: Handle,
+    /// Dropping it shuts the runtime down.
+    stop: oneshot::Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+impl RuntimeThread {
+    fn spawn() -> Result<Self, CliError> {
+        let own = runtime(Builder::new_current_thread())?;
+        let handle = own.handle().clone();
+        let (stop, stopped) = oneshot::channel();
+        let thread = thread::Builder::new().spawn(move || {
+            let _ = own.block_on(stopped);
+            own.shutdown_timeout(KILL_TIMEOUT);
+        });
+        Ok(Self { handle, stop, thread: thread.map_err(CliError::setup("start a node's thread"))? })
+    }
+}
 
 impl NodeRuntime {
     /// Makes `future` spawn its tasks and open its sockets on this runtime.
     fn enter<F: Future>(&self, future: F) -> TokioContext<F> {
-        let handle = self.0.as_ref().map_or_else(Handle::current, |own| own.handle().clone());
+        let handle = self.0.as_ref().map_or_else(Handle::current, |own| own.handle.clone());
         TokioContext::new(future, handle)
-    }
-}
-
-impl Drop for NodeRuntime {
-    fn drop(&mut self) {
-        if let Some(own) = self.0.take() {
-            own.shutdown_background();
-        }
     }
 }
 
@@ -43,9 +63,7 @@ impl DevNode {
         mut options: StartOptions,
         is_killable: bool,
     ) -> Result<Self, CliError> {
-        let mut builder = Builder::new_multi_thread();
-        builder.worker_threads(1);
-        let runtime = NodeRuntime(is_killable.then(|| runtime(builder)).transpose()?);
+        let runtime = NodeRuntime(is_killable.then(RuntimeThread::spawn).transpose()?);
         loop {
             let error = match runtime.enter(Node::start(options.clone())).await {
                 Ok(node) => return Ok(Self { node, runtime }),
@@ -77,9 +95,10 @@ impl DevNode {
     /// Drops all tasks of the node at once. Its sockets close without a last message, and what it
     /// has only in memory is lost. Writes that are already queued for the disk still complete.
     pub(super) async fn kill(mut self) {
-        if let Some(own) = self.runtime.0.take() {
+        if let Some(RuntimeThread { stop, thread, .. }) = self.runtime.0.take() {
+            drop(stop);
             // Fails only if the process is exiting.
-            let _ = tokio::task::spawn_blocking(|| own.shutdown_timeout(KILL_TIMEOUT)).await;
+            let _ = tokio::task::spawn_blocking(|| thread.join()).await;
         }
         // Nothing runs any more: this releases the files and locks, as the end of a process would.
         self.node.stop().await;
