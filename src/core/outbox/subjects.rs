@@ -108,6 +108,17 @@ impl Outbox {
             || id.is_some() && creates()
     }
 
+    /// Returns the value that an entry's merge proposes. A neutral put carries the newest position of the
+    /// moves that wait for it, which would take the place of their first in the events.
+    pub(super) fn without_later_position(&self, key: &ObjectId, value: Value) -> Value {
+        let leads_moves =
+            self.value_order(key).is_neutral && self.pending_version(&key.of_move()).is_some();
+        match value {
+            Value::Live(object) if leads_moves => Value::Live(Object { position: None, ..object }),
+            value => value,
+        }
+    }
+
     /// Queues the object's other entry, if that waits for this one.
     pub(super) fn wake_other_entry(&mut self, key: &ObjectId) {
         let other = other_key(key);
