@@ -4,7 +4,10 @@
 //! node. A transaction also responds before its values are applied. Fast operations compare what they
 //! find with these versions, and use a quorum if it is older.
 
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::{
+    collections::BTreeSet,
+    sync::atomic::{AtomicU64, Ordering::SeqCst},
+};
 
 use hashlink::LruCache;
 use nomad_core::model::{
@@ -57,7 +60,7 @@ impl RecentWrites {
         self.until_us.fetch_max(until.0, SeqCst);
     }
 
-    /// Replaces an entry's write by a fast one that has run as a safe one. The entry keeps its expiry.
+    /// Replaces an entry's write by a later one that a quorum has. The entry keeps its expiry.
     pub fn supersede(&self, id: &ObjectId, written: Written) {
         if let Some((write, _)) = self.writes.lock().peek_mut(id) {
             *write = write.followed_by(written);
@@ -73,6 +76,22 @@ impl RecentWrites {
         now: MonotonicUs,
     ) -> bool {
         self.get(id, now).is_some_and(|write| !write.is_visible(found, is_live))
+    }
+
+    /// Returns those of the objects whose last write is a delete.
+    pub fn deleted_among<'a>(
+        &self,
+        ids: impl Iterator<Item = &'a ObjectId>,
+        now: MonotonicUs,
+    ) -> BTreeSet<ObjectId> {
+        if self.is_empty(now) {
+            return BTreeSet::new();
+        }
+        let writes = self.writes.lock();
+        let is_deleted = |id: &&ObjectId| {
+            writes.peek(*id).is_some_and(|(write, until)| write.0.is_none() && now < *until)
+        };
+        ids.filter(is_deleted).cloned().collect()
     }
 
     fn get(&self, id: &ObjectId, now: MonotonicUs) -> Option<LastWrite> {

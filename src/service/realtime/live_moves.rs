@@ -106,10 +106,15 @@ impl ServiceCall {
             Ok(Version::default())
         };
         let mut results: Vec<MoveResult> = moves.iter().map(check).collect();
-        let valid = moves.into_iter().zip(&results).filter(|(_, result)| result.is_ok());
-        let taken = self.take(valid.map(|((id, spot), _)| (id, spot, None)).collect()).await?;
-        let mut unknown = Vec::new();
-        for (result, taken) in results.iter_mut().filter(|result| result.is_ok()).zip(taken) {
+        // The local replica may still have an object that a transaction has deleted.
+        let now = self.service.system.clock.monotonic();
+        let deleted = self.service.reads.commits.deleted_among(moves.iter().map(|(id, _)| id), now);
+        let valid = results.iter_mut().zip(moves).filter(|(result, _)| result.is_ok());
+        let (mut unknown, known): (Vec<_>, Vec<_>) = valid
+            .map(|(result, (id, spot))| (result, (id, spot, None)))
+            .partition(|(_, (id, ..))| deleted.contains(id));
+        let (pending, requests): (Vec<_>, Vec<_>) = known.into_iter().unzip();
+        for (result, taken) in pending.into_iter().zip(self.take(requests).await?) {
             match taken.map_err(|refused| *refused) {
                 Ok(version) => *result = Ok(version),
                 Err((request, LiveRefusal::Unknown)) => unknown.push((result, request)),
@@ -172,6 +177,11 @@ impl ServiceCall {
         let mut current = current.merged(writes.store.outbox_entry(&id)?.unwrap_or_default());
         if writes.needs_quorum(self.from, self.cx, &id, (&change, &current)).await {
             let (object, _) = Box::pin(writes.reads.read_safe(self.from, self.cx, &id)).await?;
+            // The object was created again, so its next moves need no quorum.
+            if let Some(object) = &object {
+                let written = Written::Stored { version: object.version, created: false };
+                writes.reads.commits.supersede(&id, written);
+            }
             current = object.map_or(Value::Absent, Value::Live);
         }
         let object = current.live(self.service.system.clock.wall()).ok_or(WriteRefusal::Missing)?;

@@ -40,3 +40,15 @@ fn seed_gives_the_same_program_and_run_twice() {
         assert_eq!(std::thread::spawn(move || run_seed(seed)).join().unwrap(), first, "{seed}");
     }
 }
+
+/// The transaction responds before the writer's replica has applied the delete.
+#[test]
+fn live_move_right_after_a_delete_in_a_transaction_is_refused() {
+    run_seed(1558).unwrap();
+}
+
+/// A fast put between the moves of one run is replicated before them.
+#[test]
+fn exit_has_the_position_of_the_first_move_outside_although_a_put_overtakes_it() {
+    run_seed(1893).unwrap();
+}
