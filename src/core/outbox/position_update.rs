@@ -106,6 +106,8 @@ impl Outbox {
                 moved.recorded_at().is_some() && runs.moves().any(|it| it.report == moved.report);
             let version = match moved.place(held, |_| is_known).unwrap_or(Placement::Newer(queued))
             {
+                // A replica may have shown the last of these live moves, which no quorum has.
+                Placement::Late(_) if let Some(accepted) = moved.accepted => accepted,
                 Placement::Late(held) => {
                     results.push(Written::Late(held));
                     continue;

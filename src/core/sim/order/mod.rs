@@ -24,7 +24,7 @@ use crate::{
         change::{Change, Condition, Content},
         moves::Report,
         object::{Object, ObjectId, Version},
-        position::{Position, Spot},
+        position::{ObjectPosition, Position, Spot},
         time::{MonotonicUs, UnixMs, UnixSecs},
     },
     order::WriteOrder,
@@ -93,6 +93,8 @@ struct World {
     latest: Version,
     /// What the node believes to be stored.
     cached: Object,
+    /// The last live move, which a replica shows if it has received it.
+    forwarded: Option<Box<ObjectPosition>>,
 
     state: State,
     /// The state after the client's write in flight.
@@ -130,6 +132,7 @@ impl World {
             jobs: BTreeMap::new(),
             last_op: 0,
             latest: Version::default(),
+            forwarded: None,
             cached: Object::plain(id.clone(), Default::default(), Version::default(), UnixSecs(0)),
             id,
             catalog,

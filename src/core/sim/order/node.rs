@@ -81,6 +81,12 @@ impl World {
         let (now, found) = (self.now(), Some(KnownObject { persisted, ..KnownObject::default() }));
         let env = Env { disk: &self.disk, catalog: &self.catalog, latest: self.latest };
         let taken = self.live.take(now, (&self.id, spot), found, &mut self.order, &env);
+        if let Ok(version) = taken
+            && self.rng.random_bool(0.5)
+        {
+            let position = ObjectPosition::new(&self.id, Some(spot.clone()), version);
+            self.forwarded = Some(Box::new(position));
+        }
         self.step_live(LiveEvent::Tick);
         taken.is_ok()
     }
@@ -138,7 +144,8 @@ impl World {
     fn put(&mut self, op: OpId, change: Change) {
         self.jobs.get_mut(&op).unwrap().is_waiting = true;
         let queued = self.disk.get(&self.id.of_move()).and_then(|it| it.object()?.position.clone());
-        let position = ObjectPosition::newer(self.cached.position.clone(), queued);
+        let shown = ObjectPosition::newer(self.cached.position.clone(), self.forwarded.clone());
+        let position = ObjectPosition::newer(shown, queued);
         let seen = Value::Live(Object { position, ..self.cached.clone() });
         let write = Box::new(FastWrite { change, seen, unreachable_home: None });
         let (id, trace) = (self.id.clone(), TraceContext::default());
