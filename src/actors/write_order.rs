@@ -81,7 +81,7 @@ impl EarlierWrites {
     /// write waits only briefly for its `dependency`: without a quorum, its round fails anyway.
     ///
     /// # Errors
-    /// A subject's earlier writes cannot be replicated now, so the write must not run.
+    /// A subject's earlier writes, or required ones, cannot be replicated now, so the write must not run.
     pub async fn replicate(
         &self,
         from: &Arc<str>,
@@ -90,10 +90,10 @@ impl EarlierWrites {
         dependency: Dependency,
     ) -> Result<(), OutboxRefusal> {
         let Some(steps) = self.begin(id, Writer::Safe) else {
-            if dependency != Dependency::None {
-                self.flush(from, cx, id, dependency, OBJECT_WAIT_US).await;
-            }
-            return Ok(());
+            let is_flushed = dependency == Dependency::None
+                || self.flush(from, cx, id, dependency, OBJECT_WAIT_US).await;
+            let may_run = is_flushed || dependency != Dependency::Required;
+            return may_run.then_some(()).ok_or(OutboxRefusal::Unordered);
         };
         for step in steps {
             let is_done = match step {
@@ -191,7 +191,7 @@ impl EarlierWrites {
         dependency: Dependency,
         wait_us: u64,
     ) -> bool {
-        let with_moves = dependency == Dependency::ValueAndMoves;
+        let with_moves = dependency.includes_moves();
         let is_empty = matches!(self.store.outbox_entry(id), Ok(None))
             && (!with_moves || matches!(self.store.outbox_move(id), Ok(None)));
         if is_empty {

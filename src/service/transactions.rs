@@ -48,8 +48,11 @@ impl ServiceCall {
             }
         }
         let changes = operations.iter().filter_map(|(id, it)| Some((id, it.change()?)));
-        let mut replicas = None;
+        let (mut replicas, mut dependency) = (None, Dependency::Value);
         for (id, change) in changes {
+            if change.is_delete() {
+                dependency = Dependency::of(change, false);
+            }
             service.writes.check_store(change)?;
             match change.is_delete() {
                 true => service.writes.homes.location_cache.forget(id),
@@ -61,8 +64,7 @@ impl ServiceCall {
             self.register_idempotency_key(self.cx)?;
         }
         let ids: Vec<_> = operations.iter().map(|(id, _)| id.clone()).collect();
-        let earlier =
-            |id| service.writes.earlier.replicate(self.from, self.cx, id, Dependency::Value);
+        let earlier = |id| service.writes.earlier.replicate(self.from, self.cx, id, dependency);
         let distinct: Vec<_> = BTreeSet::from_iter(&ids).into_iter().map(earlier).collect();
         try_join_all(distinct).await.map_err(ServiceError::Outbox)?;
 

@@ -66,18 +66,25 @@ pub enum OrderStep {
 pub enum Dependency {
     None,
     Value,
-    /// A report with a time is compared with the queued ones.
+    /// A report with a time is compared with the queued ones, and a queued upsert could undo a delete.
     ValueAndMoves,
+    /// Both, and the round does not run without them: the moves' edit would replace a queued put.
+    Required,
 }
 
 impl Dependency {
     /// A write that `was_fast` follows the node's fast ones even if it does not read the value.
     pub fn of(change: &Change, was_fast: bool) -> Self {
         match change {
-            _ if change.is_timed() => Self::ValueAndMoves,
+            Change::Moves(moves) if moves.has_edit() => Self::Required,
+            _ if change.is_timed() || change.is_delete() => Self::ValueAndMoves,
             _ if was_fast || change.reads_value() => Self::Value,
             _ => Self::None,
         }
+    }
+
+    pub fn includes_moves(self) -> bool {
+        matches!(self, Self::ValueAndMoves | Self::Required)
     }
 }
 

@@ -1,7 +1,9 @@
 use super::*;
 use crate::{
     fixtures::{catalog, id, square},
+    model::change::Condition,
     trigger::TriggerSpec,
+    write::{ExpiryChange, Write},
 };
 
 /// A subject that moves along y = 5. The fence spans x = 0 to 10.
@@ -82,4 +84,13 @@ fn crossing_beyond_the_limit_is_refused_and_the_last_run_continues() {
     assert!(track.by_ref().take(LIVE_MOVES_MAX).all(|x| subject.take(x).is_ok()));
     assert_eq!((subject.take(5.0), subject.take(17.0)), (Err(Behind), Ok(false)));
     assert_eq!(subject.persist(17.0).len(), LIVE_MOVES_MAX);
+}
+
+#[test]
+fn delete_follows_queued_moves_and_an_edit_of_a_move_requires_the_queued_value() {
+    let moved = |expiry| Write::move_to(None, None, expiry, false).into_change();
+    let delete = Change::Delete { condition: Condition::Any };
+    assert_eq!(Dependency::of(&delete, false), Dependency::ValueAndMoves);
+    assert_eq!(Dependency::of(&moved(ExpiryChange::Keep), false), Dependency::Value);
+    assert_eq!(Dependency::of(&moved(ExpiryChange::to(None)), false), Dependency::Required);
 }

@@ -193,8 +193,8 @@ pub enum OutboxRefusal {
     Late(Version),
     /// The change must not replace or overtake the subject's last one (trigger rule 4).
     #[error(
-        "the object's earlier fast or live changes are not replicated yet, and a trigger would miss their \
-         events; try again when its group has a quorum"
+        "the object's earlier fast or live changes are not replicated yet, and this write must not \
+         overtake them; try again when its group has a quorum"
     )]
     Unordered,
 }

@@ -84,3 +84,23 @@ fn fast_move_outside_the_home_finds_an_object_whose_expiry_was_removed() {
         writer.write(Mode::Fast, "item:1", move_to(near(OUTSIDE, 2))).await
     });
 }
+
+/// The report from the future raises the upsert's version above the delete's.
+#[test]
+fn queued_upsert_does_not_undo_a_later_safe_delete() {
+    for interface in [Interface::Rest, Interface::RestTransaction] {
+        check(Settings { delay_ms: 30.0, ..Settings::of(Topology::Group) }, async |writer| {
+            writer.park("item:1").await?;
+            writer.write(Mode::Safe, "item:1", report(INSIDE, writer.now_ms() + 450)).await?;
+            for number in 0..2 {
+                let to = Some(near(OUTSIDE, number));
+                let upsert = Action::Move(Move { to, is_upsert: true, ..Move::default() });
+                writer.write(Mode::Fast, "item:1", upsert).await?;
+            }
+            let delete = operation("item:1", Action::Delete { condition: Condition::Any });
+            writer.send(&Request::new(interface, Mode::Safe, vec![delete])).await?;
+            writer.pause(2_000).await;
+            Ok(())
+        });
+    }
+}
