@@ -11,7 +11,7 @@ use nomad_core::{
         object::ObjectId,
     },
     register::{RegisterOutcome, error::ReplicationError},
-    write::{SplitMove, split},
+    write::{SplitMove, known_result, split},
 };
 use nomad_runtime::RequestContext;
 
@@ -28,6 +28,10 @@ impl HomePath {
     ) -> Result<HomeOutcome, HomePathError> {
         let (mut all, mut provenance) = (Applied { results: Vec::new(), value: None }, None);
         for (index, moved) in moves.list.iter().enumerate() {
+            if let Some(result) = known_result(moved, all.results.last().copied()) {
+                all.results.push(result);
+                continue;
+            }
             // A register executes only one change for each key.
             let mut cx = cx;
             cx.trace.idempotency_key.take_if(|_| index + 1 < moves.list.len());

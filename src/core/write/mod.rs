@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 pub use self::{
-    older_nodes::{SplitMove, split},
+    older_nodes::{SplitMove, known_result, split},
     plan::{Plan, WriteDefaults, WriteMode},
     track::{TrackRound, track_rounds},
 };

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use crate::model::{
-    change::{Change, Condition, Content},
+    change::{Change, Condition, Content, Written},
     moves::Move,
 };
 
@@ -33,4 +33,27 @@ pub fn split(moved: &Move) -> SplitMove {
     });
     let edit = moved.edit.clone().map(Change::Edit);
     SplitMove { position: Change::Move { spot, version }, creation, edit }
+}
+
+/// Returns the result of an acknowledged move that needs no round, because the `previous` result has shown a
+/// newer position. A long list whose deadline has passed thus continues in its next attempt.
+pub fn known_result(moved: &Move, previous: Option<Written>) -> Option<Written> {
+    let Some(Written::Late(held)) = previous else { return None };
+    (moved.accepted.is_some() && moved.given_version()? < held).then_some(Written::Late(held))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::object::Version;
+
+    #[test]
+    fn only_acknowledged_moves_before_the_stored_position_are_skipped() {
+        let version = |time| Version { time, node: 1 };
+        let (moved, late) = (|time| Move::accepted(None, version(time)), Written::Late(version(5)));
+        assert_eq!(known_result(&moved(4), Some(late)), Some(late));
+        assert_eq!(known_result(&moved(6), Some(late)), None);
+        assert_eq!(known_result(&moved(4), None), None);
+        assert_eq!(known_result(&Move::default(), Some(late)), None);
+    }
 }
