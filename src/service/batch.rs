@@ -2,7 +2,8 @@
 //!
 //! A batch is not a transaction: each operation succeeds or fails on its own, and other clients see
 //! the intermediate states. Operations on the same object run in order; all others in any order.
-//! Only adjacent reports with a time are sorted by it.
+//! Only adjacent reports with a time are sorted by it. After a move has failed transiently, the object's later
+//! moves fail too, so that a client can repeat them in order.
 
 use std::{
     collections::BTreeMap,
@@ -15,7 +16,9 @@ use futures::{
     stream::{self, FuturesUnordered},
 };
 
-use super::{DurabilityScope, Outcome, ServiceCall, ServiceError, execute::PreparedWrite};
+use super::{
+    DurabilityScope, ErrorKind, Outcome, ServiceCall, ServiceError, execute::PreparedWrite,
+};
 use nomad_core::{
     access::Verb,
     group::{RetrievalMode, StorageMode},
@@ -72,6 +75,14 @@ impl ResponseBudget {
 fn part_context(mut cx: RequestContext, index: usize) -> RequestContext {
     cx.trace.idempotency_key = cx.trace.idempotency_key.map(|key| key.part(index));
     cx
+}
+
+/// Returns the first outcome of an error after which a client repeats its move.
+fn transient_failure<'a>(mut outcomes: impl Iterator<Item = &'a Outcome>) -> Option<Outcome> {
+    use ErrorKind::{Busy, OutcomeUnknown, Unavailable};
+    let is_transient =
+        |error: &ServiceError| matches!(error.kind(), Busy | Unavailable | OutcomeUnknown);
+    outcomes.find(|outcome| outcome.output.as_ref().is_err_and(is_transient)).cloned()
 }
 
 impl ServiceCall {
@@ -147,8 +158,13 @@ impl ServiceCall {
         let (mut done, mut track) = (Vec::with_capacity(queue.len()), Vec::new());
         let mut queue = queue.into_iter().peekable();
         let is_timed = |op: &Op| op.as_write().is_some_and(|write| write.recorded_at().is_some());
+        let mut failed_move = None;
         while let Some((index, op)) = queue.next() {
+            let (is_move, start) = (op.as_write().is_some_and(Write::is_move), done.len());
             match op {
+                _ if is_move && let Some(failed) = &failed_move => {
+                    done.push((index, Outcome::clone(failed)));
+                }
                 Op::Write(write) if write.recorded_at().is_some() => track.push((index, write)),
                 op => {
                     let cx = part_context(self.cx, index);
@@ -158,6 +174,9 @@ impl ServiceCall {
             if !track.is_empty() && !queue.peek().is_some_and(|(_, next)| is_timed(next)) {
                 let track = std::mem::take(&mut track);
                 done.extend(Box::pin(self.run_track(self.cx, &id, track, mode)).await);
+            }
+            if is_move && failed_move.is_none() {
+                failed_move = transient_failure(done.iter().skip(start).map(|(_, it)| it));
             }
         }
         done
@@ -191,13 +210,18 @@ impl ServiceCall {
                 Err(error) => done.push((index, self.local_outcome(Err(error)))),
             }
         }
+        let mut failed = transient_failure(done.iter().map(|(_, outcome)| outcome));
         for TrackRound { labels, moves } in track_rounds(valid) {
             let Some(&TrackItem { index, mode, is_creation_denied }) = labels.first() else {
                 continue;
             };
             let write =
                 PreparedWrite { change: Change::Moves(moves.into()), mode, is_creation_denied };
-            let outcomes = self.run_write(part_context(cx, index), id, write).await;
+            let outcomes = match &failed {
+                Some(failed) => vec![failed.clone(); labels.len()],
+                None => self.run_write(part_context(cx, index), id, write).await,
+            };
+            failed = transient_failure(outcomes.iter());
             done.extend(labels.iter().map(|item| item.index).zip(outcomes));
         }
         done

@@ -59,3 +59,29 @@ fn long_track_takes_few_rounds() {
         writer.model.check(&request, &response, sent_ms)
     });
 }
+
+/// The first round gives up on the queued move, and the partition heals during the time of the second.
+#[test]
+fn track_does_not_continue_after_a_round_that_is_to_be_repeated() {
+    const REPORTS: u64 = 300;
+    check(Settings::of(Topology::Group), async |writer| {
+        writer.park(VAN).await?;
+        let world = writer.cluster.world.clone();
+        world.machines().iter().for_each(|machine| world.network.set_sides(machine.host, 1));
+        world.network.set_sides(writer.cluster.writer().host, 2);
+        writer.write(Mode::Fast, VAN, move_to(near(OUTSIDE, 1))).await?;
+        writer.pause(2 * REPORTS).await;
+        let first_ms = writer.now_ms() - REPORTS;
+        let reports = (0..REPORTS).map(|number| report(near(INSIDE, number), first_ms + number));
+        let request = track(Mode::Safe, reports);
+        let heal = async {
+            tokio::time::sleep(std::time::Duration::from_millis(3_100)).await;
+            world.machines().iter().for_each(|it| world.network.set_sides(it.host, ALL_SIDES));
+        };
+        let (response, ()) = tokio::join!(writer.send_unchecked(&request), heal);
+        let Response::Replies(replies) = response else { panic!("{response:?}") };
+        assert!(replies.iter().all(|it| it.reply.status == 503), "{:?}", replies.last());
+        writer.pause(10_000).await;
+        writer.send(&request).await.map(drop)
+    });
+}
