@@ -29,8 +29,11 @@ pub const READ: Need = Need::Objects(&[Verb::Read]);
 pub const WRITE: Need = Need::Objects(&[Verb::Write]);
 pub const MOVE: Need = Need::Objects(&[Verb::Move]);
 pub const DELETE: Need = Need::Objects(&[Verb::Delete]);
-/// For a call with several kinds of operations.
+/// For a transaction.
 pub const OPERATE: Need = Need::Objects(&[Verb::Read, Verb::Write, Verb::Delete]);
+/// For a batch or a pipeline.
+pub const OPERATE_OR_MOVE: Need =
+    Need::Objects(&[Verb::Read, Verb::Write, Verb::Delete, Verb::Move]);
 /// For a stream of watches and moves.
 pub const READ_OR_MOVE: Need = Need::Objects(&[Verb::Read, Verb::Move]);
 

@@ -3,7 +3,7 @@
 use crate::access::need::{
     DELETE, MOVE,
     Need::{self, Admin, AdminChange, Credential, Events, Node, Probe, Public},
-    OPERATE, READ, READ_OR_MOVE, WRITE,
+    OPERATE, OPERATE_OR_MOVE, READ, READ_OR_MOVE, WRITE,
 };
 
 /// The generated server that a path belongs to.
@@ -71,12 +71,12 @@ pub static STORAGE: &[Route] = routes! {
         update: WRITE,
         delete: DELETE,
         upsert: WRITE,
-        batch: OPERATE,
+        batch: OPERATE_OR_MOVE,
         transaction: OPERATE,
         increment: WRITE,
         patch: WRITE,
         touch: WRITE,
-        pipeline: OPERATE,
+        pipeline: OPERATE_OR_MOVE,
         list: READ,
         addToGroupLedger: AdminChange,
         removePeerGroupLedger: AdminChange,

@@ -24,7 +24,7 @@ use crate::access::{
     need::{
         DELETE, MOVE,
         Need::{Admin, AdminChange, Credential, Events, Metrics, Probe, Public},
-        OPERATE, READ, READ_OR_MOVE, WRITE,
+        OPERATE, OPERATE_OR_MOVE, READ, READ_OR_MOVE, WRITE,
     },
 };
 
@@ -100,7 +100,7 @@ routes! {
     "/nomad/v1/objects/{id}/increment".body(Small) { POST: WRITE => edits::increment }
     "/nomad/v1/objects/{id}/touch" { POST: WRITE => edits::touch }
     "/nomad/v1/objects".query(&[listing::ListQuery::NAMES]) { GET: READ => listing::objects }
-    "/nomad/v1/batch".body(Batch) { POST: OPERATE => batch::batch }
+    "/nomad/v1/batch".body(Batch) { POST: OPERATE_OR_MOVE => batch::batch }
     "/nomad/v1/transaction".body(Object) { POST: OPERATE => transaction::transaction }
     "/nomad/v1/objects/{id}/location" { GET: READ => location::location as sub_resource }
     "/nomad/v1/objects/{id}/home".body(Small) { POST: AdminChange => location::move_home }
@@ -128,7 +128,7 @@ routes! {
         GET: READ_OR_MOVE => watch::watch,
         POST: READ => watch::watch_area,
     }
-    "/nomad/v1/pipeline".session(|_, _| Fallback::Subprotocol) { GET: OPERATE => pipeline::pipeline }
+    "/nomad/v1/pipeline".session(|_, _| Fallback::Subprotocol) { GET: OPERATE_OR_MOVE => pipeline::pipeline }
     "/nomad/v1/triggers/{name}/events".query(&[triggers::EventsQuery::NAMES]) { GET: Events => triggers::events }
     "/nomad/v1/triggers/{name}/acks".body(Batch) { POST: Events => triggers::acks }
     "/nomad/v1/triggers/{name}/recent".query(&[triggers::RecentQuery::NAMES]) { GET: Events => triggers::recent }

@@ -162,6 +162,18 @@ async fn batch_is_checked_per_item() {
 }
 
 #[tokio::test]
+async fn grant_to_move_suffices_for_the_moves_of_a_batch() {
+    let (fixture, _) = start().await;
+    let device = fixture.sender("1", "move:player:{sub}");
+    let moved = |id| json!({"move": {"id": id, "x": 2, "y": 2}});
+    let operations = [moved("player:1"), moved("player:10"), json!({"get": {"id": "player:1"}})];
+    let batch = json!({ "operations": operations });
+    let reply = fixture.send(&device, "POST /nomad/v1/batch", batch).await;
+    assert_eq!(reply.column("results", "status"), [204, 403, 403]);
+    fixture.node.stop().await;
+}
+
+#[tokio::test]
 async fn listings_and_queries_are_filtered_before_their_limit() {
     let (fixture, player) = start().await;
     for path in [
