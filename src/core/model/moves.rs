@@ -61,6 +61,12 @@ impl Report {
         Self { spot, recorded_at: None }
     }
 
+    /// Returns whether the report has nothing but its position, as a live move must.
+    pub fn is_plain(&self) -> bool {
+        let Self { spot: _, recorded_at } = self;
+        recorded_at.is_none()
+    }
+
     /// Returns the version of a report with a time, unless it ties with another.
     pub fn recorded_version(&self) -> Option<Version> {
         self.recorded_at.map(|at| self.spot.recorded_version(at))

@@ -86,7 +86,8 @@ impl Write {
 
     /// A report with a time must be compared with the stored position.
     fn can_be_live(&self) -> bool {
-        self.live_obstacle().is_none() && self.recorded_at().is_none()
+        self.live_obstacle().is_none()
+            && matches!(&self.position, PositionChange::Report(report) if report.is_plain())
     }
 
     /// Returns what the write does that a request in mode live must not ask for.
