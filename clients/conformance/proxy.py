@@ -81,6 +81,8 @@ class Proxy(ThreadingHTTPServer):
         """If true, a pipeline is cut when its first result arrives."""
         self.ends_pipelines = False
         """If true, a pipeline ends as at a node that stops before it has read a message."""
+        self.turns_404_into_503 = False
+        """If true, a pipeline's result 404 becomes 503."""
         self.open_sockets = set()
         threading.Thread(target=self.serve_forever, args=(0.01,), daemon=True).start()
 
@@ -142,6 +144,8 @@ class _Exchange(BaseHTTPRequestHandler):
                         return
                     if self.server.loses_results and b'{"results"' in data:
                         return
+                    if self.server.turns_404_into_503 and source is node:
+                        data = data.replace(b'"status":404', b'"status":503')
                     if self.server.ends_pipelines and source is self.connection:
                         source.sendall(bytes([TEXT_FRAME, len(END)]) + END)
                     else:

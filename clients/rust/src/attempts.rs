@@ -16,6 +16,12 @@ use crate::{
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Key(u128);
 
+impl Key {
+    pub fn random() -> Self {
+        Self(rand::random::<u128>().max(1))
+    }
+}
+
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", self.0)
@@ -108,7 +114,7 @@ impl Attempts {
             client: client.clone(),
             resend,
             deadline,
-            key: (resend != Resend::Read).then(|| Key(rand::random::<u128>().max(1))),
+            key: (resend != Resend::Read).then(Key::random),
             backoff: Backoff::default(),
             has_begun: false,
             has_renewed_token: false,
