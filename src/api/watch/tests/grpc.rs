@@ -71,8 +71,7 @@ async fn move_event_has_at_most_48_bytes_beside_id() {
     watch.expect(Kind::Enter).await;
     watch.expect(Kind::SnapshotEnd).await;
     let position = Some(Position { x: 2.1, y: 1.3, z: Some(0.7) });
-    let moves =
-        vec![Move { recorded_at: 0, id: "player:1".into(), position, detail: Bytes::new() }];
+    let moves = vec![Move { id: "player:1".into(), position, ..Move::default() }];
     watch.send(Request::Positions(PositionBatch { seq: 0, moves, ..Default::default() })).await;
     let event = watch.expect(Kind::Move).await;
     assert!(event.distance.is_some() && event.object.as_ref().unwrap().position == position);

@@ -352,10 +352,5 @@ impl GrpcWatch {
 }
 
 fn move_to(id: &str, x: f64) -> Move {
-    Move {
-        recorded_at: 0,
-        id: id.into(),
-        position: Some(Position { x, y: 1.0, z: None }),
-        detail: Bytes::new(),
-    }
+    Move { id: id.into(), position: Some(Position { x, y: 1.0, z: None }), ..Move::default() }
 }
