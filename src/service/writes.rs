@@ -242,7 +242,7 @@ impl WritePath {
     }
 
     /// Returns whether a fast write must run as a safe one: it would be evaluated against the value from
-    /// before this node's transaction, or refused because of the value from before another of its writes.
+    /// before this node's transaction, or depends on the value from before another of its writes.
     /// A quorum has to confirm the latter, because fast writes continue without one.
     pub(crate) async fn needs_quorum(
         &self,
@@ -253,8 +253,15 @@ impl WritePath {
     ) -> bool {
         let (version, object) = (current.version(), current.object());
         let now = self.reads.system.clock.monotonic();
+        // The outbox orders a put by what the filters say of the current value, unless that is empty.
+        let is_filtered = || {
+            object.is_some_and(|object| !object.value.is_empty())
+                && self.catalog.read().is_some_and(|catalog| catalog.has_filter(id))
+        };
+        let depends_on_value = change.check(object).is_err()
+            || !change.is_move() && (change.check(None).is_err() || is_filtered());
         self.reads.commits.is_missed_by(id, version, object.is_some(), now)
-            || change.check(object).is_err()
+            || depends_on_value
                 && self.reads.own_writes.is_missed_by(id, version, object.is_some(), now)
                 && Box::pin(self.reads.read_own_write(from, cx, id, version)).await.is_some()
     }

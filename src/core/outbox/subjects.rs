@@ -63,11 +63,15 @@ impl Outbox {
         };
         let key = id.of_move();
         let moves = self.unmerged_moves(&key, &self.newest(&key, Value::Absent, env)?);
+        // A node caches the objects of other groups without their values.
+        let is_comparable =
+            current.is_none_or(|object| !object.value.is_empty()) || !catalog.has_filter(id);
         // The value carries the newest position, which must not overtake a crossing.
         let is_neutral = !has_spot
             && current.is_some()
             && next.is_some()
             && moves.run_count() <= 1
+            && is_comparable
             && catalog.matches_alike(id, current, next);
         let own = ValueOrder {
             is_neutral,
@@ -82,6 +86,7 @@ impl Outbox {
         let may_join = match self.pending_version(&key) {
             Some(moves) if value < moves => joined.is_neutral,
             _ if queued.is_neutral => true,
+            _ if !is_comparable => false,
             _ if own.has_position => {
                 queued.has_position
                     && current.is_some() == next.is_some()

@@ -110,6 +110,11 @@ impl Catalog {
         self.is_same_place(id, at(a), at(b)) && self.matches_alike(id, a, b)
     }
 
+    /// Returns whether a trigger with a filter has the object as a subject.
+    pub fn has_filter(&self, id: &ObjectId) -> bool {
+        self.covering(id).any(|rule| rule.spec.filter.is_some())
+    }
+
     /// Returns whether each trigger's filter has the same result for two values of an object.
     pub fn matches_alike(&self, id: &ObjectId, a: Option<&Object>, b: Option<&Object>) -> bool {
         let mut filters = self.covering(id).filter_map(|rule| rule.spec.filter.as_ref());

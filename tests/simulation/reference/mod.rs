@@ -52,3 +52,15 @@ fn live_move_right_after_a_delete_in_a_transaction_is_refused() {
 fn exit_has_the_position_of_the_first_move_outside_although_a_put_overtakes_it() {
     run_seed(1893).unwrap();
 }
+
+/// The put takes the subject out of the filter, and the node has cached the object without its value.
+#[test]
+fn fast_put_outside_the_home_does_not_overtake_an_entry() {
+    run_seed(3565).unwrap();
+}
+
+/// The second delete finds a published copy from before the first.
+#[test]
+fn fast_delete_after_a_replicated_one_finds_no_object() {
+    run_seed(4290).unwrap();
+}

@@ -146,7 +146,10 @@ impl World {
         let queued = self.disk.get(&self.id.of_move()).and_then(|it| it.object()?.position.clone());
         let shown = ObjectPosition::newer(self.cached.position.clone(), self.forwarded.clone());
         let position = ObjectPosition::newer(shown, queued);
-        let seen = Value::Live(Object { position, ..self.cached.clone() });
+        // The location cache has no values.
+        let is_bare = self.rng.random_bool(0.3);
+        let value = if is_bare { Default::default() } else { self.cached.value.clone() };
+        let seen = Value::Live(Object { position, value, ..self.cached.clone() });
         let write = Box::new(FastWrite { change, seen, unreachable_home: None });
         let (id, trace) = (self.id.clone(), TraceContext::default());
         self.step_outbox(OutboxEvent::Put { op, id, write, trace });
