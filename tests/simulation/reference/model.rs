@@ -98,7 +98,10 @@ impl Model {
             let recorded_ms = operation.action.recorded_ms();
             let is_fast_put =
                 request.mode == Mode::Fast && matches!(operation.action, Action::Put { .. });
-            self.observe(&operation.id, Observation { cause, recorded_ms, is_fast_put });
+            self.observe(
+                &operation.id,
+                Observation { recorded_ms, is_fast_put, ..Observation::of(cause) },
+            );
         }
         permitted
     }
@@ -222,7 +225,10 @@ impl Model {
 
     fn sweep(&mut self) {
         for (id, record) in &self.records {
-            self.trigger.observe(id, record.object(), Observation::of("area"));
+            let awaits_live_move =
+                record.position_mode == Some(Mode::Live) && !record.unsettled.positions.is_empty();
+            let observation = Observation { awaits_live_move, ..Observation::of("area") };
+            self.trigger.observe(id, record.object(), observation);
         }
     }
 

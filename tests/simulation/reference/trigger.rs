@@ -33,6 +33,8 @@ pub struct Observation {
     pub recorded_ms: Option<u64>,
     /// A later fast put within the same fences may replace a fast put, and gives the events its position.
     pub is_fast_put: bool,
+    /// A live position may be stored only after a fence has changed. That move then causes the events (trigger rule 3).
+    pub awaits_live_move: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -58,7 +60,13 @@ pub struct Trigger {
 struct Subject {
     visits: BTreeSet<Id>,
     /// The events of each observation, whose order among each other is not specified.
-    events: Vec<Vec<Event>>,
+    events: Vec<Prediction>,
+}
+
+#[derive(Debug, Clone)]
+struct Prediction {
+    events: Vec<Event>,
+    awaits_live_move: bool,
 }
 
 impl Fence {
@@ -82,7 +90,7 @@ impl Fence {
 
 impl Observation {
     pub fn of(cause: &'static str) -> Self {
-        Self { cause, recorded_ms: None, is_fast_put: false }
+        Self { cause, recorded_ms: None, is_fast_put: false, awaits_live_move: false }
     }
 }
 
@@ -94,13 +102,24 @@ impl Event {
     }
 }
 
+impl Prediction {
+    fn is_met_by(&self, received: &[Event]) -> bool {
+        self.events.iter().all(|event| {
+            let moved = Event { cause: "moved".to_owned(), ..event.clone() };
+            received
+                .iter()
+                .any(|it| event.permits(it) || self.awaits_live_move && moved.permits(it))
+        })
+    }
+}
+
 impl Trigger {
     pub fn is_subject(&self, id: &Id) -> bool {
         self.rule.is_some() && id.0.starts_with(SUBJECTS)
     }
 
     pub fn event_count(&self) -> usize {
-        self.subjects.values().flat_map(|subject| &subject.events).map(Vec::len).sum()
+        self.subjects.values().flat_map(|subject| &subject.events).map(|it| it.events.len()).sum()
     }
 
     /// Compares an object's state with its visits, and records the difference as events.
@@ -125,7 +144,8 @@ impl Trigger {
             time_ms: observation.recorded_ms,
         };
         let events: Vec<_> = visits.symmetric_difference(&subject.visits).map(event).collect();
-        subject.events.extend((!events.is_empty()).then_some(events));
+        let prediction = Prediction { events, awaits_live_move: observation.awaits_live_move };
+        subject.events.extend(Some(prediction).filter(|it| !it.events.is_empty()));
         subject.visits = visits;
     }
 
@@ -135,8 +155,8 @@ impl Trigger {
             let all = received.get(id).map_or(&[][..], Vec::as_slice);
             let mut rest = all;
             for expected in self.subjects.get(id).into_iter().flat_map(|subject| &subject.events) {
-                let (next, later) = rest.split_at(expected.len().min(rest.len()));
-                if !expected.iter().all(|event| next.iter().any(|it| event.permits(it))) {
+                let (next, later) = rest.split_at(expected.events.len().min(rest.len()));
+                if !expected.is_met_by(next) {
                     let count = all.len() - rest.len();
                     return Err(format!(
                         "missing event: after {count} events, {id:?} has {next:?} instead of {expected:?}"
