@@ -439,7 +439,7 @@ impl Outbox {
             self.set_bytes(&id, entry_bytes(&id, value.as_ref().map_or(0, Value::len_bytes)));
         }
         self.reindex(&id);
-        let value = self.without_later_position(&id, value?);
+        let value = self.without_later_position(&id, value?, env);
         match backlog.and_then(|group| self.backlogs.get_mut(&group)) {
             Some(backlog) => backlog.in_flight += 1,
             None => self.in_flight += 1,

@@ -113,14 +113,25 @@ impl Outbox {
             || id.is_some() && creates()
     }
 
-    /// Returns the value that an entry's merge proposes. A neutral put carries the newest position of the
-    /// moves that wait for it, which would take the place of their first in the events.
-    pub(super) fn without_later_position(&self, key: &ObjectId, value: Value) -> Value {
-        let leads_moves =
-            self.value_order(key).is_neutral && self.pending_version(&key.of_move()).is_some();
-        match value {
-            Value::Live(object) if leads_moves => Value::Live(Object { position: None, ..object }),
-            value => value,
+    /// Returns the value that an entry's merge proposes. A put carries the newest position of the queued
+    /// moves. Ahead of them, that position would replace the first in the events, or lose a tie with it.
+    pub(super) fn without_later_position(
+        &self,
+        key: &ObjectId,
+        value: Value,
+        env: &dyn OutboxEnv,
+    ) -> Value {
+        let Value::Live(object) = &value else { return value };
+        let moves_key = key.of_move();
+        let is_from_moves = || {
+            let moves = self.newest(&moves_key, Value::Absent, env).unwrap_or_default();
+            moves.position_version() == value.position_version()
+        };
+        let leads_moves = self.pending_version(&moves_key).is_some()
+            && (self.value_order(key).is_neutral || is_from_moves());
+        match leads_moves {
+            true => Value::Live(Object { position: None, ..object.clone() }),
+            false => value,
         }
     }
 

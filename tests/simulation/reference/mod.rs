@@ -64,3 +64,9 @@ fn fast_put_outside_the_home_does_not_overtake_an_entry() {
 fn fast_delete_after_a_replicated_one_finds_no_object() {
     run_seed(4290).unwrap();
 }
+
+/// The put carries the second report's position, and is replicated before both reports.
+#[test]
+fn second_of_two_fast_reports_with_one_time_wins_although_a_put_overtakes_them() {
+    run_seed(7809).unwrap();
+}
