@@ -189,7 +189,8 @@ impl<'a> ShownResult<'a> {
 /// Executes up to 1,000 reads and writes.
 ///
 /// A batch is not a transaction: each operation succeeds or fails independently and has its own
-/// result. Operations on the same object run in the given order, others in any order; only adjacent moves
+/// result. After a move's 429, 503 or 504, the object's later moves get the same.
+/// Operations on the same object run in the given order, others in any order; only adjacent moves
 /// with `recordedAt` are sorted by it. `Nomad-Mode`
 /// applies to gets, puts, deletes and moves; edits, and moves with a patch or a ttl, are always safe. With
 /// `application/x-ndjson`, the request has one operation per line and the response one result per

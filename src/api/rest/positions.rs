@@ -298,8 +298,8 @@ async fn apply_move(call: &mut Call, request: &RestRequest, write: Write) -> Res
 /// Moves up to 10,000 objects.
 ///
 /// Each move has its own result, and those of different objects succeed or fail independently. Adjacent moves of an
-/// object that have `recordedAt` are applied in the order of those times; if the patch of one is refused, up to 256 of them
-/// are. After a move's 429, 503 or 504, the object's later moves get the same. With `application/x-ndjson`,
+/// object that have `recordedAt` are applied in the order of those times; up to 256 share a round, which one refused patch
+/// makes fail. After a move's 429, 503 or 504, the object's later moves get the same. With `application/x-ndjson`,
 /// the request has one move per line and the response one result per line.
 #[utoipa::path(
     post, path = "/nomad/v1/positions", operation_id = "moveObjects", tag = "objects",
