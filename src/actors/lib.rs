@@ -36,6 +36,7 @@ pub mod register_client;
 pub mod repair_sweeper;
 pub mod replica_reader;
 pub mod replica_writer;
+pub mod replicated_set;
 pub mod revocations;
 pub mod rpc;
 pub mod settler;

@@ -22,7 +22,8 @@ use super::{
 };
 use nomad_actors::{
     membership::MembershipMsg,
-    revocations::{RevocationPeers, RevocationStore},
+    revocations::RevocationStore,
+    rpc::peer_client::PeerClient,
     shared::group_view::{GroupView, ViewCell},
     starts::SharedBootRegistry,
 };
@@ -282,14 +283,16 @@ impl TestNode {
         let (triggers, specs) = nomad_service::Triggers::new("node", &storage, &map, webhooks);
         storage.children.extend(specs);
         let list = nomad_ports::RevocationSender::default();
-        let peers = RevocationPeers {
+        let client = PeerClient {
             system: system.clone(),
-            store: RevocationStore::new(list, Box::new(|_| Ok(()))),
             view: view.clone(),
             transport: links,
             remote: None,
+            feature: None,
         };
-        let (revocations, spec) = nomad_service::RevocationsHandle::new("node", peers, false);
+        let list = RevocationStore::new(list, Box::new(|_| Ok(())));
+        let (revocations, spec) =
+            nomad_service::RevocationsHandle::new("node", client, list, false);
         storage.children.push(spec);
         let service = Arc::new(NodeService {
             filtered_scan: Default::default(),

@@ -27,6 +27,7 @@ pub mod position;
 pub mod read;
 pub mod register;
 pub mod repair;
+pub mod replicated_set;
 pub mod revocation;
 pub mod salvage;
 #[cfg(test)]

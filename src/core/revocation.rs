@@ -1,9 +1,8 @@
 //! Revoked subjects and node certificates, and the messages with which nodes reconcile them.
 //!
-//! The list is a grow-only map from a name to the time of its last revocation, so copies merge in
-//! any order, also across partitions and between networks that join. It needs no agreement, and
-//! therefore is not part of the network table, which a standalone group lacks and which cannot change
-//! while the root group is down.
+//! The list is a grow-only map from a name to the time of its last revocation, and a
+//! [replicated set](crate::replicated_set). It is not part of the network table, which a standalone group lacks and
+//! which cannot change while the root group is down.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +13,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::{
     access::{GrantError, check_subject},
     model::time::UnixMs,
+    replicated_set::{Difference, SetContent, SetOptions},
 };
 
 /// The number of names from which a node refuses to revoke more.
@@ -22,6 +22,10 @@ pub const REVOCATIONS_MAX: usize = 50_000;
 pub const BUCKETS: usize = 256;
 /// A node accepts more than it creates, because two full lists may have to merge.
 const MERGED_MAX: usize = 4 * REVOCATIONS_MAX;
+
+/// Links need the list, so a node that cannot catch up goes by its own.
+pub const REVOCATION_OPTIONS: SetOptions =
+    SetOptions { has_joins: false, group_wait_us: Some(15_000_000), majority_wait_us: 2_000_000 };
 
 /// The holder of revoked credentials.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -150,20 +154,75 @@ impl Revocations {
         self.digests.iter().fold(0, |all, digest| all ^ digest)
     }
 
-    /// Responds to [`RevocationRequest::Compare`].
-    pub fn compare(&self, digest: u64) -> Vec<u64> {
-        if digest == self.digest() { Vec::new() } else { self.digests.to_vec() }
+    fn buckets(&self, is_wanted: impl Fn(u8) -> bool) -> BTreeMap<u8, Vec<Revocation>> {
+        let wanted = (0..=u8::MAX).filter(|bucket| is_wanted(*bucket));
+        let mut buckets: BTreeMap<_, _> = wanted.map(|bucket| (bucket, Vec::new())).collect();
+        if !buckets.is_empty() {
+            for (revoked, at) in self.iter() {
+                buckets.entry(revoked.bucket()).and_modify(|it| it.push((revoked.clone(), at)));
+            }
+        }
+        buckets
+    }
+}
+
+impl SetContent for Revocations {
+    type Entry = Revocation;
+    type Request = RevocationRequest;
+    type Response = RevocationResponse;
+
+    fn is_empty(&self) -> bool {
+        self.entries.is_empty()
     }
 
-    /// Returns the buckets in which another list, which has these digests, differs.
-    pub fn differing(&self, digests: &[u64]) -> Vec<u8> {
-        let pairs = (0..=u8::MAX).zip(self.digests.iter().zip(digests));
-        pairs.filter(|(_, (own, other))| own != other).map(|(bucket, _)| bucket).collect()
+    fn includes(&self, (revoked, at): &Revocation) -> bool {
+        self.includes(revoked, *at)
     }
 
-    pub fn bucket(&self, bucket: u8) -> Vec<Revocation> {
-        let entries = self.iter().filter(|(revoked, _)| revoked.bucket() == bucket);
-        entries.map(|(revoked, at)| (revoked.clone(), at)).collect()
+    fn add(&mut self, entries: Vec<Revocation>) -> bool {
+        !self.merge(entries).is_empty()
+    }
+
+    fn request(&self, entries: Vec<Revocation>) -> RevocationRequest {
+        match entries.is_empty() {
+            true => RevocationRequest::Compare { digest: self.digest() },
+            false => RevocationRequest::Exchange { entries, bucket: None },
+        }
+    }
+
+    fn take_entries(request: &mut RevocationRequest) -> Vec<Revocation> {
+        match request {
+            RevocationRequest::Compare { .. } => Vec::new(),
+            RevocationRequest::Exchange { entries, .. } => std::mem::take(entries),
+        }
+    }
+
+    fn respond(&self, request: &RevocationRequest, _: bool) -> RevocationResponse {
+        match request {
+            RevocationRequest::Compare { digest } if *digest == self.digest() => {
+                RevocationResponse::Digests(Vec::new())
+            }
+            RevocationRequest::Compare { .. } => RevocationResponse::Digests(self.digests.to_vec()),
+            RevocationRequest::Exchange { bucket, .. } => {
+                let own = self.buckets(|it| Some(it) == *bucket);
+                RevocationResponse::Stored(own.into_values().flatten().collect())
+            }
+        }
+    }
+
+    fn read(&self, response: RevocationResponse) -> Difference<Self> {
+        let (entries, digests) = match response {
+            RevocationResponse::Digests(digests) => (Vec::new(), digests),
+            RevocationResponse::Stored(entries) => (entries, Vec::new()),
+        };
+        let differs = |bucket: u8| {
+            let index = usize::from(bucket);
+            digests.get(index).is_some_and(|theirs| Some(theirs) != self.digests.get(index))
+        };
+        let exchange =
+            |(bucket, entries)| RevocationRequest::Exchange { entries, bucket: Some(bucket) };
+        let requests = self.buckets(differs).into_iter().map(exchange).collect();
+        Difference { entries, requests, has_joined: true }
     }
 }
 
@@ -192,6 +251,8 @@ mod tests {
         let mut list = Revocations::default();
         list.merge((0..REVOCATIONS_MAX).map(|number| subject(number, 1)).collect());
         assert_eq!(list.check_new(&subject(0, 2).0), Ok(()));
+        let empty = list.check_new(&Revoked::Subject(String::new()));
+        assert!(matches!(empty, Err(RevocationError::Invalid(_))));
         assert_eq!(list.check_new(&Revoked::Node("0".into())), Err(RevocationError::Full));
         assert_eq!(list.merge(vec![subject(REVOCATIONS_MAX, 1)]).len(), 1);
     }
@@ -210,12 +271,13 @@ mod tests {
             let (mut a, mut b) = (draw(), draw());
             let mut expected = b.clone();
             expected.merge(a.entries.clone().into_iter().collect());
-            for bucket in a.differing(&b.compare(a.digest())) {
-                b.merge(a.bucket(bucket));
-                a.merge(b.bucket(bucket));
+            let compare = a.request(Vec::new());
+            for mut request in a.read(b.respond(&compare, true)).requests {
+                b.merge(Revocations::take_entries(&mut request));
+                a.merge(a.read(b.respond(&request, true)).entries);
             }
             assert!(a == expected && b == expected, "seed {seed}");
-            assert!(b.compare(a.digest()).is_empty());
+            assert!(a.read(b.respond(&a.request(Vec::new()), true)).requests.is_empty());
         }
     }
 }

@@ -40,13 +40,15 @@ mod tests {
     use super::*;
     use nomad_core::{model::time::UnixMs, revocation::Revoked};
 
-    #[tokio::test]
-    async fn format_is_stable() {
+    #[test]
+    fn format_is_stable() {
         let dir = tempfile::tempdir().unwrap();
         let files = nomad_storage::DirFiles::open(dir.path());
         let entries =
             vec![(Revoked::Subject("a".into()), UnixMs(5)), (Revoked::Node("b".into()), UnixMs(6))];
-        store(&files, load(&files).unwrap()).merge(entries).await.1.unwrap();
+        let store = store(&files, load(&files).unwrap());
+        store.list.send_modify(|list| drop(Arc::make_mut(list).merge(entries)));
+        store.flush().unwrap();
         assert_eq!(
             std::fs::read_to_string(dir.path().join(NAME)).unwrap(),
             r#"{"format":1,"revocations":[[{"subject":"a"},5],[{"node":"b"},6]]}"#

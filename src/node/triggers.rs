@@ -6,10 +6,12 @@ use crate::{Node, client_api::end};
 use nomad_core::{
     filter::Filter,
     model::{object::ObjectId, position::Spot, time::UnixMs},
-    trigger::{Cause, Event, EventKind, SubjectEvent, TriggerError, TriggerSpec, Webhook},
+    trigger::{
+        Cause, Event, EventKind, SubjectEvent, TriggerError, TriggerSpec, Webhook, WebhookOptions,
+    },
 };
 use nomad_security::webhook::{SECRET_FORM, parse_secret};
-use nomad_service::{EventQuery, ServiceError, TriggerInfo};
+use nomad_service::{EventQuery, SecretChange, ServiceError, TriggerInfo};
 
 /// The definition of a trigger, for [`Node::put_trigger`].
 #[derive(Debug, Clone)]
@@ -26,7 +28,7 @@ pub struct TriggerStatus {
     pub subjects: String,
     /// The prefix of the objects whose values are the areas.
     pub fences: String,
-    /// Whether all nodes have the trigger and its fences.
+    /// Whether the trigger is ready: all nodes have had it and its fences, and none that responds is loading them.
     pub is_loaded: bool,
     /// The number of fences.
     pub fence_count: u64,
@@ -133,11 +135,27 @@ impl Trigger {
     /// Posts the events to a URL, signed with a secret of the form `whsec_<base64>`.
     pub fn webhook(self, url: impl Into<String>, secret: &str) -> Self {
         match parse_secret(secret) {
-            Some(secret) => {
-                self.with(|spec| spec.webhook = Some(Webhook { url: url.into(), secret }))
-            }
+            Some(secret) => self.with(|spec| spec.webhook = Some(Webhook::new(url.into(), secret))),
             None => Self(Err(TriggerError::invalid("secret", format!("must be {SECRET_FORM}")))),
         }
+    }
+
+    /// Sets how long the [webhook](Self::webhook)'s receiver may take for a response: 1 to 60 s, by default 15 s.
+    pub fn webhook_timeout(self, timeout: Duration) -> Self {
+        self.with_webhook("webhookTimeout", |options| options.timeout_ms = millis(timeout))
+    }
+
+    /// Limits each node's requests in flight to the [webhook](Self::webhook): 1 to 256, by default 32.
+    pub fn webhook_concurrency(self, requests: u32) -> Self {
+        self.with_webhook("webhookConcurrency", |options| options.concurrency = requests)
+    }
+
+    fn with_webhook(self, field: &'static str, change: impl FnOnce(&mut WebhookOptions)) -> Self {
+        Self(self.0.and_then(|mut spec| {
+            let missing = || TriggerError::invalid(field, "goes with a webhook; set that first");
+            change(&mut spec.webhook.as_mut().ok_or_else(missing)?.options);
+            Ok(spec)
+        }))
     }
 
     fn with(mut self, change: impl FnOnce(&mut TriggerSpec)) -> Self {
@@ -181,7 +199,7 @@ impl Node {
         trigger: Trigger,
     ) -> Result<TriggerStatus, ServiceError> {
         let (spec, call) = (trigger.0?, self.begin("putTrigger", None));
-        let result = call.put_trigger(name, spec, Vec::new()).await;
+        let result = call.put_trigger(name, spec, SecretChange::default()).await;
         end(call, result.map(|(info, _)| TriggerStatus::of(info)))
     }
 
@@ -223,6 +241,18 @@ impl Node {
             events: page.events.into_iter().map(TriggerEvent::of).collect(),
             missing: page.missing,
         });
+        end(call, result)
+    }
+
+    /// Ends the leases of up to 1,000 events that were taken, so that they are delivered again at once.
+    pub async fn release_events(
+        &self,
+        name: &str,
+        ids: impl IntoIterator<Item = impl AsRef<str>>,
+    ) -> Result<(), ServiceError> {
+        let ids = ids.into_iter().map(|id| id.as_ref().parse()).collect::<Result<_, _>>()?;
+        let call = self.begin("releaseEvents", None);
+        let result = call.release_events(name, ids).await;
         end(call, result)
     }
 

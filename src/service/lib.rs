@@ -59,13 +59,13 @@ pub use self::{
     options::{ReadOptions, WriteOptions},
     reads::ReadPath,
     realtime::{Realtime, WatchBatches, WatchControl},
-    revocations::RevocationsHandle,
+    revocations::{RevocationReceipt, RevocationsHandle},
     spatial::{
         group_reports::GroupReports,
         network_query::{Densities, SpatialResult, SpatialRpcHandler},
         world_map::{AdvertSource, KnownGroup, KnownWorld, NetworkSource, WorldMap},
     },
-    triggers::{EventPage, EventQuery, TriggerInfo, Triggers},
+    triggers::{EventPage, EventQuery, SecretChange, TriggerInfo, Triggers},
     wiring::{Storage, StorageArgs, StorageStats},
     writes::WritePath,
 };
@@ -73,7 +73,6 @@ use latency::OperationLatencies;
 pub use nomad_actors::{
     conflicts::ConflictCounts,
     home_path::{HolderReport, HolderStatus, HomePath, Location, Provenance, RemoteGroups, Source},
-    revocations::RevocationReceipt,
     triggers::Webhooks,
 };
 use nomad_actors::{

@@ -1,19 +1,35 @@
 //! Revocations: the handle of their actor, and the request that adds one.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::sync::watch;
 
 use crate::{NodeService, ServiceCall, ServiceError};
-use nomad_actors::revocations::{
-    RevocationPeers, RevocationReceipt, RevocationsActor, RevocationsArgs, RevocationsMsg,
+use nomad_actors::{
+    replicated_set::SetActor,
+    revocations::{RevocationHost, RevocationStore, RevocationsMsg},
+    rpc::peer_client::PeerClient,
 };
-use nomad_core::revocation::Revoked;
+use nomad_core::{
+    model::time::UnixMs,
+    replicated_set::Receipt,
+    revocation::{RevocationError, Revoked},
+};
 use nomad_ports::RevocationList;
 use nomad_runtime::{Address, supervisor::ChildSpec, worker};
 
 /// How long a request waits for a node that has just started to learn the revocations.
 const CURRENT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The result of a revocation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RevocationReceipt {
+    /// Credentials that were issued until then are refused.
+    pub at: UnixMs,
+    /// The members of this node's group that have it on disk: a majority.
+    pub nodes: u32,
+    pub members: u32,
+}
 
 #[derive(Clone)]
 pub struct RevocationsHandle {
@@ -24,11 +40,17 @@ pub struct RevocationsHandle {
 
 impl RevocationsHandle {
     /// Creates the actor. Returns its handle, and its spec for `supervisor`.
-    pub fn new(supervisor: &str, peers: RevocationPeers, is_enabled: bool) -> (Self, ChildSpec) {
-        let (system, list) = (peers.system.clone(), peers.store.subscribe());
+    pub fn new(
+        supervisor: &str,
+        client: PeerClient,
+        store: Arc<RevocationStore>,
+        is_enabled: bool,
+    ) -> (Self, ChildSpec) {
+        let (system, list) = (client.system.clone(), store.list.subscribe());
         let (sender, is_current) = watch::channel(false);
-        let args = RevocationsArgs { peers, is_enabled, is_current: sender };
-        let (actor, spec) = worker::<RevocationsActor>(&system, "revocations", supervisor, args);
+        let host = RevocationHost { client, store, is_enabled, is_current: sender };
+        let (actor, spec) =
+            worker::<SetActor<RevocationHost>>(&system, "revocations", supervisor, host);
         (Self { actor, list, is_current }, spec)
     }
 }
@@ -59,8 +81,14 @@ impl ServiceCall {
     pub async fn revoke(&mut self, revoked: Revoked) -> Result<RevocationReceipt, ServiceError> {
         self.authorize(|access| access.check_admin())?;
         self.service.await_group(self.cx).await?;
-        let make = |reply| RevocationsMsg::Revoke { revoked, reply };
-        let asked = self.service.revocations.actor.ask(self.from, self.cx, make).await;
-        Ok(asked.map_err(ServiceError::of_change)??)
+        let (handle, at) = (&self.service.revocations, self.service.system.clock.wall());
+        handle.list.borrow().check_new(&revoked)?;
+        let make = |reply| RevocationsMsg::Synchronize { entries: vec![(revoked, at)], reply };
+        let asked = handle.actor.ask(self.from, self.cx, make).await;
+        let receipt @ Receipt { nodes, members } = asked.map_err(ServiceError::of_change)?;
+        match receipt.is_majority() {
+            true => Ok(RevocationReceipt { at, nodes, members }),
+            false => Err(RevocationError::Unconfirmed { nodes, members }.into()),
+        }
     }
 }

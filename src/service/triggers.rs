@@ -12,8 +12,10 @@ use std::{
 use futures::{StreamExt, stream};
 
 use crate::{ServiceCall, ServiceError, Storage, WorldMap, realtime::FenceWatches};
-use nomad_actors::triggers::{
-    TriggerPeers, TriggerStatusCell, TriggersActor, TriggersArgs, Webhooks,
+use nomad_actors::{
+    replicated_set::SetActor,
+    rpc::peer_client::{PeerClient, RemotePeers},
+    triggers::{TriggerPeers, TriggerStatusCell, TriggersActor, TriggersArgs, Webhooks},
 };
 use nomad_core::{
     home::group_message::ObjectOp,
@@ -24,12 +26,13 @@ use nomad_core::{
     },
     register::{RegisterOutcome, error::ReplicationError},
     trigger::{
-        EventId, PAGE_EVENTS_MAX, Rule, SubjectEvent, TriggerError, TriggerReport, TriggerRequest,
-        TriggerResponse, TriggerSpec, TriggerStep, check_name,
+        EventId, PAGE_EVENTS_MAX, Rule, SECRET_OVERLAP_DEFAULT_MS, SubjectEvent, TriggerError,
+        TriggerReport, TriggerRequest, TriggerResponse, TriggerSpec, TriggerStep, WebhookOptions,
+        check_name,
     },
 };
 use nomad_ports::peer_transport::Service;
-use nomad_runtime::{supervisor::ChildSpec, worker_at};
+use nomad_runtime::{Address, supervisor::ChildSpec, worker_at};
 
 const WAIT_MS_MAX: u64 = 60_000;
 const LEASE_MS_MAX: u64 = 600_000;
@@ -56,6 +59,21 @@ pub struct TriggerInfo {
     pub report: TriggerReport,
     /// The groups and members that the report lacks.
     pub missing: Vec<String>,
+}
+
+/// What a change of a trigger does with its webhook's secret.
+#[derive(Debug, Clone)]
+pub struct SecretChange {
+    /// Taken if neither the request nor the trigger has a secret.
+    pub generated: Vec<u8>,
+    /// How long a secret that is replaced goes on signing.
+    pub overlap_ms: u64,
+}
+
+impl Default for SecretChange {
+    fn default() -> Self {
+        Self { generated: Vec::new(), overlap_ms: SECRET_OVERLAP_DEFAULT_MS }
+    }
 }
 
 /// A request for events.
@@ -94,22 +112,30 @@ impl Triggers {
         storage: &Storage,
         map: &Arc<WorldMap>,
         webhooks: Arc<dyn Webhooks>,
-    ) -> (Self, [ChildSpec; 2]) {
+    ) -> (Self, [ChildSpec; 3]) {
         let Storage { reads, writes, .. } = storage;
-        let remote = writes.homes.remote();
-        let peers = TriggerPeers {
+        let remote = writes.homes.remote().map(|it| RemotePeers {
+            groups: it.groups.with_service(Service::RemoteTriggers),
+            network: it.network.clone(),
+        });
+        let client = PeerClient {
             system: reads.system.clone(),
-            actor: storage.triggers.clone(),
-            catalog: writes.catalog.clone(),
-            store: Arc::clone(&reads.store),
             view: Arc::clone(&reads.view),
             transport: Arc::clone(&reads.transport),
-            remote: remote
-                .map(|it| (it.groups.with_service(Service::RemoteTriggers), it.network.clone())),
+            remote,
+            feature: Some(Feature::Triggers),
+        };
+        let peers = TriggerPeers {
+            client,
+            actor: storage.triggers.clone(),
+            rules: Address::new(&reads.system, "trigger_rules", supervisor),
+            catalog: writes.catalog.clone(),
+            store: Arc::clone(&reads.store),
             changes: Default::default(),
-            stored: Arc::default(),
             changing: Arc::default(),
         };
+        let rules_spec =
+            worker_at::<SetActor<TriggerPeers>>(&reads.system, &peers.rules, peers.clone());
         let (paths, watcher_spec) = FenceWatches::new(supervisor, storage, map);
         let handles =
             Self { peers, status_cell: Arc::default(), webhooks, is_stopping: Arc::default() };
@@ -122,7 +148,11 @@ impl Triggers {
         };
         (
             handles,
-            [watcher_spec, worker_at::<TriggersActor>(&reads.system, &storage.triggers, args)],
+            [
+                rules_spec,
+                watcher_spec,
+                worker_at::<TriggersActor>(&reads.system, &storage.triggers, args),
+            ],
         )
     }
 
@@ -142,6 +172,13 @@ fn check_at_most(field: &'static str, value: u64, max: u64) -> Result<(), Trigge
         .ok_or_else(|| TriggerError::invalid(field, format!("is {value}; at most {max}")))
 }
 
+fn check_count(ids: &[EventId]) -> Result<(), TriggerError> {
+    let reason = || format!("has {} ids; at most {PAGE_EVENTS_MAX}", ids.len());
+    (ids.len() <= PAGE_EVENTS_MAX)
+        .then_some(())
+        .ok_or_else(|| TriggerError::invalid("ids", reason()))
+}
+
 impl ServiceCall {
     fn trigger_peers(&self) -> &TriggerPeers {
         &self.service.triggers.peers
@@ -156,23 +193,29 @@ impl ServiceCall {
         check_name(name)?;
         self.authorize(|access| access.check_events(name))?;
         self.service.await_group(self.cx).await?;
-        match self
-            .trigger_peers()
-            .catalog
-            .with(|it| (it.rules().trigger(name).cloned(), it.lacks_rules))
-        {
-            (Err(_), true) => Err(ReplicationError::NotReady.into()),
-            (rule, _) => Ok(rule?),
+        let find = || self.trigger_peers().catalog.with(|it| it.rules().trigger(name).cloned());
+        if find().is_err() {
+            self.await_rules().await?;
         }
+        Ok(find()?)
     }
 
-    /// Creates or changes a trigger. A webhook without a secret retains the trigger's, or else gets `new_secret`.
+    /// Waits until this node has caught up after a start or a join, for at most half of the request's time.
+    async fn await_rules(&self) -> Result<(), ServiceError> {
+        let (peers, limit_us) = (self.trigger_peers(), self.scan_end().since(self.now()));
+        let mut changes = peers.changes.subscribe();
+        let is_current = changes.wait_for(|()| !peers.catalog.with(|it| it.lacks_rules()));
+        let waited = tokio::time::timeout(Duration::from_micros(limit_us), is_current).await;
+        Ok(waited.map(drop).map_err(|_| ReplicationError::NotReady)?)
+    }
+
+    /// Creates or changes a trigger. A webhook without a secret retains the trigger's.
     /// Returns the trigger with its secret, and whether it is new.
     pub async fn put_trigger(
         &self,
         name: &str,
         mut spec: TriggerSpec,
-        new_secret: Vec<u8>,
+        secret: SecretChange,
     ) -> Result<(TriggerInfo, bool), ServiceError> {
         self.authorize(|access| access.check_admin())?;
         check_name(name).and(spec.check())?;
@@ -182,14 +225,23 @@ impl ServiceCall {
         }
         self.service.await_group(self.cx).await?;
         self.ensure_supported(Feature::Triggers)?;
+        if spec.webhook.as_ref().is_some_and(|it| it.options != WebhookOptions::default()) {
+            self.ensure_supported(Feature::TriggerDelivery)?;
+        }
+        let may_overlap =
+            secret.overlap_ms > 0 && self.ensure_supported(Feature::TriggerDelivery).is_ok();
+        let until = UnixMs(self.service.system.clock.wall().0.saturating_add(secret.overlap_ms));
         let mut is_new = false;
         let changed = self.trigger_peers().change(|rules, version| {
             let before = rules.trigger(name).ok();
             is_new = before.is_none();
-            if let Some(webhook) = spec.webhook.as_mut().filter(|webhook| webhook.secret.is_empty())
-            {
-                let before = before.and_then(|rule| rule.spec.webhook.as_ref());
-                webhook.secret = before.map_or(new_secret, |before| before.secret.clone());
+            let before = before.and_then(|rule| rule.spec.webhook.as_ref());
+            if let Some(webhook) = &mut spec.webhook {
+                if webhook.secret.is_empty() {
+                    webhook.secret =
+                        before.map_or(secret.generated, |before| before.secret.clone());
+                }
+                before.filter(|_| may_overlap).inspect(|before| webhook.succeed(before, until));
             }
             rules.put(name, spec, version)
         });
@@ -226,29 +278,22 @@ impl ServiceCall {
     /// Lists the triggers whose events the caller may have, by name.
     pub async fn triggers(&self) -> Result<Vec<TriggerInfo>, ServiceError> {
         self.service.await_group(self.cx).await?;
-        let (mut rules, lacks_rules) =
-            self.trigger_peers().catalog.with(|it| (it.triggers().to_vec(), it.lacks_rules));
-        // A new member has yet to ask for them.
-        if lacks_rules && rules.is_empty() {
-            return Err(ReplicationError::NotReady.into());
-        }
+        self.await_rules().await?;
+        let mut rules = self.trigger_peers().catalog.with(|it| it.triggers().to_vec());
         rules.retain(|rule| self.authorize(|access| access.check_events(&rule.name)).is_ok());
         Ok(if rules.is_empty() { Vec::new() } else { self.describe(rules).await })
     }
 
     async fn describe(&self, rules: Vec<Arc<Rule>>) -> Vec<TriggerInfo> {
-        let (peers, triggers) =
-            (self.trigger_peers(), rules.iter().map(|rule| rule.created).collect());
-        let TriggerResponse { reports, missing, .. } =
-            peers.gather(peers.network(), TriggerRequest::Report(triggers)).await;
+        let TriggerResponse { reports, missing, .. } = self.trigger_peers().report(&rules).await;
         let is_admin = self.authorize(|access| access.check_admin()).is_ok();
-        let reports = reports.into_iter().chain(std::iter::repeat(TriggerReport::default()));
         let describe = |(rule, mut report): (Arc<Rule>, TriggerReport)| {
             let mut rule = Rule::clone(&rule);
             rule.spec.webhook.take_if(|_| !is_admin);
-            rule.spec.webhook.iter_mut().for_each(|webhook| webhook.secret.clear());
-            report.queue.error.take_if(|_| !is_admin);
-            report.is_loaded &= missing.is_empty();
+            if let Some(webhook) = &mut rule.spec.webhook {
+                (webhook.secret, webhook.options.previous) = Default::default();
+            }
+            report.queue.problems.error.take_if(|_| !is_admin);
             TriggerInfo { rule, report, missing: missing.clone() }
         };
         rules.into_iter().zip(reports).map(describe).collect()
@@ -259,6 +304,16 @@ impl ServiceCall {
         &self,
         name: &str,
         query: EventQuery,
+    ) -> Result<EventPage, ServiceError> {
+        self.poll_events(name, query, || false).await
+    }
+
+    /// Like [`take_events`](Self::take_events), but takes none after a wait in which the client has gone.
+    pub async fn poll_events(
+        &self,
+        name: &str,
+        query: EventQuery,
+        has_gone: impl Fn() -> bool,
     ) -> Result<EventPage, ServiceError> {
         let EventQuery { limit, wait_ms, lease_ms } = query;
         if !(1..=PAGE_EVENTS_MAX as u32).contains(&limit) {
@@ -277,7 +332,7 @@ impl ServiceCall {
             (self.trigger_peers(), self.scan_end().min(self.now().plus_us(wait_ms * 1_000)));
         loop {
             let trigger = self.rule(name).await?.created;
-            let page = peers.take(peers.network(), trigger, (limit, lease_ms)).await;
+            let page = peers.take(peers.network(), trigger, limit, lease_ms).await;
             let left_ms = until.since(self.now()) / 1_000;
             if !page.events.is_empty() || left_ms == 0 || self.service.triggers.is_stopping() {
                 return Ok(page.into());
@@ -288,6 +343,9 @@ impl ServiceCall {
                     POLL_INTERVAL.min(Duration::from_micros(until.since(self.now()))),
                 )
                 .await;
+            }
+            if has_gone() {
+                return Ok(page.into());
             }
         }
     }
@@ -302,14 +360,22 @@ impl ServiceCall {
         Ok(peers.gather(peers.network(), TriggerRequest::Recent { trigger, since }).await.into())
     }
 
+    /// Ends the leases of events, so that they are delivered again at once. A node that does not respond, or has an
+    /// older release, lets its leases expire.
+    pub async fn release_events(&self, name: &str, ids: Vec<EventId>) -> Result<(), ServiceError> {
+        let (peers, trigger) = (self.trigger_peers(), self.rule(name).await?.created);
+        check_count(&ids)?;
+        if self.ensure_supported(Feature::TriggerDelivery).is_ok() {
+            peers.gather(peers.network(), TriggerRequest::Release { trigger, ids }).await;
+        }
+        Ok(())
+    }
+
     /// Removes events. Those that are gone already are ignored, so a request can be repeated.
     pub async fn acknowledge(&self, name: &str, ids: Vec<EventId>) -> Result<(), ServiceError> {
         let rule = self.rule(name).await?;
         let trigger = rule.created;
-        if ids.len() > PAGE_EVENTS_MAX {
-            let reason = format!("has {} ids; at most {PAGE_EVENTS_MAX}", ids.len());
-            return Err(TriggerError::invalid("ids", reason).into());
-        }
+        check_count(&ids)?;
         let mut by_subject = BTreeMap::<ObjectId, Vec<u64>>::new();
         ids.into_iter()
             .filter(|id| rule.spec.covers(&id.subject))

@@ -44,7 +44,7 @@ pub struct StorageArgs {
     pub system: ActorSystem,
     /// The name of the actors' supervisor.
     pub supervisor: &'static str,
-    /// That of the `triggers` actor, without which changes wait for its rules.
+    /// That of the `triggers` actor. Changes wait for the rules until `trigger_rules` runs.
     pub triggers_supervisor: &'static str,
     pub store: Arc<dyn ObjectStore>,
     /// The transport to the other members.

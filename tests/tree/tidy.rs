@@ -45,7 +45,7 @@ const ALLOWED_IMPORTS: [(&str, &[&str]); 15] = [
 ];
 
 /// The modules of `core`. Each imports only those before it.
-const CORE_LAYERS: [&str; 29] = [
+const CORE_LAYERS: [&str; 30] = [
     "model",
     "filter",
     "state_machine",
@@ -54,8 +54,9 @@ const CORE_LAYERS: [&str; 29] = [
     "access",
     "group",
     "position",
-    "revocation",
     "network",
+    "replicated_set",
+    "revocation",
     "balance",
     "trigger",
     "register",

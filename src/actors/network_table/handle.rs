@@ -156,6 +156,10 @@ impl NetworkHandle {
         self.tables.status()
     }
 
+    pub fn watch(&self) -> watch::Receiver<Arc<NetworkStatus>> {
+        self.tables.watch()
+    }
+
     /// Returns a table that was current after the call began (network rule 7).
     ///
     /// # Errors

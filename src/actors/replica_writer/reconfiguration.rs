@@ -93,9 +93,8 @@ impl Shard {
     /// timer for the next deadline.
     pub(super) fn expire_deferred(&mut self, cx: &WriterCx<'_>) {
         let now = cx.system.clock.monotonic();
-        for late in self.deferred.extract_if(.., |deferred| deferred.round_deadline <= now) {
-            late.reply.send(RegisterOutcome::NotReady);
-        }
+        let late = self.deferred.extract_if(.., |deferred| deferred.round_deadline <= now);
+        Vec::from_iter(late).into_iter().for_each(|late| self.expire(late));
         if let Some(next) = self.deferred.iter().map(|deferred| deferred.round_deadline).min() {
             self.driver.wake_after(cx, next.since(now));
         }

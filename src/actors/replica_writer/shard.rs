@@ -26,6 +26,7 @@ use nomad_core::{
         RegisterOp, RegisterOutcome, RegisterWrites, Registers, ShardState,
     },
     trigger::Catalog,
+    trigger::CatalogWait,
 };
 use nomad_ports::{
     ObjectStore, PeerTransport,
@@ -221,8 +222,19 @@ impl Shard {
         }
     }
 
-    fn lacks_fences(&self, PendingOp { id, operation, .. }: &PendingOp) -> bool {
-        self.args.catalog.read().is_some_and(|catalog| operation.waits_for(&catalog, id))
+    fn catalog_wait(&self, PendingOp { id, operation, .. }: &PendingOp) -> Option<CatalogWait> {
+        operation.wait(&*self.args.catalog.read()?, id)
+    }
+
+    /// Returns whether the catalog holds an operation up for a moment. One that lacks a group is refused at once.
+    fn lacks_fences(&self, request: &PendingOp) -> bool {
+        self.catalog_wait(request).is_some_and(|it| !matches!(it, CatalogWait::Unreachable { .. }))
+    }
+
+    /// Fails an operation that was deferred until its deadline.
+    pub(super) fn expire(&self, request: PendingOp) {
+        let outcome = self.catalog_wait(&request).map_or(RegisterOutcome::NotReady, Into::into);
+        request.reply.send(outcome);
     }
 
     fn is_ready(&self) -> bool {
@@ -251,7 +263,7 @@ impl Shard {
                 continue;
             }
             if now >= request.round_deadline {
-                request.reply.send(RegisterOutcome::NotReady);
+                self.expire(request);
             } else if self.lacks_fences(&request) {
                 self.deferred.push(request);
                 self.driver.wake_after(cx, FENCES_RETRY_DELAY_US);

@@ -1,34 +1,32 @@
-//! The `revocations` actor: spreads revocations to all nodes of the network.
-//!
-//! The node that takes a revocation sends it to its group's members and to one member of every other
-//! group, which passes it on. Anti-entropy repairs what that misses: each node compares its list
-//! with a random member's, and each super-peer with a random group's.
+//! The host of the `revocations` actor, which spreads revocations to all nodes of the network.
 
-mod peers;
-mod store;
 #[cfg(test)]
 mod tests;
 
-use std::time::Duration;
+use std::{io, sync::Arc, time::Duration};
 
-use strum::IntoStaticStr;
+use futures::{FutureExt as _, future::BoxFuture};
+use parking_lot::Mutex;
 use tokio::sync::watch;
+use tracing::warn;
 
-pub use self::{
-    peers::{RevocationPeers, RevocationReceipt},
-    store::RevocationStore,
+use crate::{
+    replicated_set::{SetHost, SetMsg},
+    rpc::{
+        group_client::LINK, group_server::GroupService, handler::PeerMessage,
+        peer_client::PeerClient,
+    },
 };
-use crate::rpc::{group_client::LINK, group_server::GroupService, handler::PeerMessage};
 use nomad_core::{
     access::SUBJECT_BYTES_MAX,
     home::GroupName,
     model::node_id::NodeId,
-    revocation::{RevocationError, RevocationRequest, RevocationResponse, Revoked},
+    replicated_set::{Peer, ReplicatedSet, SetOptions, SetPhase, SetStatus},
+    revocation::{REVOCATION_OPTIONS, RevocationRequest, RevocationResponse, Revocations},
+    state_machine::NoResponse,
 };
-use nomad_ports::peer_transport::Service;
-use nomad_runtime::{
-    ActorContext, Address, HandlerResult, Outcome, Reply, RequestContext, Worker, actor_message,
-};
+use nomad_ports::{RevocationSender, peer_transport::Service};
+use nomad_runtime::{Address, Reply, RequestContext};
 
 /// The timeout of a request to another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,15 +35,7 @@ const ENTRIES_MAX: usize = 1_024;
 
 type PeerResponse = Result<RevocationResponse, String>;
 
-#[derive(Debug, IntoStaticStr)]
-pub enum RevocationsMsg {
-    /// Ask: revokes the credentials that a name has been issued until now.
-    Revoke { revoked: Revoked, reply: Reply<Result<RevocationReceipt, RevocationError>> },
-    /// Ask: another node's request.
-    PeerRequest { request: RevocationRequest, is_member: bool, reply: Reply<PeerResponse> },
-}
-
-actor_message!(RevocationsMsg, kind: Into::into);
+pub type RevocationsMsg = SetMsg<Revocations>;
 
 impl PeerMessage for RevocationsMsg {
     type Request = RevocationRequest;
@@ -74,66 +64,99 @@ impl GroupService for Address<RevocationsMsg> {
     }
 }
 
+/// Writes the list durably. It may block.
+pub type WriteFn = Box<dyn Fn(&Revocations) -> io::Result<()> + Send + Sync>;
+
+/// This node's list, in memory and on disk.
+pub struct RevocationStore {
+    pub list: RevocationSender,
+    /// The digest of the list on disk. Locked during a write.
+    stored: Mutex<u64>,
+    write: WriteFn,
+}
+
+impl RevocationStore {
+    /// Creates the store of a list that is on disk.
+    pub fn new(list: RevocationSender, write: WriteFn) -> Arc<Self> {
+        let stored = Mutex::new(list.borrow().digest());
+        Arc::new(Self { list, stored, write })
+    }
+
+    pub fn current(&self) -> Arc<Revocations> {
+        Arc::clone(&self.list.borrow())
+    }
+
+    /// Writes the list, unless the disk has it. May block.
+    pub fn flush(&self) -> io::Result<()> {
+        let mut stored = self.stored.lock();
+        let list = self.current();
+        if *stored != list.digest() {
+            (self.write)(&list)?;
+            *stored = list.digest();
+        }
+        Ok(())
+    }
+}
+
+/// Cheap to clone.
 #[derive(Clone)]
-pub struct RevocationsArgs {
-    pub peers: RevocationPeers,
-    /// Whether the node checks credentials. If not, it only stores what it is sent.
+pub struct RevocationHost {
+    pub client: PeerClient,
+    pub store: Arc<RevocationStore>,
+    /// Whether the node checks credentials. If not, it waits for no list.
     pub is_enabled: bool,
     /// Set once the list has been compared with those of other nodes.
     pub is_current: watch::Sender<bool>,
 }
 
-pub struct RevocationsActor {
-    peers: RevocationPeers,
-}
+impl SetHost for RevocationHost {
+    type Content = Revocations;
 
-impl Worker for RevocationsActor {
-    type Msg = RevocationsMsg;
-    type Args = RevocationsArgs;
-
-    fn start(args: &RevocationsArgs, cx: &ActorContext<'_, Self::Msg>) -> Result<Self, String> {
-        let RevocationsArgs { peers, is_enabled, is_current } = args.clone();
-        if is_enabled {
-            cx.tasks.spawn(peers.clone().run_anti_entropy(is_current));
-        } else {
-            is_current.send_replace(true);
-        }
-        Ok(Self { peers })
+    fn client(&self) -> &PeerClient {
+        &self.client
     }
 
-    fn handle(&mut self, cx: &ActorContext<'_, Self::Msg>, message: Self::Msg) -> HandlerResult {
-        let peers = self.peers.clone();
-        match message {
-            RevocationsMsg::Revoke { revoked, reply } => {
-                if let Err(error) = peers.store.current().check_new(&revoked) {
-                    reply.send(Err(error));
-                    return Ok(Outcome::Done("refused"));
-                }
-                let entry = (revoked, cx.system.clock.wall());
-                let (spreader, entries) = (peers.clone(), vec![entry.clone()]);
-                cx.tasks.spawn(async move { spreader.send_to_groups(entries).await });
-                // A task of its own, so that a client that goes away does not interrupt it.
-                cx.tasks.spawn(async move { reply.send(peers.store_in_group(entry).await) });
+    fn restore(&self) -> ReplicatedSet<Revocations> {
+        let options = match self.is_enabled {
+            true => REVOCATION_OPTIONS,
+            false => {
+                SetOptions { group_wait_us: Some(0), majority_wait_us: 0, ..REVOCATION_OPTIONS }
             }
-            RevocationsMsg::PeerRequest { request, is_member, reply } => match request {
-                RevocationRequest::Compare { digest } => {
-                    let digests = peers.store.current().compare(digest);
-                    reply.send(Ok(RevocationResponse::Digests(digests)));
-                }
-                RevocationRequest::Exchange { entries, bucket } => {
-                    cx.tasks.spawn(async move {
-                        let (new, stored) = peers.store.merge(entries).await;
-                        let own = bucket.map(|bucket| peers.store.current().bucket(bucket));
-                        let response = RevocationResponse::Stored(own.unwrap_or_default());
-                        reply.send(stored.map(|()| response));
-                        if !is_member {
-                            peers.send_to_members(new).await;
-                        }
-                    });
-                }
-            },
+        };
+        ReplicatedSet::new(self.store.current(), None, options)
+    }
+
+    fn publish(&self, list: Arc<Revocations>, status: SetStatus) {
+        if !Arc::ptr_eq(&list, &self.store.current()) {
+            self.store.list.send_replace(list);
         }
-        Ok(Outcome::Done("started"))
+        if status.phase == SetPhase::Current {
+            self.is_current.send_replace(true);
+        }
+    }
+
+    fn store(&self) -> BoxFuture<'static, Result<(), NoResponse>> {
+        let store = Arc::clone(&self.store);
+        let written = nomad_ports::spawn_blocking(move || store.flush()).map(|written| {
+            let written = written.unwrap_or_else(|error| Err(error.into()));
+            written.inspect_err(|error| warn!(%error, "cannot write the revocations"))
+        });
+        written.map(|written| written.map_err(|_| NoResponse)).boxed()
+    }
+
+    async fn ask(
+        self,
+        peer: Peer,
+        request: RevocationRequest,
+    ) -> Result<RevocationResponse, NoResponse> {
+        match peer {
+            Peer::Member(node) => {
+                let asked =
+                    self.client.ask_member::<RevocationsMsg>(node, &request, REQUEST_TIMEOUT);
+                asked.await?.map_err(|_| NoResponse)
+            }
+            Peer::Group(group) => self.client.ask_group(&group, &request, REQUEST_TIMEOUT).await,
+        }
     }
 }
 

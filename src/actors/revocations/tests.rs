@@ -1,22 +1,22 @@
 //! A group's `revocations` actors, on in-memory links and paused time.
 
-use std::{
-    io,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::SeqCst},
-    },
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::SeqCst},
 };
 
 use super::*;
 use crate::{
+    replicated_set::SetActor,
     rpc::handler::RpcHandler,
     shared::group_view::ViewCell,
     test_group::{advance, member_view, node, until},
 };
-use nomad_core::{group::view::Founder, model::time::UnixMs, revocation::Revocations};
+use nomad_core::{
+    group::view::Founder, model::time::UnixMs, replicated_set::Receipt, revocation::Revoked,
+};
 use nomad_doubles::MemoryNetwork;
-use nomad_ports::{PeerTransport as _, RevocationSender};
+use nomad_ports::PeerTransport as _;
 use nomad_runtime::{supervisor::RootSupervisor, testing::test_system, worker};
 
 struct Member {
@@ -41,27 +41,36 @@ impl Member {
             false => Ok(()),
         };
         let store = RevocationStore::new(RevocationSender::new(Arc::new(list)), Box::new(write));
-        let peers = RevocationPeers {
+        let client = PeerClient {
             system: system.clone(),
-            store: Arc::clone(&store),
             view: ViewCell::new(member_view(key, 3, 3)),
             transport: links.clone(),
             remote: None,
+            feature: None,
         };
         let (sender, is_current) = watch::channel(false);
-        let args = RevocationsArgs { peers, is_enabled: true, is_current: sender };
-        let (actor, spec) = worker::<RevocationsActor>(&system, "revocations", "node", args);
+        let host = RevocationHost {
+            client,
+            store: Arc::clone(&store),
+            is_enabled: true,
+            is_current: sender,
+        };
+        let (actor, spec) =
+            worker::<SetActor<RevocationHost>>(&system, "revocations", "node", host);
         let handler = RpcHandler::new(system.clone(), actor.clone());
         links.serve(Service::Revocations, Arc::new(handler));
         let _root = RootSupervisor::start(&system, "node", vec![spec]).await.unwrap();
         Self { actor, store, is_current, is_disk_broken, _root }
     }
 
-    async fn revoke(&self, subject: &str) -> Result<u32, RevocationError> {
-        let revoked = Revoked::Subject(subject.to_owned());
-        let make = |reply| RevocationsMsg::Revoke { revoked, reply };
+    /// Returns the number of members that have stored the revocation.
+    async fn revoke(&self, subject: &str) -> u32 {
+        let entries = vec![(Revoked::Subject(subject.to_owned()), UnixMs(1))];
+        let make = |reply| RevocationsMsg::Synchronize { entries, reply };
         let receipt = self.actor.ask(&"test".into(), RequestContext::default(), make).await;
-        receipt.unwrap().map(|receipt| receipt.nodes)
+        let Receipt { nodes, members } = receipt.unwrap();
+        assert_eq!(members, 3);
+        nodes
     }
 
     fn refuses(&self, subject: &str) -> bool {
@@ -81,12 +90,12 @@ async fn both_sides_of_a_partition_get_all_revocations_when_it_heals() {
     let network = MemoryNetwork::new();
     let members = group(&network).await;
     let [first, _, third] = &members;
-    assert_eq!(first.revoke("early").await, Ok(3));
+    assert_eq!(first.revoke("early").await, 3);
     assert!(members.iter().all(|member| member.refuses("early")));
 
     network.partition(&[&[node(1), node(2)], &[node(3)]]);
-    assert_eq!(first.revoke("a").await, Ok(2));
-    assert_eq!(third.revoke("b").await, Err(RevocationError::Unconfirmed { nodes: 1, members: 3 }));
+    assert_eq!(first.revoke("a").await, 2);
+    assert_eq!(third.revoke("b").await, 1);
     assert!(third.refuses("b") && !third.refuses("a"));
 
     network.heal_all();
@@ -99,9 +108,8 @@ async fn member_that_cannot_write_refuses_the_subject_but_does_not_count() {
     let network = MemoryNetwork::new();
     let [first, second, _third] = group(&network).await;
     second.is_disk_broken.store(true, SeqCst);
-    assert_eq!(first.revoke("a").await, Ok(2));
+    assert_eq!(first.revoke("a").await, 2);
     assert!(second.refuses("a"));
-    assert!(matches!(first.revoke("").await, Err(RevocationError::Invalid(_))));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! The `triggers` actor: keeps this node's rules and fences current, and delivers the events of its replicas.
+//! The `triggers` actor: keeps this node's fences current, and delivers the events of its replicas.
 //!
 //! Drives [`Dispatcher`]. Events are in the subjects' registers, so a killed actor loses only leases: their
 //! events are delivered again.
@@ -6,6 +6,7 @@
 mod catalog;
 mod follower;
 mod peers;
+mod readiness;
 mod records;
 mod replicas;
 mod rules;
@@ -15,9 +16,7 @@ use std::{sync::Arc, time::Duration};
 use futures::{FutureExt, future::BoxFuture, stream::BoxStream};
 
 pub use self::{
-    catalog::SharedCatalog,
-    peers::{Peer, TriggerPeers},
-    records::load_catalog,
+    catalog::SharedCatalog, peers::TriggerPeers, records::load_catalog, rules::RulesMsg,
 };
 use crate::{replica_writer::ShardRouter, rpc::handler::PeerMessage};
 use nomad_core::{
@@ -27,11 +26,12 @@ use nomad_core::{
         time::MonotonicUs,
     },
     register::RegisterOp,
+    replicated_set::Peer,
     state_machine::NoResponse,
     trigger::{
-        Dispatcher, DispatcherEffect, DispatcherEvent, Doubt, Event, PAGE_EVENTS_MAX, RULES_MAX,
-        Rule, ScanCursor, SubjectEvent, Sweep, TriggerReport, TriggerRequest, TriggerResponse,
-        TriggerStep,
+        Dispatcher, DispatcherEffect, DispatcherEvent, Doubt, Event, PAGE_EVENTS_MAX, PostFailure,
+        RULES_MAX, Rule, ScanCursor, SubjectEvent, Sweep, TriggerReport, TriggerRequest,
+        TriggerResponse, TriggerStep,
     },
     watch::WatchEvent,
 };
@@ -119,7 +119,11 @@ pub trait Webhooks: Send + Sync + 'static {
     fn check(&self, url: &str) -> Result<(), String>;
 
     /// Sends one event, within a deadline.
-    fn post(&self, rule: &Rule, event: &SubjectEvent) -> BoxFuture<'static, Result<(), String>>;
+    fn post(
+        &self,
+        rule: &Rule,
+        event: &SubjectEvent,
+    ) -> BoxFuture<'static, Result<(), PostFailure>>;
 }
 
 /// This node's report on each trigger, by name.
@@ -157,8 +161,8 @@ impl Worker for TriggersActor {
 
     fn start(args: &TriggersArgs, cx: &TriggersCx<'_>) -> Result<Self, String> {
         let mut driver = Driver::new(cx, Dispatcher::default());
-        driver.watch_view(cx, args.peers.view.watch());
-        cx.tasks.spawn(args.peers.clone().run_anti_entropy());
+        driver.watch_view(cx, args.peers.client.view.watch());
+        cx.tasks.spawn(args.peers.clone().check_readiness());
         cx.tasks.spawn(follower::follow_all(args.clone(), cx.tasks.clone()));
         let (waiters, members, status_at) = Default::default();
         let mut actor = Self { driver, args: args.clone(), waiters, members, status_at };
@@ -194,7 +198,9 @@ impl TriggersActor {
     }
 
     fn on_view_changed(&mut self, cx: &TriggersCx<'_>) {
-        let members = (self.args.peers.view.load().epoch(), self.args.peers.members());
+        let (client, roster) = (&self.args.peers.client, self.args.peers.client.roster());
+        let alive = roster.members().filter(|peer| roster.is_reachable(peer));
+        let members = (client.view.load().epoch(), alive.cloned().collect());
         let before = std::mem::replace(&mut self.members, members);
         // Without a group, no object counts as a replica.
         if before.0 == 0 && self.members.0 > 0 {
@@ -212,10 +218,11 @@ impl TriggersActor {
     ) {
         let (now, mut response) = (cx.system.clock.monotonic(), TriggerResponse::default());
         match request {
-            TriggerRequest::Exchange { rules, digest } => {
+            TriggerRequest::Exchange(request) => {
                 let peers = self.args.peers.clone();
-                return cx
-                    .reply_later(reply, async move { peers.serve_exchange(rules, digest).await });
+                return cx.reply_later(reply, async move {
+                    peers.serve_exchange(request, true).await.ok()
+                });
             }
             TriggerRequest::Wait { .. } if self.waiters.len() >= WAITERS_MAX => {
                 return reply.send(None);
@@ -225,8 +232,15 @@ impl TriggersActor {
                 return self.waiters.push(Waiter { trigger, until, reply });
             }
             TriggerRequest::Report(triggers) => {
+                response.reports = self.reports(&triggers, true);
+                response.reports.iter_mut().for_each(|it| it.queue.problems.remove_subjects());
+            }
+            TriggerRequest::Status { triggers, roster } => {
                 response.reports =
-                    triggers.into_iter().take(RULES_MAX).map(|it| self.report(it)).collect();
+                    self.reports(&triggers, roster == self.args.peers.client.roster().digest);
+            }
+            TriggerRequest::Release { trigger, ids } => {
+                self.driver.with_machine(cx, |machine, _| machine.release(now, trigger, &ids));
             }
             TriggerRequest::Take { trigger, limit, lease_ms } => {
                 let lease = (lease_ms > 0).then(|| now.plus_us(lease_ms.saturating_mul(1_000)));
@@ -241,9 +255,15 @@ impl TriggersActor {
         reply.send(Some(response));
     }
 
-    fn report(&self, trigger: Version) -> TriggerReport {
-        let queue = self.driver.machine().status(trigger);
-        self.args.peers.catalog.with(|catalog| TriggerReport::new(catalog, trigger, queue))
+    fn reports(&self, triggers: &[Version], is_same_roster: bool) -> Vec<TriggerReport> {
+        let report = |trigger: &Version| {
+            let queue = self.driver.machine().status(*trigger);
+            self.args
+                .peers
+                .catalog
+                .with(|it| TriggerReport::new(it, *trigger, is_same_roster, queue))
+        };
+        triggers.iter().take(RULES_MAX).map(report).collect()
     }
 
     fn wake_waiters(&mut self, cx: &TriggersCx<'_>) {
@@ -274,8 +294,9 @@ impl TriggersActor {
         if self.status_at <= now || !has_triggers {
             let rules = self.args.peers.catalog.with(|catalog| catalog.triggers().to_vec());
             let reports =
-                rules.iter().map(|rule| (Arc::clone(&rule.name), self.report(rule.created)));
-            self.args.status_cell.set(reports.collect());
+                self.reports(&Vec::from_iter(rules.iter().map(|rule| rule.created)), true);
+            let names = rules.iter().map(|rule| Arc::clone(&rule.name));
+            self.args.status_cell.set(names.zip(reports).collect());
             self.status_at = now.plus_us(STATUS_INTERVAL_US);
         }
         if has_triggers {
@@ -284,8 +305,8 @@ impl TriggersActor {
     }
 
     fn step(&mut self, cx: &TriggersCx<'_>, event: DispatcherEvent) {
-        let TriggerPeers { catalog, store, view, .. } = &self.args.peers;
-        let view = view.load();
+        let TriggerPeers { catalog, store, client, .. } = &self.args.peers;
+        let view = client.view.load();
         let step = |catalog: &_| {
             self.driver.step(
                 cx,
@@ -359,8 +380,8 @@ impl TriggersActor {
             for event in
                 events.into_iter().map(|event| SubjectEvent { subject: subject.clone(), event })
             {
-                if let Err(error) = webhooks.post(&rule, &event).await {
-                    return (accepted, Some(error));
+                if let Err(failure) = webhooks.post(&rule, &event).await {
+                    return (accepted, Some(failure));
                 }
                 accepted.push(event.event);
             }
@@ -368,8 +389,8 @@ impl TriggersActor {
         };
         // Unlike a round, it may take minutes, so it ends with the actor.
         let guard = self.driver.optional_guard(cx);
-        cx.tasks.spawn(posted.map(move |(accepted, error)| {
-            guard.complete(Completion(DispatcherEvent::Posted { trigger, id, accepted, error }));
+        cx.tasks.spawn(posted.map(move |(accepted, failure)| {
+            guard.complete(Completion(DispatcherEvent::Posted { trigger, id, accepted, failure }));
         }));
     }
 }

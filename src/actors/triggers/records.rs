@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! "rules"                     -> all rules
+//! "joined"                    -> the tenure in which the node has learned them
 //! "prefix" 00 prefix          -> whether the prefix's fences are complete
 //! "fence" 00 prefix 00 id     -> a fence
 //! ```
@@ -11,15 +12,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::oneshot;
 use tracing::warn;
 
 use crate::rpc::codec;
 use nomad_core::{
-    model::object::{ObjectId, Version},
-    trigger::{Catalog, Fence, Rule},
-    world::Geometry,
+    replicated_set::Tenure,
+    trigger::{Catalog, JoinRecord, Rule},
 };
 use nomad_ports::{
     ObjectStore,
@@ -28,29 +28,11 @@ use nomad_ports::{
 };
 
 pub(super) const FORMAT: u8 = 1;
-pub(super) const RULES: &str = "rules";
+const RULES: &str = "rules";
+const JOINED: &str = "joined";
 pub(super) const PREFIXES: &str = "prefix\0";
 
 pub(super) type RecordChange = (String, Option<Bytes>);
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct FenceRecord {
-    pub id: ObjectId,
-    pub version: Version,
-    pub content_type: Option<Arc<str>>,
-    pub value: Vec<u8>,
-}
-
-impl FenceRecord {
-    pub fn parse(&self, geometry: Geometry) -> Fence {
-        Fence::parse(
-            (self.id.clone(), self.version),
-            geometry,
-            self.content_type.as_deref(),
-            &self.value,
-        )
-    }
-}
 
 pub(super) fn prefix_key(prefix: &str) -> String {
     format!("{PREFIXES}{prefix}")
@@ -71,17 +53,33 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
         .ok()
 }
 
-/// Reads the rules. A node that has some, or is new, first asks another for those that it lacks.
+/// Reads the rules. A node that cannot counts as new, and so learns them from another.
 pub fn load_catalog(store: &dyn ObjectStore) -> Catalog {
-    let stored = store
-        .local_records(RULES, None)
-        .inspect_err(|error| warn!(%error, "cannot read the triggers"));
-    let is_new = stored.is_err() || !matches!(store.shard_state(0), Ok(Some(_)));
-    let rules = stored.ok().and_then(|page| decode::<Vec<Arc<Rule>>>(&page.first()?.1));
-    let mut catalog = Catalog::default();
-    catalog.merge(rules.unwrap_or_default(), None);
-    catalog.lacks_rules = is_new || !catalog.triggers().is_empty();
-    catalog
+    let read = |key| store.local_records(key, None).map(|page| page.into_iter().next());
+    let (Ok(rules), Ok(joined)) = (read(RULES), read(JOINED)) else {
+        warn!("cannot read the triggers");
+        return Catalog::restore(Vec::new(), JoinRecord::default());
+    };
+    let Some(rules) = rules.map_or(Some(Vec::new()), |(_, it)| decode::<Vec<Arc<Rule>>>(&it))
+    else {
+        return Catalog::restore(Vec::new(), JoinRecord::default());
+    };
+    let joined = joined.map(|(_, it)| decode(&it).unwrap_or_default()).unwrap_or_else(|| {
+        // Releases before 0.4.0 have no such record. Their registers name the tenure.
+        let state = store.shard_state(0).ok().flatten();
+        let tenure = state.map(|it| Tenure { group: it.group.into(), incarnation: it.incarnation });
+        let record =
+            JoinRecord { tenure, inherited: rules.iter().map(|rule| rule.created).collect() };
+        // It precedes the registers of a later tenure.
+        drop(write(store, vec![put(JOINED.into(), &record)]));
+        record
+    });
+    Catalog::restore(rules, joined)
+}
+
+pub(super) fn of_catalog(catalog: &Catalog) -> Vec<RecordChange> {
+    let rules: Vec<_> = catalog.rules().all().collect();
+    vec![put(RULES.into(), &rules), put(JOINED.into(), &catalog.join_record())]
 }
 
 /// Submits a job at once, and returns the future of its result.
@@ -94,11 +92,12 @@ pub(super) fn submit<F: FnOnce(JobDone) -> StoreJob>(
     async { result.await.unwrap_or(Err(StoreError::Closed)) }
 }
 
-pub(super) async fn write(
+/// Like [`submit`], for changes of records.
+pub(super) fn write(
     store: &dyn ObjectStore,
     changes: Vec<RecordChange>,
-) -> Result<(), StoreError> {
-    submit(store, |done| StoreJob::Local(changes, done)).await
+) -> impl Future<Output = Result<(), StoreError>> + use<> {
+    submit(store, |done| StoreJob::Local(changes, done))
 }
 
 pub(super) async fn page(
@@ -128,6 +127,7 @@ pub(super) async fn purge(store: &Arc<dyn ObjectStore>, prefix: &str) -> Result<
 #[cfg(test)]
 mod golden {
     use super::*;
+    use nomad_core::trigger::FenceRecord;
     use nomad_doubles::golden::{all_versions, check_type};
 
     #[test]
@@ -142,5 +142,9 @@ mod golden {
             codec::encode(FORMAT, &fence).unwrap()
         });
         assert!(all_versions("trigger-fence").iter().all(|it| decode::<FenceRecord>(it).is_some()));
+        check_type("trigger-join", FORMAT, |record: JoinRecord| {
+            codec::encode(FORMAT, &record).unwrap()
+        });
+        assert!(all_versions("trigger-join").iter().all(|it| decode::<JoinRecord>(it).is_some()));
     }
 }

@@ -23,7 +23,7 @@ use crate::{
     backend::{Backend, Call, set_placement_headers},
     error::{ApiError, ErrorCode},
     request_id::{self, KeyHeaders},
-    server::{session::SessionContext, transport::Transport},
+    server::{input::ClientInput, session::SessionContext, transport::Transport},
 };
 use nomad_core::model::{
     object::ObjectId,
@@ -40,6 +40,8 @@ pub struct RequestHead {
     pub transport: Option<Transport>,
     /// `None` unless the route is a session's.
     pub session: Option<SessionContext>,
+    /// `None` unless the request is a poll for events on HTTP/1.1.
+    pub input: Option<ClientInput>,
 }
 
 /// A routed request with its buffered body.
@@ -174,6 +176,10 @@ impl RestRequest {
             );
             ApiError::new(ErrorCode::ResourceExhausted, detail)
         })
+    }
+
+    pub fn input(&self) -> Option<&ClientInput> {
+        self.head.input.as_ref()
     }
 
     pub fn method(&self) -> &Method {

@@ -33,6 +33,7 @@ pub fn filter(shared: RestContext) -> BoxedFilter<(Response,)> {
                       query: Option<RawQuery>,
                       transport,
                       session,
+                      input,
                       parts| {
         let (route, endpoint, parameter) = match find(path.as_str(), &method) {
             Ok(found) => found,
@@ -42,7 +43,7 @@ pub fn filter(shared: RestContext) -> BoxedFilter<(Response,)> {
             }
         };
         let (path, query) = (MatchedPath { path, parameter }, query.map(|raw| raw.0));
-        let head = RequestHead { endpoint, method, headers, transport, session };
+        let head = RequestHead { endpoint, method, headers, transport, session, input };
         let request = RestRequest::new(shared.clone(), path, head, query.unwrap_or_default());
         // Boxed because warp would copy the future, which is several kilobytes.
         Box::pin(serve(route, endpoint, request, parts)) as BoxFuture<'static, Response>
@@ -50,6 +51,7 @@ pub fn filter(shared: RestContext) -> BoxedFilter<(Response,)> {
     warp::path::full()
         .and(warp::method())
         .and(warp::header::headers_cloned())
+        .and(warp::ext::optional())
         .and(warp::ext::optional())
         .and(warp::ext::optional())
         .and(warp::ext::optional())

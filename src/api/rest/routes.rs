@@ -131,8 +131,9 @@ routes! {
     "/nomad/v1/pipeline".session(|_, _| Fallback::Subprotocol) { GET: OPERATE_OR_MOVE => pipeline::pipeline }
     "/nomad/v1/triggers/{name}/events".query(&[triggers::EventsQuery::NAMES]) { GET: Events => triggers::events }
     "/nomad/v1/triggers/{name}/acks".body(Batch) { POST: Events => triggers::acks }
+    "/nomad/v1/triggers/{name}/releases".body(Batch) { POST: Events => triggers::releases }
     "/nomad/v1/triggers/{name}/recent".query(&[triggers::RecentQuery::NAMES]) { GET: Events => triggers::recent }
-    "/nomad/v1/triggers/{name}".body(Small).except_suffixes(&["/events", "/acks", "/recent"]) {
+    "/nomad/v1/triggers/{name}".body(Small).except_suffixes(&["/events", "/acks", "/releases", "/recent"]) {
         GET: Events => triggers::get,
         PUT: AdminChange => triggers::put,
         DELETE: AdminChange => triggers::delete,

@@ -17,15 +17,18 @@ use crate::{
     backend::Call,
     error::ApiError,
     filter,
+    server::input::{ClientInput, InputMonitor},
     trigger::{TriggerEvent, event_ids},
 };
 use nomad_core::{
     model::time::UnixMs,
-    trigger::{EventKind, PAGE_EVENTS_MAX, RETENTION_DEFAULT_MS, TriggerSpec, Webhook},
+    trigger::{
+        EventKind, PAGE_EVENTS_MAX, RETENTION_DEFAULT_MS, TriggerSpec, Webhook, WebhookOptions,
+    },
 };
 use nomad_ports::{Entropy as _, OsEntropy};
 use nomad_security::webhook::{SECRET_FORM, format_secret, parse_secret};
-use nomad_service::{EventPage, EventQuery, TriggerInfo};
+use nomad_service::{EventPage, EventQuery, SecretChange, TriggerInfo};
 
 parameters! {
     pub struct NamePath in Path {
@@ -92,11 +95,63 @@ pub struct NewTrigger {
     /// The key of the webhook's signatures: `whsec_` and 24 to 64 bytes in base64. Default: the present one, or
     /// else a new one.
     secret: Option<String>,
+    /// How long a secret that is replaced signs beside the new one; default `24h`. With `0s`, it stops at once.
+    secret_overlap: Option<String>,
+    /// How long the receiver may take for a response, `1s` to `60s`; default `15s`.
+    webhook_timeout: Option<String>,
+    /// Maximum number of each node's requests in flight, 1 to 256; default 32.
+    webhook_concurrency: Option<u32>,
+}
+
+fn duration_ms(field: &'static str, text: Option<&str>, default_ms: u64) -> Result<u64, ApiError> {
+    let Some(text) = text else { return Ok(default_ms) };
+    let invalid =
+        |error| ApiError::invalid(field, format!("{field} is {:?}; {error}", shorten(text)));
+    let duration = nomad_config::parse_duration(text).map_err(invalid)?;
+    Ok(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
+}
+
+fn format_duration(ms: u64) -> String {
+    let text = humantime::format_duration(Duration::from_millis(ms)).to_string();
+    text.replace("days", "d").replace("day", "d")
 }
 
 impl NewTrigger {
+    fn webhook(&self) -> Result<Option<Webhook>, ApiError> {
+        let Some(url) = self.webhook.clone() else {
+            let given = [
+                ("secret", self.secret.is_some()),
+                ("secretOverlap", self.secret_overlap.is_some()),
+                ("webhookTimeout", self.webhook_timeout.is_some()),
+                ("webhookConcurrency", self.webhook_concurrency.is_some()),
+            ];
+            return given.into_iter().find(|(_, is_given)| *is_given).map_or(
+                Ok(None),
+                |(field, _)| {
+                    Err(ApiError::invalid(
+                        field,
+                        format!("{field} goes with a webhook; give webhook too"),
+                    ))
+                },
+            );
+        };
+        let malformed = || ApiError::invalid("secret", format!("secret must be {SECRET_FORM}"));
+        let secret = self.secret.as_ref().map(|text| parse_secret(text).ok_or_else(malformed));
+        let default = WebhookOptions::default();
+        let options = WebhookOptions {
+            timeout_ms: duration_ms(
+                "webhookTimeout",
+                self.webhook_timeout.as_deref(),
+                default.timeout_ms,
+            )?,
+            concurrency: self.webhook_concurrency.unwrap_or(default.concurrency),
+            ..default
+        };
+        Ok(Some(Webhook { url, secret: secret.transpose()?.unwrap_or_default(), options }))
+    }
+
     fn into_spec(self) -> Result<TriggerSpec, ApiError> {
-        let dwell_ms = self.dwell_ms.unwrap_or_default();
+        let (dwell_ms, webhook) = (self.dwell_ms.unwrap_or_default(), self.webhook()?);
         let kind = |name: &String| {
             name.parse().map_err(|_| {
                 let detail =
@@ -111,27 +166,6 @@ impl NewTrigger {
         };
         kinds.sort_unstable();
         kinds.dedup();
-        let retention = |text: String| {
-            let parsed = nomad_config::parse_duration(&text);
-            parsed.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX)).map_err(|error| {
-                ApiError::invalid(
-                    "retention",
-                    format!("retention is {:?}; {error}", shorten(&text)),
-                )
-            })
-        };
-        let secret = match self.secret {
-            None => Vec::new(),
-            Some(_) if self.webhook.is_none() => {
-                return Err(ApiError::invalid(
-                    "secret",
-                    "secret goes with a webhook; give webhook too",
-                ));
-            }
-            Some(text) => parse_secret(&text).ok_or_else(|| {
-                ApiError::invalid("secret", format!("secret must be {SECRET_FORM}"))
-            })?,
-        };
         Ok(TriggerSpec {
             subjects: self.subjects,
             fences: self.fences,
@@ -139,8 +173,12 @@ impl NewTrigger {
             kinds,
             dwell_ms,
             exit_buffer: self.exit_buffer.unwrap_or_default(),
-            retention_ms: self.retention.map_or(Ok(RETENTION_DEFAULT_MS), retention)?,
-            webhook: self.webhook.map(|url| Webhook { url, secret }),
+            retention_ms: duration_ms(
+                "retention",
+                self.retention.as_deref(),
+                RETENTION_DEFAULT_MS,
+            )?,
+            webhook,
         })
     }
 }
@@ -172,11 +210,17 @@ pub struct Trigger<'a> {
     /// The key of the webhook's signatures. Only the response to a PUT has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     secret: Option<String>,
-    /// Whether every node has the trigger and its fences.
+    /// How long the webhook's receiver may take for a response.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    webhook_timeout: Option<String>,
+    /// Maximum number of each node's requests in flight to the webhook.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    webhook_concurrency: Option<u32>,
+    /// Whether every node has had the trigger and its fences, and none that responds is loading them.
     ready: bool,
     /// The number of valid fences.
     fence_count: u64,
-    /// The number of objects with the prefix of the fences that are no areas, and are skipped.
+    /// The number of objects with the prefix of the fences that are no areas.
     invalid_fence_count: u64,
     /// The first 20 of them.
     invalid_fences: Vec<InvalidFence<'a>>,
@@ -187,11 +231,30 @@ pub struct Trigger<'a> {
     /// Why the last request to the webhook has failed, unless one has succeeded since.
     #[serde(skip_serializing_if = "Option::is_none")]
     webhook_error: Option<&'a str>,
-    /// The groups, or members as `group/node`, that these numbers lack.
+    /// The number of subjects whose oldest event the webhook refuses; absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stuck_count: Option<u64>,
+    /// The 20 of them that have waited longest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stuck: Option<Vec<StuckSubject<'a>>>,
+    /// The groups, or members as `group/node`, that these numbers lack, or that the trigger needs to become ready.
     missing: &'a [String],
 }
 
-/// An object that is skipped as a fence.
+/// A subject whose later events wait, because the webhook refuses its oldest.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct StuckSubject<'a> {
+    /// Its id.
+    subject: &'a str,
+    /// The id of the event. Acknowledging it discards it.
+    event: String,
+    /// The status of the receiver's last response.
+    status: u16,
+    /// The number of failed requests.
+    attempts: u32,
+}
+
+/// An object that is no valid fence.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct InvalidFence<'a> {
     /// Its id.
@@ -204,7 +267,14 @@ impl<'a> Trigger<'a> {
     fn new(call: &Call, TriggerInfo { rule, report, missing }: &'a TriggerInfo) -> Self {
         let (spec, now) = (&rule.spec, call.backend().service.system.clock.wall());
         let secret = spec.webhook.as_ref().map(|it| &it.secret).filter(|it| !it.is_empty());
-        let retention = humantime::format_duration(Duration::from_millis(spec.retention_ms));
+        let (options, problems) =
+            (spec.webhook.as_ref().map(|it| &it.options), &report.queue.problems);
+        let stuck = problems.stuck.iter().map(|it| StuckSubject {
+            subject: it.event.subject.as_str(),
+            event: it.event.to_string(),
+            status: it.status,
+            attempts: it.attempts,
+        });
         let invalid =
             report.invalid.iter().map(|(id, reason)| InvalidFence { id: id.as_str(), reason });
         Self {
@@ -215,16 +285,20 @@ impl<'a> Trigger<'a> {
             kinds: spec.kinds.iter().map(Into::into).collect(),
             dwell_ms: spec.dwell_ms,
             exit_buffer: spec.exit_buffer,
-            retention: retention.to_string().replace("days", "d").replace("day", "d"),
+            retention: format_duration(spec.retention_ms),
             webhook: spec.webhook.as_ref().map(|webhook| &*webhook.url),
             secret: secret.map(|secret| format_secret(secret)),
+            webhook_timeout: options.map(|it| format_duration(it.timeout_ms)),
+            webhook_concurrency: options.map(|it| it.concurrency),
             ready: report.is_loaded,
             fence_count: report.fences,
             invalid_fence_count: report.invalid_count,
             invalid_fences: invalid.collect(),
             waiting: report.queue.waiting,
             lag_ms: report.queue.oldest.map_or(0, |at| now.0.saturating_sub(at.0)),
-            webhook_error: report.queue.error.as_deref(),
+            webhook_error: problems.error.as_deref(),
+            stuck_count: Some(problems.stuck_count).filter(|count| *count > 0),
+            stuck: (problems.stuck_count > 0).then(|| stuck.collect()),
             missing,
         }
     }
@@ -242,16 +316,16 @@ pub struct TriggerList<'a> {
 pub struct TriggerEvents<'a> {
     /// Those of each subject are in order.
     events: Vec<TriggerEvent<'a>>,
-    /// Whether all nodes that were asked have responded.
+    /// Whether the nodes that have responded cover all subjects.
     complete: bool,
-    /// The groups, or members as `group/node`, that have not. Their events come later.
+    /// The groups, or members as `group/node`, that are lacking. Their events come later.
     missing: &'a [String],
     /// For recent events, the `since` of the next request.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<u64>,
 }
 
-/// The events that a consumer has processed.
+/// Events that a consumer has taken.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Acknowledgement {
@@ -305,10 +379,13 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
     // The audit line must not have the body, with its secret.
     call.describe(|| request.path_parameter().to_owned());
     let NamePath { name } = NamePath::read(request)?;
-    let spec =
-        read::<NewTrigger>(request, r#"{"subjects":"vehicle:","fences":"site:"}"#)?.into_spec()?;
-    let new_secret = (0..4).flat_map(|_| OsEntropy.next_u64().to_le_bytes()).collect();
-    let (info, is_new) = call.put_trigger(&name, spec, new_secret).await?;
+    let trigger: NewTrigger = read(request, r#"{"subjects":"vehicle:","fences":"site:"}"#)?;
+    let default_ms = SecretChange::default().overlap_ms;
+    let secret = SecretChange {
+        generated: (0..4).flat_map(|_| OsEntropy.next_u64().to_le_bytes()).collect(),
+        overlap_ms: duration_ms("secretOverlap", trigger.secret_overlap.as_deref(), default_ms)?,
+    };
+    let (info, is_new) = call.put_trigger(&name, trigger.into_spec()?, secret).await?;
     let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
     Ok(response::json(status, &Trigger::new(call, &info)))
 }
@@ -366,7 +443,9 @@ pub async fn events(call: &mut Call, request: &RestRequest) -> RestResult {
             lease_ms.unwrap_or(default.lease_ms)
         },
     };
-    events_response(&name, &call.take_events(&name, query).await?, None)
+    let input = request.input().map(ClientInput::monitor);
+    let has_gone = || input.as_ref().is_some_and(InputMonitor::has_ended);
+    events_response(&name, &call.poll_events(&name, query, has_gone).await?, None)
 }
 
 /// Returns the latest events, acknowledged or not, and takes none.
@@ -395,5 +474,20 @@ pub async fn recent(call: &mut Call, request: &RestRequest) -> RestResult {
 pub async fn acks(call: &mut Call, request: &RestRequest) -> RestResult {
     let Acknowledgement { ids } = read(request, r#"{"ids":[..]} with the ids of events"#)?;
     call.acknowledge(&request.name()?, event_ids(&ids)?).await?;
+    Ok(response::empty(StatusCode::NO_CONTENT))
+}
+
+/// Ends the leases of events, so that they are delivered again at once.
+///
+/// This is for a consumer that stops, or is too slow for its page. It applies to the later events of their subjects
+/// too. Send it only while the lease lasts: afterwards it would end that of another consumer.
+#[utoipa::path(
+    post, path = "/nomad/v1/triggers/{name}/releases", operation_id = "releaseEvents", tag = "triggers",
+    params(NamePath), request_body = Acknowledgement,
+    responses((status = 204, description = "The nodes that responded have ended the leases"), (status = 400), (status = 404), (status = 413), (status = 415))
+)]
+pub async fn releases(call: &mut Call, request: &RestRequest) -> RestResult {
+    let Acknowledgement { ids } = read(request, r#"{"ids":[..]} with the ids of events"#)?;
+    call.release_events(&request.name()?, event_ids(&ids)?).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }

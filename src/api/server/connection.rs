@@ -31,6 +31,7 @@ use tokio::{
 use super::{
     admission::{ClientShare, Permit},
     body::{AuthenticatedFlag, LimitedBody},
+    input::{ClientInput, ReadAhead},
     listener::{Edge, HttpProtocol, ListenerLimits},
     parse_error::ParseErrorRewriter,
     session::{SessionContext, UpgradeSlot},
@@ -84,6 +85,8 @@ struct Connection {
     timer: Arc<ConnectionTimer>,
     task: TaskSpawner,
     upgrade_slot: Arc<UpgradeSlot>,
+    /// `None` on HTTP/2.
+    input: Option<ClientInput>,
     /// `None` on an open node.
     transport: Option<Transport>,
     is_counted_as_plain: AtomicBool,
@@ -201,13 +204,10 @@ async fn serve_http<E: Edge>(
     let Some(protocol) = protocol else { return };
     let (limits, windows) = (remote.listener_limits.limits.clone(), edge.windows());
     let (task, upgrade_slot) = (SharedTask::default(), Arc::<UpgradeSlot>::default());
-    let io = TokioIo::new(MonitoredStream::new(
-        stream,
-        Arc::clone(timer),
-        edge.clone(),
-        protocol,
-        task.spawner(),
-    ));
+    let stream =
+        MonitoredStream::new(stream, Arc::clone(timer), edge.clone(), protocol, task.spawner());
+    let input = (protocol == HttpProtocol::Http1).then(|| stream.read_ahead.input.clone());
+    let io = TokioIo::new(stream);
     let service = {
         let (timer, upgrade_slot) = (Arc::clone(timer), Arc::clone(&upgrade_slot));
         let connection = Connection {
@@ -215,6 +215,7 @@ async fn serve_http<E: Edge>(
             timer,
             task: task.spawner(),
             upgrade_slot,
+            input,
             transport,
             is_counted_as_plain: AtomicBool::new(false),
         };
@@ -298,9 +299,14 @@ async fn drive<C: Future>(
 async fn handle_request<E: Edge>(
     connection: &Connection,
     edge: &E,
-    request: Request<Incoming>,
+    mut request: Request<Incoming>,
     in_flight: InFlightGuard,
 ) -> Response<GuardedBody<E::Body>> {
+    if let Some(input) =
+        connection.input.as_ref().filter(|_| request.uri().path().ends_with("/events"))
+    {
+        request.extensions_mut().insert(input.clone());
+    }
     let (remote, path) = (&connection.remote, request.uri().path());
     // These are boxed, so that they do not add to the size of every request's future.
     if edge.is_link(path) {
@@ -488,6 +494,7 @@ struct MonitoredStream<E> {
     turn: TaskYield,
     /// Whether the current write has already yielded.
     is_in_turn: bool,
+    read_ahead: ReadAhead,
 }
 
 impl<E: Edge> MonitoredStream<E> {
@@ -512,6 +519,7 @@ impl<E: Edge> MonitoredStream<E> {
             task,
             turn,
             is_in_turn: false,
+            read_ahead: ReadAhead::default(),
         }
     }
 
@@ -548,7 +556,10 @@ impl<E: Edge> AsyncRead for MonitoredStream<E> {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
-        let read = Pin::new(&mut self.stream).poll_read(cx, buf);
+        let read = match self.read_ahead.take(buf) {
+            true => Poll::Ready(Ok(())),
+            false => Pin::new(&mut self.stream).poll_read(cx, buf),
+        };
         let len = buf.filled().len() - before;
         self.on_read(len);
         read
@@ -597,6 +608,9 @@ impl<E: Edge> AsyncWrite for MonitoredStream<E> {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // The write is complete; the next one yields again.
         self.is_in_turn = false;
+        // hyper flushes whenever it has polled a request.
+        let Self { stream, read_ahead, .. } = &mut *self;
+        read_ahead.poll(Pin::new(stream), cx);
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
         // TLS buffers what the socket does not take, so it is the flush that waits for the peer.
         if matches!(self.stream, Stream::Right(_)) {

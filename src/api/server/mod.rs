@@ -9,6 +9,7 @@ pub mod connection_limit;
 mod handshake_limit;
 #[doc(hidden)]
 pub mod in_process;
+pub mod input;
 pub mod listener;
 pub(crate) mod parse_error;
 pub(crate) mod session;

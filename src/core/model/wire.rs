@@ -78,6 +78,9 @@ pub enum Feature {
     Moves,
     /// A group that asks to be listed states its wire version.
     VersionedEnlisting,
+    /// A rule records that it is ready and has options for its webhook, a report names the subjects that the webhook
+    /// refuses, and a consumer releases events.
+    TriggerDelivery,
 }
 
 impl Feature {
@@ -99,6 +102,7 @@ impl Feature {
             Self::ComplexityRefusals
             | Self::Exclusions
             | Self::Moves
+            | Self::TriggerDelivery
             | Self::VersionedEnlisting => 10,
         })
     }

@@ -247,10 +247,13 @@ impl Registers {
         operation: &RegisterOp,
         waiter: &PendingOp,
     ) -> Option<RegisterOutcome> {
-        let lacks_fences = env.catalog().is_some_and(|it| operation.waits_for(it, &waiter.id))
-            && !self.options.faults().triggers.evaluates_unloaded;
-        if !self.is_self_member() || self.reconfiguration.is_left_behind() || lacks_fences {
+        if !self.is_self_member() || self.reconfiguration.is_left_behind() {
             return Some(RegisterOutcome::NotReady);
+        }
+        if let Some(wait) = env.catalog().and_then(|it| operation.wait(it, &waiter.id))
+            && !self.options.faults().triggers.evaluates_unloaded
+        {
+            return Some(wait.into());
         }
         if matches!(operation, RegisterOp::Merge(Value::Absent)) {
             return Some(RegisterOutcome::Done);

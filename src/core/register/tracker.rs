@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     model::{change::Change, hlc, object::ObjectId, time::UnixMs},
-    trigger::{Advance, Catalog, Cause, Observation, Tracking, TriggerStep},
+    trigger::{Advance, Catalog, CatalogWait, Cause, Observation, Tracking, TriggerStep},
 };
 
 /// A subject's tracking while a task is applied.
@@ -126,15 +126,24 @@ impl<'a> Tracker<'a> {
 }
 
 impl RegisterOp {
-    /// Returns whether the operation must wait until this node has the object's fences (trigger rule 2).
-    pub fn waits_for(&self, catalog: &Catalog, id: &ObjectId) -> bool {
+    /// Returns why the operation must wait for this node's catalog (trigger rule 2).
+    pub fn wait(&self, catalog: &Catalog, id: &ObjectId) -> Option<CatalogWait> {
         match self {
-            Self::Change(_) | Self::Merge(_) | Self::Salvage(_) => catalog.must_wait(id),
-            Self::Transaction(step) => step.may_write() && catalog.must_wait(id),
+            Self::Change(_) | Self::Merge(_) | Self::Salvage(_) => catalog.wait(id),
+            Self::Transaction(step) if step.may_write() => catalog.wait(id),
             Self::Create { operation, .. } | Self::Granted { operation, .. } => {
-                operation.waits_for(catalog, id)
+                operation.wait(catalog, id)
             }
-            _ => false,
+            _ => None,
+        }
+    }
+}
+
+impl From<CatalogWait> for RegisterOutcome {
+    fn from(wait: CatalogWait) -> Self {
+        match wait {
+            CatalogWait::Rules => Self::NotReady,
+            wait => Self::Declined { reason: wait.to_string() },
         }
     }
 }
@@ -144,6 +153,6 @@ impl Registers {
     pub(super) fn has_events(&self, step: StepContext<'_>, history: &History) -> bool {
         let tracking = history.tracking();
         !self.options.faults().triggers.purges_events
-            && step.env.catalog().map_or(tracking.has_events(), |it| it.has_events(tracking))
+            && step.env.catalog().unwrap_or(&Catalog::default()).has_events(tracking)
     }
 }

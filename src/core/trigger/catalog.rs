@@ -6,16 +6,17 @@ use std::{
     sync::Arc,
 };
 
-use super::{FenceSet, Rule, RuleSet};
-use crate::model::{
-    hlc,
-    object::{Object, ObjectId, Version},
-    position::Position,
-    time::UnixMs,
-};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
 
-/// A node that learns of a trigger this soon after its creation goes on serving its subjects while it loads the fences.
-const NEW_TRIGGER_MS: u64 = 10_000;
+use super::{FenceSet, Rule, RuleSet, TriggerFaults};
+use crate::{
+    model::{
+        object::{Object, ObjectId, Version},
+        position::Position,
+    },
+    replicated_set::{SetContent as _, SetPhase, SetStatus, Tenure},
+};
 
 #[derive(Debug, Default)]
 pub struct Catalog {
@@ -24,13 +25,43 @@ pub struct Catalog {
     triggers: Vec<Arc<Rule>>,
     /// By prefix. Each trigger has one.
     fences: BTreeMap<String, FenceSet>,
-    /// The triggers whose subjects do not wait for the fences.
-    new_triggers: BTreeSet<Version>,
-    /// Set after a start until the node has asked another for the rules.
-    pub lacks_rules: bool,
+    status: SetStatus,
+    inherited: BTreeSet<Version>,
+    pub(crate) faults: TriggerFaults,
+}
+
+/// What a node stores beside the rules.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JoinRecord {
+    pub tenure: Option<Tenure>,
+    /// The triggers that existed when the node joined. They may have become ready without it.
+    pub inherited: BTreeSet<Version>,
+}
+
+/// The reason why a node must not change an object yet.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum CatalogWait {
+    #[error("this node has yet to learn the triggers from another; try again in a moment")]
+    Rules,
+    #[error("a node is still loading the fences of the trigger {trigger:?}; try again in a moment")]
+    Loading { trigger: Arc<str> },
+    #[error(
+        "a node cannot load the fences of the trigger {trigger:?}, because it has no response from {}; bring that \
+         back, or run `nomad trigger delete {trigger}`", missing.join(", ")
+    )]
+    Unreachable { trigger: Arc<str>, missing: Vec<String> },
 }
 
 impl Catalog {
+    /// Creates the catalog of a node that starts, from its disk.
+    pub fn restore(rules: Vec<Arc<Rule>>, JoinRecord { tenure, inherited }: JoinRecord) -> Self {
+        let phase = if tenure.is_some() { SetPhase::Starting } else { SetPhase::Joining };
+        let status = SetStatus { phase, joined: tenure, is_dirty: false };
+        let mut catalog = Self { status, inherited, ..Self::default() };
+        catalog.merge(rules);
+        catalog
+    }
+
     pub fn rules(&self) -> &RuleSet {
         &self.rules
     }
@@ -39,25 +70,46 @@ impl Catalog {
         &self.triggers
     }
 
-    /// Returns whether rounds can ignore the catalog.
-    pub fn is_empty(&self) -> bool {
-        !self.lacks_rules && self.rules.all().next().is_none()
+    pub fn status(&self) -> &SetStatus {
+        &self.status
     }
 
-    /// Merges rules, as [`RuleSet::merge`] does. `now` is `None` for those from the node's disk.
-    pub fn merge(&mut self, rules: Vec<Arc<Rule>>, now: Option<UnixMs>) -> Vec<Arc<Rule>> {
+    pub fn join_record(&self) -> JoinRecord {
+        JoinRecord { tenure: self.status.joined.clone(), inherited: self.inherited.clone() }
+    }
+
+    /// Returns whether the node has yet to catch up, after a start or a join.
+    pub fn lacks_rules(&self) -> bool {
+        self.status.phase != SetPhase::Current
+    }
+
+    /// Returns whether rounds can ignore the catalog.
+    pub fn is_empty(&self) -> bool {
+        !self.lacks_rules() && self.rules.is_empty()
+    }
+
+    /// Takes what the replicated set has published. Returns the rules whose subjects need a sweep.
+    pub fn update(&mut self, rules: &RuleSet, status: SetStatus) -> Vec<Arc<Rule>> {
+        let before = self.rules.clone();
+        let mut changed = self.merge(rules.all().cloned().collect());
+        // A mark of readiness changes no event.
+        let version = |set: &RuleSet, name: &str| set.trigger(name).ok().map(|it| it.version);
+        changed.retain(|rule| version(&before, &rule.name) != version(&self.rules, &rule.name));
+        if status.joined != self.status.joined {
+            self.inherited = self.triggers.iter().map(|rule| rule.created).collect();
+        }
+        self.status = status;
+        changed
+    }
+
+    /// Merges rules, as [`RuleSet::merge`] does.
+    pub fn merge(&mut self, rules: Vec<Arc<Rule>>) -> Vec<Arc<Rule>> {
         let changed = self.rules.merge(rules);
-        let before =
-            std::mem::replace(&mut self.triggers, self.rules.triggers().cloned().collect());
-        let is_new = |created: &Version| {
-            let is_recent = |now: UnixMs| now.0 < hlc::to_wall(*created).0 + NEW_TRIGGER_MS;
-            self.new_triggers.contains(created)
-                || now.is_some_and(is_recent) && before.iter().all(|it| it.created != *created)
-        };
-        self.new_triggers = self.triggers.iter().map(|rule| rule.created).filter(is_new).collect();
-        let mut unused = std::mem::take(&mut self.fences);
+        self.triggers = self.rules.triggers().cloned().collect();
+        let (mut unused, is_awaited) = (std::mem::take(&mut self.fences), self.lacks_rules());
         for Rule { spec, created, .. } in self.triggers.iter().map(|rule| &**rule) {
-            let set = || unused.remove(&spec.fences).unwrap_or_else(|| FenceSet::new(*created));
+            let new = || FenceSet::new(*created, is_awaited);
+            let set = || unused.remove(&spec.fences).unwrap_or_else(new);
             self.fences.entry(spec.fences.clone()).or_insert_with(set);
         }
         changed
@@ -83,16 +135,35 @@ impl Catalog {
         self.triggers.iter().filter(|rule| rule.spec.covers(id))
     }
 
-    pub fn is_subject(&self, id: &ObjectId) -> bool {
-        self.covering(id).next().is_some()
+    /// Returns whether a trigger that this node does not know yet may be ready, and cover the object.
+    fn may_be_covered(&self, id: &ObjectId) -> bool {
+        self.status.phase == SetPhase::Joining && !id.is_hidden()
     }
 
-    /// Returns whether this node must not change an object yet, because it might miss an event.
-    pub fn must_wait(&self, id: &ObjectId) -> bool {
-        let is_pending = |rule: &Arc<Rule>| {
-            self.loaded_fences(rule).is_none() && !self.new_triggers.contains(&rule.created)
-        };
-        self.lacks_rules && !id.is_hidden() || self.covering(id).any(is_pending)
+    pub fn is_subject(&self, id: &ObjectId) -> bool {
+        self.may_be_covered(id) || self.covering(id).next().is_some()
+    }
+
+    /// Returns why this node must not change an object yet, because it might miss an event.
+    pub fn wait(&self, id: &ObjectId) -> Option<CatalogWait> {
+        if self.lacks_rules() && !id.is_hidden() {
+            return Some(CatalogWait::Rules);
+        }
+        self.covering(id).find_map(|rule| {
+            let fences = self.fences(&rule.spec.fences).filter(|it| !it.is_loaded())?;
+            // Any other trigger cannot be ready before this node has its fences.
+            let may_be_ready = rule.is_ready() || self.inherited.contains(&rule.created);
+            let trigger = Arc::clone(&rule.name);
+            match fences.missing.clone() {
+                _ if self.faults.serves_after_join && self.inherited.contains(&rule.created) => {
+                    None
+                }
+                missing if missing.is_empty() => {
+                    (may_be_ready || fences.is_awaited).then_some(CatalogWait::Loading { trigger })
+                }
+                missing => may_be_ready.then_some(CatalogWait::Unreachable { trigger, missing }),
+            }
+        })
     }
 
     /// Returns whether no trigger can tell two positions of an object apart (trigger rule 4).
@@ -101,7 +172,7 @@ impl Catalog {
             let Some(fences) = self.loaded_fences(rule) else { return false };
             fences.is_same_place(a, b, rule.spec.exit_buffer)
         };
-        a == b || self.covering(id).all(is_same)
+        a == b || !self.may_be_covered(id) && self.covering(id).all(is_same)
     }
 
     /// Returns whether no trigger can tell two states of an object apart.

@@ -55,7 +55,7 @@ pub struct Advance {
 impl Catalog {
     /// Evaluates a subject for all triggers. The logs of unknown triggers stay as they are.
     pub fn advance(&self, tracking: &Tracking, seen: Observation<'_>) -> Advance {
-        self.update(tracking, seen, |editor| {
+        self.edit_logs(tracking, seen, |editor| {
             editor.expire_events();
             editor.compare(self.loaded_fences(editor.rule));
         })
@@ -63,7 +63,7 @@ impl Catalog {
 
     /// Announces that events may be missing or repeated (trigger rule 7).
     pub fn add_gap(&self, tracking: &Tracking, seen: Observation<'_>) -> Advance {
-        self.update(tracking, seen, |editor| {
+        self.edit_logs(tracking, seen, |editor| {
             editor.push(EventKind::Gap, seen.cause, None, seen.now);
         })
     }
@@ -71,7 +71,9 @@ impl Catalog {
     /// Returns whether a tombstone has events that must still be delivered (trigger rule 6).
     pub fn has_events(&self, tracking: &Tracking) -> bool {
         let is_current = |log: &&TriggerLog| !self.rules().has_ended(&log.name, log.created);
-        tracking.logs().iter().filter(is_current).any(|log| !log.events.is_empty())
+        // A node that lacked the trigger has left the visits open.
+        let has_work = |log: &TriggerLog| !log.events.is_empty() || !log.visits.is_empty();
+        tracking.logs().iter().filter(is_current).any(has_work)
     }
 
     /// Returns the next time at which an unchanged subject gains or loses an event.
@@ -92,7 +94,7 @@ impl Catalog {
         deadlines.chain(expiry).min()
     }
 
-    fn update(
+    fn edit_logs(
         &self,
         tracking: &Tracking,
         seen: Observation<'_>,
@@ -265,9 +267,14 @@ impl Editor<'_> {
         if !self.visits().is_empty() {
             self.log_mut().is_overfull = false;
             for visit in std::mem::take(&mut self.log_mut().visits) {
-                self.push(EventKind::Exit, cause, Some(visit.fence), self.seen.time);
+                self.push_exit(cause, visit);
             }
         }
+    }
+
+    /// A buffered move may be older than an entry that a changed fence or value has caused.
+    fn push_exit(&mut self, cause: Cause, Visit { fence, since, .. }: Visit) {
+        self.push(EventKind::Exit, cause, Some(fence), self.seen.time.max(since));
     }
 
     /// Returns this node's version of a fence, unless that is older than one which has decided before.
@@ -293,18 +300,19 @@ impl Editor<'_> {
                     || fences.get(&visit.fence).is_none_or(|it| !it.is_near(at, buffer)))
         };
         let left: Vec<_> = self.visits().iter().filter(is_outside).cloned().collect();
-        for Visit { fence, version, .. } in left {
-            let Some(known) = self.version_since(fences, &fence, version) else { continue };
+        for visit in left {
+            let Visit { fence, version, .. } = &visit;
+            let Some(known) = self.version_since(fences, fence, *version) else { continue };
             let log = self.log_mut();
-            log.visits.retain(|visit| visit.fence != fence);
-            if known > version {
+            log.visits.retain(|visit| visit.fence != *fence);
+            if known > *version {
                 log.exits.drain(..log.exits.len().saturating_sub(EXITS_MAX - 1));
                 log.exits.push((fence.clone(), known));
             }
             // A new value that still matches is no reason to leave.
-            let is_moved = self.seen.cause == Cause::Moved && fences.get(&fence).is_some();
+            let is_moved = self.seen.cause == Cause::Moved && fences.get(fence).is_some();
             let cause = if is_moved { Cause::Moved } else { Cause::Area };
-            self.push(EventKind::Exit, cause, Some(fence), self.seen.time);
+            self.push_exit(cause, visit);
         }
     }
 

@@ -116,7 +116,7 @@ impl SubjectEvent {
 }
 
 /// Names an event. It includes the subject, so that any node can route an acknowledgement.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct EventId {
     pub subject: ObjectId,
     pub key: u64,

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use rstar::{AABB, Envelope as _, RTree, RTreeObject, SelectionFunction};
+use serde::{Deserialize, Serialize};
 
 use crate::{
     model::{
@@ -15,6 +16,22 @@ use crate::{
 /// Maximum number of versions that are remembered for fences which are gone.
 const CONFIRMED_MAX: usize = 65_536;
 
+/// A version of an object under the prefix, as a node stores it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FenceRecord {
+    pub id: ObjectId,
+    pub version: Version,
+    pub content_type: Option<Arc<str>>,
+    pub value: Vec<u8>,
+}
+
+impl FenceRecord {
+    pub fn parse(&self, geometry: Geometry) -> Fence {
+        let Self { id, version, content_type, value } = self;
+        Fence::parse((id.clone(), *version), geometry, content_type.as_deref(), value)
+    }
+}
+
 /// A version of an object under the prefix.
 #[derive(Debug)]
 pub struct Fence {
@@ -22,7 +39,12 @@ pub struct Fence {
     pub version: Version,
     /// The error says why the value is no area.
     area: Result<PreparedArea, Box<str>>,
+    /// Whether it has only points and lines without a radius.
+    is_bare: bool,
 }
+
+const BARE: &str = "it has only points or lines without a radius, so only a position exactly on them is inside; \
+                    make it a Feature with the property radius";
 
 impl Fence {
     /// Parses a shape, or any other value that serves as a geofence.
@@ -36,7 +58,14 @@ impl Fence {
             true => Area::from_any_geojson(geometry, value),
             false => Area::from_geojson(geometry, value),
         };
-        Self { id, version, area: area.map(Into::into).map_err(|it| it.to_string().into()) }
+        let is_bare = area.as_ref().is_ok_and(|area| !area.has_surface());
+        let area = area.map(Into::into).map_err(|it| it.to_string().into());
+        Self { id, version, area, is_bare }
+    }
+
+    /// Returns why the fence is invalid.
+    fn problem(&self) -> Option<&str> {
+        self.area.as_ref().err().map(|it| &**it).or(self.is_bare.then_some(BARE))
     }
 
     /// Returns whether a point is in the fence, or at most `distance` from it.
@@ -106,16 +135,21 @@ pub struct FenceSet {
     confirmed: BTreeMap<ObjectId, Version>,
     geometry: Geometry,
     is_loaded: bool,
+    /// Whether subjects wait for the set although its trigger may not be ready: the node has just started, and may
+    /// have loaded the set before.
+    pub(super) is_awaited: bool,
+    /// The groups for lack of which the set cannot be loaded.
+    pub missing: Vec<String>,
 }
 
 impl FenceSet {
-    /// Returns whether the set has been complete once, in this process or an earlier one.
+    /// Returns whether the set is in use. It has then been complete once, in this process or an earlier one.
     pub fn is_loaded(&self) -> bool {
         self.is_loaded
     }
 
-    pub(super) fn new(origin: Version) -> Self {
-        Self { origin, ..Self::default() }
+    pub(super) fn new(origin: Version, is_awaited: bool) -> Self {
+        Self { origin, is_awaited, ..Self::default() }
     }
 
     /// Indexes the fences that were inserted so far. This is slow, and so needs no exclusive access.
@@ -126,6 +160,7 @@ impl FenceSet {
     /// Takes the set into use. It must not have changed since the index was built.
     pub fn finish_loading(&mut self, FenceIndex(geometry, tree): FenceIndex) {
         (self.geometry, self.tree, self.is_loaded) = (geometry, tree, true);
+        self.missing.clear();
     }
 
     pub(super) fn geometry(&self) -> Geometry {
@@ -139,7 +174,7 @@ impl FenceSet {
 
     /// Returns the objects that are no areas, each with the reason.
     pub fn invalid(&self) -> impl Iterator<Item = (&ObjectId, &str)> {
-        self.invalid.iter().filter_map(|(id, fence)| Some((id, &**fence.area.as_ref().err()?)))
+        self.invalid.iter().filter_map(|(id, fence)| Some((id, fence.problem()?)))
     }
 
     pub fn ids(&self) -> impl Iterator<Item = &ObjectId> {
@@ -157,7 +192,7 @@ impl FenceSet {
             leaves(&fence).for_each(|leaf| self.tree.insert(leaf));
             changed.extend(fence.rectangles());
         }
-        if fence.area.is_err() {
+        if fence.problem().is_some() {
             self.invalid.insert(fence.id.clone(), Arc::clone(&fence));
         }
         self.by_id.insert(fence.id.clone(), fence);

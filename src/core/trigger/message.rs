@@ -5,10 +5,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, QueueStatus, Rule, SubjectEvent};
-use crate::model::{
-    object::{ObjectId, Version},
-    time::UnixMs,
+use super::{Catalog, EventId, QueueStatus, Rule, SubjectEvent};
+use crate::{
+    model::{
+        object::{ObjectId, Version},
+        time::UnixMs,
+    },
+    replicated_set::RosterDigest,
 };
 
 /// Maximum number of events in a response.
@@ -18,16 +21,42 @@ const NAMED_FENCES_MAX: usize = 20;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, strum::IntoStaticStr)]
 pub enum TriggerRequest {
-    /// Stores these rules. The response has all of the receiver's, unless they have this digest.
-    Exchange { rules: Vec<Arc<Rule>>, digest: u64 },
-    /// Asks for a report on each of these triggers.
+    Exchange(RuleExchange),
+    /// Like `Status`, before wire version 10. The reports name no subjects.
     Report(Vec<Version>),
     /// Asks whether events are available, and waits this long until some are.
-    Wait { trigger: Version, wait_ms: u64 },
+    Wait {
+        trigger: Version,
+        wait_ms: u64,
+    },
     /// Takes events. With a lease of 0 they stay available.
-    Take { trigger: Version, limit: u32, lease_ms: u64 },
+    Take {
+        trigger: Version,
+        limit: u32,
+        lease_ms: u64,
+    },
     /// Asks for the last events that were written from this time on.
-    Recent { trigger: Version, since: UnixMs },
+    Recent {
+        trigger: Version,
+        since: UnixMs,
+    },
+    /// Asks for a report on each of these triggers. Since wire version 10.
+    Status {
+        triggers: Vec<Version>,
+        roster: RosterDigest,
+    },
+    /// Ends the leases of these events. Since wire version 10.
+    Release {
+        trigger: Version,
+        ids: Vec<EventId>,
+    },
+}
+
+/// Stores these rules. The response has all of the receiver's, unless they have this digest.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RuleExchange {
+    pub rules: Vec<Arc<Rule>>,
+    pub digest: u64,
 }
 
 /// Each request sets its own fields.
@@ -55,14 +84,21 @@ pub struct TriggerReport {
 }
 
 impl TriggerReport {
-    pub fn new(catalog: &Catalog, trigger: Version, queue: QueueStatus) -> Self {
+    /// `is_same_roster` tells whether the asker lists the same members and groups as this node.
+    pub fn new(
+        catalog: &Catalog,
+        trigger: Version,
+        is_same_roster: bool,
+        queue: QueueStatus,
+    ) -> Self {
         let rule = catalog.triggers().iter().find(|rule| rule.created == trigger);
-        let Some(set) = rule.and_then(|rule| catalog.fences(&rule.spec.fences)) else {
+        let Some((rule, set)) = rule.and_then(|it| Some((it, catalog.fences(&it.spec.fences)?)))
+        else {
             return Self::default();
         };
         let ((fences, invalid_count), named) = (set.counts(), set.invalid().take(NAMED_FENCES_MAX));
         Self {
-            is_loaded: set.is_loaded(),
+            is_loaded: catalog.confirms(rule, is_same_roster),
             fences: fences as u64,
             invalid_count: invalid_count as u64,
             invalid: named.map(|(id, reason)| (id.clone(), reason.to_owned())).collect(),
@@ -79,7 +115,7 @@ impl TriggerReport {
         queue.oldest = queue.oldest.into_iter().chain(more.oldest).min();
         queue.posted = queue.posted.saturating_add(more.posted);
         queue.failures = queue.failures.saturating_add(more.failures);
-        queue.error = queue.error.take().or(more.error);
+        queue.problems.add(more.problems);
     }
 }
 

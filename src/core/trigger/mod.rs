@@ -3,41 +3,50 @@
 //! | module | job |
 //! |---|---|
 //! | `rule` | a trigger's definition, and the set of them that nodes exchange |
+//! | `webhook` | the options of a trigger's webhook |
 //! | `fences` | the areas under one prefix, with an index |
+//! | `follower` | keeps them equal to their objects |
 //! | `catalog` | the rules and their fences, as an input of rounds |
 //! | `event`, `tracking` | what a subject's register stores |
 //! | `evaluation` | the events that follow from a subject's state |
 //! | `message` | requests between nodes |
+//! | `coverage` | whom a request concerns, and when a trigger is ready |
 //! | `dispatcher` | checks the local replicas, and hands out their events |
 //!
 #![doc = include_str!("triggers.md")]
 
 mod catalog;
+mod coverage;
 mod dispatcher;
 mod evaluation;
 mod event;
 mod fences;
+mod follower;
 mod message;
 mod rule;
 #[cfg(test)]
 mod tests;
 mod tracking;
+mod webhook;
 
 pub use self::{
-    catalog::Catalog,
+    catalog::{Catalog, CatalogWait, JoinRecord},
+    coverage::{Coverage, READY_REPORTS},
     dispatcher::{
         Dispatcher, DispatcherEffect, DispatcherEnv, DispatcherEvent, QueueStatus, Replica,
-        ScanCursor, Sweep,
+        ScanCursor, StuckSubject, Sweep, WebhookProblems,
     },
     evaluation::{Advance, Doubt, Observation},
     event::{Cause, Event, EventId, EventKind, SubjectEvent},
-    fences::{Fence, FenceIndex, FenceSet},
-    message::{PAGE_EVENTS_MAX, TriggerReport, TriggerRequest, TriggerResponse},
+    fences::{Fence, FenceIndex, FenceRecord, FenceSet},
+    follower::{FenceChange, FenceRead, Follower, FollowerEffect, FollowerEvent},
+    message::{PAGE_EVENTS_MAX, RuleExchange, TriggerReport, TriggerRequest, TriggerResponse},
     rule::{
-        RETENTION_DEFAULT_MS, RULES_MAX, Rule, RuleSet, TRIGGERS_MAX, TriggerError, TriggerSpec,
-        Webhook, check_name,
+        RETENTION_DEFAULT_MS, RULE_OPTIONS, RULES_MAX, Rule, RuleSet, RuleState, TRIGGERS_MAX,
+        TriggerError, TriggerSpec, check_name,
     },
     tracking::{EVENTS_MAX, Tracking, TriggerLog, TriggerStep},
+    webhook::{PostFailure, SECRET_OVERLAP_DEFAULT_MS, Webhook, WebhookOptions},
 };
 
 /// Planted bugs that the simulation must catch. Only tests can set them.
@@ -47,6 +56,12 @@ pub struct TriggerFaults {
     pub events_apart: bool,
     /// Trigger rule 2: subjects change before the fences are loaded.
     pub evaluates_unloaded: bool,
+    /// Trigger rule 2: a node that has joined changes subjects while it loads the fences.
+    pub serves_after_join: bool,
+    /// Trigger rule 2: after a start, the stored fences are used unconfirmed.
+    pub trusts_stored_fences: bool,
+    /// Trigger rule 11: a trigger is ready without the members that are unreachable.
+    pub ignores_absent_members: bool,
     /// Trigger rule 3: a changed fence starts no sweep.
     pub no_sweep: bool,
     /// Trigger rule 4: only the last change of a round is evaluated.

@@ -1,18 +1,19 @@
 //! A trigger's definition, and the set of rules that all nodes converge on (trigger rule 2).
 
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::EventKind;
+use super::{EventKind, RuleExchange, TriggerResponse, Webhook, webhook};
 use crate::{
     filter::Filter,
     model::{
         object::{ObjectId, Version},
         truncate::truncate,
     },
+    replicated_set::{Difference, SetContent, SetOptions},
 };
 
 /// Maximum number of triggers in a network.
@@ -25,6 +26,10 @@ pub const RETENTION_DEFAULT_MS: u64 = 7 * DAY_MS;
 const RETENTION_MIN_MS: u64 = 1_000;
 pub(super) const RETENTION_MAX_MS: u64 = 30 * DAY_MS;
 const EXIT_BUFFER_MAX: f64 = 1e6;
+
+/// Changes wait while a node starts, so that wait is shorter than the time of a round.
+pub const RULE_OPTIONS: SetOptions =
+    SetOptions { has_joins: true, group_wait_us: None, majority_wait_us: 1_000_000 };
 
 /// What a trigger reports, and where to.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -42,20 +47,18 @@ pub struct TriggerSpec {
     /// How far a subject must be from a fence to have left it.
     pub exit_buffer: f64,
     pub retention_ms: u64,
+    #[serde(with = "webhook::format")]
     pub webhook: Option<Webhook>,
 }
 
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Webhook {
-    pub url: String,
-    /// The key of the signatures.
-    pub secret: Vec<u8>,
-}
-
-impl fmt::Debug for Webhook {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Webhook").finish_non_exhaustive()
-    }
+// Variant order is part of the format. Before wire version 10, this was a flag for the deletion.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum RuleState {
+    Created,
+    Deleted,
+    /// All nodes have had the trigger and its fences at one time. Any node that sees this records it under the rule's
+    /// version, so that it overrides no change.
+    Ready,
 }
 
 /// The last change of a trigger.
@@ -65,8 +68,23 @@ pub struct Rule {
     /// Identifies the trigger. One that is created again under its name is another.
     pub created: Version,
     pub version: Version,
-    pub is_deleted: bool,
+    pub state: RuleState,
     pub spec: TriggerSpec,
+}
+
+impl Rule {
+    pub fn is_deleted(&self) -> bool {
+        self.state == RuleState::Deleted
+    }
+
+    pub fn is_ready(&self) -> bool {
+        self.state == RuleState::Ready
+    }
+
+    #[must_use]
+    pub fn marked_ready(&self) -> Self {
+        Self { state: RuleState::Ready, ..self.clone() }
+    }
 }
 
 /// The reason why a request about a trigger failed.
@@ -127,7 +145,7 @@ impl TriggerSpec {
         }
     }
 
-    /// Validates all but the webhook, which depends on the node's configuration.
+    /// Validates all but the webhook's URL, which depends on the node's configuration.
     pub fn check(&self) -> Result<(), TriggerError> {
         let invalid = |field, reason: String| Err(TriggerError::invalid(field, reason));
         for (field, prefix) in [("subjects", &self.subjects), ("fences", &self.fences)] {
@@ -154,7 +172,7 @@ impl TriggerSpec {
         if !(RETENTION_MIN_MS..=RETENTION_MAX_MS).contains(&retention_ms) {
             return invalid("retention", format!("is {retention_ms} ms; give 1s to 30d"));
         }
-        Ok(())
+        self.webhook.as_ref().map_or(Ok(()), |webhook| webhook.options.check())
     }
 
     pub fn covers(&self, id: &ObjectId) -> bool {
@@ -173,29 +191,26 @@ impl RuleSet {
     }
 
     pub fn triggers(&self) -> impl Iterator<Item = &Arc<Rule>> {
-        self.all().filter(|rule| !rule.is_deleted)
+        self.all().filter(|rule| !rule.is_deleted())
     }
 
     pub fn trigger(&self, name: &str) -> Result<&Arc<Rule>, TriggerError> {
-        let rule = self.0.get(name).filter(|rule| !rule.is_deleted);
+        let rule = self.0.get(name).filter(|rule| !rule.is_deleted());
         rule.ok_or_else(|| TriggerError::Missing { name: truncate(name, 80).into_owned() })
     }
 
     /// Returns a hash that differs between sets with other rules.
     pub fn digest(&self) -> u64 {
-        let numbers =
-            |rule: &Arc<Rule>| [rule.version.time, rule.version.node].map(u64::to_le_bytes);
-        self.all().fold(0, |sum, rule| xxh3_64_with_seed(numbers(rule).as_flattened(), sum))
-    }
-
-    fn version(&self, name: &str) -> Option<Version> {
-        self.0.get(name).map(|rule| rule.version)
+        self.all().fold(0, |sum, rule| {
+            let numbers = [rule.version.time, rule.version.node].map(u64::to_le_bytes);
+            xxh3_64_with_seed(numbers.as_flattened(), sum ^ u64::from(rule.is_ready()))
+        })
     }
 
     /// Returns whether a trigger is known to be deleted or replaced.
     pub(super) fn has_ended(&self, name: &str, created: Version) -> bool {
         let rule = self.0.get(name).filter(|rule| rule.version > created);
-        rule.is_some_and(|rule| rule.is_deleted || rule.created != created)
+        rule.is_some_and(|rule| rule.is_deleted() || rule.created != created)
     }
 
     /// Takes the valid rules that are newer. Returns those, and the ones that they replace.
@@ -203,13 +218,13 @@ impl RuleSet {
         let mut changed = Vec::new();
         for rule in rules {
             let is_valid = check_name(&rule.name).and(rule.spec.check()).is_ok();
-            if is_valid && self.version(&rule.name) < Some(rule.version) {
+            if is_valid && !self.includes(&rule) {
                 changed.extend(self.0.insert(Arc::clone(&rule.name), Arc::clone(&rule)));
                 changed.push(rule);
             }
         }
         while self.0.len() > RULES_MAX {
-            let oldest = self.all().min_by_key(|rule| (!rule.is_deleted, rule.version)).cloned();
+            let oldest = self.all().min_by_key(|rule| (!rule.is_deleted(), rule.version)).cloned();
             let Some(oldest) = oldest else { break };
             self.0.remove(&oldest.name);
             changed.retain(|rule| *rule != oldest);
@@ -226,8 +241,8 @@ impl RuleSet {
     ) -> Result<Rule, TriggerError> {
         check_name(name).and(spec.check())?;
         let Ok(rule) = self.trigger(name) else {
-            let new =
-                Rule { name: name.into(), created: version, version, is_deleted: false, spec };
+            let state = RuleState::Created;
+            let new = Rule { name: name.into(), created: version, version, state, spec };
             return (self.triggers().count() < TRIGGERS_MAX)
                 .then_some(new)
                 .ok_or(TriggerError::Full);
@@ -236,7 +251,9 @@ impl RuleSet {
         if (&subjects, &fences) != (&spec.subjects, &spec.fences) {
             return Err(TriggerError::OtherPrefixes { name: name.to_owned(), subjects, fences });
         }
-        let version = if spec == rule.spec { rule.version } else { version };
+        // A new version resumes a webhook that is paused.
+        let is_same = spec == rule.spec && spec.webhook.is_none();
+        let version = if is_same { rule.version } else { version };
         Ok(Rule { version, spec, ..Rule::clone(rule) })
     }
 
@@ -244,6 +261,51 @@ impl RuleSet {
     pub fn delete(&self, name: &str, version: Version) -> Result<Rule, TriggerError> {
         let rule = self.trigger(name)?;
         let spec = TriggerSpec::new(&rule.spec.subjects, &rule.spec.fences);
-        Ok(Rule { version, is_deleted: true, spec, ..Rule::clone(rule) })
+        Ok(Rule { version, state: RuleState::Deleted, spec, ..Rule::clone(rule) })
+    }
+}
+
+impl SetContent for RuleSet {
+    type Entry = Arc<Rule>;
+    type Request = RuleExchange;
+    type Response = TriggerResponse;
+
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn includes(&self, rule: &Arc<Rule>) -> bool {
+        self.0
+            .get(&rule.name)
+            .is_some_and(|own| (own.version, own.state) >= (rule.version, rule.state))
+    }
+
+    fn add(&mut self, rules: Vec<Arc<Rule>>) -> bool {
+        !self.merge(rules).is_empty()
+    }
+
+    fn request(&self, rules: Vec<Arc<Rule>>) -> RuleExchange {
+        RuleExchange { rules, digest: self.digest() }
+    }
+
+    fn take_entries(request: &mut RuleExchange) -> Vec<Arc<Rule>> {
+        std::mem::take(&mut request.rules)
+    }
+
+    fn respond(&self, request: &RuleExchange, has_joined: bool) -> TriggerResponse {
+        let rules = (self.digest() != request.digest).then(|| self.all().cloned().collect());
+        TriggerResponse { is_ready: has_joined, rules, ..TriggerResponse::default() }
+    }
+
+    fn read(&self, response: TriggerResponse) -> Difference<Self> {
+        let mut requests = Vec::new();
+        if let Some(rules) = &response.rules {
+            let mut theirs = Self::default();
+            theirs.merge(rules.iter().cloned());
+            let lacking: Vec<_> = self.all().filter(|it| !theirs.includes(it)).cloned().collect();
+            requests.extend((!lacking.is_empty()).then(|| self.request(lacking)));
+        }
+        let entries = response.rules.unwrap_or_default();
+        Difference { entries, requests, has_joined: response.is_ready }
     }
 }

@@ -8,12 +8,13 @@ use proptest::prelude::*;
 use super::*;
 use crate::{
     filter::Filter,
-    fixtures::{catalog, id, square},
+    fixtures::{catalog, id, node, square},
     model::{
         object::{Object, ObjectId, Version},
         position::{ObjectPosition, Position, Spot},
         time::{UnixMs, UnixSecs},
     },
+    replicated_set::{Peer, Roster, SetStatus, Tenure},
     world::Geometry,
 };
 
@@ -143,7 +144,7 @@ fn node_with_an_older_fence_does_not_undo_what_a_newer_one_has_decided() {
     assert_eq!(behind.doubt.take().unwrap().version, version(2));
 
     ahead.fences().remove(&id("f1"));
-    assert_eq!(ahead.see(5.0, Cause::Area, 9), ["exit area 9"]);
+    assert_eq!(ahead.see(5.0, Cause::Area, 9_000), ["exit area 9000"]);
     behind.tracking = ahead.tracking.clone();
     assert_eq!(behind.move_to(5.0), NONE);
 
@@ -199,7 +200,7 @@ fn invalid_fence_is_named_and_contains_nothing() {
     subject.fences().insert(Fence::parse((id("f1"), version(2)), Geometry::Plane, None, b"{}"));
     assert_eq!(subject.fences().counts(), (0, 1));
     assert_eq!(subject.fences().invalid().next().unwrap().0.as_str(), "f1");
-    assert_eq!(subject.see(5.0, Cause::Area, 3), ["exit area 3"]);
+    assert_eq!(subject.see(5.0, Cause::Area, 3_000), ["exit area 3000"]);
 }
 
 #[test]
@@ -215,25 +216,115 @@ fn log_of_a_deleted_trigger_is_dropped_and_that_of_an_unknown_one_stays() {
     assert!(other.tracking == subject.tracking && other.catalog.has_events(&other.tracking));
 
     let deleted = subject.catalog.rules().delete("t", version(2)).unwrap();
-    subject.catalog.merge(vec![Arc::new(deleted)], None);
+    subject.catalog.merge(vec![Arc::new(deleted)]);
     assert!(!subject.catalog.has_events(&subject.tracking));
     subject.move_to(15.0);
     assert!(subject.tracking.is_empty());
 }
 
 #[test]
-fn only_a_node_that_learns_of_a_trigger_at_once_serves_subjects_while_loading() {
-    let rule = Arc::new(RuleSet::default().put("t", spec(), version(0)).unwrap());
-    for (learned_at, waits) in
-        [(Some(UnixMs(9_999)), false), (Some(UnixMs(10_000)), true), (None, true)]
-    {
-        let mut catalog = Catalog::default();
-        catalog.merge(vec![Arc::clone(&rule)], learned_at);
-        assert_eq!((catalog.must_wait(&id("s1")), catalog.must_wait(&id("other"))), (waits, false));
+fn subjects_wait_for_the_fences_of_a_trigger_that_may_be_ready_without_this_node() {
+    let created = RuleSet::default().put("t", spec(), version(1)).unwrap();
+    let joined = Some(Tenure { group: "g".into(), incarnation: 1 });
+    let current = SetStatus { joined: joined.clone(), ..SetStatus::default() };
+    let (trigger, missing) = (Arc::<str>::from("t"), vec!["home".to_owned()]);
+    let unreachable =
+        CatalogWait::Unreachable { trigger: trigger.clone(), missing: missing.clone() };
+    assert!(unreachable.to_string().contains(r#""t", because it has no response from home"#));
+    for (rule, tenure, expected) in [
+        (created.clone(), joined.clone(), None),
+        (created.clone(), None, Some(unreachable.clone())),
+        (created.marked_ready(), joined, Some(unreachable)),
+    ] {
+        let mut catalog =
+            Catalog::restore(vec![Arc::new(rule)], JoinRecord { tenure, ..JoinRecord::default() });
+        assert_eq!(catalog.wait(&id("other")), Some(CatalogWait::Rules));
+        catalog.update(&RuleSet::default(), current.clone());
+        assert_eq!(
+            catalog.wait(&id("s1")),
+            Some(CatalogWait::Loading { trigger: trigger.clone() })
+        );
+        catalog.fences_mut("f").unwrap().missing.clone_from(&missing);
+        assert_eq!([catalog.wait(&id("s1")), catalog.wait(&id("other"))], [expected, None]);
         let fences = catalog.fences_mut("f").unwrap();
         fences.finish_loading(fences.index(Geometry::Plane));
-        assert!(!catalog.must_wait(&id("s1")));
+        assert_eq!(catalog.wait(&id("s1")), None);
     }
+    let mut running = Catalog::default();
+    running.merge(vec![Arc::new(created)]);
+    assert_eq!(running.wait(&id("s1")), None);
+}
+
+#[test]
+fn mark_of_readiness_spreads_and_overrides_no_change() {
+    let mut rules = RuleSet::default();
+    let created = rules.put("t", spec(), version(1)).unwrap();
+    rules.merge([Arc::new(created.clone())]);
+    let (digest, deleted) = (rules.digest(), rules.delete("t", version(2)).unwrap());
+    assert_eq!(rules.merge([Arc::new(created.marked_ready())]).len(), 2);
+    assert!(rules.digest() != digest && rules.merge([Arc::new(created.clone())]).is_empty());
+    assert!(
+        rules.put("t", TriggerSpec { exit_buffer: 1.0, ..spec() }, version(2)).unwrap().is_ready()
+    );
+    rules.merge([Arc::new(deleted), Arc::new(created.marked_ready())]);
+    assert_eq!(rules.triggers().count(), 0);
+}
+
+#[test]
+fn unreachable_members_are_missing_once_a_subject_may_lack_its_quorum() {
+    for (members, replication_factor, absent, missing) in [
+        (3, 3, 1, 0),
+        (3, 3, 2, 2),
+        (2, 3, 1, 1),
+        (9, 3, 1, 0),
+        (9, 3, 2, 2),
+        (9, 5, 2, 0),
+        (3, 1, 1, 1),
+    ] {
+        let peers = (1..members).map(|n| (Peer::Member(node(n)), n > absent)).collect();
+        let roster = Roster { peers, replication_factor, ..Roster::default() };
+        assert_eq!(Coverage::of_events(&roster).missing.len(), missing, "{absent} of {members}");
+        let report = Coverage::of_report(&roster, &catalog(spec()), &[version(1)]);
+        assert_eq!(report.missing.len(), usize::from(absent));
+    }
+}
+
+#[test]
+fn visit_does_not_end_before_it_begins() {
+    let mut subject = Subject::new(spec());
+    assert_eq!(subject.see(5.0, Cause::Area, 600), ["enter area 600"]);
+    assert_eq!(subject.see(15.0, Cause::Moved, 10), ["exit moved 600"]);
+}
+
+#[test]
+fn bare_point_or_line_is_an_invalid_fence() {
+    let line = r#"{"type":"LineString","coordinates":[[1,1],[2,2]]}"#;
+    let corridor = format!(r#"{{"type":"Feature","properties":{{"radius":1}},"geometry":{line}}}"#);
+    for geometry in [Geometry::Plane, Geometry::Earth] {
+        for (value, is_valid) in
+            [(r#"{"type":"Point","coordinates":[1,1]}"#, false), (line, false), (&corridor, true)]
+        {
+            let (mut fences, kind) = (FenceSet::default(), Some("application/geo+json"));
+            fences.insert(Fence::parse((id("f"), version(1)), geometry, kind, value.as_bytes()));
+            assert_eq!(fences.counts(), (usize::from(is_valid), usize::from(!is_valid)), "{value}");
+            assert!(fences.invalid().all(|(_, reason)| reason.contains("radius")));
+        }
+    }
+}
+
+#[test]
+fn replaced_secret_signs_until_its_time_and_only_for_its_url() {
+    let hook = |url: &str, secret: u8| Webhook::new(url.into(), vec![secret]);
+    let secrets =
+        |webhook: &Webhook, now| webhook.secrets(UnixMs(now)).map(|it| it[0]).collect::<Vec<_>>();
+    let (mut rotated, mut repeated, mut moved) = (hook("a", 2), hook("a", 2), hook("b", 2));
+    rotated.succeed(&hook("a", 1), UnixMs(100));
+    repeated.succeed(&rotated, UnixMs(200));
+    moved.succeed(&hook("a", 1), UnixMs(100));
+    assert_eq!(
+        [secrets(&repeated, 99), secrets(&repeated, 100), secrets(&moved, 0)],
+        [&[2, 1][..], &[2], &[2]]
+    );
 }
 
 #[test]

@@ -331,6 +331,17 @@ impl Area {
         Ok(Self { doubtful_side, ..Self::indexed(geometry, (polygons.into(), corridors.into()))? })
     }
 
+    /// Returns whether the area has more than points and lines without a radius.
+    pub(crate) fn has_surface(&self) -> bool {
+        match (&self.shape, &self.corridors) {
+            (_, Some(corridors)) => {
+                self.polygons.is_some() || corridors.given.iter().any(|it| it.radius > 0.0)
+            }
+            (Shape::Circle(circle), None) => circle.radius > 0.0,
+            _ => true,
+        }
+    }
+
     /// Returns why the area may be another than its author has meant.
     pub fn warning(&self) -> Option<String> {
         let (from, to) = self.doubtful_side?;

@@ -1,5 +1,5 @@
 //! The children of `network`: `overlay`, `network_table`, `losses`, `publisher`, `homes`, `settler`,
-//! `balancer`, `live_positions`, `watcher`, `revocations`, `fence_watcher` and `triggers`.
+//! `balancer`, `live_positions`, `watcher`, `revocations`, `trigger_rules`, `fence_watcher` and `triggers`.
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use nomad_actors::{
     network_table::{NetworkHandle, NetworkTableActor, NetworkTableArgs, NetworkTableMsg},
     overlay::OverlayActor,
     publisher::{PublisherActor, PublisherArgs, PublisherMsg, PublisherStatus},
-    revocations::RevocationPeers,
     rpc::{
         group_client::{GroupClient, GroupRpcHandler, GroupService, LocalGroup},
         handler::RpcHandler,
+        peer_client::{PeerClient, RemotePeers},
     },
     settler::{GroupExtent, SelectorProvider, SettlerActor, SettlerArgs, SettlerStatusCell},
 };
@@ -263,7 +263,7 @@ fn wire_triggers(
     storage: &Storage,
     addresses: &NetworkAddresses,
     map: &Arc<WorldMap>,
-) -> (Triggers, [ChildSpec; 2]) {
+) -> (Triggers, [ChildSpec; 3]) {
     let webhooks = WebhookSender::new(&node.config.triggers, Arc::clone(&node.system.clock));
     let (triggers, specs) = Triggers::new(NETWORK, storage, map, Arc::new(webhooks));
     let (service, members) = storage.member_filter.serve(&storage.triggers);
@@ -277,15 +277,16 @@ fn wire_revocations(
     storage: &Storage,
     addresses: &NetworkAddresses,
 ) -> (RevocationsHandle, ChildSpec) {
-    let groups = &addresses.remote.groups;
-    let peers = RevocationPeers {
+    let groups = addresses.remote.groups.with_service(Service::RemoteRevocations);
+    let client = PeerClient {
         system: node.system.clone(),
-        store: crate::revocations_file::store(&node.files, node.revocations.clone()),
         view: Arc::clone(&node.view),
         transport: node.links.clone(),
-        remote: Some((groups.with_service(Service::RemoteRevocations), Arc::clone(&node.tables))),
+        remote: Some(RemotePeers { groups, network: addresses.remote.network.clone() }),
+        feature: None,
     };
-    let (handle, spec) = RevocationsHandle::new(NETWORK, peers, node.security.is_some());
+    let store = crate::revocations_file::store(&node.files, node.revocations.clone());
+    let (handle, spec) = RevocationsHandle::new(NETWORK, client, store, node.security.is_some());
     let (service, members) = storage.member_filter.serve(&handle.actor);
     node.links.serve(service, members);
     addresses.serve(node, Service::RemoteRevocations, handle.actor.clone());

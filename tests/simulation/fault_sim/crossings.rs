@@ -32,7 +32,9 @@ fn call(node: &Node) -> ServiceCall {
 async fn create_trigger(group: &Group) {
     group.put(&["site:1".into()], FENCE, None).await;
     let create = async |node: Arc<Node>| {
-        call(&node).put_trigger(TRIGGER, TriggerSpec::new("van:", "site:"), Vec::new()).await
+        call(&node)
+            .put_trigger(TRIGGER, TriggerSpec::new("van:", "site:"), Default::default())
+            .await
     };
     while !retry(&group.members[0], &create).await.0.report.is_loaded {}
 }

@@ -182,7 +182,9 @@ fn node_without_a_group_reports_nothing_as_absent_or_empty() {
     simulate(1, async |world: World| {
         let last = &start(&world).await.members[0];
         let create = async |node: Arc<Node>| {
-            call(&node).put_trigger("visits", TriggerSpec::new(PREFIX, "site:"), Vec::new()).await
+            call(&node)
+                .put_trigger("visits", TriggerSpec::new(PREFIX, "site:"), Default::default())
+                .await
         };
         retry(last, create).await;
         leave(last).await;

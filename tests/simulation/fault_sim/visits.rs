@@ -74,7 +74,7 @@ impl Visits {
                 .await?;
         }
         let create = async |call: nomad_service::ServiceCall| {
-            call.put_trigger(TRIGGER, TriggerSpec::new("van:", "site:"), Vec::new()).await
+            call.put_trigger(TRIGGER, TriggerSpec::new("van:", "site:"), Default::default()).await
         };
         let is_ready = async || {
             let created = clients.pick().unwrap().operate(create).await;

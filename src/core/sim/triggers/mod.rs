@@ -1,11 +1,13 @@
-//! Simulation of triggers: groups of real registers, catalogs and dispatchers, under crashes, partitions,
-//! lost messages, transfers, purges, changing fences and failing consumers.
+//! Simulation of triggers: groups of real registers, replicated sets of rules, followers and dispatchers, under
+//! crashes, joins, partitions, lost messages, transfers, purges, changing rules and fences, and failing consumers.
 //!
-//! The code between the state machines is modelled: routing to a subject's home, the steps of a transfer,
-//! and the arrival of a fence's change at each node. `oracle.rs` checks what the consumer has received.
+//! The code between the state machines is modelled: membership, routing to a subject's home, the steps of a
+//! transfer, the watch of the fences, and the gathering of reports. `oracle.rs` checks what the consumer has received.
 
+mod fences;
 mod node;
 mod oracle;
+mod rules;
 mod tests;
 mod workload;
 
@@ -16,6 +18,7 @@ use rand::{Rng, SeedableRng, rngs::SmallRng};
 use self::{
     node::Node,
     oracle::{FenceState, Oracle},
+    rules::Check,
 };
 use super::kernel::{self, Addressed, Counts, Cuts, MS, Queue, S, count_step, pair};
 use crate::{
@@ -27,8 +30,12 @@ use crate::{
         time::{MonotonicUs, UnixMs},
     },
     register::{OwnershipChange, RegisterMessage},
-    state_machine::Now,
-    trigger::{DispatcherEvent, Doubt, Rule, TriggerFaults, TriggerSpec, Webhook},
+    replicated_set::{RosterDigest, SetEvent},
+    state_machine::{Now, Ticket},
+    trigger::{
+        DispatcherEvent, Doubt, FollowerEvent, JoinRecord, Rule, RuleExchange, RuleSet,
+        TriggerFaults, TriggerSpec, Webhook,
+    },
 };
 
 const START_MS: u64 = 1_800_000_000_000;
@@ -55,8 +62,27 @@ enum SimEvent {
     Dispatcher(DispatcherEvent),
     /// The node has read its fences from its disk.
     Loaded,
-    /// The node learns the present state of a fence.
-    Follow(ObjectId),
+    /// The node's watch reports the present fences.
+    Follow,
+    Read {
+        id: ObjectId,
+        snapshot: u64,
+    },
+    Follower(FollowerEvent),
+    Rules(SetEvent<RuleSet>),
+    RuleRequest {
+        from: usize,
+        generation: u64,
+        exchange: Ticket,
+        request: RuleExchange,
+    },
+    RulesStored(Vec<Arc<Rule>>, JoinRecord),
+    /// A request for a report on the trigger. A relay passes it on to its group.
+    Report {
+        number: u64,
+        digest: RosterDigest,
+        is_relay: bool,
+    },
     Confirm(ObjectId, Doubt),
     /// The node notices which members are alive.
     Liveness,
@@ -93,7 +119,9 @@ struct World {
     nodes: Vec<Node>,
     groups: Vec<Configuration>,
     cuts: Cuts,
+    /// The trigger as it is created.
     rule: Arc<Rule>,
+    check: Option<Check>,
     homes: BTreeMap<ObjectId, usize>,
     transfers: BTreeMap<ObjectId, Transfer>,
     /// The fences as their homes have them.
@@ -125,13 +153,10 @@ impl World {
         }
         let spec = TriggerSpec {
             filter: rng.random_bool(0.5).then(|| Filter::parse("busy = true").unwrap()),
-            webhook: rng
-                .random_bool(0.5)
-                .then(|| Webhook { url: String::new(), secret: Vec::new() }),
+            webhook: rng.random_bool(0.5).then(|| Webhook::new(String::new(), Vec::new())),
             ..TriggerSpec::new("s", FENCES)
         };
-        let rule =
-            Rule { name: "t".into(), created: TRIGGER, version: TRIGGER, is_deleted: false, spec };
+        let rule = RuleSet::default().put("t", spec, TRIGGER).unwrap();
         let homes =
             ["s1", "s2", "s3"].map(|name| (id(name), rng.random_range(0..groups.len()))).into();
         let mut world = Self {
@@ -146,6 +171,7 @@ impl World {
             groups,
             cuts: Cuts::new(),
             rule: Arc::new(rule),
+            check: None,
             homes,
             transfers: BTreeMap::new(),
             fences: BTreeMap::new(),
@@ -156,10 +182,14 @@ impl World {
             let fence = world.new_fence(true);
             world.fences.insert(id(name), fence);
         }
-        for n in 0..world.nodes.len() {
-            world.nodes[n].fences = world.fences.clone();
-            world.start(n);
+        // The last node joins later, or its whole group does.
+        let last = world.nodes.len() - 1;
+        let first_late = [last + 1, last, sizes[0]][world.rng.random_range(0..3)];
+        for n in first_late..=last {
+            world.nodes[n].incarnation = None;
+            world.queue.push(world.rng.random_range(0..5 * S), (n, None, SimEvent::Restart));
         }
+        (0..first_late).for_each(|n| world.start(n));
         world
     }
 
@@ -185,11 +215,11 @@ impl World {
         self.queue.push(at, (n, Some(self.nodes[n].generation), event));
     }
 
-    fn send(&mut self, from: usize, to: usize, message: RegisterMessage) {
+    fn send(&mut self, from: usize, to: usize, message: SimEvent) {
         let is_disturbed = self.is_faulty && self.rng.random_bool(self.plan.loss);
         if !(self.cuts.contains(&pair(from, to)) || is_disturbed && self.rng.random_bool(0.5)) {
             let within_us = if is_disturbed { 2_500 * MS } else { self.plan.delay_us };
-            self.post(within_us, to, SimEvent::Register(from, message));
+            self.post(within_us, to, message);
         }
     }
 

@@ -7,7 +7,7 @@ use std::{
 
 use rand::Rng;
 
-use super::{FENCES, Purpose, SimEvent, World, oracle::FenceState};
+use super::{FENCES, Purpose, SimEvent, World, fences::Watch, rules::Caller};
 use crate::{
     fixtures::node,
     group::table::Configuration,
@@ -16,13 +16,14 @@ use crate::{
         OpId, Register, RegisterEffect, RegisterEnv, RegisterEvent, RegisterFaults, RegisterOp,
         RegisterOptions, RegisterOutcome, Registers, ShardOwner, ShardState, Value, is_replica,
     },
+    replicated_set::{ReplicatedSet, Roster, SetEvent},
     sim::kernel::{MS, S, pair},
-    state_machine::{NoResponse, StateMachine},
+    state_machine::{NoResponse, StateMachine, Ticket},
     trigger::{
-        Catalog, Dispatcher, DispatcherEffect, DispatcherEnv, DispatcherEvent, Replica, Sweep,
-        TriggerStep,
+        Catalog, Dispatcher, DispatcherEffect, DispatcherEnv, DispatcherEvent, FenceRecord,
+        Follower, FollowerEvent, JoinRecord, PostFailure, RULE_OPTIONS, Replica, Rule, RuleSet,
+        Sweep, TriggerStep,
     },
-    world::Geometry,
 };
 
 pub struct Node {
@@ -32,14 +33,28 @@ pub struct Node {
     pub process: Option<Process>,
     state: Option<ShardState>,
     pub registers: BTreeMap<ObjectId, Register>,
-    /// The copy on its disk.
-    pub fences: BTreeMap<ObjectId, FenceState>,
+    /// `None` while it is no member. Its registers stay, as a rescan would fill them.
+    pub incarnation: Option<u64>,
+    /// It cannot reach the fences' home until then.
+    pub lacks_fences_until: u64,
+    /// What its disk has.
+    pub rules: Vec<Arc<Rule>>,
+    join: JoinRecord,
+    pub fences: BTreeMap<ObjectId, FenceRecord>,
+    pub has_all_fences: bool,
 }
 
 pub struct Process {
     registers: Registers,
     pub dispatcher: Dispatcher,
-    catalog: Catalog,
+    pub catalog: Catalog,
+    pub rules: ReplicatedSet<RuleSet>,
+    pub roster: Roster,
+    pub callers: BTreeMap<Ticket, Caller>,
+    pub follower: Option<Follower>,
+    pub watch: Option<Watch>,
+    /// The fences of which the promise lets it use an older version.
+    pub may_lag: BTreeSet<ObjectId>,
     alive: BTreeSet<NodeId>,
     jobs: VecDeque<RegisterEffect>,
     operations: BTreeMap<OpId, (ObjectId, Purpose)>,
@@ -90,7 +105,12 @@ impl Node {
             process: None,
             state: None,
             registers,
+            incarnation: Some(1),
+            lacks_fences_until: 0,
+            rules: Vec::new(),
+            join: JoinRecord::default(),
             fences,
+            has_all_fences: false,
         }
     }
 }
@@ -102,8 +122,14 @@ impl World {
 
     pub(super) fn start(&mut self, n: usize) {
         self.trace(n, || "starts".into());
-        let (node, mut catalog) = (&mut self.nodes[n], Catalog::default());
-        catalog.merge(vec![Arc::clone(&self.rule)], None);
+        let node = &mut self.nodes[n];
+        let mut catalog = Catalog::restore(node.rules.clone(), node.join.clone());
+        catalog.faults = self.bugs;
+        let rules = ReplicatedSet::new(
+            Arc::new(catalog.rules().clone()),
+            node.join.tenure.clone(),
+            RULE_OPTIONS,
+        );
         let owner =
             ShardOwner { node: node.id, group: format!("g{}", node.group).into(), incarnation: 1 };
         let faults = RegisterFaults { triggers: self.bugs, ..RegisterFaults::default() };
@@ -113,6 +139,12 @@ impl World {
             registers: Registers::new(owner, node.state.clone(), None, options),
             dispatcher: Dispatcher::with_faults(self.bugs),
             catalog,
+            rules,
+            roster: Roster::default(),
+            callers: BTreeMap::new(),
+            follower: None,
+            watch: None,
+            may_lag: BTreeSet::new(),
             alive: [node.id].into(),
             jobs: VecDeque::new(),
             operations: BTreeMap::new(),
@@ -120,7 +152,7 @@ impl World {
         });
         let chain = vec![self.groups[node.group].clone()];
         self.step_registers(n, RegisterEvent::Configured { chain });
-        self.post(400 * MS, n, SimEvent::Loaded);
+        self.update_roster(n);
         self.report_liveness();
     }
 
@@ -146,6 +178,10 @@ impl World {
                 self.process(n).tick_at = u64::MAX;
                 self.step_registers(n, RegisterEvent::Tick);
                 self.step_dispatcher(n, DispatcherEvent::Tick);
+                self.step_rules(n, SetEvent::Tick);
+                if self.process(n).follower.as_ref().is_some_and(|it| it.next_due().is_some()) {
+                    self.step_follower(n, FollowerEvent::Tick);
+                }
             }
             SimEvent::Stored => {
                 let job = self.process(n).jobs.pop_front().unwrap();
@@ -159,7 +195,23 @@ impl World {
             }
             SimEvent::Dispatcher(event) => self.step_dispatcher(n, event),
             SimEvent::Loaded => self.load_fences(n),
-            SimEvent::Follow(id) => self.follow(n, &id),
+            SimEvent::Follow => self.follow(n),
+            SimEvent::Read { id, snapshot } => self.read_fence(n, id, snapshot),
+            SimEvent::Follower(event) => self.step_follower(n, event),
+            SimEvent::Rules(event) => self.step_rules(n, event),
+            SimEvent::RuleRequest { from, generation, exchange, request } => self.on_rule_request(
+                n,
+                from,
+                Caller::Peer { node: from, generation, exchange },
+                request,
+            ),
+            SimEvent::RulesStored(rules, join) => {
+                (self.nodes[n].rules, self.nodes[n].join) = (rules, join);
+                self.step_rules(n, SetEvent::Stored(Ok(())));
+            }
+            SimEvent::Report { number, digest, is_relay } => {
+                self.on_report(n, number, digest, is_relay)
+            }
             SimEvent::Confirm(id, doubt) => {
                 let found = Some(&self.fences[&doubt.fence])
                     .filter(|it| it.area.is_some())
@@ -173,6 +225,7 @@ impl World {
                 self.step_dispatcher(n, DispatcherEvent::Finished { id, result: Ok(None) });
             }
             SimEvent::Liveness => {
+                self.update_roster(n);
                 let is_alive = |m: &usize| {
                     self.nodes[*m].process.is_some() && !self.cuts.contains(&pair(n, *m))
                 };
@@ -182,36 +235,12 @@ impl World {
                     self.step_dispatcher(n, DispatcherEvent::Members);
                 }
             }
-            SimEvent::Restart => self.start(n),
+            SimEvent::Restart => self.start_or_join(n),
             SimEvent::Heal => {
                 self.cuts.retain(|(a, b)| *a != n && *b != n);
                 self.report_liveness();
             }
         }
-    }
-
-    fn load_fences(&mut self, n: usize) {
-        let stored = self.nodes[n].fences.clone();
-        let fences = self.process(n).catalog.fences_mut(FENCES).unwrap();
-        stored.iter().filter_map(|(id, it)| it.to_fence(id)).for_each(|it| drop(fences.insert(it)));
-        fences.finish_loading(fences.index(Geometry::Plane));
-        self.step_dispatcher(n, DispatcherEvent::Rules(vec![Arc::clone(&self.rule)]));
-        stored.into_keys().for_each(|id| self.post(500 * MS, n, SimEvent::Follow(id)));
-    }
-
-    fn follow(&mut self, n: usize, id: &ObjectId) {
-        let state = self.fences[id];
-        let is_loaded = self.process(n).catalog.fences(FENCES).unwrap().is_loaded();
-        if !is_loaded || self.nodes[n].fences.insert(id.clone(), state) == Some(state) {
-            return;
-        }
-        self.trace(n, || format!("follows {id} to {state:?}"));
-        let fences = self.process(n).catalog.fences_mut(FENCES).unwrap();
-        let changed = match state.to_fence(id) {
-            Some(fence) => fences.insert(fence),
-            None => fences.remove(id),
-        };
-        self.step_dispatcher(n, DispatcherEvent::Fences(FENCES.into(), changed));
     }
 
     /// Makes a job durable. Returns its completion, and the objects that it has written.
@@ -268,7 +297,7 @@ impl World {
                 }
                 RegisterEffect::Send { to, message, .. } => {
                     let to = self.nodes.iter().position(|node| node.id == to).unwrap();
-                    self.send(n, to, message);
+                    self.send(n, to, SimEvent::Register(n, message));
                 }
                 RegisterEffect::End { op, ended } => self.on_end(n, op, ended),
                 _ => {}
@@ -316,9 +345,12 @@ impl World {
                 }
                 DispatcherEffect::Post { rule, id, events } => {
                     let accepted = self.consume(&id, events);
-                    let error = accepted.is_empty().then(|| "refused".to_owned());
+                    let status = [None, Some(400)][self.rng.random_range(0..2)];
+                    let failure =
+                        PostFailure { status, retry_after_ms: None, reason: String::new() };
+                    let failure = accepted.is_empty().then_some(failure);
                     let posted =
-                        DispatcherEvent::Posted { trigger: rule.created, id, accepted, error };
+                        DispatcherEvent::Posted { trigger: rule.created, id, accepted, failure };
                     self.post(50 * MS, n, SimEvent::Dispatcher(posted));
                 }
             }
@@ -336,13 +368,18 @@ impl World {
         found.map(|(id, _)| id.clone()).collect()
     }
 
-    fn plan_tick(&mut self, n: usize) {
+    pub(super) fn plan_tick(&mut self, n: usize) {
         let (now, generation) = (self.now, self.nodes[n].generation);
         let process = self.process(n);
-        let due = [process.registers.next_due(), process.dispatcher.next_due()]
-            .into_iter()
-            .flatten()
-            .min();
+        let due = [
+            process.registers.next_due(),
+            process.dispatcher.next_due(),
+            process.rules.next_due(),
+            process.follower.next_due(),
+        ]
+        .into_iter()
+        .flatten()
+        .min();
         if let Some(at) = due.map(|due| due.0.max(now)).filter(|at| *at < process.tick_at) {
             process.tick_at = at;
             self.queue.push(at, (n, Some(generation), SimEvent::Tick));

@@ -1,9 +1,12 @@
 //! Checks the events that the consumer has received against the acknowledged changes. It shares no code
 //! with the evaluation.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use super::World;
+use super::{FENCES, World};
 use crate::{
     model::{
         hlc,
@@ -13,8 +16,8 @@ use crate::{
     },
     register::RegisterOutcome,
     sim::kernel::MS,
-    trigger::{Cause, Event, EventKind, Fence},
-    world::{Bounds, Geometry},
+    trigger::{Cause, Event, EventKind, FenceRecord, Rule},
+    world::Bounds,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -25,11 +28,16 @@ pub struct FenceState {
 }
 
 impl FenceState {
-    pub fn to_fence(self, id: &ObjectId) -> Option<Fence> {
+    pub fn to_record(self, id: &ObjectId) -> Option<FenceRecord> {
         let corners = self.area?.corners().into_iter().cycle().take(5);
         let ring: Vec<_> = corners.map(|Position { x, y }| [x, y]).collect();
         let value = format!(r#"{{"type":"Polygon","coordinates":[{ring:?}]}}"#);
-        Some(Fence::parse((id.clone(), self.version), Geometry::Plane, None, value.as_bytes()))
+        Some(FenceRecord {
+            id: id.clone(),
+            version: self.version,
+            content_type: None,
+            value: value.into(),
+        })
     }
 }
 
@@ -77,8 +85,12 @@ pub struct Oracle {
     pub operations: Vec<Operation>,
     /// Each subject's events without duplicates, in the order of their arrival.
     received: BTreeMap<ObjectId, Vec<Event>>,
-    /// The ended periods in which all nodes had a fence with this area.
-    settled: Vec<(ObjectId, Bounds, u64, u64)>,
+    /// When the admin was told that the trigger is ready.
+    pub ready_at: Option<u64>,
+    /// The confirmed changes of rules.
+    pub rules: Vec<Arc<Rule>>,
+    /// The ended periods in which no node was allowed to go by another area of a fence.
+    settled: Vec<(ObjectId, Option<Bounds>, u64, u64)>,
     /// The starts of the present ones.
     settled_since: BTreeMap<ObjectId, u64>,
 }
@@ -128,18 +140,33 @@ impl Oracle {
 
 impl World {
     pub(super) fn note_settled_fences(&mut self) {
-        for (id, state) in &self.fences {
-            if self.nodes.iter().all(|node| node.fences[id] == *state) {
-                self.oracle.settled_since.entry(id.clone()).or_insert(self.now);
+        for process in self.nodes.iter_mut().filter_map(|node| node.process.as_mut()) {
+            let set = process.catalog.fences(FENCES);
+            process.may_lag.retain(|id| {
+                let FenceState { version, area } = self.fences[id];
+                set.is_some_and(|set| set.get(id).map(|it| it.version) != area.map(|_| version))
+            });
+        }
+        for id in Vec::from_iter(self.fences.keys().cloned()) {
+            let mut processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
+            match processes.any(|process| process.may_lag.contains(&id)) {
+                true => self.note_change(&id),
+                false => drop(self.oracle.settled_since.entry(id).or_insert(self.now)),
             }
         }
     }
 
+    /// A node that cannot reach the fences goes by the last ones that it knows, also after a restart.
+    pub(super) fn excuse_stored_fences(&mut self, n: usize) {
+        if self.nodes[n].has_all_fences {
+            self.process(n).may_lag = self.fences.keys().cloned().collect();
+            self.note_settled_fences();
+        }
+    }
+
     pub(super) fn note_change(&mut self, fence: &ObjectId) {
-        if let Some((since, area)) =
-            self.oracle.settled_since.remove(fence).zip(self.fences[fence].area)
-        {
-            self.oracle.settled.push((fence.clone(), area, since, self.now));
+        if let Some(since) = self.oracle.settled_since.remove(fence) {
+            self.oracle.settled.push((fence.clone(), self.fences[fence].area, since, self.now));
         }
     }
 
@@ -180,7 +207,20 @@ impl World {
         let len = events.iter().rposition(is_earlier).map_or(0, |last| last + 1);
         let (inside, mut checked) = (visits(events[..len].iter()), 0);
         for (fence, area, since, until) in &self.oracle.settled {
-            if since < began && ended.unwrap() + MS < *until {
+            if since.max(&self.oracle.ready_at.unwrap()) < began && ended.unwrap() + MS < *until {
+                // A node that has never known a deleted fence ends a visit to it only after a read.
+                let Some(area) = area else {
+                    let is_entry = |event: &Event| {
+                        (event.kind, event.cause) == (EventKind::Enter, Cause::Moved)
+                            && event.fence.as_ref() == Some(fence)
+                            && index_of(event) == Some(index)
+                    };
+                    assert!(
+                        !events.iter().any(is_entry),
+                        "change {index} enters the deleted {fence}"
+                    );
+                    continue;
+                };
                 let expected = matches && area.contains(at.unwrap());
                 assert_eq!(
                     inside.contains(fence),

@@ -27,6 +27,10 @@ fn assert_seeds_pass(part: u64) {
     let faults =
         ["crashes", "partitions", "transfers", "purges", "changes of fences", "duplicates"];
     assert_occurred(&sums, &faults);
+    assert_occurred(
+        &sums,
+        &["joins", "changes of rules", "outages of the fences", "checked visits"],
+    );
     assert_occurred(&sums, &["moved", "filter", "area", "deleted", "expired", "confirmations"]);
 }
 
@@ -47,6 +51,12 @@ cases! {
         assert_detected(&[OF_CHANGE], |bugs| bugs.events_apart = true);
     fn detects_evaluation_before_the_fences_are_loaded:
         assert_detected(&[OF_CHANGE], |bugs| bugs.evaluates_unloaded = true);
+    fn detects_trigger_that_is_ready_without_an_absent_member:
+        assert_detected(&[OF_CHANGE], |bugs| bugs.ignores_absent_members = true);
+    fn detects_new_node_that_serves_before_it_has_the_fences:
+        assert_detected(&[OF_CHANGE], |bugs| bugs.serves_after_join = true);
+    fn detects_visit_to_a_fence_that_was_deleted_while_the_node_was_down:
+        assert_detected(&["enters the deleted"], |bugs| bugs.trusts_stored_fences = true);
     fn detects_missing_sweep: assert_detected(&[AT_REST], |bugs| bugs.no_sweep = true);
     fn detects_coalesced_visit: assert_detected(&[OF_CHANGE], |bugs| bugs.coalesces_visits = true);
     fn detects_tombstone_purged_with_its_events:

@@ -29,12 +29,13 @@ const REST_US: u64 = 45 * S;
 
 impl World {
     pub(super) fn run_with_faults(&mut self) {
-        let mut fault_at = self.rng.random_range(0..FAULTY_US / 2);
+        let mut fault_at = self.rng.random_range(0..FAULTY_US / 4);
         while self.now < FAULTY_US {
             let id = self.homes.keys().choose(&mut self.rng).unwrap().clone();
-            match self.rng.random_range(0..20) {
+            match self.rng.random_range(0..21) {
                 0 if self.plan.changes_fences => self.change_fence(),
                 1 => self.begin_transfer(&id),
+                20 if self.rng.random_bool(0.4) => self.change_rules(),
                 2..5 => self.purge(&id),
                 _ => self.change_subject(&id),
             }
@@ -56,10 +57,15 @@ impl World {
         let ids: Vec<_> = self.homes.keys().cloned().collect();
         ids.iter().for_each(|id| self.at_home(id, RegisterOp::Repair, Purpose::Nobody));
         (0..40).for_each(|_| self.run_background(250 * MS));
+        self.check_rules_at_rest();
         ids.iter().for_each(|id| self.check(id));
     }
 
     fn run_background(&mut self, duration_us: u64) {
+        if self.oracle.rules.is_empty() && self.rng.random_bool(0.15) {
+            self.change_rules();
+        }
+        self.check_readiness();
         self.resume_transfers();
         if self.rule.spec.webhook.is_none() {
             (0..self.nodes.len()).for_each(|n| self.poll(n));
@@ -68,7 +74,7 @@ impl World {
         self.note_settled_fences();
     }
 
-    fn running_member(&mut self, group: usize) -> Option<usize> {
+    pub(super) fn running_member(&mut self, group: usize) -> Option<usize> {
         let is_running =
             |n: &usize| self.nodes[*n].group == group && self.nodes[*n].process.is_some();
         (0..self.nodes.len()).filter(is_running).choose(&mut self.rng)
@@ -142,7 +148,8 @@ impl World {
         self.fences.insert(id.clone(), state);
         for n in 0..self.nodes.len() {
             let within_us = if self.rng.random_bool(0.1) { 4 * S } else { 100 * MS };
-            self.post(within_us, n, SimEvent::Follow(id.clone()));
+            self.post(within_us, n, SimEvent::Follow);
+            self.nodes[n].process.iter_mut().for_each(|it| it.may_lag.extend([id.clone()]));
         }
         self.count("changes of fences");
     }
@@ -212,17 +219,33 @@ impl World {
             return;
         }
         let until = self.now + self.rng.random_range(100 * MS..4 * S);
+        if self.rng.random_bool(0.15) {
+            self.count("outages of the fences");
+            return (0..self.nodes.len()).for_each(|n| self.cut_from_fences(n, until + 2 * S));
+        }
         if self.rng.random_bool(0.5) {
             self.crash(n);
+            if self.members(self.nodes[n].group).count() > 2 && self.rng.random_bool(0.3) {
+                self.trace(n, || "is removed".into());
+                self.nodes[n].incarnation = None;
+            }
             self.queue.push(until, (n, None, SimEvent::Restart));
             return;
         }
         self.trace(n, || format!("is cut off until {until}"));
+        if self.rng.random_bool(0.5) {
+            self.cut_from_fences(n, until);
+        }
         let others = (0..self.nodes.len()).filter(|other| *other != n && self.rng.random_bool(0.8));
         self.cuts.extend(others.map(|other| pair(n, other)));
         self.count("partitions");
         self.report_liveness();
         self.queue.push(until, (n, None, SimEvent::Heal));
+    }
+
+    fn cut_from_fences(&mut self, n: usize, until: u64) {
+        self.nodes[n].lacks_fences_until = self.nodes[n].lacks_fences_until.max(until);
+        self.post(600 * MS, n, SimEvent::Follow);
     }
 
     /// Gives a subject's events to the consumer until it fails. Returns those that it confirms.

@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
 use crate::{
     model::{
         object::{Object, ObjectId, Version},
@@ -11,7 +9,7 @@ use crate::{
         time::UnixMs,
     },
     state_machine::NoResponse,
-    trigger::{Catalog, Doubt, Event, Rule, Tracking, TriggerStep},
+    trigger::{Catalog, Doubt, Event, PostFailure, Rule, Tracking, TriggerStep},
     world::Bounds,
 };
 
@@ -77,7 +75,7 @@ pub enum DispatcherEvent {
         trigger: Version,
         id: ObjectId,
         accepted: Vec<Event>,
-        error: Option<String>,
+        failure: Option<PostFailure>,
     },
     Tick,
 }
@@ -94,17 +92,4 @@ pub enum DispatcherEffect {
     Confirm(ObjectId, Doubt),
     /// Send a subject's events to a webhook, in order, until one fails.
     Post { rule: Arc<Rule>, id: ObjectId, events: Vec<Event> },
-}
-
-/// The events of one trigger that a node is responsible for.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct QueueStatus {
-    pub waiting: u64,
-    /// When the oldest was written.
-    pub oldest: Option<UnixMs>,
-    /// Events that the webhook has accepted, and requests to it that have failed.
-    pub posted: u64,
-    pub failures: u64,
-    /// The reason, if the last request has failed.
-    pub error: Option<String>,
 }

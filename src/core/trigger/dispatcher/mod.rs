@@ -4,8 +4,12 @@
 //! It has no durable state. After a start, a sweep finds everything again.
 
 mod event;
+mod pacing;
 mod queue;
+mod status;
 mod sweeps;
+#[cfg(test)]
+mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,13 +19,14 @@ use std::{
 use indexmap::IndexSet;
 use rustc_hash::FxBuildHasher;
 
-pub use self::event::{
-    DispatcherEffect, DispatcherEnv, DispatcherEvent, QueueStatus, Replica, ScanCursor, Sweep,
+pub use self::{
+    event::{DispatcherEffect, DispatcherEnv, DispatcherEvent, Replica, ScanCursor, Sweep},
+    status::{QueueStatus, StuckSubject, WebhookProblems},
 };
 use self::{queue::Queue, sweeps::Sweeps};
 use super::{
-    Catalog, Cause, Doubt, Observation, Rule, SubjectEvent, Tracking, TriggerFaults, TriggerStep,
-    fences::widened,
+    Catalog, Cause, Doubt, EventId, Observation, Rule, SubjectEvent, Tracking, TriggerFaults,
+    TriggerStep, fences::widened,
 };
 use crate::{
     model::{
@@ -101,7 +106,7 @@ impl StateMachine for Dispatcher {
         event: DispatcherEvent,
         env: &(dyn DispatcherEnv + '_),
     ) -> Vec<DispatcherEffect> {
-        self.update_queues(env.catalog());
+        self.update_queues(now.monotonic, env.catalog());
         self.handle(now, event, env);
         let expired: Vec<_> =
             self.queues.values_mut().flat_map(|it| it.run_timers(now.monotonic)).collect();
@@ -115,7 +120,7 @@ impl StateMachine for Dispatcher {
             self.examine(now, &id, env);
         }
         self.run_checks(now, env);
-        for rule in env.catalog().triggers().iter().filter(|rule| rule.spec.webhook.is_some()) {
+        for rule in env.catalog().triggers() {
             if let Some(queue) = self.queues.get_mut(&rule.created) {
                 queue.start_posts(rule, &mut self.out);
             }
@@ -149,6 +154,15 @@ impl Dispatcher {
         self.queues.get_mut(&trigger).map(|queue| queue.take(limit, lease)).unwrap_or_default()
     }
 
+    /// Ends the leases that cover these events.
+    pub fn release(&mut self, now: MonotonicUs, trigger: Version, ids: &[EventId]) {
+        for id in ids {
+            if self.queues.get_mut(&trigger).is_some_and(|queue| queue.release(id)) {
+                self.set_timer(&id.subject, Some(now));
+            }
+        }
+    }
+
     pub fn has_ready(&self, trigger: Version) -> bool {
         self.queues.get(&trigger).is_some_and(Queue::has_ready)
     }
@@ -164,11 +178,12 @@ impl Dispatcher {
         self.queues.get(&trigger).map(Queue::status).unwrap_or_default()
     }
 
-    fn update_queues(&mut self, catalog: &Catalog) {
+    fn update_queues(&mut self, now: MonotonicUs, catalog: &Catalog) {
         let triggers = || catalog.triggers().iter().map(|rule| rule.created);
         self.queues.retain(|trigger, _| triggers().any(|it| it == *trigger));
-        for trigger in triggers() {
-            self.queues.entry(trigger).or_insert_with(|| Queue::new(trigger));
+        for rule in catalog.triggers() {
+            let queue = self.queues.entry(rule.created).or_insert_with(|| Queue::new(rule.created));
+            queue.set_version(now, rule.version);
         }
     }
 
@@ -207,9 +222,9 @@ impl Dispatcher {
                 self.on_chosen(now, &id, result.ok().flatten(), env);
             }
             DispatcherEvent::Acknowledged { id, chosen } => self.on_chosen(now, &id, chosen, env),
-            DispatcherEvent::Posted { trigger, id, accepted, error } => {
+            DispatcherEvent::Posted { trigger, id, accepted, failure } => {
                 let Some(queue) = self.queues.get_mut(&trigger) else { return };
-                queue.on_posted(now.monotonic, &id, &accepted, error);
+                queue.on_posted(now, &id, &accepted, failure);
                 if !accepted.is_empty() {
                     let keys = accepted.iter().map(|event| event.key).collect();
                     self.out.push(DispatcherEffect::Run(

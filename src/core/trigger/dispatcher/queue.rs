@@ -7,25 +7,22 @@ use std::{
     sync::Arc,
 };
 
-use super::{DispatcherEffect, QueueStatus};
+use super::{
+    DispatcherEffect, QueueStatus, StuckSubject, WebhookProblems,
+    pacing::{self, Pacing},
+};
 use crate::{
     model::{
-        backoff,
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},
     },
-    trigger::{Event, Rule, SubjectEvent, Tracking},
+    state_machine::Now,
+    trigger::{Event, EventId, PostFailure, Rule, SubjectEvent, Tracking},
 };
 
 const RECENT_MAX: usize = 256;
-/// Maximum number of subjects whose events are being posted, and of the events in one turn.
-const POSTS_MAX: usize = 32;
+/// Maximum number of a subject's events that are posted in one turn.
 const POST_EVENTS_MAX: usize = 16;
-/// After this many failures in a row, the receiver gets one request at a time, with pauses.
-const FAILURES_MAX: u32 = 8;
-const PAUSE_US: (u64, u64) = (100_000, 5_000_000);
-/// The first and the longest wait of a subject whose event was refused.
-const RETRY_US: (u64, u64) = (500_000, 60_000_000);
 /// The time for the round that acknowledges posted events.
 const ACKNOWLEDGE_US: u64 = 3_000_000;
 
@@ -49,7 +46,10 @@ struct Pending {
     /// A chosen tracking with events for this trigger.
     chosen: Tracking,
     state: State,
+    /// The failed posts of the oldest event.
     failures: u32,
+    /// The status with which the receiver has last refused that event.
+    refusal: Option<u16>,
 }
 
 #[derive(Debug, Default)]
@@ -60,10 +60,11 @@ pub(super) struct Queue {
     timers: BTreeSet<(MonotonicUs, ObjectId)>,
     /// The last events that were found, oldest first.
     recent: VecDeque<SubjectEvent>,
-    posts: usize,
-    /// Failed posts in a row.
-    failures: u32,
-    paused_until: Option<MonotonicUs>,
+    /// The version of the rule.
+    version: Version,
+    /// The number of subjects whose events are being posted.
+    posts: u32,
+    pacing: Pacing,
     status: QueueStatus,
 }
 
@@ -73,7 +74,7 @@ impl Queue {
     }
 
     pub fn next_due(&self) -> Option<MonotonicUs> {
-        self.timers.first().map(|(at, _)| *at).into_iter().chain(self.paused_until).min()
+        self.timers.first().map(|(at, _)| *at).into_iter().chain(self.pacing.next_due()).min()
     }
 
     pub fn has_ready(&self) -> bool {
@@ -87,11 +88,39 @@ impl Queue {
     pub fn status(&self) -> QueueStatus {
         let logs = || self.pending.values().map(|pending| pending.chosen.events(self.trigger));
         let oldest: Option<UnixMs> = logs().filter_map(|it| Some(it.first()?.stored_at)).min();
-        QueueStatus {
-            waiting: logs().map(|it| it.len() as u64).sum(),
-            oldest,
-            ..self.status.clone()
+        let stuck = self.pending.iter().filter_map(|(id, pending)| {
+            let (status, first) = (pending.refusal?, pending.chosen.events(self.trigger).first()?);
+            let event = EventId { subject: id.clone(), key: first.key };
+            Some(StuckSubject {
+                stored_at: first.stored_at,
+                event,
+                status,
+                attempts: pending.failures,
+            })
+        });
+        let (stuck, mut status) = (Vec::from_iter(stuck), self.status.clone());
+        status.problems.add(WebhookProblems {
+            error: None,
+            stuck_count: stuck.len() as u64,
+            stuck,
+        });
+        QueueStatus { waiting: logs().map(|it| it.len() as u64).sum(), oldest, ..status }
+    }
+
+    /// After a change of the rule, the webhook is tried again at once.
+    pub fn set_version(&mut self, now: MonotonicUs, version: Version) {
+        if std::mem::replace(&mut self.version, version) == version {
+            return;
         }
+        (self.pacing, self.status.problems) = Default::default();
+        let failed =
+            self.pending.iter().filter(|(_, it)| matches!(it.state, State::Backoff { .. }));
+        for id in Vec::from_iter(failed.map(|(id, _)| id.clone())) {
+            self.set_state(&id, Some(State::Ready(now)));
+        }
+        self.pending
+            .values_mut()
+            .for_each(|pending| (pending.failures, pending.refusal) = (0, None));
     }
 
     /// Moves a subject between the indexes; `None` removes it.
@@ -124,13 +153,36 @@ impl Queue {
         let events = chosen.events(self.trigger);
         let Some(first) = events.first() else { return self.remove(id) };
         self.remember(id, events);
-        let new = || Pending { chosen: chosen.clone(), state: State::Ready(now), failures: 0 };
-        let is_new = !self.pending.contains_key(id);
+        let state = State::Ready(now);
+        let new = || Pending { chosen: Tracking::default(), state, failures: 0, refusal: None };
         let pending = self.pending.entry(id.clone()).or_insert_with(new);
-        pending.chosen = chosen.clone();
-        if is_new || matches!(pending.state, State::Leased { last, .. } if last < first.sequence) {
-            self.set_state(id, Some(State::Ready(now)));
+        let before = std::mem::replace(&mut pending.chosen, chosen.clone());
+        let before = before.events(self.trigger).first().map(|event| event.key);
+        let is_other = before != Some(first.key);
+        if is_other {
+            (pending.failures, pending.refusal) = (0, None);
         }
+        let is_ready = match pending.state {
+            State::Leased { last, .. } => last < first.sequence,
+            State::Backoff { .. } => is_other,
+            State::Ready(_) | State::Posting => before.is_none(),
+        };
+        if is_ready {
+            self.set_state(id, Some(state));
+        }
+    }
+
+    /// Ends the lease that covers an event. Returns whether there was one. The subject must be read again, as after
+    /// an expiry.
+    pub fn release(&mut self, EventId { subject, key }: &EventId) -> bool {
+        let is_leased = self.pending.get(subject).is_some_and(|pending| {
+            let event = pending.chosen.events(self.trigger).iter().find(|it| it.key == *key);
+            matches!((pending.state, event), (State::Leased { last, .. }, Some(it)) if it.sequence <= last)
+        });
+        if is_leased {
+            self.remove(subject);
+        }
+        is_leased
     }
 
     fn remember(&mut self, id: &ObjectId, events: &[Event]) {
@@ -185,7 +237,7 @@ impl Queue {
     /// Ends the waits that are over. Returns the subjects whose leases have expired. They are read
     /// again, because this replica may have missed their acknowledgement.
     pub fn run_timers(&mut self, now: MonotonicUs) -> Vec<ObjectId> {
-        self.paused_until.take_if(|until| *until <= now);
+        self.pacing.run_timers(now);
         let mut expired = Vec::new();
         while let Some((_, id)) = self.timers.first().filter(|(at, _)| *at <= now).cloned() {
             match self.pending.get(&id).map(|pending| pending.state) {
@@ -200,9 +252,8 @@ impl Queue {
     }
 
     pub fn start_posts(&mut self, rule: &Arc<Rule>, out: &mut Vec<DispatcherEffect>) {
-        let posts_max = if self.failures >= FAILURES_MAX { 1 } else { POSTS_MAX };
-        while self.posts < posts_max
-            && self.paused_until.is_none()
+        let Some(webhook) = &rule.spec.webhook else { return };
+        while self.posts < self.pacing.concurrency(webhook.options.concurrency)
             && let Some((_, id)) = self.ready.first().cloned()
         {
             self.set_state(&id, Some(State::Posting));
@@ -215,28 +266,35 @@ impl Queue {
 
     pub fn on_posted(
         &mut self,
-        now: MonotonicUs,
+        now: Now,
         id: &ObjectId,
         accepted: &[Event],
-        error: Option<String>,
+        failure: Option<PostFailure>,
     ) {
         self.posts -= 1;
         self.status.posted += accepted.len() as u64;
-        self.status.failures += u64::from(error.is_some());
-        self.status.error = error;
-        self.failures = if accepted.is_empty() { self.failures.saturating_add(1) } else { 0 };
-        self.paused_until = self
-            .failures
-            .checked_sub(FAILURES_MAX)
-            .map(|more| now.plus_us(backoff::exponential(PAUSE_US.0, more / 16, PAUSE_US.1)));
+        self.status.failures += u64::from(failure.is_some());
+        // The reason for which the requests have stopped stays.
+        if !self.pacing.is_gone {
+            self.status.problems.error = failure.as_ref().map(|it| it.reason.clone());
+        }
+        self.pacing.on_posted(now, failure.as_ref());
         let Some(pending) = self.pending.get_mut(id).filter(|it| it.state == State::Posting) else {
             return;
         };
-        let retry_us = backoff::exponential(RETRY_US.0, pending.failures, RETRY_US.1);
-        pending.failures = if accepted.is_empty() { pending.failures.saturating_add(1) } else { 0 };
-        let state = match accepted.last() {
-            Some(last) => State::Leased { until: now.plus_us(ACKNOWLEDGE_US), last: last.sequence },
-            None => State::Backoff { until: now.plus_us(retry_us) },
+        let state = match (accepted.last(), failure) {
+            (Some(last), _) => {
+                (pending.failures, pending.refusal) = (0, None);
+                State::Leased { until: now.monotonic.plus_us(ACKNOWLEDGE_US), last: last.sequence }
+            }
+            (None, Some(failure)) => {
+                let until = pacing::retry_at(now, &failure, pending.failures);
+                pending.failures = pending.failures.saturating_add(1);
+                pending.refusal =
+                    failure.status.filter(|_| !failure.is_outage() && !failure.is_gone());
+                State::Backoff { until }
+            }
+            (None, None) => State::Ready(now.monotonic),
         };
         self.set_state(id, Some(state));
     }

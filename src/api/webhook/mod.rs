@@ -3,49 +3,40 @@
 //! Invariants: a request goes only to a host of `triggers.webhookHosts`, and follows no redirect. Its time and
 //! the bytes that it reads are bounded.
 
+mod connector;
+
 use std::{
     error::Error,
-    io,
-    pin::Pin,
     sync::Arc,
-    task::{Context, Poll},
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
-use http::{Request, Uri, header};
+use http::{Request, StatusCode, Uri, header, response::Parts};
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::{
-    client::legacy::{
-        Client,
-        connect::{Connected, Connection},
-    },
-    rt::{TokioExecutor, TokioIo, TokioTimer},
+    client::legacy::Client,
+    rt::{TokioExecutor, TokioTimer},
 };
-use tokio::{net::TcpStream, sync::OnceCell, time::timeout};
-use tokio_util::either::Either;
+use tokio::time::timeout;
 
-use crate::{server::body::BoxError, trigger::TriggerEvent};
+use self::connector::Connector;
+use crate::trigger::TriggerEvent;
 use nomad_actors::triggers::Webhooks;
 use nomad_config::TriggersConfig;
 use nomad_core::{
     model::{
         address::{Host, HostPort},
+        time::UnixMs,
         truncate::truncate,
     },
-    trigger::{Rule, SubjectEvent},
+    trigger::{PostFailure, Rule, SubjectEvent},
 };
-use nomad_ports::{Clock, spawn_blocking};
-use nomad_security::{
-    client::{ClientTls, TlsStream},
-    webhook::sign,
-};
+use nomad_ports::Clock;
+use nomad_security::webhook::sign;
 
 const URL_BYTES_MAX: usize = 2_048;
-/// The time until a response's status.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size of a response's head, and of its body. The body is read only so that the connection can be reused.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_millis(100);
@@ -100,12 +91,13 @@ impl WebhookSender {
         let uri = self.allow(&webhook.url).map_err(|reason| format!("the webhook {reason}"))?;
         let body = serde_json::to_vec(&TriggerEvent::new(&rule.name, event))
             .map_err(|it| it.to_string())?;
-        let (id, now) = (event.id().to_string(), self.clock.wall().secs().0);
+        let (id, now) = (event.id().to_string(), self.clock.wall());
+        let signatures = webhook.secrets(now).map(|secret| sign(secret, &id, now.secs().0, &body));
         let request = Request::post(uri)
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::USER_AGENT, concat!("nomad/", env!("CARGO_PKG_VERSION")))
-            .header("webhook-signature", sign(&webhook.secret, &id, now, &body))
-            .header("webhook-timestamp", now)
+            .header("webhook-signature", Vec::from_iter(signatures).join(" "))
+            .header("webhook-timestamp", now.secs().0)
             .header("webhook-id", id);
         request.body(body.into()).map_err(|error| error.to_string())
     }
@@ -116,25 +108,51 @@ impl Webhooks for WebhookSender {
         self.allow(url).map(drop)
     }
 
-    fn post(&self, rule: &Rule, event: &SubjectEvent) -> BoxFuture<'static, Result<(), String>> {
+    fn post(
+        &self,
+        rule: &Rule,
+        event: &SubjectEvent,
+    ) -> BoxFuture<'static, Result<(), PostFailure>> {
         let response = self.request(rule, event).map(|request| self.client.request(request));
+        let limit =
+            Duration::from_millis(rule.spec.webhook.as_ref().map_or(0, |it| it.options.timeout_ms));
+        let clock = Arc::clone(&self.clock);
+        let response = async move {
+            let response = timeout(limit, response?).await;
+            let response =
+                response.map_err(|_| format!("the receiver did not respond within {limit:?}"))?;
+            response.map_err(|error| format!("the request has failed: {}", root_cause(&error)))
+        };
         async move {
-            let response = timeout(RESPONSE_TIMEOUT, response?).await;
-            let response = response
-                .map_err(|_| format!("the receiver did not respond within {RESPONSE_TIMEOUT:?}"))?
-                .map_err(|error| format!("the request has failed: {}", root_cause(&error)))?;
-            let (head, body) = response.into_parts();
+            let (head, body) = response.await.map_err(PostFailure::without_response)?.into_parts();
             let _ = timeout(BODY_TIMEOUT, Limited::new(body, RESPONSE_BYTES_MAX).collect()).await;
-            match head.status {
-                status if status.is_success() => Ok(()),
-                status if status.is_redirection() => Err(format!(
-                    "the receiver has responded with {status}, but redirects are not followed; give the final URL"
-                )),
-                status => Err(format!("the receiver has responded with {status}")),
-            }
+            if head.status.is_success() { Ok(()) } else { Err(failure(&head, clock.wall())) }
         }
         .boxed()
     }
+}
+
+fn failure(Parts { status, headers, .. }: &Parts, now: UnixMs) -> PostFailure {
+    let advice = match *status {
+        StatusCode::GONE => ", so it gets no more requests; put the trigger again to resume them",
+        _ if status.is_redirection() => ", but redirects are not followed; give the final URL",
+        _ => "",
+    };
+    let retry_after = headers.get(header::RETRY_AFTER).and_then(|value| value.to_str().ok());
+    PostFailure {
+        status: Some(status.as_u16()),
+        retry_after_ms: retry_after.and_then(|text| retry_after_ms(text.trim(), now)),
+        reason: format!("the receiver has responded with {status}{advice}"),
+    }
+}
+
+/// Parses seconds or a date (RFC 9110, section 10.2.3).
+fn retry_after_ms(text: &str, now: UnixMs) -> Option<u64> {
+    if let Ok(seconds) = text.parse::<u64>() {
+        return Some(seconds.saturating_mul(1_000));
+    }
+    let at = httpdate::parse_http_date(text).ok()?.duration_since(UNIX_EPOCH).ok()?;
+    Some((at.as_secs() * 1_000).saturating_sub(now.0))
 }
 
 fn root_cause(error: &(dyn Error + 'static)) -> String {
@@ -157,80 +175,18 @@ fn address(uri: &Uri) -> Option<(&str, u16)> {
     Some((authority.host(), port))
 }
 
-/// Connects over TCP or TLS. It loads the system's authorities at the first use.
-#[derive(Clone, Default)]
-struct Connector(Arc<OnceCell<ClientTls>>);
-
-impl Connector {
-    async fn connect(self, uri: Uri) -> Result<Stream, BoxError> {
-        let (host, port) = address(&uri).ok_or("the URL has no host")?;
-        let stream = TcpStream::connect((host.trim_matches(['[', ']']), port)).await?;
-        stream.set_nodelay(true)?;
-        if uri.scheme_str() == Some("http") {
-            return Ok(Stream(TokioIo::new(Either::Left(stream))));
-        }
-        let load =
-            async || Ok::<_, BoxError>(spawn_blocking(|| ClientTls::load(None, None)).await??);
-        let stream =
-            self.0.get_or_try_init(load).await?.connect(host, stream, &[b"http/1.1"]).await?;
-        Ok(Stream(TokioIo::new(Either::Right(stream))))
-    }
-}
-
-impl tower_service::Service<Uri> for Connector {
-    type Response = Stream;
-    type Error = BoxError;
-    type Future = BoxFuture<'static, Result<Stream, BoxError>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, uri: Uri) -> Self::Future {
-        // The client lets an attempt continue after its request has ended.
-        timeout(RESPONSE_TIMEOUT, self.clone().connect(uri)).map(|result| result?).boxed()
-    }
-}
-
-struct Stream(TokioIo<Either<TcpStream, TlsStream<TcpStream>>>);
-
-impl Connection for Stream {
-    fn connected(&self) -> Connected {
-        Connected::new()
-    }
-}
-
-impl Read for Stream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: ReadBufCursor<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf)
-    }
-}
-
-impl Write for Stream {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, buf)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn retry_after_is_seconds_or_a_date() {
+        let parse = |text| retry_after_ms(text, UnixMs(1_779_010_200_000));
+        assert_eq!(parse("120"), Some(120_000));
+        assert_eq!(parse("Sun, 17 May 2026 09:31:00 GMT"), Some(60_000));
+        assert_eq!(parse("Sun, 17 May 2026 09:00:00 GMT"), Some(0));
+        assert_eq!([parse("-1"), parse("soon")], [None, None]);
+    }
 
     #[tokio::test]
     async fn only_listed_hosts_are_allowed() {

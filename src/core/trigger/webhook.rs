@@ -1,0 +1,153 @@
+//! A trigger's webhook, and the ways in which a request to it fails.
+
+use std::{fmt, ops::RangeInclusive};
+
+use serde::{Deserialize, Serialize};
+
+use super::TriggerError;
+use crate::model::time::UnixMs;
+
+const TIMEOUT_MS: RangeInclusive<u64> = 1_000..=60_000;
+const REQUESTS: RangeInclusive<u32> = 1..=256;
+pub const SECRET_OVERLAP_DEFAULT_MS: u64 = 86_400_000;
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Webhook {
+    pub url: String,
+    /// The key of the signatures.
+    pub secret: Vec<u8>,
+    pub options: WebhookOptions,
+}
+
+/// Any but the defaults need wire version 10.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WebhookOptions {
+    /// The time until a response's status.
+    pub timeout_ms: u64,
+    /// Maximum number of one node's requests in flight.
+    pub concurrency: u32,
+    pub previous: Option<PreviousSecret>,
+}
+
+/// A secret that was replaced, and signs beside the new one.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PreviousSecret {
+    pub secret: Vec<u8>,
+    pub until: UnixMs,
+}
+
+impl Default for WebhookOptions {
+    fn default() -> Self {
+        Self { timeout_ms: 15_000, concurrency: 32, previous: None }
+    }
+}
+
+impl WebhookOptions {
+    pub(super) fn check(&self) -> Result<(), TriggerError> {
+        let Self { timeout_ms, concurrency, .. } = self;
+        if !TIMEOUT_MS.contains(timeout_ms) {
+            let reason = format!("is {timeout_ms} ms; give 1s to 60s");
+            return Err(TriggerError::invalid("webhookTimeout", reason));
+        }
+        if !REQUESTS.contains(concurrency) {
+            let reason = format!("is {concurrency}; give 1 to {}", REQUESTS.end());
+            return Err(TriggerError::invalid("webhookConcurrency", reason));
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Debug for Webhook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Webhook").finish_non_exhaustive()
+    }
+}
+
+impl Webhook {
+    pub fn new(url: String, secret: Vec<u8>) -> Self {
+        Self { url, secret, options: WebhookOptions::default() }
+    }
+
+    /// Returns the keys that sign a request, the newest first.
+    pub fn secrets(&self, now: UnixMs) -> impl Iterator<Item = &[u8]> {
+        let previous = self.options.previous.iter().filter(move |it| now < it.until);
+        [&self.secret[..]].into_iter().chain(previous.map(|it| &it.secret[..]))
+    }
+
+    /// Lets the secret of the webhook that this one replaces sign until `until`. Another URL gets no such signature,
+    /// since its receiver could replay the request to the first.
+    pub fn succeed(&mut self, before: &Self, until: UnixMs) {
+        self.options.previous = match before {
+            _ if before.url != self.url => None,
+            _ if before.secret != self.secret => {
+                Some(PreviousSecret { secret: before.secret.clone(), until })
+            }
+            _ => before
+                .options
+                .previous
+                .clone()
+                .map(|it| PreviousSecret { until: it.until.min(until), ..it }),
+        };
+    }
+}
+
+/// A request that the receiver has not accepted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PostFailure {
+    /// `None` without a response.
+    pub status: Option<u16>,
+    /// From the header `Retry-After`.
+    pub retry_after_ms: Option<u64>,
+    /// For people.
+    pub reason: String,
+}
+
+impl PostFailure {
+    pub fn without_response(reason: String) -> Self {
+        Self { status: None, retry_after_ms: None, reason }
+    }
+
+    /// Returns whether the receiver is down or overloaded. Any other failure may concern only this event.
+    pub fn is_outage(&self) -> bool {
+        matches!(self.status, None | Some(429 | 502..=504))
+    }
+
+    /// Returns whether the receiver wants no further requests.
+    pub fn is_gone(&self) -> bool {
+        self.status == Some(410)
+    }
+}
+
+/// Encodes a webhook without options as releases before wire version 10 do.
+pub(super) mod format {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::{Webhook, WebhookOptions};
+
+    // The first two variants have the bytes of an `Option`.
+    #[derive(Serialize, Deserialize)]
+    enum Encoded {
+        None,
+        Plain { url: String, secret: Vec<u8> },
+        WithOptions(Webhook),
+    }
+
+    pub fn serialize<S: Serializer>(webhook: &Option<Webhook>, to: S) -> Result<S::Ok, S::Error> {
+        let encoded = match webhook.clone() {
+            None => Encoded::None,
+            Some(Webhook { url, secret, options }) if options == WebhookOptions::default() => {
+                Encoded::Plain { url, secret }
+            }
+            Some(webhook) => Encoded::WithOptions(webhook),
+        };
+        encoded.serialize(to)
+    }
+
+    pub fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Option<Webhook>, D::Error> {
+        Ok(match Encoded::deserialize(from)? {
+            Encoded::None => None,
+            Encoded::Plain { url, secret } => Some(Webhook::new(url, secret)),
+            Encoded::WithOptions(webhook) => Some(webhook),
+        })
+    }
+}
