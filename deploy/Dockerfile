@@ -1,10 +1,10 @@
-# The image contains the nomad binary, its shared libraries and an empty data directory. It has no shell,
-# and no public authorities: nomad trusts only those that it is given.
+# The image contains the nomad binary, its shared libraries, the public authorities for HTTPS webhooks, and an
+# empty data directory. It has no shell.
 #
 #   deploy/build-image.sh                                        with docker or podman
 #   docker build -f deploy/Dockerfile -t nomad .                 the same by hand
 
-# BUILD_IMAGE needs Rust 1.95, a C compiler and make. RUN_IMAGE is scratch, or of the same distribution.
+# BUILD_IMAGE needs Rust 1.95, a C compiler, make and ca-certificates. RUN_IMAGE is scratch, or of the same distribution.
 ARG BUILD_IMAGE=docker.io/library/rust:1.95-bookworm
 ARG RUN_IMAGE=scratch
 

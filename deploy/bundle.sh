@@ -13,5 +13,7 @@ strip -o "$to/usr/bin/nomad" "$binary"
 ldd "$binary" | grep -o '/[^ ]*' | while read -r library; do
     install -D -m 755 "$library" "$to$library"
 done
+# For HTTPS webhooks.
+install -D -m 644 /etc/ssl/certs/ca-certificates.crt "$to/etc/ssl/certs/ca-certificates.crt"
 # Without this file the C library queries DNS first and ignores /etc/hosts.
 echo 'hosts: files dns' > "$to/etc/nsswitch.conf"

@@ -3,6 +3,7 @@
 import json
 import sys
 
+import https_webhook
 from kit import ask, podman, say, wait
 
 NAME = "nomad-deploy-image"
@@ -40,5 +41,7 @@ def main():
 try:
     podman("rm", "-fv", NAME, check=False)
     main()
+    podman("rm", "-fv", NAME)
+    https_webhook.check(NAME)
 finally:
     podman("rm", "-fv", NAME, check=False)

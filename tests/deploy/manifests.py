@@ -38,6 +38,15 @@ def check(name, text):
     services = by_kind(documents, "Service")
     for set_name, nodes in by_kind(documents, "StatefulSet").items():
         labels = nodes["spec"]["template"]["metadata"]["labels"]
+        pod = nodes["spec"]["template"]["spec"]
+        variables = [it["name"] for it in pod["containers"][0]["env"]]
+        if len(set(variables)) < len(variables):
+            sys.exit(f"{name}: a variable is set twice: {variables}")
+        volumes = {it["name"] for it in pod.get("volumes", [])} | {"data"}
+        if {it["name"] for it in pod["containers"][0]["volumeMounts"]} != volumes:
+            sys.exit(f"{name}: the mounts are not the volumes {volumes}")
+        if services["nomad-client"]["spec"].get("sessionAffinity") != "ClientIP":
+            sys.exit(f"{name}: a client's connections reach several nodes")
         headless = services[nodes["spec"]["serviceName"]]["spec"]
         if headless["clusterIP"] != "None" or not headless["publishNotReadyAddresses"]:
             sys.exit(f"{name}: nodes that are not ready do not find each other")
@@ -66,6 +75,12 @@ def check_chart():
     check("helm/open", chart('networkKeySecret=""', 'zoneSpread="DoNotSchedule"', 'storage.className="fast"'))
     check("helm/earth", chart('env={"NODE_WORLD_KIND": "earth"}', 'groups=[{"name": "1", "replicas": 5, "position": [-74, 40.7]}]', "backup.enabled=false"))
     check("helm/numbered", chart("groupCount=3"))
+    check("helm/zone", chart('env={"NODE_ZONE": "a", "NODE_NAME": "b"}'))
+    for secret in "key", "":
+        text = chart('authoritiesConfigMap="company"', f'networkKeySecret="{secret}"')
+        check(f"helm/authorities{secret}", text)
+        if '"SSL_CERT_DIR", value: "/etc/nomad/authorities"' not in text or "mountPath: /etc/nomad/authorities" not in text:
+            sys.exit("the nodes do not read the mounted authorities")
     named = by_kind([it for it in yaml.safe_load_all(chart('env={"SECURITY_HOSTNAMES": "game.example"}')) if it], "StatefulSet")
     for nodes in named.values():
         variables = {it["name"]: it.get("value") for it in nodes["spec"]["template"]["spec"]["containers"][0]["env"]}

@@ -26,6 +26,12 @@ env: {}
 # The Secret with network.key. With "" the network is open: any pod of the namespace has full access.
 networkKeySecret: nomad-network
 
+# A ConfigMap of PEM files with the authorities that HTTPS webhooks may have, besides the public ones.
+authoritiesConfigMap: ""
+
+# Of the service RELEASE-client. With None, the fast moves of a subject may reach several nodes, and miss events.
+sessionAffinity: ClientIP
+
 # Each group's pods are spread over zones and over machines. With DoNotSchedule, a pod waits instead of crowding a zone.
 zoneSpread: ScheduleAnyway
 

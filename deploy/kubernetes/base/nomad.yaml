@@ -21,6 +21,8 @@ metadata:
   name: nomad-client
   labels: {app.kubernetes.io/name: nomad, app.kubernetes.io/component: client}
 spec:
+  # A subject's fast moves keep their order only at one node.
+  sessionAffinity: ClientIP
   selector: {app.kubernetes.io/name: nomad}
   ports:
     - {name: rest, port: 8080}

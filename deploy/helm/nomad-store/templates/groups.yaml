@@ -86,10 +86,14 @@ spec:
           env:
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
-            - name: NODE_NAME
-              valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            - name: NODE_ZONE
-              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+            {{- range $key, $path := dict "NODE_NAME" "metadata.name" "NODE_ZONE" "metadata.labels['topology.kubernetes.io/zone']" }}
+            - name: {{ $key }}
+              {{- if hasKey $.Values.env $key }}
+              value: {{ get $.Values.env $key | quote }}
+              {{- else }}
+              valueFrom: {fieldRef: {fieldPath: {{ $path | quote }} } }
+              {{- end }}
+            {{- end }}
             {{- $env := dict
               "NODE_NETWORKHOSTNAMES_PEERSERVER" "$(POD_IP)"
               "NODE_NETWORKHOSTNAMES_SUPERPEERSERVER" "$(POD_IP)"
@@ -126,7 +130,10 @@ spec:
               "NOMAD_URL" "https://127.0.0.1:8080"
             ) }}
             {{- end }}
-            {{- range $key, $value := merge (pick $env "SECURITY_HOSTNAMES") (mergeOverwrite (deepCopy $env) $.Values.env) }}
+            {{- if $.Values.authoritiesConfigMap }}
+            {{- $env = merge $env (dict "SSL_CERT_FILE" "/etc/ssl/certs/ca-certificates.crt" "SSL_CERT_DIR" "/etc/nomad/authorities") }}
+            {{- end }}
+            {{- range $key, $value := merge (pick $env "SECURITY_HOSTNAMES") (mergeOverwrite (deepCopy $env) (omit $.Values.env "POD_IP" "NODE_NAME" "NODE_ZONE")) }}
             - {name: {{ $key | quote }}, value: {{ $value | quote }} }
             {{- end }}
           # On a scale-down the pod leaves its group and hands off its objects. On a restart this does nothing.
@@ -152,10 +159,20 @@ spec:
           securityContext: {{ include "nomad.containerSecurity" $ }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/nomad}
-      {{- if $.Values.networkKeySecret }}
+            {{- if $.Values.networkKeySecret }}
             - {name: network-key, mountPath: /etc/nomad/secrets, readOnly: true}
+            {{- end }}
+            {{- if $.Values.authoritiesConfigMap }}
+            - {name: authorities, mountPath: /etc/nomad/authorities, readOnly: true}
+            {{- end }}
+      {{- if or $.Values.networkKeySecret $.Values.authoritiesConfigMap }}
       volumes:
+        {{- if $.Values.networkKeySecret }}
         - {{ include "nomad.keyVolume" $ }}
+        {{- end }}
+        {{- with $.Values.authoritiesConfigMap }}
+        - {name: authorities, configMap: {name: {{ . | quote }} } }
+        {{- end }}
       {{- end }}
   # A returning pod finds its data. Delete the volumes of removed pods by hand.
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}

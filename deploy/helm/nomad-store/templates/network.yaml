@@ -22,6 +22,8 @@ metadata:
   name: {{ .Release.Name }}-client
   labels: { {{ $labels }}, app.kubernetes.io/component: client }
 spec:
+  # A subject's fast moves keep their order only at one node.
+  sessionAffinity: {{ .Values.sessionAffinity | default "ClientIP" }}
   selector: { {{ $labels }} }
   ports:
     - {name: rest, port: 8080}
