@@ -1,5 +1,6 @@
 //! Per-peer link counters.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use nomad_ports::peer_transport::LinkFlow;
@@ -15,6 +16,14 @@ pub(super) struct Counters {
     pub(super) links: AtomicU64,
     /// Smoothed round-trip time; 0 until the first sample.
     pub(super) round_trip_us: AtomicU64,
+    pub(super) totals: Arc<Totals>,
+}
+
+/// Counters over all nodes, including those that are forgotten.
+#[derive(Debug, Default)]
+pub(super) struct Totals {
+    pub(super) sent: Flow,
+    pub(super) corrupted: AtomicU64,
 }
 
 /// Traffic in one direction.

@@ -73,6 +73,7 @@ impl Dispatcher {
             }
             if !is_intact(&frame) {
                 link.counters.corrupted.fetch_add(1, Relaxed);
+                link.counters.totals.corrupted.fetch_add(1, Relaxed);
                 let line = format!(
                     "a message from {} failed its checksum and was dropped: check the network between the two nodes",
                     link.node

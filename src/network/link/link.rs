@@ -317,6 +317,7 @@ impl Link {
         if !batch.frames.is_empty() {
             self.activity.fetch_add(1, Relaxed);
             self.counters.sent.add(batch.frames.len(), batch.body_bytes);
+            self.counters.totals.sent.add(batch.frames.len(), batch.body_bytes);
         }
         let mut frames = Frames { frames: batch.frames, beat: heartbeat, ..Frames::default() };
         self.boots.annotate(&mut frames);

@@ -121,6 +121,16 @@ struct LinksInner {
 }
 
 impl Links {
+    /// Returns what was sent over all links since the start.
+    pub fn sent(&self) -> nomad_ports::peer_transport::LinkFlow {
+        self.inner.table.totals.sent.read()
+    }
+
+    /// Returns the number of frames that have arrived corrupted since the start.
+    pub fn checksum_failures(&self) -> u64 {
+        self.inner.table.totals.corrupted.load(Relaxed)
+    }
+
     /// Creates the links of the node that holds `key`. `sink` receives link events in order, one
     /// call at a time. It must not block, and may call back only to ask or tell.
     pub fn new(

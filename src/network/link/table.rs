@@ -12,7 +12,10 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tracing::{debug, info};
 
-use super::{counters::Counters, link::Link};
+use super::{
+    counters::{Counters, Totals},
+    link::Link,
+};
 use nomad_core::model::{node_id::NodeId, truncate::is_name};
 use nomad_ports::peer_transport::{LinkEvent, LinkStats};
 
@@ -53,6 +56,7 @@ pub(super) struct LinkTable {
     address_changes: watch::Sender<u64>,
     guests_max: usize,
     sink: LinkSink,
+    pub(super) totals: Arc<Totals>,
 }
 
 impl LinkTable {
@@ -63,6 +67,7 @@ impl LinkTable {
             address_changes: watch::channel(0).0,
             guests_max,
             sink,
+            totals: Arc::default(),
         }
     }
 
@@ -112,7 +117,7 @@ impl LinkTable {
             }
         }
         for (node, address) in maintained {
-            peers.entry(node).or_default().address = Some(address);
+            peers.entry(node).or_insert_with(|| self.new_peer()).address = Some(address);
         }
         peers.retain(|_, peer| peer.address.is_some() || peer.link.is_some());
         drop(peers);
@@ -136,7 +141,13 @@ impl LinkTable {
 
     /// Returns a node's counters, which survive reconnects while the node is maintained.
     pub(super) fn counters(&self, node: NodeId) -> Arc<Counters> {
-        self.peers().get(&node).map(|peer| Arc::clone(&peer.counters)).unwrap_or_default()
+        let known = self.peers().get(&node).map(|peer| Arc::clone(&peer.counters));
+        known.unwrap_or_else(|| self.new_peer().counters)
+    }
+
+    fn new_peer(&self) -> Peer {
+        let counters = Counters { totals: Arc::clone(&self.totals), ..Counters::default() };
+        Peer { counters: Arc::new(counters), ..Peer::default() }
     }
 
     /// Inserts a link, unless it loses to an existing one or exceeds the guest limit.

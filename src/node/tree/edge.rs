@@ -18,7 +18,7 @@ use nomad_api::{
     server::listener::{Listener, ListenerArgs, ListenerMsg},
 };
 use nomad_network::{GrpcProbe, Links, SwarmOverlay};
-use nomad_ports::{Overlay as _, PeerTransport as _, peer_transport::LinkFlow};
+use nomad_ports::{Overlay as _, PeerTransport as _};
 use nomad_runtime::{Address, supervisor::ChildSpec, worker};
 use nomad_security::SecurityError;
 use nomad_service::{NodeService, Storage, latency::OperationLatencies};
@@ -147,8 +147,8 @@ fn network_status(
     Network {
         known_groups: Arc::new(move |near| known.known(near)),
         state: Arc::new(move || {
+            let (sent, checksum_failures) = (links.sent(), links.checksum_failures());
             let links = links.link_stats();
-            let sum = |of: fn(&LinkFlow) -> u64| links.iter().map(|link| of(&link.sent)).sum();
             NetworkState {
                 overlay: state.state(),
                 names: links
@@ -157,12 +157,8 @@ fn network_status(
                     .collect(),
                 links: links.iter().filter(|link| link.up_since.is_some()).count() as u64,
                 non_member_messages: refused(),
-                checksum_failures: links.iter().map(|link| link.checksum_failures).sum(),
-                sent: LinkFlow {
-                    messages: sum(|sent| sent.messages),
-                    bytes: sum(|sent| sent.bytes),
-                    batches: sum(|sent| sent.batches),
-                },
+                checksum_failures,
+                sent,
             }
         }),
     }
