@@ -98,6 +98,7 @@ overlay:                        # publication of objects to nodes of other group
 
 clock:
   maxSkew: 2s                   # maximum skew between this node's clock and its group's
+  maxDeviceSkew: 0s             # how far a recordedAt may be ahead, if more than maxSkew; at most 5m
 
 log:
   level: info                   # off | error | warn | info | debug | trace, and target=level: info,nomad=debug

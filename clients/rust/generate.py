@@ -41,11 +41,13 @@ OPERATOR_ROOTS = [
     "Groups",
     "LogLevel",
     "LostGroup",
+    "NewTrigger",
     "ObjectItem",
     "ObjectLocation",
     "RepairBegun",
     "RevocationReceipt",
     "Status",
+    "TriggerList",
     "World",
 ]
 # These need all their members, so that the response of another program is no success.
@@ -54,7 +56,16 @@ STRICT = {"ActorTree", "LogLevel", "RepairBegun", "RevocationReceipt"}
 SUPERSETS = {"NetworkGroup": "GroupSummary"}
 RENAMED = {"PlaceItem": "Hit", "PlacePage": "HitPage", "ShownResult": "OperationResult"}
 # A further field would break the programs that construct these released types.
-OMITTED = {"NewPosition": ["patch", "recordedAt"], "ShownResult": ["ignored"]}
+OMITTED = {
+    "GroupLoad": ["freeBytes"],
+    "GroupSummary": ["imported"],
+    "MemberAddress": ["state"],
+    "NewPosition": ["patch", "recordedAt"],
+    "NewTrigger": ["secretOverlap", "webhookConcurrency", "webhookTimeout"],
+    "ObjectPage": ["count", "warnings"],
+    "ShownResult": ["ignored"],
+    "Trigger": ["stuck", "stuckCount", "warnings", "webhookConcurrency", "webhookTimeout"],
+}
 # `Integer` may also be a string of digits, which this client never sends.
 BUILT_IN = {"Integer": "u64"}
 SCALARS = {"boolean": "bool", "number": "f64", "string": "String"}
@@ -169,7 +180,7 @@ class Generator:
         else:
             head, derived = f"struct {title}", "Default, "
             properties, required = self.members(schema)
-            for omitted in OMITTED.get(name, []):
+            for omitted in [] if self.is_lenient else OMITTED.get(name, []):
                 properties.pop(omitted, None)
             if not properties:
                 raise ValueError(f"{name} is neither an object with properties nor a choice")

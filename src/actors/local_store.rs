@@ -35,7 +35,11 @@ impl Traceable for LocalStoreMsg {
     fn kind(&self) -> &'static str {
         match self {
             Self::Write {
-                change: Change::Write { .. } | Change::Edit(_) | Change::CreateAt { .. },
+                change:
+                    Change::Write { .. }
+                    | Change::Edit(_)
+                    | Change::CreateAt { .. }
+                    | Change::Restore(_),
                 ..
             } => "Write",
             Self::Write { change: Change::Delete { .. }, .. } => "Delete",

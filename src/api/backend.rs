@@ -223,6 +223,7 @@ pub fn service_limits(config: &Config) -> ServiceLimits {
     ServiceLimits {
         request_timeout: config.limits.request_timeout,
         page_size: config.limits.page_size,
+        device_skew: config.clock.max_device_skew,
         object_bytes_max: config.node.storage.max_object_bytes,
         durability: config.node.storage.durability,
         has_safe_conditions: config.node.storage.conditional_mode

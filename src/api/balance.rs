@@ -23,6 +23,9 @@ pub struct LoadStatus {
     pub objects: u64,
     /// The total size of their values.
     pub bytes: u64,
+    /// How many more bytes its disks have room for, with the reserve for compactions; null if that is unknown.
+    #[serde(rename = "freeBytes")]
+    pub free_bytes: Option<u64>,
     /// Writes and moves of existing objects, per second.
     pub operations: u64,
     /// The objects that are still to be transferred to another group.
@@ -62,9 +65,9 @@ impl PlanStatus {
 
 impl LoadStatus {
     pub fn of(group: &str, load: &GroupLoad, assessment: &Assessment) -> Self {
-        let &GroupLoad { objects, bytes, operations, misplaced, .. } = load;
+        let &GroupLoad { objects, bytes, free_bytes, operations, misplaced, .. } = load;
         let ratio = assessment.ratio(group).map(|ratio| (ratio * 100.0).round() / 100.0);
-        Self { objects, bytes, operations, misplaced, ratio }
+        Self { objects, bytes, free_bytes, operations, misplaced, ratio }
     }
 
     /// Returns the loads of the groups that have reported; none if the caller may not read all objects.

@@ -2,11 +2,12 @@
 
 use crate::{backend::Call, error::ApiError, filter};
 use nomad_core::{
-    filter::SortKey,
+    filter::{Filter, SortKey},
     group::advert::is_group_name,
     home::GroupName,
     model::object::{ObjectId, ObjectMeta},
     model::truncate::truncate,
+    read::listing::ListingPage,
 };
 use nomad_service::ListingScope;
 
@@ -23,8 +24,11 @@ pub struct ListingParams<'a> {
     pub condition: &'a str,
     pub order: &'a str,
     pub limit: usize,
+    /// Whether to return the number of objects instead of them.
+    pub is_count: bool,
 }
 
+#[derive(Default)]
 pub struct Listed {
     pub items: Vec<(Option<SortKey>, ObjectMeta)>,
     pub next: Option<ObjectId>,
@@ -32,38 +36,47 @@ pub struct Listed {
     pub is_complete: Option<bool>,
     /// The number of groups that the listing leaves out.
     pub other_groups: u32,
+    pub count: Option<u64>,
+    /// Why a filter may have matched nothing.
+    pub warnings: Vec<String>,
 }
 
 /// Validates a request, and returns its page.
 pub async fn page(call: &mut Call, params: ListingParams<'_>) -> Result<Listed, ApiError> {
-    let ListingParams { prefix, after: (field, after), limit, .. } = params;
+    let ListingParams { prefix, after: (field, after), limit, is_count, .. } = params;
     let (scope, condition) =
         (scope(params.scope, params.group)?, filter::condition(params.condition)?);
-    let page = match (filter::order(params.order, (field, after.is_some()))?, condition) {
+    let mut listed = Listed::default();
+    let hints = condition.as_ref().map(Filter::hints).unwrap_or_default();
+    let mut page = ListingPage::default();
+    match (filter::order(params.order, (field, after.is_some()))?, condition) {
+        (Some(_), _) if is_count => {
+            return Err(ApiError::invalid(
+                "count",
+                "a count returns no objects; omit orderBy or count",
+            ));
+        }
+        (None, condition) if is_count => {
+            let (count, next) =
+                Box::pin(call.count_listing(&scope, (prefix, after), condition)).await?;
+            (listed.count, page.next) = (Some(count), next);
+        }
         (Some(order), condition) => {
             let top =
                 Box::pin(call.rank_listing(&scope, prefix, (condition, order), limit)).await?;
-            let items = top.items.into_iter().map(|(key, meta)| (Some(key), meta)).collect();
-            let other_groups = call.groups_outside(&scope);
-            return Ok(Listed {
-                items,
-                next: None,
-                is_complete: Some(top.is_complete),
-                other_groups,
-            });
+            listed.items = top.items.into_iter().map(|(key, meta)| (Some(key), meta)).collect();
+            listed.is_complete = Some(top.is_complete);
         }
         (None, Some(condition)) => {
-            Box::pin(call.list_matching(&scope, (prefix, after), condition, limit)).await?
+            page = Box::pin(call.list_matching(&scope, (prefix, after), condition, limit)).await?;
         }
-        (None, None) => call.list(&scope, prefix, after, limit).await?,
-    };
-    let items = page.items.into_iter().map(|meta| (None, meta)).collect();
-    Ok(Listed {
-        items,
-        next: page.next,
-        is_complete: None,
-        other_groups: call.groups_outside(&scope),
-    })
+        (None, None) => page = call.list(&scope, prefix, after, limit).await?,
+    }
+    listed.items.extend(page.items.into_iter().map(|meta| (None, meta)));
+    if listed.items.is_empty() && listed.count.unwrap_or(0) == 0 && after.is_none() {
+        listed.warnings = hints;
+    }
+    Ok(Listed { next: page.next, other_groups: call.groups_outside(&scope), ..listed })
 }
 
 /// Parses the fields `scope` and `group`.

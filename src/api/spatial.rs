@@ -16,10 +16,10 @@ use nomad_core::{
     group::RetrievalMode,
     model::object::ObjectId,
     spatial::{GroupState, PlacedObject, SpatialQuery, SpatialSearch, Target},
-    world::{Area, Circle, Position, Shape, World},
+    world::{Area, Circle, Position, Shape, World, is_geojson_type},
 };
 use nomad_proto::spatial::{Filter, area::Shape as WireShape};
-use nomad_service::{ServiceError, SpatialResult};
+use nomad_service::{ListingScope, ServiceError, SpatialResult};
 
 /// Default page size.
 const PAGE_DEFAULT: usize = 100;
@@ -146,7 +146,7 @@ pub async fn find(
     let (from, area) = resolve(call, world, (search, pinned), mode).await?;
     let origin = from.filter(|_| around.is_some());
     let warnings = area.iter().flat_map(|area| [outside_warning(area, world), area.warning()]);
-    let warnings = warnings.flatten().collect();
+    let mut warnings: Vec<_> = warnings.flatten().collect();
     let query = SpatialQuery {
         from: from.filter(|_| !is_count),
         area,
@@ -177,6 +177,12 @@ pub async fn find(
         found.is_complete &= !is_ordered;
         found.next = (!is_ordered).then(|| search.query.rank(&last));
     }
+    if items.is_empty() && count.unwrap_or(0) == 0 && found.next.is_none() && cursor.is_empty() {
+        warnings.extend(search.criteria.filter.iter().flat_map(|filter| filter.hints()));
+        if target == Target::Shapes && !search.query.prefix.is_empty() {
+            warnings.extend(Box::pin(shape_hint(call, &search.query.prefix)).await);
+        }
+    }
     let next = found
         .next
         .take()
@@ -188,6 +194,16 @@ pub async fn find(
         groups.retain(|(group, state)| *state != GroupState::Responded.as_str() || has_item(group));
     }
     Ok(SpatialHits { items, count, next, is_complete, groups, directory_age_ms, warnings })
+}
+
+/// Returns why a search for shapes has found nothing, if the first object of its prefix in this group is none.
+async fn shape_hint(call: &mut Call, prefix: &str) -> Option<String> {
+    let page = call.list(&ListingScope::OwnGroup, prefix, None, 1).await.ok()?;
+    let first = page.items.first().filter(|it| !is_geojson_type(it.content_type.as_deref()))?;
+    Some(format!(
+        "{:?} is no shape, because it lacks the content type application/geo+json; store it with that",
+        first.id.as_str()
+    ))
 }
 
 /// Reads the values of the items, and drops those that have stopped matching since. If not all fit into a

@@ -88,7 +88,7 @@ impl Backend {
             members: self.members(&view, is_leaving, &network.names),
             change: view.group().and_then(|table| ChangeStatus::of(table)),
             tolerates: view.tolerates(),
-            survives_zone_loss: view.critical_zones().map(|zones| zones.is_empty()),
+            survives_zone_loss: view.survives_zone_loss(),
             capacity: view.group().map_or(self.config.node.max_peers as u32, |t| t.capacity),
             world: WorldSides::of(view.world),
             position: PositionStatus::of(view.this.position),
@@ -102,6 +102,7 @@ impl Backend {
                 waiting: counts.waiting,
                 disk_bytes: counts.disk_bytes,
                 live_bytes: counts.live_bytes,
+                free_bytes: self.service.reads.free_bytes(),
                 recoveries: counts.recoveries,
                 damaged: counts.damaged_left,
             },
@@ -252,7 +253,7 @@ pub struct NodeStatus {
     /// Failures tolerated: how many arbitrary members the group can lose now and still have a
     /// majority of its voters and of every object's replicas.
     pub tolerates: u32,
-    /// Whether the group would still have those majorities after the loss of any one zone; null if no
+    /// Whether the group would still have those majorities after the loss of any one zone now; null if no
     /// member has a zone.
     pub survives_zone_loss: Option<bool>,
     /// Maximum number of members.
@@ -501,6 +502,8 @@ pub struct StoreStatus {
     /// Bytes of live object data. The rest of the disk usage is journal, or is reclaimed by the
     /// next clean-up.
     pub live_bytes: u64,
+    /// Free space on its disk, less `node.storage.minFreeBytes`; null if that is unknown.
+    pub free_bytes: Option<u64>,
     /// Times that the store was reopened after a failure.
     pub recoveries: u64,
     /// Corrupt objects not yet repaired.

@@ -122,7 +122,8 @@ pub struct PlacedNode {
 /// Builds the world map, querying the nearest groups for their members.
 pub async fn world_status(call: &mut Call) -> WorldStatus {
     let known = call.group_reports().await;
-    let (GroupReports { network, reports }, loads) = (&known, LoadStatus::of_reports(call, &known));
+    let (GroupReports { network, reports, .. }, loads) =
+        (&known, LoadStatus::of_reports(call, &known));
     let backend = call.backend();
     let (view, world) = (backend.service.view.load_full(), backend.service.map.known());
     let mut names = (backend.network.state)().names;

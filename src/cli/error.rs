@@ -157,6 +157,11 @@ pub(super) enum CliError {
         humantime::format_duration(*.within)
     )]
     StillLeaving { group: String, within: Duration },
+    #[error(
+        "{name} is still a member of {group} after {}; the removal may still complete: nomad status shows the progress, --within waits longer",
+        humantime::format_duration(*.within)
+    )]
+    StillMember { name: String, group: String, within: Duration },
     /// The node has refused to leave until `--within` was over.
     #[error("the node has not left {group} within {}: {reason}", humantime::format_duration(*.within))]
     NotLeft { group: String, within: Duration, reason: String },
@@ -258,6 +263,17 @@ impl CliError {
     /// Whether a retry may succeed.
     pub(super) fn is_transient(&self) -> bool {
         matches!(self, Self::Refused { refused, .. } if refused.is_transient())
+    }
+
+    /// Whether the request may have taken effect, or may still do so.
+    pub(super) fn is_outcome_unknown(&self) -> bool {
+        matches!(self, Self::Timeout { .. })
+            || matches!(self, Self::Refused { refused, .. } if refused.status == StatusCode::GATEWAY_TIMEOUT)
+    }
+
+    /// Whether the node returned 403.
+    pub(super) fn is_denied(&self) -> bool {
+        matches!(self, Self::Refused { refused, .. } if refused.status == StatusCode::FORBIDDEN)
     }
 
     /// Whether the node returned 404.

@@ -5,7 +5,7 @@ use super::{
     balance::{LOAD_HEADINGS, load_cells, title},
     client::{ApiClient, CliRequest},
     error::CliError,
-    format::{columns, one_line, time},
+    format::{bytes, columns, one_line, pluralize, time},
 };
 use nomad_client::operator::{GroupSummary, Groups, MemberAddress};
 
@@ -14,7 +14,7 @@ Examples:
   nomad groups
   nomad groups --output json | jq '.groups[] | select(.unreachableSince) | .name'
 
-Objects, bytes and operations are estimates; nomad balance --help explains load and share.
+Objects, bytes and operations are estimates. Free is the room for more bytes; nomad balance --help explains load and share.
 A group stays listed, whether it answers or not, until it has ended. While one does not answer, safe
 creates of the ids in its directory slots fail: bring it back, or see nomad adopt.";
 
@@ -38,6 +38,8 @@ pub(super) fn table(groups: &[GroupSummary]) -> String {
     let has_loads = groups.iter().any(|group| group.load.is_some());
     let mut headings = vec!["group", "state", "slots", "members", "answers"];
     headings.extend(LOAD_HEADINGS.into_iter().filter(|_| has_loads));
+    let free = |group: &GroupSummary| group.load.as_ref()?.free_bytes;
+    headings.extend(groups.iter().find_map(free).map(|_| "free"));
     let mut rows = vec![headings.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>()];
     for group in groups {
         let responds = match (group.reachable, group.unreachable_since) {
@@ -47,21 +49,31 @@ pub(super) fn table(groups: &[GroupSummary]) -> String {
         };
         let (slots, count) = (group.slots.to_string(), group.member_count.to_string());
         let name = title(&group.name, group.label.as_deref());
-        let cells = [name, one_line(&group.state), slots, count, responds].into_iter();
+        let progress =
+            group.imported.map(|count| format!(", {} so far", pluralize(count, "object")));
+        let state = one_line(&group.state) + &progress.unwrap_or_default();
+        let cells = [name, state, slots, count, responds].into_iter();
         let load = load_cells(group.load.as_ref(), group.plan.as_ref());
-        rows.push(cells.chain(load).take(headings.len()).collect());
+        rows.push(
+            cells
+                .chain(load)
+                .chain([free(group).map_or("-".to_owned(), bytes)])
+                .take(headings.len())
+                .collect(),
+        );
     }
     columns(&rows, headings.len()).concat()
 }
 
 /// Lays out the members whose addresses are known, and warns of zones that a group cannot lose.
 fn members(groups: &[GroupSummary]) -> String {
-    const HEADINGS: [&str; 6] = ["group", "name", "zone", "REST", "gRPC", "node"];
+    const HEADINGS: [&str; 7] = ["group", "name", "zone", "REST", "gRPC", "node", "state"];
     let (mut rows, mut warnings) = (vec![HEADINGS.map(str::to_owned)], String::new());
     for group in groups {
-        for MemberAddress { node, name, zone, rest, grpc } in &group.nodes {
-            let [name, zone] = [name, zone].map(|text| text.as_deref().unwrap_or("-"));
-            rows.push([&group.name, name, zone, rest, grpc, node].map(one_line));
+        for MemberAddress { node, name, zone, rest, grpc, state } in &group.nodes {
+            let [name, zone, state] =
+                [name, zone, state].map(|text| text.as_deref().unwrap_or("-"));
+            rows.push([&group.name, name, zone, rest, grpc, node, state].map(one_line));
         }
         if let Some(zones) = group.critical_zones.as_ref().filter(|zones| !zones.is_empty()) {
             let (name, zones) = (one_line(&group.name), one_line(&zones.join(" or ")));
@@ -80,13 +92,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn table_shows_the_progress_of_an_import_and_the_free_space() {
+        let document = serde_json::json!([{ "name": "a", "state": "importing", "imported": 4000,
+            "load": { "objects": 9000, "freeBytes": 2048 } }]);
+        let text = table(&serde_json::from_value::<Vec<_>>(document).unwrap());
+        assert!(
+            text.contains("importing, 4000 objects so far") && text.ends_with(" 2.0 KiB\n"),
+            "{text}"
+        );
+    }
+
+    #[test]
     fn page_shows_states_members_and_unreachable_groups() {
         let node = |name: &str| serde_json::json!({ "node": name, "rest": "h:1", "grpc": "h:2" });
         let document = serde_json::json!({ "network": "00ab", "version": 7, "root": "a", "groups": [
             { "name": "a", "state": "active", "slots": 8192, "memberCount": 2, "reachable": true,
               "label": "eu", "criticalZones": ["z1"], "plan": { "share": 0.5 },
               "load": { "objects": 70, "bytes": 0, "operations": 9, "ratio": 1.2 },
-              "nodes": [node("n1"), { "node": "n2", "name": "two", "zone": "z1", "rest": "h:3", "grpc": "h:4" }] },
+              "nodes": [node("n1"), { "node": "n2", "name": "two", "zone": "z1", "rest": "h:3", "grpc": "h:4", "state": "dead" }] },
             { "name": "b", "state": "active", "slots": 8192, "memberCount": 3, "reachable": false,
               "unreachableSince": 7000, "nodes": [node("n3")] },
             { "name": "c", "state": "lost", "reachable": false },
@@ -99,10 +122,10 @@ a (eu)  active  8192   2        yes                                 70       0 B
 b       active  8192   3        not since 1970-01-01T00:00:07.000Z  -        -      -      -     -
 c       lost    0      0        -                                   -        -      -      -     -
 
-group  name  zone  REST  gRPC  node
-a      -     -     h:1   h:2   n1
-a      two   z1    h:3   h:4   n2
-b      -     -     h:1   h:2   n3
+group  name  zone  REST  gRPC  node  state
+a      -     -     h:1   h:2   n1    -
+a      two   z1    h:3   h:4   n2    dead
+b      -     -     h:1   h:2   n3    -
 
 a would not survive the loss of the zone z1
 ";

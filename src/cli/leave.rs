@@ -7,10 +7,11 @@ use http::Method;
 
 use super::{
     args::{ConnectionArgs, duration},
-    bench::RestBase,
+    bench::{RestBase, clock::now},
     client::{ApiClient, CliRequest, CliResponse},
     error::CliError,
-    format::{one_line, print_status},
+    format::one_line,
+    progress::Waiting,
     stateful_set, status,
 };
 use nomad_client::operator::Status;
@@ -40,7 +41,9 @@ pub(super) struct LeaveArgs {
     pub connection: ConnectionArgs,
 }
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a request with an unknown outcome may take effect before it is repeated.
+pub(super) const UNKNOWN_WAIT: Duration = Duration::from_secs(5);
 
 /// Prints progress on standard error and returns the result text.
 pub(super) async fn run(client: &ApiClient, args: &LeaveArgs) -> Result<Vec<u8>, CliError> {
@@ -75,28 +78,49 @@ async fn until_left(
     group: &str,
     refusal: &mut Option<String>,
 ) -> Result<(), CliError> {
-    let (mut is_requested, mut last_progress) = (false, String::new());
+    let (mut is_requested, mut progress) = (false, Waiting::new());
+    let mut requested_at = None;
     loop {
-        let mut reason = None;
-        if !is_requested {
-            reason = split_transient(client.send(leave_request()).await)?.err();
-            is_requested = reason.is_none();
-            *refusal = reason.as_deref().map(one_line);
+        if !is_requested && requested_at.is_none_or(|at| now() - at >= UNKNOWN_WAIT) {
+            match client.send(leave_request()).await {
+                // The status tells whether it has begun.
+                Err(error) if error.is_outcome_unknown() => {
+                    (requested_at, *refusal) = (Some(now()), None)
+                }
+                response => {
+                    *refusal = split_transient(response)?.err().as_deref().map(one_line);
+                    is_requested = refusal.is_none();
+                }
+            }
         }
+        let mut reason = None;
         if let Ok(response) = split_transient(client.send(status::status_request()).await)? {
-            let now: Status = response.json()?;
-            if now.group.as_deref() != Some(group) {
+            let status: Status = response.json()?;
+            if status.group.as_deref() != Some(group) {
                 return Ok(());
             }
-            reason = reason.or(now.reason.as_deref().map(one_line));
+            if status.members.iter().any(|it| it.node_id == status.node_id && it.state == "leaving")
+            {
+                (is_requested, *refusal) = (true, None);
+            }
+            let change = status.change.is_some().then(|| change_progress(&status));
+            reason =
+                [status.reason, change].into_iter().flatten().reduce(|a, b| format!("{a}; {b}"));
         }
-        let reason = reason.unwrap_or_else(|| "under way".to_owned());
-        let progress = format!("{}: {reason}", one_line(group));
-        if progress != last_progress {
-            print_status(&progress);
-            last_progress = progress;
-        }
+        let reason = refusal.clone().or(reason).unwrap_or_else(|| "under way".to_owned());
+        progress.show(format!("{group}: {reason}"));
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Describes a change of the group's members.
+pub(super) fn change_progress(status: &Status) -> String {
+    match &status.change {
+        None => "the group has not begun to change yet".to_owned(),
+        Some(change) if change.waits_for.is_empty() => "the members copy the replicas".to_owned(),
+        Some(change) => {
+            format!("the members copy the replicas, and wait for {}", change.waits_for.join(", "))
+        }
     }
 }
 

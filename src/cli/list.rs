@@ -22,6 +22,7 @@ Examples:
   nomad list --all --output json
   nomad list --all --prefix van: --where \"state = 'free'\"
   nomad list --all --prefix player: --order-by 'score DESC' --limit 10
+  nomad list --all --prefix player: --where 'score > 1200' --count
 
 With --all, each object appears once, even if it moves between groups meanwhile. The command then fails
 if a group does not answer.";
@@ -42,6 +43,9 @@ pub(super) struct ListArgs {
     pub condition: WhereArgs,
     #[command(flatten)]
     pub order: OrderArgs,
+    /// Print only the number of objects
+    #[arg(long, conflicts_with_all = ["order_by", "limit"])]
+    pub count: bool,
     /// Maximum number of objects to list
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub limit: u32,
@@ -65,6 +69,9 @@ pub(super) struct ObjectsPage<T> {
     pub other_groups: u64,
     /// Set with an order.
     complete: Option<bool>,
+    count: Option<u64>,
+    #[serde(default)]
+    warnings: Vec<String>,
 }
 
 /// The objects to list.
@@ -115,6 +122,9 @@ pub(super) async fn run(client: &ApiClient, args: &ListArgs) -> Result<Vec<u8>, 
         args.order.parameter(),
         ("limit", page_size),
     ]);
+    if args.count {
+        return count(client, request, args.output).await;
+    }
     match args.output {
         Output::Json => {
             let Found { items, has_more, other_groups } =
@@ -131,11 +141,39 @@ pub(super) async fn run(client: &ApiClient, args: &ListArgs) -> Result<Vec<u8>, 
                     "there are more than these {limit} objects; --limit N shows more"
                 ));
             }
-            if found.other_groups > 0 {
-                let others = pluralize(found.other_groups, "other group");
-                print_status(&format!("this leaves out the objects of {others}; --all lists them"));
-            }
+            mention_others(found.other_groups);
             Ok(table(&found.items).into_bytes())
+        }
+    }
+}
+
+fn mention_others(other_groups: u64) {
+    if other_groups > 0 {
+        let others = pluralize(other_groups, "other group");
+        print_status(&format!("this leaves out the objects of {others}; --all lists them"));
+    }
+}
+
+async fn count(
+    client: &ApiClient,
+    request: &CliRequest,
+    output: Output,
+) -> Result<Vec<u8>, CliError> {
+    let (mut total, mut cursor, mut progress) = (0, None, Progress::new("counted", None));
+    loop {
+        let request =
+            request.clone().query([("count", Some("true".to_owned())), ("cursor", cursor)]);
+        let page: ObjectsPage<Value> = client.send(request).await?.json()?;
+        page.warnings.iter().for_each(|warning| print_status(&one_line(warning)));
+        let count = page.count.ok_or_else(|| client.unexpected("it has no count"))?;
+        progress.add(count as usize);
+        (total, cursor) = (total + count, page.next);
+        if cursor.is_none() {
+            mention_others(page.other_groups);
+            return Ok(match output {
+                Output::Json => pretty(&json!({ "count": total })),
+                Output::Text => format!("{total}\n").into_bytes(),
+            });
         }
     }
 }
@@ -153,6 +191,7 @@ pub(super) async fn find<T: DeserializeOwned>(
         if page.complete == Some(false) {
             print_status(INCOMPLETE_ORDER);
         }
+        page.warnings.iter().for_each(|warning| print_status(&one_line(warning)));
         progress.add(page.items.len());
         items.extend(page.items);
         cursor = page.next;

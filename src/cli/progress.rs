@@ -1,13 +1,17 @@
-//! Progress of a command that handles many objects, on standard error.
+//! Progress of a command that handles many objects or waits, on standard error.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{bench::clock::now, format::print_status};
+use super::{
+    bench::clock::now,
+    format::{duration, one_line, print_status},
+};
 
 /// The interval between lines. A command that ends sooner prints none.
 const INTERVAL: Duration = Duration::from_secs(1);
+const WAITING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Counts objects and reports the count periodically.
 pub(super) struct Progress {
@@ -38,6 +42,31 @@ impl Progress {
         self.reported_at = now();
         let total = self.total.map(|total| format!(" of {total}")).unwrap_or_default();
         Some(format!("{}{total} objects {} so far", self.count, self.verb))
+    }
+}
+
+/// Reports what a command waits for: when that changes, and again every [`WAITING_INTERVAL`].
+pub(super) struct Waiting {
+    started_at: Instant,
+    reported_at: Instant,
+    reason: String,
+}
+
+impl Waiting {
+    pub(super) fn new() -> Self {
+        Self { started_at: now(), reported_at: now(), reason: String::new() }
+    }
+
+    pub(super) fn show(&mut self, reason: String) {
+        if reason != self.reason {
+            print_status(&one_line(&reason));
+        } else if now() - self.reported_at >= WAITING_INTERVAL {
+            let waited = duration((now() - self.started_at).as_secs());
+            print_status(&one_line(&format!("{reason} ({waited} so far)")));
+        } else {
+            return;
+        }
+        (self.reason, self.reported_at) = (reason, now());
     }
 }
 

@@ -1,15 +1,22 @@
 //! `nomad remove`: removes a dead member from its group.
 
+use std::time::Duration;
+
 use clap::{Args, builder::NonEmptyStringValueParser};
 use http::Method;
 
 use super::{
-    args::ConnectionArgs,
+    args::{ConnectionArgs, duration},
+    bench::clock::now,
     client::{ApiClient, CliRequest, encode},
     error::CliError,
     format::one_line,
+    leave::{POLL_INTERVAL, UNKNOWN_WAIT, change_progress},
+    progress::Waiting,
+    snapshot::send_with_retry,
+    status::status_request,
 };
-use nomad_client::operator::{GroupSummary, Groups, MemberAddress};
+use nomad_client::operator::{GroupSummary, Groups, MemberAddress, Status};
 
 pub(super) const REMOVE_HELP: &str = "\
 Examples:
@@ -18,7 +25,8 @@ Examples:
 
 Run it against any node of the network. The group copies the member's replicas to its other members at
 once, instead of after group.removeAfter, and has a free slot for a new node. A member that still answers
-is not removed: run nomad leave against it. If the node is started again, it joins as a new member.";
+is not removed: run nomad leave against it. If the node is started again, it joins as a new member.
+The command waits until the group no longer lists the node. If that takes too long, the exit code is 1.";
 
 /// `nomad remove`.
 #[derive(Debug, Args)]
@@ -26,13 +34,15 @@ pub(super) struct RemoveArgs {
     /// Id or name of the node, as shown by nomad groups
     #[arg(value_name = "NODE", value_parser = NonEmptyStringValueParser::new())]
     node: String,
+    /// Maximum time to wait for the removal
+    #[arg(long, default_value = "10m", value_parser = duration, value_name = "DURATION")]
+    within: Duration,
     #[command(flatten)]
     pub connection: ConnectionArgs,
 }
 
 pub(super) async fn run(client: &ApiClient, args: &RemoveArgs) -> Result<Vec<u8>, CliError> {
-    let request = CliRequest::get("/nomad/v1/groups", "list the groups");
-    let Groups { groups, .. } = client.send(request).await?.json()?;
+    let groups = groups(client).await?;
     let (group, member) = find(&groups, &args.node)?;
     let name = one_line(&args.node);
     let path = format!("/nomad/v1/members/{}", encode(&member.node));
@@ -41,11 +51,62 @@ pub(super) async fn run(client: &ApiClient, args: &RemoveArgs) -> Result<Vec<u8>
     let is_own = groups.first().is_some_and(|own| own.name == group.name);
     let leader = group.nodes.iter().find(|it| Some(&it.node) == group.super_peer.as_ref());
     let other = leader.into_iter().chain(&group.nodes).find(|it| it.node != member.node);
-    match other.filter(|_| !is_own) {
-        Some(other) => client.member(&other.node, &other.rest).await?.send(request).await?,
-        None => client.send(request).await?,
+    let other = match other.filter(|_| !is_own) {
+        Some(other) => Some(client.member(&other.node, &other.rest).await?),
+        None => None,
     };
-    Ok(format!("{name} is removed from {}\n", one_line(&group.name)).into_bytes())
+    let (client, group, within) =
+        (other.as_ref().unwrap_or(client), one_line(&group.name), args.within);
+    match client.send(request.clone()).await {
+        // The group copies the member's replicas first, which can take longer than any request.
+        Err(error) if error.is_outcome_unknown() => {
+            let removed =
+                tokio::time::timeout(within, until_removed(client, request, &member.node, &name))
+                    .await;
+            removed.map_err(|_| CliError::StillMember {
+                name: name.clone(),
+                group: group.clone(),
+                within,
+            })??;
+        }
+        response => drop(response?),
+    }
+    Ok(format!("{name} is removed from {group}\n").into_bytes())
+}
+
+async fn groups(client: &ApiClient) -> Result<Vec<GroupSummary>, CliError> {
+    let request = CliRequest::get("/nomad/v1/groups", "list the groups");
+    let Groups { groups, .. } = client.send(request).await?.json()?;
+    Ok(groups)
+}
+
+/// Polls a member of the group, and prints the progress.
+async fn until_removed(
+    client: &ApiClient,
+    request: CliRequest,
+    node: &str,
+    name: &str,
+) -> Result<(), CliError> {
+    let (mut progress, mut requested_at) = (Waiting::new(), now());
+    loop {
+        let status: Status = send_with_retry(client, status_request).await?.json()?;
+        if status.group.is_some() && status.members.iter().all(|member| member.node_id != node) {
+            return Ok(());
+        }
+        if status.change.is_none() && now() - requested_at >= UNKNOWN_WAIT {
+            match client.send(request.clone()).await {
+                // The next status tells what has happened.
+                Err(error)
+                    if error.is_outcome_unknown()
+                        || error.is_transient()
+                        || error.is_not_found() => {}
+                response => return response.map(drop),
+            }
+            requested_at = now();
+        }
+        progress.show(format!("removing {name}: {}", change_progress(&status)));
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Returns the only member with this id or name, and its group.

@@ -155,6 +155,7 @@ fn page(status: &Status, lost: &ConflictList) -> String {
         ),
     );
     let store = &status.store;
+    let free = store.free_bytes.map(|free| format!(", {} free", bytes(free))).unwrap_or_default();
     let damaged = match store.damaged {
         0 => String::new(),
         count => format!(", {count} damaged objects to repair"),
@@ -162,7 +163,7 @@ fn page(status: &Status, lost: &ConflictList) -> String {
     row(
         "store",
         format!(
-            "{}, {} on disk, {} of it live, {}, {} writes, {} fsyncs, {} waiting, {} recoveries{damaged}",
+            "{}, {} on disk, {} of it live{free}, {}, {} writes, {} fsyncs, {} waiting, {} recoveries{damaged}",
             store.state,
             bytes(store.disk_bytes),
             bytes(store.live_bytes),

@@ -16,9 +16,11 @@ use super::{
     objects::pretty,
     output,
 };
-use nomad_client::wire::{
-    InvalidFence, NewTrigger, Trigger, TriggerEvent, TriggerEvents, TriggerList,
+use nomad_client::{
+    operator::{InvalidFence, NewTrigger, StuckSubject, Trigger, TriggerList},
+    wire::{TriggerEvent, TriggerEvents},
 };
+use nomad_core::trigger::EventId;
 
 pub(super) const TRIGGER_HELP: &str = "\
 Examples:
@@ -28,6 +30,7 @@ Examples:
   nomad trigger list
   nomad trigger tail visits                  show events, and leave them to their consumers
   nomad trigger tail visits --ack --output json | ./bill
+  nomad trigger discard billing EVENT        drop an event that the webhook refuses; list names it
   nomad trigger delete visits
 
 A fence is an object whose value is a GeoJSON area. Each entry and exit is stored with its move, and waits
@@ -51,6 +54,9 @@ pub(super) enum TriggerCommand {
     /// Print a trigger's events as they happen
     #[command(after_help = TRIGGER_HELP)]
     Tail(TailArgs),
+    /// Drop waiting events, so that the later ones of their subjects are delivered
+    #[command(after_help = TRIGGER_HELP)]
+    Discard(DiscardArgs),
     /// Delete a trigger with its waiting events
     #[command(after_help = TRIGGER_HELP)]
     Delete(DeleteArgs),
@@ -86,6 +92,15 @@ pub(super) struct CreateArgs {
     /// A file with the key of the webhook's signatures [default: the present key, or else a new one]
     #[arg(long, value_name = "FILE", requires = "webhook")]
     secret_file: Option<PathBuf>,
+    /// How long a key that is replaced signs beside the new one [default: 24h]
+    #[arg(long, value_name = "DURATION", requires = "webhook")]
+    secret_overlap: Option<String>,
+    /// How long the webhook may take for a response, 1s to 60s [default: 15s]
+    #[arg(long, value_name = "DURATION", requires = "webhook")]
+    webhook_timeout: Option<String>,
+    /// Maximum number of each node's requests in flight to the webhook, 1 to 256 [default: 32]
+    #[arg(long, value_name = "COUNT", requires = "webhook")]
+    webhook_concurrency: Option<u32>,
     #[command(flatten)]
     show: ShowArgs,
 }
@@ -106,11 +121,28 @@ pub(super) struct TailArgs {
 }
 
 #[derive(Debug, Args)]
+pub(super) struct DiscardArgs {
+    /// The trigger's name
+    name: String,
+    /// The ids of the events, as nomad trigger list names them
+    #[arg(required = true, value_name = "EVENT", value_parser = event_id)]
+    events: Vec<EventId>,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+#[derive(Debug, Args)]
 pub(super) struct DeleteArgs {
     /// The trigger's name
     name: String,
     #[command(flatten)]
     connection: ConnectionArgs,
+}
+
+fn event_id(text: &str) -> Result<EventId, &'static str> {
+    text.parse().map_err(
+        |_| "that is not the id of an event; nomad trigger list names those that are stuck",
+    )
 }
 
 fn distance(text: &str) -> Result<f64, &'static str> {
@@ -134,6 +166,18 @@ pub(super) fn run(command: Box<TriggerCommand>) -> Result<(), CliError> {
                 error = output::closed() => Err(error),
             }
         }),
+        TriggerCommand::Discard(DiscardArgs { name, events, connection }) => {
+            run_and_print(&connection, async |client| {
+                let ids = Vec::from_iter(events.iter().map(ToString::to_string));
+                let acks = request(Method::POST, &name, "/acks", "discard events of");
+                client.send(acks.json(json!({ "ids": ids }).to_string())).await?;
+                let line = |it: &EventId| {
+                    one_line(&format!("the event {it} of {} no longer waits", it.subject.as_str()))
+                        + "\n"
+                };
+                Ok(events.iter().map(line).collect::<String>().into_bytes())
+            })
+        }
         TriggerCommand::Delete(DeleteArgs { name, connection }) => {
             run_and_print(&connection, async |client| {
                 client.send(request(Method::DELETE, &name, "", "delete")).await?;
@@ -143,7 +187,7 @@ pub(super) fn run(command: Box<TriggerCommand>) -> Result<(), CliError> {
     }
 }
 
-fn request(method: Method, name: &str, resource: &str, verb: &str) -> CliRequest {
+pub(super) fn request(method: Method, name: &str, resource: &str, verb: &str) -> CliRequest {
     CliRequest::new(
         method,
         format!("{PATH}/{}{resource}", encode(name)),
@@ -164,19 +208,29 @@ async fn create(client: &ApiClient, args: &CreateArgs) -> Result<Vec<u8>, CliErr
         fences: args.fences.clone(),
         r#where: args.condition.parameter().1,
         kinds: args.kinds.clone(),
+        secret_overlap: args.secret_overlap.clone(),
+        webhook_timeout: args.webhook_timeout.clone(),
+        webhook_concurrency: args.webhook_concurrency,
         dwell_ms: args.dwell.map(|dwell| dwell.as_millis().try_into().unwrap_or(u64::MAX)),
         exit_buffer: args.exit_buffer,
         retention: args.retention.clone(),
         webhook: args.webhook.clone(),
         secret: args.secret_file.as_ref().map(read).transpose()?,
     };
+    // Whatever makes this fail makes the change fail too, with a better message.
+    let before =
+        client.send(request(Method::GET, &args.name, "", "get")).await.and_then(|it| it.json());
     let response = client
         .send(request(Method::PUT, &args.name, "", "create").json(json!(rule).to_string()))
         .await?;
+    let trigger: Trigger = response.json()?;
+    let lost = before.map(|before| lost_options(&before, &rule, &trigger)).unwrap_or_default();
+    for warning in lost.iter().chain(trigger.warnings.iter().flatten()) {
+        print_status(&one_line(&format!("warning: {warning}")));
+    }
     if args.show.output == Output::Json {
         return Ok(pretty(&response.json()?));
     }
-    let trigger: Trigger = response.json()?;
 
     let mut text =
         format!("the trigger {} has {}\n", args.name, pluralize(trigger.fence_count, "fence"));
@@ -186,16 +240,61 @@ async fn create(client: &ApiClient, args: &CreateArgs) -> Result<Vec<u8>, CliErr
     Ok((text + &remarks(&trigger)).into_bytes())
 }
 
+/// Returns a warning for each option that a trigger has lost, because the command did not repeat it.
+fn lost_options(before: &Trigger, given: &NewTrigger, after: &Trigger) -> Vec<String> {
+    let had_default_kinds = before.kinds.len() == 2 + usize::from(before.dwell_ms > 0);
+    let (before, given, after) = (json!(before), json!(given), json!(after));
+    let options = [
+        ("where", "where"),
+        ("kinds", "kinds"),
+        ("dwellMs", "dwell"),
+        ("exitBuffer", "exit-buffer"),
+        ("retention", "retention"),
+        ("webhook", "webhook"),
+        ("webhookTimeout", "webhook-timeout"),
+        ("webhookConcurrency", "webhook-concurrency"),
+    ];
+    let lost = |(member, flag): (&str, &str)| {
+        let old = before.get(member).filter(|old| Some(*old) != after.get(member))?;
+        let is_of_webhook = member != "webhook" && member.starts_with("webhook");
+        let is_lost =
+            given.get(member).is_none() && (!is_of_webhook || after.get("webhook").is_some());
+        let secret = if member == "webhook" { " and its secret" } else { "" };
+        is_lost.then(|| {
+            format!(
+                "the trigger existed, and has lost {member} = {old}{secret}; --{flag} sets it again"
+            )
+        })
+    };
+    options
+        .into_iter()
+        .filter(|(member, _)| *member != "kinds" || !had_default_kinds)
+        .filter_map(lost)
+        .collect()
+}
+
 /// Returns a line for each of a trigger's problems.
 fn remarks(trigger: &Trigger) -> String {
-    let invalid =
-        |InvalidFence { id, reason }: &InvalidFence| format!("the fence {id} is skipped: {reason}");
+    let invalid = |InvalidFence { id, reason }: &InvalidFence| {
+        format!("the fence {id} is no valid area: {reason}")
+    };
     let mut lines: Vec<_> = trigger.invalid_fences.iter().map(invalid).collect();
     let more = trigger.invalid_fence_count.saturating_sub(lines.len() as u64);
-    lines.extend((more > 0).then(|| format!("{more} more fences are skipped")));
+    lines.extend((more > 0).then(|| format!("{more} more fences are no valid areas")));
+    let stuck = trigger.stuck.as_deref().unwrap_or_default();
+    lines.extend(stuck.iter().map(|StuckSubject { subject, event, status, attempts }| {
+        format!(
+            "{subject} is stuck, with the status {status} after {}; it is retried, or deleted for good by: nomad trigger discard {} {event}",
+            pluralize(u64::from(*attempts), "attempt"),
+            trigger.name
+        )
+    }));
+    let more = trigger.stuck_count.unwrap_or_default().saturating_sub(stuck.len() as u64);
+    lines.extend((more > 0).then(|| format!("{more} more subjects are stuck")));
     lines.extend(trigger.webhook_error.as_ref().map(|error| format!("its webhook fails: {error}")));
     if !trigger.missing.is_empty() {
-        lines.push(format!("no response from {}", trigger.missing.join(", ")));
+        let consequence = if trigger.ready { "" } else { ", so it is not ready" };
+        lines.push(format!("no response from {}{consequence}", trigger.missing.join(", ")));
     } else if !trigger.ready {
         lines.push("some nodes are still loading its fences".to_owned());
     }

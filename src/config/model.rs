@@ -191,6 +191,9 @@ sections! {
         /// Maximum skew between this node's clock and its group's, 100 ms to 1 hour.
         #[serde(with = "unit::duration")]
         pub max_skew: Duration = Duration::from_secs(2),
+        /// How far a device's `recordedAt` may be ahead of this node's clock, if that is more than `max_skew`; at most 5 minutes.
+        #[serde(with = "unit::duration")]
+        pub max_device_skew: Duration = Duration::ZERO,
     }
 
     /// Section `log`.

@@ -13,12 +13,18 @@ use nomad_core::{
     },
     group::layout::Layout,
     home::GroupName,
-    model::{node_id::NodeId, object::ObjectId, time::UnixMs, wire::Feature},
+    model::{
+        node_id::NodeId,
+        object::{ObjectId, Tier},
+        time::{MonotonicUs, UnixMs},
+        wire::Feature,
+    },
     network::{
         command::NetworkCommand,
         status::{NetworkError, NetworkStatus},
     },
     read::group_read::{GroupReadRequest, GroupReadResponse, GroupReport},
+    register::SHARDS,
 };
 use nomad_ports::ObjectStore;
 use nomad_runtime::RequestContext;
@@ -27,6 +33,43 @@ use nomad_runtime::RequestContext;
 const LOAD_TIMEOUT_US: u64 = 2_000_000;
 /// The number of made-up ids from which a member estimates its part of a group with zones, to within 2 %.
 const PROBE_IDS: u32 = 2_048;
+
+/// A standalone group's sample of values: its lifetime, its size, and the most that is read for it.
+const SIZES_TTL_US: u64 = 300_000_000;
+const SIZES_SAMPLE: usize = 1_024;
+const SIZES_IDS_MAX: usize = 1 << 17;
+const SIZES_BYTES_MAX: usize = 32 << 20;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ValueSizes {
+    at: MonotonicUs,
+    objects: u64,
+    mean_bytes: f64,
+}
+
+/// Returns the mean size of some values. A shard's ids are a random part of all.
+fn sample_values(store: &dyn ObjectStore, now: UnixMs) -> f64 {
+    let heads =
+        (0..SHARDS).map(|shard| store.registers(shard, None, SIZES_IDS_MAX).unwrap_or_default());
+    let mut ids = Vec::new();
+    for heads in heads {
+        ids.extend(heads.into_iter().filter(|it| it.is_live && !it.id.is_hidden()).map(|it| it.id));
+        if ids.len() >= SIZES_SAMPLE {
+            break;
+        }
+    }
+    ids.sort_by_cached_key(id_hash);
+    let (mut count, mut bytes) = (0, 0);
+    for object in
+        ids.iter().take(SIZES_SAMPLE).filter_map(|id| store.get(Tier::Group, id, now).ok()?)
+    {
+        (count, bytes) = (count + 1, bytes + object.value.len());
+        if bytes >= SIZES_BYTES_MAX {
+            break;
+        }
+    }
+    bytes as f64 / f64::from(count.max(1))
+}
 
 /// The state of balancing, as one node finds it.
 #[derive(Debug)]
@@ -91,10 +134,38 @@ impl ReadPath {
         if !view.is_federated() {
             // A standalone group makes no census (network rule 3).
             load.objects = self.ledger.read().count.objects;
-            load.bytes =
-                (self.store.stats().live_bytes as f64 / part) as u64 * u64::from(load.objects > 0);
+            load.bytes = (self.mean_value_bytes(load.objects) * load.objects as f64) as u64;
         }
         Some(load)
+    }
+
+    /// Returns the mean size of this node's values, from a sample that is renewed when it is old or their number has
+    /// changed much.
+    fn mean_value_bytes(&self, objects: u64) -> f64 {
+        let (clock, mut cached) = (&self.system.clock, self.value_sizes.lock());
+        let is_valid = |it: &ValueSizes| {
+            clock.monotonic().since(it.at) < SIZES_TTL_US
+                && it.objects.abs_diff(objects) <= objects / 4
+        };
+        let sizes = cached.filter(is_valid).unwrap_or_else(|| ValueSizes {
+            at: clock.monotonic(),
+            objects,
+            mean_bytes: sample_values(&*self.store, clock.wall()),
+        });
+        cached.insert(sizes).mean_bytes
+    }
+
+    pub fn free_bytes(&self) -> Option<u64> {
+        self.store.free_bytes()
+    }
+
+    /// Estimates how many objects this group's import has covered.
+    pub(crate) fn imported(&self) -> u64 {
+        let view = self.view.load();
+        let replicas = self.homes.remote().map_or(0, |remote| remote.network.imported_replicas());
+        let part =
+            view.group().map(|own| replicated_part(own.configuration().layout(), view.this.node));
+        part.filter(|part| *part > 0.0).map_or(0, |part| (replicas as f64 / part) as u64)
     }
 
     async fn load_of(&self, group: &GroupName, samples: usize) -> Option<GroupLoad> {

@@ -321,7 +321,7 @@ impl ServiceError {
                 TriggerError::Invalid { .. } => Kind::Invalid,
                 TriggerError::Missing { .. } => Kind::Missing,
                 TriggerError::Full | TriggerError::OtherPrefixes { .. } => Kind::Unmet,
-                TriggerError::NoMajority => Kind::Unavailable,
+                TriggerError::NoMajority | TriggerError::Incomplete { .. } => Kind::Unavailable,
                 _ => Kind::OutcomeUnknown,
             },
             Self::Watch(error) => match error {

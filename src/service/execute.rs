@@ -14,16 +14,11 @@ use nomad_core::{
         edit::Edit,
         object::{Object, ObjectId, Tier},
         position::Spot,
-        time::UnixMs,
     },
     register::error::ReplicationError,
-    trigger::TriggerError,
-    write::{Op, Write, WriteDefaults, WriteMode},
+    write::{DeviceClock, Op, Write, WriteDefaults, WriteMode},
 };
 use nomad_runtime::RequestContext;
-
-/// 2001-09-09. An earlier time is most likely one in seconds.
-const RECORDED_AT_MIN: UnixMs = UnixMs(1_000_000_000_000);
 
 /// What an operation has given.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -163,9 +158,16 @@ impl ServiceCall {
             mode: self.service.view.load().settings.storage_mode,
             has_safe_conditions: self.service.limits.has_safe_conditions,
         };
-        let plan = write.plan(requested, defaults);
+        let mut plan = write.plan(requested, defaults);
         plan.grants.iter().try_for_each(|verb| self.check(*verb, id))?;
-        write.recorded_at().map_or(Ok(()), |at| self.check_recorded_at(at))?;
+        if let Some(at) = write.recorded_at() {
+            let clock = &self.service.system.clock;
+            let tolerance_ms = self.service.limits.device_skew.as_millis() as u64;
+            plan = plan.with_time(
+                at,
+                DeviceClock { now: clock.wall(), skew: clock.skew(), tolerance_ms },
+            )?;
+        }
         joined?;
         plan.feature.map_or(Ok(()), |feature| self.ensure_supported(feature))?;
         let is_creation_denied = write.creates() && self.check(Verb::Write, id).is_err();
@@ -250,6 +252,7 @@ impl ServiceCall {
         match change {
             Change::Write { content, .. } => Ok(content.check(now, limits.object_bytes_max)?),
             Change::Edit(edit) => check_edit(edit),
+            Change::Restore(_) => unreachable!("a restore is validated as a write"),
             Change::Moves(moves) => moves
                 .list
                 .iter_mut()
@@ -263,24 +266,5 @@ impl ServiceCall {
         spot.check()?;
         self.service.view.load().world.position(spot.at.x, spot.at.y)?;
         Ok(())
-    }
-
-    /// A time in the future would make the object ignore its moves until then.
-    fn check_recorded_at(&self, at: UnixMs) -> Result<(), TriggerError> {
-        let clock = &self.service.system.clock;
-        let (now, skew) = (clock.wall(), clock.skew());
-        let reason = match at {
-            _ if at < RECORDED_AT_MIN => {
-                format!("is {}, in {at}; give milliseconds since 1970", at.0)
-            }
-            _ if at > skew.after(now, 1) => format!(
-                "is {at}, {} ms ahead of this node's clock, but clock.maxSkew allows {}; correct the \
-                 device's clock, or omit the time",
-                at.0 - now.0,
-                skew.max_ms
-            ),
-            _ => return Ok(()),
-        };
-        Err(TriggerError::invalid("recordedAt", reason))
     }
 }

@@ -12,6 +12,7 @@
 mod access;
 mod adopt;
 mod adoption_report;
+mod backup;
 mod balance;
 mod batch;
 mod call;
@@ -46,6 +47,7 @@ use std::{sync::Arc, time::Duration};
 
 pub use self::{
     adopt::{GroupLoss, LossRefusal},
+    backup::{SavedObject, SavedRules},
     balance::BalanceReport,
     batch::BATCH_MAX,
     call::{Frontend, ServiceCall},
@@ -91,6 +93,8 @@ pub struct ServiceLimits {
     pub request_timeout: Duration,
     /// The maximum number of items on a page of a listing (`limits.pageSize`).
     pub page_size: usize,
+    /// How far a recorded time may be ahead (`clock.maxDeviceSkew`).
+    pub device_skew: Duration,
     /// The maximum size of a value (`node.storage.maxObjectBytes`).
     pub object_bytes_max: u64,
     /// The fsync policy (`node.storage.durability`).

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use crate::{ReadPath, ServiceCall, ServiceError, listing::visible};
 use nomad_actors::rpc::group_client::{GroupService, LINK};
 use nomad_core::{
+    filter::Filter,
     group::exclusion::Exclusion,
     home::GroupName,
     model::object::Tier,
@@ -37,6 +38,16 @@ impl ServiceCall {
         let is_supported = view.group().is_none_or(|own| own.wire_version().supports(feature))
             && network.table.as_ref().is_none_or(|table| table.supports(feature));
         is_supported.then_some(()).ok_or(NetworkError::NotUpgraded)
+    }
+
+    pub(crate) fn ensure_filter_supported(
+        &self,
+        filter: Option<&Filter>,
+    ) -> Result<(), NetworkError> {
+        match filter.is_some_and(Filter::has_functions) {
+            true => self.ensure_supported(Feature::FilterFunctions),
+            false => Ok(()),
+        }
     }
 
     /// Returns the time at which a scan must end: half of the request's time is left for its last page.
@@ -121,6 +132,7 @@ impl ReadPath {
                 let details = Box::new(std::mem::take(&mut report.details));
                 GroupReadResponse::Details(report, details)
             }
+            GroupReadRequest::Imported => GroupReadResponse::Imported(self.imported()),
             GroupReadRequest::Load { samples } => {
                 GroupReadResponse::Load(self.load(samples as usize).await.map(Box::new))
             }

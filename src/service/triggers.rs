@@ -180,7 +180,7 @@ fn check_count(ids: &[EventId]) -> Result<(), TriggerError> {
 }
 
 impl ServiceCall {
-    fn trigger_peers(&self) -> &TriggerPeers {
+    pub(crate) fn trigger_peers(&self) -> &TriggerPeers {
         &self.service.triggers.peers
     }
 
@@ -189,7 +189,7 @@ impl ServiceCall {
     }
 
     /// Returns a trigger whose events the caller may have.
-    async fn rule(&self, name: &str) -> Result<Arc<Rule>, ServiceError> {
+    pub(crate) async fn rule(&self, name: &str) -> Result<Arc<Rule>, ServiceError> {
         check_name(name)?;
         self.authorize(|access| access.check_events(name))?;
         self.service.await_group(self.cx).await?;
@@ -201,7 +201,7 @@ impl ServiceCall {
     }
 
     /// Waits until this node has caught up after a start or a join, for at most half of the request's time.
-    async fn await_rules(&self) -> Result<(), ServiceError> {
+    pub(crate) async fn await_rules(&self) -> Result<(), ServiceError> {
         let (peers, limit_us) = (self.trigger_peers(), self.scan_end().since(self.now()));
         let mut changes = peers.changes.subscribe();
         let is_current = changes.wait_for(|()| !peers.catalog.with(|it| it.lacks_rules()));
@@ -225,6 +225,7 @@ impl ServiceCall {
         }
         self.service.await_group(self.cx).await?;
         self.ensure_supported(Feature::Triggers)?;
+        self.ensure_filter_supported(spec.filter.as_ref())?;
         if spec.webhook.as_ref().is_some_and(|it| it.options != WebhookOptions::default()) {
             self.ensure_supported(Feature::TriggerDelivery)?;
         }

@@ -6,6 +6,7 @@ use std::{
     path::Path,
 };
 
+use crate::support::cluster::without_free_space;
 use crate::support::{
     assert_mentions,
     http::{Http, HttpResponse, segment},
@@ -78,7 +79,7 @@ async fn groups_documents_match_status() {
     let name = group["name"].as_str().unwrap();
     let single = http.get(&format!("/nomad/v1/groups/{}", segment(name))).await.ok();
     let single = single.get("groups").map_or(&single, |groups| &groups[0]);
-    assert_eq!(single, group);
+    assert_eq!(without_free_space(single), without_free_space(group));
     let response = http.get("/nomad/v1/groups/no-such-group").await;
     assert_mentions(&response.problem(404, "NOT_FOUND"), "no-such-group");
 }

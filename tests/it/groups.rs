@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use crate::support::cluster::without_free_space;
 use crate::support::{
     cluster::{CONVERGE_TIMEOUT, Cluster, Role, View, assert_logged, short, wait_for_log},
     http::segment,
@@ -72,7 +73,8 @@ async fn assert_documents(cluster: &Cluster, number: usize, leader: &View) {
     assert!(group["site"]["x"].is_number() && group["site"]["y"].is_number(), "{group}");
     let single = node.http().get(&format!("/nomad/v1/groups/{}", segment(&leader.group))).await;
     let single = single.ok();
-    assert_eq!(single.get("groups").map_or(&single, |groups| &groups[0]), group);
+    let single = single.get("groups").map_or(&single, |groups| &groups[0]);
+    assert_eq!(without_free_space(single), without_free_space(group));
     node.http().get("/readyz").await.page(200);
     let metrics = node.http().get("/metrics").await.page(200).text();
     let samples = metrics.lines().filter(|line| !line.starts_with('#'));

@@ -575,7 +575,8 @@ async fn every_metric_matches_workload() {
     let mut found = BTreeSet::new();
     numeric_paths(&http.get("/nomad/v1/status").await.ok(), "", &mut found);
     found.retain(|path| {
-        path != "/residentBytes" && !STATUS_FIELDS.iter().any(|(known, _)| known == path)
+        !["/residentBytes", "/store/freeBytes"].contains(&&**path)
+            && !STATUS_FIELDS.iter().any(|(known, _)| known == path)
     });
     assert!(found.is_empty(), "status numbers without a check: {found:?}");
     for (name, expectation) in rows {

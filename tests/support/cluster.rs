@@ -648,3 +648,10 @@ pub async fn wait_for_log(node: &Node, what: &str, wanted: impl Fn(&Value) -> bo
     })
     .await
 }
+
+/// Returns a group of `/nomad/v1/groups` without its free space, which differs between any two responses.
+pub fn without_free_space(group: &Value) -> Value {
+    let mut group = group.clone();
+    assert!(group["load"]["freeBytes"].take().as_u64() > Some(0), "{group}");
+    group
+}

@@ -97,7 +97,9 @@ fn glossary_is_short_and_has_no_duplicate_terms() {
 
 /// Returns the variants of the enum `name`, if `code` declares it.
 fn enum_variants<'a>(code: &'a str, name: &str) -> Option<BTreeSet<&'a str>> {
-    let (_, declaration) = code.split_once(&format!(" enum {name} {{\n"))?;
+    let after_name =
+        [" {", "<"].iter().find_map(|next| code.split_once(&format!(" enum {name}{next}")));
+    let (_, declaration) = after_name?.1.split_once('\n')?;
     let lines = declaration.lines().take_while(|line| *line != "}");
     let items = lines.filter_map(|line| line.strip_prefix("    "));
     let variants = items.filter(|item| item.starts_with(char::is_uppercase));

@@ -289,6 +289,7 @@ impl Request {
                 nomad_client::bind(required(self.r#where.as_deref(), "a filter"), &self.parameters)?
                     .into()
             }
+            "countListed" => self.query(client.list("")).count().await?.into(),
             "count" if self.r#where.is_some() => {
                 self.query(client.within(self.area())).count().await?.into()
             }
@@ -352,6 +353,8 @@ impl Driver {
                     events.optional(request.lease_ms.map(Duration::from_millis), Events::lease),
                 );
             }
+            "leaveEvents" => self.events = None,
+            "closeEvents" => required(self.events.take(), "events").close().await?,
             "nextEvents" => {
                 let (events, mut taken) = (required(self.events.as_mut(), "events"), Vec::new());
                 for _ in 0..request.count {

@@ -214,6 +214,10 @@ pub struct ConflictList {
 pub struct GroupLoad {
     /// The total size of their values.
     pub bytes: u64,
+    /// How many more bytes its disks have room for, with the reserve for compactions; null if that
+    /// is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub free_bytes: Option<u64>,
     /// The objects that are still to be transferred to another group.
     pub misplaced: u64,
     /// The number of its objects.
@@ -250,6 +254,9 @@ pub struct GroupSummary {
     pub critical_zones: Option<Vec<String>>,
     /// The epoch of its configuration; 0 if unknown.
     pub epoch: u64,
+    /// While it is importing: about how many of its objects it has registered in the directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub imported: Option<u64>,
     /// Its label, `node.group.name`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
@@ -356,6 +363,16 @@ pub struct IntentItem {
     pub write: bool,
 }
 
+/// An object that is no valid fence.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct InvalidFence {
+    /// Its id.
+    pub id: String,
+    /// Why its value is no area.
+    pub reason: String,
+}
+
 /// The last count of the group's ledger.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -450,6 +467,10 @@ pub struct MemberAddress {
     pub node: String,
     /// Its REST listener, as `host:port`.
     pub rest: String,
+    /// `alive`, `suspect`, `dead` or `leaving`, as its group sees it; absent if that did not
+    /// respond.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<String>,
     /// Its zone, `node.zone`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
@@ -485,6 +506,49 @@ pub struct MemberStatus {
     /// Its zone, `node.zone`; null if unset, and until all members run a release that has zones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
+}
+
+/// The definition of a trigger.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct NewTrigger {
+    /// The stay after which a visit has a `dwell` event; at most 30 days.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dwell_ms: Option<u64>,
+    /// How far a subject must be from a fence to have left it; default 0. On Earth, in metres.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exit_buffer: Option<f64>,
+    /// The prefix of the objects whose values are the areas, in GeoJSON. It cannot change.
+    pub fences: String,
+    /// The kinds of events, of `enter`, `exit` and `dwell`. Default: the first two, and `dwell`
+    /// with `dwellMs`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kinds: Option<Vec<String>>,
+    /// How long an event waits for its acknowledgement, `1s` to `30d`; default `7d`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<String>,
+    /// The key of the webhook's signatures: `whsec_` and 24 to 64 bytes in base64. Default: the
+    /// present one, or else a new one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<String>,
+    /// How long a secret that is replaced signs beside the new one; default `24h`. With `0s`, it
+    /// stops at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_overlap: Option<String>,
+    /// The prefix of the objects that move. It cannot change.
+    pub subjects: String,
+    /// The URL to which each event is posted. Its host must be in `triggers.webhookHosts`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub webhook: Option<String>,
+    /// Maximum number of each node's requests in flight, 1 to 256; default 32.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub webhook_concurrency: Option<u32>,
+    /// How long the receiver may take for a response, `1s` to `60s`; default `15s`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub webhook_timeout: Option<String>,
+    /// A condition on a subject's value, as in a query. One that does not meet it is in no fence.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub r#where: Option<String>,
 }
 
 /// The metadata of an object.
@@ -844,8 +908,8 @@ pub struct Status {
     /// The id of the group's super-peer; null during an election and without a group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub super_peer: Option<String>,
-    /// Whether the group would still have those majorities after the loss of any one zone; null if
-    /// no member has a zone.
+    /// Whether the group would still have those majorities after the loss of any one zone now; null
+    /// if no member has a zone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub survives_zone_loss: Option<bool>,
     /// The Raft term of the group's super-peer, which increases with every election.
@@ -879,6 +943,9 @@ pub struct StoreStatus {
     pub disk_bytes: u64,
     /// The durability of an acknowledged write.
     pub durability: String,
+    /// Free space on its disk, less `node.storage.minFreeBytes`; null if that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub free_bytes: Option<u64>,
     /// Journal flushes since the node started.
     pub fsyncs: u64,
     /// Bytes of live object data. The rest of the disk usage is journal, or is reclaimed by the
@@ -892,6 +959,91 @@ pub struct StoreStatus {
     pub waiting: u64,
     /// Writes to this node's replicas since it started, whichever member accepted them.
     pub writes: u64,
+}
+
+/// A subject whose later events wait, because the webhook refuses its oldest.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StuckSubject {
+    /// The number of failed requests.
+    pub attempts: u32,
+    /// The id of the event. Acknowledging it discards it.
+    pub event: String,
+    /// The status of the receiver's last response.
+    pub status: u32,
+    /// Its id.
+    pub subject: String,
+}
+
+/// A trigger, and its state in the whole network.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Trigger {
+    /// The stay after which a visit has a `dwell` event; 0 = never.
+    pub dwell_ms: u64,
+    /// How far a subject must be from a fence to have left it.
+    pub exit_buffer: f64,
+    /// The number of valid fences.
+    pub fence_count: u64,
+    /// The prefix of the objects whose values are the areas.
+    pub fences: String,
+    /// The number of objects with the prefix of the fences that are no areas.
+    pub invalid_fence_count: u64,
+    /// The first 20 of them.
+    pub invalid_fences: Vec<InvalidFence>,
+    /// The kinds of events, besides `gap` and `dropped`.
+    pub kinds: Vec<String>,
+    /// The age of the oldest of them.
+    pub lag_ms: u64,
+    /// The groups, or members as `group/node`, that these numbers lack, or that the trigger needs
+    /// to become ready.
+    pub missing: Vec<String>,
+    /// Its name.
+    pub name: String,
+    /// Whether every node has had the trigger and its fences, and none that responds is loading
+    /// them.
+    pub ready: bool,
+    /// How long an event waits for its acknowledgement.
+    pub retention: String,
+    /// The key of the webhook's signatures. Only the response to a PUT has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<String>,
+    /// The 20 of them that have waited longest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stuck: Option<Vec<StuckSubject>>,
+    /// The number of subjects whose oldest event the webhook refuses; absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stuck_count: Option<u64>,
+    /// The prefix of the objects that move.
+    pub subjects: String,
+    /// The number of unacknowledged events.
+    pub waiting: u64,
+    /// Why `where` may not mean what was intended. Only the response to a PUT has these.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warnings: Option<Vec<String>>,
+    /// The URL to which each event is posted. Only an admin sees it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub webhook: Option<String>,
+    /// Maximum number of each node's requests in flight to the webhook.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub webhook_concurrency: Option<u32>,
+    /// Why the last request to the webhook has failed, unless one has succeeded since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub webhook_error: Option<String>,
+    /// How long the webhook's receiver may take for a response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub webhook_timeout: Option<String>,
+    /// The condition on a subject's value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub r#where: Option<String>,
+}
+
+/// All triggers whose events the caller may have.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct TriggerList {
+    /// Sorted by name.
+    pub items: Vec<Trigger>,
 }
 
 /// The watches and live positions of a node.

@@ -97,7 +97,7 @@ impl Client {
     /// Counts the objects in an area whose ids begin with `prefix`. With a filter, use [`Query::count`].
     pub fn count(&self, area: Area, prefix: impl Into<String>) -> Call<'static, u64> {
         let query = self.within(area).prefix(prefix);
-        Call::new(self, move |target| Query { target, ..query }.total())
+        Call::new(self, move |target| Query { target, ..query }.total(counted_hits))
     }
 }
 
@@ -126,6 +126,18 @@ fn complete_page(response: &Response) -> Result<HitPage, Failure> {
     }
     let detail = "not all groups have responded to the query".to_owned();
     Err(Refusal::of_code("UNAVAILABLE".to_owned(), detail).into())
+}
+
+/// A page of a count.
+#[derive(serde::Deserialize)]
+struct Counted {
+    count: u64,
+    next: Option<String>,
+}
+
+fn counted_hits(response: Response) -> Result<Counted, Failure> {
+    let HitPage { count, next, .. } = complete_page(&response)?;
+    Ok(Counted { count: count.ok_or_else(|| Failure::unexpected("it has no count"))?, next })
 }
 
 impl<K> Query<K> {
@@ -203,7 +215,7 @@ impl<K> Query<K> {
         pages.try_flatten().take(limit).boxed()
     }
 
-    async fn total(self) -> Result<u64, Error> {
+    async fn total(self, decode: fn(Response) -> Result<Counted, Failure>) -> Result<u64, Error> {
         let Self { request, prefix, filter, target, .. } = self;
         let request = target.mode(false).add_to(request?);
         let request = request.query([
@@ -211,14 +223,10 @@ impl<K> Query<K> {
             ("prefix", prefix),
             ("where", filter),
         ]);
-        let decode = |response: Response| {
-            let HitPage { count, next, .. } = complete_page(&response)?;
-            Ok((count.ok_or_else(|| Failure::unexpected("it has no count"))?, next))
-        };
         let (deadline, mut total, mut cursor) = (target.deadline(), 0, None);
         loop {
             let request = request.clone().query([("cursor", cursor)]);
-            let (count, next) = target.client.read(request, deadline, decode).await?;
+            let Counted { count, next } = target.client.read(request, deadline, decode).await?;
             (total, cursor) = (total + count, next);
             if cursor.is_none() {
                 return Ok(total);
@@ -253,6 +261,11 @@ impl<K> Query<K> {
 }
 
 impl Query<List> {
+    /// Returns the number of objects, whatever the limit.
+    pub async fn count(self) -> Result<u64, Error> {
+        self.total(|response| response.json()).await
+    }
+
     /// Yields the objects, and requests a page whenever the last one is used up.
     pub fn stream(self) -> BoxStream<'static, Result<ObjectItem, Error>> {
         self.pages(|response| match response.json()? {
@@ -303,7 +316,7 @@ impl Query<Within> {
 
     /// Returns the number of hits, whatever the limit.
     pub async fn count(self) -> Result<u64, Error> {
-        self.total().await
+        self.total(counted_hits).await
     }
 }
 
@@ -315,7 +328,7 @@ impl Query<Intersects> {
 
     /// Returns the number of hits, whatever the limit.
     pub async fn count(self) -> Result<u64, Error> {
-        self.total().await
+        self.total(counted_hits).await
     }
 }
 

@@ -3,23 +3,69 @@
 use std::{collections::VecDeque, time::Duration};
 
 use http::Method;
+use serde::Serialize;
 use serde_json::json;
+use tokio::time::Instant;
 
 use crate::{
     Call, Client, Error, Target,
     attempts::Resend,
+    clock::now,
     transport::{Backoff, Request, Response, encode},
     wire::{NewTrigger, Trigger, TriggerEvent, TriggerEvents},
 };
 
 /// A node ends the wait earlier if the attempt has less time.
 const WAIT_MS: u64 = 10_000;
+const LEASE_DEFAULT: Duration = Duration::from_secs(30);
+/// The part of a lease within which its events are released.
+const RELEASE_FRACTION: f64 = 0.9;
 
 fn request(method: Method, name: &str, resource: &str) -> Result<Request, Error> {
     if matches!(name, "" | "." | "..") {
         return Err(Error::invalid(format!("{name:?} is not the name of a trigger")));
     }
     Ok(Request::new(method, format!("/nomad/v1/triggers/{}{resource}", encode(name))))
+}
+
+/// How a webhook is called. What is not set has the node's default.
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct WebhookOptions {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    webhook_timeout: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    webhook_concurrency: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    secret_overlap: Option<String>,
+}
+
+impl WebhookOptions {
+    /// How long the receiver may take for a response; default 15 s.
+    #[must_use]
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self { webhook_timeout: Some(format!("{}ms", timeout.as_millis())), ..self }
+    }
+
+    /// Maximum number of each node's requests in flight; default 32.
+    #[must_use]
+    pub fn concurrency(self, concurrency: u32) -> Self {
+        Self { webhook_concurrency: Some(concurrency), ..self }
+    }
+
+    /// How long a secret that is replaced signs beside the new one; default 24 hours.
+    #[must_use]
+    pub fn secret_overlap(self, overlap: Duration) -> Self {
+        Self { secret_overlap: Some(format!("{}ms", overlap.as_millis())), ..self }
+    }
+}
+
+#[derive(Serialize)]
+struct Definition {
+    #[serde(flatten)]
+    trigger: NewTrigger,
+    #[serde(flatten)]
+    options: WebhookOptions,
 }
 
 impl Client {
@@ -29,9 +75,19 @@ impl Client {
         name: impl Into<String>,
         trigger: NewTrigger,
     ) -> Call<'static, Trigger> {
+        self.put_trigger_with(name, trigger, WebhookOptions::default())
+    }
+
+    /// Like [`put_trigger`](Self::put_trigger), with options for the trigger's webhook.
+    pub fn put_trigger_with(
+        &self,
+        name: impl Into<String>,
+        trigger: NewTrigger,
+        options: WebhookOptions,
+    ) -> Call<'static, Trigger> {
         let name = name.into();
         Call::new(self, |target| async move {
-            let request = request(Method::PUT, &name, "")?.json(&trigger);
+            let request = request(Method::PUT, &name, "")?.json(&Definition { trigger, options });
             let decode = |response: Response| response.json();
             target
                 .client
@@ -55,52 +111,72 @@ impl Client {
 
     /// Returns a consumer of a trigger's events. It sends nothing yet.
     pub fn events(&self, trigger: impl Into<String>) -> Events {
-        let (page, processed) = Default::default();
-        let (target, name) = (Target::new(self), trigger.into());
-        Events { target, name, page_size: None, lease: None, page, processed, has_started: false }
+        let page = Page {
+            target: Target::new(self),
+            name: trigger.into(),
+            lease: LEASE_DEFAULT,
+            taken_at: now(),
+            returned: Vec::new(),
+            unhandled: VecDeque::new(),
+        };
+        Events { page, page_size: None, has_current: false, has_started: false }
     }
 }
 
 /// Takes the events of a trigger: at least once, and in order for each subject.
 ///
-/// A page is acknowledged when the event after it is requested. The events of a consumer that ends before
-/// then are delivered again after the lease.
+/// An event is handled once the next one is requested. End with [`close`](Self::close). A consumer that is
+/// dropped acknowledges the events before its last in a task, which the runtime may not finish.
 #[derive(Debug)]
 pub struct Events {
+    page: Page,
+    page_size: Option<usize>,
+    /// Whether the last of the returned events may not be handled yet.
+    has_current: bool,
+    has_started: bool,
+}
+
+/// The events of one response that are neither acknowledged nor released.
+#[derive(Debug, Clone)]
+struct Page {
     target: Target,
     name: String,
-    page_size: Option<usize>,
-    lease: Option<Duration>,
-    page: VecDeque<TriggerEvent>,
-    /// The ids of the events that were returned, and are not acknowledged yet.
-    processed: Vec<String>,
-    has_started: bool,
+    lease: Duration,
+    taken_at: Instant,
+    returned: Vec<TriggerEvent>,
+    unhandled: VecDeque<TriggerEvent>,
 }
 
 impl Events {
     /// The number of events per request; default 100.
     #[must_use]
-    pub fn page_size(self, page_size: usize) -> Self {
-        Self { page_size: Some(page_size), ..self }
+    pub fn page_size(mut self, page_size: usize) -> Self {
+        self.page_size = Some(page_size);
+        self
     }
 
-    /// The time for a page, after which other consumers get its events; default 30 s.
+    /// An event that takes longer than half of this may be delivered to another consumer too; default 30 s.
     #[must_use]
-    pub fn lease(self, lease: Duration) -> Self {
-        Self { lease: Some(lease), ..self }
+    pub fn lease(mut self, lease: Duration) -> Self {
+        self.page.lease = lease;
+        self
     }
 
     /// Waits for the next event. Once a node has responded, it outlasts any outage. Dropping the future loses
     /// no event.
     pub async fn next(&mut self) -> Result<TriggerEvent, Error> {
+        self.has_current = false;
+        // The next event may take as long as those before it.
+        let mut is_fresh = now() - self.page.taken_at < self.page.lease / 2;
         let mut backoff = Backoff::default();
         loop {
-            if let Some(event) = self.page.pop_front() {
-                self.processed.push(event.id.clone());
+            if is_fresh && let Some(event) = self.page.unhandled.pop_front() {
+                self.page.returned.push(event.clone());
+                self.has_current = true;
                 return Ok(event);
             }
             match self.take_page().await {
-                Ok(()) => self.has_started = true,
+                Ok(()) => (self.has_started, is_fresh) = (true, true),
                 Err(Error::Unavailable(_)) if self.has_started => {
                     tokio::time::sleep(backoff.next_delay()).await
                 }
@@ -109,28 +185,70 @@ impl Events {
         }
     }
 
-    /// Acknowledges the events that were returned so far. Call it before a consumer ends.
+    /// Acknowledges the events that were returned so far.
     pub async fn acknowledge(&mut self) -> Result<(), Error> {
-        if !self.processed.is_empty() {
-            let request =
-                request(Method::POST, &self.name, "/acks")?.json(&json!({ "ids": self.processed }));
-            // It is idempotent, so it is retried like a read.
-            self.target.client.read(request, self.target.deadline(), |_| Ok(())).await?;
-            self.processed.clear();
+        self.has_current = false;
+        self.page.acknowledge().await
+    }
+
+    /// Acknowledges the events that were returned, and leaves the others to the next consumer.
+    pub async fn close(mut self) -> Result<(), Error> {
+        self.has_current = false;
+        self.page.end().await
+    }
+
+    async fn take_page(&mut self) -> Result<(), Error> {
+        let page = &mut self.page;
+        page.end().await?;
+        let request = request(Method::GET, &page.name, "/events")?.query([
+            ("limit", self.page_size.map(|size| size.to_string())),
+            ("leaseMs", Some(page.lease.as_millis().max(1).to_string())),
+            ("waitMs", Some(WAIT_MS.to_string())),
+        ]);
+        let decode = |response: Response| response.json::<TriggerEvents>();
+        let taken = page.target.client.read(request, page.target.deadline(), decode).await?;
+        (page.unhandled, page.taken_at) = (taken.events.into(), now());
+        Ok(())
+    }
+}
+
+impl Drop for Events {
+    fn drop(&mut self) {
+        let mut page = self.page.clone();
+        page.unhandled.extend(page.returned.pop_if(|_| self.has_current));
+        if !(page.returned.is_empty() && page.unhandled.is_empty())
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            // After a failure, the events are delivered again.
+            runtime.spawn(async move { page.end().await.ok() });
+        }
+    }
+}
+
+impl Page {
+    async fn acknowledge(&mut self) -> Result<(), Error> {
+        self.post("/acks", &self.returned).await?;
+        self.returned.clear();
+        Ok(())
+    }
+
+    async fn end(&mut self) -> Result<(), Error> {
+        self.acknowledge().await?;
+        let unhandled = Vec::from(std::mem::take(&mut self.unhandled));
+        // Later, another consumer may have them. A node of release 0.3.0 has no such route.
+        if now() - self.taken_at < self.lease.mul_f64(RELEASE_FRACTION) {
+            self.post("/releases", &unhandled).await.ok();
         }
         Ok(())
     }
 
-    async fn take_page(&mut self) -> Result<(), Error> {
-        self.acknowledge().await?;
-        let request = request(Method::GET, &self.name, "/events")?.query([
-            ("limit", self.page_size.map(|size| size.to_string())),
-            ("leaseMs", self.lease.map(|lease| lease.as_millis().max(1).to_string())),
-            ("waitMs", Some(WAIT_MS.to_string())),
-        ]);
-        let decode = |response: Response| response.json::<TriggerEvents>();
-        self.page =
-            self.target.client.read(request, self.target.deadline(), decode).await?.events.into();
-        Ok(())
+    async fn post(&self, resource: &str, events: &[TriggerEvent]) -> Result<(), Error> {
+        if events.is_empty() {
+            return Ok(());
+        }
+        let ids = Vec::from_iter(events.iter().map(|event| &event.id));
+        let request = request(Method::POST, &self.name, resource)?.json(&json!({ "ids": ids }));
+        // It is idempotent, so it is retried like a read.
+        self.target.client.read(request, self.target.deadline(), |_| Ok(())).await
     }
 }

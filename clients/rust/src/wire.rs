@@ -211,7 +211,7 @@ pub struct Incremented {
     pub version: String,
 }
 
-/// An object that is skipped as a fence.
+/// An object that is no valid fence.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct InvalidFence {
@@ -655,7 +655,7 @@ pub struct Trigger {
     pub fence_count: u64,
     /// The prefix of the objects whose values are the areas.
     pub fences: String,
-    /// The number of objects with the prefix of the fences that are no areas, and are skipped.
+    /// The number of objects with the prefix of the fences that are no areas.
     pub invalid_fence_count: u64,
     /// The first 20 of them.
     pub invalid_fences: Vec<InvalidFence>,
@@ -663,11 +663,13 @@ pub struct Trigger {
     pub kinds: Vec<String>,
     /// The age of the oldest of them.
     pub lag_ms: u64,
-    /// The groups, or members as `group/node`, that these numbers lack.
+    /// The groups, or members as `group/node`, that these numbers lack, or that the trigger needs
+    /// to become ready.
     pub missing: Vec<String>,
     /// Its name.
     pub name: String,
-    /// Whether every node has the trigger and its fences.
+    /// Whether every node has had the trigger and its fences, and none that responds is loading
+    /// them.
     pub ready: bool,
     /// How long an event waits for its acknowledgement.
     pub retention: String,
@@ -727,11 +729,11 @@ pub struct TriggerEvent {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TriggerEvents {
-    /// Whether all nodes that were asked have responded.
+    /// Whether the nodes that have responded cover all subjects.
     pub complete: bool,
     /// Those of each subject are in order.
     pub events: Vec<TriggerEvent>,
-    /// The groups, or members as `group/node`, that have not. Their events come later.
+    /// The groups, or members as `group/node`, that are lacking. Their events come later.
     pub missing: Vec<String>,
     /// For recent events, the `since` of the next request.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -40,6 +40,8 @@ pub struct TableStore {
     pub(super) former: LostGroups,
     /// The number of lost groups when the last complete adoption pass of this node began.
     pub(crate) adopted: std::sync::atomic::AtomicU32,
+    /// The number of replicas that this node has reported in the last pass over all slots.
+    pub(super) reported: std::sync::atomic::AtomicU64,
 }
 
 impl TableStore {
@@ -53,6 +55,7 @@ impl TableStore {
             signed: watch::Sender::new(signed),
             ended: Mutex::default(),
             former,
+            reported: Default::default(),
             adopted: Default::default(),
         })
     }
@@ -158,6 +161,11 @@ impl NetworkHandle {
 
     pub fn watch(&self) -> watch::Receiver<Arc<NetworkStatus>> {
         self.tables.watch()
+    }
+
+    /// Returns how many of this node's replicas the last import has covered.
+    pub fn imported_replicas(&self) -> u64 {
+        self.tables.reported.load(std::sync::atomic::Ordering::Relaxed)
     }
 
     /// Returns a table that was current after the call began (network rule 7).

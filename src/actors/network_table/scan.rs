@@ -48,6 +48,10 @@ pub(super) fn read_page(
     let mut reader = PageReader { store, group, kind, items, former };
     let next = reader.read(request.after.clone())?;
     let PageReader { items, mut former, .. } = reader;
+    if matches!(kind, ScanKind::Homes { slots, .. } if *slots == [SlotRange::ALL]) {
+        let before = if request.after.is_some() { tables.reported.load(Relaxed) } else { 0 };
+        tables.reported.store(before + items.len() as u64, Relaxed);
+    }
     if *kind == ScanKind::FormerGroups && request.after.is_none() {
         former.extend(tables.former.states());
     }

@@ -248,6 +248,11 @@ impl TriggersActor {
                 response.events =
                     self.driver.with_machine(cx, |machine, _| machine.take(trigger, limit, lease));
             }
+            TriggerRequest::Deleted { trigger, after } => {
+                let found = self.driver.machine().deleted_subjects(trigger, after.as_ref());
+                let Some(events) = found else { return reply.send(None) };
+                response.events = events;
+            }
             TriggerRequest::Recent { trigger, since } => {
                 response.events = self.driver.machine().recent(trigger, since)
             }

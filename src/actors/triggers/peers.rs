@@ -16,7 +16,7 @@ use nomad_core::{
     model::object::Version,
     replicated_set::Peer,
     state_machine::NoResponse,
-    trigger::{Coverage, PAGE_EVENTS_MAX, TriggerRequest, TriggerResponse},
+    trigger::{Coverage, TriggerRequest, TriggerResponse},
 };
 use nomad_ports::ObjectStore;
 use nomad_runtime::{Address, RequestContext};
@@ -103,12 +103,11 @@ impl TriggerPeers {
         request: TriggerRequest,
     ) -> TriggerResponse {
         let mut whole = TriggerResponse { missing, ..TriggerResponse::default() };
-        let mut responses = self.ask_all(peers, request);
+        let mut responses = self.ask_all(peers, request.clone());
         while let Some((_, response)) = responses.next().await {
             whole.add(response);
         }
-        whole.events.sort_by_key(|it| (it.event.stored_at, it.event.sequence));
-        whole.events.drain(..whole.events.len().saturating_sub(PAGE_EVENTS_MAX));
+        whole.finish(&request);
         whole
     }
 

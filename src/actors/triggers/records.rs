@@ -132,6 +132,12 @@ mod golden {
 
     #[test]
     fn records_match_and_decode() {
+        check_type("file-snapshot-state", 2_u32, |log: nomad_core::trigger::TriggerLog| {
+            log.encode()
+        });
+        let is_log =
+            |it: &Vec<u8>| postcard::from_bytes::<nomad_core::trigger::TriggerLog>(it).is_ok();
+        assert!(all_versions("file-snapshot-state").iter().all(is_log));
         check_type("trigger-rules", FORMAT, |rules: Vec<Arc<Rule>>| {
             codec::encode(FORMAT, &rules).unwrap()
         });

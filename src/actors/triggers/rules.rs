@@ -12,7 +12,7 @@ use crate::{
     rpc::{group_client::LINK, peer_client::PeerClient},
 };
 use nomad_core::{
-    model::{hlc::HybridClock, object::Version},
+    model::{hlc::HybridClock, object::Version, wire::Feature},
     replicated_set::{Peer, Receipt, ReplicatedSet, SetStatus},
     state_machine::NoResponse,
     trigger::{
@@ -53,7 +53,14 @@ impl SetHost for TriggerPeers {
         logged.map(|it| it.map_err(|_| NoResponse)).boxed()
     }
 
-    async fn ask(self, peer: Peer, request: RuleExchange) -> Result<TriggerResponse, NoResponse> {
+    async fn ask(
+        self,
+        peer: Peer,
+        mut request: RuleExchange,
+    ) -> Result<TriggerResponse, NoResponse> {
+        if self.may_be_older(peer.is_member()) {
+            Rule::downgrade(&mut request.rules);
+        }
         self.send(&peer, &TriggerRequest::Exchange(request)).await
     }
 }
@@ -66,7 +73,23 @@ impl TriggerPeers {
     ) -> Result<TriggerResponse, String> {
         let make = |reply| RulesMsg::PeerRequest { request, is_member, reply };
         let asked = self.rules.ask(&LINK, RequestContext::default(), make).await;
-        asked.map_err(|error| error.to_string())?
+        let mut response = asked.map_err(|error| error.to_string())??;
+        response
+            .rules
+            .iter_mut()
+            .filter(|_| self.may_be_older(is_member))
+            .for_each(Rule::downgrade);
+        Ok(response)
+    }
+
+    /// Returns whether a peer may have a release before wire version 10. Without a table, any other group may.
+    fn may_be_older(&self, is_member: bool) -> bool {
+        let (view, feature) = (self.client.view.load(), Feature::TriggerDelivery);
+        let table = || self.client.remote.as_ref()?.network.status().table.clone();
+        !match is_member {
+            true => view.group().is_some_and(|own| own.wire_version().supports(feature)),
+            false => table().is_some_and(|table| table.supports(feature)),
+        }
     }
 
     /// Spreads rules, or without any compares with all peers. Returns whether a majority of the group has confirmed.

@@ -90,18 +90,23 @@ async fn page(
         group,
         r#where: condition,
         order_by: order,
+        count,
     } = request;
     let page_size_max = call.backend().config.limits.page_size;
     let limit = if *page_size == 0 { page_size_max } else { *page_size as usize };
     let after = ("after", (!after.is_empty()).then_some(after.as_str()));
-    let page =
-        listing::page(call, ListingParams { scope, group, prefix, after, condition, order, limit })
-            .await?;
+    let page = listing::page(
+        call,
+        ListingParams { scope, group, prefix, after, condition, order, limit, is_count: *count },
+    )
+    .await?;
     Ok(ListObjectsResponse {
         items: page.items.into_iter().map(item).collect(),
         next: page.next.map_or_else(String::new, |id| id.as_str().to_owned()),
         other_groups: page.other_groups,
         complete: page.is_complete,
+        count: page.count,
+        warnings: page.warnings,
     })
 }
 

@@ -55,6 +55,30 @@ struct Typed {
     r#type: Option<IgnoredAny>,
 }
 
+/// The parameters of a query that a client may have put into its body.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Misplaced {
+    r#where: Option<IgnoredAny>,
+    prefix: Option<IgnoredAny>,
+    order_by: Option<IgnoredAny>,
+    limit: Option<IgnoredAny>,
+}
+
+/// Returns a warning if a body has such members. GeoJSON may have any, so they are no error.
+pub fn warning(body: &[u8]) -> Option<String> {
+    let Misplaced { r#where, prefix, order_by, limit } = serde_json::from_slice(body).ok()?;
+    let members = [("where", r#where), ("prefix", prefix), ("orderBy", order_by), ("limit", limit)];
+    let names =
+        Vec::from_iter(members.into_iter().filter_map(|(name, member)| member.and(Some(name))));
+    (!names.is_empty()).then(|| {
+        format!(
+            "{} in the body has no effect; give it in the URL, as in ?where=..",
+            names.join(", ")
+        )
+    })
+}
+
 pub fn rectangle([min_x, min_y, max_x, max_y]: [f64; 4]) -> Shape {
     Shape::Box(Rectangle { min_x, min_y, max_x, max_y })
 }

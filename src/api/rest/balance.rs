@@ -87,7 +87,7 @@ fn reason(report: &BalanceReport, config: &NetworkConfig) -> String {
             format!("no plan is made while {group} does not answer")
         }
         BalanceState::Changing => {
-            "no plan is made while a group joins or ends, or a lost one is replaced".to_owned()
+            "no plan is made while a group joins or ends, or a lost one is replaced; `nomad groups` shows the progress".to_owned()
         }
         BalanceState::Measuring(group) => format!("{group} has not reported its load yet"),
         BalanceState::BelowFloor => format!(

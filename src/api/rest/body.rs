@@ -27,6 +27,11 @@ pub fn object_bytes_max(value_bytes: u64) -> u64 {
     value_bytes.div_ceil(3) * 4 + JSON_OVERHEAD_BYTES
 }
 
+/// Returns the maximum size of any body: that of a value with the visits and events of all triggers.
+pub fn saved_bytes_max(value_bytes: u64) -> u64 {
+    object_bytes_max(value_bytes) + (1 << 20)
+}
+
 /// Buffers a body of the given kind.
 ///
 /// # Errors
@@ -46,6 +51,10 @@ where
         BodyKind::Object => {
             (object_bytes_max(value_bytes_max), "a value of node.storage.maxObjectBytes in base64")
         }
+        BodyKind::Saved => (
+            saved_bytes_max(value_bytes_max),
+            "a value of node.storage.maxObjectBytes in base64, with its events",
+        ),
         BodyKind::Batch => (
             object_bytes_max(value_bytes_max),
             "a batch, the size of one value of node.storage.maxObjectBytes in base64",

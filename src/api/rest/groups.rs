@@ -52,6 +52,9 @@ pub struct GroupSummary {
     label: Option<String>,
     /// `importing`, `active`, `draining`, `ended`, `lost` or `unlisted`.
     state: &'static str,
+    /// While it is importing: about how many of its objects it has registered in the directory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    imported: Option<u64>,
     /// The number of directory slots that it owns.
     slots: u32,
     /// The id of its super-peer; null during an election, or if it is unknown.
@@ -92,6 +95,9 @@ pub struct MemberAddress {
     rest: String,
     /// Its gRPC storage listener, as `host:port`.
     grpc: String,
+    /// `alive`, `suspect`, `dead` or `leaving`, as its group sees it; absent if that did not respond.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    state: Option<&'static str>,
 }
 
 impl MemberAddress {
@@ -102,6 +108,7 @@ impl MemberAddress {
             zone: profile.and_then(|it| it.zone.as_deref().map(str::to_owned)),
             rest: rest.to_owned(),
             grpc: grpc.to_owned(),
+            state: None,
         }
     }
 }
@@ -125,7 +132,12 @@ impl GroupSummary {
                 let members = report.members.iter();
                 let nodes = members.map(|it| {
                     let profile = report.details.profiles.get(&it.status.node);
-                    MemberAddress::new(it.status.node, &it.rest, &it.storage, profile)
+                    let state =
+                        if it.status.is_leaving { "leaving" } else { it.status.liveness.as_str() };
+                    MemberAddress {
+                        state: Some(state),
+                        ..MemberAddress::new(it.status.node, &it.rest, &it.storage, profile)
+                    }
                 });
                 let nodes = nodes.collect();
                 (report.super_peer(), report.member_count(), report.capacity, report.epoch, nodes)
@@ -146,6 +158,7 @@ impl GroupSummary {
         };
         let critical = known.reports.get(&*name).and_then(|it| it.details.critical_zones.as_ref());
         Self {
+            imported: known.imported.get(&*name).copied(),
             label: label_of(&name, known),
             plan: PlanStatus::of(&name, &known.network),
             load,

@@ -11,6 +11,7 @@ use serde::de::{Deserialize, Deserializer, Error as _, IgnoredAny, MapAccess, Se
 use serde_json::value::RawValue;
 
 use crate::error::ApiError;
+use nomad_core::model::date_time::parse_unix_ms;
 use nomad_core::model::{byte_order_mark, time::UnixMs, truncate};
 
 /// Maximum members of an object, known or not.
@@ -164,14 +165,14 @@ impl<'a> Members<'a> {
     /// Returns a time in Unix milliseconds or in RFC 3339, if present.
     pub fn instant(&self, name: &'static str) -> Result<Option<UnixMs>, ApiError> {
         let Some(given) = self.get(name) else { return Ok(None) };
-        let ms = match given {
-            JsonValue::Text(text) if decimal(text).is_none() => parse_rfc3339(text),
-            _ => self.integer(name).ok().flatten(),
+        let time = match given {
+            JsonValue::Text(text) => parse_unix_ms(text),
+            JsonValue::Unsigned(ms) => Some(UnixMs(*ms)),
+            JsonValue::Float(ms) if *ms >= 0.0 => Some(UnixMs(*ms as u64)),
+            _ => None,
         };
-        let form = "must be whole Unix milliseconds, or a time such as \"2026-05-17T09:30:00Z\"";
-        let ms =
-            ms.and_then(|ms| u64::try_from(ms).ok()).ok_or_else(|| refuse(name, given, form))?;
-        Ok(Some(UnixMs(ms)))
+        let form = "must be Unix milliseconds, or a time with Z or an offset, such as \"2026-05-17T09:30:00Z\"";
+        time.map(Some).ok_or_else(|| refuse(name, given, form))
     }
 
     /// Returns a numeric member, if present.
@@ -291,26 +292,6 @@ pub fn decimal(text: &str) -> Option<i64> {
     let digits = text.strip_prefix('-').unwrap_or(text);
     let plain = !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit());
     plain.then(|| text.parse().ok()).flatten()
-}
-
-/// Parses a time with `Z` or an offset into Unix milliseconds.
-fn parse_rfc3339(text: &str) -> Option<i64> {
-    let (local, offset_minutes) = match text.strip_suffix('Z') {
-        Some(local) => (local, 0),
-        None => {
-            let (local, offset) = text.split_at_checked(text.len().checked_sub("+00:00".len())?)?;
-            let sign = offset.strip_prefix('+').map(|rest| (1, rest));
-            let (sign, offset) = sign.or(offset.strip_prefix('-').map(|rest| (-1, rest)))?;
-            let (hours, minutes) = offset.split_once(':')?;
-            let part = |digits, end| decimal(digits).filter(|number| (0..end).contains(number));
-            (local, sign * (part(hours, 24)? * 60 + part(minutes, 60)?))
-        }
-    };
-    let time = humantime::parse_rfc3339(&format!("{local}Z")).ok()?;
-    Some(
-        time.duration_since(std::time::UNIX_EPOCH).ok()?.as_millis() as i64
-            - offset_minutes * 60_000,
-    )
 }
 
 /// Truncates an invalid value for an error message.

@@ -59,6 +59,8 @@ parameters! {
         /// Return a single page, with the first objects by a member of their values. Not with `cursor`.
         #[param(example = "score DESC", max_length = 4096)]
         "orderBy" => order: Option<String> = query,
+        /// Return the number of objects instead of them. Not with `orderBy`.
+        "count" => count: Option<bool> = query_flag,
     }
 }
 
@@ -88,6 +90,13 @@ pub struct ObjectPage {
     /// With `orderBy`: whether all objects were examined before the time ran out.
     #[serde(skip_serializing_if = "Option::is_none")]
     complete: Option<bool>,
+    /// With `count=true`: the number of objects. If `next` is set, the node ran out of time; continue with that
+    /// cursor and add up the counts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    count: Option<u64>,
+    /// Why `where` may have matched nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warnings: Option<Vec<String>>,
 }
 
 /// The metadata of an object.
@@ -152,21 +161,34 @@ pub struct LedgerEntry {
     responses((status = 200, description = "A page", body = ObjectPage), (status = 400), (status = 404), (status = 503))
 )]
 pub async fn objects(call: &mut Call, request: &RestRequest) -> RestResult {
-    let ListQuery { prefix, limit, cursor, scope, group, condition, order } =
+    let ListQuery { prefix, limit, cursor, scope, group, condition, order, count } =
         ListQuery::read(request)?;
     let limit = limit.unwrap_or(PAGE_DEFAULT.min(request.backend().config.limits.page_size));
     let after = cursor.as_deref().map(decode_cursor).transpose()?;
     let [scope, group, prefix, condition, order] =
         [&scope, &group, &prefix, &condition, &order].map(|it| it.as_deref().unwrap_or_default());
     let after = ("cursor", after.as_deref());
-    let page =
-        listing::page(call, ListingParams { scope, group, prefix, after, condition, order, limit })
-            .await?;
+    let page = listing::page(
+        call,
+        ListingParams {
+            scope,
+            group,
+            prefix,
+            after,
+            condition,
+            order,
+            limit,
+            is_count: count == Some(true),
+        },
+    )
+    .await?;
     Ok(response::ok(&ObjectPage {
         items: page.items.into_iter().map(ObjectItem::of).collect(),
         next: page.next.as_ref().map(|id| encode_cursor(id.as_str())),
         other_groups: Some(page.other_groups).filter(|count| *count > 0),
         complete: page.is_complete,
+        count: page.count,
+        warnings: Some(page.warnings).filter(|it| !it.is_empty()),
     }))
 }
 
@@ -230,12 +252,12 @@ async fn ledger(
     Ok(response)
 }
 
-fn encode_cursor(id: &str) -> String {
+pub fn encode_cursor(id: &str) -> String {
     URL_SAFE_NO_PAD.encode(id)
 }
 
 /// Decodes the cursor: a point in id order, not necessarily a valid id.
-fn decode_cursor(text: &str) -> Result<String, ApiError> {
+pub fn decode_cursor(text: &str) -> Result<String, ApiError> {
     let decoded = URL_SAFE_NO_PAD.decode(text).ok();
     let decoded = decoded.filter(|decoded| decoded.len() <= ObjectId::BYTES_MAX);
     let decoded = decoded.ok_or_else(|| {

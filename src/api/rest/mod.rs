@@ -8,6 +8,7 @@ mod actors;
 mod adopt;
 mod adoption_report;
 mod area_json;
+mod backup;
 mod balance;
 mod batch;
 mod body;
@@ -136,7 +137,7 @@ impl Edge for RestEdge {
     const PROTOCOL: HttpProtocol = HttpProtocol::Http1;
 
     fn body_bytes_max(&self) -> u64 {
-        body::object_bytes_max(self.shared.backend.config.node.storage.max_object_bytes)
+        body::saved_bytes_max(self.shared.backend.config.node.storage.max_object_bytes)
     }
 
     fn is_exempt(&self, path: &str) -> bool {

@@ -315,7 +315,8 @@ async fn run_query(call: &mut Call, request: &RestRequest, search: Search) -> Re
         ..filter
     };
     let params = SpatialParams { search, limit, filter };
-    let found = spatial::find(call, params, request.retrieval_mode()?).await?;
+    let mut found = spatial::find(call, params, request.retrieval_mode()?).await?;
+    found.warnings.extend(request.body().ok().and_then(|body| area_json::warning(&body)));
     let feature = |item| {
         if has_shapes { Feature::of_shape(item, with_values) } else { Feature::of_position(item) }
     };

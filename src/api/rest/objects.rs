@@ -368,27 +368,37 @@ pub fn written_response(id: &ObjectId, written: Written) -> Response {
 
 /// Parses `Nomad-Position` and `Nomad-Position-Detail`.
 fn spot(request: &RestRequest) -> Result<Option<Spot>, ApiError> {
-    let name = "nomad-position-detail";
-    let detail = request.header(name)?.map(|text| {
-        STANDARD.decode(text).map_err(|error| {
-            let text = json::shorten(text);
-            ApiError::invalid(
-                name,
-                format!("{name} is {text:?}, which is not standard base64: {error}"),
-            )
-        })
-    });
-    let spot = request.header("nomad-position")?.map(str::parse::<Spot>).transpose();
+    let names = ["nomad-position", "nomad-position-detail"];
+    parse_spot(names, request.header(names[0])?, request.header(names[1])?)
+}
+
+/// Parses a position as `x,y` or `x,y,z`, and its payload in base64.
+pub fn parse_spot(
+    [position_name, name]: [&'static str; 2],
+    position: Option<&str>,
+    detail: Option<&str>,
+) -> Result<Option<Spot>, ApiError> {
+    let detail = detail.map(|text| decode_base64(name, text));
+    let spot = position.map(str::parse::<Spot>).transpose();
     match (spot.map_err(ServiceError::Spot)?, detail.transpose()?) {
         (Some(spot), detail) => {
             Ok(Some(Spot { detail: detail.unwrap_or_default().into(), ..spot }))
         }
         (None, None) => Ok(None),
-        (None, Some(_)) => Err(ApiError::invalid(
-            name,
-            "nomad-position-detail goes with nomad-position; give both",
-        )),
+        (None, Some(_)) => {
+            Err(ApiError::invalid(name, format!("{name} goes with {position_name}; give both")))
+        }
     }
+}
+
+pub fn decode_base64(name: &'static str, text: &str) -> Result<Vec<u8>, ApiError> {
+    STANDARD.decode(text).map_err(|error| {
+        let text = json::shorten(text);
+        ApiError::invalid(
+            name,
+            format!("{name} is {text:?}, which is not standard base64: {error}"),
+        )
+    })
 }
 
 /// Deletes an object.

@@ -18,6 +18,8 @@ pub enum BodyKind {
     Nothing,
     /// A JSON object that contains a value.
     Object,
+    /// The same, with the visits and events of a subject.
+    Saved,
     /// Many operations, as JSON or NDJSON.
     Batch,
     /// An area, as large as a value.

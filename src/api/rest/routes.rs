@@ -7,12 +7,12 @@ use futures::FutureExt as _;
 use utoipa::OpenApi;
 
 use super::{
-    actors, adopt, adoption_report, balance, batch, compat, conflicts, demo, edits, groups,
+    actors, adopt, adoption_report, backup, balance, batch, compat, conflicts, demo, edits, groups,
     listing, location, log_level, members,
     nearby::{self, FilterQuery},
     objects, openapi, pipeline, positions, repair,
     route::{
-        BodyKind::{Area, Batch, Object, Raw, Small, SmallOrRaw},
+        BodyKind::{Area, Batch, Object, Raw, Saved, Small, SmallOrRaw},
         Endpoint, Route,
     },
     security, settings, status, trace, transaction, triggers, watch, world,
@@ -139,6 +139,9 @@ routes! {
         DELETE: AdminChange => triggers::delete,
     }
     "/nomad/v1/triggers" { GET: Credential => triggers::list }
+    "/nomad/v1/backup/objects/{id}".body(Saved) { GET: READ => backup::object, PUT: WRITE => backup::restore }
+    "/nomad/v1/backup/triggers" { GET: Credential => backup::triggers }
+    "/nomad/v1/backup/triggers/{name}/deleted".query(&[backup::DeletedQuery::NAMES]) { GET: Events => backup::deleted }
     "/nomad/v1/conflicts".query(&[conflicts::PageQuery::NAMES]) { GET: READ => conflicts::conflicts }
     "/nomad/v1/conflicts/{key}" {
         GET: READ => conflicts::get_conflict,

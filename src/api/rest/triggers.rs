@@ -21,6 +21,7 @@ use crate::{
     trigger::{TriggerEvent, event_ids},
 };
 use nomad_core::{
+    filter::Filter,
     model::time::UnixMs,
     trigger::{
         EventKind, PAGE_EVENTS_MAX, RETENTION_DEFAULT_MS, TriggerSpec, Webhook, WebhookOptions,
@@ -70,7 +71,7 @@ impl RestRequest {
 }
 
 /// The definition of a trigger.
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(example = json!({ "subjects": "vehicle:", "fences": "site:" }))]
 pub struct NewTrigger {
@@ -117,6 +118,25 @@ fn format_duration(ms: u64) -> String {
 }
 
 impl NewTrigger {
+    /// Returns the definition that creates the same trigger again.
+    pub fn of(spec: &TriggerSpec, with_webhook: bool) -> Self {
+        let webhook = spec.webhook.as_ref().filter(|_| with_webhook);
+        Self {
+            subjects: spec.subjects.clone(),
+            fences: spec.fences.clone(),
+            r#where: spec.filter.clone().map(String::from),
+            kinds: Some(spec.kinds.iter().map(|kind| <&str>::from(kind).to_owned()).collect()),
+            dwell_ms: Some(spec.dwell_ms).filter(|ms| *ms > 0),
+            exit_buffer: Some(spec.exit_buffer),
+            retention: Some(format!("{}ms", spec.retention_ms)),
+            webhook: webhook.map(|it| it.url.clone()),
+            secret: webhook.map(|it| format_secret(&it.secret)),
+            secret_overlap: None,
+            webhook_timeout: webhook.map(|it| format!("{}ms", it.options.timeout_ms)),
+            webhook_concurrency: webhook.map(|it| it.options.concurrency),
+        }
+    }
+
     fn webhook(&self) -> Result<Option<Webhook>, ApiError> {
         let Some(url) = self.webhook.clone() else {
             let given = [
@@ -239,6 +259,9 @@ pub struct Trigger<'a> {
     stuck: Option<Vec<StuckSubject<'a>>>,
     /// The groups, or members as `group/node`, that these numbers lack, or that the trigger needs to become ready.
     missing: &'a [String],
+    /// Why `where` may not mean what was intended. Only the response to a PUT has these.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warnings: Option<Vec<String>>,
 }
 
 /// A subject whose later events wait, because the webhook refuses its oldest.
@@ -300,6 +323,7 @@ impl<'a> Trigger<'a> {
             stuck_count: Some(problems.stuck_count).filter(|count| *count > 0),
             stuck: (problems.stuck_count > 0).then(|| stuck.collect()),
             missing,
+            warnings: None,
         }
     }
 }
@@ -334,7 +358,7 @@ pub struct Acknowledgement {
     ids: Vec<String>,
 }
 
-fn read<T: DeserializeOwned>(request: &RestRequest, example: &str) -> Result<T, ApiError> {
+pub fn read<T: DeserializeOwned>(request: &RestRequest, example: &str) -> Result<T, ApiError> {
     let body = request.body()?;
     serde_json::from_slice(&body).map_err(|error| {
         let tracked = serde_path_to_error::deserialize::<_, T>(
@@ -387,7 +411,8 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
     };
     let (info, is_new) = call.put_trigger(&name, trigger.into_spec()?, secret).await?;
     let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
-    Ok(response::json(status, &Trigger::new(call, &info)))
+    let warnings = info.rule.spec.filter.as_ref().map(Filter::hints).filter(|it| !it.is_empty());
+    Ok(response::json(status, &Trigger { warnings, ..Trigger::new(call, &info) }))
 }
 
 /// Returns a trigger.

@@ -14,8 +14,9 @@ Examples:
   nomad dev --peers 8 --super-peers 2
   nomad dev --data-dir dev-data         persist objects and groups across runs
 
-All nodes run in this process, on free ports of 127.0.0.1, as an isolated network. A table shows their
-addresses. The configuration is read as for nomad start, but this command sets ports, directories,
+All nodes run in this process, on 127.0.0.1, as an isolated network. The first takes the ports 8080 for REST
+and 5001 for gRPC if they are free. A table shows all addresses.
+The configuration is read as for nomad start, but this command sets ports, directories,
 addresses and discovery, and the network is always open: it ignores the section security. Ctrl-C stops all
 nodes gracefully, a second Ctrl-C immediately.
 While it runs, other commands in the same working directory find it through the link nomad-data/dev.";

@@ -91,6 +91,11 @@ pub(super) fn prepare(config: &mut Config) -> Vec<PortsConfig> {
     ports.collect()
 }
 
+/// Returns the ports that the manual's examples use.
+pub(super) fn first_ports() -> PortsConfig {
+    PortsConfig { rest: FIRST_REST_PORT, storage: FIRST_STORAGE_PORT, ..PortsConfig::default() }
+}
+
 /// Returns the number of nodes to start: also those that an earlier run has added.
 pub(super) fn node_count(dir: &Path) -> usize {
     let mut counts = (NODES..NODES_MAX).step_by(GROUP_SIZE);

@@ -61,7 +61,8 @@ pub(super) fn run(args: DevArgs) -> Result<ExitCode, CliError> {
     let mut loaded = load_config(args.config, Vec::from_iter(earth))?;
     let dir = DataDir::create(args.data_dir)?;
     prepare(&mut loaded, &dir);
-    let ports = if args.demo { demo::prepare(&mut loaded.config) } else { Vec::new() };
+    let ports =
+        if args.demo { demo::prepare(&mut loaded.config) } else { vec![demo::first_ports()] };
     let count = if args.demo { demo::node_count(&dir.path) } else { count as usize };
     let super_peers = super_peers as usize;
     let plan = DevPlan { config: loaded.config, count, super_peers, ports, is_demo: args.demo };

@@ -18,10 +18,13 @@ Examples:
   nomad import stops.geojson --id stop_code --dry-run
   nomad import trees.csv --x easting --y northing --text zip
   nomad import cities.tsv.gz --columns id,name,,lat,lon --quoting none
+  nomad import track.csv --id-prefix vehicle: --recorded-at time
+  nomad import depots.csv --id-prefix site: --circles
 
 The columns id, x or lon, y or lat, and z are found by name. The others become a JSON value. A GeoJSON or WKT
 point becomes the position; a Feature with another geometry is stored whole, without a position.
 Existing objects are replaced, so an import can be run again. Of several rows with one id, the last wins.
+With --recorded-at, each row is a move at its time instead, which triggers report; sort the rows by time.
 Bad rows are skipped and reported with their line, and the exit code is then 1.";
 
 pub(crate) const EXPORT_HELP: &str = "\
@@ -87,6 +90,13 @@ pub(super) struct ReadOptions {
     /// Take no column for the height
     #[arg(long, conflicts_with = "z")]
     pub no_height: bool,
+    /// The column of the times at which the positions were recorded. Each row is then a move, and its other
+    /// columns patch the value
+    #[arg(long, value_name = "COLUMN", conflicts_with_all = ["no_position", "circles"])]
+    pub recorded_at: Option<String>,
+    /// Store each point that has a column radius as a circle, which can be a fence
+    #[arg(long, conflicts_with = "no_position")]
+    pub circles: bool,
     /// On Earth, how a polygon's side runs that spans more than 180 degrees [default: across]
     #[arg(long, value_enum)]
     pub long_sides: Option<LongSides>,
@@ -114,9 +124,12 @@ pub(super) struct ReadOptions {
 }
 
 impl ReadOptions {
-    /// The columns that flags name for coordinates or as text.
+    /// The columns that flags name for coordinates, for times or as text.
     pub fn named_columns(&self) -> impl Iterator<Item = &String> {
-        [&self.x, &self.y, &self.z, &self.position].into_iter().flatten().chain(&self.text)
+        [&self.x, &self.y, &self.z, &self.position, &self.recorded_at]
+            .into_iter()
+            .flatten()
+            .chain(&self.text)
     }
 }
 

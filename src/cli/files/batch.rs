@@ -4,6 +4,7 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 use http::{HeaderValue, Method, StatusCode};
+use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::{
     client::{ApiClient, CliRequest},
@@ -11,10 +12,7 @@ use crate::{
     objects::MODE,
     snapshot::RETRY,
 };
-use nomad_client::{
-    transport::Retry,
-    wire::{BatchResults, OperationResult},
-};
+use nomad_client::transport::Retry;
 use nomad_core::group::StorageMode;
 
 /// The number of batches in flight.
@@ -23,6 +21,11 @@ pub(super) const BATCHES_MAX: usize = 4;
 pub(super) const OPERATIONS_MAX: usize = 1_000;
 /// The size of the objects in a batch of several, a quarter of a node's default limit.
 pub(super) const BATCH_BYTES_MAX: usize = 1024 * 1024;
+
+#[derive(Deserialize)]
+struct BatchResults<T> {
+    results: Vec<T>,
+}
 
 pub(super) struct Batches<'a> {
     pub client: &'a ApiClient,
@@ -37,11 +40,11 @@ impl<'a> Batches<'a> {
     }
 
     /// Sends operations in JSON, and returns one result for each. `None` if the batch is too large.
-    pub async fn send(
+    pub async fn send<T: DeserializeOwned>(
         &self,
         operations: &[&str],
         mode: StorageMode,
-    ) -> Result<Option<Vec<OperationResult>>, CliError> {
+    ) -> Result<Option<Vec<T>>, CliError> {
         let body = Bytes::from(format!(r#"{{"operations":[{}]}}"#, operations.join(",")));
         let request = || {
             CliRequest::new(Method::POST, "/nomad/v1/batch", self.action)

@@ -6,6 +6,7 @@ use csv::StringRecord;
 use encoding_rs::UTF_8;
 
 use super::{
+    Format,
     args::{Quoting, ReadOptions},
     cell::{self, DecimalMark},
     csv_records::{Dialect, Records},
@@ -47,7 +48,15 @@ impl Sample {
         let has_quotes = options.quoting != Some(Quoting::None);
         let read =
             |separator| Self::of(text, first_line, Dialect { separator, has_quotes }, options);
-        separators.into_iter().filter_map(read).min_by_key(|sample| sample.rank)
+        // The cells of a table may contain other separators, so that one of its rows looks like a header.
+        let rank = |sample: &Self| {
+            let is_named = options.format == Some(Format::Tsv) && sample.dialect.separator == b'\t';
+            let is_uniform = sample.line == first_line
+                && sample.rows.iter().all(|row| row.len() == sample.names.len());
+            let has_columns = sample.names.len() > 1;
+            (Reverse(has_columns && is_named), Reverse(has_columns && is_uniform), sample.rank)
+        };
+        separators.into_iter().filter_map(read).min_by_key(rank)
     }
 
     fn of(text: &[u8], first_line: u64, dialect: Dialect, options: &ReadOptions) -> Option<Self> {

@@ -166,7 +166,7 @@ async fn read_batch(
     let gets: Vec<_> = listed.iter().map(get).collect();
     let gets: Vec<_> = gets.iter().map(String::as_str).collect();
     let read = async |mode| {
-        let results = batches.send(&gets, mode).await?;
+        let results = batches.send::<nomad_client::wire::OperationResult>(&gets, mode).await?;
         let objects = results.into_iter().flatten().map(|result| result.object);
         Ok::<_, CliError>(objects.chain(std::iter::repeat_with(|| None)))
     };
@@ -193,7 +193,7 @@ fn of_batch(object: GameObject) -> Record {
     let detail = position_detail.unwrap_or_default().0;
     let spot = position.map(|Point { x, y, z }| Spot { at: Position { x, y }, z, detail });
     let expires = (ttl > 0).then_some(ttl);
-    Record { id, value: value.0.into(), content_type, expires, spot }
+    Record { id, value: value.0.into(), content_type, expires, spot, recorded_at: None }
 }
 
 fn of_snapshot(object: SavedObject) -> Option<Record> {
@@ -201,5 +201,12 @@ fn of_snapshot(object: SavedObject) -> Option<Record> {
     let detail = STANDARD.decode(position_detail.unwrap_or_default()).ok()?.into();
     let spot = position.map(|text| text.parse::<Spot>()).transpose().ok()?;
     let spot = spot.map(|spot| Spot { detail, ..spot });
-    Some(Record { id, value: STANDARD.decode(value).ok()?, content_type, expires, spot })
+    Some(Record {
+        id,
+        value: STANDARD.decode(value).ok()?,
+        content_type,
+        expires,
+        spot,
+        recorded_at: None,
+    })
 }

@@ -226,6 +226,7 @@ fn start_reader(
 struct Tally {
     imported: u64,
     expired: u64,
+    late: u64,
     bad: u64,
     first_bad: BTreeSet<(u64, u64, String)>,
 }
@@ -234,6 +235,7 @@ impl Tally {
     fn add(&mut self, outcome: Outcome) {
         match outcome {
             Outcome::Imported => self.imported += 1,
+            Outcome::Late => self.late += 1,
             Outcome::Expired => self.expired += 1,
             Outcome::Bad { line, reason } => {
                 self.bad += 1;
@@ -256,8 +258,13 @@ impl Tally {
         if hidden > 0 {
             print_status(&format!("and {}", pluralize(hidden, "more bad row")));
         }
+        if self.late > 0 {
+            print_status(
+                "warning: a late row is older than its object's position, and has changed nothing",
+            );
+        }
         let mut counts = format!("{} {verb}", pluralize(self.imported, "row"));
-        for (count, what) in [(self.expired, "expired"), (self.bad, "bad")] {
+        for (count, what) in [(self.expired, "expired"), (self.late, "late"), (self.bad, "bad")] {
             if count > 0 {
                 counts.push_str(&format!(", {count} {what}"));
             }

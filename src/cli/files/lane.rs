@@ -5,7 +5,8 @@ use std::collections::{HashSet, VecDeque};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::StatusCode;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::{
@@ -19,7 +20,7 @@ use crate::{
     error::CliError,
     snapshot::{RETRY_DELAY, RETRY_TIMEOUT},
 };
-use nomad_client::wire::{OperationResult, Point};
+use nomad_client::wire::Point;
 use nomad_core::group::StorageMode;
 
 const TOO_LARGE: &str = "the value is larger than the node's node.storage.maxObjectBytes";
@@ -49,19 +50,53 @@ enum Operation<'a> {
         #[serde(skip_serializing_if = "Option::is_none")]
         position_detail: Option<String>,
     },
+    Move {
+        id: &'a str,
+        #[serde(flatten)]
+        position: Point,
+        recorded_at: u64,
+        upsert: bool,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        detail: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        patch: Option<&'a RawValue>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        ttl: Option<u64>,
+    },
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct OperationResult {
+    status: u32,
+    code: Option<String>,
+    detail: Option<String>,
+    ignored: bool,
 }
 
 impl Put {
     pub fn of(line: u64, record: &Record) -> Result<Self, CliError> {
-        let Record { id, value, content_type, expires, spot } = record;
+        let Record { id, value, content_type, expires, spot, recorded_at } = record;
         let detail = spot.as_ref().map(|spot| &spot.detail).filter(|detail| !detail.is_empty());
-        let operation = serde_json::to_string(&Operation::Put {
-            id,
-            value: STANDARD.encode(value),
-            content_type: content_type.as_deref(),
-            ttl: *expires,
-            position: spot.as_ref().map(|spot| Point { x: spot.at.x, y: spot.at.y, z: spot.z }),
-            position_detail: detail.map(|detail| STANDARD.encode(detail)),
+        let (detail, ttl) = (detail.map(|detail| STANDARD.encode(detail)), *expires);
+        let position = spot.as_ref().map(|spot| Point { x: spot.at.x, y: spot.at.y, z: spot.z });
+        let operation = serde_json::to_string(&match (position, recorded_at) {
+            (Some(position), Some(at)) => {
+                let patch = serde_json::from_slice(value).ok().filter(|_| value != b"{}");
+                Operation::Move {
+                    id,
+                    position,
+                    recorded_at: at.0,
+                    upsert: true,
+                    detail,
+                    patch,
+                    ttl,
+                }
+            }
+            (position, _) => {
+                let (value, content_type) = (STANDARD.encode(value), content_type.as_deref());
+                Operation::Put { id, value, content_type, ttl, position, position_detail: detail }
+            }
         });
         let operation = operation.map_err(CliError::setup("encode a row"))?;
         Ok(Self { line, id_hash: id_hash(id), expires: *expires, operation, permit: None })
@@ -73,7 +108,12 @@ impl Put {
 pub(super) enum Outcome {
     Imported,
     Expired,
-    Bad { line: u64, reason: String },
+    /// The object has a newer position.
+    Late,
+    Bad {
+        line: u64,
+        reason: String,
+    },
 }
 
 /// Writes the rows of `queue` until it is closed, and reports their outcomes batch by batch.
@@ -141,7 +181,7 @@ fn settle(
 ) -> (Vec<Outcome>, Vec<Put>, Option<CliError>) {
     let (mut outcomes, mut again, mut failure) = (Vec::new(), Vec::new(), None);
     let mut repeated_ids = HashSet::new();
-    for (put, OperationResult { status, code, detail, .. }) in batch.into_iter().zip(results) {
+    for (put, OperationResult { status, code, detail, ignored }) in batch.into_iter().zip(results) {
         let detail = detail.unwrap_or_default();
         let status =
             StatusCode::from_u16(status as u16).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -155,7 +195,7 @@ fn settle(
             repeated_ids.insert(put.id_hash);
             again.push(put);
         } else if status.is_success() {
-            outcomes.push(Outcome::Imported);
+            outcomes.push(if ignored { Outcome::Late } else { Outcome::Imported });
         } else if record::has_expired(put.expires) {
             outcomes.push(Outcome::Expired);
         } else {

@@ -12,7 +12,7 @@ use super::{
     roles::Role,
 };
 use nomad_core::{
-    model::{object::parse_content_type, position::Spot},
+    model::{date_time::parse_unix_ms, object::parse_content_type, position::Spot, time::UnixMs},
     world::Position,
 };
 
@@ -28,6 +28,8 @@ pub(super) struct Record {
     /// Unix seconds.
     pub expires: Option<u64>,
     pub spot: Option<Spot>,
+    /// With a time, the record is a move, and its value a patch.
+    pub recorded_at: Option<UnixMs>,
 }
 
 /// A record, or why the row is bad.
@@ -132,6 +134,16 @@ impl<'a> Field<'a> {
         bytes.map_err(|error| format!("{name} is not base64: {error}"))
     }
 
+    fn time(self, name: &str) -> Result<UnixMs, String> {
+        let text = self.text(name)?;
+        let time = cell::with_point(text.trim(), self.mark).and_then(|it| parse_unix_ms(&it));
+        time.or_else(|| parse_unix_ms(text.trim())).ok_or_else(|| {
+            let form =
+                "Unix milliseconds, or a time with Z or an offset, such as 2026-05-17T09:30:00Z";
+            format!("{name} is {}, but must be {form}", quoted(&text))
+        })
+    }
+
     fn seconds(self, name: &str) -> Result<u64, String> {
         let text = self.text(name)?;
         let refuse = |_| format!("{name} is {}, but must be a Unix time in seconds", quoted(&text));
@@ -223,6 +235,7 @@ impl Record {
                     content_type = Some(parsed.map_err(|error| error.to_string())?);
                 }
                 Role::Expires => record.expires = Some(field.seconds(name)?).filter(|at| *at > 0),
+                Role::RecordedAt => record.recorded_at = Some(field.time(name)?),
                 Role::Detail => detail = Some(field.base64(name)?),
                 Role::Member | Role::Z => {
                     members.push(if members.is_empty() { '{' } else { ',' });
@@ -236,6 +249,9 @@ impl Record {
             let spot = record.spot.as_mut().ok_or("nomad:detail needs a position")?;
             spot.detail = detail.into();
             spot.check().map_err(|error| error.to_string())?;
+        }
+        if record.recorded_at.is_some() && (value.is_some() || content_type.is_some()) {
+            return Err("a row with a time patches the value, so it cannot have a whole value or a content type".to_owned());
         }
         record.content_type = match content_type {
             Some(given) => given.as_deref().map(str::to_owned),

@@ -40,6 +40,7 @@ pub(super) enum Role {
     ContentType,
     Expires,
     Detail,
+    RecordedAt,
     Ignored,
     /// A member of the JSON value.
     Member,
@@ -80,6 +81,13 @@ pub(super) fn assign(
         (Role::X, "--x", &options.x, X_NAMES, wanted.position),
         (Role::Y, "--y", &options.y, Y_NAMES, wanted.position),
         (Role::Z, "--z", &options.z, Z_NAMES, wanted.height),
+        (
+            Role::RecordedAt,
+            "--recorded-at",
+            &options.recorded_at,
+            &[],
+            options.recorded_at.is_some(),
+        ),
     ];
     // A column that a flag names is not available under its usual meaning.
     searches.sort_by_key(|(_, _, given, ..)| given.is_none());

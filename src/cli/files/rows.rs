@@ -6,14 +6,17 @@ use std::{
     io::Read,
 };
 
+use serde_json::json;
+
 use super::{
     FileError, Format,
     args::ReadOptions,
     csv_header::ID_ADVICE,
     csv_reader::CsvReader,
     json_reader::{JsonReader, is_blank},
+    json_record::{FEATURE_START, Members},
     quoted,
-    record::{Findings, GEOJSON, Parsed, Record},
+    record::{Findings, GEOJSON, JSON, Parsed, Record},
     text::Text,
 };
 use crate::format::{one_line, pluralize};
@@ -61,6 +64,9 @@ pub(super) struct Rows<R> {
     first_repeated: Option<(u64, String)>,
     shapes: u64,
     unpositioned: u64,
+    /// The points whose values have a member `radius`, and those with a member `recordedAt`.
+    with_radius: u64,
+    with_time: u64,
     /// The line of the last row, if it looks like a total.
     total_line: Option<u64>,
 }
@@ -106,6 +112,8 @@ impl<R: Read> Rows<R> {
             first_repeated: None,
             shapes: 0,
             unpositioned: 0,
+            with_radius: 0,
+            with_time: 0,
             total_line: None,
         })
     }
@@ -135,12 +143,18 @@ impl<R: Read> Rows<R> {
         }
         record.id.insert_str(0, self.options.id_prefix.as_deref().unwrap_or_default());
         ObjectId::parse(&record.id).map_err(|error| error.to_string())?;
+        if self.options.recorded_at.is_some()
+            && (record.recorded_at.is_none() || record.spot.is_none())
+        {
+            return Err("with --recorded-at, a row needs a time and a point".to_owned());
+        }
+        self.examine_point(&mut record)?;
         let hash = id_hash(&record.id);
         let is_new = match self.seen_ids.len() < SEEN_IDS_MAX {
             true => self.seen_ids.insert(hash),
             false => !self.seen_ids.contains(&hash),
         };
-        if !is_new {
+        if !is_new && record.recorded_at.is_none() {
             self.repeated += 1;
             self.first_repeated.get_or_insert_with(|| (line, quoted(&record.id)));
         }
@@ -151,6 +165,30 @@ impl<R: Read> Rows<R> {
         }
         self.total_line = is_total.then_some(line);
         Ok(record)
+    }
+
+    /// Makes a circle of a point with a radius, or counts the members that are probably not meant as data.
+    fn examine_point(&mut self, record: &mut Record) -> Result<(), String> {
+        let is_json = record.content_type.as_deref() == Some(JSON);
+        let value = str::from_utf8(&record.value).ok().filter(|_| is_json);
+        let Some((spot, value)) = record.spot.as_ref().zip(value) else { return Ok(()) };
+        let member =
+            |name| value.contains(name).then(|| Members::parse(value, "").ok()?.get(name))?;
+        self.with_time += u64::from(member("recordedAt").is_some());
+        if !self.options.circles {
+            self.with_radius += u64::from(member("radius").is_some());
+            return Ok(());
+        }
+        if !member("radius").is_some_and(|it| it.parse().is_ok_and(|radius: f64| radius > 0.0)) {
+            return Err(
+                "with --circles, a point needs a column radius with a number above 0".to_owned()
+            );
+        }
+        let geometry = json!({ "type": "Point", "coordinates": [spot.at.x, spot.at.y] });
+        record.value =
+            format!(r#"{FEATURE_START}"geometry":{geometry},"properties":{value}}}"#).into();
+        (record.spot, record.content_type) = (None, Some(GEOJSON.to_owned()));
+        Ok(())
     }
 
     fn check_shape(&mut self, line: u64, value: &[u8]) {
@@ -197,7 +235,20 @@ impl<R: Read> Rows<R> {
             let shapes = pluralize(*count, "shape");
             warnings.push(format!("{shapes} with a long side, first on line {line}: {reason}; --long-sides adds that member"));
         }
-        if self.shapes > 0 && !self.options.no_position {
+        if self.with_radius > 0 {
+            let points = pluralize(self.with_radius, "point");
+            warnings.push(format!(
+                "{points} with a radius, which is only data; --circles makes fences of them"
+            ));
+        }
+        if self.with_time > 0 && self.options.recorded_at.is_none() {
+            let rows = pluralize(self.with_time, "row");
+            warnings.push(format!(
+                "{rows} with recordedAt, which is only data, so an old row replaces a newer position; \
+                 --recorded-at recordedAt imports a track"
+            ));
+        }
+        if self.shapes > 0 && !self.options.no_position && !self.options.circles {
             let features = pluralize(self.shapes, "feature");
             warnings.push(format!(
                 "{features} with a geometry other than Point: it is in the value, and gives no position"

@@ -2,12 +2,14 @@
 //! network.
 //!
 //! The format is JSON lines: a header, one line per object, and a trailer with the object count,
-//! which reveals truncation.
+//! which reveals truncation. With triggers, the fences come first, then the triggers, the other objects,
+//! and the deleted subjects whose events wait.
 
 mod reader;
 mod restore;
+mod triggers;
 
-use std::{io::stdout, time::Duration};
+use std::{collections::BTreeSet, io::stdout, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::{Args, builder::NonEmptyStringValueParser};
@@ -16,11 +18,12 @@ use http::{HeaderName, HeaderValue, Method, header};
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::restore::{RESTORE_HELP, RestoreArgs, restore};
+use self::triggers::{SavedState, SavedTrigger, SavedTriggers};
 use super::{
     args::ConnectionArgs,
     client::{ApiClient, CliRequest, CliResponse, encode},
     error::CliError,
-    format::print_status,
+    format::{pluralize, print_status},
     list::{ObjectsPage, Scope},
     objects::{CREATION_TIME, MODE, POSITION, POSITION_DETAIL},
     output::{self, FileMark},
@@ -31,7 +34,7 @@ use super::{
 use nomad_client::{operator::Status, transport::Retry};
 use nomad_core::{
     access::{Access, Grant},
-    model::object::Version,
+    model::{hlc, object::Version},
 };
 
 pub(crate) const SNAPSHOT_HELP: &str = "\
@@ -41,6 +44,8 @@ Examples:
   nomad snapshot --group group-5kAXWHr5 > group.snapshot
   nomad snapshot | sed 1d | jq -r '.object.id // empty'
 
+A snapshot has the objects, the times of their positions, and the triggers with their visits and waiting
+events. With security, triggers need the grant events:*, and their webhooks admin.
 Each object is saved as it was at some moment while the command ran, so the snapshot includes writes that
 were acknowledged before. Only a very recent fast write accepted by another node may be missing.
 If a group does not answer, the command fails, and removes what it wrote if the output is a file. Progress
@@ -49,15 +54,16 @@ goes to standard error.";
 /// `nomad snapshot`.
 #[derive(Debug, Args)]
 pub(crate) struct SnapshotArgs {
-    /// Save only the objects of this group
+    /// Save only the objects of this group, and no triggers
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub group: Option<String>,
     #[command(flatten)]
     pub connection: ConnectionArgs,
 }
 
-/// The format that is written, and the only one that is read.
-const FORMAT: u32 = 1;
+/// The format of a snapshot with triggers, which older releases must refuse, and that of any other.
+const FORMAT: u32 = 2;
+const FORMAT_OF_OBJECTS: u32 = 1;
 /// The first byte of gzip data, which starts no text.
 pub(super) const GZIP_MAGIC: u8 = 0x1f;
 /// Number of objects that are read concurrently.
@@ -90,8 +96,13 @@ enum SnapshotLine {
         /// The subject whose grants may have hidden objects or positions.
         #[serde(default, rename = "limitedTo", skip_serializing_if = "Option::is_none")]
         limited_to: Option<String>,
+        /// What the snapshot lacks of the triggers, as warnings.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        omitted: Vec<String>,
     },
     Object(SavedObject),
+    Trigger(SavedTrigger),
+    Deleted(DeletedSubject),
     /// The trailer.
     End {
         objects: u64,
@@ -119,8 +130,20 @@ pub(super) struct SavedObject {
     /// The position's payload, in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position_detail: Option<String>,
+    /// Unix milliseconds. Release e96d2aa9 neither writes nor reads this and the next.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    position_time: Option<u64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    triggers: Vec<SavedState>,
     /// In base64.
     pub value: String,
+}
+
+/// A subject that was deleted or had expired, and whose events were waiting.
+#[derive(Debug, Serialize, Deserialize)]
+struct DeletedSubject {
+    id: String,
+    triggers: Vec<SavedState>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -147,33 +170,129 @@ pub(super) async fn save(client: &ApiClient, args: &SnapshotArgs) -> Result<(), 
 
 async fn write_all(client: &ApiClient, only: Option<&str>) -> Result<(), CliError> {
     let Status { group, at, .. } = client.send(status::status_request()).await?.json()?;
-    let list = async |cursor: Option<String>| -> Result<ObjectsPage<ListedObject>, CliError> {
-        let request = || Scope::network_or(only).request("").query([("cursor", cursor.clone())]);
-        send_with_retry(client, request).await?.json()
-    };
+    let scope = Scope::network_or(only);
     // Nothing is written if a group is missing from the start.
-    let mut page = list(None).await?;
+    list(client, scope, "", None).await?;
     let (world, limited_to) = (WorldJson::fetch(client).await?, limited_subject(client).await?);
     limited_to.iter().for_each(|subject| warn_of_limit(subject));
+    let (triggers, omitted) = SavedTriggers::fetch(client).await?.select(only.is_some());
+    omitted.iter().for_each(|it| print_status(&format!("warning: {it}")));
+    let format = if triggers.is_empty() { FORMAT_OF_OBJECTS } else { FORMAT };
     let group = only.map(Into::into).or(group);
-    write(&SnapshotLine::Snapshot { format: FORMAT, group, at, world: Some(world), limited_to })?;
-    let (mut objects, mut progress) = (0, Progress::new("saved", None));
-    loop {
-        let ObjectsPage { items, next, .. } = page;
-        let mut read = stream::iter(&items).map(|item| read(client, item)).buffered(READS_MAX);
-        while let Some(object) = read.next().await {
-            if let Some(object) = object? {
-                write(&SnapshotLine::Object(object))?;
-                objects += 1;
-                progress.add(1);
+    write(&SnapshotLine::Snapshot { format, group, at, world: Some(world), limited_to, omitted })?;
+
+    let progress = Progress::new("saved", None);
+    let mut writer = Writer {
+        client,
+        scope,
+        triggers: &triggers,
+        saved: Vec::new(),
+        deleted: triggers::deleted_ids(client, &triggers).await?,
+        objects: 0,
+        events: 0,
+        progress,
+    };
+    for prefix in BTreeSet::from_iter(triggers.iter().map(SavedTrigger::fences)) {
+        match writer.write_prefix(prefix).await {
+            Err(error) if error.is_denied() => {}
+            written => written?,
+        }
+    }
+    triggers.iter().try_for_each(|trigger| write(&SnapshotLine::Trigger(trigger.clone())))?;
+    writer.write_prefix("").await?;
+    writer.write_deleted().await?;
+    let Writer { objects, events, .. } = writer;
+    write(&SnapshotLine::End { objects })?;
+    print_status(&match triggers.len() as u64 {
+        0 => format!("{objects} objects"),
+        count => format!(
+            "{objects} objects, {}, {}",
+            pluralize(count, "trigger"),
+            pluralize(events, "waiting event")
+        ),
+    });
+    Ok(())
+}
+
+async fn list(
+    client: &ApiClient,
+    scope: Scope<'_>,
+    prefix: &str,
+    cursor: Option<String>,
+) -> Result<ObjectsPage<ListedObject>, CliError> {
+    send_with_retry(client, || scope.request(prefix).query([("cursor", cursor)])).await?.json()
+}
+
+struct Writer<'a> {
+    client: &'a ApiClient,
+    scope: Scope<'a>,
+    triggers: &'a [SavedTrigger],
+    /// The prefixes whose objects are written.
+    saved: Vec<&'a str>,
+    /// The subjects that were deleted with waiting events at the start, and are not written yet.
+    deleted: BTreeSet<String>,
+    objects: u64,
+    events: u64,
+    progress: Progress,
+}
+
+impl<'a> Writer<'a> {
+    async fn write_prefix(&mut self, prefix: &'a str) -> Result<(), CliError> {
+        let (client, triggers, mut cursor) = (self.client, self.triggers, None);
+        let read = async |item: ListedObject| match triggers
+            .iter()
+            .any(|it| item.id.starts_with(it.subjects()))
+        {
+            true => triggers::read_subject(client, &item.id).await,
+            false => Ok(read(client, &item).await?.map(SnapshotLine::Object)),
+        };
+        loop {
+            let ObjectsPage { mut items, next, .. } =
+                list(client, self.scope, prefix, cursor).await?;
+            items.retain(|item| !self.saved.iter().any(|saved| item.id.starts_with(saved)));
+            let mut lines = stream::iter(items).map(&read).buffered(READS_MAX);
+            while let Some(line) = lines.next().await {
+                if let Some(line @ SnapshotLine::Object(_)) = line? {
+                    self.write(&line)?;
+                }
+            }
+            cursor = next;
+            if cursor.is_none() {
+                self.saved.push(prefix);
+                return Ok(());
             }
         }
-        if next.is_none() {
-            write(&SnapshotLine::End { objects })?;
-            print_status(&format!("{objects} objects"));
-            return Ok(());
+    }
+
+    /// A subject that was deleted at the start may have been created since the listing has passed it.
+    async fn write_deleted(&mut self) -> Result<(), CliError> {
+        let (client, mut ids) =
+            (self.client, triggers::deleted_ids(self.client, self.triggers).await?);
+        ids.extend(self.deleted.iter().cloned());
+        let mut lines = stream::iter(ids)
+            .map(async |id| triggers::read_subject(client, &id).await)
+            .buffered(READS_MAX);
+        while let Some(line) = lines.next().await {
+            match line? {
+                Some(SnapshotLine::Object(object)) if !self.deleted.contains(&object.id) => {}
+                line => line.map_or(Ok(()), |line| self.write(&line))?,
+            }
         }
-        page = list(next).await?;
+        Ok(())
+    }
+
+    fn write(&mut self, line: &SnapshotLine) -> Result<(), CliError> {
+        if let SnapshotLine::Object(SavedObject { triggers, .. })
+        | SnapshotLine::Deleted(DeletedSubject { triggers, .. }) = line
+        {
+            self.events += triggers.iter().map(|state| state.waiting).sum::<u64>();
+        }
+        if let SnapshotLine::Object(object) = line {
+            self.objects += 1;
+            self.deleted.remove(&object.id);
+        }
+        self.progress.add(1);
+        write(line)
     }
 }
 
@@ -257,6 +376,7 @@ impl SavedObject {
             |kind: &&str| listed.content_type.is_some() || *kind != "application/octet-stream";
         let kind = response.header(header::CONTENT_TYPE.as_str()).filter(of_bytes);
         let seconds = |name: HeaderName| response.header(name.as_str())?.parse().ok();
+        let moved = versions(Some(response)).and_then(|(_, moved)| moved);
         Self {
             id: listed.id.clone(),
             version: response.version().unwrap_or_default().to_owned(),
@@ -265,6 +385,10 @@ impl SavedObject {
             expires: seconds(EXPIRES),
             position: response.header(POSITION.as_str()).map(str::to_owned),
             position_detail: response.header(POSITION_DETAIL.as_str()).map(str::to_owned),
+            position_time: moved
+                .filter(|_| response.header(POSITION.as_str()).is_some())
+                .map(|it| hlc::to_wall(it).0),
+            triggers: Vec::new(),
             value: STANDARD.encode(&response.body),
         }
     }

@@ -4,7 +4,9 @@ use std::io::{self, BufRead, BufReader, Read as _};
 
 use flate2::bufread::MultiGzDecoder;
 
-use super::{FORMAT, GZIP_MAGIC, SavedObject, SnapshotLine};
+use super::{
+    DeletedSubject, FORMAT, FORMAT_OF_OBJECTS, GZIP_MAGIC, SavedObject, SavedTrigger, SnapshotLine,
+};
 use crate::{error::CliError, world::WorldJson};
 use nomad_core::model::byte_order_mark;
 
@@ -16,8 +18,11 @@ pub(super) enum SnapshotItem {
     Start {
         world: Option<WorldJson>,
         limited_to: Option<String>,
+        omitted: Vec<String>,
     },
     Object(SavedObject),
+    Trigger(SavedTrigger),
+    Deleted(DeletedSubject),
     /// The end of one snapshot.
     End,
 }
@@ -48,17 +53,32 @@ impl<'a> SnapshotReader<'a> {
         let reason = match (self.read()?, self.objects) {
             (None, None) if self.has_snapshot => return Ok(None),
             (None, _) => "it is truncated: the last line is missing".to_owned(),
-            (Some(SnapshotLine::Snapshot { format: FORMAT, world, limited_to, .. }), None) => {
+            (
+                Some(SnapshotLine::Snapshot {
+                    format: FORMAT_OF_OBJECTS..=FORMAT,
+                    world,
+                    limited_to,
+                    omitted,
+                    ..
+                }),
+                None,
+            ) => {
                 (self.objects, self.has_snapshot) = (Some(0), true);
-                return Ok(Some(SnapshotItem::Start { world, limited_to }));
+                return Ok(Some(SnapshotItem::Start { world, limited_to, omitted }));
             }
             (Some(SnapshotLine::Snapshot { format, .. }), None) => {
-                format!("its format is {format}, this version reads {FORMAT}")
+                format!("its format is {format}, this version reads up to {FORMAT}")
             }
             (Some(_), None) => "the header line is missing".to_owned(),
             (Some(SnapshotLine::Object(object)), Some(count)) => {
                 self.objects = Some(count + 1);
                 return Ok(Some(SnapshotItem::Object(object)));
+            }
+            (Some(SnapshotLine::Trigger(trigger)), Some(_)) => {
+                return Ok(Some(SnapshotItem::Trigger(trigger)));
+            }
+            (Some(SnapshotLine::Deleted(subject)), Some(_)) => {
+                return Ok(Some(SnapshotItem::Deleted(subject)));
             }
             (Some(SnapshotLine::End { objects }), Some(count)) if objects == count => {
                 self.objects = None;
@@ -126,7 +146,7 @@ mod tests {
         for (text, line) in [
             ("", "line 1"),
             (cut, "line 3"),
-            (&*WHOLE.replace("\"format\":1", "\"format\":2"), "line 1"),
+            (&*WHOLE.replace("\"format\":1", "\"format\":3"), "line 1"),
             (&*WHOLE.replace("\"objects\":1", "\"objects\":2"), "line 3"),
             (&*WHOLE.replace("\"value\"", "\"valu"), "line 2"),
         ] {

@@ -1,24 +1,27 @@
 //! `nomad restore`: creates the objects of the snapshots on standard input.
 
-use std::{fmt, io::stdin, thread};
+use std::{fmt, io::stdin, mem::discriminant, thread};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use clap::Args;
-use futures::{StreamExt as _, stream::FuturesUnordered};
+use futures::{StreamExt as _, future::LocalBoxFuture, stream::FuturesUnordered};
 use http::{HeaderValue, Method, StatusCode, header};
+use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 use super::{
-    EXPIRES, SavedObject,
+    DeletedSubject, EXPIRES, SavedObject,
     reader::{SnapshotItem, SnapshotReader},
-    send_with_retry, warn_of_limit,
+    send_with_retry,
+    triggers::{TargetTriggers, object_request},
+    warn_of_limit,
 };
 use crate::{
     args::ConnectionArgs,
     client::{ApiClient, CliRequest, encode},
     error::CliError,
-    format::print_status,
+    format::{one_line, pluralize, print_status},
     objects::{CREATION_TIME, MODE, POSITION, POSITION_DETAIL},
     progress::Progress,
     status,
@@ -36,17 +39,22 @@ Examples:
 Without --overwrite, existing objects are left unchanged. So an interrupted restore can be run again,
 and of several snapshots with the same id the first wins. Restored objects get new versions, and are on a
 majority of their replicas when the command returns. The network may have other groups than the one that
-was saved, but its world must contain that one's. Progress goes to standard error.";
+was saved, but its world must contain that one's. Progress goes to standard error.
+Triggers are restored with their visits and waiting events, which needs the grant admin. Existing triggers
+and subjects retain theirs. A restored webhook gets the waiting events at once; see --no-triggers.";
 
 /// `nomad restore`.
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// Restore only the objects whose ids begin with this
+    /// Restore only the objects whose ids begin with this, and create no triggers
     #[arg(long)]
     pub prefix: Option<String>,
     /// Replace existing objects too; of several snapshots with one id, the last then wins
     #[arg(long)]
     pub overwrite: bool,
+    /// Create no triggers
+    #[arg(long)]
+    pub no_triggers: bool,
     /// Restore although the snapshot is of another world
     #[arg(long)]
     pub ignore_world: bool,
@@ -63,6 +71,8 @@ enum RestoreOutcome {
     Restored,
     AlreadyExists,
     Expired,
+    /// The events of a deleted subject, which is no object.
+    Deleted,
 }
 
 #[derive(Default)]
@@ -78,6 +88,7 @@ impl Counts {
             RestoreOutcome::Restored => &mut self.restored,
             RestoreOutcome::AlreadyExists => &mut self.existing,
             RestoreOutcome::Expired => &mut self.expired,
+            RestoreOutcome::Deleted => return,
         } += 1;
     }
 }
@@ -92,40 +103,56 @@ impl fmt::Display for Counts {
     }
 }
 
-/// Restores the objects on standard input. Each snapshot is finished before the next begins. After a
-/// failure, the writes in flight are completed and counted.
+/// A restore in progress.
+struct Restore<'a> {
+    client: &'a ApiClient,
+    args: &'a RestoreArgs,
+    triggers: TargetTriggers,
+    /// Each gives the size of its value too.
+    writes: FuturesUnordered<LocalBoxFuture<'a, (usize, Result<RestoreOutcome, CliError>)>>,
+    size_bytes: usize,
+    /// Whether a token's bound may have hidden positions of the current snapshot.
+    is_limited: bool,
+    lacks_times: bool,
+}
+
+/// Restores what is on standard input. Each run of lines of one kind is finished before the next begins.
+/// After a failure, the writes in flight are completed and counted.
 pub(crate) async fn restore(client: &ApiClient, args: &RestoreArgs) -> Result<Vec<u8>, CliError> {
-    let (mut input, prefix) = (read_input()?, args.prefix.as_deref().unwrap_or_default());
+    let obstacle = args.prefix.as_ref().map(|_| "--prefix creates no triggers");
+    let obstacle = obstacle.or(args.no_triggers.then_some("--no-triggers is given"));
+    let (mut input, triggers) = (read_input()?, TargetTriggers::fetch(client, obstacle).await?);
+    let writes = FuturesUnordered::new();
+    let mut restore = Restore {
+        client,
+        args,
+        triggers,
+        writes,
+        size_bytes: 0,
+        is_limited: false,
+        lacks_times: false,
+    };
     let (mut counts, mut progress) = (Counts::default(), Progress::new("restored", None));
-    let (mut writes, mut size_bytes) = (FuturesUnordered::new(), 0);
-    let (mut is_draining, mut is_limited, mut result) = (false, false, None);
+    let (mut next, mut last_kind, mut result) = (None, None, None);
     loop {
-        is_draining &= !writes.is_empty();
-        let has_capacity = writes.len() < RESTORES_MAX && size_bytes < RESTORE_BYTES_MAX;
+        let may_start = |item: &mut SnapshotItem| {
+            restore.writes.is_empty() || last_kind == Some(discriminant(&*item))
+        };
+        if let Some(item) = next.take_if(may_start).filter(|_| result.is_none()) {
+            last_kind = Some(discriminant(&item));
+            result = restore.start(item).await.err().map(Err);
+        }
+        let has_capacity =
+            restore.writes.len() < RESTORES_MAX && restore.size_bytes < RESTORE_BYTES_MAX;
         tokio::select! {
-            item = input.recv(), if result.is_none() && !is_draining && has_capacity => {
+            item = input.recv(), if result.is_none() && next.is_none() && has_capacity => {
                 match item.unwrap_or_else(|| Err(reader_stopped())) {
-                    Ok(Some(SnapshotItem::Start { world, limited_to })) => {
-                        is_limited = limited_to.is_some();
-                        limited_to.iter().for_each(|subject| warn_of_limit(subject));
-                        let world = world.filter(|_| !args.ignore_world);
-                        result = check_world(client, world).await.err().map(Err);
-                    }
-                    Ok(Some(SnapshotItem::Object(object))) if !object.id.starts_with(prefix) => {}
-                    Ok(Some(SnapshotItem::Object(object))) => {
-                        let object_bytes = object.value.len();
-                        size_bytes += object_bytes;
-                        // A token's bound may have hidden the position.
-                        let removes_position = args.overwrite && !is_limited && object.position.is_none();
-                        let write = restore_object(client, object, (args.overwrite, removes_position));
-                        writes.push(async move { (object_bytes, write.await) });
-                    }
-                    Ok(Some(SnapshotItem::End)) => is_draining = true,
+                    Ok(Some(item)) => next = Some(item),
                     ended => result = Some(ended.map(drop)),
                 }
             }
-            Some((object_bytes, outcome)) = writes.next() => {
-                size_bytes -= object_bytes;
+            Some((object_bytes, outcome)) = restore.writes.next() => {
+                restore.size_bytes -= object_bytes;
                 progress.add(1);
                 match outcome {
                     Ok(outcome) => counts.add(&outcome),
@@ -135,11 +162,59 @@ pub(crate) async fn restore(client: &ApiClient, args: &RestoreArgs) -> Result<Ve
             else => break,
         }
     }
+    restore.triggers.finish();
+    if restore.lacks_times {
+        print_status(
+            "warning: the positions have the time of this restore, because some nodes have an older release",
+        );
+    }
     if let Some(Err(error)) = result {
         print_status(&format!("stopped: {counts}; the same input can be restored again"));
         return Err(error);
     }
-    Ok(format!("{counts}\n").into_bytes())
+    Ok(match restore.triggers.created {
+        0 => format!("{counts}\n"),
+        created => format!("{counts}\n{} restored\n", pluralize(created, "trigger")),
+    }
+    .into_bytes())
+}
+
+impl Restore<'_> {
+    async fn start(&mut self, item: SnapshotItem) -> Result<(), CliError> {
+        let Self { client, args, .. } = *self;
+        let is_selected = |id: &str| id.starts_with(args.prefix.as_deref().unwrap_or_default());
+        match item {
+            SnapshotItem::Start { world, limited_to, omitted } => {
+                self.is_limited = limited_to.is_some();
+                self.triggers.begin_snapshot();
+                limited_to.iter().for_each(|subject| warn_of_limit(subject));
+                omitted.iter().for_each(|it| print_status(&one_line(&format!("warning: {it}"))));
+                check_world(client, world.filter(|_| !args.ignore_world)).await?;
+            }
+            SnapshotItem::Trigger(trigger) => self.triggers.restore(client, trigger).await?,
+            SnapshotItem::Object(mut object) if is_selected(&object.id) => {
+                self.triggers.retain(&mut object.triggers);
+                self.lacks_times |=
+                    object.position_time.take_if(|_| !self.triggers.is_supported()).is_some();
+                let object_bytes = object.value.len();
+                let removes_position =
+                    args.overwrite && !self.is_limited && object.position.is_none();
+                let write = restore_object(client, object, (args.overwrite, removes_position));
+                self.size_bytes += object_bytes;
+                self.writes.push(Box::pin(async move { (object_bytes, write.await) }));
+            }
+            SnapshotItem::Deleted(mut subject) if is_selected(&subject.id) => {
+                self.triggers.retain(&mut subject.triggers);
+                if !subject.triggers.is_empty() {
+                    self.writes.push(Box::pin(async move {
+                        (0, restore_deleted(client, &subject).await)
+                    }));
+                }
+            }
+            SnapshotItem::Object(_) | SnapshotItem::Deleted(_) | SnapshotItem::End => {}
+        }
+        Ok(())
+    }
 }
 
 /// Checks that every position of a snapshot's world is valid here, and means the same.
@@ -175,11 +250,71 @@ fn reader_stopped() -> CliError {
     CliError::setup("read the snapshot")(std::io::Error::other("its reader has stopped"))
 }
 
+/// Creates an object with the time of its position, its visits and its events. Returns whether it was absent.
+async fn create(client: &ApiClient, id: &str, mut saved: Value) -> Result<bool, CliError> {
+    saved.as_object_mut().map(|members| members.remove("id"));
+    let request = || object_request(Method::PUT, id, "restore").json(saved.to_string());
+    match send_with_retry(client, request).await {
+        Err(error) if is_present(&error) => Ok(false),
+        response => response.map(|_| true),
+    }
+}
+
+fn is_present(error: &CliError) -> bool {
+    matches!(error, CliError::Refused { refused, .. } if refused.status == StatusCode::PRECONDITION_FAILED)
+}
+
+async fn restore_deleted(
+    client: &ApiClient,
+    subject: &DeletedSubject,
+) -> Result<RestoreOutcome, CliError> {
+    create(client, &subject.id, json!(subject)).await.map(|_| RestoreOutcome::Deleted)
+}
+
 async fn restore_object(
     client: &ApiClient,
     object: SavedObject,
     (overwrites, removes_position): (bool, bool),
 ) -> Result<RestoreOutcome, CliError> {
+    let has_more_than_value = object.position_time.is_some() || !object.triggers.is_empty();
+    let created = match has_more_than_value {
+        true => create(client, &object.id, json!(object)).await,
+        false => Ok(false),
+    };
+    let written = match created {
+        Ok(false) if overwrites || !has_more_than_value => {
+            put(client, &object, (overwrites, removes_position)).await
+        }
+        // Only a write without a condition replaces a value that is lost.
+        Err(CliError::Refused { refused, .. })
+            if overwrites && refused.status == StatusCode::INTERNAL_SERVER_ERROR =>
+        {
+            put(client, &object, (overwrites, removes_position)).await
+        }
+        created => created,
+    };
+    match written {
+        Ok(true) => Ok(RestoreOutcome::Restored),
+        Ok(false) => Ok(RestoreOutcome::AlreadyExists),
+        Err(error) => match object.expires {
+            Some(at) if at <= node_time_secs(client).await? => {
+                let SavedObject { id, triggers, .. } = object;
+                if !triggers.is_empty() {
+                    restore_deleted(client, &DeletedSubject { id, triggers }).await?;
+                }
+                Ok(RestoreOutcome::Expired)
+            }
+            _ => Err(error),
+        },
+    }
+}
+
+/// Writes an object as any client would. Returns whether it was written.
+async fn put(
+    client: &ApiClient,
+    object: &SavedObject,
+    (overwrites, removes_position): (bool, bool),
+) -> Result<bool, CliError> {
     let unreadable = |what: &str| CliError::InvalidRequest {
         what: "an object of the snapshot",
         reason: format!("{:?}: {what}", object.id),
@@ -224,19 +359,11 @@ async fn restore_object(
         Ok(_) if removes_position => {
             match send_with_retry(client, || safe(Method::DELETE, "/position")).await {
                 Err(error) if !error.is_not_found() => Err(error),
-                _ => Ok(RestoreOutcome::Restored),
+                _ => Ok(true),
             }
         }
-        Ok(_) => Ok(RestoreOutcome::Restored),
-        Err(CliError::Refused { refused, .. })
-            if refused.status == StatusCode::PRECONDITION_FAILED =>
-        {
-            Ok(RestoreOutcome::AlreadyExists)
-        }
-        Err(error) => match object.expires {
-            Some(at) if at <= node_time_secs(client).await? => Ok(RestoreOutcome::Expired),
-            _ => Err(error),
-        },
+        Err(error) if is_present(&error) => Ok(false),
+        response => response.map(|_| true),
     }
 }
 

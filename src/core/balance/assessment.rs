@@ -105,7 +105,8 @@ impl BalanceState {
             (!table.supports(Feature::Balancing)).then_some(Self::Upgrading),
             (settings.mode == BalanceMode::Off).then_some(Self::Off),
             settings.is_paused.then_some(Self::Paused),
-            (count < 2).then_some(Self::TooFewGroups),
+            // A group that is importing cannot take objects yet.
+            (count < 2 && !is_changing).then_some(Self::TooFewGroups),
             (count > BALANCED_GROUPS_MAX).then_some(Self::TooManyGroups),
             unreachable.cloned().map(Self::Unreachable),
             is_changing.then_some(Self::Changing),

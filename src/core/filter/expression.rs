@@ -13,9 +13,19 @@ use super::{
 #[derive(Debug)]
 pub(super) struct Expression {
     /// The distinct members that it names.
-    pub paths: Vec<Path>,
+    pub members: Vec<Member>,
     pub root: Condition,
     pub predicate_count: usize,
+    pub has_functions: bool,
+    /// Why it may not mean what its author has intended.
+    pub hints: Vec<String>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Member {
+    pub path: Path,
+    /// Whether it stands in `CASEI`.
+    pub is_folded: bool,
 }
 
 #[derive(Debug)]
@@ -28,11 +38,13 @@ pub(super) enum Condition {
     In(Operand, Vec<Scalar<'static>>),
     Like(Operand, Pattern),
     IsNull(Operand),
+    /// Whether an array has an element that equals the literal.
+    HasElement(Operand, Scalar<'static>),
 }
 
 #[derive(Debug, Clone)]
 pub(super) enum Operand {
-    /// An index into [`Expression::paths`].
+    /// An index into [`Expression::members`].
     Member(usize),
     Literal(Scalar<'static>),
 }
@@ -40,17 +52,17 @@ pub(super) enum Operand {
 /// A document, in which each member is looked up at most once.
 struct Evaluation<'a> {
     document: &'a str,
-    members: SmallVec<[(&'a Path, OnceCell<Scalar<'a>>); 4]>,
+    members: SmallVec<[(&'a Member, OnceCell<Scalar<'a>>); 4]>,
 }
 
 impl Expression {
     pub fn is_true_of(&self, document: &str) -> bool {
-        let members = self.paths.iter().map(|path| (path, OnceCell::new())).collect();
+        let members = self.members.iter().map(|member| (member, OnceCell::new())).collect();
         Evaluation { document, members }.truth(&self.root) == Some(true)
     }
 
     pub fn passes(&self) -> usize {
-        self.paths.iter().map(Vec::len).sum::<usize>().max(self.predicate_count)
+        self.members.iter().map(|member| member.path.len()).sum::<usize>().max(self.predicate_count)
     }
 }
 
@@ -76,6 +88,12 @@ impl<'a> Evaluation<'a> {
                 _ => None,
             },
             Condition::IsNull(operand) => Some(*self.value(operand) == Scalar::Null),
+            Condition::HasElement(operand, wanted) => match self.value(operand) {
+                Scalar::Array(array) => json::has_element(array, |element| {
+                    Scalar::of_json(element).compare(wanted) == Some(Ordering::Equal)
+                }),
+                _ => None,
+            },
         }
     }
 
@@ -83,9 +101,11 @@ impl<'a> Evaluation<'a> {
         match operand {
             Operand::Literal(literal) => literal,
             Operand::Member(index) => {
-                self.members.get(*index).map_or(&Scalar::Null, |(path, cell)| {
+                self.members.get(*index).map_or(&Scalar::Null, |(member, cell)| {
                     cell.get_or_init(|| {
-                        json::find(self.document, path).map_or(Scalar::Null, Scalar::of_json)
+                        let found = json::find(self.document, &member.path);
+                        let value = found.map_or(Scalar::Null, Scalar::of_json);
+                        if member.is_folded { value.folded() } else { value }
                     })
                 })
             }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{
     Deserializer,
-    de::{DeserializeSeed, IgnoredAny, MapAccess, Visitor},
+    de::{DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor},
 };
 use serde_json::value::RawValue;
 
@@ -29,6 +29,29 @@ pub(super) fn find<'a>(document: &'a str, path: &[String]) -> Option<&'a str> {
         let [member] = members(json, [name]);
         member
     })
+}
+
+/// Returns whether the JSON text of some element of an array passes a test.
+pub(super) fn has_element(array: &str, test: impl Fn(&str) -> bool) -> Option<bool> {
+    serde_json::Deserializer::from_str(array).deserialize_seq(AnyElement(test)).ok()
+}
+
+struct AnyElement<F>(F);
+
+impl<'de, F: Fn(&str) -> bool> Visitor<'de> for AnyElement<F> {
+    type Value = bool;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an array")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<bool, A::Error> {
+        let mut is_found = false;
+        while let Some(element) = elements.next_element::<&RawValue>()? {
+            is_found = is_found || self.0(element.get());
+        }
+        Ok(is_found)
+    }
 }
 
 /// Returns the named members of an object. Of several with one name, the last counts, as in an edit.

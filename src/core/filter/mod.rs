@@ -29,8 +29,8 @@ pub const FILTER_BYTES_MAX: usize = 4_096;
 
 /// A condition on an object's JSON value, such as `state = 'free' AND load.kg > 100`. Cheap to clone.
 ///
-/// It has comparisons, `AND`, `OR`, `NOT`, `IN`, `BETWEEN`, `LIKE` and `IS NULL`. Of a GeoJSON Feature it
-/// tests the properties. A value that is not JSON never matches.
+/// It has comparisons, `AND`, `OR`, `NOT`, `IN`, `BETWEEN`, `LIKE`, `IS NULL`, and the functions `DATE`, `TIMESTAMP`,
+/// `CASEI`, `A_CONTAINS` and `A_OVERLAPS`. Of a GeoJSON Feature it tests the properties. A value that is not JSON never matches.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Filter(Arc<(String, Expression)>);
@@ -64,6 +64,17 @@ impl Filter {
     /// Returns the text from which the filter was parsed.
     pub fn as_str(&self) -> &str {
         &self.0.0
+    }
+
+    /// Returns why the filter may not mean what its author has intended.
+    pub fn hints(&self) -> Vec<String> {
+        self.0.1.hints.clone()
+    }
+
+    /// Returns whether a node before wire version 10 cannot parse the filter.
+    #[doc(hidden)]
+    pub fn has_functions(&self) -> bool {
+        self.0.1.has_functions
     }
 
     /// Returns whether an object's value matches.

@@ -4,22 +4,27 @@
 //! filter    = and { OR and }
 //! and       = factor { AND factor }
 //! factor    = NOT factor | "(" filter ")" | TRUE | FALSE | operand predicate
+//!           | ( A_CONTAINS | A_OVERLAPS ) "(" member "," list ")"
 //! predicate = comparison operand | IS [NOT] NULL
-//!           | [NOT] ( IN "(" literal { "," literal } ")" | BETWEEN operand AND operand | LIKE text )
-//! operand   = literal | name { "." name }
+//!           | [NOT] ( IN list | BETWEEN operand AND operand | LIKE text )
+//! list      = "(" literal { "," literal } ")"
+//! operand   = literal | member | CASEI "(" member ")"
+//! member    = name { "." name }
+//! literal   = number | TRUE | FALSE | text | ( DATE | TIMESTAMP ) "(" string ")"
+//! text      = string | CASEI "(" string ")"
 //! ```
 
 use std::cmp::Ordering;
 
 use super::{
     FILTER_BYTES_MAX, FilterError,
-    expression::{Condition, Expression, Operand},
+    expression::{Condition, Expression, Member, Operand},
     json::Path,
     lexer::{Kind, Token, token_at},
     like::Pattern,
-    scalar::Scalar,
+    scalar::{Scalar, fold},
 };
-use crate::model::truncate::truncate;
+use crate::model::{date_time::DateTime, truncate::truncate};
 
 /// Maximum nesting of parentheses and `NOT`.
 const DEPTH_MAX: usize = 32;
@@ -35,7 +40,8 @@ pub(super) fn filter(text: &str) -> Parsed<Expression> {
     let mut parser = Parser::new(text)?;
     let root = parser.or(0)?;
     parser.end("AND, OR or the end")?;
-    Ok(Expression { paths: parser.paths, root, predicate_count: parser.predicate_count })
+    let Parser { members, predicate_count, has_functions, hints, .. } = parser;
+    Ok(Expression { members, root, predicate_count, has_functions, hints })
 }
 
 /// Returns the path of an order, and whether it is descending.
@@ -51,14 +57,23 @@ pub(super) fn order(text: &str) -> Parsed<(Path, bool)> {
 struct Parser<'a> {
     text: &'a str,
     next: Token<'a>,
-    paths: Vec<Path>,
+    members: Vec<Member>,
     predicate_count: usize,
+    has_functions: bool,
+    hints: Vec<String>,
 }
 
 impl<'a> Parser<'a> {
     fn new(text: &'a str) -> Parsed<Self> {
         let start = text.get(..text.floor_char_boundary(FILTER_BYTES_MAX)).unwrap_or_default();
-        let parser = Self { text, next: token_at(start, 0), paths: Vec::new(), predicate_count: 0 };
+        let parser = Self {
+            text,
+            next: token_at(start, 0),
+            members: Vec::new(),
+            predicate_count: 0,
+            has_functions: false,
+            hints: Vec::new(),
+        };
         if start.len() < text.len() {
             let reason =
                 format!("it has {} bytes, but the limit is {FILTER_BYTES_MAX}", text.len());
@@ -68,7 +83,7 @@ impl<'a> Parser<'a> {
     }
 
     fn advance(&mut self) {
-        self.next = token_at(self.text, self.next.at + self.next.text.len());
+        self.next = self.after(&self.next);
     }
 
     /// Consumes a keyword or a symbol, if that comes next.
@@ -78,6 +93,18 @@ impl<'a> Parser<'a> {
             self.advance();
         }
         is_next
+    }
+
+    /// Consumes the name of a function and its parenthesis. Without that, the name is a member's.
+    fn take_call(&mut self, name: &str) -> bool {
+        let is_next =
+            self.next.text.eq_ignore_ascii_case(name) && self.after(&self.next).text == "(";
+        self.has_functions |= is_next;
+        is_next && self.take(name) && self.take("(")
+    }
+
+    fn after(&self, token: &Token<'_>) -> Token<'a> {
+        token_at(self.text, token.at + token.text.len())
     }
 
     fn require(&mut self, wanted: &str, expected: &str) -> Parsed<()> {
@@ -117,15 +144,36 @@ impl<'a> Parser<'a> {
             let inner = self.or(depth + 1)?;
             return self.require(")", "AND, OR or a closing parenthesis").map(|()| inner);
         }
-        self.predicate_count += 1;
+        self.count_predicates(1)?;
+        if self.take_call("A_CONTAINS") {
+            return self.elements().map(Condition::And);
+        }
+        if self.take_call("A_OVERLAPS") {
+            return self.elements().map(Condition::Or);
+        }
+        let left = self.operand("a condition, such as state = 'free'")?;
+        self.predicate(left)
+    }
+
+    fn count_predicates(&mut self, count: usize) -> Parsed<()> {
+        self.predicate_count += count;
         if self.predicate_count > PREDICATES_MAX {
             let reason = format!(
                 "it has more than {PREDICATES_MAX} conditions; IN tests many values in one"
             );
             return Err(self.error(reason));
         }
-        let left = self.operand("a condition, such as state = 'free'")?;
-        self.predicate(left)
+        Ok(())
+    }
+
+    /// Parses the arguments of a function on an array. Returns a test for each listed element.
+    fn elements(&mut self) -> Parsed<Vec<Condition>> {
+        let array = self.member("the name of an array", false)?;
+        self.require(",", "a comma and a list, such as ('red', 'blue')")?;
+        let list = self.list()?;
+        self.count_predicates(list.len() - 1)?;
+        self.require(")", "a closing parenthesis")?;
+        Ok(list.into_iter().map(|item| Condition::HasElement(array.clone(), item)).collect())
     }
 
     fn predicate(&mut self, left: Operand) -> Parsed<Condition> {
@@ -164,7 +212,7 @@ impl<'a> Parser<'a> {
         if let (Operand::Member(_), Operand::Member(index)) = (&left, &right)
             && holds(Ordering::Less) == holds(Ordering::Greater)
         {
-            let name = self.paths.get(*index).map(|path| path.join(".")).unwrap_or_default();
+            let name = self.members.get(*index).map(|it| it.path.join(".")).unwrap_or_default();
             let name = truncate(&name, 40);
             let reason = format!(
                 "{name:?} names a member; put a text in single quotes, and compare two members with <, <=, > or >="
@@ -178,43 +226,85 @@ impl<'a> Parser<'a> {
         self.require("(", "a list in parentheses, such as ('van', 'truck')")?;
         let mut list = Vec::new();
         while list.is_empty() || self.take(",") {
-            let item = self.literal();
+            let item = self.literal()?;
             list.push(item.ok_or_else(|| self.unexpected("a number, or a text in single quotes"))?);
         }
         self.require(")", "a comma or a closing parenthesis").map(|()| list)
     }
 
     fn pattern(&mut self) -> Parsed<Pattern> {
-        let Kind::Text(text) = &self.next.kind else {
-            return Err(self.unexpected("a pattern in single quotes, such as 'van%'"));
-        };
-        let pattern = Pattern::parse(text).map_err(|reason| self.error(reason))?;
-        self.advance();
-        Ok(pattern)
+        let at = self.next.at;
+        let text = self.text().transpose();
+        let text = text.unwrap_or_else(|| {
+            Err(self.unexpected("a pattern in single quotes, such as 'van%'"))
+        })?;
+        Pattern::parse(&text).map_err(|reason| self.error_at(at, reason))
     }
 
     fn operand(&mut self, expected: &str) -> Parsed<Operand> {
-        if let Some(literal) = self.literal() {
+        if let Some(literal) = self.literal()? {
             return Ok(Operand::Literal(literal));
         }
-        let path = self.path(expected)?;
-        let index = self.paths.iter().position(|known| *known == path);
+        if !self.take_call("CASEI") {
+            return self.member(expected, false);
+        }
+        let member = self.member("the name of a member, or a text in single quotes", true)?;
+        self.require(")", "a closing parenthesis").map(|()| member)
+    }
+
+    fn member(&mut self, expected: &str, is_folded: bool) -> Parsed<Operand> {
+        let member = Member { path: self.path(expected)?, is_folded };
+        let index = self.members.iter().position(|known| *known == member);
         Ok(Operand::Member(index.unwrap_or_else(|| {
-            self.paths.push(path);
-            self.paths.len() - 1
+            self.hints.extend(path_hint(&member.path));
+            self.members.push(member);
+            self.members.len() - 1
         })))
     }
 
-    fn literal(&mut self) -> Option<Scalar<'static>> {
+    fn literal(&mut self) -> Parsed<Option<Scalar<'static>>> {
+        if let Some(text) = self.text()? {
+            return Ok(Some(Scalar::Text(text.into())));
+        }
+        if self.take_call("DATE") {
+            return self.time(false, "a date in single quotes, such as '2026-05-17'").map(Some);
+        }
+        if self.take_call("TIMESTAMP") {
+            return self
+                .time(true, "a time in single quotes, such as '2026-05-17T09:30:00Z'")
+                .map(Some);
+        }
         let literal = match &self.next.kind {
-            Kind::Text(text) => Scalar::Text(text.clone().into()),
             Kind::Number => Scalar::of_number(self.next.text),
             _ if self.next.text.eq_ignore_ascii_case("TRUE") => Scalar::Bool(true),
             _ if self.next.text.eq_ignore_ascii_case("FALSE") => Scalar::Bool(false),
-            _ => return None,
+            _ => return Ok(None),
         };
         self.advance();
-        Some(literal)
+        Ok(Some(literal))
+    }
+
+    fn text(&mut self) -> Parsed<Option<String>> {
+        let has_text = |it: &Self| matches!(it.after(&it.after(&it.next)).kind, Kind::Text(_));
+        let is_folded = self.next.text.eq_ignore_ascii_case("CASEI")
+            && has_text(self)
+            && self.take_call("CASEI");
+        let Kind::Text(text) = self.next.kind.clone() else { return Ok(None) };
+        self.advance();
+        match is_folded {
+            true => self.require(")", "a closing parenthesis").map(|()| Some(fold(&text))),
+            false => Ok(Some(text)),
+        }
+    }
+
+    fn time(&mut self, has_time: bool, expected: &str) -> Parsed<Scalar<'static>> {
+        let time = match &self.next.kind {
+            Kind::Text(text) => DateTime::parse(text).filter(|it| it.has_time == has_time),
+            _ => None,
+        };
+        let time = time.ok_or_else(|| self.unexpected(expected))?;
+        self.advance();
+        self.require(")", "a closing parenthesis").map(|()| Scalar::Time(time))
     }
 
     fn path(&mut self, expected: &str) -> Parsed<Path> {
@@ -268,6 +358,28 @@ fn comparison(symbol: &str) -> Option<fn(Ordering) -> bool> {
     })
 }
 
+/// Returns what the author of a path has probably meant, if that is no member.
+fn path_hint(path: &Path) -> Option<String> {
+    match path.as_slice() {
+        [first, rest @ ..] if first == "properties" && !rest.is_empty() => Some(format!(
+            "where: a GeoJSON Feature is tested by its properties; for such values, write {} without \"properties.\"",
+            truncate(&rest.join("."), 40)
+        )),
+        [name] if name.starts_with(|it: char| it.is_ascii_digit()) => {
+            let literal = match DateTime::parse(name) {
+                Some(time) if time.has_time => format!("TIMESTAMP('{name}')"),
+                Some(_) => format!("DATE('{name}')"),
+                None => "a number without quotes, or a text in single quotes".to_owned(),
+            };
+            let name = truncate(name, 40);
+            Some(format!(
+                "where: {name:?} in double quotes names a member; for a value, write {literal}"
+            ))
+        }
+        _ => None,
+    }
+}
+
 /// Returns what the author of an unexpected token has probably meant.
 fn hint(token: &str) -> Option<&'static str> {
     Some(match &*token.to_ascii_uppercase() {
@@ -278,8 +390,8 @@ fn hint(token: &str) -> Option<&'static str> {
         "NULL" => "test for it with IS NULL or IS NOT NULL",
         "'" | "\"" => "this quote is not closed; to have one inside, double it",
         "‘" | "’" | "“" | "”" | "`" => "a text needs straight single quotes",
-        "(" => "functions are not supported",
-        "[" => "lists have parentheses, and elements of arrays cannot be tested",
+        "(" => "the only functions are DATE, TIMESTAMP, CASEI, A_CONTAINS and A_OVERLAPS",
+        "[" => "lists have parentheses, and A_CONTAINS(tags, ('red')) tests the elements of arrays",
         "+" | "-" | "*" | "/" | "$" | "@" => {
             "arithmetic is not supported; put a name with this character in double quotes"
         }

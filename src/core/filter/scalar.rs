@@ -2,6 +2,10 @@
 
 use std::{borrow::Cow, cmp::Ordering};
 
+use unicase::UniCase;
+
+use crate::model::date_time::DateTime;
+
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Scalar<'a> {
     /// JSON's null, or a missing member.
@@ -12,7 +16,11 @@ pub(super) enum Scalar<'a> {
     /// Any other number. Never NaN.
     Float(f64),
     Text(Cow<'a, str>),
-    /// An array, an object, or a string that is not Unicode.
+    /// A literal of `DATE` or of `TIMESTAMP`.
+    Time(DateTime),
+    /// The JSON text of an array.
+    Array(&'a str),
+    /// An object, or a string that is not Unicode.
     Other,
 }
 
@@ -24,7 +32,16 @@ impl<'a> Scalar<'a> {
             Some(_) => serde_json::from_str(json).map_or(Self::Other, Self::Text),
             None if json == "null" => Self::Null,
             None if json == "true" || json == "false" => Self::Bool(json == "true"),
+            None if json.starts_with('[') => Self::Array(json),
             None => Self::of_number(json),
+        }
+    }
+
+    /// Applies Unicode's case folding to a text.
+    pub fn folded(self) -> Self {
+        match self {
+            Self::Text(text) => Self::Text(fold(&text).into()),
+            other => other,
         }
     }
 
@@ -46,9 +63,21 @@ impl<'a> Scalar<'a> {
             (Self::Float(a), Self::Float(b)) => a.partial_cmp(b),
             (Self::Integer(a), Self::Float(b)) => compare_mixed(*a, *b),
             (Self::Float(a), Self::Integer(b)) => compare_mixed(*b, *a).map(Ordering::reverse),
+            (Self::Time(a), Self::Time(b)) => Some(compare_times(*a, *b)),
+            (Self::Text(a), Self::Time(b)) => Some(compare_times(DateTime::parse(a)?, *b)),
+            (Self::Time(_), Self::Text(_)) => other.compare(self).map(Ordering::reverse),
             _ => None,
         }
     }
+}
+
+pub(super) fn fold(text: &str) -> String {
+    UniCase::unicode(text).to_folded_case()
+}
+
+/// A date as the literal stands for its whole day in UTC.
+fn compare_times(time: DateTime, literal: DateTime) -> Ordering {
+    if literal.has_time { time.nanos.cmp(&literal.nanos) } else { time.day().cmp(&literal.day()) }
 }
 
 /// Rounding retains the order, so only an integer that rounds to the float needs a second look.

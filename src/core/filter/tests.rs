@@ -40,6 +40,61 @@ fn conditions_follow_the_rules_of_sql() {
 }
 
 #[test]
+fn functions_compare_instants_folded_texts_and_elements() {
+    let van = r#"{"seen":"2026-01-01T00:30:00+02:00","day":"1926-03-04","local":"2026-01-01 10:00:00","n":5,
+        "name":"Straße","tags":["red",7,null,["blue"],"2026-01-01"],"none":[],"date":1,"casei":2}"#;
+    for (filter, expected) in [
+        ("seen < TIMESTAMP('2025-12-31T23:00:00Z') AND seen > '2026'", true),
+        (
+            "seen = timestamp('2025-12-31T22:30:00.000Z') AND local = TIMESTAMP('2026-01-01T10:00:00Z')",
+            true,
+        ),
+        ("seen = DATE('2025-12-31') AND NOT seen > DATE('2025-12-31')", true),
+        ("DATE('1926-03-05') > day AND day < TIMESTAMP('1926-03-04T00:00:00.000000001Z')", true),
+        (
+            "day BETWEEN DATE('1926-03-04') AND DATE('1970-01-01') AND day IN (DATE('1926-03-04'))",
+            true,
+        ),
+        ("name <> DATE('2026-01-01')", false),
+        ("n < TIMESTAMP('2026-01-01T00:00:00Z')", false),
+        ("CASEI(name) = CASEI('STRASSE') AND name <> CASEI('Straße')", true),
+        ("CASEI(name) LIKE CASEI('STR%') AND CASEI(name) IN (CASEI('A'), CASEI('straße'))", true),
+        ("CASEI(name) = 'Straße'", false),
+        ("A_CONTAINS(tags, ('red', 7.0)) AND A_OVERLAPS(tags, ('x', DATE('2026-01-01')))", true),
+        ("A_CONTAINS(tags, ('red', 'blue'))", false),
+        ("NOT A_OVERLAPS(none, ('red')) AND NOT A_OVERLAPS(tags, ('7'))", true),
+        ("NOT A_OVERLAPS(name, ('red'))", false),
+        ("NOT A_CONTAINS(absent, ('red'))", false),
+    ] {
+        assert_eq!(matches(filter, van), expected, "{filter}");
+        assert!(Filter::parse(filter).unwrap().has_functions());
+    }
+    let names =
+        Filter::parse("date = 1 AND casei = 2 AND casei <> 'a' OR a_contains IS NULL").unwrap();
+    assert!(names.matches(van.as_bytes()) && !names.has_functions());
+    let many = format!("A_OVERLAPS(tags, ({}1))", "1,".repeat(64));
+    for (filter, advice) in [
+        ("day = DATE('2026-02-30')", "such as '2026-05-17'"),
+        ("day = TIMESTAMP('2026-02-03')", "T09:30:00Z"),
+        ("CASEI(a) = CASEI('b'", "closing parenthesis"),
+        ("A_CONTAINS(tags, 'red')", "a list in parentheses"),
+        (&many, "more than 64 conditions"),
+    ] {
+        let reason = Filter::parse(filter).unwrap_err().reason;
+        assert!(reason.contains(advice), "{filter}: {reason}");
+    }
+}
+
+#[test]
+fn likely_mistakes_have_hints() {
+    let hints = |filter| Filter::parse(filter).unwrap().hints().join("\n");
+    assert!(hints(r#"seen > "2026-01-01""#).ends_with("write DATE('2026-01-01')"));
+    assert!(hints(r#"seen > "2026-01-01T10:00:00Z""#).contains("write TIMESTAMP("));
+    assert!(hints("properties.fee > 1").contains(r#"write fee without "properties.""#));
+    assert_eq!(hints(r#"speed > "max speed" AND properties IS NULL"#), "");
+}
+
+#[test]
 fn only_json_matches_and_a_feature_stands_for_its_properties() {
     for (value, expected) in [
         ("", false),

@@ -335,11 +335,7 @@ impl View {
     /// object's replicas remains.
     pub fn tolerates(&self) -> u32 {
         let Some(table) = self.group().filter(|_| self.has_majority) else { return 0 };
-        let now = table.configuration();
-        let is_gone = |node: &NodeId| {
-            let is_lost = now.old.as_ref().is_some_and(|old| old.lost.contains(node));
-            is_lost || self.observation(node).liveness != Liveness::Alive
-        };
+        let (now, is_gone) = (table.configuration(), |node: &NodeId| self.is_gone(node));
         let spare = |layout: Layout<'_>| {
             let minority = layout.replica_count().saturating_sub(1) / 2;
             minority.saturating_sub(layout.most_replicas_among(is_gone))
@@ -350,13 +346,29 @@ impl View {
     /// Returns the zones whose loss would cost the group a majority of its voters, or of some object's
     /// replicas; `None` if no member has a zone. A member without one may be in any.
     pub fn critical_zones(&self) -> Option<Vec<Zone>> {
+        self.critical_zones_without(|_| false)
+    }
+
+    /// Returns whether the members that are up now would survive the loss of any one zone.
+    pub fn survives_zone_loss(&self) -> Option<bool> {
+        self.critical_zones_without(|node| self.is_gone(node)).map(|zones| zones.is_empty())
+    }
+
+    fn is_gone(&self, node: &NodeId) -> bool {
+        let old = self.group().and_then(|table| table.configuration().old.as_ref());
+        old.is_some_and(|old| old.lost.contains(node))
+            || self.observation(node).liveness != Liveness::Alive
+    }
+
+    fn critical_zones_without(&self, is_gone: impl Fn(&NodeId) -> bool) -> Option<Vec<Zone>> {
         let now = self.group()?.configuration();
         let zones = Some(now.layout().members_by_zone()).filter(|zones| !zones.is_empty())?;
         let is_critical = |members: &BTreeSet<NodeId>| {
             let mut layouts = now.layouts().chain([self.voter_layout()]);
             layouts.any(|layout| {
-                layout
-                    .loses_majority(|node| members.contains(node) || !now.zones.contains_key(node))
+                layout.loses_majority(|node| {
+                    members.contains(node) || !now.zones.contains_key(node) || is_gone(node)
+                })
             })
         };
         let critical = zones.into_iter().filter(|(_, members)| is_critical(members));

@@ -222,7 +222,9 @@ impl ObjectOp {
         matches!(
             self,
             Self::Change(
-                Change::Write { condition: Condition::Absent, .. } | Change::CreateAt { .. }
+                Change::Write { condition: Condition::Absent, .. }
+                    | Change::CreateAt { .. }
+                    | Change::Restore(_)
             )
         )
     }
@@ -302,7 +304,9 @@ impl GroupRequest {
         let version_vector = std::mem::take(&mut payload.version_vector);
         let tracking = std::mem::take(&mut payload.tracking);
         if !supports(Feature::Moves) {
-            payload.idempotency_records.retain(|it| it.effect != RecordedEffect::Reported);
+            payload.idempotency_records.retain(|it| {
+                !matches!(it.effect, RecordedEffect::Reported | RecordedEffect::ReportedAhead)
+            });
         }
         if supports(Feature::TransferHistory) {
             return Self::InstallWithVector(payload, version_vector, tracking);

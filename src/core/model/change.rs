@@ -89,6 +89,20 @@ pub enum Change {
     },
     /// Apply moves in order. Since wire version 10.
     Moves(Moves),
+    /// Create an absent object as a snapshot has it. Since wire version 10.
+    Restore(Box<Restored>),
+}
+
+/// An object of a snapshot (trigger rule 12).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restored {
+    /// `None` for a deleted object whose events were waiting.
+    pub content: Option<Content>,
+    /// The time of its position; `None` = now.
+    pub position_time: Option<UnixMs>,
+    /// Its visits and events, encoded.
+    #[serde(with = "plain_bytes")]
+    pub tracking: Bytes,
 }
 
 /// The effect of a write whose precondition holds.
@@ -297,6 +311,7 @@ impl Change {
             Self::Write { content, .. } => content.expires_at,
             Self::Edit(edit) => edit.expiry.flatten(),
             Self::CreateAt { expires_at, .. } => *expires_at,
+            Self::Restore(restored) => restored.content.as_ref()?.expires_at,
             Self::Moves(moves) => {
                 moves.list.iter().filter_map(|it| it.edit.as_ref()?.expiry?).next_back()
             }
@@ -310,7 +325,7 @@ impl Change {
             Self::Write { condition, .. } | Self::Delete { condition } => *condition,
             Self::Moves(moves) if moves.creates() => Condition::Any,
             Self::Move { .. } | Self::Moves(_) => Condition::Present,
-            Self::CreateAt { .. } => Condition::Absent,
+            Self::CreateAt { .. } | Self::Restore(_) => Condition::Absent,
             Self::Edit(edit) => edit.condition,
         }
     }
@@ -326,6 +341,7 @@ impl Change {
             Self::Write { content, .. } => content.spot.as_ref(),
             Self::Move { spot, .. } => spot.as_ref(),
             Self::CreateAt { spot, .. } => Some(spot),
+            Self::Restore(restored) => restored.content.as_ref()?.spot.as_ref(),
             Self::Moves(moves) => moves.list.last().and_then(Move::spot),
             Self::Delete { .. } | Self::Edit(_) => None,
         }
@@ -361,6 +377,9 @@ impl Change {
                 ValueEdit::Keep | ValueEdit::Increment(_) => 0,
             },
             Self::Moves(moves) => moves.list.iter().filter_map(Move::patch_bytes).sum(),
+            Self::Restore(restored) => {
+                restored.content.as_ref().map_or(0, |it| it.value.len()) + restored.tracking.len()
+            }
             Self::Delete { .. } | Self::Move { .. } | Self::CreateAt { .. } => 0,
         }
     }
@@ -401,6 +420,14 @@ impl Change {
             (Self::Write { content, .. }, _) => (content, version),
             (Self::CreateAt { spot, moved, expires_at }, _) => {
                 (Content { spot: Some(spot), expires_at, ..Content::of(Bytes::new()) }, moved)
+            }
+            (Self::Restore(restored), _) => {
+                let Some(content) = restored.content else { return WriteDecision::Remove };
+                let saved = content.spot.as_ref().zip(restored.position_time);
+                // The clock of the saved network may have been ahead.
+                let moved =
+                    saved.map_or(version, |(spot, at)| spot.recorded_version(at).min(version));
+                (content, moved)
             }
             (Self::Move { spot, version: given }, Some(object)) => {
                 let moved = ObjectPosition::new(id, spot, given.unwrap_or(version));

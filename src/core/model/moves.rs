@@ -14,6 +14,9 @@ use super::{
 /// Maximum number of moves in one round.
 pub const ROUND_MOVES_MAX: usize = 256;
 
+/// How far a report's time may be ahead of the clock at most.
+pub const AHEAD_MS_MAX: u64 = 300_000;
+
 /// A position that a client reports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {

@@ -81,6 +81,12 @@ pub enum Feature {
     /// A rule records that it is ready and has options for its webhook, a report names the subjects that the webhook
     /// refuses, and a consumer releases events.
     TriggerDelivery,
+    /// An object is restored with its events and the time of its position.
+    Restores,
+    /// A filter has functions.
+    FilterFunctions,
+    /// A group reports the progress of its import.
+    ImportProgress,
 }
 
 impl Feature {
@@ -101,7 +107,10 @@ impl Feature {
             | Self::Triggers => 9,
             Self::ComplexityRefusals
             | Self::Exclusions
+            | Self::FilterFunctions
+            | Self::ImportProgress
             | Self::Moves
+            | Self::Restores
             | Self::TriggerDelivery
             | Self::VersionedEnlisting => 10,
         })

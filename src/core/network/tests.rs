@@ -330,3 +330,21 @@ fn wire_version_rises_only_for_all_live_groups_and_then_excludes_older_ones() {
     assert_eq!((table.live_groups().count(), table.importing().contains(&name(2))), (4, false));
     assert!(table.importing().contains(&name(3)));
 }
+
+#[test]
+fn balancing_blames_no_pinning_while_a_group_imports() {
+    use crate::{
+        balance::BalanceState, model::wire::CommonVersion, network::status::NetworkStatus,
+    };
+    let obstacle = |table: &NetworkTable| {
+        let mut table = table.clone();
+        (table.header.wire_version, table.header.balance.mode) =
+            (CommonVersion(9), crate::balance::BalanceMode::All);
+        BalanceState::obstacle(&NetworkStatus { table: Some(table.into()), ..Default::default() })
+    };
+    let mut table = network(1);
+    apply(&mut table, 1, &describe(info(1)));
+    assert_eq!(obstacle(&table), Some(BalanceState::Changing));
+    settle(&mut table);
+    assert_eq!(obstacle(&table), Some(BalanceState::TooFewGroups));
+}

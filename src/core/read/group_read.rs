@@ -57,6 +57,9 @@ pub enum GroupReadRequest {
     /// Asks how the membership has ended in which `node` has installed `epoch`. Response:
     /// [`GroupReadResponse::Exclusion`]. Since wire version 10.
     Exclusion { node: NodeId, epoch: u64 },
+    /// Asks how many objects the group's import has covered. Response: [`GroupReadResponse::Imported`]. Since wire
+    /// version 10.
+    Imported,
 }
 
 /// The response to a [`GroupReadRequest`].
@@ -74,6 +77,7 @@ pub enum GroupReadResponse {
     Load(Option<Box<GroupLoad>>),
     Verdicts(Vec<Option<bool>>),
     Exclusion(Exclusion),
+    Imported(u64),
 }
 
 /// A group as one of its members sees it. Unverified, and for display only.

@@ -125,6 +125,15 @@ impl Registers {
             }
             (_, Some(value)) => tracker.observe(found, value),
         }
+        let is_ahead = |it: &IdempotencyRecord| it.effect == RecordedEffect::ReportedAhead;
+        let is_created =
+            found.object().is_none() && evaluation.value.as_ref().and_then(Value::object).is_some();
+        if is_created && history.idempotency_records().iter().any(is_ahead) {
+            // The new object may have another device (trigger rule 8).
+            evaluation
+                .idempotency_records
+                .insert(0, IdempotencyRecord::of_report_ahead(Version::default()));
+        }
         self.mark_if_forced(&mut evaluation, id, task, (found, history));
         self.counts.dropped_events += tracker.dropped;
         evaluation.tracking = Some(tracker.tracking).filter(|it| it != history.tracking());
@@ -312,7 +321,10 @@ impl Registers {
                 }
                 WriteDecision::Remove => (Value::Tombstone(Tombstone { version }), None, false),
             };
-            self.observe_change(tracker, value, &next);
+            match change {
+                Change::Restore(restored) => tracker.restore(&restored.tracking, &next),
+                _ => self.observe_change(tracker, value, &next),
+            }
             evaluation.value = Some(next);
             let effect = self.recorded_effect(key, created, number);
             let record = key.map(|key| IdempotencyRecord {

@@ -42,7 +42,7 @@ pub(crate) const IDEMPOTENCY_RECORDS_MAX: usize = REPORT_RECORDS_MAX
     + OTHER_RECORDS_MAX
     + TRANSACTION_RECORDS_MAX
     + RESENT_RECORDS_MAX
-    + 1;
+    + 2;
 
 /// Typical memory of a version vector and an ownership.
 const EXTENSION_BYTES: usize = 384;
@@ -56,16 +56,18 @@ enum RecordClass {
     Resent,
     Adoption,
     Report,
+    DeviceTime,
 }
 
 impl RecordClass {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Other,
         Self::Increment,
         Self::Transaction,
         Self::Resent,
         Self::Adoption,
         Self::Report,
+        Self::DeviceTime,
     ];
 
     fn limit(self) -> usize {
@@ -74,7 +76,7 @@ impl RecordClass {
             Self::Increment => INCREMENT_RECORDS_MAX,
             Self::Transaction => TRANSACTION_RECORDS_MAX,
             Self::Resent => RESENT_RECORDS_MAX,
-            Self::Adoption => 1,
+            Self::Adoption | Self::DeviceTime => 1,
             Self::Report => REPORT_RECORDS_MAX,
         }
     }
@@ -242,6 +244,8 @@ pub enum RecordedEffect {
     Adopted,
     /// No request: a report was applied that has the time of another. Since wire version 10.
     Reported,
+    /// No request: a report was applied whose time was ahead of the clock. Since wire version 10.
+    ReportedAhead,
 }
 
 impl IdempotencyRecord {
@@ -254,6 +258,11 @@ impl IdempotencyRecord {
     pub(super) fn of_report(version: Version) -> Self {
         let key = KeyDigest::of_report(hlc::to_wall(version), version.node);
         Self { key, version: None, effect: RecordedEffect::Reported }
+    }
+
+    /// Returns the record of a report whose position could not get this version, because that was in the future.
+    pub(super) fn of_report_ahead(version: Version) -> Self {
+        Self { key: KeyDigest::NONE, version: Some(version), effect: RecordedEffect::ReportedAhead }
     }
 
     /// Returns what a node of the oldest wire version can store of this record.
@@ -297,6 +306,7 @@ impl RecordedEffect {
             Self::Resent { .. } => RecordClass::Resent,
             Self::Adopted => RecordClass::Adoption,
             Self::Reported => RecordClass::Report,
+            Self::ReportedAhead => RecordClass::DeviceTime,
         }
     }
 }

@@ -9,9 +9,11 @@ use super::{
 };
 use crate::model::{
     change::{Applied, Change, Condition, Content, WriteDecision, WriteRefusal, Written},
-    moves::{Move, Moves, Placement},
+    hlc,
+    moves::{AHEAD_MS_MAX, Move, Moves, Placement},
     object::{Object, ObjectId, Version},
     position::ObjectPosition,
+    time::UnixMs,
     trace::IdempotencyKey,
 };
 
@@ -51,8 +53,12 @@ impl Registers {
         evaluation: &mut Evaluation,
     ) -> RegisterOutcome {
         let here = target.value.latest_version();
-        let given = moves.list.iter().map(|it| it.given_version().max(it.accepted)).max().flatten();
-        if self.is_future_version(time.now, time.skew, given, here) {
+        let is_future = |moved: &Move| {
+            let tolerance_ms = if moved.accepted.is_some() { 0 } else { AHEAD_MS_MAX };
+            let (clock, given) = (time.now.0.saturating_add(tolerance_ms), moved.given_version());
+            self.is_future_version(UnixMs(clock), time.skew, given.max(moved.accepted), here)
+        };
+        if moves.list.iter().any(is_future) {
             self.counts.future_versions += 1;
             return RegisterOutcome::FutureVersion { here };
         }
@@ -113,28 +119,43 @@ impl Registers {
             }
         }
         let held = current.and_then(|object| object.position.as_ref()).map(|it| it.version);
-        let is_known = |version| {
-            let lists = [
-                target.history.idempotency_records(),
-                &evaluation.idempotency_records,
-                &progress.records,
-            ];
-            lists.iter().any(|records| records.contains(&IdempotencyRecord::of_report(version)))
+        let records = || {
+            let earlier = target.history.idempotency_records().iter();
+            earlier.chain(&evaluation.idempotency_records).chain(&progress.records)
         };
-        let placement = moved.place(held, is_known);
-        let mut ties = Vec::new();
+        let is_known = |version| records().any(|it| *it == IdempotencyRecord::of_report(version));
+        // Only reports with a time are compared with that of a device whose clock is ahead.
+        let ahead = moved.recorded_at().and_then(|_| {
+            let of_former_object =
+                if target.exists { 0 } else { target.history.idempotency_records().len() };
+            let own = records().skip(of_former_object);
+            own.filter(|it| it.effect == RecordedEffect::ReportedAhead).last()?.version
+        });
+        let compared = held.map(|held| held.max(ahead.unwrap_or_default()));
+        let shown = |version| held.filter(|_| compared != held).unwrap_or(version);
+        let (mut placement, mut added) = (moved.place(compared, is_known), Vec::new());
         match placement {
-            Some(Placement::Late(held)) => {
+            Some(Placement::Late(newer)) => {
                 self.counts.late_moves += 1;
-                return Ok(Written::Late(held));
+                return Ok(Written::Late(shown(newer)));
             }
             Some(Placement::Repeat(version)) if moved.edit.is_none() => {
-                return Ok(Written::Stored { version, created: false });
+                return Ok(Written::Stored { version: shown(version), created: false });
             }
+            Some(Placement::Repeat(version)) => placement = Some(Placement::Repeat(shown(version))),
             Some(Placement::Tie(version)) => {
-                ties.extend(held.filter(|held| !is_known(*held)).into_iter().chain([version]));
+                let ties = compared.filter(|it| !is_known(*it)).into_iter().chain([version]);
+                added.extend(ties.map(IdempotencyRecord::of_report));
             }
             _ => {}
+        }
+        // A version in the future would make the object ignore other writers until then.
+        if let Some(Placement::Newer(version) | Placement::Tie(version)) = placement
+            && moved.accepted.is_none()
+            && hlc::to_wall(version) > time.skew.after(time.now, 1)
+        {
+            added.push(IdempotencyRecord::of_report_ahead(version));
+            placement = None;
         }
 
         let created = current.is_none();
@@ -167,7 +188,7 @@ impl Registers {
         if writes_value {
             progress.written_value = Some(Written::Stored { version: issued, created });
         }
-        progress.records.extend(ties.into_iter().map(IdempotencyRecord::of_report));
+        progress.records.extend(added);
         progress.states.push(Value::Live(object));
         Ok(Written::Stored { version, created })
     }

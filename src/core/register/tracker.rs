@@ -71,6 +71,16 @@ impl<'a> Tracker<'a> {
         (!is_same).then(|| RegisterOutcome::Locked(Box::new(locked())))
     }
 
+    /// Takes the logs of a restored subject, and adds the events of what differs from them (trigger rule 12).
+    pub fn restore(&mut self, encoded: &[u8], value: &Value) {
+        let Self { id, now, entropy, .. } = *self;
+        // A delete would have ended the visits.
+        let cause = if value.object().is_some() { Cause::Moved } else { Cause::Expired };
+        let seen = Observation { id, object: value.object(), cause, time: now, now, entropy };
+        self.dropped += self.tracking.restore(encoded, &seen);
+        self.apply(value, (cause, now), Catalog::advance);
+    }
+
     /// Announces that the subject has come without all its events, and evaluates it.
     pub fn add_gap(&mut self, value: &Value, cause: Cause) {
         self.apply(value, (cause, self.now), Catalog::add_gap);

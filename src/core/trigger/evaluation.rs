@@ -132,7 +132,7 @@ fn expires_at(event: &Event, rule: &Rule) -> UnixMs {
 }
 
 /// Drops the oldest events of the logs that are too long. Returns their number.
-fn enforce_limits(logs: &mut [TriggerLog], seen: &Observation<'_>) -> u64 {
+pub(super) fn enforce_limits(logs: &mut [TriggerLog], seen: &Observation<'_>) -> u64 {
     let mut dropped = 0;
     for log in logs.iter_mut().filter(|log| log.events.len() > EVENTS_MAX) {
         dropped += log.drop_oldest(log.events.len() - EVENTS_MAX + 1, Cause::Limit, seen);
@@ -146,7 +146,7 @@ fn enforce_limits(logs: &mut [TriggerLog], seen: &Observation<'_>) -> u64 {
 }
 
 impl TriggerLog {
-    fn new_event(
+    pub(super) fn new_event(
         &self,
         sequence: u64,
         (kind, cause): (EventKind, Cause),

@@ -22,6 +22,8 @@ const READS_MAX: usize = 32;
 const DEGRADED_US: u64 = 2_000_000;
 /// The time that a degraded set gets beyond that, to read the fences which its watch has not shown.
 const READS_US: u64 = 1_000_000;
+/// The longest wait for a watch to fall silent after its groups are back.
+const SETTLE_MAX_US: u64 = 5_000_000;
 /// A watch that is silent for this long before its snapshot ends counts as degraded.
 const STALLED_US: u64 = 10_000_000;
 
@@ -114,10 +116,15 @@ impl StateMachine for Follower {
             FollowerEvent::Started { is_complete } => {
                 (self.has_copy, self.watch_at, self.heard_at) = (is_complete, Some(now), now);
             }
+            FollowerEvent::Changes(changes) if changes.is_empty() => {}
             FollowerEvent::Changes(changes) => {
+                // After the snapshot, changes are no progress towards a complete set.
+                if !self.has_snapshot {
+                    self.heard_at = now;
+                }
                 changes.into_iter().for_each(|change| self.on_change(now, change, set));
-                self.heard_at = now;
-                self.settled_at = self.settled_at.map(|_| now.plus_us(RETRY_US));
+                let latest = self.heard_at.plus_us(SETTLE_MAX_US);
+                self.settled_at = self.settled_at.map(|_| now.plus_us(RETRY_US).min(latest));
             }
             FollowerEvent::WatchEnded => {
                 self.begin_snapshot(set);
@@ -184,7 +191,10 @@ impl Follower {
                 self.on_seen(&id);
                 self.changes.insert(id, None);
             }
-            FenceChange::Gap => self.begin_snapshot(set),
+            FenceChange::Gap => {
+                self.begin_snapshot(set);
+                self.heard_at = now;
+            }
             FenceChange::SnapshotEnd => self.has_snapshot = true,
             FenceChange::Missing(mut names) => {
                 let has_recovered = names.is_empty();
@@ -194,7 +204,7 @@ impl Follower {
                     (was_degraded && names.is_empty() && !has_recovered).then_some(now);
                 self.degraded_since =
                     self.degraded_since.or(Some(now)).filter(|_| !names.is_empty());
-                self.missing = names;
+                (self.missing, self.heard_at) = (names, now);
             }
         }
     }
@@ -272,5 +282,26 @@ impl Follower {
         };
         self.give_up_at = Some(give_up_at).filter(|at| now < *at);
         (missing != set.missing).then_some(FollowerEffect::Missing(missing))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::id;
+
+    #[test]
+    fn set_is_taken_into_use_although_its_fences_keep_changing_while_a_member_is_down() {
+        let missing = |name: &str| FenceChange::Missing(vec![name.to_owned()]);
+        let (mut follower, set) = (Follower::default(), FenceSet::default());
+        let mut step = |ms: u64, event| {
+            let now = Now::at(MonotonicUs(ms * 1_000));
+            follower.step(now, event, &set).contains(&FollowerEffect::Finish)
+        };
+        step(0, FollowerEvent::Started { is_complete: false });
+        let start = vec![missing("g"), FenceChange::SnapshotEnd, missing("g/n")];
+        assert!(!step(0, FollowerEvent::Changes(start)));
+        let change = || FollowerEvent::Changes(vec![FenceChange::Removed(id("f1"))]);
+        assert_eq!((1..100).find(|tick| step(tick * 500, change())), Some(10));
     }
 }

@@ -50,6 +50,11 @@ pub enum TriggerRequest {
         trigger: Version,
         ids: Vec<EventId>,
     },
+    /// Asks for one event of each deleted subject that has some, by subject. Since wire version 10.
+    Deleted {
+        trigger: Version,
+        after: Option<ObjectId>,
+    },
 }
 
 /// Stores these rules. The response has all of the receiver's, unless they have this digest.
@@ -120,6 +125,17 @@ impl TriggerReport {
 }
 
 impl TriggerResponse {
+    /// Sorts the events of several nodes' responses to a request, and retains a page of them.
+    pub fn finish(&mut self, request: &TriggerRequest) {
+        if let TriggerRequest::Deleted { .. } = request {
+            self.events.sort_by(|a, b| a.subject.cmp(&b.subject));
+            self.events.dedup_by(|a, b| a.subject == b.subject);
+            return self.events.truncate(PAGE_EVENTS_MAX);
+        }
+        self.events.sort_by_key(|it| (it.event.stored_at, it.event.sequence));
+        self.events.drain(..self.events.len().saturating_sub(PAGE_EVENTS_MAX));
+    }
+
     /// Adds another node's response to the same request.
     pub fn add(&mut self, mut other: Self) {
         self.is_ready |= other.is_ready;

@@ -9,12 +9,14 @@
 //! | `catalog` | the rules and their fences, as an input of rounds |
 //! | `event`, `tracking` | what a subject's register stores |
 //! | `evaluation` | the events that follow from a subject's state |
+//! | `backup` | a subject's logs in a snapshot |
 //! | `message` | requests between nodes |
 //! | `coverage` | whom a request concerns, and when a trigger is ready |
 //! | `dispatcher` | checks the local replicas, and hands out their events |
 //!
 #![doc = include_str!("triggers.md")]
 
+mod backup;
 mod catalog;
 mod coverage;
 mod dispatcher;

@@ -85,6 +85,16 @@ impl Rule {
     pub fn marked_ready(&self) -> Self {
         Self { state: RuleState::Ready, ..self.clone() }
     }
+
+    /// Leaves what releases before wire version 10 can read of these rules. A group that joins their network may have
+    /// more. Once they are upgraded, its mark of readiness makes the whole rule replace this one.
+    pub fn downgrade(rules: &mut Vec<Arc<Self>>) {
+        rules.retain(|rule| !rule.spec.filter.as_ref().is_some_and(Filter::has_functions));
+        for rule in rules.iter_mut().filter(|rule| !rule.is_deleted()).map(Arc::make_mut) {
+            rule.state = RuleState::Created;
+            rule.spec.webhook.iter_mut().for_each(|it| it.options = Default::default());
+        }
+    }
 }
 
 /// The reason why a request about a trigger failed.
@@ -111,6 +121,11 @@ pub enum TriggerError {
         "no majority of this group has confirmed the change, so it may not last; repeat the request"
     )]
     Unconfirmed,
+    #[error(
+        "{} did not respond, or still examine their subjects after a start; try again in a moment",
+        .missing.join(", ")
+    )]
+    Incomplete { missing: Vec<String> },
 }
 
 impl TriggerError {

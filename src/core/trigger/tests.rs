@@ -382,3 +382,20 @@ proptest! {
         prop_assert!(other.parse::<EventId>().is_err());
     }
 }
+
+#[test]
+fn rules_for_an_older_release_lack_what_it_cannot_read_and_lose_against_the_whole_ones() {
+    let mut webhook = Webhook::new("http://a/".to_owned(), vec![1; 32]);
+    let rule = |name, spec| RuleSet::default().put(name, spec, version(1)).unwrap();
+    let plain = rule("t", TriggerSpec { webhook: Some(webhook.clone()), ..spec() });
+    webhook.options.concurrency = 1;
+    let whole =
+        Arc::new(rule("t", TriggerSpec { webhook: Some(webhook), ..spec() }).marked_ready());
+    let filter = Some("CASEI(a) = 'a'".parse().unwrap());
+    let mut sent = vec![Arc::clone(&whole), Arc::new(rule("u", TriggerSpec { filter, ..spec() }))];
+    Rule::downgrade(&mut sent);
+    assert_eq!(sent, [Arc::new(plain)]);
+    let mut set = RuleSet::default();
+    set.merge(sent.into_iter().chain([Arc::clone(&whole)]));
+    assert_eq!(set.trigger("t"), Ok(&whole));
+}

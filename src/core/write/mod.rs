@@ -1,5 +1,6 @@
 //! The one model of a request on an object. Every interface translates to an [`Op`].
 
+mod device_time;
 mod older_nodes;
 mod plan;
 mod track;
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 pub use self::{
+    device_time::DeviceClock,
     older_nodes::{SplitMove, known_result, split},
     plan::{Plan, WriteDefaults, WriteMode},
     track::{TrackRound, track_rounds},

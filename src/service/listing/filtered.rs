@@ -114,6 +114,31 @@ impl ServiceCall {
         Ok(whole)
     }
 
+    /// Counts the matching objects. Once half of the request's time is used, it ends with the cursor for the rest.
+    ///
+    /// # Errors
+    /// As for [`list_matching`](Self::list_matching).
+    pub async fn count_listing(
+        &mut self,
+        scope: &ListingScope,
+        (prefix, after): (&str, Option<&str>),
+        filter: Option<Filter>,
+    ) -> Result<(u64, Option<ObjectId>), ServiceError> {
+        let (criteria, end) = (Criteria::from(filter), self.scan_end());
+        let (mut count, mut next) = (0, None::<ObjectId>);
+        loop {
+            let after = next.as_ref().map(ObjectId::as_str).or(after);
+            let page = match criteria.is_empty() {
+                true => self.list(scope, prefix, after, LISTED_MAX).await?,
+                false => self.next_matches(scope, (prefix, after), &criteria).await?,
+            };
+            (count, next) = (count + page.items.len() as u64, page.next);
+            if next.is_none() || end <= self.service.system.clock.monotonic() {
+                return Ok((count, next));
+            }
+        }
+    }
+
     /// Returns the first matching objects in an order. Once half of the request's time is used, it ends as
     /// incomplete.
     ///
@@ -151,6 +176,7 @@ impl ServiceCall {
         let ListingPage { mut items, mut next } =
             self.list(scope, prefix, after, LISTED_MAX).await?;
         self.ensure_supported(Feature::Filters)?;
+        self.ensure_filter_supported(criteria.filter.as_ref())?;
         let mut bytes = 0;
         let last = items.iter().position(|item| {
             bytes += item.size_bytes * (1 + criteria.passes() as u64);

@@ -68,6 +68,7 @@ pub struct ReadPath {
     /// What the node knows of its group's objects: the settler's census, and the ledger's count.
     pub census: Arc<CensusCell>,
     pub(crate) ledger: Arc<LedgerStatusCell>,
+    pub(crate) value_sizes: Arc<parking_lot::Mutex<Option<crate::balance::ValueSizes>>>,
     hedge: Arc<Hedge>,
     /// The same estimate for the homes of remote objects.
     home_hedge: Arc<Hedge>,
@@ -97,6 +98,7 @@ impl ReadPath {
             homes,
             census: Arc::default(),
             ledger: Arc::default(),
+            value_sizes: Arc::default(),
             hedge,
             home_hedge,
             hedges,

@@ -11,7 +11,7 @@ use nomad_core::{
     home::GroupName,
     model::time::{MonotonicUs, UnixMs},
     model::wire::Feature,
-    network::status::NetworkStatus,
+    network::{status::NetworkStatus, table::EntryState},
     read::group_read::{GroupReadRequest, GroupReadResponse, GroupReport},
     world::Position,
 };
@@ -37,6 +37,8 @@ pub struct GroupReports {
     pub network: NetworkStatus,
     /// The reports, including that of the node's own group.
     pub reports: BTreeMap<GroupName, Arc<GroupReport>>,
+    /// About how many objects each importing group has registered.
+    pub imported: BTreeMap<GroupName, u64>,
 }
 
 impl ServiceCall {
@@ -64,7 +66,31 @@ impl ServiceCall {
                 Err(since) => drop(network.unreachable.insert(group, since)),
             }
         }
-        GroupReports { network, reports }
+        let table = network.table.as_ref().filter(|it| it.supports(Feature::ImportProgress));
+        let is_importing = |group: &&GroupName| {
+            table
+                .and_then(|it| it.entry(group))
+                .is_some_and(|it| matches!(it.state, EntryState::Importing { .. }))
+        };
+        let importing = Vec::from_iter(reports.keys().filter(is_importing).cloned());
+        let imported = stream::iter(importing)
+            .map(|group| self.imported_by(group))
+            .buffer_unordered(GROUPS_IN_FLIGHT_MAX);
+        let imported = imported.filter_map(std::future::ready).collect().await;
+        GroupReports { network, reports, imported }
+    }
+
+    async fn imported_by(&self, group: GroupName) -> Option<(GroupName, u64)> {
+        if self.service.view.load().is_member_of(&group) {
+            return Some((group, self.service.reads.imported()));
+        }
+        match self
+            .read_group(self.context_within(REPORT_TIMEOUT), &group, &GroupReadRequest::Imported)
+            .await?
+        {
+            GroupReadResponse::Imported(count) => Some((group, count)),
+            _ => None,
+        }
     }
 
     async fn report_of(&self, group: &GroupName) -> ReportOutcome {

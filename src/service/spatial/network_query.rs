@@ -128,6 +128,7 @@ impl ServiceCall {
             search.query.limit.min(self.service.limits.page_size).min(SPATIAL_PAGE_MAX);
         if !search.is_released() {
             self.ensure_supported(Feature::Filters)?;
+            self.ensure_filter_supported(search.criteria.filter.as_ref())?;
         }
         let (result, scope) = match self.restriction() {
             Some(access) => Box::pin(self.find_readable(&access, &search, (mode, partial))).await?,

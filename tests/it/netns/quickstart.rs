@@ -134,3 +134,29 @@ fn long_quickstart_commands_behave_as_documented() {
         }
     }
 }
+
+#[test]
+fn long_dev_network_takes_the_port_of_the_examples_if_it_is_free() {
+    if crate::support::skip_long() {
+        return;
+    }
+    let Some(lab) = Lab::new("long_dev_network_takes_the_port_of_the_examples_if_it_is_free")
+    else {
+        return;
+    };
+    let mut machine = Machine::new(lab.isolated_host("dev"));
+    let tables = ["first", "second"].map(|dir| {
+        let mut command = machine.shell(&format!("exec nomad dev --peers 0 --data-dir {dir}"));
+        let mut dev = command.stdout(Stdio::piped()).spawn().unwrap();
+        let mut lines = BufReader::new(dev.stdout.take().unwrap()).lines().map(Result::unwrap);
+        machine.nodes.push(dev);
+        let row = lines.find(|line| !line.starts_with('{') && line.contains("127.0.0.1:")).unwrap();
+        thread::spawn(move || lines.for_each(drop));
+        row
+    });
+    assert_eq!(
+        tables.each_ref().map(|row| row.contains("127.0.0.1:8080 ")),
+        [true, false],
+        "{tables:?}"
+    );
+}

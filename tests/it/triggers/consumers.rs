@@ -112,7 +112,7 @@ async fn command_line_creates_lists_follows_and_deletes() {
         .ok()
         .await
         .text();
-    assert_mentions(&created, "visits: the fence site:broken is skipped");
+    assert_mentions(&created, "visits: the fence site:broken is no valid area");
     wait_for_state(&http, TRIGGER, "ready", true.into()).await;
     run("move van:1 2,2 --upsert").ok().await;
     assert_mentions(
@@ -178,4 +178,22 @@ async fn events_need_their_own_grant_and_a_secret_is_shown_only_once() {
     assert_eq!(kinds(&consume(&consumer, 1).await), ["enter moved"]);
     let log = node.output().text();
     assert!(log.contains("PUT /nomad/v1/triggers/{name}") && !log.contains(&SECRET[6..]), "{log}");
+}
+
+#[tokio::test]
+async fn poll_whose_client_has_gone_takes_no_event() {
+    let node = Node::start();
+    let http = node.http();
+    create(&http, json!({})).await;
+    let mut gone = tokio::net::TcpStream::connect(&node.rest).await.unwrap();
+    let request = format!(
+        "GET {TRIGGER}/events?waitMs=60000&leaseMs=600000 HTTP/1.1\r\nhost: localhost\r\n\r\n"
+    );
+    tokio::io::AsyncWriteExt::write_all(&mut gone, request.as_bytes()).await.unwrap();
+    assert!(take(&http, "waitMs=300").await.is_empty());
+    drop(gone);
+    assert!(take(&http, "waitMs=100").await.is_empty());
+    drive(&http, "safe", "van:1", &[INSIDE]).await;
+    wait_for_state(&http, TRIGGER, "waiting", 1.into()).await;
+    assert_eq!(kinds(&consume(&http, 1).await), ["enter moved"]);
 }

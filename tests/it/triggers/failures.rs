@@ -38,7 +38,7 @@ async fn events_and_visits_survive_the_kill_of_their_actors_and_of_the_node() {
 }
 
 /// Starts two groups of one node. `site:1` lies in the cell of the first.
-async fn two_groups() -> (Cluster, Vec<String>) {
+pub async fn two_groups() -> (Cluster, Vec<String>) {
     let mut cluster = Cluster::new().env("NODE_MAXPEERS", 1).env("SPATIAL_SETTLEAFTER", "1h");
     for x in [2, 8] {
         let builder =
@@ -59,7 +59,7 @@ async fn two_groups() -> (Cluster, Vec<String>) {
     (cluster, names)
 }
 
-async fn move_home(http: &Http, id: &str, group: &str) {
+pub async fn move_home(http: &Http, id: &str, group: &str) {
     let moved =
         http.post(&format!("/nomad/v1/objects/{id}/home"), &json!({ "group": group })).await;
     assert!(moved.status < 300, "{}", moved.text());
@@ -119,7 +119,8 @@ async fn restarted_node_uses_its_stored_fences_while_their_home_is_down() {
     cluster.kill_9(0);
     cluster.start([0]).await;
     let http = cluster.node(0).http();
-    drive(&http, "safe", "van:1", &[INSIDE]).await;
+    // The node first tries to confirm its fences.
+    super::readiness::move_eventually(&http, "van:1", INSIDE).await;
     assert_eq!(kinds(&consume(&http, 1).await), ["enter moved"]);
     let page = http.get(&format!("{TRIGGER}/events")).await.ok();
     assert_eq!((&page["complete"], &page["missing"]), (&json!(false), &json!([groups[1]])));

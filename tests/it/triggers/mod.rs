@@ -1,8 +1,11 @@
 //! Triggers on real nodes: their rules, and the events of each kind of change.
 
+mod backups;
 mod consumers;
 mod failures;
+mod readiness;
 mod receiver;
+mod reports;
 mod webhooks;
 
 use std::time::{SystemTime, UNIX_EPOCH};

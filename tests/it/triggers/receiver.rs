@@ -4,10 +4,14 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::Value;
 use tokio::{
-    io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
-    net::{TcpListener, TcpStream},
+    io::{
+        AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _,
+        BufReader,
+    },
+    net::TcpListener,
     task::JoinSet,
 };
+use tokio_rustls::TlsAcceptor;
 
 use crate::support::{RESPONSE_TIMEOUT, eventually};
 
@@ -19,6 +23,8 @@ pub enum Behaviour {
     /// Accepts, with a body that never ends.
     Flood,
     Redirect(String),
+    /// Responds with the status and the headers that a function chooses for the event.
+    Respond(fn(&Value) -> &'static str),
 }
 
 #[derive(Debug, Clone)]
@@ -47,15 +53,27 @@ pub struct Receiver {
 
 impl Receiver {
     pub async fn start(behaviour: Behaviour) -> Self {
+        Self::start_with(behaviour, None).await
+    }
+
+    pub async fn start_with(behaviour: Behaviour, tls: Option<TlsAcceptor>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("http://{}/hook", listener.local_addr().unwrap());
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let url = format!("{scheme}://{}/hook", listener.local_addr().unwrap());
         let state = Arc::new(Mutex::new((behaviour, Vec::new())));
         let shared = Arc::clone(&state);
         let mut task = JoinSet::new();
         task.spawn(async move {
             let mut connections = JoinSet::new();
             loop {
-                connections.spawn(serve(listener.accept().await.unwrap().0, Arc::clone(&shared)));
+                let (stream, state) = (listener.accept().await.unwrap().0, Arc::clone(&shared));
+                match tls.as_ref() {
+                    Some(tls) => {
+                        let handshake = tls.accept(stream);
+                        connections.spawn(async { serve(handshake.await.ok()?, state).await })
+                    }
+                    None => connections.spawn(serve(stream, state)),
+                };
             }
         });
         Self { url, state, _task: task }
@@ -76,7 +94,7 @@ impl Receiver {
     }
 }
 
-async fn serve(stream: TcpStream, state: State) -> Option<()> {
+async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, state: State) -> Option<()> {
     let mut stream = BufReader::new(stream);
     loop {
         let mut delivery = Delivery { head: String::new(), body: Vec::new() };
@@ -87,12 +105,13 @@ async fn serve(stream: TcpStream, state: State) -> Option<()> {
         stream.read_exact(&mut delivery.body).await.ok()?;
         let behaviour = {
             let mut state = state.lock().unwrap();
-            state.1.push(delivery);
+            state.1.push(delivery.clone());
             state.0.clone()
         };
         let head = match &behaviour {
             Behaviour::Accept => "204 No Content".to_owned(),
             Behaviour::Refuse => "500 Error\r\ncontent-length: 0".to_owned(),
+            Behaviour::Respond(head) => format!("{}\r\ncontent-length: 0", head(&delivery.event())),
             Behaviour::Hang => std::future::pending().await,
             Behaviour::Flood => "200 OK\r\nconnection: close".to_owned(),
             Behaviour::Redirect(url) => {

@@ -6,7 +6,7 @@ use futures::future::join_all;
 
 use super::{interfaces::Client, model::RESTRICTED, request::Id};
 use crate::{Machine, World, base_config, network::Conditions, until};
-use nomad_config::SecurityMode;
+use nomad_config::{Config, SecurityMode};
 use nomad_core::world::Position;
 use nomad_security::{
     NetworkKey,
@@ -49,6 +49,9 @@ pub struct Cluster {
     pub world: World,
     pub settings: Settings,
     token: Option<String>,
+    config: Config,
+    /// The number of the world's first machines that belonged to an earlier network.
+    destroyed: usize,
 }
 
 impl Settings {
@@ -102,9 +105,24 @@ impl Cluster {
             config.security.network_key = Some(key.to_pem().into());
         }
         let token = key.map(|key| create_token(&key, &world, &settings));
-        let cluster = Self { world, settings, token };
+        let cluster = Self { world, settings, token, config, destroyed: 0 };
+        cluster.start_machines().await?;
+        Ok(cluster)
+    }
 
-        let (founders, members) = match settings.topology {
+    /// Destroys all machines, and starts an empty network like the first.
+    pub async fn replace(&mut self) -> Result<(), String> {
+        self.machines().iter().for_each(|machine| machine.destroy());
+        self.destroyed = self.world.machines().len();
+        self.start_machines().await
+    }
+
+    fn machines(&self) -> Vec<Arc<Machine>> {
+        self.world.machines().split_off(self.destroyed)
+    }
+
+    async fn start_machines(&self) -> Result<(), String> {
+        let (founders, members) = match self.settings.topology {
             Topology::OneNode => (vec![HOME_SITE], Vec::new()),
             Topology::Group => (vec![HOME_SITE], vec![HOME_SITE; 2]),
             Topology::TwoGroups { home, second } => {
@@ -114,15 +132,15 @@ impl Cluster {
         };
         for (sites, is_permanent) in [(founders, true), (members, false)] {
             for site in sites {
-                let known = cluster.world.machines();
-                let machine = cluster.world.add(&config, site, is_permanent, &known);
+                let known = self.machines();
+                let machine = self.world.add(&self.config, site, is_permanent, &known);
                 // Of two writes in different modes, the clocks decide which is newer.
                 machine.synchronize_clock();
                 machine.start().await;
             }
-            cluster.settle().await?;
+            self.settle().await?;
         }
-        Ok(cluster)
+        Ok(())
     }
 
     async fn settle(&self) -> Result<(), String> {
@@ -131,7 +149,7 @@ impl Cluster {
 
     /// Cuts the power of all nodes at once, and starts them again.
     pub async fn restart(&self) -> Result<(), String> {
-        let machines = self.world.machines();
+        let machines = self.machines();
         machines.iter().for_each(|machine| machine.power_off());
         join_all(machines.iter().map(|machine| machine.start())).await;
         self.settle().await
@@ -140,12 +158,12 @@ impl Cluster {
     /// Returns the members of the first group.
     pub fn home_members(&self) -> Vec<Arc<Machine>> {
         let is_at_home = |machine: &Arc<Machine>| machine.config.node.position == HOME_SITE;
-        self.world.machines().into_iter().filter(is_at_home).collect()
+        self.machines().into_iter().filter(is_at_home).collect()
     }
 
     /// Returns the node that takes the writer's requests.
     pub fn writer(&self) -> Arc<Machine> {
-        let mut machines = self.world.machines();
+        let mut machines = self.machines();
         match self.settings.topology {
             Topology::TwoGroups { second: 1, .. } => machines.remove(1),
             _ => machines.pop().unwrap(),

@@ -4,6 +4,7 @@
 //! To add an operation, give it a variant or a field in `request`, its effect in `record`, a translation in each
 //! adapter of `interfaces` that has it, and a draw in `generator`.
 
+mod backup;
 mod cluster;
 mod generator;
 mod interfaces;
@@ -25,7 +26,7 @@ const QUICK_SEEDS: u64 = 64;
 fn random_programs_match_the_model() {
     let counts = check_seeds(QUICK_SEEDS, run_seed);
     if std::env::var_os("NOMAD_SEED").is_none() && std::env::var_os("NOMAD_SOAK").is_none() {
-        let steps = ["fast", "safe", "live", "repeat", "query", "fence", "event"];
+        let steps = ["fast", "safe", "live", "repeat", "query", "fence", "event", "backup"];
         for kind in Interface::ALL.map(Interface::name).into_iter().chain(steps) {
             assert!(counts.get(kind) > Some(&0), "no program has a {kind}");
         }

@@ -1,4 +1,4 @@
-//! The random program of a seed: requests, pauses, changes of fences, checks at rest and a restart.
+//! The random program of a seed: requests, pauses, changes of fences, checks at rest, a restart and a backup.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +14,7 @@ use crate::{Random, fault_sim::Summary};
 
 const STEPS_BEFORE_RESTART: usize = 60;
 const STEPS_AFTER_RESTART: usize = 10;
+const BACKUP_CHANCE: f64 = 0.3;
 const FENCE_COUNT: usize = 3;
 
 struct Program {
@@ -81,8 +82,24 @@ impl Program {
             self.step().await?;
         }
         self.writer.check_at_rest().await?;
+        if self.random.chance(BACKUP_CHANCE) {
+            self.change_network().await?;
+        }
         self.counts.insert("event", self.writer.model.trigger.event_count() as u64);
         Ok(())
+    }
+
+    /// Goes on in a new network, from a backup with waiting events.
+    async fn change_network(&mut self) -> Result<(), String> {
+        for _ in 0..STEPS_AFTER_RESTART {
+            self.step().await?;
+        }
+        self.count("backup");
+        self.writer.restore_into_new_network().await?;
+        for _ in 0..STEPS_AFTER_RESTART {
+            self.step().await?;
+        }
+        self.writer.check_at_rest().await
     }
 
     async fn step(&mut self) -> Result<(), String> {

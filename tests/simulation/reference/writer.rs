@@ -60,7 +60,7 @@ impl Writer {
         self.client = self.cluster.connect(machine);
     }
 
-    fn note(&mut self, step: String) {
+    pub fn note(&mut self, step: String) {
         self.log.push(format!("{:8.3} {step}", self.cluster.world.elapsed().as_secs_f64()));
     }
 
@@ -143,7 +143,7 @@ impl Writer {
         self.await_ready().await
     }
 
-    async fn await_ready(&mut self) -> Result<(), String> {
+    pub async fn await_ready(&mut self) -> Result<(), String> {
         let deadline_ms = self.now_ms() + WAIT_MAX_MS;
         let path = self.cluster.settings.trigger_path();
         while self.client.call_json("GET", &path, &Value::Null).await?["ready"] != true {

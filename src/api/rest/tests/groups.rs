@@ -147,9 +147,9 @@ async fn groups_lists_own_and_advertised_groups() {
         "name": "group-TestNode", "superPeer": NODE, "members": 1,
         "capacity": 5, "epoch": 1, "site": { "x": 5.0, "y": 5.0 }, "state": "active", "slots": 16_384,
         "memberCount": 1, "reachable": true, "unreachableSince": null,
-        "nodes": [{ "node": NODE, "name": null, "zone": null, "rest": "127.0.0.1:8080", "grpc": "127.0.0.1:6735" }],
+        "nodes": [{ "node": NODE, "name": null, "zone": null, "rest": "127.0.0.1:8080", "grpc": "127.0.0.1:6735", "state": "alive" }],
         "label": null, "plan": null, "criticalZones": null,
-        "load": { "objects": 0, "bytes": 0, "operations": 0, "misplaced": 0, "ratio": null },
+        "load": { "objects": 0, "bytes": 0, "freeBytes": null, "operations": 0, "misplaced": 0, "ratio": null },
     });
     let root = "group-TestNode";
     assert_eq!(

@@ -231,7 +231,7 @@ impl Slot {
             Some(Change::Move { spot, .. }) => {
                 return Self { stored: Some(Stored { x: x_of(spot.as_ref()), ..old }), ..self };
             }
-            Some(Change::CreateAt { .. } | Change::Moves(_)) => {
+            Some(Change::CreateAt { .. } | Change::Moves(_) | Change::Restore(_)) => {
                 panic!("no transaction has a recorded move")
             }
             Some(Change::Delete { .. }) => None,

@@ -13,6 +13,7 @@ mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Bound,
     sync::Arc,
 };
 
@@ -25,8 +26,8 @@ pub use self::{
 };
 use self::{queue::Queue, sweeps::Sweeps};
 use super::{
-    Catalog, Cause, Doubt, EventId, Observation, Rule, SubjectEvent, Tracking, TriggerFaults,
-    TriggerStep, fences::widened,
+    Catalog, Cause, Doubt, EventId, Observation, PAGE_EVENTS_MAX, Rule, SubjectEvent, Tracking,
+    TriggerFaults, TriggerStep, fences::widened,
 };
 use crate::{
     model::{
@@ -77,6 +78,8 @@ struct Subject {
     repaired: Option<u64>,
     /// Its entry in `timers`.
     due: Option<MonotonicUs>,
+    /// The local tracking, if the object is deleted or has expired.
+    deleted: Tracking,
 }
 
 #[derive(Debug, Default)]
@@ -171,6 +174,25 @@ impl Dispatcher {
     pub fn recent(&self, trigger: Version, since: UnixMs) -> Vec<SubjectEvent> {
         let recent = self.queues.get(&trigger).into_iter().flat_map(Queue::recent);
         recent.filter(|it| it.event.stored_at >= since).cloned().collect()
+    }
+
+    /// Returns a page with one event of each deleted subject that has some. `None` until all subjects have been
+    /// examined.
+    pub fn deleted_subjects(
+        &self,
+        trigger: Version,
+        after: Option<&ObjectId>,
+    ) -> Option<Vec<SubjectEvent>> {
+        let later = self.subjects.range::<ObjectId, _>((
+            after.map_or(Bound::Unbounded, Bound::Excluded),
+            Bound::Unbounded,
+        ));
+        let events = later.filter_map(|(id, subject)| {
+            let event = subject.deleted.events(trigger).first()?.clone();
+            Some(SubjectEvent { subject: id.clone(), event })
+        });
+        let is_complete = self.queues.contains_key(&trigger) && !self.sweeps.has_whole_prefix();
+        is_complete.then(|| events.take(PAGE_EVENTS_MAX).collect())
     }
 
     /// Takes time in proportion to the number of subjects with events.
@@ -287,8 +309,14 @@ impl Dispatcher {
 
     /// Finds what a subject needs, and starts that or sets its timer.
     fn examine(&mut self, now: Now, id: &ObjectId, env: &dyn DispatcherEnv) {
+        let mut deleted = Tracking::default();
         let (task, deadline) = match env.replica(id) {
-            Ok(Some(replica)) => self.assess(now, id, &replica, env),
+            Ok(Some(replica)) => {
+                if replica.object.as_ref().is_none_or(|object| object.is_expired(now.wall)) {
+                    deleted.clone_from(&replica.tracking);
+                }
+                self.assess(now, id, &replica, env)
+            }
             Ok(None) => {
                 self.queues.values_mut().for_each(|queue| queue.remove(id));
                 (None, None)
@@ -304,6 +332,7 @@ impl Dispatcher {
             return;
         }
         let subject = self.subjects.entry(id.clone()).or_default();
+        subject.deleted = deleted;
         subject.plan(task);
         let is_due = |(_, at): &&(Task, MonotonicUs)| *at <= now.monotonic;
         let may_start = subject.running.is_none() && self.running < RUNNING_MAX;

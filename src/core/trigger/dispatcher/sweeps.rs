@@ -22,6 +22,12 @@ impl Sweeps {
         self.retry_at
     }
 
+    /// Returns whether all subjects of some prefix are still to be examined.
+    pub fn has_whole_prefix(&self) -> bool {
+        let current = self.current.iter().map(|(sweep, _)| sweep);
+        current.chain(&self.queued).any(|sweep| sweep.within.is_none())
+    }
+
     pub fn push(&mut self, mut sweep: Sweep) {
         if self.queued.iter().any(|it| it.prefix == sweep.prefix && it.within.is_none()) {
             return;

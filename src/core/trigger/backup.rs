@@ -1,0 +1,72 @@
+//! A subject's logs in a snapshot, and their way into another register (trigger rule 12).
+
+use bytes::Bytes;
+
+use super::{
+    Cause, EventKind, Observation, Rule, Tracking, TriggerLog, evaluation::enforce_limits,
+};
+use crate::model::{
+    object::{ObjectId, Version},
+    time::UnixMs,
+};
+
+impl TriggerLog {
+    /// Returns the form in snapshots, which is that in registers.
+    pub fn encode(&self) -> Vec<u8> {
+        postcard::to_allocvec(self).unwrap_or_default()
+    }
+
+    pub fn decode(encoded: &[u8]) -> Option<Self> {
+        let log: Self = postcard::from_bytes(encoded).ok()?;
+        Tracking::from(vec![log.clone()]).is_valid().then_some(log)
+    }
+
+    /// Returns the fences that the subject is in.
+    pub fn visited_fences(&self) -> impl Iterator<Item = &ObjectId> {
+        self.visits.iter().map(|visit| &visit.fence)
+    }
+
+    /// Makes a saved log one of `rule`. `version_of` returns a fence's version in this network, if it exists.
+    #[must_use]
+    pub fn mapped_to(
+        mut self,
+        rule: &Rule,
+        subject: &ObjectId,
+        now: UnixMs,
+        version_of: impl Fn(&ObjectId) -> Option<Version>,
+    ) -> Self {
+        for visit in &mut self.visits {
+            (visit.version, visit.stored_at) = (version_of(&visit.fence).unwrap_or_default(), now);
+        }
+        self.exits.clear();
+        self.events.iter_mut().for_each(|event| event.stored_at = now);
+        // The trigger that was saved has gone on since, and may have reported more of this subject.
+        if std::mem::replace(&mut self.created, rule.created) == rule.created {
+            let (id, cause) = (subject, Cause::Adopted);
+            let seen = Observation { id, object: None, cause, time: now, now, entropy: now.0 };
+            self.sequence += 1;
+            self.events.push(self.new_event(self.sequence, (EventKind::Gap, cause), &seen));
+        }
+        self
+    }
+}
+
+impl Tracking {
+    /// Returns the form in a change.
+    pub fn encode(&self) -> Bytes {
+        postcard::to_allocvec(self).unwrap_or_default().into()
+    }
+
+    /// Adds the encoded logs of the triggers for which there is none. Returns the number of events that were
+    /// dropped at a limit.
+    pub(crate) fn restore(&mut self, encoded: &[u8], seen: &Observation<'_>) -> u64 {
+        let saved = postcard::from_bytes(encoded).ok().filter(Self::is_valid).unwrap_or_default();
+        let mut logs = self.logs().to_vec();
+        logs.extend(saved.logs().iter().cloned());
+        logs.sort_by_key(|log| log.created);
+        logs.dedup_by_key(|log| log.created);
+        let dropped = enforce_limits(&mut logs, seen);
+        *self = logs.into();
+        dropped
+    }
+}

@@ -1,0 +1,177 @@
+//! What a snapshot has beyond the values: rules, visits, waiting events and the times of positions
+//! (trigger rule 12).
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use crate::{ServiceCall, ServiceError, execute::PreparedWrite};
+use nomad_core::{
+    access::Verb,
+    group::{RetrievalMode, StorageMode},
+    home::group_message::ObjectOp,
+    model::{
+        change::{Change, Condition, Content, Restored, Written},
+        object::{Object, ObjectId, Tier},
+        time::UnixMs,
+        wire::Feature,
+    },
+    order::Dependency,
+    register::{RegisterOutcome, error::ReplicationError},
+    trigger::{
+        PAGE_EVENTS_MAX, Rule, TRIGGERS_MAX, Tracking, TriggerError, TriggerLog, TriggerRequest,
+        TriggerStep,
+    },
+    write::{Write, WriteMode},
+};
+
+/// How often a subject is read whose events change meanwhile.
+const READS_MAX: usize = 8;
+
+/// The triggers whose events the caller may have.
+#[derive(Debug, Clone)]
+pub struct SavedRules {
+    /// Only an admin gets their webhooks.
+    pub rules: Vec<Arc<Rule>>,
+    /// The number of the others.
+    pub hidden_count: usize,
+    pub is_admin: bool,
+    /// Whether all nodes can save and restore visits, events and the times of positions.
+    pub is_supported: bool,
+}
+
+/// An object and its logs, at one moment.
+#[derive(Debug, Clone)]
+pub struct SavedObject {
+    pub object: Option<Object>,
+    pub logs: Vec<TriggerLog>,
+}
+
+impl ServiceCall {
+    pub async fn saved_rules(&self) -> Result<SavedRules, ServiceError> {
+        self.service.await_group(self.cx).await?;
+        self.await_rules().await?;
+        let (rules, hidden): (_, Vec<_>) = self
+            .trigger_peers()
+            .catalog
+            .with(|it| it.triggers().to_vec())
+            .into_iter()
+            .partition(|rule| self.authorize(|access| access.check_events(&rule.name)).is_ok());
+        Ok(SavedRules {
+            rules,
+            hidden_count: hidden.len(),
+            is_admin: self.authorize(|access| access.check_admin()).is_ok(),
+            is_supported: self.ensure_supported(Feature::Restores).is_ok(),
+        })
+    }
+
+    /// Returns a page of the deleted subjects whose events wait, and whether more may follow.
+    pub async fn deleted_subjects(
+        &self,
+        name: &str,
+        after: Option<ObjectId>,
+    ) -> Result<(Vec<ObjectId>, bool), ServiceError> {
+        let (peers, trigger) = (self.trigger_peers(), self.rule(name).await?.created);
+        self.ensure_supported(Feature::Restores)?;
+        let found = peers.gather(peers.network(), TriggerRequest::Deleted { trigger, after }).await;
+        if !found.missing.is_empty() {
+            return Err(TriggerError::Incomplete { missing: found.missing }.into());
+        }
+        let has_more = found.events.len() == PAGE_EVENTS_MAX;
+        Ok((found.events.into_iter().map(|it| it.subject).collect(), has_more))
+    }
+
+    /// Reads an object after this node's earlier writes, with the logs that the caller may have.
+    pub async fn saved_object(&mut self, id: &ObjectId) -> Result<SavedObject, ServiceError> {
+        self.check(Verb::Read, id)?;
+        let SavedRules { rules, .. } = self.saved_rules().await?;
+        let earlier = &self.service.writes.earlier;
+        let replicated = earlier.replicate(self.from, self.cx, id, Dependency::ValueAndMoves).await;
+        replicated.map_err(ServiceError::Outbox)?;
+        let mut before = self.logs(id, &rules).await?;
+        for _ in 0..READS_MAX {
+            let object = self.get(Tier::Group, id, Some(RetrievalMode::Safe)).await?;
+            let logs = self.logs(id, &rules).await?;
+            if logs == before {
+                return Ok(SavedObject { object, logs });
+            }
+            before = logs;
+        }
+        // A restore adds the events that lie between the earlier logs and the later position.
+        let object = self.get(Tier::Group, id, Some(RetrievalMode::Safe)).await?;
+        Ok(SavedObject { object, logs: before })
+    }
+
+    async fn logs(
+        &self,
+        id: &ObjectId,
+        rules: &[Arc<Rule>],
+    ) -> Result<Vec<TriggerLog>, ServiceError> {
+        let covering = || rules.iter().filter(|rule| rule.spec.covers(id));
+        let Some(rule) = covering().next() else { return Ok(Vec::new()) };
+        let mut cx = self.cx;
+        cx.trace.idempotency_key = None;
+        // It acknowledges nothing, and so only reads.
+        let step = TriggerStep::Acknowledge { trigger: rule.created, keys: Vec::new() };
+        match self.service.writes.homes.run(self.from, cx, id, ObjectOp::Trigger(step)).await?.0 {
+            RegisterOutcome::Tracked(tracking) => {
+                Ok(covering().filter_map(|rule| tracking.log(rule.created).cloned()).collect())
+            }
+            other => Err(other.done().err().unwrap_or(ReplicationError::NotReady).into()),
+        }
+    }
+
+    /// Creates an absent object. Without `content`, only the logs of a deleted one are stored.
+    pub async fn restore_object(
+        &mut self,
+        id: &ObjectId,
+        content: Option<Content>,
+        position_time: Option<UnixMs>,
+        logs: Vec<TriggerLog>,
+    ) -> Result<Written, ServiceError> {
+        self.set_object(id);
+        if content.is_none() || !logs.is_empty() {
+            self.authorize(|access| access.check_admin())?;
+        }
+        if let Some(content) = content.clone() {
+            self.prepare(id, Write::put(content, Condition::Absent), Some(WriteMode::Safe)).await?;
+        }
+        self.service.await_group(self.cx).await?;
+        self.ensure_supported(Feature::Restores)?;
+        let tracking = self.mapped(id, logs).await?.encode();
+        let change = Change::Restore(Box::new(Restored { content, position_time, tracking }));
+        let write = PreparedWrite { change, mode: StorageMode::Safe, is_creation_denied: false };
+        let outcome = self.run_write(self.cx, id, write).await.swap_remove(0);
+        self.record(&outcome);
+        outcome.written()
+    }
+
+    /// Gives saved logs the triggers of their names, and this network's versions of their fences.
+    async fn mapped(&self, id: &ObjectId, logs: Vec<TriggerLog>) -> Result<Tracking, ServiceError> {
+        let invalid = |reason| ServiceError::from(TriggerError::invalid("triggers", reason));
+        if logs.len() > TRIGGERS_MAX {
+            return Err(invalid(format!("has {} items; at most {TRIGGERS_MAX}", logs.len())));
+        }
+        let (mut mapped, mut versions) = (Vec::new(), BTreeMap::new());
+        for log in logs {
+            let rule = self.rule(&log.name).await?;
+            if !rule.spec.covers(id) {
+                let Rule { name, spec, .. } = &*rule;
+                return Err(invalid(format!(
+                    "has {name:?}, whose subjects begin with {:?}",
+                    spec.subjects
+                )));
+            }
+            for fence in log.visited_fences() {
+                let ((object, _), _) =
+                    self.fetch(Tier::Group, fence, Some(RetrievalMode::Safe)).await?;
+                versions.extend(object.map(|object| (object.id, object.version)));
+            }
+            let now = self.service.system.clock.wall();
+            mapped.push(log.mapped_to(&rule, id, now, |fence| versions.get(fence).copied()));
+        }
+        let tracking = Tracking::from(mapped);
+        match tracking.is_valid() {
+            true => Ok(tracking),
+            false => Err(invalid("has more events than a subject can have".to_owned())),
+        }
+    }
+}
