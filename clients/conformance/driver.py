@@ -137,6 +137,13 @@ class Driver:
                 return await self.call(client.delete_trigger, **given)
             case "events":
                 streams[op] = client.events(given.pop("name"), **given)
+            case "closeEvents":
+                events = streams.pop("events")
+                await self.call(events.__exit__ if self.is_sync else events.__aexit__, None)
+            case "leaveEvents":
+                del streams["events"]
+            case "countListed":
+                return await self.call(client.count, **given)
             case "nextEvents":
                 step = next if self.is_sync else anext
                 taken = [await self.call(step, streams["events"]) for _ in range(given["count"])]

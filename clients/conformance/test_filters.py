@@ -69,3 +69,10 @@ def test_intersects_finds_shapes_by_their_geometry(client):
     ]:
         hits = client.intersects(area=area, prefix=client.prefix, where=where, pageSize=1)
         assert client.names(hits) == expected
+
+
+def test_listing_is_counted(client):
+    for score in range(7):
+        client.put(id=client.id(f"p{score}"), value=f'{{"score":{score}}}')
+    assert client.countListed(prefix=client.id("p")) == 7
+    assert client.countListed(prefix=client.id("p"), where="score > 4") == 2

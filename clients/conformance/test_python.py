@@ -266,3 +266,41 @@ def test_forked_process_is_refused_and_leaves_the_streams_alone(store):
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 3
     store.put("python:fork", "x")
     eventually(lambda: list(view), ["python:fork"])
+
+
+@pytest.fixture
+def visits(store):
+    """Creates a trigger with three events of one subject, and returns its name."""
+    ring = [[1, 1], [3, 1], [3, 3], [1, 3], [1, 1]]
+    store.put("python:site", {"type": "Polygon", "coordinates": [ring]})
+    store.put_trigger("python", subjects="python:van", fences="python:site")
+    for x in 2, 4, 2:
+        store.move("python:van", (x, 2), upsert=True)
+    yield "python"
+    store.delete_trigger("python")
+    store.delete("python:van")
+
+
+def test_event_whose_handler_fails_comes_again_at_once(store, visits):
+    with pytest.raises(ZeroDivisionError), store.events(visits, lease=600) as events:
+        next(events)
+        failed = next(events)
+        raise ZeroDivisionError
+    assert next(store.events(visits)) == failed
+
+
+def test_closing_the_client_acknowledges_the_handled_events(store, group, visits):
+    with nomad.Client(group.address) as other:
+        events = other.events(visits, lease=600)
+        last = [next(events) for _ in range(3)][-1]
+    assert next(store.events(visits)) == last
+
+
+def test_iterator_can_be_closed_while_it_waits(store, visits):
+    with ThreadPoolExecutor() as pool, store.events(visits) as events:
+        for _ in range(3):
+            next(events)
+        waiting = pool.submit(list, events)
+        time.sleep(0.2)
+        events.close()
+        assert waiting.result(timeout=30) == []

@@ -4,6 +4,7 @@ import asyncio
 import json
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
+from datetime import datetime
 from typing import Any
 
 import pytest
@@ -75,3 +76,18 @@ def test_stream_resends_only_the_refused_reports_and_before_newer_ones() -> None
     asyncio.run(run())
     sent = [[move["position"]["x"] for move in moves] for moves in messages]
     assert sent == [[1, 2, 3, 4], [3, 4, 5, 7]]
+
+
+def test_time_may_be_a_datetime_with_a_zone() -> None:
+    messages: list[list[Json]] = []
+
+    async def run() -> None:
+        async with open_stream(messages) as stream:
+            at = datetime.fromisoformat("2026-05-17T11:30:00.120+02:00")
+            with pytest.raises(nomad.Invalid, match="time zone"):
+                stream.send("a", (1, 1), recorded_at=at.replace(tzinfo=None))
+            stream.send("a", (1, 1), recorded_at=at)
+            await stream.flush()
+
+    asyncio.run(run())
+    assert [move["recordedAt"] for move in messages[0]] == [1_779_010_200_120]

@@ -58,6 +58,52 @@ def test_only_an_unfinished_page_is_delivered_again(client, group, trigger):
     assert (again, last[5]) == (unfinished, 3)
 
 
+def enter(client, count):
+    for number in range(count):
+        client.move(id=client.id(f"v{number}"), position=[2, 2], upsert=True)
+
+
+def test_short_jobs_go_on_where_the_last_one_has_stopped(client, trigger):
+    enter(client, 6)
+    subjects = []
+    for count in 1, 2, 3:
+        # A lease that is not ended would outlast the test.
+        client.events(name=trigger, leaseMs=600_000)
+        subjects += [event[2] for event in client.nextEvents(count=count)]
+        client.closeEvents()
+    assert sorted(subjects) == [client.id(f"v{number}") for number in range(6)]
+
+
+def test_abandoned_iterator_acknowledges_all_events_but_its_last(client, group, trigger):
+    enter(client, 4)
+    state = f"/nomad/v1/triggers/{trigger}"
+    eventually(lambda: json.loads(group.nodes[0].get(state))["waiting"], 4)
+    client.events(name=trigger, leaseMs=600_000)
+    *handled, last = client.nextEvents(count=3)
+    client.leaveEvents()
+    client.events(name=trigger)
+    rest = client.nextEvents(count=2)
+    assert last in rest
+    assert not [event for event in handled if event in rest]
+
+
+def test_slow_consumer_gets_no_event_that_another_one_has_taken(client, group, trigger):
+    enter(client, 5)
+    state = f"/nomad/v1/triggers/{trigger}"
+    eventually(lambda: json.loads(group.nodes[0].get(state))["waiting"], 5)
+    client.events(name=trigger, leaseMs=200)
+    client.nextEvents(count=1)
+    taken = []
+
+    def take():
+        taken.extend(json.loads(group.nodes[0].get(f"{state}/events?leaseMs=600000"))["events"])
+        return len(taken)
+
+    eventually(take, 5)
+    client.move(id=client.id("v-later"), position=[2, 2], upsert=True)
+    assert client.nextEvents(count=1)[0][2] == client.id("v-later")
+
+
 def test_parked_subject_dwells_if_it_matches(client):
     name = create(client, where="busy = true", dwellMs=200)
     client.put(id=client.id("v1"), value='{"busy":false}', position=[2, 2])

@@ -13,7 +13,7 @@ import { PositionStream, type PositionStreamOptions } from "./positions.js";
 import { type Deadline, backoffMs } from "./scope.js";
 import { type CallOptions, type Mode, type ModeOptions, type Settings, checkMode } from "./settings.js";
 import { type Call, type Resend, Transport, parseJson } from "./transport.js";
-import { type EventsOptions, type Trigger, type TriggerEvent, type TriggerOptions, consume, encodeTrigger, triggerPath } from "./triggers.js";
+import { type Events, type EventsOptions, type Trigger, type TriggerOptions, consume, encodeTrigger, triggerPath } from "./triggers.js";
 import { type Query, type Value, checkId, checkInteger, encodeValue, objectPath, toBytes, toJson, withQuery } from "./values.js";
 import { View, type ViewOptions } from "./view.js";
 import { Watch, type WatchOptions } from "./watch.js";
@@ -216,11 +216,11 @@ export class BaseClient {
 
   /**
    * Iterates over a trigger's events until the client is closed: at least once, and in order for each subject.
-   * A page is acknowledged when the event after it is requested.
+   * Leaving the loop acknowledges the events before the last; `acknowledge()` includes that one.
+   * Closing the client acknowledges nothing, so leave the loop first.
    */
-  async *events(trigger: string, options: EventsOptions = {}): AsyncGenerator<TriggerEvent, void> {
-    checkOptions("events", options);
-    yield* consume(this.#transport, trigger, options);
+  events(trigger: string, options: EventsOptions = {}): Events {
+    return consume(this.#transport, trigger, options);
   }
 
   /** Iterates over the whole network's objects by id, without their values. */
@@ -257,12 +257,15 @@ export class BaseClient {
     yield* this.#hits(this.#areaRequest("intersects", asArea(place), options), {}, options);
   }
 
-  /** Counts the objects in an area. */
-  async count(area: Area, options: CountOptions = {}): Promise<number> {
+  /** Returns the number of objects in an area, or without one of those that `list` yields. */
+  async count(area: Area | undefined, options: CountOptions = {}): Promise<number> {
     checkOptions("count", options);
-    const query = { count: true, prefix: options.prefix, where: options.where, minZ: options.minZ, maxZ: options.maxZ, partial: "refuse" };
+    const query = { count: true, prefix: options.prefix, where: options.where, minZ: options.minZ, maxZ: options.maxZ };
+    const pages = area === undefined
+      ? this.#pages<Schemas["ObjectPage"]>({ method: "GET", path: "/nomad/v1/objects" }, { ...query, scope: "network" }, options)
+      : this.#pages<Schemas["PlacePage"]>(this.#areaRequest("within", area, options), { ...query, partial: "refuse" }, options);
     let sum = 0;
-    for await (const { count } of this.#pages<Schemas["PlacePage"]>(this.#areaRequest("within", area, options), query, options)) sum += count ?? 0;
+    for await (const { count } of pages) sum += count ?? 0;
     return sum;
   }
 
@@ -356,7 +359,7 @@ export class BaseClient {
     return { ...jsonRequest("POST", `/nomad/v1/${path}`, asked, { "Nomad-Mode": this.#modeOf(options) }), subject };
   }
 
-  async *#pages<Page extends { next?: string | null; warnings?: string[]; complete?: boolean | null }>(request: Request, query: Query, options: CallOptions): AsyncGenerator<Page, void> {
+  async *#pages<Page extends { next?: string | null; warnings?: string[] | null; complete?: boolean | null }>(request: Request, query: Query, options: CallOptions): AsyncGenerator<Page, void> {
     let cursor: string | undefined;
     do {
       const page = await this.#call({ ...request, path: withQuery(request.path, { ...query, cursor }) }, options, parseJson<Page>);

@@ -35,7 +35,7 @@ const OPTIONS = {
   view: [...VIEW, "onChange"],
   positions: ["upsert"],
   send: ["detail", "recordedAt"],
-  putTrigger: ["subjects", "fences", "where", "kinds", "dwellMs", "exitBuffer", "retentionMs", "webhook", "secret"],
+  putTrigger: ["subjects", "fences", "where", "kinds", "dwellMs", "exitBuffer", "retentionMs", "webhook", "secret", "secretOverlapMs", "webhookTimeoutMs", "webhookConcurrency"],
   deleteTrigger: [],
   events: ["pageSize", "leaseMs"],
 } satisfies Record<string, string[]>;

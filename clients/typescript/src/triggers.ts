@@ -2,6 +2,7 @@
 
 import { Invalid, Unavailable } from "./errors.js";
 import { type Point, decodePoint } from "./geometry.js";
+import { checkOptions } from "./options.js";
 import { backoffMs } from "./scope.js";
 import type { CallOptions } from "./settings.js";
 import { type Transport, parseJson } from "./transport.js";
@@ -30,12 +31,24 @@ export interface TriggerOptions extends CallOptions {
   webhook?: string;
   /** The key of its signatures; default: the present one, or else a new one. */
   secret?: string;
+  /** How long a key that is replaced signs beside the new one; default 24 hours. */
+  secretOverlapMs?: number;
+  /** How long the webhook may take for a response; default 15,000. */
+  webhookTimeoutMs?: number;
+  /** Maximum number of each node's requests in flight to the webhook; default 32. */
+  webhookConcurrency?: number;
+}
+
+/** An iterator over a trigger's events. An event is handled once the next one is requested. */
+export interface Events extends AsyncGenerator<TriggerEvent, void> {
+  /** Acknowledges all events so far, including the last. */
+  acknowledge(): Promise<void>;
 }
 
 export interface EventsOptions extends CallOptions {
   /** Events per request; default 100. */
   pageSize?: number;
-  /** The time for a page, after which its events are delivered again; default 30,000. */
+  /** An event that takes longer than half of this may be delivered to another consumer too; default 30,000. */
   leaseMs?: number;
 }
 
@@ -58,43 +71,109 @@ export interface TriggerEvent {
 
 /** A node ends the wait earlier if the attempt has less time. */
 const WAIT_MS = 10_000;
+/** The part of a lease within which its events are released. */
+const RELEASE_FRACTION = 0.9;
 
 export function triggerPath(name: string): string {
   if (typeof name !== "string" || !/^[\w-]+$/.test(name)) throw new Invalid("the name of a trigger must have only ASCII letters, digits, - and _");
   return `/nomad/v1/triggers/${name}`;
 }
 
-export function encodeTrigger({ subjects, fences, where, kinds, dwellMs, exitBuffer, retentionMs, webhook, secret }: TriggerOptions): Schemas["NewTrigger"] {
-  const retention = retentionMs === undefined ? undefined : `${checkInteger("retentionMs", retentionMs, 1)}ms`;
-  return { subjects, fences, where, kinds, dwellMs, exitBuffer, retention, webhook, secret };
+export function encodeTrigger(options: TriggerOptions): Schemas["NewTrigger"] {
+  const { subjects, fences, where, kinds, dwellMs, exitBuffer, webhook, secret, webhookConcurrency } = options;
+  const duration = (name: "retentionMs" | "secretOverlapMs" | "webhookTimeoutMs", min: number) =>
+    options[name] === undefined ? undefined : `${checkInteger(name, options[name], min)}ms`;
+  const durations = { retention: duration("retentionMs", 1), secretOverlap: duration("secretOverlapMs", 0), webhookTimeout: duration("webhookTimeoutMs", 1) };
+  return { subjects, fences, where, kinds, dwellMs, exitBuffer, webhook, secret, webhookConcurrency, ...durations };
 }
 
 function decodeEvent({ id, kind, subject, fence, position, positionDetail, time, cause, sequence, count }: Schemas["TriggerEvent"]): TriggerEvent {
   return { id, kind, subject, fence: fence ?? undefined, position: position ? decodePoint(position) : undefined, ...decodeDetail(positionDetail), time, cause, sequence, count: count ?? undefined };
 }
 
-export async function* consume(transport: Transport, name: string, options: EventsOptions): AsyncGenerator<TriggerEvent, void> {
-  const query = { limit: checkInteger("pageSize", options.pageSize ?? 100, 1), leaseMs: checkInteger("leaseMs", options.leaseMs ?? 30_000, 1), waitMs: WAIT_MS };
-  const take = { method: "GET", path: withQuery(`${triggerPath(name)}/events`, query), decode: parseJson<Schemas["TriggerEvents"]> };
-  // It is idempotent, so it is retried like a read.
-  const acknowledge = { method: "POST", path: `${triggerPath(name)}/acks`, headers: { "Content-Type": "application/json" }, decode: () => {} };
-  let processed: string[] = [], hasStarted = false, failures = 0;
-  while (!hasStarted || !transport.scope.isClosed) {
-    let page;
+/** Takes a trigger's events page by page, and acknowledges or releases each. */
+class Consumer {
+  /** The events that are not handled yet. The program may have the first. */
+  #page: Schemas["TriggerEvent"][] = [];
+  #hasCurrent = false;
+  #handled: string[] = [];
+  #releaseUntil = 0;
+
+  readonly transport: Transport;
+  readonly name: string;
+  readonly options: EventsOptions;
+
+  constructor(transport: Transport, name: string, options: EventsOptions) {
+    this.transport = transport;
+    this.name = name;
+    this.options = options;
+  }
+
+  async *run(): AsyncGenerator<TriggerEvent, void> {
+    const { transport, options } = this;
+    checkOptions("events", options);
+    const query = { limit: checkInteger("pageSize", options.pageSize ?? 100, 1), leaseMs: checkInteger("leaseMs", options.leaseMs ?? 30_000, 1), waitMs: WAIT_MS };
+    const take = { method: "GET", path: withQuery(`${triggerPath(this.name)}/events`, query), decode: parseJson<Schemas["TriggerEvents"]> };
+    let hasStarted = false, failures = 0;
     try {
-      if (processed.length > 0) await transport.call({ ...acknowledge, body: toBytes(toJson({ ids: processed })) }, transport.deadline(options));
-      processed = [];
-      page = await transport.call(take, transport.deadline(options));
-    } catch (error) {
-      if (!hasStarted || !(error instanceof Unavailable || transport.scope.isClosed)) throw error;
-      await transport.scope.sleep(backoffMs(++failures));
-      continue;
-    }
-    hasStarted = true;
-    failures = 0;
-    for (const event of page.events) {
-      yield decodeEvent(event);
-      processed.push(event.id);
+      while (!hasStarted || !transport.scope.isClosed) {
+        try {
+          await this.#endPage();
+          this.#page = (await transport.call(take, transport.deadline(options))).events;
+        } catch (error) {
+          if (!hasStarted || !(error instanceof Unavailable || transport.scope.isClosed)) throw error;
+          await transport.scope.sleep(backoffMs(++failures));
+          continue;
+        }
+        hasStarted = true;
+        failures = 0;
+        const takenAt = performance.now();
+        this.#releaseUntil = takenAt + query.leaseMs * RELEASE_FRACTION;
+        for (let event = this.#page[0]; event; event = this.#page[0]) {
+          this.#hasCurrent = true;
+          yield decodeEvent(event);
+          this.completeCurrent();
+          // The next event may take as long as those before it.
+          if (transport.scope.isClosed || performance.now() - takenAt >= query.leaseMs / 2) break;
+        }
+      }
+    } finally {
+      // After a failure, the events are delivered again.
+      await this.#endPage().catch(() => {});
     }
   }
+
+  completeCurrent(): void {
+    if (this.#hasCurrent) this.#handled.push(...this.#page.splice(0, 1).map(({ id }) => id));
+    this.#hasCurrent = false;
+  }
+
+  async acknowledge(): Promise<void> {
+    const ids = new Set(this.#handled);
+    if (ids.size > 0) await this.#post("acks", [...ids]);
+    this.#handled = this.#handled.filter((id) => !ids.has(id));
+  }
+
+  async #endPage(): Promise<void> {
+    await this.acknowledge();
+    const ids = this.#page.splice(0).map(({ id }) => id);
+    this.#hasCurrent = false;
+    // Later, another consumer may have them. A node of release 0.3.0 has no such route.
+    if (ids.length > 0 && performance.now() < this.#releaseUntil) await this.#post("releases", ids).catch(() => {});
+  }
+
+  /** It is idempotent, so it is retried like a read. */
+  #post(resource: string, ids: string[]): Promise<void> {
+    const request = { method: "POST", path: `${triggerPath(this.name)}/${resource}`, headers: { "Content-Type": "application/json" } };
+    return this.transport.call({ ...request, body: toBytes(toJson({ ids })), decode: () => {} }, this.transport.deadline(this.options));
+  }
+}
+
+export function consume(transport: Transport, name: string, options: EventsOptions): Events {
+  const consumer = new Consumer(transport, name, options);
+  const acknowledge = () => {
+    consumer.completeCurrent();
+    return consumer.acknowledge();
+  };
+  return Object.assign(consumer.run(), { acknowledge });
 }

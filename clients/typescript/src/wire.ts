@@ -205,6 +205,11 @@ export interface components {
             bytes: number;
             /**
              * Format: int64
+             * @description How many more bytes its disks have room for, with the reserve for compactions; null if that is unknown.
+             */
+            freeBytes?: number | null;
+            /**
+             * Format: int64
              * @description The objects that are still to be transferred to another group.
              */
             misplaced: number;
@@ -251,6 +256,11 @@ export interface components {
              * @description The epoch of its configuration; 0 if unknown.
              */
             epoch: number;
+            /**
+             * Format: int64
+             * @description While it is importing: about how many of its objects it has registered in the directory.
+             */
+            imported?: number | null;
             /** @description Its label, `node.group.name`. */
             label?: string | null;
             load?: components["schemas"]["GroupLoad"] | null;
@@ -344,7 +354,7 @@ export interface components {
         };
         /** @description An integer, as a number or a string of digits */
         Integer: number | string;
-        /** @description An object that is skipped as a fence. */
+        /** @description An object that is no valid fence. */
         InvalidFence: {
             /** @description Its id. */
             id: string;
@@ -373,6 +383,8 @@ export interface components {
             node: string;
             /** @description Its REST listener, as `host:port`. */
             rest: string;
+            /** @description `alive`, `suspect`, `dead` or `leaving`, as its group sees it; absent if that did not respond. */
+            state?: string | null;
             /** @description Its zone, `node.zone`. */
             zone?: string | null;
         };
@@ -557,10 +569,19 @@ export interface components {
              *     else a new one.
              */
             secret?: string | null;
+            /** @description How long a secret that is replaced signs beside the new one; default `24h`. With `0s`, it stops at once. */
+            secretOverlap?: string | null;
             /** @description The prefix of the objects that move. It cannot change. */
             subjects: string;
             /** @description The URL to which each event is posted. Its host must be in `triggers.webhookHosts`. */
             webhook?: string | null;
+            /**
+             * Format: int32
+             * @description Maximum number of each node's requests in flight, 1 to 256; default 32.
+             */
+            webhookConcurrency?: number | null;
+            /** @description How long the receiver may take for a response, `1s` to `60s`; default `15s`. */
+            webhookTimeout?: string | null;
             /** @description A condition on a subject's value, as in a query. One that does not meet it is in no fence. */
             where?: string | null;
         };
@@ -599,6 +620,12 @@ export interface components {
         ObjectPage: {
             /** @description With `orderBy`: whether all objects were examined before the time ran out. */
             complete?: boolean | null;
+            /**
+             * Format: int64
+             * @description With `count=true`: the number of objects. If `next` is set, the node ran out of time; continue with that
+             *     cursor and add up the counts.
+             */
+            count?: number | null;
             /** @description The objects, sorted by id or by `orderBy`. */
             items: components["schemas"]["ObjectItem"][];
             /** @description The `cursor` of the next page; null on the last page. */
@@ -608,6 +635,8 @@ export interface components {
              * @description The number of groups whose objects the listing leaves out; absent if there is none.
              */
             otherGroups?: number | null;
+            /** @description Why `where` may have matched nothing. */
+            warnings?: string[] | null;
         };
         /** @description An object to delete. */
         OldObject: {
@@ -789,6 +818,23 @@ export interface components {
             /** @description The members of the operation that were ignored, and why a value of the type `application/geo+json` is no shape. */
             warnings?: string[];
         };
+        /** @description A subject whose later events wait, because the webhook refuses its oldest. */
+        StuckSubject: {
+            /**
+             * Format: int32
+             * @description The number of failed requests.
+             */
+            attempts: number;
+            /** @description The id of the event. Acknowledging it discards it. */
+            event: string;
+            /**
+             * Format: int32
+             * @description The status of the receiver's last response.
+             */
+            status: number;
+            /** @description Its id. */
+            subject: string;
+        };
         TransactionDelete: components["schemas"]["OldObject"] & components["schemas"]["Existence"];
         TransactionIncrement: components["schemas"]["BatchIncrement"] & components["schemas"]["Existence"];
         /** @description One operation of a transaction. */
@@ -839,7 +885,7 @@ export interface components {
             fences: string;
             /**
              * Format: int64
-             * @description The number of objects with the prefix of the fences that are no areas, and are skipped.
+             * @description The number of objects with the prefix of the fences that are no areas.
              */
             invalidFenceCount: number;
             /** @description The first 20 of them. */
@@ -851,16 +897,23 @@ export interface components {
              * @description The age of the oldest of them.
              */
             lagMs: number;
-            /** @description The groups, or members as `group/node`, that these numbers lack. */
+            /** @description The groups, or members as `group/node`, that these numbers lack, or that the trigger needs to become ready. */
             missing: string[];
             /** @description Its name. */
             name: string;
-            /** @description Whether every node has the trigger and its fences. */
+            /** @description Whether every node has had the trigger and its fences, and none that responds is loading them. */
             ready: boolean;
             /** @description How long an event waits for its acknowledgement. */
             retention: string;
             /** @description The key of the webhook's signatures. Only the response to a PUT has it. */
             secret?: string | null;
+            /** @description The 20 of them that have waited longest. */
+            stuck?: components["schemas"]["StuckSubject"][] | null;
+            /**
+             * Format: int64
+             * @description The number of subjects whose oldest event the webhook refuses; absent if there are none.
+             */
+            stuckCount?: number | null;
             /** @description The prefix of the objects that move. */
             subjects: string;
             /**
@@ -868,10 +921,19 @@ export interface components {
              * @description The number of unacknowledged events.
              */
             waiting: number;
+            /** @description Why `where` may not mean what was intended. Only the response to a PUT has these. */
+            warnings?: string[] | null;
             /** @description The URL to which each event is posted. Only an admin sees it. */
             webhook?: string | null;
+            /**
+             * Format: int32
+             * @description Maximum number of each node's requests in flight to the webhook.
+             */
+            webhookConcurrency?: number | null;
             /** @description Why the last request to the webhook has failed, unless one has succeeded since. */
             webhookError?: string | null;
+            /** @description How long the webhook's receiver may take for a response. */
+            webhookTimeout?: string | null;
             /** @description The condition on a subject's value. */
             where?: string | null;
         };
@@ -919,11 +981,11 @@ export interface components {
         };
         /** @description Events of a trigger. */
         TriggerEvents: {
-            /** @description Whether all nodes that were asked have responded. */
+            /** @description Whether the nodes that have responded cover all subjects. */
             complete: boolean;
             /** @description Those of each subject are in order. */
             events: components["schemas"]["TriggerEvent"][];
-            /** @description The groups, or members as `group/node`, that have not. Their events come later. */
+            /** @description The groups, or members as `group/node`, that are lacking. Their events come later. */
             missing: string[];
             /**
              * Format: int64

@@ -55,6 +55,14 @@ const calls = {
     while (taken.length < count) taken.push((await events.next()).value);
     return taken.map(({ id, kind, subject, fence, time, sequence }) => [id, kind, subject, fence, time, sequence]);
   },
+  async closeEvents() {
+    await events.acknowledge();
+    await events.return();
+  },
+  async leaveEvents() {
+    await events.return();
+  },
+  countListed: (request) => client.count(undefined, request),
   list: (request) => collect(client.list(request), ({ id }) => id),
   nearby: ({ position, id, ...options }) => collect(client.nearby(position ?? id, options)),
   within: ({ area, ...options }) => collect(client.within(areaOf(area), options)),

@@ -1,7 +1,7 @@
 """Client for nomad, a geo-spatial peer-to-peer object store."""
 
 from ._areas import Area, Around, Box, Circle, Fence, GeoJson, Polygon
-from ._blocking import Client, PositionStream, View, Watch
+from ._blocking import Client, Events, PositionStream, View, Watch
 from ._client import AsyncClient
 from ._errors import (
     EditRefused,
@@ -42,7 +42,7 @@ from ._operations import (
     Touch,
 )
 from ._positions import AsyncPositionStream
-from ._triggers import Trigger, TriggerEvent
+from ._triggers import AsyncEvents, Trigger, TriggerEvent
 from ._view import AsyncView
 from ._watch import AsyncWatch
 
@@ -50,6 +50,7 @@ __all__ = [
     "Area",
     "Around",
     "AsyncClient",
+    "AsyncEvents",
     "AsyncPositionStream",
     "AsyncView",
     "AsyncWatch",
@@ -62,6 +63,7 @@ __all__ = [
     "EditRefused",
     "Entry",
     "Event",
+    "Events",
     "Fence",
     "GeoJson",
     "Get",

@@ -4,6 +4,7 @@ import functools
 import inspect
 import numbers
 from collections.abc import Callable, Iterable, Mapping
+from datetime import datetime
 from typing import Any, TypeVar, cast
 
 from ._errors import Invalid
@@ -15,13 +16,14 @@ class InvalidCall(Invalid, TypeError):
     """An argument is missing, unknown, or of the wrong type."""
 
 
-_KINDS: list[tuple[str, type, str]] = [
+_KINDS: list[tuple[str, type | tuple[type, ...], str]] = [
     ("text", str, "id prefix pointer content_type if_version mode resume where order_by"),
     ("text", str, "name trigger subjects fences webhook secret"),
-    ("a whole number", numbers.Integral, "by min max ttl limit page_size"),
+    ("a whole number", numbers.Integral, "by min max ttl limit page_size webhook_concurrency"),
     ("a number", numbers.Real, "timeout attempt_timeout resend_window dwell"),
     ("a number", numbers.Real, "radius min_z max_z max_hz margin"),
-    ("a number", numbers.Real, "recorded_at lease exit_buffer retention"),
+    ("a number", numbers.Real, "lease exit_buffer retention secret_overlap webhook_timeout"),
+    ("a number or a datetime", (numbers.Real, datetime), "recorded_at"),
     ("True or False", numbers.Integral, "must_exist must_not_exist upsert values snapshot"),
     ("a function", cast(type, Callable), "fn on_change"),
     ("a list", Iterable, "operations kinds rings"),

@@ -4,8 +4,10 @@ import asyncio
 import concurrent.futures
 import functools
 import os
+import sys
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
+from contextlib import suppress
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
 
 from ._areas import Area, Around
@@ -13,15 +15,17 @@ from ._arguments import checked
 from ._client import AsyncClient
 from ._credentials import Authority
 from ._errors import Invalid
-from ._model import Event, Mode, Object, Point, RefusedMove, Value
+from ._model import Event, Mode, Object, Point, RefusedMove, Time, Value
 from ._positions import AsyncPositionStream
 from ._stream import Stream, when_collected
+from ._triggers import AsyncEvents, TriggerEvent
 from ._view import AsyncView, Entries, EntryMap
 from ._watch import AsyncWatch
 
 P = ParamSpec("P")
 T = TypeVar("T")
 S = TypeVar("S", bound=Stream)
+A = TypeVar("A")
 
 
 def _serve(loop: asyncio.AbstractEventLoop) -> None:
@@ -37,7 +41,8 @@ class _Loop:
 
     def __init__(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
         self._pid = os.getpid()
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()
+        """Reentrant, since the garbage collector may close an iterator at any point."""
         self._loop = loop = asyncio.new_event_loop()
         self._close = close
         self._calls: set[concurrent.futures.Future[Any]] = set()
@@ -167,11 +172,11 @@ class PositionStream(_BlockingStream[AsyncPositionStream]):
         position: Point,
         *,
         detail: bytes | None = None,
-        recorded_at: float | None = None,
+        recorded_at: Time | None = None,
     ) -> None:
         """Queues a move, in place of any unsent one of this object. `detail` has up to 64 bytes.
 
-        A move with `recorded_at`, in Unix seconds, replaces none and is never replaced.
+        A move with `recorded_at` replaces none and is never replaced.
         """
         self._loop.check_process()
         self._stream.send(id, position, detail=detail, recorded_at=recorded_at)
@@ -179,6 +184,48 @@ class PositionStream(_BlockingStream[AsyncPositionStream]):
     def flush(self, *, timeout: float | None = None) -> list[RefusedMove]:
         """Waits until all moves are acknowledged. Returns those refused since the last flush."""
         return self._loop.run(lambda: self._stream.flush(timeout=timeout))
+
+
+class Events:
+    """An iterator over a trigger's events. An event is handled once the next one is requested."""
+
+    def __init__(self, loop: _Loop, events: AsyncEvents) -> None:
+        self._loop, self._events = loop, events
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> TriggerEvent:
+        event = self._loop.run(lambda: anext(self._events, None))
+        if event is None:
+            raise StopIteration
+        return event
+
+    def acknowledge(self) -> None:
+        """Acknowledges all events so far, including the last."""
+        self._loop.run(self._events.acknowledge)
+
+    def close(self) -> None:
+        """Acknowledges the handled events, and leaves the others to the next consumer."""
+        if not self._loop.is_stopped:
+            self._loop.run(self._events.aclose)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, error: type[BaseException] | None, *_: object) -> None:
+        """Without an exception, the last event counts as handled too."""
+        try:
+            if error is None:
+                self.acknowledge()
+        finally:
+            self.close()
+
+    def __del__(self) -> None:
+        # At the exit, the loop's thread no longer runs.
+        if not sys.is_finalizing():
+            with suppress(Invalid):
+                self.close()
 
 
 def _call(
@@ -203,7 +250,7 @@ def _iterator(
 
 
 def _stream(
-    method: Callable[Concatenate[AsyncClient, P], S], wrap: Callable[[_Loop, S], T]
+    method: Callable[Concatenate[AsyncClient, P], A], wrap: Callable[[_Loop, A], T]
 ) -> Callable[Concatenate["Client", P], T]:
     @functools.wraps(method)
     def start(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -283,7 +330,7 @@ class Client:
     count = _call(AsyncClient.count)
     put_trigger = _call(AsyncClient.put_trigger)
     delete_trigger = _call(AsyncClient.delete_trigger)
-    events = _iterator(AsyncClient.events)
+    events = _stream(AsyncClient.events, Events)
     list = _iterator(AsyncClient.list)
     nearby = _iterator(AsyncClient.nearby)
     within = _iterator(AsyncClient.within)

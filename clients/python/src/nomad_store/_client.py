@@ -26,6 +26,7 @@ from ._model import (
     ObjectInfo,
     Point,
     Position,
+    Time,
     Value,
     decode_detail,
     decode_hit,
@@ -56,7 +57,7 @@ from ._requests import JSON, condition, expiry, object_path, with_query, write
 from ._router import Subject
 from ._stream import Registry
 from ._transport import Request, Resend, Response, Transport
-from ._triggers import Trigger, TriggerEvent, consume, decode_trigger, trigger_path
+from ._triggers import AsyncEvents, Consumer, Trigger, decode_trigger, trigger_path
 from ._view import AsyncView
 from ._watch import AsyncWatch, Selector, encode_rings, start_request
 
@@ -65,6 +66,10 @@ def _filters(
     prefix: str, where: str | None, min_z: float | None = None, max_z: float | None = None
 ) -> dict[str, object]:
     return {"prefix": prefix or None, "where": where, "minZ": min_z, "maxZ": max_z}
+
+
+def _duration(seconds: float | None) -> str | None:
+    return None if seconds is None else f"{to_ms(seconds)}ms"
 
 
 class AsyncClient:
@@ -92,6 +97,7 @@ class AsyncClient:
             raise Invalid(f"the mode {mode!r:.80} is neither safe nor fast")
         self._mode = mode
         self._streams: Registry = weakref.WeakValueDictionary()
+        self._consumers: set[Consumer] = set()
         self._transport = Transport(
             Nodes(address, is_secure=token is not None or ca is not None),
             timeout=timeout,
@@ -115,6 +121,8 @@ class AsyncClient:
         self._transport.enter_loop()
         for stream in [*self._streams.values()]:
             await stream.close()
+        for consumer in [*self._consumers]:
+            await consumer.close()
         await self._hubs.close()
         await self._transport.close()
 
@@ -325,13 +333,14 @@ class AsyncClient:
         ttl: int | None = None,
         upsert: bool = False,
         detail: bytes | None = None,
-        recorded_at: float | None = None,
+        recorded_at: Time | None = None,
         mode: Mode | Literal["live"] | None = None,
         timeout: float | None = None,
     ) -> None:
         """Changes the position. With `upsert`, a missing object is created with an empty value.
 
-        `recorded_at` is the device's time in Unix seconds. A newer position is not overwritten.
+        `recorded_at` is the device's time: Unix seconds, or a `datetime` with a time zone. A newer
+        position is not overwritten.
         `patch` is a JSON merge patch of the value. The position, the patch and the expiry change
         together or not at all. `report` also returns whether the move was late.
         """
@@ -356,7 +365,7 @@ class AsyncClient:
         ttl: int | None = None,
         upsert: bool = False,
         detail: bytes | None = None,
-        recorded_at: float | None = None,
+        recorded_at: Time | None = None,
         mode: Mode | Literal["live"] | None = None,
         timeout: float | None = None,
     ) -> MoveResult:
@@ -467,7 +476,7 @@ class AsyncClient:
     @checked
     async def count(
         self,
-        area: Area,
+        area: Area | None = None,
         *,
         prefix: str = "",
         where: str | None = None,
@@ -476,10 +485,14 @@ class AsyncClient:
         mode: Mode | None = None,
         timeout: float | None = None,
     ) -> int:
-        """Returns the number of objects in an area."""
-        query = {**_filters(prefix, where, min_z, max_z), "count": True, "partial": "refuse"}
+        """Returns the number of objects in an area, or without one of those that `list` yields."""
+        query = {**_filters(prefix, where, min_z, max_z), "count": True}
         pages: AsyncIterator[_wire.PlacePage]
-        pages = self._pages("/within", query, to_json(query_area(area)), mode, timeout)
+        if area is None:
+            pages = self._pages("/objects", {**query, "scope": "network"}, None, None, timeout)
+        else:
+            body = to_json(query_area(area))
+            pages = self._pages("/within", {**query, "partial": "refuse"}, body, mode, timeout)
         return sum([page.get("count") or 0 async for page in pages])
 
     @checked
@@ -568,6 +581,9 @@ class AsyncClient:
         retention: float | None = None,
         webhook: str | None = None,
         secret: str | None = None,
+        secret_overlap: float | None = None,
+        webhook_timeout: float | None = None,
+        webhook_concurrency: int | None = None,
         timeout: float | None = None,
     ) -> Trigger:
         """Creates or changes a trigger. `subjects` and `fences` are prefixes of ids."""
@@ -578,9 +594,12 @@ class AsyncClient:
             "kinds": None if kinds is None else [*kinds],
             "dwellMs": to_ms(dwell),
             "exitBuffer": exit_buffer,
-            "retention": None if retention is None else f"{to_ms(retention)}ms",
+            "retention": _duration(retention),
             "webhook": webhook,
             "secret": secret,
+            "secretOverlap": _duration(secret_overlap),
+            "webhookTimeout": _duration(webhook_timeout),
+            "webhookConcurrency": webhook_concurrency,
         }
         body = to_json(present(rule))
         request = Request("PUT", trigger_path(name), Resend.UNTIL_DEADLINE, JSON, body)
@@ -604,13 +623,15 @@ class AsyncClient:
         page_size: int = 100,
         lease: float = 30.0,
         timeout: float | None = None,
-    ) -> AsyncIterator[TriggerEvent]:
+    ) -> AsyncEvents:
         """Iterates over a trigger's events without end: at least once, in order for each subject.
 
-        A page is acknowledged when the event after it is requested. If that does not happen
-        within `lease`, its events are delivered again.
+        An event is handled once the next one is requested, or when a `with` block around the
+        iterator ends without an exception. Leaving the iterator acknowledges the handled events.
+        One that takes longer than half of `lease` may be delivered to another consumer too.
         """
-        return consume(self._transport, trigger, page_size, lease, timeout)
+        consumer = Consumer(self._transport, trigger, page_size, lease, timeout)
+        return AsyncEvents(consumer, self._consumers)
 
     async def _move(self, move: Move, mode: str | None, timeout: float | None) -> MoveResult:
         mode = mode or self._mode

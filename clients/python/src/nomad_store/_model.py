@@ -5,6 +5,7 @@ import json
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Any, Literal, TypeAlias, TypeVar
 
 from . import _wire
@@ -155,6 +156,18 @@ def to_ms(seconds: float | None) -> int | None:
         return None if seconds is None else round(seconds * 1000)
     except (ValueError, OverflowError):
         raise Invalid(f"{seconds} is not a number of seconds") from None
+
+
+Time: TypeAlias = float | datetime
+"""Unix seconds, or a `datetime` with a time zone."""
+
+
+def to_unix_ms(at: Time | None) -> int | None:
+    if not isinstance(at, datetime):
+        return to_ms(at)
+    if at.utcoffset() is None:
+        raise Invalid(f"recorded_at is {at}, which has no time zone; give it one, such as UTC")
+    return to_ms(at.timestamp())
 
 
 def encode_value(value: Value) -> tuple[bytes, str]:

@@ -13,13 +13,14 @@ from ._errors import Invalid, NomadError, OutcomeUnknown, Unavailable, kind_of_s
 from ._model import (
     Object,
     Point,
+    Time,
     Value,
     decode_object,
     encode_detail,
     encode_point,
     encode_value,
     present,
-    to_ms,
+    to_unix_ms,
 )
 
 
@@ -85,7 +86,7 @@ class Move:
     ttl: int | None = None
     upsert: bool = False
     detail: bytes | None = None
-    recorded_at: float | None = None
+    recorded_at: Time | None = None
 
 
 Operation: TypeAlias = Get | Check | Put | Delete | Increment | Patch | Touch
@@ -126,7 +127,7 @@ def _check(operation: _Conditional | Move) -> None:
 def move_body(move: Move) -> dict[str, object]:
     """Returns the members that a move has both as a request and as an operation."""
     detail = encode_detail(move.detail)
-    options = {"detail": detail, "recordedAt": to_ms(move.recorded_at), "patch": move.patch}
+    options = {"detail": detail, "recordedAt": to_unix_ms(move.recorded_at), "patch": move.patch}
     return {**encode_point(move.position), **present(options)}
 
 

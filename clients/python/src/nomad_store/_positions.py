@@ -7,7 +7,16 @@ import time
 
 from ._arguments import check_types, checked
 from ._errors import Invalid, NomadError, OutcomeUnknown, Unavailable, stream_error
-from ._model import Point, RefusedMove, encode_detail, encode_point, to_json, to_ms, to_utf8
+from ._model import (
+    Point,
+    RefusedMove,
+    Time,
+    encode_detail,
+    encode_point,
+    to_json,
+    to_unix_ms,
+    to_utf8,
+)
 from ._move_queue import MoveQueue, QueuedMove
 from ._stream import Dialer, Refusal, Registry, Socket, Stream, cancel, when_collected
 from ._transport import Failure, Transport
@@ -22,9 +31,9 @@ RECORDED_AT_MS_MAX = 2**53 - 1
 Moves = list[QueuedMove]
 
 
-def _recorded_at_ms(recorded_at: float) -> int:
+def _recorded_at_ms(recorded_at: Time) -> int:
     check_types("send", {"recorded_at": recorded_at}, ())
-    time_ms = to_ms(recorded_at)
+    time_ms = to_unix_ms(recorded_at)
     # A node would take 0 for no time, and refuse the whole message for a negative one.
     if time_ms is None or not 0 < time_ms <= RECORDED_AT_MS_MAX:
         raise Invalid(f"recorded_at is {recorded_at}, but must be a time in Unix seconds above 0")
@@ -53,11 +62,11 @@ class AsyncPositionStream(Stream):
         position: Point,
         *,
         detail: bytes | None = None,
-        recorded_at: float | None = None,
+        recorded_at: Time | None = None,
     ) -> None:
         """Queues a move, in place of any unsent one of this object. `detail` has up to 64 bytes.
 
-        A move with `recorded_at`, in Unix seconds, replaces none and is never replaced.
+        A move with `recorded_at` replaces none and is never replaced.
         """
         loop = self._running_loop()
         if not 0 < len(to_utf8(id)) <= ID_BYTES_MAX:

@@ -1,19 +1,25 @@
 """Triggers, and the iterator over their events."""
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping
+import time
+from collections import deque
+from collections.abc import AsyncGenerator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
+from typing import Self
 from urllib.parse import quote
 
 from . import _wire
-from ._errors import Invalid, Unavailable
+from ._errors import Invalid, NomadError, Unavailable
 from ._model import Position, decode_detail, decode_point, to_json, to_ms, to_utf8
 from ._nodes import backoff
 from ._requests import JSON, with_query
-from ._transport import Request, Resend, Transport
+from ._transport import Request, Resend, Response, Transport
 
 WAIT_MS = 10_000
 """A node ends the wait earlier if the attempt has less time."""
+RELEASE_FRACTION = 0.9
+"""The part of a lease within which its events are released."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +29,7 @@ class Trigger:
     """Whether every node has the trigger and its fences."""
     fence_count: int
     invalid_fences: Mapping[str, str]
-    """The first objects that are skipped as fences, each with the reason."""
+    """The first objects that are no valid fences, each with the reason."""
     secret: str | None
     """The key of the webhook's signatures."""
 
@@ -72,31 +78,118 @@ def _decode_event(item: _wire.TriggerEvent) -> TriggerEvent:
     )
 
 
-async def consume(
-    transport: Transport, name: str, page_size: int, lease: float, timeout: float | None
-) -> AsyncIterator[TriggerEvent]:
-    path = trigger_path(name)
-    query = {"limit": page_size, "leaseMs": to_ms(lease) or 1, "waitMs": WAIT_MS}
-    take = Request("GET", with_query(f"{path}/events", query), Resend.READ, {})
-    processed: list[str] = []
-    has_started, failures = False, 0
-    while True:
+class Consumer:
+    """Takes a trigger's events page by page, and acknowledges or releases each."""
+
+    def __init__(
+        self, transport: Transport, name: str, page_size: int, lease: float, timeout: float | None
+    ) -> None:
+        self._transport, self._name, self._timeout = transport, name, timeout
+        self._page_size, self._lease = page_size, lease
+        self._page: deque[_wire.TriggerEvent] = deque()
+        """The events that are not handled yet. The program may have the first."""
+        self._has_current = False
+        self._handled: list[str] = []
+        self._taken_at = 0.0
+        self._lock = asyncio.Lock()
+        self.is_left = False
+
+    async def run(self, running: set["Consumer"]) -> AsyncGenerator[TriggerEvent, None]:
+        limits = {"limit": self._page_size, "leaseMs": to_ms(self._lease) or 1}
+        path = with_query(f"{trigger_path(self._name)}/events", {**limits, "waitMs": WAIT_MS})
+        has_started, failures = False, 0
+        running.add(self)
         try:
-            if processed:
-                # It is idempotent, so it is retried like a read.
-                body = to_json({"ids": processed})
-                request = Request("POST", f"{path}/acks", Resend.READ, JSON, body)
-                await transport.send(request, transport.deadline(timeout))
-                processed = []
-            response = await transport.send(take, transport.deadline(timeout))
-        except Unavailable:
-            if not has_started:
-                raise
-            failures += 1
-            await asyncio.sleep(backoff(failures))
-            continue
-        has_started, failures = True, 0
-        page: _wire.TriggerEvents = response.json()
-        for item in page["events"]:
-            yield _decode_event(item)
-            processed.append(item["id"])
+            while not self.is_left:
+                try:
+                    await self._end_page()
+                    response = await self._send(Request("GET", path, Resend.READ, {}))
+                except Unavailable:
+                    if not has_started:
+                        raise
+                    failures += 1
+                    await asyncio.sleep(backoff(failures))
+                    continue
+                has_started, failures = True, 0
+                page: _wire.TriggerEvents = response.json()
+                self._page, self._taken_at = deque(page["events"]), time.monotonic()
+                while self._page and not self.is_left:
+                    self._has_current = True
+                    yield _decode_event(self._page[0])
+                    self.complete_current()
+                    # The next event may take as long as those before it.
+                    if time.monotonic() - self._taken_at >= self._lease / 2:
+                        break
+        finally:
+            await self.close()
+            running.discard(self)
+
+    def complete_current(self) -> None:
+        if self._has_current:
+            self._has_current = False
+            self._handled.append(self._page.popleft()["id"])
+
+    async def acknowledge(self) -> None:
+        async with self._lock:
+            if ids := [*self._handled]:
+                await self._post("acks", ids)
+                del self._handled[: len(ids)]
+
+    async def close(self) -> None:
+        # After a failure, the events are delivered again.
+        with suppress(NomadError):
+            await self._end_page()
+
+    async def _end_page(self) -> None:
+        await self.acknowledge()
+        async with self._lock:
+            ids, self._page, self._has_current = [it["id"] for it in self._page], deque(), False
+            # Later, another consumer may have them. A node of release 0.3.0 has no such route.
+            if ids and time.monotonic() - self._taken_at < self._lease * RELEASE_FRACTION:
+                with suppress(NomadError):
+                    await self._post("releases", ids)
+
+    async def _post(self, resource: str, ids: list[str]) -> None:
+        path, body = f"{trigger_path(self._name)}/{resource}", to_json({"ids": ids})
+        # It is idempotent, so it is retried like a read.
+        await self._send(Request("POST", path, Resend.READ, JSON, body))
+
+    async def _send(self, request: Request) -> Response:
+        return await self._transport.send(request, self._transport.deadline(self._timeout))
+
+
+class AsyncEvents:
+    """An iterator over a trigger's events. An event is handled once the next one is requested."""
+
+    def __init__(self, consumer: Consumer, running: set[Consumer]) -> None:
+        self._consumer, self._events = consumer, consumer.run(running)
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> TriggerEvent:
+        return await anext(self._events)
+
+    async def acknowledge(self) -> None:
+        """Acknowledges all events so far, including the last."""
+        self._consumer.complete_current()
+        await self._consumer.acknowledge()
+
+    async def aclose(self) -> None:
+        """Acknowledges the handled events, and leaves the others to the next consumer."""
+        self._consumer.is_left = True
+        await self._consumer.close()
+        # A generator that waits for a page ends by itself.
+        with suppress(RuntimeError):
+            await self._events.aclose()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, error: type[BaseException] | None, *_: object) -> None:
+        """Without an exception, the last event counts as handled too."""
+        try:
+            if error is None:
+                await self.acknowledge()
+        finally:
+            await self.aclose()

@@ -73,6 +73,11 @@ class ChangeStatus(TypedDict):
     waitsFor: list[str]
 
 
+class DeletedSubjects(TypedDict):
+    ids: list[str]
+    next: NotRequired[str | None]
+
+
 class Done(TypedDict):
     result: bool
 
@@ -100,6 +105,7 @@ class GroupDensity(TypedDict):
 
 class GroupLoad(TypedDict):
     bytes: int
+    freeBytes: NotRequired[int | None]
     misplaced: int
     objects: int
     operations: int
@@ -198,6 +204,7 @@ class MemberAddress(TypedDict):
     name: NotRequired[str | None]
     node: str
     rest: str
+    state: NotRequired[str | None]
     zone: NotRequired[str | None]
 
 
@@ -322,8 +329,11 @@ class NewTrigger(TypedDict):
     kinds: NotRequired[list[str] | None]
     retention: NotRequired[str | None]
     secret: NotRequired[str | None]
+    secretOverlap: NotRequired[str | None]
     subjects: str
     webhook: NotRequired[str | None]
+    webhookConcurrency: NotRequired[int | None]
+    webhookTimeout: NotRequired[str | None]
     where: NotRequired[str | None]
 
 
@@ -340,9 +350,11 @@ class ObjectItem(TypedDict):
 
 class ObjectPage(TypedDict):
     complete: NotRequired[bool | None]
+    count: NotRequired[int | None]
     items: list[ObjectItem]
     next: NotRequired[str | None]
     otherGroups: NotRequired[int | None]
+    warnings: NotRequired[list[str] | None]
 
 
 class OldObject(TypedDict):
@@ -464,6 +476,25 @@ class RevocationReceipt(TypedDict):
     revokedAt: str
 
 
+class SavedState(TypedDict):
+    name: str
+    state: str
+    waiting: NotRequired[int]
+
+
+class SavedTrigger(TypedDict):
+    definition: NewTrigger
+    hasWebhook: bool
+    name: str
+
+
+class SavedTriggers(TypedDict):
+    admin: bool
+    hiddenCount: int
+    items: list[SavedTrigger]
+    supported: bool
+
+
 class SecurityStatus(TypedDict):
     anonymousRequests: int
     certificateExpiresAt: NotRequired[int | None]
@@ -525,12 +556,20 @@ class StoreStatus(TypedDict):
     damaged: int
     diskBytes: int
     durability: str
+    freeBytes: NotRequired[int | None]
     fsyncs: int
     liveBytes: int
     recoveries: int
     state: str
     waiting: int
     writes: int
+
+
+class StuckSubject(TypedDict):
+    attempts: int
+    event: str
+    status: int
+    subject: str
 
 
 class TransactionDelete(OldObject, Existence):
@@ -583,10 +622,15 @@ class Trigger(TypedDict):
     ready: bool
     retention: str
     secret: NotRequired[str | None]
+    stuck: NotRequired[list[StuckSubject] | None]
+    stuckCount: NotRequired[int | None]
     subjects: str
     waiting: int
+    warnings: NotRequired[list[str] | None]
     webhook: NotRequired[str | None]
+    webhookConcurrency: NotRequired[int | None]
     webhookError: NotRequired[str | None]
+    webhookTimeout: NotRequired[str | None]
     where: NotRequired[str | None]
 
 
@@ -748,6 +792,7 @@ class GroupSummary(TypedDict):
     capacity: int
     criticalZones: NotRequired[list[str] | None]
     epoch: int
+    imported: NotRequired[int | None]
     label: NotRequired[str | None]
     load: NotRequired[GroupLoad | None]
     memberCount: int
@@ -881,6 +926,18 @@ class Problem(TypedDict):
     status: int
     title: str
     type: str
+
+
+class SavedObject(TypedDict):
+    contentType: NotRequired[str | None]
+    creationTime: NotRequired[int | None]
+    expires: NotRequired[int | None]
+    position: NotRequired[str | None]
+    positionDetail: NotRequired[str | None]
+    positionTime: NotRequired[int | None]
+    triggers: NotRequired[list[SavedState] | None]
+    value: NotRequired[str | None]
+    version: NotRequired[str | None]
 
 
 class ShownResult(TypedDict):
