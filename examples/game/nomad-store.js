@@ -406,7 +406,7 @@ var OPTIONS = {
   view: [...VIEW, "onChange"],
   positions: ["upsert"],
   send: ["detail", "recordedAt"],
-  putTrigger: ["subjects", "fences", "where", "kinds", "dwellMs", "exitBuffer", "retentionMs", "webhook", "secret"],
+  putTrigger: ["subjects", "fences", "where", "kinds", "dwellMs", "exitBuffer", "retentionMs", "webhook", "secret", "secretOverlapMs", "webhookTimeoutMs", "webhookConcurrency"],
   deleteTrigger: [],
   events: ["pageSize", "leaseMs"]
 };
@@ -1366,41 +1366,96 @@ var Transport = class {
 
 // src/triggers.ts
 var WAIT_MS = 1e4;
+var RELEASE_FRACTION = 0.9;
 function triggerPath(name) {
   if (typeof name !== "string" || !/^[\w-]+$/.test(name)) throw new Invalid("the name of a trigger must have only ASCII letters, digits, - and _");
   return `/nomad/v1/triggers/${name}`;
 }
-function encodeTrigger({ subjects, fences, where, kinds, dwellMs, exitBuffer, retentionMs, webhook, secret }) {
-  const retention = retentionMs === void 0 ? void 0 : `${checkInteger("retentionMs", retentionMs, 1)}ms`;
-  return { subjects, fences, where, kinds, dwellMs, exitBuffer, retention, webhook, secret };
+function encodeTrigger(options) {
+  const { subjects, fences, where, kinds, dwellMs, exitBuffer, webhook, secret, webhookConcurrency } = options;
+  const duration = (name, min) => options[name] === void 0 ? void 0 : `${checkInteger(name, options[name], min)}ms`;
+  const durations = { retention: duration("retentionMs", 1), secretOverlap: duration("secretOverlapMs", 0), webhookTimeout: duration("webhookTimeoutMs", 1) };
+  return { subjects, fences, where, kinds, dwellMs, exitBuffer, webhook, secret, webhookConcurrency, ...durations };
 }
 function decodeEvent({ id, kind, subject, fence, position, positionDetail, time, cause, sequence, count }) {
   return { id, kind, subject, fence: fence ?? void 0, position: position ? decodePoint(position) : void 0, ...decodeDetail(positionDetail), time, cause, sequence, count: count ?? void 0 };
 }
-async function* consume(transport, name, options) {
-  const query = { limit: checkInteger("pageSize", options.pageSize ?? 100, 1), leaseMs: checkInteger("leaseMs", options.leaseMs ?? 3e4, 1), waitMs: WAIT_MS };
-  const take = { method: "GET", path: withQuery(`${triggerPath(name)}/events`, query), decode: parseJson };
-  const acknowledge = { method: "POST", path: `${triggerPath(name)}/acks`, headers: { "Content-Type": "application/json" }, decode: () => {
-  } };
-  let processed = [], hasStarted = false, failures = 0;
-  while (!hasStarted || !transport.scope.isClosed) {
-    let page;
+var Consumer = class {
+  /** The events that are not handled yet. The program may have the first. */
+  #page = [];
+  #hasCurrent = false;
+  #handled = [];
+  #releaseUntil = 0;
+  transport;
+  name;
+  options;
+  constructor(transport, name, options) {
+    this.transport = transport;
+    this.name = name;
+    this.options = options;
+  }
+  async *run() {
+    const { transport, options } = this;
+    checkOptions("events", options);
+    const query = { limit: checkInteger("pageSize", options.pageSize ?? 100, 1), leaseMs: checkInteger("leaseMs", options.leaseMs ?? 3e4, 1), waitMs: WAIT_MS };
+    const take = { method: "GET", path: withQuery(`${triggerPath(this.name)}/events`, query), decode: parseJson };
+    let hasStarted = false, failures = 0;
     try {
-      if (processed.length > 0) await transport.call({ ...acknowledge, body: toBytes(toJson({ ids: processed })) }, transport.deadline(options));
-      processed = [];
-      page = await transport.call(take, transport.deadline(options));
-    } catch (error) {
-      if (!hasStarted || !(error instanceof Unavailable || transport.scope.isClosed)) throw error;
-      await transport.scope.sleep(backoffMs(++failures));
-      continue;
-    }
-    hasStarted = true;
-    failures = 0;
-    for (const event of page.events) {
-      yield decodeEvent(event);
-      processed.push(event.id);
+      while (!hasStarted || !transport.scope.isClosed) {
+        try {
+          await this.#endPage();
+          this.#page = (await transport.call(take, transport.deadline(options))).events;
+        } catch (error) {
+          if (!hasStarted || !(error instanceof Unavailable || transport.scope.isClosed)) throw error;
+          await transport.scope.sleep(backoffMs(++failures));
+          continue;
+        }
+        hasStarted = true;
+        failures = 0;
+        const takenAt = performance.now();
+        this.#releaseUntil = takenAt + query.leaseMs * RELEASE_FRACTION;
+        for (let event = this.#page[0]; event; event = this.#page[0]) {
+          this.#hasCurrent = true;
+          yield decodeEvent(event);
+          this.completeCurrent();
+          if (transport.scope.isClosed || performance.now() - takenAt >= query.leaseMs / 2) break;
+        }
+      }
+    } finally {
+      await this.#endPage().catch(() => {
+      });
     }
   }
+  completeCurrent() {
+    if (this.#hasCurrent) this.#handled.push(...this.#page.splice(0, 1).map(({ id }) => id));
+    this.#hasCurrent = false;
+  }
+  async acknowledge() {
+    const ids = new Set(this.#handled);
+    if (ids.size > 0) await this.#post("acks", [...ids]);
+    this.#handled = this.#handled.filter((id) => !ids.has(id));
+  }
+  async #endPage() {
+    await this.acknowledge();
+    const ids = this.#page.splice(0).map(({ id }) => id);
+    this.#hasCurrent = false;
+    if (ids.length > 0 && performance.now() < this.#releaseUntil) await this.#post("releases", ids).catch(() => {
+    });
+  }
+  /** It is idempotent, so it is retried like a read. */
+  #post(resource, ids) {
+    const request = { method: "POST", path: `${triggerPath(this.name)}/${resource}`, headers: { "Content-Type": "application/json" } };
+    return this.transport.call({ ...request, body: toBytes(toJson({ ids })), decode: () => {
+    } }, this.transport.deadline(this.options));
+  }
+};
+function consume(transport, name, options) {
+  const consumer = new Consumer(transport, name, options);
+  const acknowledge = () => {
+    consumer.completeCurrent();
+    return consumer.acknowledge();
+  };
+  return Object.assign(consumer.run(), { acknowledge });
 }
 
 // src/hub.ts
@@ -1875,11 +1930,11 @@ var BaseClient = class {
   }
   /**
    * Iterates over a trigger's events until the client is closed: at least once, and in order for each subject.
-   * A page is acknowledged when the event after it is requested.
+   * Leaving the loop acknowledges the events before the last; `acknowledge()` includes that one.
+   * Closing the client acknowledges nothing, so leave the loop first.
    */
-  async *events(trigger, options = {}) {
-    checkOptions("events", options);
-    yield* consume(this.#transport, trigger, options);
+  events(trigger, options = {}) {
+    return consume(this.#transport, trigger, options);
   }
   /** Iterates over the whole network's objects by id, without their values. */
   async *list(options = {}) {
@@ -1911,12 +1966,13 @@ var BaseClient = class {
     checkOptions("intersects", options);
     yield* this.#hits(this.#areaRequest("intersects", asArea(place), options), {}, options);
   }
-  /** Counts the objects in an area. */
+  /** Returns the number of objects in an area, or without one of those that `list` yields. */
   async count(area, options = {}) {
     checkOptions("count", options);
-    const query = { count: true, prefix: options.prefix, where: options.where, minZ: options.minZ, maxZ: options.maxZ, partial: "refuse" };
+    const query = { count: true, prefix: options.prefix, where: options.where, minZ: options.minZ, maxZ: options.maxZ };
+    const pages = area === void 0 ? this.#pages({ method: "GET", path: "/nomad/v1/objects" }, { ...query, scope: "network" }, options) : this.#pages(this.#areaRequest("within", area, options), { ...query, partial: "refuse" }, options);
     let sum = 0;
-    for await (const { count } of this.#pages(this.#areaRequest("within", area, options), query, options)) sum += count ?? 0;
+    for await (const { count } of pages) sum += count ?? 0;
     return sum;
   }
   /** Returns the events of some ids, an area, or a prefix. The watch starts with its first event. */
