@@ -240,6 +240,11 @@ fn majority(status: &Status) -> String {
             let lose = status.tolerates;
             format!("{up} of {all} voters are up, the group can lose {lose} now{more}")
         }
+        // A member that hangs retains its connection for a while.
+        false if 2 * up > all => format!(
+            "lost: {up} of {all} voters are connected, but fewer than {} respond",
+            all / 2 + 1
+        ),
         false => format!("lost: {up} of {all} voters are up, {} are needed", all / 2 + 1),
     }
 }

@@ -77,6 +77,21 @@ async fn dead_member_is_shown_and_its_removal_outlasts_the_request() {
 }
 
 #[tokio::test]
+async fn members_that_hang_do_not_count_as_up_once_the_majority_is_lost() {
+    let mut cluster = Cluster::new();
+    cluster.add_group(Role::SuperPeer, 3).await;
+    (1..3).for_each(|number| cluster.pause(number));
+    let is_lost = async || (cluster.node(0).status().await["majority"] == false).then_some(());
+    eventually("the loss of the majority", CONVERGE_TIMEOUT, is_lost).await;
+    let status = nomad(["status"]).on(cluster.node(0)).ok().await.text();
+    assert_mentions(&status, "majority   lost: ");
+    assert!(
+        !status.contains("3 of 3 voters are up") && !status.contains("3 of its 3 voters are alive"),
+        "{status}"
+    );
+}
+
+#[tokio::test]
 async fn leave_that_outlasts_its_request_reports_its_progress() {
     let mut cluster = Cluster::new();
     cluster.add_group(Role::SuperPeer, 4).await;

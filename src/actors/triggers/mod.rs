@@ -249,7 +249,11 @@ impl TriggersActor {
                     self.driver.with_machine(cx, |machine, _| machine.take(trigger, limit, lease));
             }
             TriggerRequest::Deleted { trigger, after } => {
-                let found = self.driver.machine().deleted_subjects(trigger, after.as_ref());
+                let found = self.driver.machine().deleted_subjects(
+                    trigger,
+                    after.as_ref(),
+                    cx.system.clock.wall(),
+                );
                 let Some(events) = found else { return reply.send(None) };
                 response.events = events;
             }

@@ -421,8 +421,13 @@ impl View {
         if !self.has_majority {
             let is_alive = |voter: &&NodeId| self.observation(voter).liveness == Liveness::Alive;
             let alive = self.voters.iter().filter(is_alive).count();
+            let state = if 2 * alive > self.voters.len() {
+                "connected, but too few respond"
+            } else {
+                "alive"
+            };
             return Some(format!(
-                "the group has no majority: {alive} of its {} voters are alive; fast reads and \
+                "the group has no majority: {alive} of its {} voters are {state}; fast reads and \
                  writes continue, but its members and settings cannot change",
                 self.voters.len()
             ));

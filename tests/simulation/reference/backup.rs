@@ -12,7 +12,8 @@ fn object_path(id: &Id) -> String {
 }
 
 impl Writer {
-    pub async fn restore_into_new_network(&mut self) -> Result<(), String> {
+    /// Returns the number of events that were waiting.
+    pub async fn restore_into_new_network(&mut self) -> Result<u64, String> {
         self.rest().await?;
         let listed = self.get(&format!("{PATH}/triggers")).await?;
         let triggers = listed["items"].as_array().unwrap();
@@ -26,6 +27,8 @@ impl Writer {
             ids.extend(deleted.map(|id| Id(id.as_str().unwrap().to_owned())));
         }
         let objects = self.save(ids).await?;
+        let waiting =
+            objects.iter().filter_map(|(_, saved)| saved["triggers"][0]["waiting"].as_u64()).sum();
 
         self.note("a new network replaces the first".to_owned());
         self.cluster.replace().await?;
@@ -48,7 +51,7 @@ impl Writer {
         }
         // After a start, a node's versions lead its clock by up to half a second.
         self.pause(1_000).await;
-        self.rest().await
+        self.rest().await.map(|()| waiting)
     }
 
     async fn get(&self, path: &str) -> Result<Value, String> {

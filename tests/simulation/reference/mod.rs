@@ -26,7 +26,7 @@ const QUICK_SEEDS: u64 = 64;
 fn random_programs_match_the_model() {
     let counts = check_seeds(QUICK_SEEDS, run_seed);
     if std::env::var_os("NOMAD_SEED").is_none() && std::env::var_os("NOMAD_SOAK").is_none() {
-        let steps = ["fast", "safe", "live", "repeat", "query", "fence", "event", "backup"];
+        let steps = ["fast", "safe", "live", "repeat", "query", "fence", "event", "restored event"];
         for kind in Interface::ALL.map(Interface::name).into_iter().chain(steps) {
             assert!(counts.get(kind) > Some(&0), "no program has a {kind}");
         }
@@ -70,4 +70,10 @@ fn fast_delete_after_a_replicated_one_finds_no_object() {
 #[test]
 fn second_of_two_fast_reports_with_one_time_wins_although_a_put_overtakes_them() {
     run_seed(7809).unwrap();
+}
+
+/// The subject has no open visit, so nothing examines it when it expires.
+#[test]
+fn backup_has_the_waiting_events_of_a_subject_that_has_just_expired() {
+    run_seed(21054).unwrap();
 }

@@ -7,7 +7,7 @@ use super::{
     generator::{Generator, REPORT_WINDOW_MS},
     model::RESTRICTED,
     request::{Action, Id, Mode, Request, Response},
-    trigger::{FENCES, Rule},
+    trigger::{FENCES, Fence, Rule},
     writer::Writer,
 };
 use crate::{Random, fault_sim::Summary};
@@ -91,11 +91,13 @@ impl Program {
 
     /// Goes on in a new network, from a backup with waiting events.
     async fn change_network(&mut self) -> Result<(), String> {
+        // Most subjects enter this fence.
+        self.writer.set_fence(&self.fence_id(0), Some(Fence::square(0.0, 0.0, 4.0))).await?;
         for _ in 0..STEPS_AFTER_RESTART {
             self.step().await?;
         }
-        self.count("backup");
-        self.writer.restore_into_new_network().await?;
+        let restored = self.writer.restore_into_new_network().await?;
+        self.counts.insert("restored event", restored);
         for _ in 0..STEPS_AFTER_RESTART {
             self.step().await?;
         }

@@ -33,7 +33,7 @@ use crate::{
     model::{
         backoff,
         object::{Object, ObjectId, Version},
-        time::{MonotonicUs, UnixMs},
+        time::{Expiry, MonotonicUs, UnixMs},
     },
     state_machine::{NoResponse, Now, StateMachine},
     world::Bounds,
@@ -78,8 +78,9 @@ struct Subject {
     repaired: Option<u64>,
     /// Its entry in `timers`.
     due: Option<MonotonicUs>,
-    /// The local tracking, if the object is deleted or has expired.
-    deleted: Tracking,
+    /// The local tracking, if the object is deleted or has an expiry.
+    ending: Tracking,
+    expires_at: Option<Expiry>,
 }
 
 #[derive(Debug, Default)]
@@ -176,19 +177,21 @@ impl Dispatcher {
         recent.filter(|it| it.event.stored_at >= since).cloned().collect()
     }
 
-    /// Returns a page with one event of each deleted subject that has some. `None` until all subjects have been
+    /// Returns a page with one event of each deleted or expired subject that has some. `None` until all subjects have been
     /// examined.
     pub fn deleted_subjects(
         &self,
         trigger: Version,
         after: Option<&ObjectId>,
+        now: UnixMs,
     ) -> Option<Vec<SubjectEvent>> {
         let later = self.subjects.range::<ObjectId, _>((
             after.map_or(Bound::Unbounded, Bound::Excluded),
             Bound::Unbounded,
         ));
         let events = later.filter_map(|(id, subject)| {
-            let event = subject.deleted.events(trigger).first()?.clone();
+            let is_over = subject.expires_at.is_none_or(|at| at.is_over(now));
+            let event = subject.ending.events(trigger).first().filter(|_| is_over)?.clone();
             Some(SubjectEvent { subject: id.clone(), event })
         });
         let is_complete = self.queues.contains_key(&trigger) && !self.sweeps.has_whole_prefix();
@@ -309,11 +312,12 @@ impl Dispatcher {
 
     /// Finds what a subject needs, and starts that or sets its timer.
     fn examine(&mut self, now: Now, id: &ObjectId, env: &dyn DispatcherEnv) {
-        let mut deleted = Tracking::default();
+        let (mut ending, mut expires_at) = (Tracking::default(), None);
         let (task, deadline) = match env.replica(id) {
             Ok(Some(replica)) => {
-                if replica.object.as_ref().is_none_or(|object| object.is_expired(now.wall)) {
-                    deleted.clone_from(&replica.tracking);
+                expires_at = replica.object.as_ref().and_then(|object| object.expires_at);
+                if replica.object.is_none() || expires_at.is_some() {
+                    ending.clone_from(&replica.tracking);
                 }
                 self.assess(now, id, &replica, env)
             }
@@ -332,7 +336,7 @@ impl Dispatcher {
             return;
         }
         let subject = self.subjects.entry(id.clone()).or_default();
-        subject.deleted = deleted;
+        (subject.ending, subject.expires_at) = (ending, expires_at);
         subject.plan(task);
         let is_due = |(_, at): &&(Task, MonotonicUs)| *at <= now.monotonic;
         let may_start = subject.running.is_none() && self.running < RUNNING_MAX;
