@@ -204,7 +204,13 @@ impl World {
     fn check_change(&self, events: &[Event], (index, time): (usize, UnixMs), matches: bool) -> u64 {
         let Operation { subject, at, began, ended, .. } = &self.oracle.operations[index];
         let is_earlier = |event: &Event| (event.time, index_of(event)) <= (time, Some(index));
-        let len = events.iter().rposition(is_earlier).map_or(0, |last| last + 1);
+        // An exit is dated no earlier than its entry, so an expiry after the change can have the change's time.
+        let first_own =
+            events.iter().position(|it| index_of(it) == Some(index)).unwrap_or(usize::MAX);
+        let precedes = |(at, event): (usize, &Event)| {
+            is_earlier(event) && (event.spot.is_some() || at < first_own)
+        };
+        let len = events.iter().enumerate().rposition(precedes).map_or(0, |last| last + 1);
         let (inside, mut checked) = (visits(events[..len].iter()), 0);
         for (fence, area, since, until) in &self.oracle.settled {
             if since.max(&self.oracle.ready_at.unwrap()) < began && ended.unwrap() + MS < *until {
