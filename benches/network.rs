@@ -13,7 +13,7 @@ use std::{fs, path::Path, process::ExitCode, time::Duration};
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use capacity::{
-    Capacity,
+    Capacity, Comparisons, Scale,
     scale_out::{self, ScaleOut},
 };
 use clap::Parser;
@@ -57,7 +57,7 @@ struct Flags {
 
 impl Flags {
     fn rounds(&self) -> u32 {
-        self.common.rounds(3)
+        self.common.rounds(5)
     }
 
     fn duration(&self) -> Duration {
@@ -162,6 +162,7 @@ struct Report {
     rows: Vec<RowResult>,
     targets: Vec<Target>,
     capacity: Vec<Capacity>,
+    comparisons: Comparisons,
     scale_out: Option<ScaleOut>,
     failures: Vec<String>,
 }
@@ -186,7 +187,9 @@ async fn bench(flags: Flags) -> Result<()> {
     let is_routed = |row: &str, groups: usize| only.matches(&format!("{row}-{groups}"));
     let has_routed = |groups: &usize| capacity::ROWS.iter().any(|row| is_routed(row, *groups));
     let has_capacity = GROUPS.iter().any(has_routed);
-    ensure!(!rows.is_empty() || has_capacity || only.matches(scale_out::NAME), only.no_match());
+    let has_other =
+        capacity::COMPARISONS.iter().chain(&[scale_out::NAME]).any(|it| only.matches(it));
+    ensure!(!rows.is_empty() || has_capacity || has_other, only.no_match());
     let mut report = Report {
         rounds: flags.rounds(),
         duration_ms: flags.duration().as_millis(),
@@ -194,6 +197,7 @@ async fn bench(flags: Flags) -> Result<()> {
         rows: Vec::new(),
         targets: Vec::new(),
         capacity: Vec::new(),
+        comparisons: Comparisons::default(),
         scale_out: None,
         failures: Vec::new(),
     };
@@ -205,21 +209,27 @@ async fn bench(flags: Flags) -> Result<()> {
             record_failure(&mut report.failures, &name, &error);
         }
     }
+    let scale = Scale {
+        objects: flags.common.objects(100_000, 10_000),
+        rounds: flags.rounds(),
+        duration: ROUTED_DURATION_FACTOR * flags.duration(),
+    };
     for groups in GROUPS.into_iter().filter(has_routed) {
         let name = format!("routed-{groups}");
-        let (dir, rounds) = (
-            subdir(dir.path(), &name)?,
-            (flags.rounds(), ROUTED_DURATION_FACTOR * flags.duration()),
-        );
-        match capacity::measure(groups, &dir, rounds, |row| is_routed(row, groups)).await {
+        let dir = subdir(dir.path(), &name)?;
+        match capacity::measure(groups, &dir, scale, |row| is_routed(row, groups)).await {
             Ok(rows) => report.capacity.extend(rows),
             Err(error) => record_failure(&mut report.failures, &name, &error),
         }
     }
+    for name in capacity::COMPARISONS.into_iter().filter(|name| only.matches(name)) {
+        let dir = subdir(dir.path(), name)?;
+        if let Err(error) = capacity::compare(name, &dir, scale, &mut report.comparisons).await {
+            record_failure(&mut report.failures, name, &error);
+        }
+    }
     if only.matches(scale_out::NAME) {
-        let (dir, objects) =
-            (subdir(dir.path(), scale_out::NAME)?, flags.common.objects(100_000, 10_000));
-        match scale_out::measure(&dir, objects).await {
+        match scale_out::measure(&subdir(dir.path(), scale_out::NAME)?, scale.objects).await {
             Ok(result) => report.scale_out = Some(result),
             Err(error) => record_failure(&mut report.failures, scale_out::NAME, &error),
         }
@@ -425,6 +435,7 @@ fn render_text(report: &Report) -> String {
     if !report.capacity.is_empty() {
         text += &capacity::render(&report.capacity);
     }
+    text += &report.comparisons.render();
     text.extend(report.scale_out.as_ref().map(scale_out::render));
     for failure in &report.failures {
         text += &format!("\ndid not run: {failure}\n");

@@ -1,6 +1,7 @@
 //! Objects with positions, and a closed-loop load on them through the Rust client, which routes.
 
 use std::{
+    ops::Range,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -8,14 +9,21 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use nomad_client::{Client, Error, Mode, Position};
+use nomad_client::{
+    Client, Error, Mode, Position,
+    op::{self, AnyOperation},
+};
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-use crate::support::counters;
+use super::{
+    Scale,
+    cost::{Cost, Window},
+};
+use crate::{peers::nodes::Nodes, support::counters};
 
 const VALUE: [u8; 100] = [7; 100];
 /// The default world is 10 by 10.
@@ -25,12 +33,18 @@ const CROWD_RADIUS: f64 = 0.01;
 const QUERY_RADIUS: f64 = 0.2;
 const QUERY_LIMIT: usize = 20;
 const FILLERS: usize = 256;
+/// The operations in a batch, and the batches in flight.
+const BATCH_SIZE: u64 = 500;
+const BATCHES: usize = 4;
+const FILL_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy)]
 pub enum Work {
     Update,
     /// A safe move to a point in the crowd.
     CrowdMove,
+    /// A fast move to this point.
+    FastMove(Position),
     /// A fast query around a random point.
     Query,
     /// A get or an update.
@@ -52,7 +66,7 @@ pub fn in_crowd(rng: &mut SmallRng) -> Position {
     (near(CROWD.0), near(CROWD.1)).into()
 }
 
-fn id(number: u64) -> String {
+pub fn id(number: u64) -> String {
     format!("van:{number}")
 }
 
@@ -63,13 +77,69 @@ pub async fn fill(
     position: impl Fn(&mut SmallRng) -> Option<Position>,
 ) -> Result<()> {
     let puts = stream::iter(0..objects).map(|number| {
-        let put = client.put(id(number), &VALUE[..]).timeout(Duration::from_secs(60));
+        let put = client.put(id(number), &VALUE[..]).timeout(FILL_TIMEOUT);
         match position(&mut SmallRng::seed_from_u64(number)) {
             Some(at) => put.position(at).into_future(),
             None => put.into_future(),
         }
     });
     puts.buffer_unordered(FILLERS).try_for_each(async |_| Ok(())).await.context("creating objects")
+}
+
+/// Like [`fill`], in batches.
+pub async fn fill_in_batches(
+    client: &Client,
+    numbers: Range<u64>,
+    position: impl Fn(&mut SmallRng) -> Option<Position>,
+) -> Result<()> {
+    let put = |number| {
+        let put = op::put(id(number), &VALUE[..]);
+        match position(&mut SmallRng::seed_from_u64(number)) {
+            Some(at) => put.position(at).into(),
+            None => put.into(),
+        }
+    };
+    run_batches(client, numbers, put).await
+}
+
+/// Runs one safe operation for each number.
+pub async fn run_batches(
+    client: &Client,
+    numbers: Range<u64>,
+    operation: impl Fn(u64) -> AnyOperation,
+) -> Result<()> {
+    let batch = |first: u64| {
+        let operations = (first..numbers.end.min(first + BATCH_SIZE)).map(&operation);
+        client.batch(operations).timeout(FILL_TIMEOUT).into_future()
+    };
+    let batches = stream::iter(numbers.clone().step_by(BATCH_SIZE as usize)).map(batch);
+    let check =
+        async |results: Vec<Result<_, _>>| results.into_iter().try_for_each(|it| it.map(drop));
+    batches.buffer_unordered(BATCHES).try_for_each(check).await.context("a batch")
+}
+
+/// Runs one round with `workers` for each client. Its cost includes the replication and publication that follow.
+pub async fn run(
+    network: &Nodes,
+    clients: &[Client],
+    work: Work,
+    workers: usize,
+    scale: Scale,
+) -> Result<Cost> {
+    let window = Window::begin(network).await?;
+    let start = |client| Load::start(client, work, scale.objects, workers);
+    let loads: Vec<_> = clients.iter().map(start).collect();
+    tokio::time::sleep(scale.duration).await;
+    let counts = loads.into_iter().map(|load| load.counts());
+    let [done, failed] = counts.fold([0; 2], |[a, b], [done, failed]| [a + done, b + failed]);
+    let seconds = window.begun.elapsed().as_secs_f64();
+    ensure!(failed == 0, "{failed} calls have failed");
+    match work {
+        // Their publication waits for 20 s, and is part of a later round.
+        Work::FastMove(_) => network.wait_until_drained().await?,
+        _ => drop(crate::wait_until_drained(network).await?),
+    }
+    window.end(network, done, seconds).await
 }
 
 impl Work {
@@ -79,6 +149,7 @@ impl Work {
             Self::Mixed if rng.random() => client.get(id).await.map(drop),
             Self::Update | Self::Mixed => client.put(id, &VALUE[..]).await.map(drop),
             Self::CrowdMove => client.move_to(id, in_crowd(rng)).await,
+            Self::FastMove(to) => client.move_to(id, to).mode(Mode::Fast).await,
             Self::Query => {
                 let query = client.nearby(anywhere(rng)).radius(QUERY_RADIUS).limit(QUERY_LIMIT);
                 query.mode(Mode::Fast).await.map(drop)
@@ -87,12 +158,24 @@ impl Work {
     }
 }
 
+/// The number of workers so far, which seeds the next. So no round repeats the objects of the last.
+static WORKERS_STARTED: AtomicU64 = AtomicU64::new(0);
+
 impl Load {
+    /// Reads each object, by which the client learns its home.
+    pub async fn learn_homes(client: &Client, objects: u64) -> Result<()> {
+        let gets = stream::iter(0..objects).map(|number| client.get(id(number)).into_future());
+        gets.buffer_unordered(FILLERS)
+            .try_for_each(async |_| Ok(()))
+            .await
+            .context("reading objects")
+    }
+
     pub fn start(client: &Client, work: Work, objects: u64, workers: usize) -> Self {
         let counts = Arc::<[AtomicU64; 2]>::default();
-        let worker = |number: usize| {
+        let worker = |_| {
             let (client, counts) = (client.clone(), Arc::clone(&counts));
-            let mut rng = SmallRng::seed_from_u64(!(number as u64));
+            let mut rng = SmallRng::seed_from_u64(!WORKERS_STARTED.fetch_add(1, Relaxed));
             async move {
                 let [done, failed] = &*counts;
                 loop {

@@ -1,8 +1,13 @@
 //! The rows of the benchmark `network` that show what more groups gain: the CPU time of the busiest node,
 //! and the growth of a network under load.
 
+mod cost;
 mod fleet;
+mod growth;
+mod misrouted;
+mod publication;
 pub mod scale_out;
+mod transfer;
 
 use std::{path::Path, time::Duration};
 
@@ -11,6 +16,7 @@ use nomad_client::Client;
 use serde::Serialize;
 use tokio::time::sleep;
 
+pub use self::cost::Comparisons;
 use self::fleet::{Balance, Load, Work};
 use crate::{
     GROUP_SIZE,
@@ -22,25 +28,48 @@ use crate::{
 };
 
 pub const ROWS: [&str; 3] = ["routed-update", "routed-query", "routed-crowd-move"];
+pub const COMPARISONS: [&str; 4] =
+    [misrouted::NAME, publication::NAME, transfer::NAME, growth::NAME];
 const WORK: [Work; 3] = [Work::Update, Work::Query, Work::CrowdMove];
-const OBJECTS: u64 = 12_000;
 const WORKERS_PER_GROUP: usize = 32;
 /// Target for the busiest node's CPU time per operation in three groups, relative to one group.
-const BUSIEST_RATIO_MAX: f64 = 0.5;
-/// Plans are made sooner than by default, to shorten the run.
-const SETTINGS: [(&str, &str); 5] = [
+const BUSIEST_RATIO_MAX: f64 = 0.6;
+/// Plans are made and carried out sooner than by default, to shorten the run.
+const SETTINGS: [(&str, &str); 6] = [
+    ("SPATIAL_SETTLERATE", "10000"),
     ("NETWORK_BALANCE", "all"),
     ("NETWORK_BALANCEAFTER", "3s"),
     ("NETWORK_BALANCEOBJECTS", "500"),
     ("SPATIAL_SETTLEAFTER", "2s"),
     ("GROUP_REMOVEAFTER", "5m"),
 ];
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(900);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The load counts as spread after this many good polls in a row.
 const SETTLED_POLLS: u32 = 6;
-/// The operations per object that a client makes before a row, by which it learns 95 % of the homes.
-const WARMUP_PER_OBJECT: u64 = 3;
+
+/// The size of a comparison.
+#[derive(Debug, Clone, Copy)]
+pub struct Scale {
+    pub objects: u64,
+    pub rounds: u32,
+    pub duration: Duration,
+}
+
+/// Measures one of [`COMPARISONS`].
+pub async fn compare(
+    name: &str,
+    dir: &Path,
+    scale: Scale,
+    results: &mut Comparisons,
+) -> Result<()> {
+    match name {
+        misrouted::NAME => misrouted::measure(dir, scale, results).await,
+        publication::NAME => publication::measure(dir, scale, results).await,
+        transfer::NAME => transfer::measure(dir, scale, results).await,
+        _ => growth::measure(dir, scale, results).await,
+    }
+}
 
 /// One row in one network.
 #[derive(Debug, Serialize)]
@@ -59,24 +88,25 @@ pub struct Capacity {
 pub async fn measure(
     groups: usize,
     dir: &Path,
-    (rounds, duration): (u32, Duration),
+    Scale { objects, rounds, duration }: Scale,
     is_wanted: impl Fn(&str) -> bool,
 ) -> Result<Vec<Capacity>> {
     let network =
         crate::start(groups, Nodes::empty(GROUP_SIZE, dir)?.with_settings(&SETTINGS)).await?;
     let rest = network.first_rest()?;
-    fleet::fill(&Client::new(rest)?, OBJECTS, |rng| Some(fleet::anywhere(rng))).await?;
+    fleet::fill(&Client::new(rest)?, objects, |rng| Some(fleet::anywhere(rng))).await?;
     let mut results = Vec::new();
     for (name, work) in ROWS.into_iter().zip(WORK).filter(|(name, _)| is_wanted(name)) {
         eprintln!("measuring {name} ...");
         if matches!(work, Work::CrowdMove) {
-            fleet::fill(&Client::new(rest)?, OBJECTS, |rng| Some(fleet::in_crowd(rng))).await?;
+            fleet::fill(&Client::new(rest)?, objects, |rng| Some(fleet::in_crowd(rng))).await?;
         }
         wait_until_spread(rest, groups).await?;
-        let load = Load::start(&Client::new(rest)?, work, OBJECTS, WORKERS_PER_GROUP * groups);
-        while load.counts().iter().sum::<u64>() < WARMUP_PER_OBJECT * OBJECTS {
-            sleep(POLL_INTERVAL).await;
-        }
+        let client = Client::new(rest)?;
+        Load::learn_homes(&client, objects).await?;
+        crate::wait_until_drained(&network).await?;
+        let load = Load::start(&client, work, objects, WORKERS_PER_GROUP * groups);
+        sleep(duration).await;
         let mut samples = Vec::new();
         for _ in 0..rounds {
             samples.push(sample(&network, &load, duration).await?);

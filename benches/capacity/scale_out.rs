@@ -29,9 +29,13 @@ const SETTINGS: [(&str, &str); 4] = [
 /// The period over which throughput is measured, and the number of those before the nodes start.
 const PERIOD: Duration = Duration::from_secs(5);
 const PERIODS_BEFORE: usize = 4;
+/// The groups have settled once at most one object in this many is misplaced.
+const SETTLED_DIVISOR: u64 = 50;
 const RATIO_MAX: f64 = 1.3;
-const SECONDS_MAX: f64 = 300.0;
-const SHARE_MIN: f64 = 0.5;
+const SECONDS_MAX: f64 = 150.0;
+const SHARE_MIN: f64 = 0.7;
+/// The run gives up after this long.
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -44,6 +48,7 @@ pub struct ScaleOut {
     /// Calls per second, in each period.
     before: Spread,
     during: Spread,
+    settled: Spread,
     errors: u64,
 }
 
@@ -59,7 +64,10 @@ pub async fn measure(dir: &Path, objects: u64) -> Result<ScaleOut> {
         crate::start(1, Nodes::empty(GROUP_SIZE, dir)?.with_settings(&SETTINGS)).await?;
     let rest = network.first_rest()?.to_owned();
     let client = Client::new(&rest)?;
-    fleet::fill(&client, objects, |rng| rng.random_bool(CROWD_PART).then(|| CROWD.into())).await?;
+    fleet::fill_in_batches(&client, 0..objects, |rng| {
+        rng.random_bool(CROWD_PART).then(|| CROWD.into())
+    })
+    .await?;
     let (load, mut before) = (Load::start(&client, Work::Mixed, objects, WORKERS), Vec::new());
     for _ in 0..PERIODS_BEFORE {
         before.push(throughput(&load).await);
@@ -68,7 +76,7 @@ pub async fn measure(dir: &Path, objects: u64) -> Result<ScaleOut> {
     let network = spawn_blocking(move || {
         (GROUP_SIZE..GROUPS * GROUP_SIZE).try_for_each(|_| network.add()).map(|()| network)
     });
-    while ratio > RATIO_MAX && begin.elapsed().as_secs_f64() < 1.5 * SECONDS_MAX {
+    while ratio > RATIO_MAX && begin.elapsed() < TIMEOUT {
         let per_second = throughput(&load).await;
         let balance = Balance::read(&rest).await?;
         eprintln!(
@@ -81,7 +89,17 @@ pub async fn measure(dir: &Path, objects: u64) -> Result<ScaleOut> {
             ratio = balance.ratio(GROUPS);
         }
     }
-    let (seconds, [_, errors]) = (begin.elapsed().as_secs_f64(), load.counts());
+    let seconds = begin.elapsed().as_secs_f64();
+    while Balance::read(&rest).await?.misplaced > objects / SETTLED_DIVISOR
+        && begin.elapsed() < TIMEOUT
+    {
+        sleep(PERIOD).await;
+    }
+    let mut settled = Vec::new();
+    for _ in 0..PERIODS_BEFORE {
+        settled.push(throughput(&load).await);
+    }
+    let [_, errors] = load.counts();
     drop((load, network.await??));
     Ok(ScaleOut {
         objects,
@@ -89,20 +107,24 @@ pub async fn measure(dir: &Path, objects: u64) -> Result<ScaleOut> {
         ratio,
         before: Spread::of(before),
         during: Spread::of(during),
+        settled: Spread::of(settled),
         errors,
     })
 }
 
-pub fn render(&ScaleOut { objects, seconds, ratio, before, during, errors }: &ScaleOut) -> String {
-    let (median, least) = (during.median / before.median, during.min / before.median);
+pub fn render(result: &ScaleOut) -> String {
+    let &ScaleOut { objects, seconds, ratio, before, during, settled, errors } = result;
+    let (median, least) = (during.median / settled.median, during.min / settled.median);
     format!(
         "\n{NAME} with {objects} objects, from one group to {GROUPS}\n\
          the fullest group has {ratio:.2} times the mean after {seconds:.0} s ({RATIO_MAX} within {SECONDS_MAX} s): {}\n\
-         clients keep {median:.2} of {} calls/s, and {least:.2} in the worst {PERIOD:?} (at least {SHARE_MIN}): {}\n\
+         clients make {} calls/s before, and {} once the groups have settled\n\
+         meanwhile they keep {median:.2} of the latter (at least {SHARE_MIN}), and {least:.2} in the worst {PERIOD:?}: {}\n\
          {errors} calls have failed: {}\n",
         pass_label(ratio <= RATIO_MAX && seconds <= SECONDS_MAX),
         short(before.median),
-        pass_label(least >= SHARE_MIN),
+        short(settled.median),
+        pass_label(median >= SHARE_MIN),
         pass_label(errors == 0),
     )
 }

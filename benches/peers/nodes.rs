@@ -90,6 +90,8 @@ pub struct Nodes {
     credentials: Credentials,
     /// Environment variables, which override the others.
     settings: &'static [(&'static str, &'static str)],
+    /// The positions of the first groups' nodes. The others have none.
+    sites: &'static [[f64; 2]],
     /// The running nodes.
     pub nodes: Vec<Node>,
 }
@@ -153,12 +155,17 @@ impl Nodes {
             network_key: None,
             credentials: Credentials::default(),
             settings: &[],
+            sites: &[],
             nodes: Vec::new(),
         })
     }
 
     pub fn with_settings(self, settings: &'static [(&'static str, &'static str)]) -> Self {
         Self { settings, ..self }
+    }
+
+    pub fn with_sites(self, sites: &'static [[f64; 2]]) -> Self {
+        Self { sites, ..self }
     }
 
     pub fn first_rest(&self) -> Result<&str> {
@@ -189,6 +196,9 @@ impl Nodes {
         command.env("SCHEDULE_HEALTHCHECK", "1s");
         command.envs(self.network_key.iter().map(|key| ("SECURITY_NETWORKKEY", key)));
         command.envs(self.settings.iter().copied());
+        if let Some([x, y]) = self.sites.get(self.started / self.group_size) {
+            command.env("NODE_POSITION_X", x.to_string()).env("NODE_POSITION_Y", y.to_string());
+        }
         if !self.delay.is_zero() {
             let port = free_port()?;
             let advertised = format!("127.0.0.1:{}", delayed_port(port, self.delay)?);

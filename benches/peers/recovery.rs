@@ -20,7 +20,7 @@ const SIZE_BYTES: usize = 1024;
 const REPLICAS: usize = 3;
 /// Number of readers, and of writers.
 const WORKERS: usize = 8;
-/// Throughput samples taken before the failure.
+/// Throughput samples taken before the failure, and after the recovery.
 const SAMPLES: usize = 16;
 const SAMPLE: Duration = Duration::from_millis(250);
 /// Ledger entries checked after each sample.
@@ -29,7 +29,8 @@ const LEDGER_SAMPLE_SIZE: usize = 500;
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The fraction of their throughput that clients must retain.
-pub const SHARE_MIN: f64 = 0.5;
+const SHARE_MIN: f64 = 0.5;
+const JOIN_SHARE_MIN: f64 = 0.7;
 
 /// A replacement scenario and its target.
 #[derive(Debug, Clone, Copy, Serialize)]
@@ -59,6 +60,10 @@ impl Replacement {
         )
     }
 
+    pub fn share_min(self) -> f64 {
+        if self.is_join { JOIN_SHARE_MIN } else { SHARE_MIN }
+    }
+
     /// How long the group waits for the old member.
     pub fn wait_seconds(self) -> f64 {
         if self.is_notified || self.is_join { 0.0 } else { REMOVE_AFTER.as_secs_f64() }
@@ -76,7 +81,9 @@ pub struct Recovery {
     pub before: Spread,
     /// Requests per second during the recovery.
     pub during: Spread,
-    /// Ratio of the medians of `during` and `before`.
+    /// Requests per second afterwards.
+    pub after: Spread,
+    /// Ratio of the medians of `during` and `before`; for a join, which adds a replica, of `during` and `after`.
     pub share: f64,
     /// Requests that failed during the recovery.
     pub errors: u64,
@@ -94,6 +101,14 @@ struct Load {
 }
 
 impl Load {
+    async fn samples(&mut self) -> Result<Spread> {
+        let mut rates = Vec::new();
+        for _ in 0..SAMPLES {
+            rates.push(self.sample().await?);
+        }
+        Ok(Spread::of(rates))
+    }
+
     /// Takes one sample: reads plus updates per second.
     async fn sample(&mut self) -> Result<f64> {
         let plan = |kind| Plan {
@@ -127,10 +142,7 @@ pub async fn recover(dir: &Path, replacement: Replacement) -> Result<Recovery> {
     let clients = |count| group.clients(count, Mode::Safe, false);
     let (readers, writers) = (clients(WORKERS).await?, clients(WORKERS).await?);
     let mut load = Load { readers, writers, keys: objects, errors: 0, first_error: None };
-    let mut before = Vec::new();
-    for _ in 0..SAMPLES {
-        before.push(load.sample().await?);
-    }
+    let before = load.samples().await?;
     load.errors = 0;
     let lost = now();
     if !replacement.is_join {
@@ -159,17 +171,20 @@ pub async fn recover(dir: &Path, replacement: Replacement) -> Result<Recovery> {
         }
     }
     let seconds = lost.elapsed().as_secs_f64();
-    let (before, during) = (Spread::of(before), Spread::of(during));
-    let share = if before.median > 0.0 { during.median / before.median } else { 0.0 };
+    let during = Spread::of(during);
+    let after = load.samples().await?;
+    let baseline = if replacement.is_join { after.median } else { before.median };
+    let share = if baseline > 0.0 { during.median / baseline } else { 0.0 };
     Ok(Recovery {
         replacement,
         seconds,
         before,
         during,
+        after,
         share,
         errors: load.errors,
         first_error: load.first_error,
-        pass: seconds <= replacement.seconds_max && share >= SHARE_MIN,
+        pass: seconds <= replacement.seconds_max && share >= replacement.share_min(),
     })
 }
 

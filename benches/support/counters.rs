@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail};
 use bytes::Bytes;
 use http::{
-    Request,
+    Method, Request,
     header::{AUTHORIZATION, HOST},
 };
 use http_body_util::{BodyExt as _, Empty};
@@ -69,12 +69,22 @@ pub async fn get(rest: &str, path: &str) -> Result<String> {
 
 /// Like [`get`], with credentials.
 pub async fn get_as(rest: &str, path: &str, credentials: &Credentials) -> Result<String> {
+    send(Method::GET, rest, path, credentials).await
+}
+
+/// Sends a POST without a body.
+pub async fn post(rest: &str, path: &str) -> Result<String> {
+    send(Method::POST, rest, path, &Credentials::default()).await
+}
+
+async fn send(method: Method, rest: &str, path: &str, credentials: &Credentials) -> Result<String> {
     let connector = Connector::new(&RestBase::at(rest), credentials)?;
     let stream = connector.connect().await.map_err(|error| anyhow!(error));
     let stream = stream.with_context(|| format!("cannot reach {rest}"))?;
     let (mut sender, driver) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let driving = tokio::spawn(driver);
-    let mut request = Request::get(path).header(HOST, rest).body(Empty::<Bytes>::new())?;
+    let request = Request::builder().method(method).uri(path).header(HOST, rest);
+    let mut request = request.body(Empty::<Bytes>::new())?;
     let authorization = connector.authorization(Duration::from_secs(60))?;
     request.headers_mut().extend(authorization.map(|value| (AUTHORIZATION, value)));
     let response = sender.send_request(request).await?;
