@@ -54,6 +54,7 @@ network:
   balanceAfter: 15s             # how long the load must be uneven before a new plan is made
   balanceObjects: 5000          # nothing is planned until a group has this many objects,
   balanceOperations: 500        # or this many writes and moves per second
+  hintBytes: 36MiB              # most memory for the homes of other groups' objects
 
 schedule:
   healthCheck: 20s

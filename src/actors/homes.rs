@@ -71,6 +71,8 @@ pub enum HomesMsg {
         operation: ObjectOp,
         /// The ownership in this group's register, if the caller has read it.
         ownership: Option<Box<Ownership>>,
+        /// The group in which the object was last found.
+        hint: Option<GroupName>,
         reply: Reply<HomeOutcome>,
     },
     /// Ask: a request from another group.
@@ -307,7 +309,7 @@ impl Worker for HomesActor {
                 let response = GroupResponse::Failed(HomeError::NotReady);
                 return Ok(reply.end(response, Outcome::Refused("the node has no group")));
             }
-            HomesMsg::Begin { id, operation, ownership, reply } => {
+            HomesMsg::Begin { id, operation, ownership, hint, reply } => {
                 let op = self.register_waiter(Waiter::Local(reply, operation != ObjectOp::Read));
                 HomeEvent::Begin {
                     op,
@@ -315,6 +317,7 @@ impl Worker for HomesActor {
                     operation,
                     idempotency_key: cx.request.trace.idempotency_key,
                     ownership,
+                    hint,
                     deadline,
                 }
             }

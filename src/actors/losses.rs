@@ -159,7 +159,8 @@ impl Pass {
             let deadline = Some(clock.monotonic().plus_us(ADOPT_TIMEOUT_US));
             let cx = RequestContext { deadline, ..RequestContext::default() };
             let operation = ObjectOp::Read;
-            let make = |reply| HomesMsg::Begin { id, operation, ownership: None, reply };
+            let make =
+                |reply| HomesMsg::Begin { id, operation, ownership: None, hint: None, reply };
             args.homes.ask(&from, cx, make)
         });
         let ended: Vec<_> = asked.buffer_unordered(ADOPT_CONCURRENCY).collect().await;

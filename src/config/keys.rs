@@ -200,6 +200,7 @@ const KEYS: &[ConfigKey] = &[
     key("network.balanceAfter", up_to(DAY), "how long the load must be uneven before a new plan is made"),
     key("network.balanceObjects", count(1, 1_000_000_000), "nothing is planned until a group has this many objects, of which 16KiB count as one"),
     key("network.balanceOperations", count(1, 1_000_000_000), "or until it has this many writes and moves per second"),
+    key("network.hintBytes", size(64 * KIB, 4 * GIB), "most memory in which this node remembers the homes of other groups' objects, which saves their lookups; it is taken only when needed, and the default holds at least 1.8 million"),
     key("schedule.healthCheck", up_to(30 * DAY), "peer health check"),
     key("schedule.dhtBootstrap", up_to(30 * DAY), "DHT re-bootstrap"),
     key("schedule.dbCleanup", up_to(30 * DAY), "clean-up of the local store: removes expired objects and reclaims the space of deleted ones"),

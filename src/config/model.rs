@@ -62,6 +62,9 @@ sections! {
         pub balance_objects: u64 = 5_000,
         /// Or this many writes and moves per second, 1 to 1,000,000,000.
         pub balance_operations: u64 = 500,
+        /// The most memory for the homes of other groups' objects, 64 KiB to 4 GiB.
+        #[serde(with = "unit::size")]
+        pub hint_bytes: u64 = 36 * unit::MIB,
     }
 
     /// Section `schedule`: intervals, 10 ms to 30 days.

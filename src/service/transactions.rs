@@ -54,10 +54,7 @@ impl ServiceCall {
                 dependency = Dependency::of(change, false);
             }
             service.writes.check_store(change)?;
-            match change.is_delete() {
-                true => service.writes.homes.location_cache.forget(id),
-                false => service.writes.homes.location_cache.forget_object(id),
-            }
+            service.writes.homes.location_cache.forget_object(id);
             replicas = replicas.into_iter().chain([self.count_replicas(id, None)]).min();
         }
         if replicas.is_some() {

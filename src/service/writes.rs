@@ -290,7 +290,8 @@ impl WritePath {
         }
         let requires_existing = change.is_move() || change.check(None).is_err();
         let may_be_remote = self.view.load().is_federated() && !id.is_hidden();
-        let read = self.reads.read_for_write(from, cx, id, must_confirm);
+        let moved_to = change.spot().filter(|_| change.is_move()).map(|spot| spot.at);
+        let read = self.reads.read_for_write(from, cx, id, must_confirm, moved_to);
         let current = match may_be_remote && !requires_existing {
             true => timeout(REMOTE_LOOKUP_TIMEOUT, read).await.unwrap_or(Ok(Value::Absent)),
             false => read.await,

@@ -1,5 +1,5 @@
-//! An LRU cache of recently used objects of other groups: their homes and, for objects that this
-//! node has moved, their existence and position.
+//! What a node remembers of other groups' objects: their homes and, for objects that it has moved recently, their
+//! existence and position.
 //!
 //! With it, an object that is moved repeatedly is looked up once, each move goes straight to its
 //! home, and a client reads back the position that it set.
@@ -7,12 +7,15 @@
 //! Entries may be stale. The home itself confirms ownership; existence is trusted for a few
 //! seconds.
 
-use std::sync::Arc;
+use std::{
+    hash::{BuildHasher as _, RandomState},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use hashlink::LruCache;
 use nomad_core::{
-    home::GroupName,
+    home::{GroupName, hints::HomeHints},
     model::{
         object::{Object, ObjectId},
         position::ObjectPosition,
@@ -22,7 +25,7 @@ use nomad_core::{
 use nomad_ports::Clock;
 use parking_lot::Mutex;
 
-/// The maximum number of cached objects.
+/// The maximum number of objects whose existence is cached.
 const CAPACITY: usize = 16_384;
 /// The time for which an object is assumed to still exist. A move of an object deleted in that time
 /// is accepted and has no effect.
@@ -31,53 +34,51 @@ const PRESENCE_TTL_US: u64 = 5_000_000;
 /// The cache. Cheap to clone.
 #[derive(Clone)]
 pub struct LocationCache {
-    known: Arc<Mutex<LruCache<ObjectId, CachedLocation>>>,
+    hints: Arc<Mutex<HomeHints>>,
+    seen: Arc<Mutex<LruCache<ObjectId, SeenObject>>>,
     clock: Arc<dyn Clock>,
 }
 
-struct CachedLocation {
-    home: GroupName,
-    /// The object without its value, and the time at which it was known to exist.
-    seen: Option<(Object, MonotonicUs)>,
+struct SeenObject {
+    /// The object without its value.
+    object: Object,
+    /// When it was known to exist.
+    at: MonotonicUs,
 }
 
 impl LocationCache {
-    pub fn new(clock: &Arc<dyn Clock>) -> Self {
-        let known = Arc::new(Mutex::new(LruCache::new(CAPACITY)));
-        Self { known, clock: Arc::clone(clock) }
+    pub fn new(clock: &Arc<dyn Clock>, hint_bytes_max: u64) -> Self {
+        let hints = HomeHints::new(hint_bytes_max, RandomState::new().hash_one(0));
+        Self {
+            hints: Arc::new(Mutex::new(hints)),
+            seen: Arc::new(Mutex::new(LruCache::new(CAPACITY))),
+            clock: Arc::clone(clock),
+        }
     }
 
-    /// Returns whether the object's cached home is a group other than `group`.
-    pub fn is_remote(&self, id: &ObjectId, group: &GroupName) -> bool {
-        self.known.lock().peek(id).is_some_and(|known| known.home != *group)
-    }
-
-    /// Returns the object's cached home.
+    /// Returns the other group in which the object was last found.
     pub fn home(&self, id: &ObjectId) -> Option<GroupName> {
-        self.known.lock().peek(id).map(|known| Arc::clone(&known.home))
+        self.hints.lock().get(id)
     }
 
-    /// Records an object's home.
-    pub fn set_home(&self, id: &ObjectId, home: GroupName) {
-        let mut known = self.known.lock();
-        match known.get_mut(id) {
-            Some(known) => known.home = home,
-            None => drop(known.insert(id.clone(), CachedLocation { home, seen: None })),
+    /// Records an object's home; `None` if that is this node's group, or if it has none.
+    pub(super) fn set_home(&self, id: &ObjectId, home: Option<&GroupName>) {
+        match home {
+            Some(home) => self.hints.lock().insert(id, home),
+            None => self.hints.lock().remove(id),
         }
     }
 
     /// Records that an object exists.
-    pub fn insert(&self, object: &Object, home: GroupName) {
+    pub(super) fn insert(&self, object: &Object) {
         let bare = Object { value: Bytes::new(), checksum: None, ..object.clone() };
-        let known = CachedLocation { home, seen: Some((bare, self.clock.monotonic())) };
-        self.known.lock().insert(object.id.clone(), known);
+        let seen = SeenObject { object: bare, at: self.clock.monotonic() };
+        self.seen.lock().insert(object.id.clone(), seen);
     }
 
     /// Records a move by this node that the object's home has accepted.
     pub fn update_position(&self, id: &ObjectId, position: ObjectPosition) {
-        let mut known = self.known.lock();
-        let seen = known.get_mut(id).and_then(|known| known.seen.as_mut());
-        if let Some((object, at)) = seen {
+        if let Some(SeenObject { object, at }) = self.seen.lock().get_mut(id) {
             let before = object.position.take();
             object.position = ObjectPosition::newer(before, Some(Box::new(position)));
             *at = self.clock.monotonic();
@@ -86,27 +87,20 @@ impl LocationCache {
 
     /// Evicts what is known of an object, apart from its home.
     pub fn forget_object(&self, id: &ObjectId) {
-        if let Some(known) = self.known.lock().peek_mut(id) {
-            known.seen = None;
-        }
-    }
-
-    /// Evicts an object that may no longer exist.
-    pub fn forget(&self, id: &ObjectId) {
-        self.known.lock().remove(id);
+        self.seen.lock().remove(id);
     }
 
     /// Returns an object without its value, if it was recently known to exist.
     pub fn recent(&self, id: &ObjectId) -> Option<Object> {
-        let mut known = self.known.lock();
-        let (object, at) = known.get(id)?.seen.as_ref()?;
+        let mut seen = self.seen.lock();
+        let SeenObject { object, at } = seen.get(id)?;
         let is_fresh = self.clock.monotonic().since(*at) < PRESENCE_TTL_US;
         is_fresh.then(|| object.clone())
     }
 
     /// Returns the object's last known position.
     pub fn position(&self, id: &ObjectId) -> Option<Box<ObjectPosition>> {
-        self.known.lock().peek(id)?.seen.as_ref()?.0.position.clone()
+        self.seen.lock().peek(id)?.object.position.clone()
     }
 }
 
@@ -134,15 +128,15 @@ mod tests {
         let manual = Arc::new(ManualClock::at(UnixMs(1_000)));
         let clock: Arc<dyn Clock> = Arc::clone(&manual) as _;
         let (cache, id, home) =
-            (LocationCache::new(&clock), ObjectId::parse("a").unwrap(), GroupName::from("x"));
+            (LocationCache::new(&clock, 0), ObjectId::parse("a").unwrap(), GroupName::from("x"));
         cache.update_position(&id, position(&id, 1));
         assert_eq!((cache.recent(&id), cache.position(&id)), (None, None));
         let object = Object {
             position: Some(Box::new(position(&id, 5))),
             ..Object::plain(id.clone(), "large".into(), version(5), UnixSecs(1))
         };
-        cache.insert(&object.with_checksum(), Arc::clone(&home));
-        assert!(cache.is_remote(&id, &"y".into()) && !cache.is_remote(&id, &home));
+        cache.insert(&object.with_checksum());
+        cache.set_home(&id, Some(&home));
         for time in [7, 6] {
             manual.advance_ms(PRESENCE_TTL_US / 1_000 - 1);
             cache.update_position(&id, position(&id, time));
@@ -157,7 +151,7 @@ mod tests {
             Some(Box::new(position(&id, 7))),
             "the position outlives the ttl"
         );
-        cache.forget(&id);
-        assert!(cache.position(&id).is_none() && !cache.is_remote(&id, &"y".into()));
+        cache.forget_object(&id);
+        assert_eq!((cache.position(&id), cache.home(&id)), (None, Some(home)));
     }
 }

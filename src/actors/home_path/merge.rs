@@ -39,7 +39,7 @@ impl HomePath {
                 if let (MergeOutcome::Done, Some(Value::Live(object)), Some(home)) =
                     (&end, retained, home)
                 {
-                    self.location_cache.insert(&object, home);
+                    self.remember(&object, &home);
                 }
                 Ok(end)
             }

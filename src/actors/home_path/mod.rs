@@ -26,7 +26,8 @@ pub use self::{
 };
 use crate::{
     homes::HomesMsg, network_table::NetworkHandle, replica_writer::ShardRouter,
-    rpc::group_client::GroupClient, shared::group_view::GroupView, transactions::TransactionsMsg,
+    rpc::group_client::GroupClient, settler::SelectorProvider, shared::group_view::GroupView,
+    transactions::TransactionsMsg,
 };
 use nomad_core::{
     home::{
@@ -69,6 +70,10 @@ pub struct RemoteGroups {
     pub live_moves: GroupClient,
     /// The network table.
     pub network: NetworkHandle,
+    /// The rule that gives each object a group.
+    pub selector: SelectorProvider,
+    /// The most memory for the homes of other groups' objects.
+    pub hint_bytes_max: u64,
 }
 
 /// Executes operations at the homes of objects. Cheap to clone.
@@ -113,7 +118,8 @@ impl HomePath {
         remote: Option<Arc<RemoteGroups>>,
         transactions: Address<TransactionsMsg>,
     ) -> Self {
-        let location_cache = LocationCache::new(router.clock());
+        let hint_bytes_max = remote.as_ref().map_or(0, |remote| remote.hint_bytes_max);
+        let location_cache = LocationCache::new(router.clock(), hint_bytes_max);
         Self { router, view, remote, location_cache, transactions }
     }
 
@@ -267,9 +273,7 @@ impl HomePath {
         let federated = self.federated_group(id);
         // Without a majority, the local round fails with the more helpful error.
         let claims_first = operation.is_create_only() && self.view.load().has_majority;
-        let skips_local = federated
-            .as_ref()
-            .is_some_and(|group| claims_first || self.location_cache.is_remote(id, group));
+        let skips_local = federated.is_some() && (claims_first || self.remote_hint(id).is_some());
         let Some(here) = operation.to_register_op().filter(|_| !skips_local) else {
             return Box::pin(self.run_remote(from, cx, id, operation.clone(), None)).await;
         };
@@ -306,18 +310,24 @@ impl HomePath {
             | ObjectOp::Trigger(_) => true,
         };
         let is_for_client = matches!(operation, ObjectOp::Read | ObjectOp::Change(_));
-        let make = |reply| HomesMsg::Begin { id: id.clone(), operation, ownership, reply };
+        let hint = self.remote_hint(id);
+        let make = |reply| {
+            let (id, hint) = (id.clone(), hint.clone());
+            HomesMsg::Begin { id, operation, ownership, hint, reply }
+        };
         let mut end = remote.homes.ask(from, cx, make).await?;
         if is_for_client && matches!(end.result, Err(HomeError::TimedOut)) {
-            let home = end.home.clone().or_else(|| self.location_cache.home(id));
-            end.result = Err(timeout_cause(&remote.network.status(), id, home));
+            end.result =
+                Err(timeout_cause(&remote.network.status(), id, end.home.clone().or(hint)));
         }
         let here = self.federated_group(id);
-        match (&end.home, &end.result) {
-            (Some(home), Ok(ended)) if object_remains && !is_missing(ended) => {
-                self.location_cache.set_home(id, Arc::clone(home));
-            }
-            _ => self.location_cache.forget(id),
+        // A failure keeps the hint. Otherwise an overload would cause lookups, which add to it.
+        if end.result.is_ok() {
+            self.location_cache.set_home(id, end.home.as_ref().filter(|_| end.home != here));
+        }
+        let exists = object_remains && end.result.as_ref().is_ok_and(|ended| !is_missing(ended));
+        if !exists || end.home.is_none() {
+            self.location_cache.forget_object(id);
         }
         let source = if end.home == here { Source::Group } else { Source::Home };
         let provenance = Provenance { home: end.home, source, adopted: end.adopted };
@@ -372,8 +382,20 @@ impl HomePath {
 
     /// Returns a remote object without its value, if it was recently known to exist.
     pub fn cached_remote_object(&self, id: &ObjectId) -> Option<Object> {
-        let own = self.federated_group(id)?;
-        self.location_cache.recent(id).filter(|_| self.location_cache.is_remote(id, &own))
+        self.location_cache.recent(id).filter(|_| self.remote_hint(id).is_some())
+    }
+
+    /// Returns the other group in which the object was last found. The node may have joined that group since.
+    pub fn remote_hint(&self, id: &ObjectId) -> Option<GroupName> {
+        let (home, view) = (self.location_cache.home(id)?, self.view.load());
+        (view.is_federated() && !id.is_hidden() && !view.is_member_of(&home)).then_some(home)
+    }
+
+    /// Records that an object exists in a group.
+    pub fn remember(&self, object: &Object, home: &GroupName) {
+        let is_remote = !self.view.load().is_member_of(home);
+        self.location_cache.set_home(&object.id, is_remote.then_some(home));
+        self.location_cache.insert(object);
     }
 }
 

@@ -7,6 +7,7 @@ use super::{HomePath, HomePathError, Provenance, Source};
 use crate::shared::{local_read::Fetched, published_copies::read_newest};
 use nomad_core::{
     home::{
+        GroupName,
         group_message::{HomeError, ObjectOp},
         holder_message::{PublishedObject, PublishedValue},
         overlay_read::PublishedCopy,
@@ -14,6 +15,7 @@ use nomad_core::{
     model::{object::ObjectId, time::UnixMs},
     read::group_read::{GroupReadRequest, GroupReadResponse},
     register::Value,
+    world::Position,
 };
 use nomad_runtime::RequestContext;
 
@@ -28,15 +30,23 @@ pub struct Fallback {
 }
 
 impl HomePath {
-    /// Returns whether the object was last found in another group.
-    pub fn is_known_remote(&self, id: &ObjectId) -> bool {
-        self.federated_group(id).is_some_and(|own| self.location_cache.is_remote(id, &own))
+    /// Returns the other group that probably has an object: the one in which it was last found, or else the one
+    /// to which its new position belongs.
+    pub fn probable_home(&self, id: &ObjectId, moved_to: Option<Position>) -> Option<GroupName> {
+        self.remote_hint(id).or_else(|| {
+            let (at, own) = (moved_to?, self.federated_group(id)?);
+            (self.remote()?.selector)().host(&own, id, Some(at)).filter(|home| *home != own)
+        })
     }
 
-    /// Reads an object from one replica in its cached home. `None` does not show that it is absent.
-    pub async fn read_from_replica(&self, cx: RequestContext, id: &ObjectId) -> Option<RemoteRead> {
-        let remote = self.remote()?;
-        let home = self.location_cache.home(id).filter(|_| self.is_known_remote(id))?;
+    /// Reads an object from one replica in its probable home. `None` does not show that it is absent.
+    pub async fn read_from_replica(
+        &self,
+        cx: RequestContext,
+        id: &ObjectId,
+        home: Option<GroupName>,
+    ) -> Option<RemoteRead> {
+        let (remote, home) = (self.remote()?, home?);
         if remote.network.status().unreachable.contains_key(&home) {
             return None;
         }

@@ -3,8 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hashlink::LruCache;
-
 use super::{
     GroupName,
     directory::{DirectoryContext, DirectoryEffect, DirectoryRequest, DirectoryServer},
@@ -39,8 +37,6 @@ pub struct HomeCoordinator {
     /// Outgoing transfers that run in the background, at most one per object.
     transfers: BTreeMap<ObjectId, HomeOpId>,
     resume_queues: ResumeQueues,
-    /// The last known home of objects. A stale entry costs one extra request.
-    home_cache: LruCache<ObjectId, GroupName>,
     unreachable: UnreachableGroups,
     directory: DirectoryServer<DirectoryCaller>,
     stats: HomeOpStats,
@@ -91,7 +87,6 @@ enum PendingRequest {
 impl HomeCoordinator {
     pub fn new(options: HomeOptions) -> Self {
         Self {
-            home_cache: LruCache::new(options.home_cache_max),
             clock: HybridClock::new(options.tag, None),
             options,
             tickets: Ticket::default(),
@@ -136,8 +131,8 @@ impl StateMachine for HomeCoordinator {
     fn step(&mut self, now: Now, event: HomeEvent, env: &Self::Env<'_>) -> Vec<HomeEffect> {
         let mut coordinator = CoordinatorStep { coordinator: self, now, env, out: Vec::new() };
         match event {
-            HomeEvent::Begin { op, id, operation, idempotency_key, ownership, deadline } => {
-                let known = coordinator.coordinator.home_cache.peek(&id).cloned();
+            HomeEvent::Begin { op, id, operation, idempotency_key, ownership, hint, deadline } => {
+                let known = hint.filter(|group| *group != coordinator.coordinator.options.group);
                 let home_op = HomeOp::new(
                     id,
                     HomeOpKind::Object(operation),
@@ -285,7 +280,7 @@ impl CoordinatorStep<'_> {
     ) {
         if self.coordinator.home_ops.len() >= self.coordinator.options.in_flight_max {
             let end = HomeOpResult::Object(HomeOutcome::refused(HomeError::Busy));
-            return self.finish(home_op.id(), &caller, end);
+            return self.finish(&caller, end);
         }
         self.coordinator.last_home_op_id += 1;
         let home_op_id = self.coordinator.last_home_op_id;
@@ -338,7 +333,7 @@ impl CoordinatorStep<'_> {
                         matches!(end, HomeOpResult::Object(HomeOutcome { result: Err(_), .. }));
                     coordinator.resume_queues.finish(self.now.monotonic, &id, !has_failed);
                 }
-                self.finish(&id, &caller, end);
+                self.finish(&caller, end);
             }
         }
         for kind in follow_ups {
@@ -352,14 +347,7 @@ impl CoordinatorStep<'_> {
         Some((home_op, caller))
     }
 
-    fn finish(&mut self, id: &ObjectId, caller: &Caller, end: HomeOpResult) {
-        if let HomeOpResult::Object(HomeOutcome { home, result: Ok(_), .. }) = &end {
-            let home = home.clone().filter(|home| *home != self.coordinator.options.group);
-            match home {
-                Some(home) => self.coordinator.home_cache.insert(id.clone(), home),
-                None => self.coordinator.home_cache.remove(id),
-            };
-        }
+    fn finish(&mut self, caller: &Caller, end: HomeOpResult) {
         match (caller, end) {
             (Caller::Request(op), HomeOpResult::Object(end)) => {
                 self.out.push(HomeEffect::Complete { op: *op, outcome: end });

@@ -37,6 +37,8 @@ pub enum HomeEvent {
         /// The state that the local register reported in [`RegisterOutcome::NotHome`], if it was
         /// tried already.
         ownership: Option<Box<Ownership>>,
+        /// The group to try first. It may be any federated one (home rule 1).
+        hint: Option<GroupName>,
         deadline: MonotonicUs,
     },
     /// The caller has stopped waiting for a request.
@@ -261,8 +263,6 @@ pub struct HomeOptions {
     pub tag: u64,
     /// Maximum number of concurrent operations; further requests fail as busy.
     pub in_flight_max: usize,
-    /// Capacity of the home cache, in objects.
-    pub home_cache_max: usize,
     /// Timeout of a request to another group.
     pub response_timeout_us: u64,
     /// Upper bound of the first retry delay. It doubles with each attempt.
@@ -284,7 +284,6 @@ impl HomeOptions {
             group,
             tag,
             in_flight_max: 16_384,
-            home_cache_max: 65_536,
             response_timeout_us: 3_000_000,
             backoff_us: 20_000,
             backoff_max_us: 1_000_000,

@@ -16,7 +16,8 @@
 //! | `settler` | counts the objects, and transfers those that belong to another group |
 //! | `publisher` | schedules what a node sends to holders |
 //! | `holder_message`, `signed_batch`, `chunks` | messages to holders, their signatures and their transport |
-//! | `overlay_read` | finds an object's published copies |
+//! | `overlay_read`, `hedge_budget` | finds an object's published copies, and limits how often |
+//! | `hints` | where a node has last found other groups' objects |
 //!
 #![doc = include_str!("homes.md")]
 
@@ -26,6 +27,8 @@ pub mod directory;
 pub mod event;
 mod faults;
 pub mod group_message;
+pub mod hedge_budget;
+pub mod hints;
 pub mod holder;
 pub mod holder_message;
 pub mod inventory;

@@ -19,7 +19,7 @@ use nomad_actors::{
         handler::RpcHandler,
         peer_client::{PeerClient, RemotePeers},
     },
-    settler::{GroupExtent, SelectorProvider, SettlerActor, SettlerArgs, SettlerStatusCell},
+    settler::{GroupExtent, SettlerActor, SettlerArgs, SettlerStatusCell},
 };
 use nomad_api::{backend::realtime_options, webhook::WebhookSender};
 use nomad_config::SpatialConfig;
@@ -52,6 +52,7 @@ pub struct NetworkActors {
 pub struct NetworkAddresses {
     own: LocalGroup,
     table: Address<NetworkTableMsg>,
+    map: Arc<WorldMap>,
     pub publisher: Address<PublisherMsg>,
     pub remote: Arc<RemoteGroups>,
 }
@@ -64,6 +65,8 @@ impl NetworkAddresses {
             GroupClient::new(system.clone(), own.clone(), node.links.clone(), overlay.clone())
                 .with_network(node.tables.watch());
         let table = Address::new(system, "network_table", NETWORK);
+        let map = Arc::new(world_map(node));
+        let selector_map = Arc::clone(&map);
         let remote = Arc::new(RemoteGroups {
             homes: Address::new(system, "homes", NETWORK),
             holders: overlay.clone(),
@@ -73,8 +76,10 @@ impl NetworkAddresses {
             live_moves: groups.with_service(Service::RemoteLive),
             groups,
             network: NetworkHandle::new(Arc::clone(&node.tables), table.clone()),
+            selector: Arc::new(move || Arc::clone(&selector_map.known().selector)),
+            hint_bytes_max: node.config.network.hint_bytes,
         });
-        Self { own, table, publisher: Address::new(system, "publisher", NETWORK), remote }
+        Self { own, table, map, publisher: Address::new(system, "publisher", NETWORK), remote }
     }
 
     /// Serves the requests of other groups.
@@ -85,7 +90,7 @@ impl NetworkAddresses {
 
 pub fn wire(node: &Resources, storage: &Storage, addresses: &NetworkAddresses) -> NetworkActors {
     let Resources { system, overlay, .. } = node;
-    let map = Arc::new(world_map(node));
+    let map = Arc::clone(&addresses.map);
     let (realtime, realtime_specs) =
         Realtime::new(NETWORK, storage, &map, realtime_options(&node.config));
     let (revocations, revocations_spec) = wire_revocations(node, storage, addresses);
@@ -109,7 +114,7 @@ pub fn wire(node: &Resources, storage: &Storage, addresses: &NetworkAddresses) -
     let args = LossesArgs { tables, location_store, homes: addresses.remote.homes.clone() };
     let (_, losses_spec) = worker::<LossesActor>(system, "losses", NETWORK, args);
     let publisher_spec = actors.publisher(node, storage, addresses);
-    let settler_spec = actors.settler(node, storage);
+    let settler_spec = actors.settler(node, storage, addresses);
     actors.children =
         vec![overlay_spec, table_spec, losses_spec, publisher_spec, homes_spec, settler_spec];
     actors.children.push(wire_balancer(node, storage, addresses));
@@ -140,11 +145,6 @@ fn world_map(node: &Resources) -> WorldMap {
 }
 
 impl NetworkActors {
-    fn selector(&self) -> SelectorProvider {
-        let map = Arc::clone(&self.map);
-        Arc::new(move || Arc::clone(&map.known().selector))
-    }
-
     fn homes(
         &self,
         node: &Resources,
@@ -160,7 +160,7 @@ impl NetworkActors {
             holders: node.overlay.clone(),
             publisher: storage.feed.publisher.clone(),
             overlay: node.overlay.clone(),
-            selector: self.selector(),
+            selector: Arc::clone(&remote.selector),
             network: remote.network.clone(),
             conflicts: storage.conflicts.clone(),
             status_cell: Arc::clone(&self.homes_status),
@@ -196,7 +196,12 @@ impl NetworkActors {
         worker_at::<PublisherActor>(&node.system, publisher, args)
     }
 
-    fn settler(&self, node: &Resources, storage: &Storage) -> ChildSpec {
+    fn settler(
+        &self,
+        node: &Resources,
+        storage: &Storage,
+        addresses: &NetworkAddresses,
+    ) -> ChildSpec {
         let SpatialConfig { margin, settle_after, settle_rate, .. } = node.config.spatial;
         let args = SettlerArgs {
             options: SettlerOptions::new(
@@ -206,7 +211,7 @@ impl NetworkActors {
             ),
             store: node.store.clone(),
             view: Arc::clone(&node.view),
-            selector: self.selector(),
+            selector: Arc::clone(&addresses.remote.selector),
             census: Arc::clone(&storage.reads.census),
             homes: storage.homes.clone(),
             extent_watch: Arc::clone(&self.extent),

@@ -39,6 +39,7 @@ use nomad_actors::{
 use nomad_core::{
     group::RetrievalMode,
     group::table::GroupTable,
+    home::hedge_budget::HedgeBudget,
     model::{
         change::Written,
         object::{Object, ObjectId, Tier, Version},
@@ -46,6 +47,7 @@ use nomad_core::{
     },
     read::listing::ListingQuery,
     register::{Value, error::ensure_serving},
+    world::Position,
 };
 use nomad_ports::{ObjectStore, PeerTransport, object_store::StoreError};
 use nomad_runtime::{ActorSystem, Address, AskError, RequestContext};
@@ -72,6 +74,7 @@ pub struct ReadPath {
     hedge: Arc<Hedge>,
     /// The same estimate for the homes of remote objects.
     home_hedge: Arc<Hedge>,
+    hedge_budget: Arc<parking_lot::Mutex<HedgeBudget>>,
     hedges: Arc<AtomicU64>,
     session: SessionGuarantees,
     /// The writes of this node's transactions.
@@ -101,6 +104,7 @@ impl ReadPath {
             value_sizes: Arc::default(),
             hedge,
             home_hedge,
+            hedge_budget: Arc::default(),
             hedges,
             session,
             commits,
@@ -173,7 +177,7 @@ impl ReadPath {
         let mut provenance = home.map(|home| Provenance::new(Some(home), Source::Local));
         let fetched = match fetched {
             Fetched::Nothing | Fetched::Away(_) if provenance.is_some() => {
-                let found = Box::pin(self.read_remote(from, cx, id, mode)).await?;
+                let found = Box::pin(self.read_remote(from, cx, id, mode, None)).await?;
                 provenance = found.1;
                 match found.0 {
                     Fetched::Live(object) => Fetched::Live(self.with_local_position(object)?),
@@ -268,6 +272,7 @@ impl ReadPath {
     ///
     /// Set `must_confirm` if the object's existence matters. A replica that lacks the object may be
     /// lagging, so it then queries enough others to include one that is not.
+    /// `moved_to` is the position that the write gives the object, which suggests its home.
     ///
     /// # Errors
     /// Fails if no possible replica responds.
@@ -277,6 +282,7 @@ impl ReadPath {
         cx: RequestContext,
         id: &ObjectId,
         must_confirm: bool,
+        moved_to: Option<Position>,
     ) -> Result<Value, ServiceError> {
         let fetched = local_read::find(&*self.store, id, self.system.clock.wall())?;
         let fetched = self.unless_awaiting_purge(id, fetched);
@@ -289,12 +295,13 @@ impl ReadPath {
             if !must_confirm && let Some(object) = self.homes.cached_remote_object(id) {
                 return Ok(Value::Live(self.with_local_position(object)?));
             }
-            let found = Box::pin(self.read_remote(from, cx, id, RetrievalMode::Fast)).await?;
+            let found =
+                Box::pin(self.read_remote(from, cx, id, RetrievalMode::Fast, moved_to)).await?;
             let (found, provenance) = found;
             let Fetched::Live(object) = found else { return Ok(found.into_value()) };
             let object = self.with_local_position(object)?;
             if let Some(home) = provenance.and_then(|provenance| provenance.home) {
-                self.homes.location_cache.insert(&object, home);
+                self.homes.remember(&object, &home);
             }
             return Ok(Value::Live(object));
         }

@@ -4,7 +4,10 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::{Either, select};
-use tokio::{pin, time::timeout};
+use tokio::{
+    pin,
+    time::{sleep, timeout},
+};
 
 use super::{ReadPath, group_read::AbsenceQuorum};
 use crate::{Provenance, ServiceError, Source};
@@ -14,8 +17,10 @@ use nomad_actors::{
 };
 use nomad_core::{
     group::RetrievalMode,
+    home::{GroupName, hedge_budget::SILENCE_US},
     model::object::{Object, ObjectId},
     register::error::ReplicationError,
+    world::Position,
 };
 use nomad_runtime::RequestContext;
 
@@ -26,7 +31,7 @@ const HOME_HEDGE_MIN: Duration = Duration::from_millis(50);
 /// dozen, to open links to the directory and to the home. A search for copies takes more.
 const HOME_HEDGE_ROUND_TRIPS: u32 = 16;
 const HOME_HEDGE_MAX: Duration = Duration::from_secs(2);
-/// The time that a read waits for one replica in the cached home before it asks for a quorum.
+/// The time that a read waits for one replica in the probable home before it asks for a quorum.
 const REPLICA_TIMEOUT: Duration = Duration::from_millis(500);
 /// The further time that a read waits for the home before it uses a last resort.
 const LAST_RESORT_DELAY: Duration = Duration::from_millis(500);
@@ -43,32 +48,55 @@ impl ReadPath {
         cx: RequestContext,
         id: &ObjectId,
         mode: RetrievalMode,
+        moved_to: Option<Position>,
     ) -> Result<RemoteRead, ServiceError> {
-        let round_trips = HOME_HEDGE_ROUND_TRIPS * self.median_round_trip();
-        let hedge = self.home_hedge.delay().max(round_trips).clamp(HOME_HEDGE_MIN, HOME_HEDGE_MAX);
         // A node that is no replica cannot tell whether its own group has the object.
-        if !self.homes.is_known_remote(id) && !self.is_replica(id, &self.view.load()) {
+        if self.homes.remote_hint(id).is_none() && !self.is_replica(id, &self.view.load()) {
             let in_group = self.read_in_group(cx, id, mode, AbsenceQuorum::One);
-            if let Ok(Some(read)) = timeout(hedge, in_group).await {
+            if let Ok(Some(read)) = timeout(self.home_hedge_delay(), in_group).await {
                 return Ok(read);
             }
         }
         let (clock, wall) = (&self.system.clock, self.system.clock.wall());
+        let home = self.homes.probable_home(id, moved_to);
         let at_home = async {
             let start = clock.monotonic();
-            let replica = timeout(REPLICA_TIMEOUT, self.homes.read_from_replica(cx, id)).await;
+            let replica = self.homes.read_from_replica(cx, id, home.clone());
+            let replica = timeout(REPLICA_TIMEOUT, replica).await;
             let read = match replica.ok().flatten().filter(|read| self.session.admits(id, &read.0))
             {
                 Some(read) => read,
                 None => self.homes.read_from_home(from, cx, id).await?,
             };
-            self.home_hedge.observe(clock.monotonic().since(start));
+            let (now, home) = (clock.monotonic(), read.1.as_ref().and_then(|it| it.home.as_ref()));
+            self.home_hedge.observe(now.since(start));
+            self.hedge_budget.lock().on_response(now, home);
             Ok(read)
         };
         let fallback = || Box::pin(self.read_fallback(cx, id, mode));
-        let read = hedged(at_home, hedge, fallback).await?;
+        let read = hedged(at_home, self.wait_to_hedge(home.as_ref()), fallback).await?;
         self.session.record_remote_read(id, &read.0, wall);
         Ok(read)
+    }
+
+    /// Waits until a read of which `home` has not responded may ask for copies.
+    async fn wait_to_hedge(&self, home: Option<&GroupName>) {
+        // Most reads end before the delay has to be computed.
+        sleep(HOME_HEDGE_MIN).await;
+        sleep(self.home_hedge_delay().saturating_sub(HOME_HEDGE_MIN)).await;
+        loop {
+            let is_any_down =
+                self.homes.remote().is_some_and(|it| !it.network.status().unreachable.is_empty());
+            if self.hedge_budget.lock().admit(self.system.clock.monotonic(), home, is_any_down) {
+                return;
+            }
+            sleep(Duration::from_micros(SILENCE_US)).await;
+        }
+    }
+
+    fn home_hedge_delay(&self) -> Duration {
+        let round_trips = HOME_HEDGE_ROUND_TRIPS * self.median_round_trip();
+        self.home_hedge.delay().max(round_trips).clamp(HOME_HEDGE_MIN, HOME_HEDGE_MAX)
     }
 
     /// Returns the median round trip of the links' heartbeats, which includes no processing time.
@@ -143,21 +171,21 @@ impl ReadPath {
     }
 }
 
-/// Returns the home's response, or a fallback if the home fails or takes longer than `delay`.
+/// Returns the home's response, or a fallback if the home fails or has not responded when `delay` ends.
 async fn hedged<F: Future<Output = Option<Fallback>> + Unpin>(
     at_home: impl Future<Output = Result<RemoteRead, ServiceError>>,
-    delay: Duration,
+    delay: impl Future<Output = ()>,
     fallback: impl FnOnce() -> F,
 ) -> Result<RemoteRead, ServiceError> {
     // The home has responded that the value is lost. A copy would be older.
     let is_final = |read: &Result<_, _>| {
         matches!(read, Ok(_) | Err(ServiceError::NotDone(ReplicationError::Unrecoverable)))
     };
-    pin!(at_home);
-    let first = match timeout(delay, &mut at_home).await {
-        Ok(read) if is_final(&read) => return read,
-        Ok(failed) => Either::Left((failed, fallback())),
-        Err(_) => select(at_home, fallback()).await,
+    pin!(at_home, delay);
+    let first = match select(at_home, delay).await {
+        Either::Left((read, _)) if is_final(&read) => return read,
+        Either::Left((failed, _)) => Either::Left((failed, fallback())),
+        Either::Right(((), at_home)) => select(at_home, fallback()).await,
     };
     match first {
         Either::Left((read, _)) if is_final(&read) => read,
@@ -175,7 +203,6 @@ mod tests {
     use std::future::ready;
 
     use nomad_core::home::group_message::HomeError;
-    use tokio::time::sleep;
 
     use super::*;
 
@@ -189,7 +216,7 @@ mod tests {
         };
         let copy =
             copy.map(|is_last_resort| Fallback { read: read(Source::Overlay), is_last_resort });
-        let found = hedged(at_home, HOME_HEDGE_MIN, || ready(copy)).await;
+        let found = hedged(at_home, sleep(HOME_HEDGE_MIN), || ready(copy)).await;
         Some(found.ok()?.1?.source)
     }
 

@@ -186,8 +186,7 @@ impl ServiceCall {
         }
         let object = current.live(self.service.system.clock.wall()).ok_or(WriteRefusal::Missing)?;
         let at = object.position.as_ref().and_then(|it| it.spot.as_ref()).map(|spot| spot.at);
-        let home =
-            writes.homes.location_cache.home(&id).filter(|_| writes.homes.is_known_remote(&id));
+        let home = writes.homes.remote_hint(&id);
         Ok(KnownObject {
             home,
             at,

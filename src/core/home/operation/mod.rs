@@ -58,7 +58,7 @@ pub(super) struct HomeOp {
     /// End of the current backoff.
     due: Option<MonotonicUs>,
     lookup_state: LookupState,
-    /// The object's home according to the home cache.
+    /// The object's home according to a hint.
     cached_home: Option<GroupName>,
     /// Whether the request in flight went straight to the cached home.
     is_cache_hit: bool,

@@ -1,11 +1,12 @@
 //! Simulated clients: safe operations, fast writes and transfers.
 
 use bytes::Bytes;
-use rand::Rng;
+use rand::{Rng, SeedableRng as _, rngs::SmallRng};
 
 use super::{S, World, WorldEvent, events::SimEvent, objects};
 use crate::{
     home::{
+        GroupName,
         event::{HomeEvent, HomeOutcome},
         group_message::{HomeError, ObjectOp},
     },
@@ -94,8 +95,11 @@ impl World {
         let member = self.draw_member();
         let wait = if self.is_healed { 100 * S } else { self.rng.random_range(S..10 * S) };
         let deadline = MonotonicUs(self.now + wait);
+        let hint = self.draw_hint(group, &id);
+        self.hinted.insert(op, (group, id.clone()));
         let event = HomeEvent::Begin {
             op,
+            hint,
             id,
             operation,
             idempotency_key: None,
@@ -104,6 +108,26 @@ impl World {
         };
         self.tell(self.address(group, member), event);
         op
+    }
+
+    /// Returns the home that a group has last found. In a random run, a third of the hints are any federated group
+    /// instead, also one that is lost or has ended.
+    fn draw_hint(&mut self, group: usize, id: &ObjectId) -> Option<GroupName> {
+        // Apart from the world's generator, which orders the events.
+        let mut rng = SmallRng::seed_from_u64(self.now ^ self.next_op);
+        let any = &self.groups[rng.random_range(0..self.groups.len())];
+        if self.plan.operations > 0 && any.is_federated && rng.random_ratio(1, 3) {
+            return Some(any.name.clone());
+        }
+        self.hints.get(&(group, id.clone())).cloned()
+    }
+
+    pub fn record_hint(&mut self, op: OpId, outcome: &HomeOutcome) {
+        let Some(key) = self.hinted.remove(&op).filter(|_| outcome.result.is_ok()) else { return };
+        match &outcome.home {
+            Some(home) => self.hints.insert(key, home.clone()),
+            None => self.hints.remove(&key),
+        };
     }
 
     pub fn client(&mut self) {

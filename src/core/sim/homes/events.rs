@@ -266,7 +266,10 @@ impl World {
                 let event = HomeEvent::Persisted { ticket, is_persisted: true };
                 self.schedule(self.now, SimEvent::Coordinator { to: of, event });
             }
-            HomeEffect::Complete { op, outcome } => self.on_complete(op, &outcome),
+            HomeEffect::Complete { op, outcome } => {
+                self.record_hint(op, &outcome);
+                self.on_complete(op, &outcome);
+            }
             HomeEffect::Respond { op, response } => {
                 let Some(by) = self.group_requests.remove(&op) else { return };
                 self.deliver(of.group, by.group, group_response(by, Ok(response)));

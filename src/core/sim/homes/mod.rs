@@ -160,6 +160,9 @@ pub struct World {
     /// The sender of each group request in flight.
     group_requests: BTreeMap<OpId, Sender>,
     next_op: OpId,
+    /// The home that each group has last found of an object, and the key for each request in flight.
+    hints: BTreeMap<(usize, ObjectId), GroupName>,
+    hinted: BTreeMap<OpId, (usize, ObjectId)>,
     outbox: Vec<OutboxEntry>,
     pub oracle: Oracle,
     pub steps: u64,
@@ -389,6 +392,8 @@ impl World {
             requests: BTreeMap::new(),
             group_requests: BTreeMap::new(),
             next_op: 0,
+            hints: BTreeMap::new(),
+            hinted: BTreeMap::new(),
             outbox: Vec::new(),
             oracle: Oracle::new(has_forks),
             steps: 0,
