@@ -247,6 +247,13 @@ impl RepairSweeper {
             RepairEffect::Scan { ticket, scope, alive } => {
                 self.request_scan(cx, scope, alive, scan_cache::ScanWaiter::Local(ticket));
             }
+            RepairEffect::ResumeScan { ticket, scope, alive, from } => {
+                let now = cx.system.clock.wall();
+                let scan = move |store: &dyn ObjectStore| {
+                    store_reads::resume_scan(store, &scope, &alive, now, from)
+                };
+                self.read(cx, scan, move |scan| RepairEvent::Scanned(ticket, scan));
+            }
             RepairEffect::Ask { ticket, to, request } => self.ask(cx, ticket, to, &request),
             RepairEffect::Walk { ticket, scope, other, buckets, from } => {
                 let walk = move |store: &dyn ObjectStore| {

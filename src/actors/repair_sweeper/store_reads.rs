@@ -56,6 +56,18 @@ pub(super) fn scan(
     })
 }
 
+/// Searches the registers after `from` for garbage.
+pub(super) fn resume_scan(
+    store: &dyn ObjectStore,
+    scope: &RepairScope,
+    alive: &BTreeSet<NodeId>,
+    now: UnixMs,
+    from: RegisterCursor,
+) -> Result<RegisterScan, NoResponse> {
+    let read = |shard, after: Option<&ObjectId>, limit| shard_heads(store, shard, after, limit);
+    RegisterScan::resume(scope, alive, now, from, read)
+}
+
 /// Reads one page of the registers that this node shares with `other`.
 pub(super) fn walk(
     store: &dyn ObjectStore,

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Expired, GcCandidate, NoResponse, Now, RegisterScan, RepairEffect, RepairRequest,
-    RepairResponse, Sweeper, Ticket,
+    Expired, GcCandidate, NoResponse, Now, RegisterCursor, RegisterScan, RepairEffect,
+    RepairRequest, RepairResponse, Sweeper, Ticket,
     scheduler::{Reason, RepairTask},
 };
 use crate::{
@@ -50,6 +50,11 @@ impl ExpiryScan {
 pub(super) struct TombstoneGc {
     due: MonotonicUs,
     stage: Stage,
+    /// Where the pass continues, if the last scan has filled its list. So a pass reads each register at most twice,
+    /// and tombstones that must stay hide no others.
+    next: Option<RegisterCursor>,
+    /// The tombstones that the pass has retained so far.
+    retained: u64,
 }
 
 #[derive(Debug)]
@@ -61,16 +66,18 @@ enum Stage {
         waiting: BTreeMap<Ticket, NodeId>,
         watermark: Version,
         candidates: Vec<GcCandidate>,
-        more: bool,
+        next: Option<RegisterCursor>,
     },
 }
 
 impl TombstoneGc {
     pub fn new(due: MonotonicUs) -> Self {
-        Self { due, stage: Stage::Idle }
+        Self { due, stage: Stage::Idle, next: None, retained: 0 }
     }
 
+    /// Only a whole scan finds the interrupted transfers, so a pass that is under way starts again.
     pub fn expedite(&mut self, due: MonotonicUs) {
+        (self.next, self.retained) = (None, 0);
         self.due = self.due.min(due);
     }
 
@@ -140,7 +147,11 @@ impl Sweeper {
         let Some(scope) = self.scope.clone().filter(|_| is_due) else { return };
         let ticket = self.ticket();
         self.gc.stage = Stage::Scanning(ticket);
-        self.out.push(RepairEffect::Scan { ticket, scope, alive: self.alive.clone() });
+        let alive = self.alive.clone();
+        self.out.push(match self.gc.next.take() {
+            Some(from) => RepairEffect::ResumeScan { ticket, scope, alive, from },
+            None => RepairEffect::Scan { ticket, scope, alive },
+        });
     }
 
     /// Consumes a scan that garbage collection requested. Returns any other scan to the caller.
@@ -153,6 +164,7 @@ impl Sweeper {
         if !matches!(self.gc.stage, Stage::Scanning(of) if of == ticket) {
             return Some(scan);
         }
+        let retained = self.gc.retained;
         self.gc = TombstoneGc::new(now.monotonic.plus_us(self.options.gc_interval_us));
         let (Ok(scan), Some(scope)) = (scan, self.scope.clone()) else { return None };
         if !scan.pending_transfers.is_empty() {
@@ -162,7 +174,7 @@ impl Sweeper {
             .gc_candidates
             .into_iter()
             .partition(|candidate| candidate.version == Version::default());
-        self.status.retained_tombstones = tombstones.len() as u64;
+        self.status.retained_tombstones = retained + tombstones.len() as u64;
         let silent = |node: &&NodeId| **node != scope.this && !self.alive.contains(node);
         self.status.gc_blocked_by = scope.members.iter().find(silent).copied();
         if self.status.gc_blocked_by.is_some() {
@@ -170,6 +182,7 @@ impl Sweeper {
         }
         self.purge_tombstones(now, of_nothing);
         if tombstones.is_empty() {
+            self.continue_pass(now, scan.gc_next);
             return None;
         }
         let mut waiting = BTreeMap::new();
@@ -185,9 +198,9 @@ impl Sweeper {
             }
         }
         let watermark = Version { time: u64::MAX, node: u64::MAX };
-        let more = scan.has_more_gc_candidates;
+        let next = scan.gc_next;
         self.gc.stage =
-            Stage::AwaitingWatermarks { waiting, watermark, candidates: tombstones, more };
+            Stage::AwaitingWatermarks { waiting, watermark, candidates: tombstones, next };
         None
     }
 
@@ -223,17 +236,21 @@ impl Sweeper {
         }
         let again = now.monotonic.plus_us(self.options.gc_interval_us);
         let asked = std::mem::replace(&mut self.gc, TombstoneGc::new(again));
-        if let Stage::AwaitingWatermarks { watermark, candidates, more, .. } = asked.stage {
-            let all = candidates.len();
-            let (free, retained): (Vec<_>, Vec<_>) =
-                candidates.into_iter().partition(|candidate| candidate.version <= watermark);
-            self.status.retained_tombstones = retained.len() as u64;
-            if more && free.len() * 2 > all {
-                self.gc.due = now.monotonic.plus_us(self.options.soon_us);
-            }
-            self.purge_tombstones(now, free);
+        if let Stage::AwaitingWatermarks { watermark, mut candidates, next, .. } = asked.stage {
+            candidates.retain(|candidate| candidate.version <= watermark);
+            self.status.retained_tombstones -= candidates.len() as u64;
+            self.purge_tombstones(now, candidates);
+            self.continue_pass(now, next);
         }
         None
+    }
+
+    /// Schedules the rest of a pass, which starts once the queued purges have ended.
+    fn continue_pass(&mut self, now: Now, next: Option<RegisterCursor>) {
+        if next.is_some() {
+            let retained = self.status.retained_tombstones;
+            self.gc = TombstoneGc { next, retained, ..TombstoneGc::new(now.monotonic) };
+        }
     }
 
     fn purge_tombstones(&mut self, now: Now, candidates: Vec<GcCandidate>) {

@@ -23,7 +23,7 @@ use crate::{
     repair::digest::{BucketSet, Digest, Fingerprint, bucket_of},
 };
 
-/// Maximum number of garbage collection candidates per scan.
+/// Maximum number of garbage collection candidates per scan, or per part of a resumed one.
 pub const GC_CANDIDATES_MAX: usize = 4_096;
 
 /// Maximum number of pending transfers per scan. Fewer than this are in progress at a time.
@@ -136,8 +136,8 @@ pub struct RegisterScan {
     pub shared: BTreeMap<NodeId, Digest>,
     /// The registers that this node should purge, at most [`GC_CANDIDATES_MAX`].
     pub gc_candidates: Vec<GcCandidate>,
-    /// Whether that list was truncated.
-    pub has_more_gc_candidates: bool,
+    /// Set if that list is full: the position after which further candidates may follow.
+    pub gc_next: Option<RegisterCursor>,
     /// Objects with an unfinished cross-group operation, first those for which this node is
     /// responsible. The others count too, since only this replica may have accepted their seal.
     pub pending_transfers: Vec<ObjectId>,
@@ -168,6 +168,27 @@ impl RegisterScan {
         Ok(scan)
     }
 
+    /// Continues the search for candidates after `from`, until the list is full again. Computes no digests.
+    pub fn resume<E>(
+        scope: &RepairScope,
+        alive: &BTreeSet<NodeId>,
+        now: UnixMs,
+        from: RegisterCursor,
+        mut read: impl FnMut(u8, Option<&ObjectId>, usize) -> Result<Vec<ScanHead>, E>,
+    ) -> Result<Self, E> {
+        let (mut scan, mut cursor) = (Self::default(), from);
+        while cursor.shard < SHARDS && scan.gc_next.is_none() {
+            let heads = read(cursor.shard, cursor.after.as_ref(), READ_MAX)?;
+            cursor = match heads.last() {
+                Some(last) => RegisterCursor::of(&last.id),
+                None => RegisterCursor { shard: cursor.shard + 1, after: None },
+            };
+            scan.registers += heads.len() as u64;
+            heads.into_iter().for_each(|head| scan.add_candidate(scope, alive, now, head));
+        }
+        Ok(scan)
+    }
+
     fn begin(scope: &RepairScope) -> Self {
         let others = scope.members.iter().filter(|node| **node != scope.this);
         Self { shared: others.map(|node| (*node, Digest::default())).collect(), ..Self::default() }
@@ -192,18 +213,27 @@ impl RegisterScan {
         if head.has_pending_transfer && has_capacity {
             self.pending_transfers.push(head.id.clone());
         }
+        self.add_candidate(scope, alive, now, head);
+    }
+
+    fn add_candidate(
+        &mut self,
+        scope: &RepairScope,
+        alive: &BTreeSet<NodeId>,
+        now: UnixMs,
+        head: ScanHead,
+    ) {
         let may_go = head.forgotten_from.is_some_and(|least| least <= scope.home_floor);
         let version = head.version.unwrap_or_default();
         if !head.is_live
             && may_go
+            && self.gc_next.is_none()
             && scope.is_responsible_for(&head.id, alive)
             && !scope.retains(&head.id, version, now)
         {
-            if self.gc_candidates.len() < GC_CANDIDATES_MAX {
-                self.gc_candidates.push(GcCandidate { id: head.id, version });
-            } else {
-                self.has_more_gc_candidates = true;
-            }
+            let is_last = self.gc_candidates.len() + 1 == GC_CANDIDATES_MAX;
+            self.gc_next = is_last.then(|| RegisterCursor::of(&head.id));
+            self.gc_candidates.push(GcCandidate { id: head.id, version });
         }
     }
 }

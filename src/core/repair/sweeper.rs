@@ -96,6 +96,8 @@ pub enum RepairEffect {
         /// The live members.
         alive: BTreeSet<NodeId>,
     },
+    /// Search the registers after `from` for further garbage. Completes like [`Scan`](Self::Scan).
+    ResumeScan { ticket: Ticket, scope: RepairScope, alive: BTreeSet<NodeId>, from: RegisterCursor },
     /// Send a request to another member.
     Ask { ticket: Ticket, to: NodeId, request: RepairRequest },
     /// Read a page of the registers shared with another member.

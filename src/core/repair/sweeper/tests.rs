@@ -15,6 +15,7 @@ use crate::{
     repair::{
         GcCandidate, ScanHead, SharedRegister,
         digest::{BUCKETS, Sum},
+        scan::GC_CANDIDATES_MAX,
         walk,
     },
     sim::kernel::count_step,
@@ -173,6 +174,11 @@ impl Net {
                 let scan = RegisterScan::run(&scope, &alive, UnixMs(0), |shard, after, limit| {
                     read(&store, shard, after, limit)
                 });
+                RepairEvent::Scanned(ticket, or(fails).and(scan))
+            }
+            RepairEffect::ResumeScan { ticket, scope, alive, from } => {
+                let by = |shard, after: Option<&ObjectId>, limit| read(&store, shard, after, limit);
+                let scan = RegisterScan::resume(&scope, &alive, UnixMs(0), from, by);
                 RepairEvent::Scanned(ticket, or(fails).and(scan))
             }
             RepairEffect::Walk { ticket, scope, other, buckets, from } => {
@@ -741,6 +747,25 @@ fn empty_registers_are_purged_without_watermarks() {
     net.run(130 * S);
     assert_eq!(net.total(|status| status.purged), 5);
     assert!(net.members.values().all(|member| member.store.is_empty()));
+}
+
+#[test]
+fn pass_resumes_behind_a_full_list_of_tombstones_that_must_stay() {
+    let mut net = Net::new(8, 1);
+    let member = net.members.get_mut(&node(1)).unwrap();
+    let mut ids: Vec<_> = (0..GC_CANDIDATES_MAX + 100).map(|n| id(&format!("o{n}"))).collect();
+    ids.sort_by_key(RegisterCursor::of);
+    for (n, id) in ids.into_iter().enumerate() {
+        let version =
+            Some(Version { time: if n < GC_CANDIDATES_MAX + 10 { 9 } else { 1 }, node: 1 });
+        let accepted = Ballot { epoch: 1, counter: 1, node: 1 };
+        member.store.insert(id, Cell { accepted, version, is_live: false, expires_at: None });
+    }
+    member.outbox.insert(Version { time: 5, node: 1 });
+    net.counter = 10;
+    net.run(10 * S);
+    let status = net.status(1);
+    assert_eq!((status.purged, status.retained_tombstones), (90, GC_CANDIDATES_MAX as u64 + 10));
 }
 
 #[test]
