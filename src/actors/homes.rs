@@ -39,6 +39,7 @@ use nomad_core::{
         object::{ObjectId, Version},
         time::MonotonicUs,
         trace::TraceContext,
+        work_budget::Work,
     },
     network::{TableVersion, status::NetworkStatus, table::NetworkTable},
     register::{OpId, RegisterOutcome, Value},
@@ -56,6 +57,8 @@ use nomad_runtime::{
 const RESPONSE_MARGIN_US: u64 = 100_000;
 /// Deadline of a request from another group; its sender waits no longer.
 const REQUEST_TIMEOUT_US: u64 = 5_000_000;
+/// The longest that such a request waits for the work budget.
+const RECEIVER_PAUSE_US_MAX: u64 = 500_000;
 /// Interval between refreshes of the known groups when no advertisement changes.
 const GROUP_REFRESH_INTERVAL_US: u64 = 1_000_000;
 /// Maximum retries of a request to a group whose response was lost with a link.
@@ -606,6 +609,24 @@ pub struct HomesRpcHandler {
     pub homes: Address<HomesMsg>,
 }
 
+impl HomesRpcHandler {
+    /// Charges another group's background work to this node's budget. A transfer waits at its probe, because
+    /// clients cannot use the object once it is sealed.
+    async fn pace(&self, request: &GroupRequest) {
+        let pacer = &self.system.pacer;
+        match (request, request.directory_entries()) {
+            (GroupRequest::QueryOwnership { refuse: HomeEpoch::NONE, .. }, _) => {
+                pacer.wait(Work::Transfer, RECEIVER_PAUSE_US_MAX).await;
+            }
+            (GroupRequest::Install(_) | GroupRequest::InstallWithVector(..), _) => {
+                pacer.spend(Work::Transfer, 1);
+            }
+            (_, 0) => {}
+            (_, entries) => drop(pacer.spend(Work::DirectoryEntry, entries)),
+        }
+    }
+}
+
 impl GroupService for HomesRpcHandler {
     type Request = Box<GroupRequest>;
     type Response = GroupResponse;
@@ -616,6 +637,9 @@ impl GroupService for HomesRpcHandler {
         cx: RequestContext,
         request: Box<GroupRequest>,
     ) -> Result<GroupResponse, String> {
+        if !cx.trace.is_client_request {
+            self.pace(&request).await;
+        }
         let deadline = Some(self.system.clock.monotonic().plus_us(REQUEST_TIMEOUT_US));
         let make = |reply| HomesMsg::GroupRequest { from, request, reply };
         let asked = self.homes.ask(&LINK, RequestContext { deadline, ..cx }, make).await;

@@ -22,6 +22,7 @@ use nomad_core::{
     model::{
         object::{ObjectId, Tier},
         time::UnixMs,
+        work_budget::Work,
     },
     register::{SHARDS, shard_of},
     world::Extent,
@@ -175,7 +176,14 @@ impl SettlerActor {
         self.args.store.work().recent(cx.system.clock.monotonic());
         let revision = self.args.store.stats().register_writes + view.epoch();
         let env = SettlerEnv { group, selector: (self.args.selector)(), revision };
-        for effect in self.driver.step(cx, event, &env) {
+        let effects = self.driver.step(cx, event, &env);
+        let transfers =
+            effects.iter().filter(|it| matches!(it, SettlerEffect::Transfer { .. })).count();
+        if transfers > 0 {
+            let pause_us = cx.system.pacer.spend(Work::Transfer, transfers);
+            self.driver.with_machine(cx, |it, now| it.pause_until(now.monotonic.plus_us(pause_us)));
+        }
+        for effect in effects {
             self.execute(cx, effect);
         }
         self.args.status_cell.set(self.driver.machine().stats());
@@ -185,13 +193,13 @@ impl SettlerActor {
         match effect {
             SettlerEffect::Scan { after } => {
                 let (args, now) = (self.args.clone(), cx.system.clock.wall());
-                self.driver.spawn_blocking(
-                    cx,
-                    move || Ok(args.scan(after, now)),
-                    |scanned| {
-                        scanned.unwrap_or(SettlerEvent::Scanned { objects: Vec::new(), next: None })
-                    },
-                );
+                let failed = || SettlerEvent::Scanned { objects: Vec::new(), next: None };
+                let read = move || Ok(args.scan(after, now));
+                let registers = |page: &SettlerEvent| match page {
+                    SettlerEvent::Scanned { objects, .. } => objects.len(),
+                    _ => 0,
+                };
+                self.driver.spawn_scan(cx, read, registers, move |it| it.unwrap_or(failed()));
             }
             SettlerEffect::ReportCensus(census) => {
                 let (args, now) = (self.args.clone(), cx.system.clock.wall());

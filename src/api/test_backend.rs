@@ -53,8 +53,7 @@ use nomad_core::{
 use nomad_doubles::{ManualClock, MemoryNetwork, group_info, network_table};
 use nomad_ports::{Clock as _, ObjectStore, OsEntropy, PeerProbe, SystemClock};
 use nomad_runtime::{
-    ActorContext, ActorSystem, Outcome, TraceRecorder, Worker, stats::ActorRegistry,
-    supervisor::RootSupervisor, worker,
+    ActorContext, ActorSystem, Outcome, TraceRecorder, Worker, supervisor::RootSupervisor, worker,
 };
 use nomad_security::NodeSecurity;
 use nomad_service::{NodeService, Storage, StorageArgs, WorldMap, latency::OperationLatencies};
@@ -200,12 +199,7 @@ impl TestNode {
         let clock = Arc::new(ManualClock::at(now));
         let entropy = Arc::new(OsEntropy);
         let recorder = TraceRecorder::new(config.trace.records, clock.clone(), entropy.clone());
-        let system = ActorSystem {
-            clock: clock.clone(),
-            entropy,
-            recorder: Arc::new(recorder),
-            registry: Arc::new(ActorRegistry::default()),
-        };
+        let system = ActorSystem::new(clock.clone(), entropy, Arc::new(recorder));
         let store = Arc::new(MemoryStore::new(clock.clone()));
         let port: Arc<dyn ObjectStore> = store.clone();
         let mut view = View::founded("group-TestNode".into(), &founder(&config));

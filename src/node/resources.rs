@@ -169,7 +169,7 @@ impl Resources {
 
 fn actor_system(config: &Config, clock: Arc<dyn Clock>, entropy: Arc<dyn Entropy>) -> ActorSystem {
     let recorder = TraceRecorder::new(config.trace.records, Arc::clone(&clock), entropy.clone());
-    ActorSystem { clock, entropy, recorder: Arc::new(recorder), registry: Arc::default() }
+    ActorSystem::new(clock, entropy, Arc::new(recorder))
 }
 
 fn open_links(
@@ -379,7 +379,7 @@ mod tests {
     async fn node_reports_starting_until_store_opens() {
         let (clock, entropy) = (Arc::new(SystemClock::new()), Arc::new(OsEntropy));
         let recorder = Arc::new(TraceRecorder::new(128, clock.clone(), entropy.clone()));
-        let system = ActorSystem { clock, entropy, recorder, registry: Arc::default() };
+        let system = ActorSystem::new(clock, entropy, recorder);
         let ip = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let sockets = NodeSockets::bind(ip, &PortsConfig::default(), &OsEntropy).unwrap();
         let mut config = Config::default();

@@ -6,8 +6,8 @@ use futures::FutureExt as _;
 use tokio::task::JoinHandle;
 
 use crate::{
-    ActorMessage, Address, Outcome, Reply, RequestContext, StepGuard, TaskScope, TraceRecorder,
-    Traceable, stats::ActorRegistry,
+    ActorMessage, Address, Outcome, Pacer, Reply, RequestContext, StepGuard, TaskScope,
+    TraceRecorder, Traceable, stats::ActorRegistry,
 };
 use nomad_core::model::trace::TraceContext;
 use nomad_ports::{Clock, Entropy};
@@ -21,9 +21,19 @@ pub struct ActorSystem {
     /// The node's actors by name. ractor's own registry is unused: it is process-global, and one
     /// process may run several nodes.
     pub registry: Arc<ActorRegistry>,
+    pub pacer: Arc<Pacer>,
 }
 
 impl ActorSystem {
+    pub fn new(
+        clock: Arc<dyn Clock>,
+        entropy: Arc<dyn Entropy>,
+        recorder: Arc<TraceRecorder>,
+    ) -> Self {
+        let pacer = Pacer::new(Arc::clone(&clock));
+        Self { clock, entropy, recorder, registry: Arc::default(), pacer }
+    }
+
     /// Starts a trace for background work.
     pub fn new_context(&self) -> RequestContext {
         RequestContext { trace: self.recorder.new_trace(), deadline: None }

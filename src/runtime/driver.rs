@@ -6,6 +6,7 @@
 use std::{
     fmt,
     panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
     time::Duration,
 };
 
@@ -15,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{ActorContext, ActorMessage, Address, Outcome, RequestContext, Traceable};
 use nomad_core::{
-    model::{object::ObjectId, time::MonotonicUs},
+    model::{object::ObjectId, time::MonotonicUs, work_budget::Work},
     state_machine::{NoResponse, Now, StateMachine},
 };
 
@@ -277,6 +278,24 @@ impl<C: StateMachine> Driver<C> {
         });
     }
 
+    /// Like [`spawn_blocking`](Self::spawn_blocking), for a page of a background scan. Its completion follows the pause
+    /// that pays for the `registers` that it has read.
+    pub fn spawn_scan<M: DrivenMessage, T: Send + 'static>(
+        &self,
+        cx: &ActorContext<'_, M>,
+        read: impl FnOnce() -> Result<T, NoResponse> + Send + 'static,
+        registers: impl FnOnce(&T) -> usize + Send + 'static,
+        to_completion: impl Fn(Result<T, NoResponse>) -> M::Completion + Send + 'static,
+    ) {
+        let pacer = Arc::clone(&cx.system.pacer);
+        let scan = async move {
+            let page = nomad_ports::spawn_blocking(read).await.map_err(|_| NoResponse)??;
+            pacer.pace(Work::Scan, registers(&page)).await;
+            Ok(page)
+        };
+        self.spawn(cx, scan, to_completion);
+    }
+
     fn next_due(&self) -> Option<MonotonicUs> {
         self.machine.next_due().into_iter().chain(self.wake_at).min()
     }
@@ -334,8 +353,6 @@ impl<M: DrivenMessage> Drop for CompletionGuard<M> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::{
         ActorSystem, HandlerResult, Reply, Worker,

@@ -160,6 +160,9 @@ impl<W: Worker> WorkerHost<W> {
         let (system, stats) = (&self.system, self.address.stats());
         stats.taken.fetch_add(1, Relaxed);
         let start = system.clock.monotonic();
+        if request.trace.is_client_request {
+            system.pacer.record_client_wait(start.since(sent));
+        }
         let mut step =
             StepGuard::begin(system, stats, request, from, (start, Some(sent)), &message);
         if request.deadline.is_some_and(|deadline| start >= deadline) {

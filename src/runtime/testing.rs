@@ -40,7 +40,7 @@ pub fn test_system() -> ActorSystem {
     let clock: Arc<dyn Clock> = Arc::new(TokioClock::default());
     let entropy = Arc::new(OsEntropy);
     let recorder = TraceRecorder::new(1_000, Arc::clone(&clock), entropy.clone());
-    ActorSystem { clock, entropy, recorder: Arc::new(recorder), registry: Arc::default() }
+    ActorSystem::new(clock, entropy, Arc::new(recorder))
 }
 
 /// Starts workers under the supervisor `parent`, and that under the root `node`.

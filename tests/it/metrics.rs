@@ -85,6 +85,10 @@ fn rows() -> Vec<(&'static str, Expectation)> {
     // It also checks the metrics that exist only for a trigger.
     const TRIGGERED: Expectation =
         TestedBy("tests/it/triggers/mod.rs", "metrics_count_what_waits_is_late_or_is_dropped");
+    const BUDGETED: Expectation = TestedBy(
+        "tests/simulation/fault_sim/capacity.rs",
+        "repair_publication_and_transfers_end_while_clients_saturate_the_nodes",
+    );
     const BALANCED: Expectation = TestedBy(
         "tests/it/balance.rs",
         "second_group_gets_half_of_the_objects_once_the_mode_allows_it",
@@ -176,6 +180,8 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ("group_bytes", BALANCED),
         ("group_operations", AtLeast(0.0)),
         ("cpu_seconds", AtLeast(0.01)),
+        ("background_share", BUDGETED),
+        ("background_work_seconds", BUDGETED),
         ("group_super_peer", AtLeast(0.0)),
         ("group_joins", AtLeast(0.0)),
         ("group_removals", AtLeast(0.0)),

@@ -21,7 +21,7 @@ use nomad_core::{
         CounterStatus, ENTRIES_MAX, LedgerCounter, LedgerEffect, LedgerEvent, LedgerPage,
         LedgerRequest, LedgerResponse, LedgerScope,
     },
-    model::{node_id::NodeId, object::ObjectId},
+    model::{node_id::NodeId, object::ObjectId, work_budget::Work},
     register::error::forgettable_member,
     state_machine::NoResponse,
 };
@@ -242,7 +242,13 @@ impl LedgerActor {
             match effect {
                 LedgerEffect::ReadPage { ticket, after } => {
                     let page = self.scope().map(|it| self.read_page(cx, &it, (after, ENTRIES_MAX)));
-                    let page = OptionFuture::from(page.ok()).map(|page| page.ok_or(NoResponse));
+                    let page = OptionFuture::from(page.ok());
+                    let pacer = Arc::clone(&cx.system.pacer);
+                    let page = async move {
+                        let page = page.await.ok_or(NoResponse)?;
+                        pacer.pace(Work::Scan, page.entries_read as usize).await;
+                        Ok(page)
+                    };
                     self.driver.spawn(cx, page, move |page| LedgerEvent::Page(ticket, page));
                 }
                 LedgerEffect::Ask { ticket, to, request } => {

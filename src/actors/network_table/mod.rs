@@ -29,6 +29,7 @@ use nomad_core::{
     balance::BalanceMode,
     home::{GroupName, group_message::GroupRequest, remote_groups::Contact},
     model::time::{MonotonicUs, UnixMs},
+    model::work_budget::Work,
     network::{command::NetworkCommand, status::NetworkError, table::NetworkTable},
     network_node::{
         NetworkNode, NetworkOptions,
@@ -345,10 +346,22 @@ impl NetworkTableActor {
         timeout_us: u64,
     ) {
         let (groups, homes) = (self.args.remote_homes.clone(), self.args.homes.clone());
-        let deadline = Some(cx.system.clock.monotonic().plus_us(timeout_us));
-        let request_cx = RequestContext { deadline, ..RequestContext::default() };
-        let sender = Arc::clone(cx.me.name());
+        let (system, sender) = (cx.system.clone(), Arc::clone(cx.me.name()));
+        // Clients wait for a rebuild.
+        let is_rebuilding = self
+            .args
+            .tables
+            .status()
+            .table
+            .as_ref()
+            .is_some_and(|it| it.unreported().next().is_some());
+        let entries = if is_rebuilding { 0 } else { request.directory_entries() };
         let asked = async move {
+            if entries > 0 {
+                system.pacer.pace(Work::DirectoryEntry, entries).await;
+            }
+            let deadline = Some(system.clock.monotonic().plus_us(timeout_us));
+            let request_cx = RequestContext { deadline, ..RequestContext::default() };
             if is_own {
                 let make = |reply| HomesMsg::GroupRequest { from: group, request, reply };
                 return homes.ask(&sender, request_cx, make).await.map_err(|_| NoResponse);

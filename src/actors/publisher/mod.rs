@@ -23,7 +23,7 @@ use super::{
         group_client::LocalGroup,
         handler::{self, PeerMessage},
     },
-    shared::group_view::GroupView,
+    shared::{group_view::GroupView, primary_replica::PAGE_SIZE},
 };
 use nomad_core::{
     group::view::{Liveness, View},
@@ -31,13 +31,14 @@ use nomad_core::{
         OwnershipState,
         known_peers::KnownPeers,
         publisher::{
-            FederatedGroup, OverlayMode, PublishResult, Publisher, PublisherEffect, PublisherEvent,
-            PublisherStats,
+            Backlog, FederatedGroup, OverlayMode, PublishResult, Publisher, PublisherEffect,
+            PublisherEvent, PublisherStats,
         },
     },
     model::{
         node_id::NodeId,
         object::{ObjectId, Version},
+        work_budget::Work,
     },
     register::RegisterChange,
 };
@@ -352,22 +353,32 @@ impl PublisherActor {
                 });
             }
             PublisherEffect::List { sweep, after } => {
-                self.scan(cx, PublisherEvent::ListFailed { sweep }, move |args| {
+                let view = self.args.own.view.load();
+                let is_draining = view.group().is_some_and(|table| table.draining_into.is_some());
+                let work = if is_draining { Work::Transfer } else { Work::Publication };
+                self.scan(cx, Some(work), PublisherEvent::ListFailed { sweep }, move |args| {
                     let (ids, next) = args.scan_primary(after)?;
                     Ok(PublisherEvent::Listed { sweep, ids, next })
                 });
             }
             PublisherEffect::Search { search, backlog, after } => {
-                self.scan(cx, PublisherEvent::SearchFailed { search }, move |args| {
+                // The other searches find new writes.
+                let work = matches!(backlog, Backlog::Handoff { .. }).then_some(Work::Publication);
+                self.scan(cx, work, PublisherEvent::SearchFailed { search }, move |args| {
                     let (ids, next) = args.scan_backlog(&backlog, after)?;
                     Ok(PublisherEvent::Searched { search, ids, next })
                 });
             }
             PublisherEffect::Cleanup { after } => {
                 let now = cx.system.clock.wall();
-                self.scan(cx, PublisherEvent::Cleaned { next: None }, move |args| {
-                    Ok(PublisherEvent::Cleaned { next: args.clean_up(now, after.as_ref())? })
-                });
+                self.scan(
+                    cx,
+                    Some(Work::Publication),
+                    PublisherEvent::Cleaned { next: None },
+                    move |args| {
+                        Ok(PublisherEvent::Cleaned { next: args.clean_up(now, after.as_ref())? })
+                    },
+                );
             }
             PublisherEffect::ReportUptime { to, uptime_us } => {
                 // If the link or that publisher fails instead, the member searches anyway.
@@ -394,17 +405,32 @@ impl PublisherActor {
         }
     }
 
-    /// Reads a page of the store on a blocking thread.
+    /// Reads a page of the store on a blocking thread. With `work`, the page is delivered once the budget has
+    /// paid for the read, and for that work on each object found.
     fn scan(
         &self,
         cx: &PublisherCx<'_>,
+        work: Option<Work>,
         failure: PublisherEvent,
         read: impl FnOnce(&PublisherArgs) -> Result<PublisherEvent, StoreError> + Send + 'static,
     ) {
         let (guard, args) = (self.driver.completion_guard(cx, failure), self.args.clone());
-        cx.tasks.spawn_blocking(move || match read(&args) {
-            Ok(page) => guard.complete(page),
-            Err(error) => warn!(%error, "cannot read the objects to publish or the copies to drop"),
+        let pacer = Arc::clone(&cx.system.pacer);
+        cx.tasks.spawn(async move {
+            let page = match nomad_ports::spawn_blocking(move || read(&args)).await {
+                Ok(Ok(page)) => page,
+                Ok(Err(error)) => {
+                    return warn!(%error, "cannot read the objects to publish or the copies to drop");
+                }
+                Err(_) => return,
+            };
+            if let Some(work) = work {
+                pacer.pace(Work::Scan, PAGE_SIZE).await;
+                if let PublisherEvent::Listed { ids, .. } | PublisherEvent::Searched { ids, .. } = &page {
+                    pacer.pace(work, ids.len()).await;
+                }
+            }
+            guard.complete(page);
         });
     }
 }

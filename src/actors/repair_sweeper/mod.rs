@@ -25,6 +25,7 @@ use nomad_core::{
     model::{
         node_id::NodeId,
         object::{ObjectId, Version},
+        work_budget::Work,
     },
     register::{RegisterOp, RegisterOutcome, error::ReplicationError},
     repair::{
@@ -248,18 +249,17 @@ impl RepairSweeper {
                 self.request_scan(cx, scope, alive, scan_cache::ScanWaiter::Local(ticket));
             }
             RepairEffect::ResumeScan { ticket, scope, alive, from } => {
-                let now = cx.system.clock.wall();
-                let scan = move |store: &dyn ObjectStore| {
-                    store_reads::resume_scan(store, &scope, &alive, now, from)
-                };
-                self.read(cx, scan, move |scan| RepairEvent::Scanned(ticket, scan));
+                let (store, now) = (Arc::clone(&self.args.store), cx.system.clock.wall());
+                let scan = move || store_reads::resume_scan(&*store, &scope, &alive, now, from);
+                let event = move |scan| RepairCompletion::Event(RepairEvent::Scanned(ticket, scan));
+                self.driver.spawn_scan(cx, scan, |scan| scan.registers as usize, event);
             }
             RepairEffect::Ask { ticket, to, request } => self.ask(cx, ticket, to, &request),
             RepairEffect::Walk { ticket, scope, other, buckets, from } => {
-                let walk = move |store: &dyn ObjectStore| {
-                    store_reads::walk(store, &scope, other, &buckets, &from)
-                };
-                self.read(cx, walk, move |part| RepairEvent::Walked(ticket, part));
+                let store = Arc::clone(&self.args.store);
+                let walk = move || store_reads::walk(&*store, &scope, other, &buckets, &from);
+                let event = move |part| RepairCompletion::Event(RepairEvent::Walked(ticket, part));
+                self.driver.spawn_scan(cx, walk, |part| part.registers.len(), event);
             }
             RepairEffect::ReadHeads { ticket, ids } => {
                 let read_heads = move |store: &dyn ObjectStore| store_reads::heads(store, &ids);
@@ -325,13 +325,19 @@ impl RepairSweeper {
     fn run_round(&self, cx: &SweeperCx<'_>, ticket: Ticket, id: ObjectId, operation: RegisterOp) {
         // Each round gets a trace of its own.
         let trace = cx.system.recorder.new_trace();
-        let deadline = cx.system.clock.monotonic().plus_us(ROUND_TIMEOUT_US);
-        let run = self.args.registers.run(id, operation, trace, deadline);
+        let (system, registers) = (cx.system.clone(), Arc::clone(&self.args.registers));
+        let run = async move {
+            if !matches!(operation, RegisterOp::Expire | RegisterOp::PurgeTombstone(_)) {
+                system.pacer.pace(Work::Repair, 1).await;
+            }
+            let deadline = system.clock.monotonic().plus_us(ROUND_TIMEOUT_US);
+            Ok(registers.run(id, operation, trace, deadline).await)
+        };
         let event = move |ended: Result<_, NoResponse>| {
             let ended = ended.unwrap_or(RegisterOutcome::Unknown);
             RepairCompletion::Event(RepairEvent::Ended(ticket, ended))
         };
-        self.driver.spawn(cx, async move { Ok(run.await) }, event);
+        self.driver.spawn(cx, run, event);
     }
 
     fn on_peer_request(

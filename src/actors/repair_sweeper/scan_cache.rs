@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{RepairCompletion, RepairSweeper, SweeperCx, store_reads};
 use nomad_core::{
-    model::{node_id::NodeId, time::MonotonicUs},
+    model::{node_id::NodeId, time::MonotonicUs, work_budget::Work},
     repair::{
         RegisterScan, RepairEvent, RepairResponse, RepairScope, SCAN_AGE_US_MAX, digest::Sum,
     },
@@ -120,6 +120,10 @@ impl RepairSweeper {
 
     pub(super) fn on_scanned(&mut self, cx: &SweeperCx<'_>, completed: CompletedScan) {
         self.scans.is_running = false;
+        // Other members wait for a whole scan, so the following scans pay for it.
+        cx.system
+            .pacer
+            .spend(Work::Scan, completed.scan.as_ref().map_or(0, |it| it.registers as usize));
         let waiting = std::mem::take(&mut self.scans.waiting);
         for (scope, alive, waiter) in waiting {
             if self.scans.is_valid(&completed, &scope, &alive) {

@@ -20,7 +20,10 @@ use super::{
 use crate::{membership::MembershipMsg, repair_sweeper::RepairSweeperMsg};
 use nomad_core::{
     group::table::GroupIncarnation,
-    model::{node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::TraceContext},
+    model::{
+        node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::TraceContext,
+        work_budget::Work,
+    },
     register::{
         Declined, OpId, Register, RegisterEffect, RegisterEnv, RegisterEvent, RegisterMessage,
         RegisterOp, RegisterOutcome, RegisterWrites, Registers, ShardState,
@@ -33,7 +36,7 @@ use nomad_ports::{
     object_store::{ShardWrites, StoreError},
 };
 use nomad_runtime::{
-    Outcome, Reply, RequestContext,
+    Outcome, Pacer, Reply, RequestContext,
     commit_span::CommitSpan,
     driver::{CompletionGuard, Driver, DriverEvent, DriverMessage},
 };
@@ -50,15 +53,20 @@ const DEFERRED_MAX: usize = 1_024;
 pub(super) const BUFFER_LEN_MAX: usize = 32;
 
 /// Gives the state machine access to the store and to the link status.
-struct StoreEnv<'a>(&'a dyn ObjectStore, &'a dyn PeerTransport, Option<&'a Catalog>);
+struct StoreEnv<'a> {
+    store: &'a dyn ObjectStore,
+    transport: &'a dyn PeerTransport,
+    catalog: Option<&'a Catalog>,
+    pacer: &'a Pacer,
+}
 
 impl RegisterEnv for StoreEnv<'_> {
     fn register(&self, id: &ObjectId) -> Result<Option<Register>, String> {
-        self.0.register(id).map_err(|error| error.to_string())
+        self.store.register(id).map_err(|error| error.to_string())
     }
 
     fn store_refusal(&self) -> Option<(Declined, String)> {
-        let health = self.0.health();
+        let health = self.store.health();
         let reason = health.refusal()?.to_owned();
         let declined = match health.refusal_of_deletions() {
             None => Declined::Objects,
@@ -68,11 +76,15 @@ impl RegisterEnv for StoreEnv<'_> {
     }
 
     fn is_reachable(&self, node: NodeId) -> bool {
-        self.1.is_connected(node)
+        self.transport.is_connected(node)
     }
 
     fn catalog(&self) -> Option<&Catalog> {
-        self.2
+        self.catalog
+    }
+
+    fn spend_on_bulk_copy(&self, objects: usize) -> u64 {
+        self.pacer.spend(Work::BulkCopy, objects)
     }
 }
 
@@ -293,7 +305,12 @@ impl Shard {
         self.driver.with_machine(cx, |machine, now| {
             if let Some(machine) = machine {
                 let catalog = self.args.catalog.read();
-                let env = StoreEnv(&*self.args.store, &*self.args.transport, catalog.as_deref());
+                let env = StoreEnv {
+                    store: &*self.args.store,
+                    transport: &*self.args.transport,
+                    catalog: catalog.as_deref(),
+                    pacer: &cx.system.pacer,
+                };
                 machine.step_into(now, event, &env, &mut effects);
             }
         });

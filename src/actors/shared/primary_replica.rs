@@ -13,7 +13,7 @@ use nomad_ports::{
 };
 
 /// Registers read per page.
-const PAGE_SIZE: usize = 256;
+pub const PAGE_SIZE: usize = 1_024;
 
 /// Returns whether this node does the background work for an object of its group.
 pub fn is_primary(view: &View, id: &ObjectId) -> bool {

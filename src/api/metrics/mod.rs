@@ -17,8 +17,8 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use parking_lot::RwLock;
 use prometheus_client::{
-    encoding::{EncodeLabelSet, text},
-    metrics::MetricType,
+    encoding::{EncodeLabelSet, EncodeMetric as _, text},
+    metrics::{MetricType, counter::ConstCounter},
     registry::{Registry, Unit},
 };
 
@@ -26,8 +26,9 @@ use self::scrape::SourceCollector;
 pub use self::scrape::{MetricSource, Scrape};
 use super::{backend::Network, metrics::group::GroupCollector, server::admission::Admission};
 use nomad_actors::shared::group_view::GroupView;
+use nomad_core::model::work_budget::BudgetStats;
 use nomad_ports::object_store::{StoreHealth, StoreStats};
-use nomad_runtime::stats::ActorRegistry;
+use nomad_runtime::{Pacer, stats::ActorRegistry};
 use nomad_service::latency::{LatencyHistogram, OperationLatencies};
 
 /// Reads the store's state without going through its writer.
@@ -148,6 +149,19 @@ impl MetricSource for NodeInfo {
     fn encode(&self, scrape: &mut Scrape<'_>) -> fmt::Result {
         let help = "Id and name of this node";
         scrape.family(("node_info", help, MetricType::Gauge), [(self.clone(), 1)])
+    }
+}
+
+impl MetricSource for Pacer {
+    fn encode(&self, scrape: &mut Scrape<'_>) -> fmt::Result {
+        let BudgetStats { share, spent_us } = self.stats();
+        let help = "Fraction of the cores that background work may take now";
+        scrape.gauges([("background_share", help, share)])?;
+        let help = "Estimated CPU time of the background work";
+        let unit = Some(&Unit::Seconds);
+        let time =
+            scrape.0.encode_descriptor("background_work", help, unit, MetricType::Counter)?;
+        ConstCounter::new(spent_us as f64 / 1e6).encode(time)
     }
 }
 

@@ -290,6 +290,15 @@ impl ObjectOp {
 }
 
 impl GroupRequest {
+    /// Returns the number of entries that an import, a rebuild or a handover sends with this request.
+    pub fn directory_entries(&self) -> usize {
+        let Self::Directory(request) = self else { return 0 };
+        match &request.op {
+            DirectoryOp::Record(entries) | DirectoryOp::Copy { entries, .. } => entries.len(),
+            DirectoryOp::Entry(..) => 0,
+        }
+    }
+
     /// Returns a request that changes nothing, and to which only a quorum responds with
     /// [`GroupResponse::Ownership`].
     pub fn probe() -> Self {

@@ -1,11 +1,11 @@
 //! Rebalancing: counts this node's objects, and transfers those that belong to another group.
 //!
 //! Correctness does not depend on it, since an object is found wherever it lives. So it yields to clients: only
-//! objects misplaced in two scans are transferred, and both scans and transfers take a fraction of the time.
+//! objects misplaced in two scans are transferred, and the work budget paces both scans and transfers.
 
 mod batches;
 
-use std::{collections::BTreeMap, mem, sync::Arc};
+use std::{collections::BTreeMap, mem, ops::RangeInclusive, sync::Arc};
 
 use self::batches::Batches;
 use super::GroupName;
@@ -20,11 +20,13 @@ use crate::{
 const SCAN_INTERVAL_US: u64 = 5_000_000;
 /// Interval at which the extent is measured.
 const MEASURE_INTERVAL_US: u64 = 1_000_000;
-/// The pause after a scan is at least this multiple of its duration, or the second one while a new plan is carried out.
-const SCAN_IDLE_FACTOR: u64 = 50;
-const BUSY_SCAN_IDLE_FACTOR: u64 = 10;
-/// Maximum number of misplaced objects tracked. Later scans find the rest.
-const STRAYS_MAX: usize = 30_000;
+/// The pause after a scan is at least this for each object, or the second time while a new plan is carried out.
+const OBJECT_PAUSE_US: u64 = 100;
+const BUSY_OBJECT_PAUSE_US: u64 = 20;
+/// The number of misplaced objects that are tracked: one object in this many, within bounds. Later scans find the
+/// rest. With a fixed number, the scans of a rebalancing would take time in the square of the objects.
+const STRAYS_DIVISOR: usize = 8;
+const STRAYS_LIMITS: RangeInclusive<usize> = 30_000..=2_000_000;
 /// A new plan counts as carried out once at most one object in this many is misplaced.
 const SETTLED_DIVISOR: u64 = 50;
 
@@ -149,14 +151,12 @@ pub struct Settler {
     scan: u64,
     /// When the next page or the next scan is due.
     scan_at: MonotonicUs,
-    /// Start time of the page read in flight.
-    reads_since: Option<MonotonicUs>,
-    /// Time spent on the pages of this scan.
-    spent_us: u64,
+    is_reading: bool,
     /// Scan cursor.
     after: Option<ObjectId>,
     census: CensusBuilder,
-    strays: BTreeMap<ObjectId, Stray>, // invariant: at most STRAYS_MAX
+    strays: BTreeMap<ObjectId, Stray>,
+    strays_max: usize,
     batches: Batches,
     measure_at: MonotonicUs,
     is_measuring: bool,
@@ -206,7 +206,7 @@ impl StateMachine for Settler {
     }
 
     fn next_due(&self) -> Option<MonotonicUs> {
-        let scans = self.reads_since.is_none().then_some(self.scan_at);
+        let scans = (!self.is_reading).then_some(self.scan_at);
         let measures = (!self.is_measuring).then_some(self.measure_at);
         [self.batches.next_due(), scans, measures].into_iter().flatten().min()
     }
@@ -230,11 +230,11 @@ impl Settler {
             scanned_revision: None,
             scan: 0,
             scan_at: MonotonicUs::default(),
-            reads_since: None,
-            spent_us: 0,
+            is_reading: false,
             after: None,
             census: CensusBuilder::default(),
             strays: BTreeMap::new(),
+            strays_max: *STRAYS_LIMITS.start(),
             batches: Batches::new(options.transfer_interval_us),
             measure_at: MonotonicUs::default(),
             is_measuring: false,
@@ -247,6 +247,11 @@ impl Settler {
     pub fn stats(&self) -> SettlerStats {
         let strays = self.strays.len() + self.batches.in_flight();
         SettlerStats { strays: strays as u64, transferred: self.transferred }
+    }
+
+    /// Starts no further transfer before `until`, as the work budget demands.
+    pub fn pause_until(&mut self, until: MonotonicUs) {
+        self.batches.pause_until(until);
     }
 
     /// Drops the queued transfers if the group or the rule that chose their targets has changed.
@@ -264,7 +269,7 @@ impl Settler {
     }
 
     fn begin_page(&mut self, now: MonotonicUs, env: &SettlerEnv) -> Option<SettlerEffect> {
-        if self.reads_since.is_some() || now < self.scan_at {
+        if self.is_reading || now < self.scan_at {
             return None;
         }
         if self.after.is_none() {
@@ -275,7 +280,7 @@ impl Settler {
                 return None;
             }
         }
-        self.reads_since = Some(now);
+        self.is_reading = true;
         Some(SettlerEffect::Scan { after: self.after.clone() })
     }
 
@@ -303,8 +308,7 @@ impl Settler {
         next: Option<ObjectId>,
         env: &SettlerEnv,
     ) -> Option<SettlerEffect> {
-        let since = self.reads_since.take().unwrap_or(now);
-        self.spent_us = self.spent_us.saturating_add(now.since(since));
+        self.is_reading = false;
         objects.into_iter().for_each(|object| self.check(now, object, env));
         self.after = next;
         if self.after.is_some() {
@@ -314,11 +318,13 @@ impl Settler {
         let (scan, census) = (self.scan, mem::take(&mut self.census));
         self.strays.retain(|_, stray| stray.scan == scan);
         self.scan += 1;
-        let factor = if self.is_unsettled { BUSY_SCAN_IDLE_FACTOR } else { SCAN_IDLE_FACTOR };
+        let census = census.finish(env.group.clone().unwrap_or_default());
+        let each_us = if self.is_unsettled { BUSY_OBJECT_PAUSE_US } else { OBJECT_PAUSE_US };
         let delay_us = SCAN_INTERVAL_US.min(self.options.after_us);
-        self.scan_at =
-            now.plus_us(delay_us.max(mem::take(&mut self.spent_us).saturating_mul(factor)));
-        let census = census.finish(env.group.clone()?);
+        self.scan_at = now.plus_us(delay_us.max(census.objects.saturating_mul(each_us)));
+        self.strays_max = (census.objects as usize / STRAYS_DIVISOR)
+            .clamp(*STRAYS_LIMITS.start(), *STRAYS_LIMITS.end());
+        env.group.as_ref()?;
         let is_paused = env.selector.is_paused(&census.group);
         let due = self
             .strays
@@ -345,7 +351,7 @@ impl Settler {
         let Some(to) = target.filter(|_| is_primary && !self.batches.is_in_flight(&id)) else {
             return;
         };
-        if self.strays.len() >= STRAYS_MAX && !self.strays.contains_key(&id) {
+        if self.strays.len() >= self.strays_max && !self.strays.contains_key(&id) {
             return;
         }
         let new = Stray { to: to.clone(), since: now, scan: self.scan };
@@ -460,15 +466,40 @@ mod tests {
     }
 
     #[test]
-    fn slow_scan_delays_next_scan() {
+    fn many_objects_delay_the_next_scan_and_are_transferred_in_few() {
         let mut scan = Scan::new();
-        scan.step(SettlerEvent::Tick);
-        scan.now += 2;
-        let next: Option<ObjectId> = Some("a".parse().unwrap());
-        let effects = scan.step(SettlerEvent::Scanned { objects: Vec::new(), next: next.clone() });
-        assert_eq!(effects, [SettlerEffect::Scan { after: next }], "the scan continues at once");
-        scan.step(SettlerEvent::Scanned { objects: Vec::new(), next: None });
-        assert_eq!(scan.settler.scan_at, MonotonicUs((scan.now + 100) * S));
+        let objects = (0..400_000).map(|number| ScannedObject {
+            id: format!("o{number}").parse().unwrap(),
+            position: Some(Position { x: 9.0, y: 0.0 }),
+            is_pinned: false,
+            is_primary: true,
+        });
+        let (objects, next) = (objects.collect::<Vec<_>>(), Some("a".parse().unwrap()));
+        for strays in [30_000, 50_000] {
+            scan.step(SettlerEvent::Tick);
+            let effects =
+                scan.step(SettlerEvent::Scanned { objects: objects.clone(), next: next.clone() });
+            assert_eq!(
+                effects,
+                [SettlerEffect::Scan { after: next.clone() }],
+                "it continues at once"
+            );
+            assert_eq!(scan.settler.stats().strays, strays);
+            scan.step(SettlerEvent::Scanned { objects: Vec::new(), next: None });
+            scan.now += 40;
+            assert_eq!(scan.settler.scan_at, MonotonicUs(scan.now * S));
+        }
+    }
+
+    #[test]
+    fn no_transfer_starts_during_a_pause() {
+        let mut scan = Scan::new();
+        scan.observe(0, &[("a", 9.0)]);
+        scan.settler.pause_until(MonotonicUs((scan.now + 9) * S));
+        assert!(scan.observe(3, &[("a", 9.0)]).is_empty());
+        scan.now += 3;
+        let is_transfer = |effect: &_| matches!(effect, SettlerEffect::Transfer { .. });
+        assert!(scan.step(SettlerEvent::Tick).iter().any(is_transfer));
     }
 
     #[test]

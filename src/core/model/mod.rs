@@ -31,6 +31,7 @@ pub mod token_bucket;
 pub mod trace;
 pub mod truncate;
 pub mod wire;
+pub mod work_budget;
 
 pub use epoch::HomeEpoch;
 pub use table_version::{FloorChange, NetworkId, TableVersion};

@@ -18,13 +18,6 @@ use crate::model::{node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::
 const BATCH_BYTES_MAX: usize = 512 << 10;
 /// Members begin with different objects. A short first batch keeps them apart in a small shard too.
 const FIRST_BATCH_MAX: usize = 32;
-/// The least time between the starts of two batches, for each object of the first. A batch reads the
-/// store in the steps that also serve clients, so without pauses it would starve them.
-const OBJECT_INTERVAL_US: u64 = 500;
-/// Busy nodes need longer for a batch. So the time is also this multiple of the last batch's duration, up to
-/// the second limit, which holds where the delay is the network's.
-const DURATION_FACTOR: u64 = 12;
-const OBJECT_INTERVAL_MAX_US: u64 = 2_500;
 /// Number of resends after which a batch stops waiting for a replica that it does not need.
 const RESENDS_MAX: u32 = 2;
 
@@ -59,8 +52,6 @@ pub(super) struct BulkCopy {
     /// Replicas that have not responded to the resends. No batch waits for them until they do.
     silent: BTreeSet<NodeId>,
     next_batch_at: MonotonicUs,
-    /// The start of the last batch, and the end of its last step so far.
-    span: (MonotonicUs, MonotonicUs),
 }
 
 #[derive(Debug)]
@@ -87,8 +78,8 @@ struct Item {
 
 impl BulkCopy {
     pub fn new(random: u64) -> Self {
-        let (silent, next_batch_at, span) = Default::default();
-        Self { batch: None, number: random, silent, next_batch_at, span }
+        let (silent, next_batch_at) = Default::default();
+        Self { batch: None, number: random, silent, next_batch_at }
     }
 
     pub fn is_ready(&self, now: MonotonicUs) -> bool {
@@ -159,13 +150,9 @@ impl Registers {
             items.push(item);
         }
         if let Some(rescan) = self.rescan.as_mut().filter(|it| !it.unstarted.is_empty()) {
-            let (now, count, (begun, ended)) =
-                (step.now.monotonic, items.len() as u64, rescan.bulk.span);
-            let interval_us = ended.since(begun).saturating_mul(DURATION_FACTOR);
-            let at = now.plus_us(
-                interval_us.clamp(count * OBJECT_INTERVAL_US, count * OBJECT_INTERVAL_MAX_US),
-            );
-            (rescan.bulk.next_batch_at, rescan.bulk.span) = (at, (now, now));
+            // Never at once: a batch reads the store in a step that also serves clients.
+            let at = step.now.monotonic.plus_us(step.env.spend_on_bulk_copy(items.len()).max(1));
+            rescan.bulk.next_batch_at = at;
             self.timers.insert((at, Timer::NextBatch));
         }
         self.send_batch(step, Batch::new(items, false, |it| it.set.all().without(it.same)));
@@ -288,7 +275,6 @@ impl Registers {
         let Some((batch, rescan)) = self.take_batch().zip(self.rescan.as_mut()) else {
             return false;
         };
-        rescan.bulk.span.1 = step.now.monotonic;
         let mut to_send = Vec::new();
         for item in batch.items {
             let is_decided = item.set.has_old_majority(item.same);
@@ -332,6 +318,8 @@ impl Registers {
             return None;
         }
         let is_writable = step.env.store_refusal().is_none();
+        // The node's other background work yields to a copy that it receives.
+        step.env.spend_on_bulk_copy(entries.iter().filter(|it| it.value.is_some()).count());
         let mut states = Vec::with_capacity(entries.len());
         let has_values = entries.iter().any(|entry| entry.value.is_some());
         for entry in entries {

@@ -263,6 +263,12 @@ pub trait RegisterEnv {
         true
     }
 
+    /// Charges objects of a bulk copy to the node's work budget. Returns the pause in microseconds that pays for them;
+    /// without a budget, that of 2,000 objects a second.
+    fn spend_on_bulk_copy(&self, objects: usize) -> u64 {
+        objects as u64 * 500
+    }
+
     /// Returns the triggers and their fences; `None` = there are none.
     fn catalog(&self) -> Option<&Catalog> {
         None

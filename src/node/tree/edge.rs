@@ -66,7 +66,8 @@ pub fn backend(
         (Arc::clone(view), network.clone()),
         Arc::clone(&latencies),
     );
-    let metrics = with_collectors(metrics, node, &storage, network_actors);
+    let metrics =
+        with_collectors(metrics.with(system.pacer.clone()), node, &storage, network_actors);
     let service = Arc::new(NodeService {
         filtered_scan: Default::default(),
         system: system.clone(),

@@ -1,7 +1,7 @@
-//! Starts the queued transfers in batches, with pauses for the clients.
+//! Starts the queued transfers in batches.
 //!
 //! The transfers of a batch take each step at about the same time, so they share frames, commits and
-//! signatures. Each pause is as long as its batch took, which leaves the clients of a busy node half of the time.
+//! signatures.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -100,8 +100,10 @@ impl Batches {
             self.failed.insert(to, (since, now.plus_us(BACKOFF_US)));
         }
         let is_last = self.in_flight.values().all(|other| *other != since);
-        if self.running_since.take_if(|running| is_last && *running == since).is_some() {
-            self.next_at = self.next_at.max(now.plus_us(now.since(since)));
-        }
+        self.running_since.take_if(|running| is_last && *running == since);
+    }
+
+    pub fn pause_until(&mut self, until: MonotonicUs) {
+        self.next_at = self.next_at.max(until);
     }
 }
