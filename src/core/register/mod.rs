@@ -40,6 +40,7 @@ mod bulk_copy;
 mod change_function;
 mod combined_round;
 mod counters;
+mod cursor;
 mod eligibility;
 pub mod error;
 pub mod event;
@@ -81,6 +82,7 @@ pub mod version_vector;
 
 pub use ballot::Ballot;
 pub use bulk_copy::{BulkEntry, BulkState};
+pub use cursor::RegisterCursor;
 pub use event::{
     OpId, RegisterEffect, RegisterEnv, RegisterEvent, RegisterOp, RegisterOutcome, RegisterWrites,
 };

@@ -9,7 +9,7 @@ use crate::{
         checksum::Checksum,
         object::{ObjectId, Version},
     },
-    register::{Ballot, shard_of},
+    register::{Ballot, RegisterCursor},
     repair::digest::{BucketSet, Sum},
 };
 
@@ -17,21 +17,6 @@ use crate::{
 pub const PART_MAX: usize = 1_000;
 /// Maximum number of registers in one recheck.
 pub const HEADS_MAX: usize = 64;
-
-/// A position in the order of all registers: by shard, then by id.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct RegisterCursor {
-    pub shard: u8,
-    /// The last register visited; `None` = the start of the shard.
-    pub after: Option<ObjectId>,
-}
-
-impl RegisterCursor {
-    /// Returns the cursor at a register.
-    pub fn of(id: &ObjectId) -> Self {
-        Self { shard: shard_of(id), after: Some(id.clone()) }
-    }
-}
 
 /// A register of which two members are both replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -19,10 +19,10 @@ pub mod scan;
 mod scheduler;
 mod sweeper;
 
+pub use crate::register::RegisterCursor;
 pub use gc::EXPIRED_MAX;
 pub use message::{
-    HEADS_MAX, PART_MAX, RegisterCursor, RepairRequest, RepairResponse, ReplicaHead, SharedPart,
-    SharedRegister,
+    HEADS_MAX, PART_MAX, RepairRequest, RepairResponse, ReplicaHead, SharedPart, SharedRegister,
 };
 pub use scan::{GcCandidate, RegisterScan, RepairScope, ScanHead, walk};
 pub use scheduler::RepairStatus;

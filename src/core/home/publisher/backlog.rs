@@ -19,6 +19,7 @@ use crate::{
         object::ObjectId,
         time::{MonotonicUs, UnixMs},
     },
+    register::RegisterCursor,
 };
 
 /// How far back to search for a departed member's changes: twice the lag at which a publisher
@@ -42,7 +43,12 @@ pub enum Backlog {
     /// and cannot find them.
     Unobserved { stopped_at: UnixMs },
     /// Objects that have new holders, given the nodes outside the group before and now.
-    Handoff { before: Arc<KnownPeers>, now: Arc<KnownPeers> },
+    Handoff {
+        before: Arc<KnownPeers>,
+        now: Arc<KnownPeers>,
+        /// Set during a group's first sweep, which has yet to publish the objects after this position.
+        until: Option<RegisterCursor>,
+    },
 }
 
 impl Backlog {
@@ -66,7 +72,8 @@ impl Backlog {
                 stopped_at.0.saturating_sub(changed_at.0) <= LOOKBACK_MS
                     && !authors.into_iter().all(is_replica)
             }
-            Self::Handoff { before, now } => {
+            Self::Handoff { until: Some(until), .. } if RegisterCursor::of(id) > *until => false,
+            Self::Handoff { before, now, .. } => {
                 let had_copy = before.holders(id);
                 now.holders(id).iter().any(|node| !had_copy.contains(node)) && is_primary()
             }

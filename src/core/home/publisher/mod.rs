@@ -449,7 +449,11 @@ impl Publisher {
         let Some((now, _)) = self.outsiders.clone().filter(|_| is_due) else { return };
         let before = self.distributed_among.replace(Arc::clone(&now));
         match before.filter(|_| self.group.as_ref().is_some_and(|group| !group.is_draining)) {
-            Some(before) => self.searches.plan(at, Backlog::Handoff { before, now }),
+            Some(before) => {
+                let is_first = self.group.as_ref().is_some_and(|group| !group.is_published);
+                let until = self.sweep.as_ref().filter(|_| is_first).and_then(Sweep::listed_until);
+                self.searches.plan(at, Backlog::Handoff { before, now, until });
+            }
             None => self.queue.retry_all(at),
         }
     }

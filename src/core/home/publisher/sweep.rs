@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{PublisherEffect, SweepCursor};
-use crate::model::object::ObjectId;
+use crate::{model::object::ObjectId, register::RegisterCursor};
 
 /// The next page is read once fewer ids than this are left.
 const PAGE_LOW: usize = 256;
@@ -67,6 +67,12 @@ impl Sweep {
 
     pub fn on_published(&mut self, id: &ObjectId) {
         self.unpublished.remove(id);
+    }
+
+    /// Returns the position up to which the objects are listed; `None` once all are.
+    pub fn listed_until(&self) -> Option<RegisterCursor> {
+        let until = || self.after.as_ref().map(RegisterCursor::of).unwrap_or_default();
+        (self.listing != Listing::Finished).then(until)
     }
 
     pub fn is_finished(&self) -> bool {

@@ -326,6 +326,25 @@ fn objects_with_a_new_holder_are_handed_off() {
 }
 
 #[test]
+fn handoff_leaves_the_objects_that_the_first_sweep_has_not_reached() {
+    let mut harness = Harness::new(OverlayMode::Full, 64_000);
+    // Within a shard, the harness has the order of a store.
+    harness.own.retain(|id| crate::register::shard_of(id) == 0);
+    harness.replicas.retain(|id, _| crate::register::shard_of(id) == 0);
+    harness.step(PublisherEvent::Outsiders(outsiders([2])));
+    harness.federate(1, false);
+    harness.run(WARMUP_US + 10 * SECOND);
+    let early: Vec<_> = harness.published.keys().cloned().collect();
+    harness.step(PublisherEvent::Outsiders(outsiders([2, 3])));
+    harness.run(HOUR);
+    assert_eq!(harness.published.len(), harness.own.len());
+    assert!(!early.is_empty() && early.iter().all(|id| harness.published[id] == 2));
+    // The sweep lists as many objects in advance as the queue takes.
+    let unlisted = &harness.own[early.len() + BACKGROUND_QUEUED_MAX + 1_000..];
+    assert!(unlisted.len() > 1_000 && unlisted.iter().all(|id| harness.published[id] == 1));
+}
+
+#[test]
 fn author_hands_off_recent_changes_to_holders_that_it_had_missed() {
     let mut harness = Harness::new(OverlayMode::Full, 0);
     harness.step(PublisherEvent::Outsiders(outsiders([2])));
