@@ -29,7 +29,7 @@ node:
     durability: always          # always | interval:100ms (a crash can lose what was written in the interval)
     maxObjectBytes: 4MiB
     cacheBytes: 32MiB
-    searchCacheBytes: 256MiB    # values and shapes that filters and intersects have tested; only those fill it
+    searchCacheBytes: 256MiB    # values and shapes for filters and intersects; a start fills it with positioned JSON
     minFreeBytes: 64MiB         # below this much free disk space, the only writes accepted are deletions; none are
                                 # accepted below 2MiB plus unflushed data (at most 32MiB), regardless of this key
   networkHostnames:             # advertised host or host:port; empty = the bound address

@@ -181,7 +181,7 @@ const KEYS: &[ConfigKey] = &[
     key("node.storage.durability", ValueType::Text(Syntax::Durability), "when a write reaches the disk: before the response, or within the interval after it; a crash can lose that interval's writes"),
     key("node.storage.maxObjectBytes", size(KIB, 64 * MIB), "maximum size of an object's value"),
     key("node.storage.cacheBytes", size(MIB, 64 * GIB), "size of the store's read cache"),
-    key("node.storage.searchCacheBytes", size(MIB, 64 * GIB), "size of the cache of the values and shapes that filters and intersects have tested; only those fill it"),
+    key("node.storage.searchCacheBytes", size(MIB, 64 * GIB), "size of the cache of the values and shapes that filters and intersects test; a start fills it with the JSON values of objects that have a position"),
     key("node.storage.minFreeBytes", size(0, 1024 * GIB), "below this much free disk space, the only writes accepted are deletions; regardless of this key, none are accepted below 2MiB plus the data not yet flushed to tables (at most 32MiB)"),
     key("node.networkHostnames.peerServer", HOST, "advertised address of the peer listener; empty = the one bound"),
     inactive("node.networkHostnames.peerStorageServer", HOST, "advertised address of the storage listener, overlay tier; empty = the one bound"),

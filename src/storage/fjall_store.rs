@@ -386,8 +386,11 @@ impl ObjectStore for FjallStore {
         let Some(load) = self.shared.shapes.begin_load(geometry) else { return };
         let shared = Arc::clone(&self.shared);
         let run = move || {
-            let read_page =
-                |after| shared.with_engine(|it| listing::shapes(&RecordSnapshot::of(it), after));
+            let read_page = |after| {
+                shared.with_engine(|it| {
+                    listing::shapes(&RecordSnapshot::of(it), after, &shared.search_cache)
+                })
+            };
             match shared.shapes.load((load, geometry), read_page) {
                 Ok(()) | Err(StoreError::Reopening) => {}
                 Err(error) => error!(%error, "cannot index the shapes; trying again"),

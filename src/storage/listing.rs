@@ -8,12 +8,16 @@ use bytes::Bytes;
 use super::{
     format::{decode_unchecked, tier_tag},
     reader::{has_inline, key_after, parse_id},
-    records::{inline_object, register_keys},
+    records::{has_position, inline_object, register_keys},
+    search_cache::SearchCache,
     shapes::ShapePage,
     table::RecordTable,
 };
 use nomad_core::{
-    model::{object::Tier, time::UnixMs},
+    model::{
+        object::{Object, Tier},
+        time::UnixMs,
+    },
     register::SHARDS,
     world::is_geojson_type,
 };
@@ -35,8 +39,8 @@ pub fn list(
 ) -> Result<ListingPage, StoreError> {
     let (mut page, mut last, mut scanned) = (ListingPage::default(), None, 0);
     let mut entries = merged(table, tier, query)?;
-    while let Some((id, object)) =
-        entries()?.filter(|(id, _)| id.starts_with(query.prefix.as_bytes()))
+    while let Some(Entry { id, object, .. }) =
+        entries()?.filter(|entry| entry.id.starts_with(query.prefix.as_bytes()))
     {
         // The register of the object before.
         if last.as_ref() == Some(&id) {
@@ -62,14 +66,24 @@ pub fn list(
 
 /// Returns the next objects of the group that claim to be GeoJSON. A corrupt one is left out, and is indexed when
 /// repair rewrites it. No batch may commit meanwhile.
-pub fn shapes(table: &impl RecordTable, after: Option<String>) -> Result<ShapePage, StoreError> {
+///
+/// It reads all objects, so it also fills the cache for the first filtered queries after a start.
+pub fn shapes(
+    table: &impl RecordTable,
+    after: Option<String>,
+    cache: &SearchCache,
+) -> Result<ShapePage, StoreError> {
     let query = ListingQuery { prefix: String::new(), after, limit: SHAPE_SCAN_MAX };
     let (mut entries, mut found, mut scanned, mut bytes) =
         (merged(table, Tier::Group, &query)?, Vec::new(), 0, 0);
-    while let Some((id, record)) = entries()? {
+    while let Some(Entry { id, object: record, is_register_positioned }) = entries()? {
         let Ok(id) = parse_id(&id, 0) else { continue };
         (scanned, bytes) = (scanned + 1, bytes + record.as_ref().map_or(0, Bytes::len));
         let object = record.and_then(|record| decode_unchecked(&id, record).ok());
+        let is_positioned = |object: &&Object| {
+            is_register_positioned || object.position.as_ref().is_some_and(|it| it.spot.is_some())
+        };
+        object.iter().filter(is_positioned).for_each(|object| cache.warm(object));
         found.extend(
             object.filter(|it| is_geojson_type(it.content_type.as_deref()) && it.is_intact()),
         );
@@ -80,8 +94,13 @@ pub fn shapes(table: &impl RecordTable, after: Option<String>) -> Result<ShapePa
     Ok((found, None))
 }
 
-/// An id, and its object's record; `None` for a register without an inline object.
-type Entry = (Bytes, Option<Bytes>);
+struct Entry {
+    id: Bytes,
+    /// The object's record; `None` for a register without an inline object.
+    object: Option<Bytes>,
+    /// An inline object's position is in its register.
+    is_register_positioned: bool,
+}
 
 /// Returns a function that yields the entries from the query's start on. An object's own record precedes its register.
 fn merged(
@@ -102,11 +121,12 @@ fn merged(
         for index in consumed.by_ref() {
             let Some((tag_len, range)) = ranges.get_mut(index) else { continue };
             let Some((key, record)) = range.next().transpose()? else { continue };
-            let object = if index == 0 { Some(record) } else { inline_object(&record) };
-            heads.push(Reverse((key.slice(*tag_len..), index, object)));
+            heads.push(Reverse((key.slice(*tag_len..), index, record)));
         }
-        let Some(Reverse((id, index, object))) = heads.pop() else { return Ok(None) };
+        let Some(Reverse((id, index, record))) = heads.pop() else { return Ok(None) };
         consumed = index..index + 1;
-        Ok(Some((id, object)))
+        let is_register_positioned = index > 0 && has_position(&record);
+        let object = if index == 0 { Some(record) } else { inline_object(&record) };
+        Ok(Some(Entry { id, object, is_register_positioned }))
     })
 }

@@ -16,7 +16,8 @@ use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use nomad_core::{
-    model::object::{ObjectId, Version},
+    filter::document,
+    model::object::{Object, ObjectId, Version},
     spatial::{PREFETCHED_MAX, PlacedObject},
     world::{PreparedArea, SMALL_VERTICES_MAX},
 };
@@ -104,6 +105,22 @@ impl SearchCache {
         }
     }
 
+    /// Stores an object's value, if that is JSON and evicts nothing.
+    pub fn warm(&self, object: &Object) {
+        let bytes = (ENTRY_BYTES + object.value.len()) as u64;
+        let is_wanted = || {
+            let state = self.state.read();
+            state.bytes + bytes <= self.capacity_bytes && state.get(self.key(&object.id)).is_none()
+        };
+        if is_wanted()
+            && let Some(text) = document(&object.value).filter(|_| object.is_intact())
+        {
+            let tested =
+                Tested { version: object.version, document: Some(text.into()), shape: None };
+            self.insert(&object.id, tested);
+        }
+    }
+
     /// Stores an entry, unless it would take more than an eighth of the capacity.
     pub fn insert(&self, id: &ObjectId, tested: Tested) {
         let (key, bytes) = (self.key(id), tested.bytes());
@@ -144,7 +161,25 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use nomad_core::model::time::UnixSecs;
+
     use super::*;
+
+    #[test]
+    fn warming_takes_json_until_the_cache_is_full() {
+        let (cache, version) = (SearchCache::new(2_000), Version { time: 1, node: 1 });
+        let is_taken = |name: &str, value: &'static str| {
+            let id: ObjectId = name.parse().unwrap();
+            cache.warm(
+                &Object::plain(id.clone(), value.into(), version, UnixSecs(1)).with_checksum(),
+            );
+            cache.get(&id, version).is_some()
+        };
+        assert!(!is_taken("text", "{"));
+        let taken: Vec<_> = (0..20).map(|number| is_taken(&format!("o{number}"), "{}")).collect();
+        assert_eq!(taken, [[true; 15].as_slice(), &[false; 5]].concat());
+        assert!(is_taken("o0", "{}"));
+    }
 
     #[test]
     fn stays_within_its_capacity_and_retains_a_part_of_a_scan() {
