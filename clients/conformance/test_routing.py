@@ -73,6 +73,18 @@ def test_calls_go_to_the_home_and_queries_to_the_nearest_group(driver, network):
     assert reads(far) == [True, False], "a fast write is visible at once only at its node"
 
 
+def test_fast_moves_go_to_the_home_on_request(driver, network):
+    id = driver.id("far")
+    driver.connect(network[0].address)
+    driver.put(id=id, value="1", position=SITES[1])
+    driver.connect(network[0].address, mode="fast", routeFast=True)
+
+    def move():
+        driver.move(id=id, position=SITES[1])
+
+    eventually(lambda: gets_calls(network, "PUT /nomad/v1/", move), [False, True])
+
+
 def test_homes_are_learned_from_a_pipeline(driver, network):
     ids = [driver.id(str(number)) for number in range(32)]
     driver.connect(network[0].address)

@@ -361,6 +361,7 @@ var TYPES = {
   snapshot: "boolean",
   discover: "boolean",
   pipeline: "boolean",
+  routeFast: "boolean",
   prefix: "string",
   where: "string",
   orderBy: "string",
@@ -381,7 +382,7 @@ var QUERY = [...FILTER, "orderBy", "limit", "values", "pageSize"];
 var VIEW = [...FILTER, "ids", "area", "values", "maxHz", "rings", "margin", "dwellMs"];
 var MOVE = ["patch", "ttl", "upsert", "detail", "recordedAt"];
 var OPTIONS = {
-  Client: ["attemptTimeoutMs", "resendWindowMs", "discover", "pipeline", "token", "ca"],
+  Client: ["attemptTimeoutMs", "resendWindowMs", "discover", "pipeline", "routeFast", "token", "ca"],
   get: [],
   check: [],
   update: [],
@@ -1105,9 +1106,11 @@ var Router = class {
   /** By node: true if it has responded to a probe and has not failed since, or else when to probe it. */
   #states = /* @__PURE__ */ new Map();
   #probe;
+  #routesFast;
   /** `probe` returns whether a node responds, and knows a group. */
-  constructor(probe) {
+  constructor(probe, routesFast) {
     this.#probe = probe;
+    this.#routesFast = routesFast;
   }
   /** `find` returns the known node at an address. */
   setGroups({ groups }, find) {
@@ -1117,7 +1120,7 @@ var Router = class {
   }
   /** Returns the node for a call, if that need not be the one in use. */
   choose(subject, mode) {
-    if (mode === "fast" && typeof subject !== "object") this.#unrouted = Infinity;
+    if (mode === "fast" && !this.#routesFast && typeof subject !== "object") this.#unrouted = Infinity;
     if (this.#unrouted-- > 0 || subject === void 0) return void 0;
     const group = this.#groupOf(subject), number = typeof subject === "string" ? hashOf(subject) : Math.floor(Math.random() * 2 ** 24);
     const origin = group?.members[number % group.members.length];
@@ -1182,13 +1185,14 @@ var Transport = class {
   #usesPipeline;
   /** The pipeline in use at each node. */
   #pipelines = /* @__PURE__ */ new Map();
-  #router = new Router((origin, group) => this.#probe(origin, group));
+  #router;
   #inFlight = 0;
   /** The idempotency key of the last successful safe write of each id, oldest first. */
   #lastKeys = /* @__PURE__ */ new Map();
   constructor(addresses, settings, platform) {
     this.nodes = new Nodes(addresses, Boolean(settings.ca) || Boolean(settings.token));
     this.credential = new Credential(settings.token);
+    this.#router = new Router((origin, group) => this.#probe(origin, group), settings.routeFast === true);
     this.#usesPipeline = settings.pipeline !== false;
     this.attemptTimeoutMs = checkDuration("attemptTimeoutMs", settings.attemptTimeoutMs ?? 5e3);
     this.platform = new Network(platform, this.nodes.all, this.scope, this.attemptTimeoutMs);

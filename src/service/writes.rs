@@ -150,9 +150,10 @@ impl WritePath {
         };
         let end = match self.try_fast(from, cx, id, &change).await? {
             Some(result) => {
-                // The write is on the local disk. Its home is determined later.
+                // The write is on the local disk. Its home is determined later, so a client gets only a hint.
                 let is_federated = self.view.load().is_federated();
-                let provenance = is_federated.then_some(Provenance::new(None, Source::Local));
+                let provenance = is_federated
+                    .then(|| Provenance::new(self.homes.remote_hint(id), Source::Local));
                 ChangeEnd { result, provenance }
             }
             None => {

@@ -30,6 +30,7 @@ struct Request {
     resend_window_ms: Option<u64>,
     discover: Option<bool>,
     pipeline: Option<bool>,
+    route_fast: Option<bool>,
     ca_file: Option<String>,
     token_file: Option<String>,
     id: String,
@@ -148,6 +149,7 @@ impl Request {
                 it.attempt_timeout(Duration::from_millis(ms))
             })
             .optional(self.resend_window_ms, |it, ms| it.resend_window(Duration::from_millis(ms)))
+            .optional(self.route_fast, |it, route_fast| it.route_fast(route_fast))
             .optional(self.discover, |it, discover| it.discover(discover))
             .optional(self.pipeline, |it, pipeline| it.pipeline(pipeline))
             .optional(ca, |it, pem| it.ca(pem))

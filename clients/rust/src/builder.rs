@@ -40,6 +40,7 @@ impl ClientBuilder {
             resend_window: Duration::from_secs(5),
             discover: true,
             pipeline: true,
+            route_fast: false,
         };
         Self { addresses, settings, token: None, ca: None }
     }
@@ -80,6 +81,13 @@ impl ClientBuilder {
     /// Whether concurrent calls share a WebSocket, as by default.
     pub fn pipeline(mut self, pipeline: bool) -> Self {
         self.settings.pipeline = pipeline;
+        self
+    }
+
+    /// Whether calls in mode fast go to their objects' homes too. That saves the nodes work, but a read may then
+    /// miss this client's last fast write.
+    pub fn route_fast(mut self, route_fast: bool) -> Self {
+        self.settings.route_fast = route_fast;
         self
     }
 

@@ -33,6 +33,7 @@ pub(crate) struct Settings {
     pub resend_window: Duration,
     pub discover: bool,
     pub pipeline: bool,
+    pub route_fast: bool,
 }
 
 pub(crate) struct Shared {
@@ -125,7 +126,7 @@ impl Client {
         loop {
             let mut attempt = attempts.begin().await?;
             if first_sent.is_none()
-                && let Some(node) = router.choose(&request, &attempt)
+                && let Some(node) = router.choose(&request, &attempt, self.0.settings.route_fast)
             {
                 attempt.node = node;
             }

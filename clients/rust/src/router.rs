@@ -102,9 +102,14 @@ impl Router {
     }
 
     /// Returns the node for a request, if that need not be the one in use.
-    pub fn choose(&self, request: &Request, attempt: &Attempt) -> Option<Arc<Node>> {
+    pub fn choose(
+        &self,
+        request: &Request,
+        attempt: &Attempt,
+        route_fast: bool,
+    ) -> Option<Arc<Node>> {
         let State { groups, homes, unrouted } = &mut *self.state.lock();
-        if request.is_fast() && !matches!(request.subject, Some(Subject::Point(_))) {
+        if !route_fast && request.is_fast() && !matches!(request.subject, Some(Subject::Point(_))) {
             *unrouted = None;
         }
         if let Some(left) = unrouted.as_mut().filter(|left| **left > 0) {

@@ -5,6 +5,7 @@ import { Invalid } from "./errors.js";
 /** The options that are not checked where they are used, by their types. */
 const TYPES: Record<string, string | undefined> = {
   mustExist: "boolean", mustNotExist: "boolean", upsert: "boolean", values: "boolean", snapshot: "boolean", discover: "boolean", pipeline: "boolean",
+  routeFast: "boolean",
   prefix: "string", where: "string", orderBy: "string", pointer: "string", resume: "string", onChange: "function",
   radius: "number", minZ: "number", maxZ: "number", maxHz: "number", margin: "number", dwellMs: "number", recordedAt: "number",
 };
@@ -17,7 +18,7 @@ const MOVE = ["patch", "ttl", "upsert", "detail", "recordedAt"];
 
 /** The options of each call, besides `mode` and `timeoutMs`. */
 const OPTIONS = {
-  Client: ["attemptTimeoutMs", "resendWindowMs", "discover", "pipeline", "token", "ca"],
+  Client: ["attemptTimeoutMs", "resendWindowMs", "discover", "pipeline", "routeFast", "token", "ca"],
   get: [], check: [], update: [], batch: [], transaction: [], flush: [], world: [], whoami: [],
   put: [...CONDITION, "contentType", "ttl", "position"],
   delete: CONDITION,

@@ -33,10 +33,12 @@ export class Router {
   /** By node: true if it has responded to a probe and has not failed since, or else when to probe it. */
   readonly #states = new Map<string, true | Deadline>();
   readonly #probe: (origin: string, group: string) => Promise<boolean>;
+  readonly #routesFast: boolean;
 
   /** `probe` returns whether a node responds, and knows a group. */
-  constructor(probe: (origin: string, group: string) => Promise<boolean>) {
+  constructor(probe: (origin: string, group: string) => Promise<boolean>, routesFast: boolean) {
     this.#probe = probe;
+    this.#routesFast = routesFast;
   }
 
   /** `find` returns the known node at an address. */
@@ -50,7 +52,7 @@ export class Router {
 
   /** Returns the node for a call, if that need not be the one in use. */
   choose(subject: Subject | undefined, mode: string | undefined): string | undefined {
-    if (mode === "fast" && typeof subject !== "object") this.#unrouted = Infinity;
+    if (mode === "fast" && !this.#routesFast && typeof subject !== "object") this.#unrouted = Infinity;
     if (this.#unrouted-- > 0 || subject === undefined) return undefined;
     const group = this.#groupOf(subject), number = typeof subject === "string" ? hashOf(subject) : Math.floor(Math.random() * 2 ** 24);
     const origin = group?.members[number % group.members.length];

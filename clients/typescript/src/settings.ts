@@ -15,6 +15,8 @@ export interface Settings {
   discover?: boolean;
   /** Whether concurrent calls share a WebSocket; default true. */
   pipeline?: boolean;
+  /** Whether calls in mode fast go to their objects' homes too; default false. A read may then miss the last fast write. */
+  routeFast?: boolean;
   /** A bearer token, or a callback that returns one and is called again when a node refuses it. */
   token?: string | (() => string | Promise<string>);
   /** The authority to trust, in PEM. A browser ignores it. */

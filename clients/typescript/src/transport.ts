@@ -90,7 +90,7 @@ export class Transport {
   readonly #usesPipeline: boolean;
   /** The pipeline in use at each node. */
   readonly #pipelines = new Map<string, Pipeline>();
-  readonly #router = new Router((origin, group) => this.#probe(origin, group));
+  readonly #router: Router;
   #inFlight = 0;
   /** The idempotency key of the last successful safe write of each id, oldest first. */
   readonly #lastKeys = new Map<string | undefined, string>();
@@ -98,6 +98,7 @@ export class Transport {
   constructor(addresses: readonly string[], settings: Settings, platform: Platform) {
     this.nodes = new Nodes(addresses, Boolean(settings.ca) || Boolean(settings.token));
     this.credential = new Credential(settings.token);
+    this.#router = new Router((origin, group) => this.#probe(origin, group), settings.routeFast === true);
     this.#usesPipeline = settings.pipeline !== false;
     this.attemptTimeoutMs = checkDuration("attemptTimeoutMs", settings.attemptTimeoutMs ?? 5000);
     this.platform = new Network(platform, this.nodes.all, this.scope, this.attemptTimeoutMs);

@@ -276,6 +276,7 @@ class Client:
         resend_window: float = 5.0,
         discover: bool = True,
         pipeline: bool = True,
+        route_fast: bool = False,
         token: str | Callable[[], str] | None = None,
         ca: Authority | None = None,
     ) -> None:
@@ -287,6 +288,7 @@ class Client:
             resend_window=resend_window,
             discover=discover,
             pipeline=pipeline,
+            route_fast=route_fast,
             token=functools.partial(asyncio.to_thread, token) if callable(token) else token,
             ca=ca,
         )

@@ -90,6 +90,7 @@ class AsyncClient:
         resend_window: float = 5.0,
         discover: bool = True,
         pipeline: bool = True,
+        route_fast: bool = False,
         token: TokenSource | None = None,
         ca: Authority | None = None,
     ) -> None:
@@ -105,6 +106,7 @@ class AsyncClient:
             resend_window=resend_window,
             discover=discover,
             pipeline=pipeline,
+            route_fast=route_fast,
             token=token,
             ca=ca,
         )

@@ -27,7 +27,8 @@ class Group(NamedTuple):
 
 
 class Router:
-    def __init__(self) -> None:
+    def __init__(self, route_fast: bool) -> None:
+        self._route_fast = route_fast
         self._groups: dict[str, Group] = {}
         """That of the node which listed them comes first."""
         self._homes: OrderedDict[str, str] = OrderedDict()
@@ -55,7 +56,7 @@ class Router:
 
         `probe` begins to check that a node knows a group.
         """
-        if mode == "fast" and not isinstance(subject, tuple):
+        if mode == "fast" and not self._route_fast and not isinstance(subject, tuple):
             self._unrouted = math.inf
         if self._unrouted > 0:
             self._unrouted -= 1

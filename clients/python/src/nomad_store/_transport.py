@@ -158,6 +158,7 @@ class Transport:
         resend_window: float,
         discover: bool,
         pipeline: bool,
+        route_fast: bool,
         token: TokenSource | None,
         ca: Authority | None,
     ) -> None:
@@ -167,7 +168,7 @@ class Transport:
                 f"and resend_window ({resend_window}) at least 0"
             )
         self.nodes = addresses
-        self._router = Router()
+        self._router = Router(route_fast)
         self.tokens = Tokens(token)
         self.attempt_timeout = attempt_timeout
         self._timeout = timeout
