@@ -3,6 +3,7 @@
 mod adoption;
 mod balance;
 mod bank;
+mod capacity;
 mod clients;
 mod creates;
 mod crossings;

@@ -1,0 +1,148 @@
+//! What keeps a network cheap: hints of homes, and the budget of background work.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use tokio::time::sleep;
+
+use super::{
+    SETTLE_TIMEOUT,
+    scenario::{Group, ids, retry, run, seconds},
+    setup::start_all,
+};
+use crate::{Machine, World, until};
+use nomad_core::{model::position::Spot, world::Position};
+use nomad_service::{ErrorKind, WriteOptions};
+
+/// Returns a metric's value; 0 if the node does not run.
+fn metric(machine: &Machine, name: &str) -> f64 {
+    let Some(text) = machine.read(|node| node.backend().metrics.encode()) else { return 0.0 };
+    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    value.unwrap().parse().unwrap()
+}
+
+async fn move_fast(machine: &Machine, ids: &[String], to: Position) {
+    let request = async |id: &String| {
+        let spot = Some(Spot::of(to));
+        retry(machine, async |node| node.move_to(id, spot.clone(), WriteOptions::fast()).await)
+            .await
+    };
+    join_all(ids.iter().map(request)).await;
+    seconds(10).await;
+}
+
+async fn assert_positions(group: &Group, ids: &[String], at: Position) {
+    for object in group.get(ids).await {
+        assert_eq!(object.unwrap().position.unwrap().spot, Some(Spot::of(at)));
+    }
+}
+
+#[test]
+fn moves_at_another_group_need_no_lookup_and_survive_wrong_guesses() {
+    run(
+        |config| config.spatial.settle_after = Duration::from_secs(3_600),
+        async |_, [home, other, third]: [Group; 3]| {
+            let (vans, near) = (ids("van", 50), Position { x: 2.0, y: 2.0 });
+            home.put(&vans, "", Some(home.site)).await;
+            seconds(1).await;
+            let lookups = |machine| metric(machine, "nomad_homes_look_ups_total");
+            let [guessing, misled, _] = &other.members[..] else { unreachable!() };
+            move_fast(guessing, &vans, near).await;
+            assert_eq!(lookups(guessing), 0.0);
+            assert_positions(&home, &vans, near).await;
+
+            for _ in 0..2 {
+                move_fast(misled, &vans, third.site).await;
+                assert_eq!(lookups(misled), 50.0, "the hints outlast what is known of existence");
+            }
+            assert_positions(&home, &vans, third.site).await;
+
+            // The hints become stale, and one object ends.
+            let (deleted, vans) = vans.split_first().unwrap();
+            for id in vans {
+                assert!(home.transfer(id, &third).await);
+            }
+            retry(&home.members[0], async |node| node.delete(deleted, WriteOptions::safe()).await)
+                .await;
+            seconds(10).await;
+            move_fast(guessing, vans, home.site).await;
+            assert_positions(&third, vans, home.site).await;
+            let spot = Some(Spot::of(near));
+            let moved =
+                guessing.call(async |node| node.move_to(deleted, spot, WriteOptions::fast()).await);
+            assert_eq!(moved.await.unwrap().unwrap_err().kind(), ErrorKind::Missing);
+        },
+    );
+}
+
+/// The simulation has no processor. So this reports the waits of a saturated node, beside real writes.
+async fn saturate(world: &World, group: &Group) -> ! {
+    let busy = ids("busy", 4);
+    let report = async {
+        loop {
+            for machine in world.running() {
+                machine
+                    .read(|node| node.backend().service.system.pacer.record_client_wait(1_000_000));
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let write = async {
+        loop {
+            group.put(&busy, "", None).await;
+            sleep(Duration::from_millis(200)).await;
+        }
+    };
+    tokio::select! {
+        never = report => never,
+        never = write => never,
+    }
+}
+
+async fn wait_for(what: &str, is_done: impl Fn() -> bool) {
+    until(SETTLE_TIMEOUT, || is_done().then_some(()).ok_or(what.to_owned())).await.unwrap();
+}
+
+async fn repair_and_grow(world: &World, group: &Group) {
+    let objects = ids("object", 2_000);
+    let lagging = &group.members[2];
+    lagging.kill();
+    for some in objects.chunks(200) {
+        group.put(some, "", Some(Position { x: 8.0, y: 1.0 })).await;
+    }
+    lagging.start().await;
+    wait_for("repair", || objects.iter().all(|id| lagging.has_object(id))).await;
+
+    // One node fills the group, and three form another, which owns the objects' cell.
+    let add = |at, count| -> Vec<Arc<Machine>> {
+        (0..count).map(|_| world.add(&lagging.config, at, false, &group.members)).collect()
+    };
+    start_all(world, &add(group.site, 1)).await;
+    until(SETTLE_TIMEOUT, || world.check_settled()).await.unwrap();
+    let others = add(Position { x: 9.0, y: 1.0 }, 3);
+    start_all(world, &others).await;
+    wait_for("publication", || {
+        lagging.group().is_some_and(|it| it.configuration().is_federated() && it.is_published)
+    })
+    .await;
+    wait_for("transfers", || objects.iter().all(|id| others[0].has_object(id))).await;
+    assert!(group.get(&objects[..200]).await.iter().all(Option::is_some));
+    for machine in world.running() {
+        assert_eq!(metric(&machine, "nomad_background_share"), 0.05);
+    }
+}
+
+#[test]
+fn repair_publication_and_transfers_end_while_clients_saturate_the_nodes() {
+    run(
+        |_| {},
+        async |world, [group]: [Group; 1]| {
+            tokio::select! {
+                () = repair_and_grow(&world, &group) => {}
+                never = saturate(&world, &group) => never,
+            }
+            seconds(10).await;
+            assert_eq!(metric(&group.members[0], "nomad_background_share"), 1.0);
+        },
+    );
+}
