@@ -79,7 +79,7 @@ async fn bench(flags: Flags) -> Result<()> {
         true => Kind::Baseline(Baseline::Minimal),
         false => Kind::Node,
     };
-    let server = Server::start(kind, &flags.common.scratch)?;
+    let server = Server::start_with_fixed_cache(kind, &flags.common.scratch)?;
     let pid = server.pid();
 
     let idle = highest(&sample(pid, IDLE_SECONDS).await?)?;

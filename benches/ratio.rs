@@ -215,7 +215,7 @@ async fn measure(row: &Row, flags: &Flags) -> Result<RowResult> {
     if let Some(binary) = &flags.before {
         let binary = Some(binary.canonicalize().with_context(|| binary.display().to_string())?);
         let server = Server::start_node_with(
-            NodeOptions { binary, is_earth: false },
+            NodeOptions { binary, ..NodeOptions::default() },
             &flags.common.scratch,
         )?;
         subjects.push(prepare(row, server, flags).await?);

@@ -29,6 +29,7 @@ node:
     durability: always          # always | interval:100ms (a crash can lose what was written in the interval)
     maxObjectBytes: 4MiB
     cacheBytes: 32MiB
+    cachePercent: 10            # or this much of the memory, if that is more and cacheBytes is unchanged
     searchCacheBytes: 256MiB    # values and shapes for filters and intersects; a start fills it with positioned JSON
     minFreeBytes: 64MiB         # below this much free disk space, the only writes accepted are deletions; none are
                                 # accepted below 2MiB plus unflushed data (at most 32MiB), regardless of this key

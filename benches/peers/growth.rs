@@ -46,7 +46,7 @@ async fn clients(server: &Server, count: usize) -> Result<Vec<NodeClient>> {
 
 impl FilledNode {
     async fn start(dir: &Path, keys: u64) -> Result<Self> {
-        let server = Server::start(server::Kind::Node, dir)?;
+        let server = Server::start_with_fixed_cache(server::Kind::Node, dir)?;
         fill(clients(&server, FILLERS).await?, SIZE_BYTES, keys).await?;
         let begin = now();
         let server = server.restart()?;

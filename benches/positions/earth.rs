@@ -63,7 +63,7 @@ impl Worlds {
         ];
         if let Some(binary) = before {
             let binary = binary.canonicalize().with_context(|| binary.display().to_string())?;
-            let options = NodeOptions { binary: Some(binary), is_earth: false };
+            let options = NodeOptions { binary: Some(binary), ..NodeOptions::default() };
             wanted.push(("before", Protocol::Grpc, options));
         }
         let mut nodes = Vec::new();

@@ -49,10 +49,12 @@ pub struct NodeOptions {
     /// Replaces [`node_binary`].
     pub binary: Option<PathBuf>,
     pub is_earth: bool,
+    /// Whether the read cache has a fixed size, so that memory does not depend on the machine.
+    pub has_fixed_cache: bool,
 }
 
 impl NodeOptions {
-    pub const EARTH: Self = Self { binary: None, is_earth: true };
+    pub const EARTH: Self = Self { binary: None, is_earth: true, has_fixed_cache: false };
 }
 
 /// A running server, killed on drop.
@@ -83,6 +85,12 @@ impl Server {
     /// Starts a server with its data under `scratch` and waits until it serves.
     pub fn start(kind: Kind, scratch: &Path) -> Result<Server> {
         Server::start_with(kind, scratch, false)
+    }
+
+    /// Like [`start`](Self::start), for a row that measures memory.
+    pub fn start_with_fixed_cache(kind: Kind, scratch: &Path) -> Result<Server> {
+        let options = NodeOptions { has_fixed_cache: true, ..NodeOptions::default() };
+        Server::start_in(make_dir(scratch)?, kind, options, false)
     }
 
     /// Like [`start`](Self::start), with allocation counting. Finish with [`end`](Self::end).
@@ -135,6 +143,9 @@ impl Server {
             .env("LOG_FORMAT", "json")
             .env("BOOTSTRAP_MDNS", "false")
             .current_dir(dir.path());
+        if options.has_fixed_cache {
+            command.env("NODE_STORAGE_CACHEBYTES", "32MiB");
+        }
         if options.is_earth {
             command.env("NODE_WORLD_KIND", "earth");
         }

@@ -97,9 +97,14 @@ fn deserialise(mut values: BTreeMap<&str, ValueKind>) -> Result<Config, config::
     };
     let lame_duck = if is_local { "0s" } else { "2s" };
     values.entry("limits.lameDuck").or_insert(ValueKind::String(lame_duck.to_owned()));
-    // A quota that is set is a limit, even if it equals the default.
-    if values.contains_key("overlay.maxBytes") {
-        values.entry("overlay.diskPercent").or_insert(ValueKind::U64(0));
+    // A size that is set is a limit, even if it equals the default.
+    for (size, percent) in [
+        ("overlay.maxBytes", "overlay.diskPercent"),
+        ("node.storage.cacheBytes", "node.storage.cachePercent"),
+    ] {
+        if values.contains_key(size) {
+            values.entry(percent).or_insert(ValueKind::U64(0));
+        }
     }
     let mut builder = config::Config::builder();
     for (path, value) in values {

@@ -97,6 +97,9 @@ sections! {
         /// Size of the store's read cache, 1 MiB to 64 GiB.
         #[serde(with = "unit::size")]
         pub cache_bytes: u64 = 32 * unit::MIB,
+        /// While that has its default, the cache grows to this percentage of the memory of the machine or container,
+        /// 0 to 80.
+        pub cache_percent: u64 = 10,
         /// Size of the cache of the values and shapes that queries have tested, 1 MiB to 64 GiB.
         #[serde(with = "unit::size")]
         pub search_cache_bytes: u64 = 256 * unit::MIB,

@@ -18,6 +18,7 @@ mod identity;
 mod limits;
 mod membership_config;
 mod membership_file;
+mod memory_limit;
 #[deny(missing_docs, reason = "part of the library API")]
 mod moves;
 mod network_file;
