@@ -230,13 +230,16 @@ impl SendQueue {
         }
     }
 
-    /// Whether the next frame is a notification that others are likely to join shortly. Priority
-    /// messages, requests and responses are never delayed.
+    /// Whether others are likely to join the next frame shortly: a notification that closely follows a batch, or a
+    /// message about an object of another group. Those come one for each object, and share a register batch only if
+    /// they arrive together. No other message is delayed.
     pub(super) fn should_coalesce(&self, now: MonotonicUs) -> bool {
-        let is_notification = |item: &QueuedFrame| item.frame.kind() == Kind::Notice;
-        self.priority.is_empty()
-            && self.bulk.front().is_some_and(is_notification)
-            && now.since(self.sent) < COALESCE_US
+        let Some(QueuedFrame { frame, .. }) = self.priority.front().or(self.bulk.front()) else {
+            return false;
+        };
+        let is_notification = self.priority.is_empty() && frame.kind() == Kind::Notice;
+        [Service::Home as u32, Service::Location as u32].contains(&frame.service)
+            || is_notification && now.since(self.sent) < COALESCE_US
     }
 
     /// Takes the sender's waker, to send something that is not in the queue.
@@ -325,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn coalesces_only_notifications_sent_in_quick_succession() {
+    fn coalesces_notifications_sent_in_quick_succession() {
         let (mut send_queue, options) = (SendQueue::default(), options());
         let should_coalesce =
             |send_queue: &SendQueue, us| send_queue.should_coalesce(NOW.plus_us(us));
@@ -340,6 +343,15 @@ mod tests {
         );
         send_queue.push_outbound(notification(Service::Log, 1), &options).unwrap();
         assert!(!should_coalesce(&send_queue, 0), "the log does not wait");
+    }
+
+    #[test]
+    fn coalesces_messages_between_groups_at_any_time() {
+        for service in [Service::Home, Service::Location] {
+            let mut send_queue = SendQueue::default();
+            send_queue.push_outbound(notification(service, 1), &options()).unwrap();
+            assert!(send_queue.should_coalesce(NOW.plus_us(100 * COALESCE_US)));
+        }
     }
 
     #[test]
