@@ -25,6 +25,7 @@ use nomad_core::{
     group::table::GroupTable,
     home::{
         GroupName, HomeEpoch, Ownership,
+        batching::BatchKind,
         coordinator::{HomeCoordinator, HomeOpStats},
         event::{
             Adoption, FoundValue, GroupRpcError, HomeEffect, HomeEnv, HomeEvent, HomeOptions,
@@ -534,7 +535,10 @@ impl HomesActor {
         deadline: MonotonicUs,
     ) {
         let groups = self.args.groups.clone();
-        let request_cx = RequestContext { deadline: Some(deadline), ..cx.request };
+        // A batch belongs to no single request.
+        let is_batch = matches!(*request, GroupRequest::Batch(_));
+        let trace = if is_batch { TraceContext::default() } else { cx.request.trace };
+        let request_cx = RequestContext { trace, deadline: Some(deadline) };
         let asked = async move {
             let mut response = groups.ask(request_cx, &group, &*request).await;
             // A node that has just left that group still has links that its former peers are
@@ -610,19 +614,24 @@ pub struct HomesRpcHandler {
 }
 
 impl HomesRpcHandler {
-    /// Charges another group's background work to this node's budget. A transfer waits at its probe, because
-    /// clients cannot use the object once it is sealed.
+    /// Charges another group's background work to this node's budget. Transfers wait at their probes, because
+    /// clients cannot use an object once it is sealed. A single probe may be a client's lookup.
     async fn pace(&self, request: &GroupRequest) {
         let pacer = &self.system.pacer;
-        match (request, request.directory_entries()) {
-            (GroupRequest::QueryOwnership { refuse: HomeEpoch::NONE, .. }, _) => {
+        match request {
+            GroupRequest::Batch(batch) if batch.kind == BatchKind::Probes => {
                 pacer.wait(Work::Transfer, RECEIVER_PAUSE_US_MAX).await;
             }
-            (GroupRequest::Install(_) | GroupRequest::InstallWithVector(..), _) => {
+            GroupRequest::Batch(batch) if batch.kind == BatchKind::Installs => {
+                pacer.spend(Work::Transfer, batch.count());
+            }
+            GroupRequest::Install(_) | GroupRequest::InstallWithVector(..) => {
                 pacer.spend(Work::Transfer, 1);
             }
-            (_, 0) => {}
-            (_, entries) => drop(pacer.spend(Work::DirectoryEntry, entries)),
+            GroupRequest::Directory(_) if request.directory_entries() > 0 => {
+                pacer.spend(Work::DirectoryEntry, request.directory_entries());
+            }
+            _ => {}
         }
     }
 }
@@ -637,9 +646,7 @@ impl GroupService for HomesRpcHandler {
         cx: RequestContext,
         request: Box<GroupRequest>,
     ) -> Result<GroupResponse, String> {
-        if !cx.trace.is_client_request {
-            self.pace(&request).await;
-        }
+        self.pace(&request).await;
         let deadline = Some(self.system.clock.monotonic().plus_us(REQUEST_TIMEOUT_US));
         let make = |reply| HomesMsg::GroupRequest { from, request, reply };
         let asked = self.homes.ask(&LINK, RequestContext { deadline, ..cx }, make).await;

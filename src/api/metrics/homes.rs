@@ -60,7 +60,11 @@ impl MetricSource for HomesStatusCell {
             ("homes_refused", "Requests for which no home was found in time", homes.refused),
             ("homes_asked", "Requests received from other groups", homes.requests_received),
             ("homes_holders_asked", "Requests sent to DHT holders", homes.holder_requests),
-            ("homes_groups_asked", "Requests sent to other groups", homes.group_requests),
+            (
+                "homes_groups_asked",
+                "Requests sent to other groups; a batch counts as one",
+                homes.group_requests,
+            ),
             (
                 "homes_groups_silent",
                 "Unanswered requests to other groups",

@@ -41,4 +41,6 @@ pub struct HomeFaults {
     pub ignores_forks: bool,
     /// Home rule 18: the value of the yielding home is not persisted as a conflict loser.
     pub drops_fork_loser: bool,
+    /// Home rule 22: a request of a batch gets the response to another one.
+    pub swaps_responses: bool,
 }

@@ -8,6 +8,7 @@ use thiserror::Error;
 
 use super::{
     GroupName, HomeEpoch, Ownership, OwnershipPhase, OwnershipState, TransferReceipt,
+    batching::{RequestBatch, ResponseBatch},
     directory::{DirectoryOp, DirectoryRequest, DirectoryResponse, LISTED_CLAIMS_MAX},
     holder::is_plausible_version,
     holder_message::HomeClaim,
@@ -88,6 +89,8 @@ pub enum GroupRequest {
     /// Pin the object, if the receiver is its home. Response: [`GroupResponse::Ownership`]. Since wire
     /// version 9.
     Pin { id: ObjectId },
+    /// Several of the above (home rule 22). Response: [`GroupResponse::Batch`]. Since wire version 10.
+    Batch(RequestBatch),
 }
 
 /// An object in transfer between groups. Its source register is sealed.
@@ -125,6 +128,8 @@ pub enum GroupResponse {
     /// The request had no effect.
     Failed(HomeError),
     Directory(DirectoryResponse),
+    /// Since wire version 10.
+    Batch(ResponseBatch),
 }
 
 /// A register's ownership as reported to other groups.
@@ -331,7 +336,10 @@ impl GroupRequest {
             Self::Execute { operation, .. } | Self::ExecuteOrCreate { operation, .. } => {
                 operation.is_repeatable()
             }
-            Self::QueryOwnership { .. } | Self::Directory(_) | Self::Pin { .. } => true,
+            Self::QueryOwnership { .. }
+            | Self::Directory(_)
+            | Self::Pin { .. }
+            | Self::Batch(_) => true,
             Self::Install(_)
             | Self::InstallWithVector(..)
             | Self::Release { .. }
@@ -339,7 +347,7 @@ impl GroupRequest {
         }
     }
 
-    /// Returns the object; `None` for a batch of directory entries.
+    /// Returns the object; `None` for a batch of requests or of directory entries.
     pub fn id(&self) -> Option<&ObjectId> {
         match self {
             Self::Execute { id, .. }
@@ -350,7 +358,7 @@ impl GroupRequest {
             | Self::Pin { id }
             | Self::Directory(DirectoryRequest { op: DirectoryOp::Entry(id, _), .. }) => Some(id),
             Self::Install(payload) | Self::InstallWithVector(payload, ..) => Some(&payload.id),
-            Self::Directory(_) => None,
+            Self::Directory(_) | Self::Batch(_) => None,
         }
     }
 
@@ -389,7 +397,8 @@ impl GroupRequest {
             }
             Self::Release { receipt, .. } => *receipt.from == *from,
             Self::Directory(request) => request.is_valid(now, from),
-            Self::ResolveFork { .. } | Self::Pin { .. } => true,
+            // Each request of a batch is checked by itself.
+            Self::ResolveFork { .. } | Self::Pin { .. } | Self::Batch(_) => true,
         };
         if is_consistent { Ok(()) } else { Err("its fields are inconsistent") }
     }

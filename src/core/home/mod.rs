@@ -12,6 +12,7 @@
 //! | `coordinator` | runs all cross-group operations of a node |
 //! | `operation` | one such operation |
 //! | `group_message`, `request_handler` | requests between groups and their handling |
+//! | `batching` | sends several such requests as one |
 //! | `resumption` | schedules the interrupted transfers |
 //! | `settler` | counts the objects, and transfers those that belong to another group |
 //! | `publisher` | schedules what a node sends to holders |
@@ -21,6 +22,7 @@
 //!
 #![doc = include_str!("homes.md")]
 
+pub mod batching;
 pub mod chunks;
 pub mod coordinator;
 pub mod directory;

@@ -22,6 +22,7 @@ pub(super) fn register_op(request: &GroupRequest, faults: HomeFaults) -> Option<
         | GroupRequest::InstallWithVector(..)
         | GroupRequest::ExecuteOrCreate { .. }
         | GroupRequest::Directory(_)
+        | GroupRequest::Batch(_)
         | GroupRequest::ResolveFork { .. } => None,
     }
 }

@@ -87,6 +87,8 @@ pub enum Feature {
     FilterFunctions,
     /// A group reports the progress of its import.
     ImportProgress,
+    /// Several requests to another group share a message.
+    RequestBatches,
 }
 
 impl Feature {
@@ -110,6 +112,7 @@ impl Feature {
             | Self::FilterFunctions
             | Self::ImportProgress
             | Self::Moves
+            | Self::RequestBatches
             | Self::Restores
             | Self::TriggerDelivery
             | Self::VersionedEnlisting => 10,

@@ -1,4 +1,4 @@
-//! What keeps a network cheap: hints of homes, and the budget of background work.
+//! What keeps a network cheap: hints of homes, batches of requests, and the budget of background work.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use super::{
     SETTLE_TIMEOUT,
-    scenario::{Group, ids, retry, run, seconds},
+    scenario::{Group, heal, ids, retry, run, seconds},
     setup::start_all,
 };
 use crate::{Machine, World, until};
@@ -71,6 +71,58 @@ fn moves_at_another_group_need_no_lookup_and_survive_wrong_guesses() {
             let moved =
                 guessing.call(async |node| node.move_to(deleted, spot, WriteOptions::fast()).await);
             assert_eq!(moved.await.unwrap().unwrap_err().kind(), ErrorKind::Missing);
+        },
+    );
+}
+
+#[test]
+fn transfers_share_requests_and_survive_cuts() {
+    run(
+        |config| config.spatial.settle_after = Duration::from_secs(3_600),
+        async |world, groups: [Group; 2]| {
+            let vans = ids("van", 200);
+            let [first, second] = &groups;
+            first.put(&vans, "value", None).await;
+            seconds(3).await;
+            let transfer_all = async |from: &Group, to: &Group| {
+                join_all(vans.iter().map(|id| from.transfer(id, to))).await
+            };
+            let requests = || metric(&first.members[0], "nomad_homes_groups_asked_total");
+            let before = requests();
+            let begun = world.elapsed();
+            assert!(!transfer_all(first, second).await.contains(&false));
+            let duration = world.elapsed() - begun;
+            assert!(
+                requests() - before < 100.0,
+                "700 requests take {} messages",
+                requests() - before
+            );
+
+            // Each cut comes at a later step, and the objects go back and forth.
+            for step in 1..=8 {
+                let (from, to) = (&groups[step as usize % 2], &groups[1 - step as usize % 2]);
+                let victim = &[from, to][step as usize / 2 % 2].members[0];
+                let cut = async {
+                    sleep(duration * step / 9).await;
+                    if step % 3 == 0 {
+                        from.isolate(&world)
+                    } else {
+                        victim.power_off()
+                    }
+                    seconds(4).await;
+                    heal(&world);
+                    if step % 3 != 0 {
+                        victim.start().await;
+                    }
+                };
+                tokio::join!(transfer_all(from, to), cut);
+                until(SETTLE_TIMEOUT, || world.check_settled()).await.unwrap();
+                seconds(15).await;
+                assert!(!transfer_all(from, to).await.contains(&false));
+                assert!(
+                    from.get(&vans).await.iter().all(|it| it.as_ref().unwrap().value == "value")
+                );
+            }
         },
     );
 }

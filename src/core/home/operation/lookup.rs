@@ -159,9 +159,12 @@ impl HomeOp {
                     refusal => self.fail(cx, refusal),
                 }
             }
-            Ok(GroupResponse::Installed | GroupResponse::Refused | GroupResponse::Directory(_)) => {
-                self.on_no_response(cx, group, cursor, GroupRpcError::NoResponse)
-            }
+            Ok(
+                GroupResponse::Installed
+                | GroupResponse::Refused
+                | GroupResponse::Directory(_)
+                | GroupResponse::Batch(_),
+            ) => self.on_no_response(cx, group, cursor, GroupRpcError::NoResponse),
             Err(silence) => self.on_no_response(cx, group, cursor, silence),
         }
     }

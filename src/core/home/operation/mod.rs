@@ -21,6 +21,7 @@ use std::{collections::BTreeSet, mem};
 
 use super::{
     Adopted, GroupName, HomeEpoch, HomeFaults, Ownership, OwnershipChange, TransferReceipt,
+    batching::{BatchKind, BatchSender, QueuedRequest},
     coordinator::HomeOpStats,
     directory::EntryOp,
     event::{GroupRpcError, HomeEffect, HomeEnv, HomeOptions, HomeOutcome},
@@ -38,6 +39,7 @@ use crate::{
         object::{ObjectId, Version},
         time::MonotonicUs,
         trace::IdempotencyKey,
+        wire::Feature,
     },
     register::{RegisterOp, RegisterOutcome},
     state_machine::{Now, Ticket},
@@ -163,6 +165,7 @@ pub(super) struct HomeOpContext<'a> {
     pub clock: &'a mut HybridClock,
     pub tickets: &'a mut Ticket,
     pub unreachable: &'a mut UnreachableGroups,
+    pub batches: &'a mut BatchSender,
     pub stats: &'a mut HomeOpStats,
     pub out: &'a mut Vec<HomeEffect>,
     /// Tickets issued in this step whose completions belong to this operation.
@@ -503,8 +506,19 @@ impl HomeOp {
             matches!(request, GroupRequest::Execute { operation: ObjectOp::Transfer { .. }, .. });
         let soon = cx.now.monotonic.plus_us(cx.options.response_timeout_us);
         let deadline = if is_long { self.deadline } else { self.deadline.min(soon) };
-        let request = Box::new(request);
-        cx.out.push(HomeEffect::AskGroup { ticket, group, request, deadline });
+        // The receiver paces a batch of probes, so a client's lookup must not be part of one.
+        let is_lookup = BatchKind::of(&request) == Some(BatchKind::Probes)
+            && !matches!(self.kind, HomeOpKind::TransferOut(_));
+        let may_wait = !is_lookup
+            && group != cx.options.group
+            && cx
+                .table()
+                .is_some_and(|it| it.supports(Feature::RequestBatches) && it.is_live(&group));
+        let queued = QueuedRequest { ticket, group, request: Box::new(request), deadline };
+        cx.out.extend(match may_wait {
+            true => cx.batches.push(cx.now.monotonic, cx.tickets, queued),
+            false => Some(queued.into_effect()),
+        });
         None
     }
 

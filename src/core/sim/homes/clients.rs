@@ -1,7 +1,7 @@
 //! Simulated clients: safe operations, fast writes and transfers.
 
 use bytes::Bytes;
-use rand::{Rng, SeedableRng as _, rngs::SmallRng};
+use rand::Rng;
 
 use super::{S, World, WorldEvent, events::SimEvent, objects};
 use crate::{
@@ -35,6 +35,15 @@ pub enum PendingRequest {
     Purge(usize, ObjectId, Version),
     /// A read after healing, with its result once it has completed.
     FinalRead(Option<Option<Token>>),
+}
+
+/// An object, as one generation of a member knows it.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HintKey {
+    group: usize,
+    member: usize,
+    generation: u64,
+    id: ObjectId,
 }
 
 /// A durable value that awaits delivery to the object's home: a fast write, or a value salvaged
@@ -95,8 +104,14 @@ impl World {
         let member = self.draw_member();
         let wait = if self.is_healed { 100 * S } else { self.rng.random_range(S..10 * S) };
         let deadline = MonotonicUs(self.now + wait);
-        let hint = self.draw_hint(group, &id);
-        self.hinted.insert(op, (group, id.clone()));
+        let key = HintKey {
+            group,
+            member,
+            generation: self.address(group, member).generation,
+            id: id.clone(),
+        };
+        let hint = self.draw_hint(&key);
+        self.hinted.insert(op, key);
         let event = HomeEvent::Begin {
             op,
             hint,
@@ -110,16 +125,14 @@ impl World {
         op
     }
 
-    /// Returns the home that a group has last found. In a random run, a third of the hints are any federated group
-    /// instead, also one that is lost or has ended.
-    fn draw_hint(&mut self, group: usize, id: &ObjectId) -> Option<GroupName> {
-        // Apart from the world's generator, which orders the events.
-        let mut rng = SmallRng::seed_from_u64(self.now ^ self.next_op);
-        let any = &self.groups[rng.random_range(0..self.groups.len())];
-        if self.plan.operations > 0 && any.is_federated && rng.random_ratio(1, 3) {
-            return Some(any.name.clone());
+    /// Returns the home that a member has last found. A wrong hint is any federated group, also one that is lost or
+    /// has ended.
+    fn draw_hint(&mut self, key: &HintKey) -> Option<GroupName> {
+        if self.plan.has_wrong_hints && self.rng.random_ratio(1, 3) {
+            let any = &self.groups[self.rng.random_range(0..self.groups.len())];
+            return any.is_federated.then(|| any.name.clone());
         }
-        self.hints.get(&(group, id.clone())).cloned()
+        self.hints.get(key).cloned()
     }
 
     pub fn record_hint(&mut self, op: OpId, outcome: &HomeOutcome) {

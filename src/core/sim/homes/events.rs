@@ -14,7 +14,7 @@ use crate::{
         group_message::{GroupRequest, GroupResponse, ObjectOp},
         holder::ADOPTION_WINDOW_MS,
     },
-    model::{object::ObjectId, time::MonotonicUs, trace::IdempotencyKey},
+    model::{object::ObjectId, time::MonotonicUs, trace::IdempotencyKey, wire::CommonVersion},
     network_node::{
         event::NetworkEvent,
         message::{NetworkRequest, Peer},
@@ -285,6 +285,10 @@ impl World {
         deadline: u64,
     ) {
         let n = self.index_of(group);
+        if let GroupRequest::Batch(batch) = &*request {
+            assert_eq!(self.wire_version(n), CommonVersion::NEWEST, "{group} cannot read a batch");
+            *self.batches.entry(batch.kind).or_default() += 1;
+        }
         let is_cut_off =
             self.groups[n].side != self.groups[by.group].side && self.rng.random_bool(0.5);
         let is_undelivered =

@@ -32,6 +32,8 @@ use crate::{
 pub enum WorldEvent {
     Client,
     Transfer,
+    /// Several transfers at once, and a fault soon after.
+    Burst,
     Drain(usize),
     /// One member restarts from its disk.
     Crash,
@@ -137,6 +139,7 @@ impl World {
         match world_event {
             WorldEvent::Client => self.client(),
             WorldEvent::Transfer => self.transfer_object(),
+            WorldEvent::Burst => self.burst(member),
             WorldEvent::Drain(n) => self.drain_again(n),
             WorldEvent::Publish { group, id, is_regular } => self.publish(group, &id, is_regular),
             WorldEvent::StoreCopy(holder, record) => self.store_copy(holder, record),

@@ -8,6 +8,7 @@
 //! and restart with an older table, and groups pause or are partitioned. A run spans seconds or
 //! days of simulated time.
 
+mod bursts;
 mod clients;
 mod events;
 mod faults;
@@ -33,6 +34,7 @@ use crate::sim::{
 use crate::{
     home::{
         GroupName, HomeEpoch, HomeFaults,
+        batching::BatchKind,
         coordinator::HomeCoordinator,
         event::{HomeEnv, HomeOptions},
         holder_message::{HomeClaim, PublishedObject},
@@ -48,7 +50,7 @@ use crate::{
     state_machine::Now,
     world::Position,
 };
-use clients::{OutboxEntry, PendingRequest};
+use clients::{HintKey, OutboxEntry, PendingRequest};
 use events::{Sender, SimEvent};
 use faults::WorldEvent;
 use network::REPLICATION_FACTOR;
@@ -121,6 +123,8 @@ struct Scenario {
     /// Whether the last group is founded during the run.
     has_late_group: bool,
     fast: f64,
+    /// Whether a third of the requests get a random hint.
+    has_wrong_hints: bool,
     /// Whether forks are possible from the start. The run then checks only that one home yields and
     /// that no value is silently lost (home rule 18).
     has_forks: bool,
@@ -160,12 +164,14 @@ pub struct World {
     /// The sender of each group request in flight.
     group_requests: BTreeMap<OpId, Sender>,
     next_op: OpId,
-    /// The home that each group has last found of an object, and the key for each request in flight.
-    hints: BTreeMap<(usize, ObjectId), GroupName>,
-    hinted: BTreeMap<OpId, (usize, ObjectId)>,
+    /// The home that each member has last found of an object, and the key for each request in flight.
+    hints: BTreeMap<HintKey, GroupName>,
+    hinted: BTreeMap<OpId, HintKey>,
     outbox: Vec<OutboxEntry>,
     pub oracle: Oracle,
     pub steps: u64,
+    /// The number of batches sent, by kind.
+    batches: BTreeMap<BatchKind, u64>,
     is_healed: bool,
     has_long_delays: bool,
 }
@@ -307,6 +313,7 @@ impl World {
             start: starts[rng.random_range(0..starts.len())],
             has_late_group: count > 2 && rng.random_bool(0.3),
             fast: if rng.random_bool(0.4) { 0.3 } else { 0.0 },
+            has_wrong_hints: false,
             has_forks: false,
         };
         Self::with_plan(seed, rng, plan, count, bugs).with_schedule()
@@ -397,6 +404,7 @@ impl World {
             outbox: Vec::new(),
             oracle: Oracle::new(has_forks),
             steps: 0,
+            batches: BTreeMap::new(),
             is_healed: false,
             has_long_delays: true,
         };

@@ -236,7 +236,7 @@ impl World {
         self.groups[group].is_federated = true;
     }
 
-    fn is_home(&self, group: usize, id: &ObjectId) -> bool {
+    pub fn is_home(&self, group: usize, id: &ObjectId) -> bool {
         self.groups[group].registers.get(id).is_some_and(|register| register.is_home())
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{PlantedBugs, World};
+use crate::home::batching::BatchKind;
 use crate::sim::{
     kernel::Counts,
     seeds::{assert_pass, assert_some_seed_fails, cases, planted, seeds},
@@ -14,7 +15,8 @@ const SEEDS: u64 = 4_000;
 fn run(mut world: World) -> Counts {
     world.run_until(world.now + world.length());
     world.heal_and_check();
-    let World { steps, oracle, tables, .. } = world;
+    let World { steps, oracle, tables, batches, .. } = world;
+    let batches_of = |kind| batches.get(&kind).copied().unwrap_or(0);
     let handovers = tables.values().flat_map(|table| table.groups().values());
     let fences = handovers.filter_map(|entry| entry.handover.as_ref()?.fenced_at);
     let rebuilds = tables.values().filter_map(|table| table.header.rebuild);
@@ -25,6 +27,10 @@ fn run(mut world: World) -> Counts {
         ("takeovers", BTreeSet::from_iter(terms).len() as u64),
         ("runs with several networks", u64::from(oracle.counts_forks)),
         ("steps", steps),
+        ("batches of entries", batches_of(BatchKind::Entries)),
+        ("batches of probes", batches_of(BatchKind::Probes)),
+        ("batches of installs", batches_of(BatchKind::Installs)),
+        ("batches of releases", batches_of(BatchKind::Releases)),
         ("completed", oracle.completed),
         ("unknown", oracle.unknown),
         ("failed", oracle.failed),
@@ -46,6 +52,22 @@ fn random(seed: u64) -> Counts {
 
 fn forked(seed: u64) -> Counts {
     run(World::forked(seed, PlantedBugs::default()))
+}
+
+#[test]
+fn batched_transfers_survive_a_cut_at_any_step() {
+    let seeds = seeds(SEEDS / 4, 0, 1);
+    let is_range = seeds.len() > 1;
+    let counts = assert_pass(seeds, |seed| run(World::with_bursts(seed, PlantedBugs::default())));
+    for (kind, count) in counts.iter().filter(|(kind, _)| is_range && kind.starts_with("batches")) {
+        assert!(*count > 0, "there are no {kind}");
+    }
+}
+
+#[test]
+fn detects_swapped_responses() {
+    let bugs = planted(|bugs: &mut PlantedBugs| bugs.faults.swaps_responses = true);
+    assert_some_seed_fails(0, 2_000, &[""], |seed| run(World::with_bursts(seed, bugs)));
 }
 
 cases! {

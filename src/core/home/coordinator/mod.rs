@@ -1,22 +1,26 @@
 //! Coordinator of a node's cross-group operations: requests for objects that do not live in its
 //! group (yet), and requests from other groups.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod group_requests;
 
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter, mem,
+};
+
+use self::group_requests::Requester;
 use super::{
-    GroupName,
+    batching::{BatchReceiver, BatchSender},
     directory::{DirectoryContext, DirectoryEffect, DirectoryRequest, DirectoryServer},
-    event::{HomeEffect, HomeEnv, HomeEvent, HomeOptions, HomeOutcome},
-    group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp, TransferPayload},
+    event::{GroupRpcError, HomeEffect, HomeEnv, HomeEvent, HomeOptions, HomeOutcome},
+    group_message::{GroupRequest, GroupResponse, HomeError},
     operation::{HomeOp, HomeOpContext, HomeOpInput, HomeOpKind, HomeOpResult, Transfer},
-    request_handler,
     resumption::{ATTEMPT_TIMEOUT_US, ResumeQueues, UnfinishedTransfer},
     unreachable_groups::UnreachableGroups,
 };
 use crate::{
-    home::OwnershipPhase,
     model::{hlc::HybridClock, object::ObjectId, time::MonotonicUs},
-    register::{OpId, RegisterOutcome},
+    register::OpId,
     state_machine::{Now, StateMachine, Ticket},
 };
 
@@ -39,6 +43,8 @@ pub struct HomeCoordinator {
     resume_queues: ResumeQueues,
     unreachable: UnreachableGroups,
     directory: DirectoryServer<DirectoryCaller>,
+    sent_batches: BatchSender,
+    received_batches: BatchReceiver,
     stats: HomeOpStats,
 }
 
@@ -66,7 +72,7 @@ pub struct HomeOpStats {
 enum Caller {
     Background,
     Request(OpId),
-    Group(OpId),
+    Group(Requester),
 }
 
 /// Recipient of the directory's response.
@@ -74,14 +80,14 @@ enum Caller {
 enum DirectoryCaller {
     /// An operation of this node.
     Local(Ticket),
-    Group(OpId),
+    Group(Requester),
 }
 
 #[derive(Debug)]
 enum PendingRequest {
     HomeOp(HomeOpId),
     /// A local register operation whose outcome is the response to another group.
-    GroupRequest(OpId, Box<GroupRequest>),
+    GroupRequest(Requester, Box<GroupRequest>),
 }
 
 impl HomeCoordinator {
@@ -99,6 +105,8 @@ impl HomeCoordinator {
             resume_queues: ResumeQueues::new(),
             unreachable: UnreachableGroups::default(),
             directory: DirectoryServer::default(),
+            sent_batches: BatchSender::default(),
+            received_batches: BatchReceiver::default(),
             stats: HomeOpStats::default(),
         }
     }
@@ -150,7 +158,7 @@ impl StateMachine for HomeCoordinator {
             }
             HomeEvent::Abandon { op } => coordinator.abandon(op),
             HomeEvent::GroupRequest { op, from, request, deadline } => {
-                coordinator.on_group_request(op, &from, request, deadline);
+                coordinator.on_group_request(Requester::Single(op), &from, request, deadline);
             }
             HomeEvent::UnfinishedTransfers { transfers } => {
                 let queues = &mut coordinator.coordinator.resume_queues;
@@ -181,7 +189,7 @@ impl StateMachine for HomeCoordinator {
                 coordinator.with_directory(|it, cx| it.on_executed(cx, ticket, outcome));
             }
             HomeEvent::GroupResponded { ticket, response } => {
-                coordinator.on_input(ticket, HomeOpInput::Group(response))
+                coordinator.on_group_response(ticket, response)
             }
             HomeEvent::Executed { ticket, outcome } => {
                 coordinator.on_input(ticket, HomeOpInput::LocalRegister(outcome))
@@ -191,11 +199,14 @@ impl StateMachine for HomeCoordinator {
         coordinator.run_timers();
         coordinator.resume_transfers();
         coordinator.serve_own_requests();
+        coordinator.send_batches();
         coordinator.out
     }
 
     fn next_due(&self) -> Option<MonotonicUs> {
-        self.timers.first().map(|(due, _)| *due)
+        let operations = self.timers.first().map(|(due, _)| *due);
+        let batches = [self.sent_batches.next_due(), self.received_batches.next_due()];
+        batches.into_iter().flatten().chain(operations).min()
     }
 }
 
@@ -208,6 +219,32 @@ struct CoordinatorStep<'a> {
 }
 
 impl CoordinatorStep<'_> {
+    /// Sends the batches of requests and of responses that are due.
+    fn send_batches(&mut self) {
+        let HomeCoordinator { tickets, sent_batches, received_batches, .. } =
+            &mut *self.coordinator;
+        let now = self.now.monotonic;
+        self.out.extend(iter::from_fn(|| sent_batches.take_due(now, tickets)));
+        self.out.extend(iter::from_fn(|| received_batches.take_overdue(now)));
+    }
+
+    fn on_group_response(
+        &mut self,
+        ticket: Ticket,
+        response: Result<GroupResponse, GroupRpcError>,
+    ) {
+        let mut completions =
+            self.coordinator.sent_batches.complete(self.now.monotonic, ticket, response);
+        if let [first, .., last] = &mut completions[..]
+            && self.coordinator.options.faults().swaps_responses
+        {
+            mem::swap(&mut first.ticket, &mut last.ticket);
+        }
+        for completion in completions {
+            self.on_input(completion.ticket, HomeOpInput::Group(completion.response));
+        }
+    }
+
     /// Serves the directory requests that operations have addressed to this node's own group.
     fn serve_own_requests(&mut self) {
         let own = self.coordinator.options.group.clone();
@@ -259,9 +296,7 @@ impl CoordinatorStep<'_> {
                 DirectoryEffect::Respond { caller, response } => {
                     let response = GroupResponse::Directory(response);
                     match caller {
-                        DirectoryCaller::Group(op) => {
-                            self.out.push(HomeEffect::Respond { op, response })
-                        }
+                        DirectoryCaller::Group(requester) => self.respond(requester, response),
                         DirectoryCaller::Local(ticket) => {
                             self.on_input(ticket, HomeOpInput::Group(Ok(response)))
                         }
@@ -284,7 +319,7 @@ impl CoordinatorStep<'_> {
         }
         self.coordinator.last_home_op_id += 1;
         let home_op_id = self.coordinator.last_home_op_id;
-        if let Caller::Request(op) | Caller::Group(op) = caller {
+        if let Caller::Request(op) | Caller::Group(Requester::Single(op)) = caller {
             self.coordinator.requests.insert(op, home_op_id);
         }
         self.advance(home_op_id, home_op, caller, begin);
@@ -306,6 +341,7 @@ impl CoordinatorStep<'_> {
             clock: &mut coordinator.clock,
             tickets: &mut coordinator.tickets,
             unreachable: &mut coordinator.unreachable,
+            batches: &mut coordinator.sent_batches,
             stats: &mut coordinator.stats,
             out: &mut self.out,
             issued: Vec::new(),
@@ -324,7 +360,7 @@ impl CoordinatorStep<'_> {
             }
             Some(end) => {
                 home_op.record_lookup_stats(self.now.monotonic, &mut coordinator.stats);
-                if let Caller::Request(op) | Caller::Group(op) = caller {
+                if let Caller::Request(op) | Caller::Group(Requester::Single(op)) = caller {
                     coordinator.requests.remove(&op);
                 }
                 if coordinator.transfers.get(&id) == Some(&home_op_id) {
@@ -352,15 +388,15 @@ impl CoordinatorStep<'_> {
             (Caller::Request(op), HomeOpResult::Object(end)) => {
                 self.out.push(HomeEffect::Complete { op: *op, outcome: end });
             }
-            (Caller::Group(op), HomeOpResult::Object(HomeOutcome { result, .. })) => {
+            (Caller::Group(requester), HomeOpResult::Object(HomeOutcome { result, .. })) => {
                 let response = match result {
                     Ok(outcome) => GroupResponse::Executed(Box::new(outcome)),
                     Err(refusal) => GroupResponse::Failed(refusal),
                 };
-                self.out.push(HomeEffect::Respond { op: *op, response });
+                self.respond(*requester, response);
             }
-            (Caller::Group(op), HomeOpResult::TransferIn(response)) => {
-                self.out.push(HomeEffect::Respond { op: *op, response });
+            (Caller::Group(requester), HomeOpResult::TransferIn(response)) => {
+                self.respond(*requester, response);
             }
             _ => {}
         }
@@ -375,9 +411,9 @@ impl CoordinatorStep<'_> {
                     });
                 }
             }
-            Some(PendingRequest::GroupRequest(op, request)) => {
+            Some(PendingRequest::GroupRequest(requester, request)) => {
                 let HomeOpInput::LocalRegister(outcome) = input else { return };
-                self.respond(op, &request, outcome);
+                self.on_request_executed(requester, &request, outcome);
             }
             // Late response to an operation that has finished.
             None => {}
@@ -442,93 +478,5 @@ impl CoordinatorStep<'_> {
         let kind = HomeOpKind::TransferOut(transfer);
         let home_op = HomeOp::new(id.clone(), kind, None, None, deadline);
         self.start(home_op, Caller::Background, HomeOp::begin);
-    }
-
-    fn on_group_request(
-        &mut self,
-        op: OpId,
-        from: &GroupName,
-        request: Box<GroupRequest>,
-        deadline: MonotonicUs,
-    ) {
-        if let Err(reason) = request.check(self.now.wall, from) {
-            let response =
-                GroupResponse::Failed(HomeError::Malformed { reason: reason.to_owned() });
-            return self.out.push(HomeEffect::Respond { op, response });
-        }
-        if let GroupRequest::Directory(request) = *request {
-            return self.serve_directory(DirectoryCaller::Group(op), request);
-        }
-        let Some(id) = request.id().cloned() else { return };
-        let idempotency_key = match &*request {
-            GroupRequest::Execute { idempotency_key, .. }
-            | GroupRequest::ExecuteOrCreate { idempotency_key, .. } => *idempotency_key,
-            _ => None,
-        };
-        if let Some(operation) =
-            request_handler::register_op(&request, self.coordinator.options.faults())
-        {
-            let ticket = self.coordinator.tickets.issue();
-            self.coordinator.pending.insert(ticket, PendingRequest::GroupRequest(op, request));
-            return self.out.push(HomeEffect::Execute {
-                ticket,
-                id,
-                operation,
-                idempotency_key,
-                deadline,
-            });
-        }
-        let hops = match *request {
-            GroupRequest::ExecuteOrCreate { hops, .. } => hops,
-            _ => 0,
-        };
-        let kind = match *request {
-            GroupRequest::Install(payload) => HomeOpKind::TransferIn(payload),
-            GroupRequest::InstallWithVector(payload, version_vector, tracking) => {
-                HomeOpKind::TransferIn(Box::new(TransferPayload {
-                    version_vector,
-                    tracking,
-                    ..*payload
-                }))
-            }
-            GroupRequest::Execute { operation: ObjectOp::Transfer { to }, .. } => {
-                HomeOpKind::TransferOut(Transfer::from_local(to))
-            }
-            GroupRequest::ExecuteOrCreate { operation, .. } => HomeOpKind::Object(operation),
-            GroupRequest::ResolveFork { .. } if self.coordinator.options.faults().ignores_forks => {
-                let response = GroupResponse::Executed(Box::new(RegisterOutcome::Done));
-                return self.out.push(HomeEffect::Respond { op, response });
-            }
-            GroupRequest::ResolveFork { rival, .. } if *from == self.coordinator.options.group => {
-                HomeOpKind::TransferOut(Transfer::fork_check(rival, false))
-            }
-            _ => {
-                let reason = "only the object's own group may send it".to_owned();
-                let response = GroupResponse::Failed(HomeError::Malformed { reason });
-                return self.out.push(HomeEffect::Respond { op, response });
-            }
-        };
-        // The sender must get a definite response before it stops waiting.
-        let retry_until =
-            self.now.monotonic.plus_us(self.coordinator.options.response_timeout_us / 2);
-        let home_op = HomeOp::new(id, kind, idempotency_key, None, deadline)
-            .with_host_chosen(hops)
-            .with_retries_until(retry_until);
-        self.start(home_op, Caller::Group(op), HomeOp::begin_or_claim);
-    }
-
-    fn respond(&mut self, op: OpId, request: &GroupRequest, outcome: RegisterOutcome) {
-        let ownership = match &outcome {
-            RegisterOutcome::NotHome(ownership) => Some(&**ownership),
-            RegisterOutcome::Ownership(state) => Some(&state.ownership),
-            _ => None,
-        };
-        let is_in_transfer = ownership
-            .is_some_and(|ownership| matches!(ownership.phase, OwnershipPhase::Sealed { .. }));
-        let response = request_handler::build_response(request, outcome);
-        self.out.push(HomeEffect::Respond { op, response });
-        if let Some(id) = request.id().filter(|_| is_in_transfer) {
-            self.start_transfer(id, Transfer::default());
-        }
     }
 }
