@@ -182,6 +182,10 @@ async fn repair_and_grow(world: &World, group: &Group) {
     for machine in world.running() {
         assert_eq!(metric(&machine, "nomad_background_share"), 0.05);
     }
+    let work = |machine: &Arc<Machine>| metric(machine, "nomad_background_work_seconds_total");
+    // The estimate for the transfers alone, at their sender and their receiver, is two seconds.
+    let spent: f64 = world.running().iter().map(work).sum();
+    assert!(spent >= 1.0, "{spent}");
 }
 
 #[test]
