@@ -283,7 +283,10 @@ impl Shard {
             let (store, shard) = (Arc::clone(&self.args.store), self.number);
             let guard = self.completion_guard(cx, "Listed");
             cx.tasks.spawn_blocking(move || {
-                let ids = ids_with(RegisterFate::Rescanned, &*store, shard, this, &configuration);
+                let ids = match configuration.moves_replicas() {
+                    true => ids_with(RegisterFate::Rescanned, &*store, shard, this, &configuration),
+                    false => Ok(Vec::new()),
+                };
                 guard.complete(WriterCompletion::from_result("Listed", ids, |ids| {
                     WriterCompletion::Listed(epoch, rescan_order(this, ids, &configuration))
                 }));

@@ -403,6 +403,12 @@ impl Configuration {
         self.old.is_some()
     }
 
+    /// Returns whether this is a joint configuration in which the replica set of some object may change. One that only
+    /// raises a floor changes none.
+    pub fn moves_replicas(&self) -> bool {
+        self.old.as_ref().is_some_and(|old| old.layout() != self.layout() || !old.lost.is_empty())
+    }
+
     /// Returns whether the group knows of other groups.
     pub fn is_federated(&self) -> bool {
         self.federated.is_some()

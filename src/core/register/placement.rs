@@ -64,7 +64,10 @@ pub fn is_replica(node: NodeId, id: &ObjectId, configuration: &Configuration) ->
 /// members.
 pub fn is_rescanned(id: &ObjectId, configuration: &Configuration) -> bool {
     let set = ReplicaSet::of(id, configuration);
-    set.old.is_some_and(|old| old.surviving != set.new || old.surviving.count() < old.count)
+    let is_changed =
+        set.old.is_some_and(|old| old.surviving != set.new || old.surviving.count() < old.count);
+    debug_assert!(!is_changed || configuration.moves_replicas(), "{id} in {configuration:?}");
+    is_changed
 }
 
 /// Sorts the objects of a rescan by this node's rank among their old replicas. Members then start with

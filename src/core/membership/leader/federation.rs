@@ -58,7 +58,7 @@ fn cannot_merge(mine: &GroupAdvert, other: &GroupAdvert) -> bool {
         || !(fits(mine, other) || fits(other, mine))
 }
 
-/// Returns the next home floor if a raise is due (home rule 9). A raise rescans all registers, so
+/// Returns the next home floor if a raise is due (home rule 9). After a raise the members compare all registers, so
 /// it happens only once a day.
 fn next_floor(floor: HomeEpoch, now: UnixSecs) -> Option<HomeEpoch> {
     let next_s = now.0.saturating_sub(FLOOR_BEHIND_S);
