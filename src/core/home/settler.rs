@@ -20,8 +20,9 @@ use crate::{
 const SCAN_INTERVAL_US: u64 = 5_000_000;
 /// Interval at which the extent is measured.
 const MEASURE_INTERVAL_US: u64 = 1_000_000;
-/// The pause after a scan is at least this for each object, or the second time while a new plan is carried out.
+/// The pause after a scan is at least this for each object.
 const OBJECT_PAUSE_US: u64 = 100;
+/// The same while a new plan is carried out and no transfer is queued.
 const BUSY_OBJECT_PAUSE_US: u64 = 20;
 /// The number of misplaced objects that are tracked: one object in this many, within bounds. Later scans find the
 /// rest. With a fixed number, the scans of a rebalancing would take time in the square of the objects.
@@ -151,6 +152,8 @@ pub struct Settler {
     scan: u64,
     /// When the next page or the next scan is due.
     scan_at: MonotonicUs,
+    /// When the next scan is due if no transfer is queued.
+    early_scan_at: Option<MonotonicUs>,
     is_reading: bool,
     /// Scan cursor.
     after: Option<ObjectId>,
@@ -206,7 +209,7 @@ impl StateMachine for Settler {
     }
 
     fn next_due(&self) -> Option<MonotonicUs> {
-        let scans = (!self.is_reading).then_some(self.scan_at);
+        let scans = (!self.is_reading).then_some(self.scan_due());
         let measures = (!self.is_measuring).then_some(self.measure_at);
         [self.batches.next_due(), scans, measures].into_iter().flatten().min()
     }
@@ -230,6 +233,7 @@ impl Settler {
             scanned_revision: None,
             scan: 0,
             scan_at: MonotonicUs::default(),
+            early_scan_at: None,
             is_reading: false,
             after: None,
             census: CensusBuilder::default(),
@@ -268,10 +272,15 @@ impl Settler {
         self.batches.set_queue([]);
     }
 
+    fn scan_due(&self) -> MonotonicUs {
+        self.early_scan_at.filter(|_| !self.batches.has_queued()).unwrap_or(self.scan_at)
+    }
+
     fn begin_page(&mut self, now: MonotonicUs, env: &SettlerEnv) -> Option<SettlerEffect> {
-        if self.is_reading || now < self.scan_at {
+        if self.is_reading || now < self.scan_due() {
             return None;
         }
+        (self.scan_at, self.early_scan_at) = (now, None);
         if self.after.is_none() {
             let is_unchanged = self.scanned_revision.replace(env.revision) == Some(env.revision);
             if env.group.is_none() || is_unchanged {
@@ -319,9 +328,11 @@ impl Settler {
         self.strays.retain(|_, stray| stray.scan == scan);
         self.scan += 1;
         let census = census.finish(env.group.clone().unwrap_or_default());
-        let each_us = if self.is_unsettled { BUSY_OBJECT_PAUSE_US } else { OBJECT_PAUSE_US };
         let delay_us = SCAN_INTERVAL_US.min(self.options.after_us);
-        self.scan_at = now.plus_us(delay_us.max(census.objects.saturating_mul(each_us)));
+        let after_pause =
+            |each_us| now.plus_us(delay_us.max(census.objects.saturating_mul(each_us)));
+        self.scan_at = after_pause(OBJECT_PAUSE_US);
+        self.early_scan_at = self.is_unsettled.then(|| after_pause(BUSY_OBJECT_PAUSE_US));
         self.strays_max = (census.objects as usize / STRAYS_DIVISOR)
             .clamp(*STRAYS_LIMITS.start(), *STRAYS_LIMITS.end());
         env.group.as_ref()?;

@@ -54,6 +54,10 @@ impl Batches {
         self.queue = transfers.into_iter().collect();
     }
 
+    pub fn has_queued(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
     pub fn in_flight(&self) -> usize {
         self.in_flight.len()
     }
