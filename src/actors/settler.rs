@@ -97,9 +97,9 @@ impl SettlerArgs {
     fn scan(&self, mut after: Option<ObjectId>, now: UnixMs) -> SettlerEvent {
         let (view, mut heads) = (self.view.load(), Vec::new());
         for shard in after.as_ref().map_or(0, shard_of)..SHARDS {
-            // The directory may have as many entries as the group has objects.
-            let from = after.take().unwrap_or_else(ObjectId::network_state_end);
-            heads = self.store.registers(shard, Some(&from), PAGE_SIZE).unwrap_or_default();
+            let from = after.take();
+            heads =
+                self.store.object_registers(shard, from.as_ref(), PAGE_SIZE).unwrap_or_default();
             if !heads.is_empty() {
                 break;
             }

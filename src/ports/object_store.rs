@@ -440,6 +440,17 @@ pub trait ObjectStore: Send + Sync + 'static {
         limit: usize,
     ) -> Result<Vec<RegisterHead>, StoreError>;
 
+    /// Like [`registers`](Self::registers), without the network table and the directory, which may have as many
+    /// entries as the group has objects.
+    fn object_registers(
+        &self,
+        shard: u8,
+        after: Option<&ObjectId>,
+        limit: usize,
+    ) -> Result<Vec<RegisterHead>, StoreError> {
+        self.registers(shard, after.max(Some(&ObjectId::network_state_end())), limit)
+    }
+
     /// Returns the objects of the group tier that were corrupt when last read and have not been
     /// rewritten since.
     fn damaged(&self) -> Result<Vec<ObjectId>, StoreError>;

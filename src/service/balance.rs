@@ -49,8 +49,8 @@ pub(crate) struct ValueSizes {
 
 /// Returns the mean size of some values. A shard's ids are a random part of all.
 fn sample_values(store: &dyn ObjectStore, now: UnixMs) -> f64 {
-    let heads =
-        (0..SHARDS).map(|shard| store.registers(shard, None, SIZES_IDS_MAX).unwrap_or_default());
+    let heads = (0..SHARDS)
+        .map(|shard| store.object_registers(shard, None, SIZES_IDS_MAX).unwrap_or_default());
     let mut ids = Vec::new();
     for heads in heads {
         ids.extend(heads.into_iter().filter(|it| it.is_live && !it.id.is_hidden()).map(|it| it.id));

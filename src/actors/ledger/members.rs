@@ -106,7 +106,7 @@ fn inventory(
 ) -> Result<Inventory, StoreError> {
     let (mut entries, mut shard) = (Vec::new(), after.as_ref().map_or(0, shard_of));
     while shard < SHARDS {
-        let heads = store.registers(shard, after.as_ref(), READ_MAX)?;
+        let heads = store.object_registers(shard, after.as_ref(), READ_MAX)?;
         after = heads.last().map(|head| head.id.clone());
         shard += u8::from(after.is_none());
         for RegisterHead { id, version, is_live, expires_at, is_damaged, .. } in heads {

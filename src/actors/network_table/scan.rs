@@ -143,7 +143,7 @@ impl PageReader<'_> {
         shard: u8,
         after: Option<&ObjectId>,
     ) -> Result<Option<ObjectId>, StoreError> {
-        let heads = self.store.registers(shard, after, READ_SIZE)?;
+        let heads = self.store.object_registers(shard, after, READ_SIZE)?;
         let is_wanted = |head: &&RegisterHead| {
             let may_name_group = head.version.is_none() || head.forgotten_from.is_none();
             !head.id.is_hidden()

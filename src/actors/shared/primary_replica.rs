@@ -44,7 +44,7 @@ pub fn filtered_page(
     let mut shard = after.as_ref().map_or(0, shard_of);
     let mut last = after;
     while shard < SHARDS {
-        let heads = store.registers(shard, last.as_ref(), PAGE_SIZE)?;
+        let heads = store.object_registers(shard, last.as_ref(), PAGE_SIZE)?;
         last = heads.last().map(|head| head.id.clone());
         if last.is_some() {
             return Ok((heads.into_iter().filter(is_wanted).collect(), last));
