@@ -44,7 +44,7 @@ impl Work {
     /// floor, since the share adapts.
     fn item_us(self) -> u64 {
         match self {
-            Self::Scan => 2,
+            Self::Scan => 4,
             Self::BulkCopy => 25,
             Self::DirectoryEntry => 40,
             Self::Publication => 60,
