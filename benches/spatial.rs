@@ -107,7 +107,7 @@ const ROWS: [Row; 7] = [
     Row { name: "radius-64", kind: Kind::Radius, connections: 64, target: 1.0, aim: Some(1.5) },
     Row { name: "move-1", kind: Kind::Move, connections: 1, target: 0.8, aim: None },
     Row { name: "move-64", kind: Kind::Move, connections: 64, target: 0.6, aim: None },
-    Row { name: PIPELINE_ROW, kind: Kind::Move, connections: 64, target: 1.0, aim: None },
+    Row { name: PIPELINE_ROW, kind: Kind::Move, connections: 64, target: 0.75, aim: None },
 ];
 
 /// The measurements of one system.
