@@ -307,6 +307,7 @@ impl PublisherActor {
         PublisherEvent::Group(table.map(|table| FederatedGroup {
             name: table.name.as_str().into(),
             epoch: table.configuration().epoch,
+            layout_epoch: table.federated_layout_epoch(),
             is_published: table.is_published,
             is_draining: table.draining_into.is_some(),
         }))

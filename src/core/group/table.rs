@@ -619,6 +619,14 @@ impl GroupTable {
         self.chain.iter().rev().find(moves).map_or(0, |configuration| configuration.epoch)
     }
 
+    /// Returns the first stable epoch of the federated group since which only floors have risen; the current epoch if
+    /// there is none.
+    pub fn federated_layout_epoch(&self) -> u64 {
+        let is_same = |it: &&Configuration| it.is_federated() && !it.moves_replicas();
+        let stable = self.chain.iter().rev().take_while(is_same).filter(|it| !it.is_joint());
+        stable.last().map_or(self.epoch(), |first| first.epoch)
+    }
+
     /// Returns whether a member was started as a super-peer.
     pub fn is_permanent(&self) -> bool {
         self.entries.values().any(|entry| entry.permanent)

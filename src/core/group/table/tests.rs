@@ -95,6 +95,23 @@ fn second_change_is_refused_while_joint() {
 }
 
 #[test]
+fn only_federation_and_moving_replicas_change_the_federated_layout_epoch() {
+    let mut table = group_of(3, 3);
+    let federate = |time| TableCommand::Federate { floor: HomeEpoch(Version { time, node: 0 }) };
+    let add_member = change(&[member_entry(4, 1)], &[]);
+    for (command, moves_replicas, epochs) in
+        [(federate(0), false, [4, 5]), (federate(5), false, [5, 5]), (add_member, true, [8, 9])]
+    {
+        assert_eq!(table.apply(&command), Applied::Done);
+        assert_eq!(table.configuration().moves_replicas(), moves_replicas);
+        let while_joint = table.federated_layout_epoch();
+        acknowledge(&mut table, 1);
+        acknowledge(&mut table, 2);
+        assert_eq!([while_joint, table.federated_layout_epoch()], epochs);
+    }
+}
+
+#[test]
 fn federation_is_a_change_and_publishes_once() {
     let mut table = group_of(3, 3);
     let federated = |time| TableCommand::Federate { floor: HomeEpoch(Version { time, node: 0 }) };

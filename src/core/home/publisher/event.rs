@@ -34,6 +34,8 @@ pub struct FederatedGroup {
     pub name: GroupName,
     /// The epoch of the group configuration.
     pub epoch: u64,
+    /// The epoch since which each object has had the same first replica.
+    pub layout_epoch: u64,
     /// Whether all its objects have been published at least once.
     pub is_published: bool,
     /// Whether the group is transferring its objects away in order to end.
@@ -57,7 +59,7 @@ pub struct PublishCheckpoint {
 /// The progress of a sweep.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SweepCursor {
-    /// The group epoch in which the sweep began.
+    /// The group epoch for which the sweep counts.
     pub epoch: u64,
     /// Everything up to this object is published.
     pub after: Option<ObjectId>,

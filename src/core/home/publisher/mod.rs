@@ -95,6 +95,8 @@ pub struct Publisher {
     uncopied: Uncopied,
     sweep: Option<Sweep>,
     sweeps: u64,
+    /// The epoch of the last sweep, if that has finished.
+    swept_epoch: Option<u64>,
     /// Start time of the next sweep.
     sweep_at: Option<MonotonicUs>,
     started: Option<MonotonicUs>,
@@ -187,6 +189,7 @@ impl Publisher {
             uncopied: Uncopied::default(),
             sweep: None,
             sweeps: 0,
+            swept_epoch: None,
             sweep_at: None,
             started: None,
             outsiders: None,
@@ -354,9 +357,12 @@ impl Publisher {
         let is_whole = group.is_published && !group.is_draining;
         let restored = self.restored.take().filter(|restored| restored.group == group.name);
         match before.filter(|before| before.name == group.name) {
-            // A new epoch means other members, so other objects fall to this node.
             Some(before) if before.epoch == group.epoch || is_whole => return,
-            _ => (self.sweep, self.sweep_at) = (None, Some(at)),
+            Some(before) if before.layout_epoch == group.layout_epoch && !group.is_draining => {
+                return self.carry_sweep(before.epoch, group.epoch);
+            }
+            // With other members, other objects fall to this node.
+            _ => (self.sweep, self.sweep_at, self.swept_epoch) = (None, Some(at), None),
         }
         self.queue.retry_all(at);
         // Otherwise every object is swept or transferred anyway.
@@ -372,6 +378,21 @@ impl Publisher {
         if let Some(checkpoint) = restored.filter(|_| !group.is_draining) {
             self.resume(now, &group, checkpoint);
         }
+    }
+
+    /// Lets the sweep of one epoch count for a later one, in which the same objects fall to this node.
+    fn carry_sweep(&mut self, from: u64, to: u64) {
+        if let Some(sweep) = self.sweep.as_mut().filter(|sweep| sweep.epoch == from) {
+            sweep.epoch = to;
+        }
+        if self.swept_epoch == Some(from) {
+            self.report_swept(to);
+        }
+    }
+
+    fn report_swept(&mut self, epoch: u64) {
+        self.swept_epoch = Some(epoch);
+        self.out.push(PublisherEffect::AllPublished { epoch });
     }
 
     /// Continues where this node stopped before its restart.
@@ -407,7 +428,7 @@ impl Publisher {
     fn continue_sweep(&mut self, now: MonotonicUs) {
         self.out.extend(self.sweep.as_mut().and_then(Sweep::list));
         if let Some(sweep) = self.sweep.take_if(|sweep| sweep.is_finished()) {
-            self.out.push(PublisherEffect::AllPublished { epoch: sweep.epoch });
+            self.report_swept(sweep.epoch);
             self.on_progress(now);
         }
     }

@@ -12,7 +12,7 @@ const PAGE_LOW: usize = 256;
 pub(super) struct Sweep {
     /// Sequence number, to discard pages read for an earlier sweep.
     pub number: u64,
-    /// The group epoch in which the sweep began.
+    /// The group epoch for which the sweep counts.
     pub epoch: u64,
     /// Listed objects whose publication has not begun.
     pub ids: VecDeque<ObjectId>,

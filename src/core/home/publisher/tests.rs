@@ -42,6 +42,7 @@ fn group(epoch: u64, is_published: bool, is_draining: bool) -> PublisherEvent {
     PublisherEvent::Group(Some(FederatedGroup {
         name: "g".into(),
         epoch,
+        layout_epoch: epoch,
         is_published,
         is_draining,
     }))
@@ -206,6 +207,27 @@ fn publishes_all_then_changes_then_sweeps_periodically() {
     assert_eq!(harness.count(), 251);
     harness.run(120 * SECOND);
     assert_eq!((harness.count(), &harness.complete[..]), (501, &[3, 4][..]));
+}
+
+#[test]
+fn first_sweep_starts_again_only_if_replicas_move() {
+    let raised_floor = |epoch| {
+        let PublisherEvent::Group(Some(first)) = group(3, false, false) else { unreachable!() };
+        PublisherEvent::Group(Some(FederatedGroup { epoch, ..first }))
+    };
+    let mut harness = Harness::new(OverlayMode::Full, 250);
+    harness.federate(3, false);
+    harness.run(5 * SECOND);
+    assert!((1..250).contains(&harness.count()));
+    harness.step(raised_floor(5));
+    harness.run(30 * SECOND);
+    assert_eq!((harness.count(), &harness.complete[..]), (250, &[5][..]));
+    harness.step(raised_floor(7));
+    harness.run(30 * SECOND);
+    assert_eq!((harness.count(), &harness.complete[..]), (250, &[5, 7][..]));
+    harness.federate(9, false);
+    harness.run(30 * SECOND);
+    assert_eq!((harness.count(), &harness.complete[..]), (500, &[5, 7, 9][..]));
 }
 
 #[test]
