@@ -16,7 +16,7 @@ use std::{sync::Arc, time::Duration};
 use futures::FutureExt as _;
 
 pub use self::scan_cache::CompletedScan;
-use self::scan_cache::ScanCache;
+use self::{scan_cache::ScanCache, store_reads::WalkedPage};
 use super::{
     rpc::handler::{self, PeerMessage},
     shared::{blocking_reads::BlockingReads, group_view::GroupView},
@@ -258,8 +258,10 @@ impl RepairSweeper {
             RepairEffect::Walk { ticket, scope, other, buckets, from } => {
                 let store = Arc::clone(&self.args.store);
                 let walk = move || store_reads::walk(&*store, &scope, other, &buckets, &from);
-                let event = move |part| RepairCompletion::Event(RepairEvent::Walked(ticket, part));
-                self.driver.spawn_scan(cx, walk, |part| part.registers.len(), event);
+                let event = move |page: Result<WalkedPage, _>| {
+                    RepairCompletion::Event(RepairEvent::Walked(ticket, page.map(|it| it.part)))
+                };
+                self.driver.spawn_scan(cx, walk, |page| page.registers_read, event);
             }
             RepairEffect::ReadHeads { ticket, ids } => {
                 let read_heads = move |store: &dyn ObjectStore| store_reads::heads(store, &ids);
@@ -363,9 +365,11 @@ impl RepairSweeper {
                 self.request_scan(cx, scope, alive, waiter);
             }
             RepairRequest::Walk { buckets, from: cursor, .. } => {
+                let pacer = Arc::clone(&cx.system.pacer);
                 self.respond_from_store(reply, move |store| {
-                    store_reads::walk(store, &scope, from, &buckets, &cursor)
-                        .map(RepairResponse::Part)
+                    let page = store_reads::walk(store, &scope, from, &buckets, &cursor)?;
+                    pacer.spend(Work::Scan, page.registers_read);
+                    Ok(RepairResponse::Part(page.part))
                 })
             }
             RepairRequest::Heads { ids, .. } if ids.len() <= nomad_core::repair::HEADS_MAX => {

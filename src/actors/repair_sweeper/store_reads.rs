@@ -68,6 +68,12 @@ pub(super) fn resume_scan(
     RegisterScan::resume(scope, alive, now, from, read)
 }
 
+pub(super) struct WalkedPage {
+    pub part: SharedPart,
+    /// Includes the registers of other buckets and members.
+    pub registers_read: usize,
+}
+
 /// Reads one page of the registers that this node shares with `other`.
 pub(super) fn walk(
     store: &dyn ObjectStore,
@@ -75,9 +81,13 @@ pub(super) fn walk(
     other: NodeId,
     buckets: &BucketSet,
     from: &RegisterCursor,
-) -> Result<SharedPart, NoResponse> {
-    let read = |shard, after: Option<&ObjectId>, limit| shard_heads(store, shard, after, limit);
-    repair::walk(scope, other, buckets, from, read)
+) -> Result<WalkedPage, NoResponse> {
+    let mut registers_read = 0;
+    let read = |shard, after: Option<&ObjectId>, limit| {
+        shard_heads(store, shard, after, limit).inspect(|heads| registers_read += heads.len())
+    };
+    let part = repair::walk(scope, other, buckets, from, read)?;
+    Ok(WalkedPage { part, registers_read })
 }
 
 /// Reads the heads of the given registers.

@@ -249,17 +249,18 @@ pub fn walk<E>(
 ) -> Result<SharedPart, E> {
     let (mut part, mut cursor, mut visits) = (SharedPart::default(), from.clone(), 0);
     while cursor.shard < SHARDS {
-        let heads = read(cursor.shard, cursor.after.as_ref(), READ_MAX)?;
+        // No register is read that the page could not take.
+        let limit = READ_MAX.min(PART_MAX - part.registers.len()).min(VISITS_MAX - visits);
+        if limit == 0 {
+            part.next = Some(cursor);
+            break;
+        }
+        let heads = read(cursor.shard, cursor.after.as_ref(), limit)?;
         if heads.is_empty() {
             cursor = RegisterCursor { shard: cursor.shard + 1, after: None };
-            continue;
         }
+        visits += heads.len();
         for head in heads {
-            if part.registers.len() == PART_MAX || visits == VISITS_MAX {
-                part.next = Some(cursor);
-                return Ok(part);
-            }
-            visits += 1;
             cursor.after = Some(head.id.clone());
             let is_wanted = head.version.is_some() && buckets.contains(bucket_of(head.id.as_str()));
             if is_wanted && scope.shares(&head.id, other) {

@@ -182,8 +182,8 @@ impl Net {
                 RepairEvent::Scanned(ticket, or(fails).and(scan))
             }
             RepairEffect::Walk { ticket, scope, other, buckets, from } => {
-                let part = walk(&scope, other, &buckets, &from, |shard, after, _| {
-                    read(&store, shard, after, 7)
+                let part = walk(&scope, other, &buckets, &from, |shard, after, limit| {
+                    read(&store, shard, after, limit.min(7))
                 });
                 RepairEvent::Walked(ticket, or(fails).and(part))
             }
