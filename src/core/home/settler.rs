@@ -24,11 +24,15 @@ const MEASURE_INTERVAL_US: u64 = 1_000_000;
 const OBJECT_PAUSE_US: u64 = 100;
 /// The same while a new plan is carried out and no transfer is queued.
 const BUSY_OBJECT_PAUSE_US: u64 = 20;
+/// The same, up to a limit, after a scan that has found all objects in place and about as many as before.
+const STEADY_OBJECT_PAUSE_US: u64 = 1_000;
+const STEADY_PAUSE_US_MAX: u64 = 30_000_000;
 /// The number of misplaced objects that are tracked: one object in this many, within bounds. Later scans find the
 /// rest. With a fixed number, the scans of a rebalancing would take time in the square of the objects.
 const STRAYS_DIVISOR: usize = 8;
 const STRAYS_LIMITS: RangeInclusive<usize> = 30_000..=2_000_000;
-/// A new plan counts as carried out once at most one object in this many is misplaced.
+/// A new plan counts as carried out once at most one object in this many is misplaced. A number of objects that has
+/// changed by no more than that is steady.
 const SETTLED_DIVISOR: u64 = 50;
 
 /// Thresholds and rate of rebalancing.
@@ -138,6 +142,15 @@ struct Stray {
     scan: u64,
 }
 
+/// A scan that has ended.
+#[derive(Debug, Clone, Copy, Default)]
+struct LastScan {
+    ended_at: MonotonicUs,
+    objects: u64,
+    /// Whether the scan before had found about as many objects.
+    is_steady: bool,
+}
+
 /// Rebalances objects, and reports their extent and their census.
 #[derive(Debug)]
 pub struct Settler {
@@ -150,10 +163,9 @@ pub struct Settler {
     scanned_revision: Option<u64>,
     /// Sequence number of the current scan.
     scan: u64,
-    /// When the next page or the next scan is due.
+    /// The earliest time of the next page or the next scan.
     scan_at: MonotonicUs,
-    /// When the next scan is due if no transfer is queued.
-    early_scan_at: Option<MonotonicUs>,
+    last_scan: LastScan,
     is_reading: bool,
     /// Scan cursor.
     after: Option<ObjectId>,
@@ -233,7 +245,7 @@ impl Settler {
             scanned_revision: None,
             scan: 0,
             scan_at: MonotonicUs::default(),
-            early_scan_at: None,
+            last_scan: LastScan::default(),
             is_reading: false,
             after: None,
             census: CensusBuilder::default(),
@@ -273,14 +285,22 @@ impl Settler {
     }
 
     fn scan_due(&self) -> MonotonicUs {
-        self.early_scan_at.filter(|_| !self.batches.has_queued()).unwrap_or(self.scan_at)
+        if self.after.is_some() {
+            return self.scan_at;
+        }
+        let LastScan { ended_at, objects, is_steady } = self.last_scan;
+        let is_busy = self.is_unsettled && !self.batches.has_queued();
+        let mut pause_us = objects * if is_busy { BUSY_OBJECT_PAUSE_US } else { OBJECT_PAUSE_US };
+        if is_steady && self.scanned_revision.is_some() {
+            pause_us = pause_us.max(STEADY_PAUSE_US_MAX.min(objects * STEADY_OBJECT_PAUSE_US));
+        }
+        self.scan_at.max(ended_at.plus_us(pause_us))
     }
 
     fn begin_page(&mut self, now: MonotonicUs, env: &SettlerEnv) -> Option<SettlerEffect> {
         if self.is_reading || now < self.scan_due() {
             return None;
         }
-        (self.scan_at, self.early_scan_at) = (now, None);
         if self.after.is_none() {
             let is_unchanged = self.scanned_revision.replace(env.revision) == Some(env.revision);
             if env.group.is_none() || is_unchanged {
@@ -328,11 +348,10 @@ impl Settler {
         self.strays.retain(|_, stray| stray.scan == scan);
         self.scan += 1;
         let census = census.finish(env.group.clone().unwrap_or_default());
-        let delay_us = SCAN_INTERVAL_US.min(self.options.after_us);
-        let after_pause =
-            |each_us| now.plus_us(delay_us.max(census.objects.saturating_mul(each_us)));
-        self.scan_at = after_pause(OBJECT_PAUSE_US);
-        self.early_scan_at = self.is_unsettled.then(|| after_pause(BUSY_OBJECT_PAUSE_US));
+        self.scan_at = now.plus_us(SCAN_INTERVAL_US.min(self.options.after_us));
+        let objects = census.objects;
+        let is_steady = objects.abs_diff(self.last_scan.objects) <= objects / SETTLED_DIVISOR;
+        self.last_scan = LastScan { ended_at: now, objects, is_steady };
         self.strays_max = (census.objects as usize / STRAYS_DIVISOR)
             .clamp(*STRAYS_LIMITS.start(), *STRAYS_LIMITS.end());
         env.group.as_ref()?;
@@ -498,8 +517,52 @@ mod tests {
             assert_eq!(scan.settler.stats().strays, strays);
             scan.step(SettlerEvent::Scanned { objects: Vec::new(), next: None });
             scan.now += 40;
-            assert_eq!(scan.settler.scan_at, MonotonicUs(scan.now * S));
+            assert_eq!(scan.settler.scan_due(), MonotonicUs(scan.now * S));
         }
+    }
+
+    /// Runs the scan that is due next, of `count` objects at `x`. Returns the seconds until the following one.
+    fn pause_after(scan: &mut Scan, count: usize, x: f64) -> u64 {
+        scan.now = scan.now.max(scan.settler.scan_due().0.div_ceil(S));
+        assert!(scan.step(SettlerEvent::Tick).contains(&SettlerEffect::Scan { after: None }));
+        let objects = (0..count).map(|number| ScannedObject {
+            id: format!("o{number}").parse().unwrap(),
+            position: Some(Position { x, y: 0.0 }),
+            is_pinned: false,
+            is_primary: true,
+        });
+        scan.step(SettlerEvent::Scanned { objects: objects.collect(), next: None });
+        scan.settler.scan_due().0 / S - scan.now
+    }
+
+    #[test]
+    fn steady_group_is_scanned_rarely_until_objects_come_or_stray() {
+        let mut scan = Scan::new();
+        let scans = [(20_000, 1.0), (20_000, 1.0), (40_000, 1.0), (40_100, 1.0), (40_100, 9.0)];
+        assert_eq!(scans.map(|(count, x)| pause_after(&mut scan, count, x)), [5, 20, 5, 30, 5]);
+    }
+
+    #[test]
+    fn new_cells_end_the_pause_of_a_steady_group() {
+        let mut scan = Scan::new();
+        assert_eq!([(); 2].map(|()| pause_after(&mut scan, 40_000, 1.0)), [5, 30]);
+        let changed = SettlerEnv { selector: Arc::default(), ..env(Some("own"), 0) };
+        let later = Now::at(MonotonicUs((scan.now + 5) * S));
+        let effects = scan.settler.step(later, SettlerEvent::Tick, &changed);
+        assert!(effects.contains(&SettlerEffect::Scan { after: None }));
+    }
+
+    #[test]
+    fn new_plan_hastens_scans_only_while_no_transfer_is_queued() {
+        let mut scan = Scan::new();
+        scan.step(SettlerEvent::Tick);
+        scan.step(SettlerEvent::Scanned { objects: Vec::new(), next: None });
+        let settler = &mut scan.settler;
+        (settler.is_unsettled, settler.last_scan.objects) = (true, 1_000_000);
+        settler.last_scan.is_steady = false;
+        assert_eq!(settler.scan_due(), MonotonicUs(120 * S));
+        settler.batches.set_queue([("a".parse().unwrap(), "far".into())]);
+        assert_eq!(settler.scan_due(), MonotonicUs(200 * S));
     }
 
     #[test]
