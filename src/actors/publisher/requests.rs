@@ -18,7 +18,7 @@ use nomad_core::{
         },
         known_peers::closest_among,
         publisher::{PublishOutcome, PublishResult},
-        signed_batch::SignedBatch,
+        signed_batch::{HashedCopy, SignedBatch},
     },
     model::{node_id::NodeId, time::MonotonicUs, wire::Feature},
 };
@@ -87,13 +87,14 @@ impl PublisherArgs {
                 record.id.clone(),
                 PublishOutcome::new(record.claim.clone(), members.len()),
             );
+            let copy = self.hash(record);
             for member in members {
-                by_member.entry(member).or_default().push(record.clone());
+                by_member.entry(member).or_default().push(copy.clone());
             }
         }
-        let sends = by_member.iter().map(|(node, records)| self.send_to(sender, *node, records));
-        for (records, (outcomes, _)) in by_member.values().zip(join_all(sends).await) {
-            for (record, outcome) in records.iter().zip(outcomes) {
+        let sends = by_member.iter().map(|(node, copies)| self.send_to(sender, *node, copies));
+        for (copies, (outcomes, _)) in by_member.values().zip(join_all(sends).await) {
+            for (record, outcome) in copies.iter().map(HashedCopy::record).zip(outcomes) {
                 tallies.get_mut(&record.id).into_iter().for_each(|tally| tally.add(&outcome));
             }
         }
@@ -111,6 +112,8 @@ impl PublisherArgs {
         let mut by_holder = BTreeMap::<_, Vec<_>>::new();
         let (at_risk, mut extra) = (self.nodes_at_risk(&view), BTreeSet::new());
         for Publication { record, up_to_date, other_home } in publications {
+            let copy = self.hash(record);
+            let record = copy.record();
             let ClosestNodes { nodes, is_guess } = self.holders.closest(&record.id).await;
             let mut holders: Vec<_> =
                 nodes.into_iter().filter(|it| !is_member(&view, it)).collect();
@@ -121,11 +124,11 @@ impl PublisherArgs {
             let lacking = ZONE_COPIES
                 .saturating_sub(holders.iter().filter(|it| !at_risk.contains(it)).count());
             for node in farther.into_iter().filter(|it| !at_risk.contains(it)).take(lacking) {
-                by_holder.entry(node).or_default().push(record.clone());
+                by_holder.entry(node).or_default().push(copy.clone());
                 extra.insert((node, record.id.clone()));
             }
             if holders.is_empty() {
-                results.push((record.id, PublishResult::Failed));
+                results.push((record.id.clone(), PublishResult::Failed));
                 continue;
             }
             let is_held = holders.extract_if(.., |node| up_to_date.contains(node)).count() > 0;
@@ -137,14 +140,14 @@ impl PublisherArgs {
             tallies.insert(record.id.clone(), (tally, is_guess));
             holders
                 .into_iter()
-                .for_each(|node| by_holder.entry(node).or_default().push(record.clone()));
+                .for_each(|node| by_holder.entry(node).or_default().push(copy.clone()));
         }
-        let sends = by_holder.iter().map(|(node, records)| self.send_to(sender, *node, records));
+        let sends = by_holder.iter().map(|(node, copies)| self.send_to(sender, *node, copies));
         let (responses, mut bytes) = (join_all(sends).await, 0);
-        for ((node, records), (outcomes, sent_bytes)) in by_holder.iter().zip(responses) {
+        for ((node, copies), (outcomes, sent_bytes)) in by_holder.iter().zip(responses) {
             bytes += sent_bytes as u64;
             // An adoption may not ask the extra nodes, so their copies do not complete a publication.
-            let outcomes = records.iter().zip(outcomes);
+            let outcomes = copies.iter().map(HashedCopy::record).zip(outcomes);
             for (record, outcome) in
                 outcomes.filter(|(it, _)| !extra.contains(&(*node, it.id.clone())))
             {
@@ -174,20 +177,30 @@ impl PublisherArgs {
         nodes.filter(|(_, zone)| zones.contains(zone)).map(|(node, _)| *node).collect()
     }
 
+    /// Hashes a copy in the form that all holders can read.
+    fn hash(&self, mut record: PublishedObject) -> HashedCopy {
+        // A group with triggers may have joined a network with nodes of the previous release.
+        let network = self.tables.status();
+        if network.table.as_ref().is_some_and(|table| !table.supports(Feature::Triggers)) {
+            record.tracking = Default::default();
+        }
+        HashedCopy::new(record)
+    }
+
     /// Sends copies to one holder. Returns their outcomes, or none, and the bytes sent.
     async fn send_to(
         &self,
         sender: Sender<'_>,
         node: NodeId,
-        records: &[PublishedObject],
+        copies: &[HashedCopy],
     ) -> (Vec<CopyOutcome>, usize) {
-        let mut bytes = batch_bytes(records);
-        let mut outcomes = self.ask(sender, node, records.to_vec()).await;
+        let mut bytes = batch_bytes(copies);
+        let mut outcomes = self.ask(sender, node, copies).await;
         let mut pointers = Vec::new();
-        for (record, outcome) in records.iter().zip(&mut outcomes) {
+        for (record, outcome) in copies.iter().map(HashedCopy::record).zip(&mut outcomes) {
             match outcome {
                 // A holder without space for the value stores only its location.
-                CopyOutcome::Full => pointers.extend(record.without_value()),
+                CopyOutcome::Full => pointers.extend(record.without_value().map(HashedCopy::new)),
                 CopyOutcome::Rival(other) => {
                     if let Err(fault) = other.check(&record.id, sender.clock.wall()) {
                         self.holders.report_invalid(node, fault);
@@ -199,7 +212,7 @@ impl PublisherArgs {
         }
         if !pointers.is_empty() {
             bytes += batch_bytes(&pointers);
-            self.ask(sender, node, pointers).await;
+            self.ask(sender, node, &pointers).await;
         }
         (outcomes, bytes)
     }
@@ -208,20 +221,10 @@ impl PublisherArgs {
         &self,
         Sender { clock, credentials, is_urgent }: Sender<'_>,
         node: NodeId,
-        mut records: Vec<PublishedObject>,
+        copies: &[HashedCopy],
     ) -> Vec<CopyOutcome> {
-        let count = records.len();
-        // A group with triggers may have joined a network with nodes of the previous release.
-        if self
-            .tables
-            .status()
-            .table
-            .as_ref()
-            .is_some_and(|table| !table.supports(Feature::Triggers))
-        {
-            records.iter_mut().for_each(|record| record.tracking = Default::default());
-        }
-        let Some(batch) = SignedBatch::new(records, credentials) else { return Vec::new() };
+        let count = copies.len();
+        let Some(batch) = SignedBatch::of_hashed(copies, credentials) else { return Vec::new() };
         let request = HolderRequest::Publish(Box::new(batch));
         // A node that is asked although it was silent has no substitute, and may only be slow.
         let is_brief = is_urgent && !self.status.silent.0.lock().contains_key(&node);
@@ -242,6 +245,6 @@ impl PublisherArgs {
     }
 }
 
-fn batch_bytes(records: &[PublishedObject]) -> usize {
-    SIGNATURE_BYTES + records.iter().map(PublishedObject::size_bytes).sum::<usize>()
+fn batch_bytes(copies: &[HashedCopy]) -> usize {
+    SIGNATURE_BYTES + copies.iter().map(|copy| copy.record().size_bytes()).sum::<usize>()
 }

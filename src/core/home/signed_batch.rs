@@ -33,11 +33,34 @@ pub struct SignedBatch {
     pub signature: Vec<u8>,
 }
 
+/// A copy with its leaf of the tree, which is the same in the batches for all its holders.
+#[derive(Debug, Clone)]
+pub struct HashedCopy {
+    record: PublishedObject,
+    leaf: Hash,
+}
+
+impl HashedCopy {
+    pub fn new(record: PublishedObject) -> Self {
+        Self { leaf: leaf(&record.signed_bytes()), record }
+    }
+
+    pub fn record(&self) -> &PublishedObject {
+        &self.record
+    }
+}
+
 impl SignedBatch {
     /// Signs copies with their home's key; `None` if there are none or the key is invalid.
     pub fn new(records: Vec<PublishedObject>, credentials: &GroupCredentials) -> Option<Self> {
-        let root = *MerkleTree::new(&records).root()?;
+        Self::of_hashed(&Vec::from_iter(records.into_iter().map(HashedCopy::new)), credentials)
+    }
+
+    /// Like [`new`](Self::new).
+    pub fn of_hashed(copies: &[HashedCopy], credentials: &GroupCredentials) -> Option<Self> {
+        let root = *MerkleTree::new(copies.iter().map(|copy| copy.leaf).collect()).root()?;
         let (certificate, signature) = credentials.sign(&root_text(&root))?;
+        let records = copies.iter().map(|copy| copy.record.clone()).collect();
         Some(Self { records, certificate, signature })
     }
 
@@ -51,7 +74,7 @@ impl SignedBatch {
         if !records.iter().all(|record| record.group() == group && record.is_consistent()) {
             return Err(StatementError::Malformed);
         }
-        let tree = MerkleTree::new(&records);
+        let tree = MerkleTree::new(records.iter().map(|it| leaf(&it.signed_bytes())).collect());
         let is_root_signed = |root| is_signed(&certificate.key, &root_text(root), &signature);
         if !certificate.is_valid_for(group) || !tree.root().is_some_and(is_root_signed) {
             return Err(StatementError::Unsigned);
@@ -85,8 +108,7 @@ pub(super) fn signed_text(statement: Vec<u8>, field: &[u8]) -> Option<(Vec<u8>, 
 struct MerkleTree(Vec<Vec<Hash>>);
 
 impl MerkleTree {
-    fn new(records: &[PublishedObject]) -> Self {
-        let leaves = records.iter().map(|record| leaf(&record.signed_bytes())).collect();
+    fn new(leaves: Vec<Hash>) -> Self {
         let above = |level: &Vec<Hash>| {
             let (pairs, odd) = level.as_chunks::<2>();
             let parents = pairs.iter().map(|[left, right]| parent(left, right));
