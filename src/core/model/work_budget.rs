@@ -40,14 +40,14 @@ pub enum Work {
 }
 
 impl Work {
-    /// Returns an estimate of the CPU time that one item takes on one node. An error in it matters only at the
-    /// floor, since the share adapts.
+    /// Returns an estimate of the CPU time that one item takes on one node. The share adapts to an error in
+    /// it, but work that is charged too little takes too much of each increase.
     fn item_us(self) -> u64 {
         match self {
             Self::Scan => 4,
-            Self::BulkCopy => 25,
             Self::DirectoryEntry => 40,
             Self::Publication => 60,
+            Self::BulkCopy => 75,
             Self::Repair => 100,
             Self::Transfer => 500,
         }
