@@ -53,7 +53,7 @@ const BARE_TARGET: f64 = 0.8;
 /// Targets for a million positions: index memory, and time from start to the first served query.
 const INDEX_MIB_MAX: f64 = 192.0;
 const READY_SECONDS_MAX: f64 = 5.0;
-/// Idle time before memory is measured, so that startup allocations have been released.
+/// Idle time after a restart, in which the node finishes loading and releases its startup allocations.
 const QUIESCE_TIME: Duration = Duration::from_secs(10);
 /// The object count that the index targets are stated for.
 const TARGET_OBJECTS: u64 = 1_000_000;
@@ -284,7 +284,7 @@ impl Systems {
         let node = node.restart()?;
         wait_until_serving(&node).await?;
         let ready_seconds = begin.elapsed().as_secs_f64();
-        if !flags.common.quick && flags.common.only.matches("index") {
+        if !flags.common.quick {
             tokio::time::sleep(QUIESCE_TIME).await;
         }
         let node_mib = resident(node.pid())?.total - empty.total;
