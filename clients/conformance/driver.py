@@ -62,10 +62,13 @@ def encode(value: Any) -> object:
     if isinstance(value, nomad.NomadError):
         kind = type(value).__name__
         return dict(kind=kind, message=str(value), code=value.code, operation=value.operation)
-    return {
+    members = {
         re.sub("_(.)", lambda lower: lower[1].upper(), field.name): getattr(value, field.name)
         for field in dataclasses.fields(value)
     }
+    if members.get("positionTime"):
+        members["positionTime"] = round(members["positionTime"] * 1000)
+    return members
 
 
 class Driver:

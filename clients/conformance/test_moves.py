@@ -98,3 +98,18 @@ def test_command_line_moves_with_a_patch_unless_it_is_late(group: Group) -> None
     late = f'move cli:bus 2,2 --recorded-at {START_MS - 1} --patch {{"n":2}}'
     assert run(late) == "ignored: cli:bus has a newer position\n"
     assert json.loads(run("get cli:bus --mode safe")) == {"n": 1}
+
+
+def test_objects_hits_and_views_have_the_time_of_the_position(client):
+    id = client.id("a")
+    client.put(id=id, value="x")
+    assert "positionTime" not in client.get(id=id)
+    id = client.id("b")
+    client.view(prefix=id)
+    for recorded_ms in [START_MS + 1, START_MS + 2001]:
+        client.move(id=id, position=[1, 1], upsert=True, recordedAtMs=recorded_ms)
+        [hit] = client.nearby(position=[1, 1], prefix=id, limit=1)
+        [result] = client.batch(operations=[{"op": "get", "id": id}])
+        found = [client.get(id=id), hit, result["object"]]
+        assert [it["positionTime"] for it in found] == [recorded_ms] * 3
+        eventually(lambda: client.shown("positionTime"), {"b": recorded_ms})

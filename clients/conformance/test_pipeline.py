@@ -35,12 +35,13 @@ def pipelined(node):
     return sum(map(int, re.findall(pattern, node.get("/metrics"), re.MULTILINE)))
 
 
-def without_versions(response):
+def comparable(response):
     if "error" in response:
         return response["error"]["kind"], response["error"].get("code")
     result = response.get("ok")
     if isinstance(result, dict) and "version" in result:
-        return {**result, "id": None, "version": len(result["version"])}
+        has_time = result.get("positionTime") is not None
+        return {**result, "id": None, "version": len(result["version"]), "positionTime": has_time}
     return len(result) if isinstance(result, str) else result
 
 
@@ -70,7 +71,7 @@ def test_pipelined_calls_have_the_results_of_requests(client, proxy):
         existing = requests[: len(calls)]
         proxy.node.write("batch", [{"put": {"id": it["id"], **stored}} for it in existing])
         responses = run(requests) + run([{"op": "get", "id": it["id"]} for it in requests])
-        return [without_versions(it) for it in responses]
+        return [comparable(it) for it in responses]
 
     before = pipelined(proxy.node)
     alone = outcomes("alone", lambda requests: [client.request(**it) for it in requests])

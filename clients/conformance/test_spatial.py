@@ -59,7 +59,9 @@ def test_move_needs_an_object_unless_it_upserts(client):
     created = client.get(id=id)
     assert (created["value"], created["position"]) == ("", [1, 1])
     client.move(id=id, position=[2, 3, 4])
-    assert client.get(id=id) == {**created, "position": [2, 3, 4]}
+    moved = client.get(id=id)
+    assert moved.pop("positionTime") >= created.pop("positionTime")
+    assert moved == {**created, "position": [2, 3, 4]}
     assert client.fails("move", id=id, position=[11, 1])["kind"] == "Invalid"
     client.move(id=id, position=[5, 5], mode="live")
     eventually(lambda: client.get(id=id)["position"], [5, 5])

@@ -32,7 +32,7 @@ ROOTS = [
     "TriggerList",
     "WatchEvent",
 ]
-# The documents that the command line shows.
+# The documents that the command line shows, and those of which the client needs all members.
 OPERATOR_ROOTS = [
     "ActorTree",
     "AdoptionPage",
@@ -48,6 +48,7 @@ OPERATOR_ROOTS = [
     "RevocationReceipt",
     "Status",
     "TriggerList",
+    "WatchEvent",
     "World",
 ]
 # These need all their members, so that the response of another program is no success.
@@ -57,14 +58,17 @@ SUPERSETS = {"NetworkGroup": "GroupSummary"}
 RENAMED = {"PlaceItem": "Hit", "PlacePage": "HitPage", "ShownResult": "OperationResult"}
 # A further field would break the programs that construct these released types.
 OMITTED = {
+    "GameObject": ["positionTime"],
     "GroupLoad": ["freeBytes"],
     "GroupSummary": ["imported"],
     "MemberAddress": ["state"],
     "NewPosition": ["patch", "recordedAt"],
     "NewTrigger": ["secretOverlap", "webhookConcurrency", "webhookTimeout"],
     "ObjectPage": ["count", "warnings"],
+    "PlaceItem": ["positionTime"],
     "ShownResult": ["ignored"],
     "Trigger": ["stuck", "stuckCount", "warnings", "webhookConcurrency", "webhookTimeout"],
+    "WatchedObject": ["positionTime"],
 }
 # `Integer` may also be a string of digits, which this client never sends.
 BUILT_IN = {"Integer": "u64"}
@@ -81,12 +85,14 @@ pub use crate::base64_bytes::Base64;
 """
 
 OPERATOR_HEADER = """\
-//! The documents that the command line shows. They are not part of this crate's interface.
+//! The documents of the command line and of watches. They are not part of this crate's interface.
 //!
 //! In most, a missing member has its default, so that a node of another version can be shown too.
 // Generated from the OpenAPI document by generate.py. Do not edit.
 
 use serde::{Deserialize, Serialize};
+
+use crate::base64_bytes::Base64;
 """
 
 

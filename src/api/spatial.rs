@@ -14,7 +14,7 @@ use crate::{
 use nomad_core::{
     filter::{Order, SortKey},
     group::RetrievalMode,
-    model::object::ObjectId,
+    model::{object::ObjectId, time::UnixMs},
     spatial::{GroupState, PlacedObject, SpatialQuery, SpatialSearch, Target},
     world::{Area, Circle, Position, Shape, World, is_geojson_type},
 };
@@ -70,6 +70,8 @@ pub struct SpatialHits {
 #[derive(Debug)]
 pub struct SpatialHit {
     pub object: PlacedObject,
+    /// `None` for a shape.
+    pub position_time: Option<UnixMs>,
     pub distance: Option<f64>,
     /// The object's home group.
     pub home: Arc<str>,
@@ -297,6 +299,7 @@ async fn page(
     let mut keys = keys.into_iter();
     let hit = |(home, object): (_, PlacedObject)| SpatialHit {
         distance: query.distance(object.at),
+        position_time: (search.target != Target::Shapes).then(|| object.position_time()),
         object,
         home,
         value: None,

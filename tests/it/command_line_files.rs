@@ -62,3 +62,30 @@ async fn export_imports_equal_and_a_failed_one_leaves_the_file() {
     assert_eq!(fs::read(dir.path().join("a.ndjson")).unwrap(), before);
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 3);
 }
+
+#[tokio::test]
+async fn exported_times_are_imported_only_on_request() {
+    let (node, dir) = (Node::builder().started().await, tempfile::tempdir().unwrap());
+    let http = node.http();
+    let report = r#"{"x":1,"y":2,"recordedAt":1779010200120,"patch":{"load":3}}"#;
+    http.call("PUT", "/nomad/v1/objects/van/position?upsert=true")
+        .body(report)
+        .send()
+        .await
+        .expect(201);
+    for name in ["a.csv", "a.geojson", "a.ndjson"] {
+        nomad(["export", name, "--prefix", "van", "--times"]).cwd(dir.path()).on(&node).ok().await;
+        assert_mentions(
+            &fs::read_to_string(dir.path().join(name)).unwrap(),
+            "2026-05-17T09:30:00.120Z",
+        );
+        nomad(["import", name, "--id-prefix", "now:"]).cwd(dir.path()).on(&node).ok().await;
+        let track = ["import", name, "--id-prefix", name, "--recorded-at", "nomad:positionTime"];
+        nomad(track).cwd(dir.path()).on(&node).ok().await;
+        for (prefix, has_time) in [("now:", false), (name, true)] {
+            let copy = http.get(&format!("/nomad/v1/objects/{prefix}van")).await.expect(200);
+            assert_eq!(copy.body, br#"{"load":3}"#.as_slice());
+            assert_eq!(copy.header("nomad-position-time") == "1779010200120", has_time, "{name}");
+        }
+    }
+}

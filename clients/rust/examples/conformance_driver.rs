@@ -412,12 +412,17 @@ fn position(Position { x, y, z }: Position) -> Value {
     [x, y].into_iter().chain(z).collect()
 }
 
+fn unix_ms(time: SystemTime) -> u128 {
+    time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis()
+}
+
 fn object(object: Object) -> Value {
     json!({
         "id": object.id,
         "version": object.version,
         "value": String::from_utf8_lossy(&object.value),
         "position": object.position.map(position),
+        "positionTime": object.position_time.map(unix_ms),
         "detail": object.detail.as_deref().map(String::from_utf8_lossy),
         "contentType": object.content_type,
         "expiresAt": object.expires_at,
@@ -430,6 +435,7 @@ fn entry(entry: Entry) -> Value {
         "version": entry.version,
         "value": entry.value.as_deref().map(String::from_utf8_lossy),
         "position": entry.position.map(position),
+        "positionTime": entry.position_time.map(unix_ms),
         "detail": entry.detail.as_deref().map(String::from_utf8_lossy),
         "distance": entry.distance,
     "sortKey": entry.sort_key,

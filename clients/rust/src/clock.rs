@@ -26,6 +26,16 @@ pub(crate) fn unix_ms(time: SystemTime) -> u64 {
     since_epoch.as_millis().try_into().unwrap_or(u64::MAX)
 }
 
+pub(crate) fn from_unix_ms(unix_ms: u64) -> Option<SystemTime> {
+    UNIX_EPOCH.checked_add(Duration::from_millis(unix_ms))
+}
+
+/// Returns the time in a position's version, whose first 12 hex digits are Unix milliseconds. The released wire
+/// types have the version, and cannot gain a field for the time.
+pub(crate) fn time_of_version(version: &str) -> Option<SystemTime> {
+    from_unix_ms(u64::from_str_radix(version.get(..12)?, 16).ok()?)
+}
+
 pub(crate) fn after(duration: Duration) -> Instant {
     now() + duration.min(FOREVER)
 }

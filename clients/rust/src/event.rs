@@ -1,9 +1,15 @@
 //! The events of a watch.
 
+use std::time::SystemTime;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::{Position, wire::WatchEvent};
+use crate::{
+    Position,
+    clock::from_unix_ms,
+    operator::{Point, WatchEvent},
+};
 
 /// The kind of an [`Event`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +48,8 @@ pub struct Event {
     pub id: String,
     pub version: Option<String>,
     pub position: Option<Position>,
+    /// When the position was recorded, or else when a node took it.
+    pub position_time: Option<SystemTime>,
     /// The payload of the position.
     pub detail: Option<Bytes>,
     /// In `Put`, `Enter` and `Inside`, if values were asked for and it has at most 16 KiB.
@@ -64,7 +72,8 @@ impl Event {
             kind,
             id: event.id.unwrap_or_default(),
             version: object.version,
-            position: object.position.map(Into::into),
+            position: object.position.map(|Point { x, y, z }| Position { x, y, z }),
+            position_time: object.position_time.and_then(from_unix_ms),
             detail: object.position_detail.map(|detail| detail.0),
             value: has_value.then(|| object.value.unwrap_or_default().0),
             distance: event.distance,

@@ -18,9 +18,9 @@ use crate::{
     Client,
     attempts::Attempt,
     clock::after,
+    operator::WatchEvent,
     socket::{SILENCE_MAX, Socket, failure_of},
     transport::{Failure, Refusal},
-    wire::WatchEvent,
 };
 
 /// The socket is not read while every channel has this much unread.

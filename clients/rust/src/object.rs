@@ -1,11 +1,14 @@
 //! Values, positions and objects.
 
+use std::time::SystemTime;
+
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
     Error,
+    clock::time_of_version,
     transport::{Failure, Response},
     wire,
 };
@@ -145,6 +148,8 @@ pub struct Object {
     /// In Unix seconds.
     pub expires_at: Option<u64>,
     pub position: Option<Position>,
+    /// When the position was recorded, or else when a node took it.
+    pub position_time: Option<SystemTime>,
     /// The payload of the position.
     pub detail: Option<Bytes>,
 }
@@ -170,6 +175,10 @@ impl Object {
             content_type: response.header("content-type").map(str::to_owned),
             expires_at: expires_at.map_err(Failure::unexpected)?.filter(|at| *at != 0),
             position: response.header("nomad-position").map(Position::from_header).transpose()?,
+            position_time: response
+                .header("nomad-position")
+                .and(response.header("nomad-position-version"))
+                .and_then(time_of_version),
             detail: response
                 .header("nomad-position-detail")
                 .and_then(|it| STANDARD.decode(it).ok())
@@ -196,6 +205,11 @@ impl From<wire::GameObject> for Object {
             version: object.version,
             content_type: object.content_type,
             expires_at: Some(object.ttl).filter(|at| *at != 0),
+            position_time: object
+                .position
+                .as_ref()
+                .and(object.position_version.as_deref())
+                .and_then(time_of_version),
             position: object.position.map(Into::into),
             detail: object.position_detail.map(|detail| detail.0),
         }
@@ -210,6 +224,8 @@ pub struct Entry {
     pub version: String,
     /// A hit always has one. That of a shape is the centre of its bounding box.
     pub position: Option<Position>,
+    /// When the position was recorded, or else when a node took it.
+    pub position_time: Option<SystemTime>,
     /// Present if values were asked for; in a view, only up to 16 KiB.
     pub value: Option<Bytes>,
     /// From the centre, if there is one. On Earth, in metres.

@@ -85,6 +85,7 @@ pub(crate) fn response_of(
                 object.position_detail.map(|it| STANDARD.encode(it.0)).as_deref(),
             );
             set("nomad-position", object.position.map(|it| Position::from(it).header()).as_deref());
+            set("nomad-position-version", object.position_version.as_deref());
             object.value.0
         }
         None => serde_json::to_vec(&result).map_err(Failure::unexpected)?.into(),

@@ -11,6 +11,7 @@ use http::Method;
 
 use crate::{
     Area, Call, Client, Entry, Error, Mode, Position, Target,
+    clock::time_of_version,
     router::Subject,
     transport::{Failure, Refusal, Request, Response},
     wire::{HitPage, ObjectItem, ObjectPage},
@@ -250,6 +251,7 @@ impl<K> Query<K> {
                 id: hit.id,
                 version: hit.version,
                 position: Some(hit.position.into()),
+                position_time: time_of_version(&hit.position_version),
                 value: values.then(|| hit.value.unwrap_or_default().0),
                 distance: hit.distance,
                 detail: None,
@@ -323,7 +325,7 @@ impl Query<Within> {
 impl Query<Intersects> {
     /// Yields the hits, and requests a page whenever the last one is used up.
     pub fn stream(self) -> BoxStream<'static, Result<Entry, Error>> {
-        self.hits(None)
+        self.hits(None).map_ok(|shape| Entry { position_time: None, ..shape }).boxed()
     }
 
     /// Returns the number of hits, whatever the limit.

@@ -11,9 +11,9 @@ use crate::{
     attempts::{Attempt, Attempts, Resend},
     clock::{FOREVER, after, until},
     hub::Channel,
+    operator::WatchEvent,
     socket::{failure_of, within},
     transport::Failure,
-    wire::WatchEvent,
 };
 
 /// What a watch shares with its owner.

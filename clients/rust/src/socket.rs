@@ -18,8 +18,8 @@ use tokio_tungstenite::{
 use crate::{
     Client, RefusedMove,
     attempts::Attempt,
+    operator::WatchEvent,
     transport::{ClientStream, Failure, RESPONSE_BYTES_MAX, Refusal},
-    wire::WatchEvent,
 };
 
 /// A node pings every 15 s.

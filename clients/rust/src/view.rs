@@ -110,19 +110,30 @@ async fn follow(mut events: Watch, state: watch::Sender<State>, on_change: OnCha
 
 impl State {
     fn apply(&mut self, event: Event) {
-        let Event { kind, id, version, position, value, distance, detail, .. } = event;
+        let Event { kind, id, version, position, position_time, value, distance, detail, .. } =
+            event;
         match kind {
             EventKind::Put | EventKind::Enter | EventKind::Inside => {
                 self.unconfirmed.remove(&id);
                 let version = version.unwrap_or_default();
                 self.entries.insert(
                     id.clone(),
-                    Entry { id, version, position, value, distance, detail, sort_key: None },
+                    Entry {
+                        id,
+                        version,
+                        position,
+                        position_time,
+                        value,
+                        distance,
+                        detail,
+                        sort_key: None,
+                    },
                 );
             }
             EventKind::Move => {
                 if let Some(entry) = self.entries.get_mut(&id) {
                     (entry.position, entry.distance, entry.detail) = (position, distance, detail);
+                    entry.position_time = position_time;
                 }
             }
             EventKind::Delete | EventKind::Expire | EventKind::Exit => {

@@ -19,6 +19,8 @@ export interface Entry extends Decoders {
   readonly id: string;
   readonly version?: string;
   readonly position?: Point;
+  /** When the position was recorded, or else when a node took it, in Unix milliseconds. */
+  readonly positionTime?: number;
   /** In a view: the payload of the position. */
   readonly detail?: Uint8Array;
   /** From the centre of a circle, as of the object's last event. */
@@ -44,6 +46,8 @@ export interface StoredObject extends Decoders {
   /** In Unix seconds. */
   readonly expiresAt?: number;
   readonly position?: Point;
+  /** When the position was recorded, or else when a node took it, in Unix milliseconds. */
+  readonly positionTime?: number;
   /** The payload of the position. */
   readonly detail?: Uint8Array;
 }
@@ -81,17 +85,20 @@ export function objectOfResponse(id: string, response: HttpResponse): StoredObje
     expiresAt: Number(response.header("nomad-expires")) || undefined,
     position: x === undefined || y === undefined ? undefined : new Point(x, y, z),
     ...decodeDetail(response.header("nomad-position-detail")),
+    ...decodePositionTime(response.header("nomad-position-time")),
   });
 }
 
-export function objectOfJson({ id, value, version, contentType, ttl, position, positionDetail }: Schemas["GameObject"]): StoredObject {
+export function objectOfJson({ id, value, version, contentType, ttl, position, positionDetail, positionTime }: Schemas["GameObject"]): StoredObject {
   const point = position ? decodePoint(position) : undefined;
-  return withDecoders({ id, value: fromBase64(value), version, contentType: contentType ?? undefined, expiresAt: ttl || undefined, position: point, ...decodeDetail(positionDetail) });
+  return withDecoders({ id, value: fromBase64(value), version, contentType: contentType ?? undefined, expiresAt: ttl || undefined, position: point, ...decodeDetail(positionDetail), ...decodePositionTime(positionTime) });
 }
 
-export function hitOf({ id, version, position, distance, value, sortKey }: Schemas["PlaceItem"], hasValues: boolean): Hit {
+export function hitOf({ id, version, position, positionTime, distance, value, sortKey }: Schemas["PlaceItem"], hasValues: boolean): Hit {
   const bytes = hasValues ? fromBase64(value ?? "") : undefined;
-  return withDecoders({ id, version, position: decodePoint(position), distance: distance ?? undefined, value: bytes, ...decodeSortKey(sortKey) });
+  return withDecoders({ id, version, position: decodePoint(position), distance: distance ?? undefined, value: bytes, ...decodeSortKey(sortKey), ...decodePositionTime(positionTime) });
 }
+
+const decodePositionTime = (time?: number | string | null): Pick<Entry, "positionTime"> => time ? { positionTime: Number(time) } : {};
 
 export const decodeSortKey = (sortKey: unknown): Pick<Hit, "sortKey"> => typeof sortKey === "number" || typeof sortKey === "string" ? { sortKey } : {};

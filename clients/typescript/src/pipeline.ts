@@ -36,6 +36,7 @@ export function responseOf(result: WireResult, requestId?: string): HttpResponse
     "nomad-expires": String(object?.ttl ?? 0),
     "nomad-position": position ? [position.x, position.y, position.z ?? []].flat().join() : undefined,
     "nomad-position-detail": object?.positionDetail ?? undefined,
+    "nomad-position-time": object?.positionTime?.toString(),
   };
   return { status, header: (name) => headers[name], body: object ? fromBase64(object.value) : toBytes(JSON.stringify({ ...result, requestId })) };
 }

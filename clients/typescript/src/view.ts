@@ -99,11 +99,11 @@ export class View implements Iterable<[string, Entry]> {
     onSettled();
   }
 
-  #apply({ kind, id = "", version, position, detail, value, distance }: WatchEvent): void {
+  #apply({ kind, id = "", version, position, positionTime, detail, value, distance }: WatchEvent): void {
     switch (kind) {
       case "put": case "enter": case "inside": case "move": {
         const last = kind === "move" ? this.#entries.get(id) : undefined;
-        this.#entries.set(id, withDecoders({ id, version: version ?? last?.version, position, value: value ?? last?.value, distance, ...detail && { detail } }));
+        this.#entries.set(id, withDecoders({ id, version: version ?? last?.version, position, value: value ?? last?.value, distance, ...detail && { detail }, ...positionTime && { positionTime } }));
         this.#unconfirmed.delete(id);
         break;
       }

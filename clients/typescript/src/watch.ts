@@ -50,6 +50,8 @@ export interface WatchEvent extends Decoders {
   readonly id?: string;
   readonly version?: string;
   readonly position?: Point;
+  /** When the position was recorded, or else when a node took it, in Unix milliseconds. */
+  readonly positionTime?: number;
   /** The payload of the position. */
   readonly detail?: Uint8Array;
   readonly value?: Uint8Array;
@@ -74,6 +76,7 @@ function decodeEvent({ kind, id, object, distance, cause, missing, valueOmitted 
     ...id && { id },
     ...object?.version && { version: object.version },
     ...object?.position && { position: decodePoint(object.position) },
+    ...object?.positionTime && { positionTime: object.positionTime },
     ...decodeDetail(object?.positionDetail),
     ...hasValues && KINDS_WITH_VALUE.includes(kind) && !valueOmitted && { value: fromBase64(object?.value ?? "") },
     ...typeof distance === "number" && { distance },

@@ -93,12 +93,14 @@ pub(super) fn qualify_field(mut error: ApiError) -> ApiError {
 
 /// Encodes an object without copying its value.
 pub(super) fn encode(object: Object) -> GameObjectGrpc {
+    let position_time = object.position_time().unwrap_or_default().0;
     let moved = object.position.map(|position| (position.version.to_string(), position.spot));
     let (position_version, spot) = moved.unwrap_or_default();
     let detail = spot.as_ref().map(|spot| spot.detail.clone());
     GameObjectGrpc {
         position: spot.map(|spot| point(spot.at, spot.z)),
         position_version,
+        position_time,
         position_detail: detail.unwrap_or_default(),
         home: String::new(),
         id: object.id.as_str().to_owned(),

@@ -113,12 +113,13 @@ async fn find(
 }
 
 pub(super) fn encode_page(found: SpatialHits) -> QueryResponse {
-    let item = |SpatialHit { object: hit, distance, home, value, sort_key }| Item {
+    let item = |SpatialHit { object: hit, position_time, distance, home, value, sort_key }| Item {
         sort_key: sort_key.map(|key| key.to_string()).unwrap_or_default(),
         id: hit.id.as_str().to_owned(),
         version: hit.version.to_string(),
         position: Some(object::point(hit.at, hit.z)),
         position_version: hit.moved.to_string(),
+        position_time: position_time.unwrap_or_default().0,
         distance,
         home: home.as_ref().to_owned(),
         value,

@@ -54,6 +54,9 @@ pub struct GameObject<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     position_version: Option<AsText<Version>>,
+    /// When the position was recorded, or else when a node took it, in Unix milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    position_time: Option<u64>,
     /// The payload attached to the position, in standard base64.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = Byte)]
@@ -106,6 +109,7 @@ impl<'a> GameObject<'a> {
         Self {
             position: spot.map(PointJson::of),
             position_version: object.position.as_ref().map(|position| AsText(position.version)),
+            position_time: object.position_time().map(|time| time.0),
             position_detail: detail.map(Base64),
             id: object.id.as_str(),
             creation_time: object.creation_time.0,

@@ -44,6 +44,7 @@ const EXPIRES: HeaderName = HeaderName::from_static("nomad-expires");
 const CREATION_TIME: HeaderName = HeaderName::from_static("nomad-creation-time");
 const POSITION: HeaderName = HeaderName::from_static("nomad-position");
 const POSITION_DETAIL: HeaderName = HeaderName::from_static("nomad-position-detail");
+const POSITION_TIME: HeaderName = HeaderName::from_static("nomad-position-time");
 const POSITION_VERSION: HeaderName = HeaderName::from_static("nomad-position-version");
 
 /// The characters to percent-encode in a path segment.
@@ -92,6 +93,7 @@ pub fn escaped_uri(method: &Method, uri: &Uri) -> Option<Uri> {
                  ("Nomad-Creation-Time" = i64, description = "Creation time, in Unix seconds"),
                  ("Nomad-Position" = String, description = "The position: x,y or x,y,z"),
                  ("Nomad-Position-Detail" = String, description = "The payload attached to the position, in standard base64"),
+                 ("Nomad-Position-Time" = i64, description = "When the position was recorded, or else when a node took it, in Unix milliseconds"),
                  ("Nomad-Position-Version" = String, description = "The version of its last move. A move does not change the ETag"))),
         (status = 206, description = "The bytes of the range", body = inline(RawBytes), content_type = "application/octet-stream",
          headers(("Content-Range" = String))),
@@ -278,6 +280,9 @@ fn set_object_headers(headers: &mut HeaderMap, object: &Object, modified: LastMo
     headers.insert(CREATION_TIME, HeaderValue::from(object.creation_time.0));
     if let Some(at) = object.expires_at {
         headers.insert(EXPIRES, HeaderValue::from(at.secs));
+    }
+    if let Some(time) = object.position_time() {
+        headers.insert(POSITION_TIME, HeaderValue::from(time.0));
     }
     if let Some(position) = &object.position {
         if let Some(spot) = &position.spot {

@@ -71,12 +71,15 @@ pub enum NewOperation<'a> {
     Move(Members<'a>),
 }
 
+/// The members of a position that only a response sets.
+const READ_ONLY_MEMBERS: [&str; 2] = ["positionVersion", "positionTime"];
+
 /// The members of a put: those of an object that was read, and `create`.
 static PUT_MEMBERS: LazyLock<Vec<&str>> =
-    LazyLock::new(|| [NewObject::NAMES, &["positionVersion", "create"]].concat());
+    LazyLock::new(|| [NewObject::NAMES, &READ_ONLY_MEMBERS, &["create"]].concat());
 
 static BATCH_MOVE_MEMBERS: LazyLock<Vec<&str>> = LazyLock::new(|| {
-    let names = MOVE_MEMBERS.iter().filter(|name| **name != "positionVersion");
+    let names = MOVE_MEMBERS.iter().filter(|name| !READ_ONLY_MEMBERS.contains(name));
     names.chain(MoveOptions::NAMES).copied().collect()
 });
 

@@ -31,6 +31,7 @@ use crate::{
 use nomad_core::{
     model::{
         change::Written,
+        hlc,
         moves::Report,
         object::{ObjectId, Version},
         position::Spot,
@@ -41,8 +42,19 @@ use nomad_core::{
 };
 
 /// The members of a move in bulk. A single move has no id.
-pub const MOVE_MEMBERS: [&str; 10] =
-    ["id", "x", "y", "z", "lon", "lat", "detail", "recordedAt", "patch", "positionVersion"];
+pub const MOVE_MEMBERS: [&str; 11] = [
+    "id",
+    "x",
+    "y",
+    "z",
+    "lon",
+    "lat",
+    "detail",
+    "recordedAt",
+    "patch",
+    "positionVersion",
+    "positionTime",
+];
 
 /// Says that a move has changed nothing.
 const IGNORED: &str = "nomad-ignored";
@@ -68,6 +80,8 @@ pub struct PositionDocument {
     /// The version of the last move.
     #[schema(value_type = String)]
     position_version: AsText<Version>,
+    /// When the position was recorded, or else when a node took it, in Unix milliseconds.
+    position_time: u64,
 }
 
 members! {
@@ -206,6 +220,7 @@ async fn show(call: &mut Call, request: &RestRequest) -> RestResult {
         point: PointJson::of(spot),
         detail: STANDARD.encode(&spot.detail),
         position_version: AsText(position.version),
+        position_time: hlc::to_wall(position.version).0,
     }))
 }
 

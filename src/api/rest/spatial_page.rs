@@ -54,6 +54,9 @@ pub struct PlaceItem<'a> {
     /// The version of its last move.
     #[schema(value_type = String)]
     position_version: AsText<Version>,
+    /// When the position was recorded, or else when a node took it, in Unix milliseconds; absent for a shape.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    position_time: Option<u64>,
     /// Its distance from the query point; on Earth, in metres.
     #[serde(skip_serializing_if = "Option::is_none")]
     distance: Option<f64>,
@@ -181,7 +184,7 @@ pub struct PointGeometry {
 
 /// The members of a `PlaceItem`, but for its position. With `value=true`, the members of a value that is
 /// a JSON object follow; one that has the name of another property gets the prefix `value.`. For `intersects`,
-/// the properties of the stored Feature always follow.
+/// the properties of the stored Feature always follow. A member `sortKey` or `positionTime` replaces that property.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FeatureProperties<'a> {
@@ -193,6 +196,9 @@ pub struct FeatureProperties<'a> {
     /// The version of its last move.
     #[schema(value_type = String)]
     position_version: AsText<Version>,
+    /// When the position was recorded, or else when a node took it, in Unix milliseconds; absent for a shape.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    position_time: Option<u64>,
     /// Its distance from the query point; on Earth, in metres.
     #[serde(skip_serializing_if = "Option::is_none")]
     distance: Option<f64>,
@@ -218,12 +224,14 @@ pub fn sort_key(key: &SortKey) -> Option<Box<RawValue>> {
 
 impl<'a> PlacePage<'a> {
     pub fn of(found: &'a SpatialHits) -> Self {
-        let item = |SpatialHit { object, distance, home, value, sort_key: key }: &'a SpatialHit| {
+        let item = |hit: &'a SpatialHit| {
+            let SpatialHit { object, position_time, distance, home, value, sort_key: key } = hit;
             PlaceItem {
                 id: object.id.as_str(),
                 version: AsText(object.version),
                 position: PointJson { x: object.at.x, y: object.at.y, z: object.z },
                 position_version: AsText(object.moved),
+                position_time: position_time.map(|time| time.0),
                 distance: *distance,
                 home,
                 value: value.as_deref().map(Base64),
@@ -279,12 +287,22 @@ impl<'a> Feature<'a> {
     }
 
     pub fn of_position(item: PlaceItem<'a>) -> Self {
-        let PlaceItem { id, version, position, position_version, distance, home, value, sort_key } =
-            item;
+        let PlaceItem {
+            id,
+            version,
+            position,
+            position_version,
+            position_time,
+            distance,
+            home,
+            value,
+            sort_key,
+        } = item;
         let coordinates = [position.x, position.y].into_iter().chain(position.z).collect();
         let members: IndexMap<_, _> =
             value.as_ref().map(|Base64(value)| members(value)).unwrap_or_default();
         let sort_key = sort_key.filter(|_| !members.contains_key("sortKey"));
+        let position_time = position_time.filter(|_| !members.contains_key("positionTime"));
         Self {
             r#type: "Feature",
             id,
@@ -293,6 +311,7 @@ impl<'a> Feature<'a> {
                 id,
                 version,
                 position_version,
+                position_time,
                 distance,
                 home,
                 value,

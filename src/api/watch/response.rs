@@ -14,7 +14,7 @@ use serde_json::value::RawValue;
 use super::{EventOptions, RequestError, Watches};
 use crate::error::ApiError;
 use nomad_core::{
-    model::{object::Version, position::Spot},
+    model::{object::Version, position::Spot, time::UnixMs},
     watch::{ExitCause, ResumeToken, WATCH_VALUE_BYTES_MAX, WatchEvent, WatchedObject},
 };
 use nomad_proto::{
@@ -64,6 +64,7 @@ pub(crate) struct ObjectView<'a> {
     pub(crate) spot: Option<&'a Spot>,
     pub(crate) version: Option<Version>,
     pub(crate) position_version: Option<Version>,
+    pub(crate) position_time: Option<UnixMs>,
     pub(crate) value: Option<&'a Bytes>,
     pub(crate) content_type: &'a str,
     /// The expiry in Unix seconds; 0 means never.
@@ -250,6 +251,7 @@ impl<'a> ObjectView<'a> {
             spot: object.spot.as_ref(),
             version: with_versions.then_some(object.version),
             position_version: (with_versions && has_moved).then_some(object.position_version),
+            position_time: object.position_time(),
             ..Self::default()
         }
     }
@@ -270,6 +272,8 @@ impl<'a> ObjectView<'a> {
             position_detail: self.spot.map(|spot| spot.detail.clone()).unwrap_or_default(),
             version: text(self.version),
             position_version: text(self.position_version),
+            // A move without versions has a documented size, which leaves no room for the time.
+            position_time: self.version.and(self.position_time).unwrap_or_default().0,
             value: self.value.cloned().unwrap_or_default(),
             content_type: self.content_type.to_owned(),
             ttl: i64::try_from(self.ttl).unwrap_or(i64::MAX),

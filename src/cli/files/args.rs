@@ -156,6 +156,9 @@ pub(crate) struct ExportArgs {
     pub(super) condition: crate::filter::WhereArgs,
     #[command(flatten)]
     pub(super) write: WriteOptions,
+    /// Add the column nomad:positionTime, with the time of each position
+    #[arg(long)]
+    pub(super) times: bool,
     #[command(flatten)]
     pub connection: ConnectionArgs,
 }

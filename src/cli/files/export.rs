@@ -33,7 +33,11 @@ use crate::{
     snapshot::{self, ListedObject, READS_MAX, SavedObject, send_with_retry},
 };
 use nomad_client::wire::{GameObject, Point};
-use nomad_core::{group::StorageMode, model::position::Spot, world::Position};
+use nomad_core::{
+    group::StorageMode,
+    model::{hlc, position::Spot, time::UnixMs},
+    world::Position,
+};
 
 /// After a failure, an output file is as it was before.
 pub(crate) async fn export(client: &ApiClient, args: &ExportArgs) -> Result<(), CliError> {
@@ -110,6 +114,9 @@ async fn write_all(
     while let Some(mut records) = reads.try_next().await? {
         // A value may have changed since it was listed.
         records.retain(|record| filter.as_ref().is_none_or(|filter| filter.matches(&record.value)));
+        if !args.times {
+            records.iter_mut().for_each(|record| record.position_time = None);
+        }
         records.iter().try_for_each(|record| writer.add(record))?;
         bar.add(records.len(), None);
     }
@@ -193,7 +200,17 @@ fn of_batch(object: GameObject) -> Record {
     let detail = position_detail.unwrap_or_default().0;
     let spot = position.map(|Point { x, y, z }| Spot { at: Position { x, y }, z, detail });
     let expires = (ttl > 0).then_some(ttl);
-    Record { id, value: value.0.into(), content_type, expires, spot, recorded_at: None }
+    let moved = object.position_version.filter(|_| spot.is_some());
+    let position_time = moved.and_then(|text| text.parse().ok()).map(hlc::to_wall);
+    Record {
+        id,
+        value: value.0.into(),
+        content_type,
+        expires,
+        spot,
+        recorded_at: None,
+        position_time,
+    }
 }
 
 fn of_snapshot(object: SavedObject) -> Option<Record> {
@@ -208,5 +225,6 @@ fn of_snapshot(object: SavedObject) -> Option<Record> {
         expires,
         spot,
         recorded_at: None,
+        position_time: object.position_time.map(UnixMs),
     })
 }

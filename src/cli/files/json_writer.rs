@@ -1,6 +1,10 @@
 //! A record as named fields, and as a row of NDJSON or GeoJSON.
 
-use std::{borrow::Cow, collections::HashSet};
+use std::{
+    borrow::Cow,
+    collections::HashSet,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 
@@ -10,9 +14,10 @@ use super::{
     json_record::{self, FEATURE_START, Members, compact, json_string},
     point,
     record::{Field, GEOJSON, JSON, Record},
-    roles::{self, BASE64, CONTENT_TYPE, DETAIL, EXPIRES, MEMBER_PREFIX, VALUE},
+    roles::{self, BASE64, CONTENT_TYPE, DETAIL, EXPIRES, MEMBER_PREFIX, POSITION_TIME, VALUE},
     shape,
 };
+use nomad_core::model::time::UnixMs;
 
 /// A larger value is written in base64, because escapes could make it exceed the size of a row.
 const TEXT_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -53,6 +58,9 @@ pub(super) fn reserved(record: &Record, is_spread: bool) -> Vec<(&'static str, C
     fields.extend(record.expires.map(|at| (EXPIRES, at.to_string().into())));
     let detail = record.spot.as_ref().map(|spot| &spot.detail).filter(|detail| !detail.is_empty());
     fields.extend(detail.map(|detail| (DETAIL, STANDARD.encode(detail).into())));
+    let rfc3339 =
+        |at: UnixMs| humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(at.0));
+    fields.extend(record.position_time.map(|at| (POSITION_TIME, rfc3339(at).to_string().into())));
     fields
 }
 

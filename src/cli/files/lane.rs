@@ -76,7 +76,7 @@ struct OperationResult {
 
 impl Put {
     pub fn of(line: u64, record: &Record) -> Result<Self, CliError> {
-        let Record { id, value, content_type, expires, spot, recorded_at } = record;
+        let Record { id, value, content_type, expires, spot, recorded_at, .. } = record;
         let detail = spot.as_ref().map(|spot| &spot.detail).filter(|detail| !detail.is_empty());
         let (detail, ttl) = (detail.map(|detail| STANDARD.encode(detail)), *expires);
         let position = spot.as_ref().map(|spot| Point { x: spot.at.x, y: spot.at.y, z: spot.z });

@@ -30,6 +30,8 @@ pub(super) struct Record {
     pub spot: Option<Spot>,
     /// With a time, the record is a move, and its value a patch.
     pub recorded_at: Option<UnixMs>,
+    /// The time of an exported position. An import ignores it.
+    pub position_time: Option<UnixMs>,
 }
 
 /// A record, or why the row is bad.
@@ -236,6 +238,7 @@ impl Record {
                 }
                 Role::Expires => record.expires = Some(field.seconds(name)?).filter(|at| *at > 0),
                 Role::RecordedAt => record.recorded_at = Some(field.time(name)?),
+                Role::PositionTime => record.position_time = field.time(name).ok(),
                 Role::Detail => detail = Some(field.base64(name)?),
                 Role::Member | Role::Z => {
                     members.push(if members.is_empty() { '{' } else { ',' });

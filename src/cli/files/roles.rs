@@ -19,14 +19,16 @@ pub(super) const BASE64: &str = "nomad:base64";
 pub(super) const CONTENT_TYPE: &str = "nomad:contentType";
 pub(super) const EXPIRES: &str = "nomad:expires";
 pub(super) const DETAIL: &str = "nomad:detail";
+pub(super) const POSITION_TIME: &str = "nomad:positionTime";
 /// Repeats a position or a shape for other tools. GDAL reads a column that begins like this as the geometry.
 pub(super) const WKT: &str = "_WKT_nomad";
-pub(super) const RESERVED: [(&str, Role); 5] = [
+pub(super) const RESERVED: [(&str, Role); 6] = [
     (VALUE, Role::Value),
     (BASE64, Role::Base64),
     (CONTENT_TYPE, Role::ContentType),
     (EXPIRES, Role::Expires),
     (DETAIL, Role::Detail),
+    (POSITION_TIME, Role::PositionTime),
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +42,7 @@ pub(super) enum Role {
     ContentType,
     Expires,
     Detail,
+    PositionTime,
     RecordedAt,
     Ignored,
     /// A member of the JSON value.
@@ -98,7 +101,10 @@ pub(super) fn assign(
             None if matches!(role, Role::X | Role::Y) => usual_rank(name, usual).map(|_| 0),
             None => usual_rank(name, usual),
         };
-        let free = names.iter().zip(&mut roles).filter(|(_, role)| **role == Role::Member);
+        let is_free = |held: Role| {
+            held == Role::Member || held == Role::PositionTime && role == Role::RecordedAt
+        };
+        let free = names.iter().zip(&mut roles).filter(|(_, held)| is_free(**held));
         let mut found: Vec<_> =
             free.filter_map(|(name, slot)| Some((rank(name)?, *name, slot))).collect();
         found.sort_by_key(|(rank, ..)| *rank);

@@ -344,6 +344,7 @@ fn random_record(random: &mut SmallRng) -> Record {
     let types = [None, Some("application/json"), Some("application/geo+json"), Some("=a;\"b\"")];
     Record {
         recorded_at: None,
+        position_time: None,
         id: Some(random_text(random).replace(char::is_control, ""))
             .filter(|id| !id.is_empty())
             .unwrap_or("i".into()),

@@ -132,7 +132,7 @@ pub(super) struct SavedObject {
     pub position_detail: Option<String>,
     /// Unix milliseconds. Release e96d2aa9 neither writes nor reads this and the next.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    position_time: Option<u64>,
+    pub position_time: Option<u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     triggers: Vec<SavedState>,
     /// In base64.

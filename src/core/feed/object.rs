@@ -11,9 +11,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::model::{
+    hlc,
     object::{Object, ObjectId, Version, optional_bytes},
     position::Spot,
-    time::Expiry,
+    time::{Expiry, UnixMs},
 };
 
 /// The largest value that an event includes. A client reads larger ones itself.
@@ -67,6 +68,11 @@ impl fmt::Debug for Encodings {
 }
 
 impl WatchedObject {
+    /// Returns when the position was recorded, or else when a node took it; `None` without a position.
+    pub fn position_time(&self) -> Option<UnixMs> {
+        self.spot.as_ref().map(|_| hlc::to_wall(self.position_version))
+    }
+
     pub(crate) fn of(object: Object, with_value: bool) -> Self {
         let Object { id, value, version, content_type, expires_at, position, .. } = object;
         let (spot, position_version) = position.map(|it| (it.spot, it.version)).unwrap_or_default();

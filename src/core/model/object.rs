@@ -12,7 +12,7 @@ use thiserror::Error;
 use super::position::Spot;
 use crate::model::{
     checksum::Checksum,
-    hex,
+    hex, hlc,
     position::ObjectPosition,
     time::{Expiry, UnixMs, UnixSecs},
     truncate::truncate,
@@ -538,6 +538,11 @@ impl Object {
     /// Returns the object's position, if it has one.
     pub fn spot(&self) -> Option<&Spot> {
         self.position.as_ref()?.spot.as_ref()
+    }
+
+    /// Returns when the object's position was recorded, or else when a node took it; `None` without a position.
+    pub fn position_time(&self) -> Option<UnixMs> {
+        self.spot().and(self.position.as_ref()).map(|position| hlc::to_wall(position.version))
     }
 
     /// Returns the object with its checksum set.

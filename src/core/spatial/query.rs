@@ -6,6 +6,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{Density, SpatialSearch};
 use crate::{
     model::{
+        hlc,
         object::{Object, ObjectId, Version},
         time::{Expiry, UnixMs, UnixSecs},
     },
@@ -47,6 +48,11 @@ impl PlacedObject {
             version: object.version,
             expires_at: object.expires_at.map(Expiry::whole),
         })
+    }
+
+    /// Returns when the position was recorded, or else when a node took it. It has no meaning for a shape.
+    pub fn position_time(&self) -> UnixMs {
+        hlc::to_wall(self.moved)
     }
 
     /// Takes the position of another copy of the object, if that is a newer live or queued one.

@@ -31,6 +31,7 @@ from ._model import (
     decode_detail,
     decode_hit,
     decode_info,
+    decode_time,
     encode_point,
     encode_value,
     present,
@@ -143,9 +144,15 @@ class AsyncClient:
         if "nomad-position" in headers:
             position = Position(*map(float, headers["nomad-position"].split(",")))
         content_type, expires_at = headers.get("content-type"), int(headers.get("nomad-expires", 0))
-        detail = decode_detail(headers.get("nomad-position-detail"))
         return Object(
-            id, response.body, response.version, content_type, expires_at or None, position, detail
+            id,
+            response.body,
+            response.version,
+            content_type,
+            expires_at or None,
+            position,
+            decode_detail(headers.get("nomad-position-detail")),
+            decode_time(headers.get("nomad-position-time")),
         )
 
     @checked

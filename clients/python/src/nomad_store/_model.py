@@ -4,7 +4,7 @@ import base64
 import json
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal, TypeAlias, TypeVar
 
@@ -73,6 +73,8 @@ class Object(_Decodable):
     position: Position | None
     detail: bytes | None = None
     """The payload of the position."""
+    position_time: float | None = field(default=None, compare=False)
+    """When the position was recorded, or else when a node took it, in Unix seconds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +103,8 @@ class Entry(_Decodable):
     """In a view: the payload of the position."""
     sort_key: float | str | None = None
     """With `order_by`: the value by which the object is sorted."""
+    position_time: float | None = field(default=None, compare=False)
+    """When the position was recorded, or else when a node took it, in Unix seconds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,6 +121,8 @@ class Event(_Decodable):
     missing: tuple[str, ...] = ()
     detail: bytes | None = None
     """The payload of the position."""
+    position_time: float | None = field(default=None, compare=False)
+    """When the position was recorded, or else when a node took it, in Unix seconds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,6 +213,10 @@ def decode_detail(text: str | None) -> bytes | None:
     return base64.b64decode(text) if text else None
 
 
+def decode_time(unix_ms: int | str | None) -> float | None:
+    return int(unix_ms) / 1000 if unix_ms else None
+
+
 def decode_point(point: _wire.Point | None) -> Position | None:
     return None if point is None else Position(point["x"], point["y"], point.get("z"))
 
@@ -215,7 +225,10 @@ def decode_object(item: _wire.GameObject) -> Object:
     value, position = base64.b64decode(item["value"]), decode_point(item.get("position"))
     content_type, expires_at = item.get("contentType"), item["ttl"] or None
     detail = decode_detail(item.get("positionDetail"))
-    return Object(item["id"], value, item["version"], content_type, expires_at, position, detail)
+    time = decode_time(item.get("positionTime"))
+    return Object(
+        item["id"], value, item["version"], content_type, expires_at, position, detail, time
+    )
 
 
 def decode_info(item: _wire.ObjectItem) -> ObjectInfo:
@@ -226,8 +239,15 @@ def decode_info(item: _wire.ObjectItem) -> ObjectInfo:
 
 def decode_hit(item: _wire.PlaceItem, has_value: bool) -> Entry:
     value = base64.b64decode(item.get("value") or "") if has_value else None
-    position, key = decode_point(item["position"]), item.get("sortKey")
-    return Entry(item["id"], item["version"], position, item.get("distance"), value, sort_key=key)
+    return Entry(
+        item["id"],
+        item["version"],
+        decode_point(item["position"]),
+        item.get("distance"),
+        value,
+        sort_key=item.get("sortKey"),
+        position_time=decode_time(item.get("positionTime")),
+    )
 
 
 def decode_event(event: _wire.WatchEvent, has_values: bool) -> Event:
@@ -245,4 +265,5 @@ def decode_event(event: _wire.WatchEvent, has_values: bool) -> Event:
         event.get("cause"),
         tuple(event.get("missing", ())),
         decode_detail(state.get("positionDetail")),
+        decode_time(state.get("positionTime")),
     )

@@ -133,6 +133,7 @@ def response_of(node: str, result: _wire.ShownResult) -> Response:
             str(position.get(it)) for it in "xyz" if it in position
         )
     headers["nomad-position-detail"] = found.get("positionDetail") or ""
+    headers["nomad-position-time"] = str(found.get("positionTime") or "")
     return Response(headers, base64.b64decode(found["value"]))
 
 

@@ -52,11 +52,17 @@ class Entries:
         match event.kind:
             case "put" | "enter" | "inside":
                 version = event.version or ""
-                self.by_id[id] = Entry(id, version, position, distance, event.value, detail)
+                self.by_id[id] = Entry(
+                    id, version, position, distance, event.value, detail, None, event.position_time
+                )
                 self._unconfirmed.discard(id)
             case "move" if id in self.by_id:
                 self.by_id[id] = replace(
-                    self.by_id[id], position=position, distance=distance, detail=detail
+                    self.by_id[id],
+                    position=position,
+                    distance=distance,
+                    detail=detail,
+                    position_time=event.position_time,
                 )
             case "delete" | "expire" | "exit":
                 self.by_id.pop(id, None)

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::Client;
+use super::{Client, time_of};
 
 const LIVE: (&str, &str) = ("nomad-mode", "live");
 const MOVE: &str = "PUT /nomad/v1/objects/a/position";
@@ -22,7 +22,10 @@ async fn live_moves_are_acknowledged_from_memory_one_by_one() {
     assert_eq!((moved.status, moved.header("nomad-durability")), (204, "memory"));
     let position = client.get("/nomad/v1/objects/a/position").await.json();
     let version = moved.header("nomad-position-version");
-    assert_eq!(position, json!({"x": 2.0, "y": 3.0, "positionVersion": version}));
+    assert_eq!(
+        position,
+        json!({"x": 2.0, "y": 3.0, "positionVersion": version, "positionTime": time_of(version)})
+    );
     let unknown =
         client.send("PUT /nomad/v1/objects/b/position", &[LIVE], r#"{"x":2,"y":3}"#).await;
     assert_eq!(unknown.problem().0, 404);

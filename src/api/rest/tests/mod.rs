@@ -17,6 +17,7 @@ mod move_patch;
 mod network;
 mod node;
 mod objects;
+mod position_time;
 mod read_only;
 mod salvage;
 mod shapes;
@@ -81,6 +82,11 @@ impl TestResponse {
             "{text}: {problem:?}"
         );
     }
+}
+
+/// Returns the Unix milliseconds of a version.
+fn time_of(version: &str) -> u64 {
+    nomad_core::model::hlc::to_wall(version.parse().unwrap()).0
 }
 
 struct Client {

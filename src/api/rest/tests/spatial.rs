@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::Client;
+use super::{Client, time_of};
 
 #[tokio::test]
 async fn move_preserves_value_and_version() {
@@ -21,7 +21,10 @@ async fn move_preserves_value_and_version() {
     assert!(*moved.header("nomad-position-version") > *first);
     let position = client.get("/nomad/v1/objects/ada/position").await.json();
     let version = position["positionVersion"].clone();
-    assert_eq!(position, json!({ "x": 0.75, "y": 0.5, "z": 3.0, "positionVersion": version }));
+    assert_eq!(
+        position,
+        json!({ "x": 0.75, "y": 0.5, "z": 3.0, "positionVersion": version, "positionTime": time_of(version.as_str().unwrap()) })
+    );
     let got = client.get("/nomad/v1/objects/ada").await;
     assert_eq!((got.header("nomad-position"), got.header("etag")), ("0.75,0.5,3", &*etag));
     // Writing the value preserves the position.

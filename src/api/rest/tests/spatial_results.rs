@@ -33,6 +33,7 @@ async fn geojson_result_has_the_members_of_the_page() {
             "properties": {
                 "id": "z", "distance": 1.0, "value": "eg==", "home": item["home"],
                 "version": item["version"], "positionVersion": item["positionVersion"],
+                "positionTime": item["positionTime"],
             },
         }],
         "next": next,

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::Client;
+use super::{Client, time_of};
 use crate::test_backend::NOW;
 
 #[tokio::test]
@@ -25,7 +25,11 @@ async fn upsert_creates_a_missing_object_and_only_moves_an_existing_one() {
         assert_eq!(created.header("location"), if status == 201 { &*path } else { "" });
         let position = client.get(&format!("{path}/position")).await.json();
         let version = created.header("nomad-position-version");
-        assert_eq!(position, json!({ "x": 1.0, "y": 2.0, "positionVersion": version }), "{id}");
+        assert_eq!(
+            position,
+            json!({ "x": 1.0, "y": 2.0, "positionVersion": version, "positionTime": time_of(version) }),
+            "{id}"
+        );
         let object = client.get(&path).await;
         let expires = if id == "ttl" { (NOW + 60).to_string() } else { String::new() };
         assert_eq!((&object.body[..], object.header("nomad-expires")), (&b""[..], &*expires));

@@ -17,7 +17,7 @@ use nomad_proto::spatial::{
 };
 
 /// The initial buffer size per event: enough for a move.
-pub const EVENT_BYTES: usize = 160;
+pub const EVENT_BYTES: usize = 192;
 
 /// An event of a watch.
 #[derive(Debug, Serialize, ToSchema)]
@@ -81,6 +81,9 @@ pub struct ObjectJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     position_version: Option<AsText<Version>>,
+    /// When the position was recorded, or else when a node took it, in Unix milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    position_time: Option<u64>,
     /// The payload attached to the position, in standard base64.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = Byte)]
@@ -198,6 +201,7 @@ impl<'a> From<ObjectView<'a>> for ObjectJson<'a> {
             version: object.version.map(AsText),
             position: object.spot.map(PointJson::of),
             position_version: object.position_version.map(AsText),
+            position_time: object.position_time.map(|time| time.0),
             position_detail: object.spot.and_then(|spot| base64(&spot.detail)),
             value: object.value.and_then(|value| base64(value)),
             content_type: object.content_type,

@@ -120,6 +120,11 @@ impl Fixture {
         assert!(response.status().is_success(), "{response:?}");
     }
 
+    async fn position_time(&self, id: &str) -> u64 {
+        let object = self.send(&format!("GET /nomad/v1/objects/{id}"), &[], "").await;
+        object.headers()["nomad-position-time"].to_str().unwrap().parse().unwrap()
+    }
+
     async fn delete(&self, id: &str) {
         let response = self.send(&format!("DELETE /nomad/v1/objects/{id}"), &[], "").await;
         assert_eq!(response.status(), 204);

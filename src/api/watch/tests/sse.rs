@@ -16,7 +16,7 @@ async fn area_watch_sends_snapshot_then_changes_as_json() {
     for version in ["version", "positionVersion"] {
         assert_eq!(object.remove(version).unwrap().as_str().unwrap().len(), 33);
     }
-    let object = json!({"position": {"x": 1.0, "y": 1.0, "z": 7.0}, "value": "aGk="});
+    let object = json!({"position": {"x": 1.0, "y": 1.0, "z": 7.0}, "positionTime": fixture.position_time("a").await, "value": "aGk="});
     assert_eq!(enter, json!({"kind": "enter", "id": "a", "distance": 1.0, "object": object}));
     assert_eq!(events.expect("snapshotEnd").await, json!({"kind": "snapshotEnd"}));
     assert!((500..2_500).contains(&events.retry.unwrap()));
@@ -27,7 +27,7 @@ async fn area_watch_sends_snapshot_then_changes_as_json() {
         fixture.send("PUT /nomad/v1/objects/a/position", &headers, body).await.status(),
         204
     );
-    let object = json!({"position": {"x": 1.0, "y": 0.0}, "positionDetail": "bg=="});
+    let object = json!({"position": {"x": 1.0, "y": 0.0}, "positionTime": fixture.position_time("a").await, "positionDetail": "bg=="});
     let moved = json!({"kind": "move", "id": "a", "distance": 2.0, "object": object});
     assert_eq!(events.expect("move").await, moved);
     fixture.delete("a").await;

@@ -39,7 +39,7 @@ async fn one_socket_starts_updates_and_cancels_watches_and_moves() {
     assert_eq!(client.expect("snapshotEnd").await["watch"], 2);
     client.send(positions(7, "a", 1.25)).await;
     assert_eq!(client.ack().await, json!({"seq": 7}), "the batch with seq 0 has no ack");
-    let object = json!({"position": {"x": 1.25, "y": 1.0}});
+    let object = json!({"position": {"x": 1.25, "y": 1.0}, "positionTime": fixture.position_time("a").await});
     let moved = json!({"kind": "move", "watch": 2, "id": "a", "object": object});
     assert_eq!(client.expect("move").await, moved);
     client.send(positions(0, "nobody", 1.0)).await;
