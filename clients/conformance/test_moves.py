@@ -113,3 +113,11 @@ def test_objects_hits_and_views_have_the_time_of_the_position(client):
         found = [client.get(id=id), hit, result["object"]]
         assert [it["positionTime"] for it in found] == [recorded_ms] * 3
         eventually(lambda: client.shown("positionTime"), {"b": recorded_ms})
+
+
+def test_queries_leave_out_old_positions(client):
+    client.move(id=client.id("old"), position=[1, 1], upsert=True, recordedAtMs=START_MS)
+    client.move(id=client.id("new"), position=[2, 2], upsert=True)
+    recent = {"prefix": client.prefix, "maxAgeMs": 600_000}
+    assert client.names(client.nearby(position=[1, 1], limit=1, **recent)) == ["new"]
+    assert client.names(client.within(area={"box": [0, 0, 3, 3]}, **recent)) == ["new"]

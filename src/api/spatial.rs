@@ -14,7 +14,7 @@ use crate::{
 use nomad_core::{
     filter::{Order, SortKey},
     group::RetrievalMode,
-    model::{object::ObjectId, time::UnixMs},
+    model::{object::ObjectId, time::UnixMs, truncate::truncate},
     spatial::{GroupState, PlacedObject, SpatialQuery, SpatialSearch, Target},
     world::{Area, Circle, Position, Shape, World, is_geojson_type},
 };
@@ -111,9 +111,27 @@ impl SpatialParams {
                     "shapes have no height; omit minZ and maxZ, and test a property with where";
                 return Err(ApiError::invalid("minZ", detail));
             }
+            Search::Intersects(_) if self.filter.max_age_ms > 0 => {
+                let detail = "shapes have no time; omit maxAge, and test a property with where";
+                return Err(ApiError::invalid("maxAge", detail));
+            }
             _ => {}
         }
         Ok(self.limit.unwrap_or(PAGE_DEFAULT.min(page_size)))
+    }
+}
+
+/// Parses `maxAge`. Without one, the result is 0.
+pub fn max_age_ms(text: Option<&str>) -> Result<u64, ApiError> {
+    let Some(text) = text else { return Ok(0) };
+    match nomad_config::parse_duration(text).map(|age| age.as_millis()) {
+        Ok(age_ms @ 1..) => Ok(u64::try_from(age_ms).unwrap_or(u64::MAX)),
+        _ => {
+            let text = truncate(text, 80);
+            let detail =
+                format!("maxAge is {text:?}; give at least 1ms, with a unit, as in 90s or 5m");
+            Err(ApiError::invalid("maxAge", detail))
+        }
     }
 }
 
@@ -135,6 +153,7 @@ pub async fn find(
         count: is_count,
         r#where,
         order_by,
+        max_age_ms,
     } = filter;
     let (condition, order) =
         (filter::condition(&r#where)?, filter::order(&order_by, ("cursor", !cursor.is_empty()))?);
@@ -160,6 +179,10 @@ pub async fn find(
     let mut search =
         SpatialSearch::from(query.in_geometry(world.geometry).map_err(ServiceError::from)?);
     (search.target, search.criteria) = (target, condition.into());
+    if max_age_ms > 0 {
+        let now = call.backend().service.system.clock.wall();
+        search = search.moved_since(UnixMs(now.0.saturating_sub(max_age_ms)));
+    }
     let origin_id = around.clone();
     let fingerprint = |search: &SpatialSearch| cursor::fingerprint(search, origin_id.as_ref());
     if resumed.as_ref().is_some_and(|resumed| resumed.fingerprint != fingerprint(&search)) {

@@ -85,8 +85,8 @@ impl Node {
     fn begin_search(&self, search: &SpatialSearch, options: &ReadOptions) -> ServiceCall {
         let kind = match (search.target, search.query.from) {
             (Target::Shapes, _) => "intersects",
-            (Target::Positions, Some(_)) => "nearby",
-            (Target::Positions, None) => "within",
+            (_, Some(_)) => "nearby",
+            (_, None) => "within",
         };
         self.begin(kind, options.timeout)
     }

@@ -141,7 +141,7 @@ impl ServiceCall {
         access.check_prefix(Verb::Read, &query.prefix)?;
         let mut ranges = access.ids(Verb::Read).with_prefix(&query.prefix);
         // A bound hides positions. A shape is a value.
-        let is_bounded = access.bound().is_some() && search.target == Target::Positions;
+        let is_bounded = access.bound().is_some() && search.target != Target::Shapes;
         let bound = if is_bounded { self.bound_area(access).await? } else { None };
         if is_bounded && bound.is_none() {
             ranges.clear();
@@ -176,6 +176,7 @@ impl ServiceCall {
             let (object, home, scope) = self.read_current(&id, mode).await?;
             let hit = hit_of(search, object).await?.filter(|hit| {
                 query.wants(hit, now)
+                    && search.is_recent(hit)
                     && bound.is_none_or(|bound| bound.contains(hit.at))
                     && query.after.as_ref().is_none_or(|after| query.rank(hit) > *after)
             });

@@ -48,7 +48,7 @@ impl Searcher<'_> {
         effort: Effort,
     ) -> (SpatialResponse, Vec<ObjectId>) {
         let area = search.query.area.clone().filter(|_| search.target == Target::Shapes);
-        let is_costly = |area: &&Area| search.target == Target::Positions && area.is_costly();
+        let is_costly = |area: &&Area| search.target != Target::Shapes && area.is_costly();
         let costly_area = search.query.area.as_ref().filter(is_costly);
         let mut run = Run {
             searcher: self,
@@ -83,14 +83,12 @@ struct Run<'a> {
 impl CandidateSource for Run<'_> {
     fn candidates(&mut self, query: &SpatialQuery) -> Option<SpatialPage> {
         match (self.search.target, self.costly_area) {
-            (Target::Positions, Some(area)) => {
+            (Target::Shapes, _) => self.searcher.shapes.page(query, self.now),
+            (_, Some(area)) => {
                 let query = SpatialQuery { area: Some(area.hull()), ..query.clone() };
                 self.searcher.positions.page(&query, self.now, self.positions)
             }
-            (Target::Positions, None) => {
-                self.searcher.positions.page(query, self.now, self.positions)
-            }
-            (Target::Shapes, _) => self.searcher.shapes.page(query, self.now),
+            (_, None) => self.searcher.positions.page(query, self.now, self.positions),
         }
     }
 
@@ -100,11 +98,11 @@ impl CandidateSource for Run<'_> {
 
     fn test(&mut self, candidate: &PlacedObject, work_max: usize) -> (usize, Option<PlacedObject>) {
         let mut steps = StepBudget::unlimited();
-        let is_inside =
-            self.costly_area.is_none_or(|it| it.contains_within(candidate.at, &mut steps));
-        let (work, hit) = match is_inside && !self.search.is_plain() {
+        let is_wanted = self.search.is_recent(candidate)
+            && self.costly_area.is_none_or(|it| it.contains_within(candidate.at, &mut steps));
+        let (work, hit) = match is_wanted && self.search.tests_values() {
             true => self.test_value(candidate, work_max),
-            false => (1, is_inside.then(|| candidate.clone())),
+            false => (1, is_wanted.then(|| candidate.clone())),
         };
         let work = work.saturating_add(steps.spent() / STEPS_PER_WORK);
         if let Some(unyielded) = &mut self.unyielded_work {

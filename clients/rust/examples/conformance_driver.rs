@@ -65,6 +65,7 @@ struct Request {
     resume: Option<String>,
     rings: Vec<(f64, f64)>,
     min_z: Option<f64>,
+    max_age_ms: Option<u64>,
     max_z: Option<f64>,
     detail: Option<String>,
     count: usize,
@@ -276,11 +277,15 @@ impl Request {
             "nearby" => {
                 let query = self.position.map_or(client.nearby_object(id), |at| client.nearby(at));
                 let query = self.query(query).optional(self.radius, Query::radius);
+                let query =
+                    query.optional(self.max_age_ms, |it, ms| it.max_age(Duration::from_millis(ms)));
                 query.values(self.values).await?.into_iter().map(entry).collect()
             }
             "within" => {
                 let query = self.query(client.within(self.area())).values(self.values);
                 let query = query.optional(self.max_z, |it, z| it.max_z(z));
+                let query =
+                    query.optional(self.max_age_ms, |it, ms| it.max_age(Duration::from_millis(ms)));
                 query.await?.into_iter().map(entry).collect()
             }
             "intersects" => {

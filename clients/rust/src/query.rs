@@ -11,7 +11,7 @@ use http::Method;
 
 use crate::{
     Area, Call, Client, Entry, Error, Mode, Position, Target,
-    clock::time_of_version,
+    clock::{FOREVER, time_of_version},
     router::Subject,
     transport::{Failure, Refusal, Request, Response},
     wire::{HitPage, ObjectItem, ObjectPage},
@@ -240,6 +240,12 @@ impl<K> Query<K> {
         self
     }
 
+    fn age(mut self, age: Duration) -> Self {
+        let text = format!("{}ms", age.min(FOREVER).as_millis());
+        self.request = self.request.map(|request| request.query([("maxAge", Some(text))]));
+        self
+    }
+
     fn hits(mut self, radius: Option<f64>) -> BoxStream<'static, Result<Entry, Error>> {
         let (mode, values) = (self.target.mode(false), self.values);
         let radius = radius.map(|radius| format!("{radius:?}"));
@@ -288,6 +294,11 @@ impl Query<Nearby> {
         self.height("maxZ", z)
     }
 
+    /// Only the objects whose position is at most this old.
+    pub fn max_age(self, age: Duration) -> Self {
+        self.age(age)
+    }
+
     /// Only the objects within this distance. On Earth, in metres.
     pub fn radius(self, radius: f64) -> Self {
         Self { kind: Nearby { radius: Some(radius) }, ..self }
@@ -309,6 +320,11 @@ impl Query<Within> {
     /// Only the objects at this height or below.
     pub fn max_z(self, z: f64) -> Self {
         self.height("maxZ", z)
+    }
+
+    /// Only the objects whose position is at most this old.
+    pub fn max_age(self, age: Duration) -> Self {
+        self.age(age)
     }
 
     /// Yields the hits, and requests a page whenever the last one is used up.

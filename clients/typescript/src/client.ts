@@ -64,6 +64,8 @@ export interface CountOptions extends ModeOptions {
   /** Only objects in this range of heights. */
   minZ?: number;
   maxZ?: number;
+  /** Only objects whose position is at most this old. Not for shapes, or a count without an area. */
+  maxAgeMs?: number;
 }
 
 export interface QueryOptions extends CountOptions, ListOptions {
@@ -77,6 +79,8 @@ export interface NearbyOptions extends QueryOptions {
 }
 
 const PAGE_SIZE = 100;
+
+const maxAgeOf = ({ maxAgeMs }: CountOptions) => maxAgeMs === undefined ? undefined : `${checkInteger("maxAgeMs", maxAgeMs, 1)}ms`;
 
 function jsonRequest(method: string, path: string, body: unknown, headers: Headers = {}): Request {
   return { method, path, headers: { "Content-Type": "application/json", ...headers }, body: toBytes(toJson(body)) };
@@ -260,7 +264,7 @@ export class BaseClient {
   /** Returns the number of objects in an area, or without one of those that `list` yields. */
   async count(area: Area | undefined, options: CountOptions = {}): Promise<number> {
     checkOptions("count", options);
-    const query = { count: true, prefix: options.prefix, where: options.where, minZ: options.minZ, maxZ: options.maxZ };
+    const query = { count: true, prefix: options.prefix, where: options.where, minZ: options.minZ, maxZ: options.maxZ, maxAge: maxAgeOf(options) };
     const pages = area === undefined
       ? this.#pages<Schemas["ObjectPage"]>({ method: "GET", path: "/nomad/v1/objects" }, { ...query, scope: "network" }, options)
       : this.#pages<Schemas["PlacePage"]>(this.#areaRequest("within", area, options), { ...query, partial: "refuse" }, options);
@@ -375,7 +379,7 @@ export class BaseClient {
     let left = options.limit === undefined ? Infinity : checkInteger("limit", options.limit, 0);
     if (left === 0) return;
     const limit = orderBy && left < Infinity ? left : Math.min(checkInteger("pageSize", pageSize, 1), left);
-    const query = { ...origin, prefix, where, orderBy, minZ, maxZ, value: values || undefined, limit, partial: "refuse" };
+    const query = { ...origin, prefix, where, orderBy, minZ, maxZ, maxAge: maxAgeOf(options), value: values || undefined, limit, partial: "refuse" };
     for await (const { items } of this.#pages<Schemas["PlacePage"]>(request, query, options)) {
       for (const item of items) {
         yield hitOf(item, values);

@@ -109,6 +109,15 @@ impl FilterQuery {
 }
 
 parameters! {
+    /// What only queries for positions select.
+    pub struct AgeQuery in Query {
+        /// Only objects whose position is at most this old, such as `90s` or `5m`. A page may then be short or empty
+        /// although it has a `next`.
+        "maxAge" => max_age: Option<String> = query,
+    }
+}
+
+parameters! {
     /// The form of a query's result.
     pub struct PageQuery in Query {
         /// Maximum objects per page; default 100, at most limits.pageSize.
@@ -147,7 +156,7 @@ impl RestRequest {
 /// object that does not move meanwhile appears exactly once.
 #[utoipa::path(
     get, path = "/nomad/v1/nearby", operation_id = "nearby", tag = "objects",
-    params(ReadModeHeader, NearQuery, FilterQuery, PageQuery),
+    params(ReadModeHeader, NearQuery, FilterQuery, AgeQuery, PageQuery),
     responses(
         (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
         (status = 400), (status = 404), (status = 503)
@@ -179,7 +188,7 @@ fn near(request: &RestRequest) -> Result<Search, ApiError> {
 /// Give `bbox` or `geofence`.
 #[utoipa::path(
     get, path = "/nomad/v1/within", operation_id = "withinBox", tag = "objects",
-    params(ReadModeHeader, AreaQuery, FilterQuery, PageQuery),
+    params(ReadModeHeader, AreaQuery, FilterQuery, AgeQuery, PageQuery),
     responses(
         (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
         (status = 400), (status = 404), (status = 503)
@@ -193,7 +202,7 @@ pub async fn within_box(call: &mut Call, request: &RestRequest) -> RestResult {
 /// id.
 #[utoipa::path(
     post, path = "/nomad/v1/within", operation_id = "within", tag = "objects",
-    params(ReadModeHeader, FilterQuery, PageQuery),
+    params(ReadModeHeader, FilterQuery, AgeQuery, PageQuery),
     request_body = AskedArea,
     responses(
         (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
@@ -312,6 +321,7 @@ async fn run_query(call: &mut Call, request: &RestRequest, search: Search) -> Re
         order_by,
         value,
         refuse_partial: partial.map(|allow| !allow),
+        max_age_ms: spatial::max_age_ms(AgeQuery::read(request)?.max_age.as_deref())?,
         ..filter
     };
     let params = SpatialParams { search, limit, filter };

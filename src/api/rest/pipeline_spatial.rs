@@ -10,7 +10,7 @@ use crate::{
     area,
     error::ApiError,
     pipeline::Work,
-    spatial::{Search, SpatialParams},
+    spatial::{Search, SpatialParams, max_age_ms},
 };
 use nomad_proto::spatial::{Filter, area::Shape};
 
@@ -41,6 +41,8 @@ struct QueryJson<'a> {
     cursor: Option<String>,
     #[serde(rename = "orderBy")]
     order_by: Option<String>,
+    #[serde(rename = "maxAge")]
+    max_age: Option<String>,
     count: Option<bool>,
     partial: Option<Partial>,
 }
@@ -62,12 +64,12 @@ pub fn read(text: &str) -> Result<Work, ApiError> {
     match serde_json::from_str(text)
         .map_err(|error| ApiError { field: Some("operation"), ..malformed(&error, ADVICE) })?
     {
-        SpatialJson::Nearby(query) => query.near().map(|search| query.into_work(search)),
+        SpatialJson::Nearby(query) => query.near().and_then(|search| query.into_work(search)),
         SpatialJson::Within(query) => {
-            query.area().map(|area| query.into_work(Search::Within(area)))
+            query.area().and_then(|area| query.into_work(Search::Within(area)))
         }
         SpatialJson::Intersects(query) => {
-            query.area().map(|area| query.into_work(Search::Intersects(area)))
+            query.area().and_then(|area| query.into_work(Search::Intersects(area)))
         }
     }
 }
@@ -102,18 +104,19 @@ impl QueryJson<'_> {
         area_json::parse(area.get().as_bytes())
     }
 
-    fn into_work(self, search: Search) -> Work {
+    fn into_work(self, search: Search) -> Result<Work, ApiError> {
         let filter = Filter {
+            max_age_ms: max_age_ms(self.max_age.as_deref())?,
             cursor: self.cursor.unwrap_or_default(),
             order_by: self.order_by.unwrap_or_default(),
             count: self.count.unwrap_or_default(),
             refuse_partial: self.partial.map(|partial| partial == Partial::Refuse),
             ..self.filter.unwrap_or_default().into_proto()
         };
-        Work::Query(Box::new(SpatialParams {
+        Ok(Work::Query(Box::new(SpatialParams {
             search,
             limit: self.limit.map(NonZeroUsize::get),
             filter,
-        }))
+        })))
     }
 }

@@ -110,11 +110,11 @@ routes! {
         DELETE: MOVE => positions::delete as sub_resource,
     }
     "/nomad/v1/positions".body(Batch).query(&[positions::UpsertQuery::NAMES]) { POST: MOVE => positions::positions }
-    "/nomad/v1/nearby".query(&[nearby::NearQuery::NAMES, FilterQuery::NAMES, nearby::PageQuery::NAMES]) {
+    "/nomad/v1/nearby".query(&[nearby::NearQuery::NAMES, FilterQuery::NAMES, nearby::AgeQuery::NAMES, nearby::PageQuery::NAMES]) {
         GET: READ => nearby::nearby,
     }
     "/nomad/v1/within".body(Area)
-        .query(&[nearby::AreaQuery::NAMES, FilterQuery::NAMES, nearby::PageQuery::NAMES]) {
+        .query(&[nearby::AreaQuery::NAMES, FilterQuery::NAMES, nearby::AgeQuery::NAMES, nearby::PageQuery::NAMES]) {
         GET: READ => nearby::within_box,
         POST: READ => nearby::within,
     }

@@ -24,8 +24,23 @@ pub(super) async fn spec(geometry: Geometry, start: Start) -> Result<WatchSpec, 
     let Start {
         ids, filter, area, token, snapshot, max_hz, margin, dwell_ms, kinds, rings, ..
     } = start;
-    let Filter { prefix, min_z, max_z, value, cursor, refuse_partial, count, r#where, order_by } =
-        filter.unwrap_or_default();
+    let Filter {
+        prefix,
+        min_z,
+        max_z,
+        value,
+        cursor,
+        refuse_partial,
+        count,
+        r#where,
+        order_by,
+        max_age_ms,
+    } = filter.unwrap_or_default();
+    if max_age_ms > 0 {
+        let detail =
+            "filter.maxAgeMs applies to queries only; compare the events' positionTime instead";
+        return Err(ApiError::invalid("filter", detail));
+    }
     if !cursor.is_empty() || refuse_partial.is_some() || count || !order_by.is_empty() {
         let detail = "filter.cursor, filter.refusePartial, filter.count and filter.orderBy apply to queries only; omit them";
         return Err(ApiError::invalid("filter", detail));

@@ -1,6 +1,6 @@
 //! The flags and help of `nomad nearby`, `within` and `intersects`.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 use clap::{
     ArgGroup, Args, ValueEnum,
@@ -8,7 +8,7 @@ use clap::{
 };
 
 use crate::{
-    args::ConnectionArgs,
+    args::{ConnectionArgs, duration},
     client::CliRequest,
     filter::{OrderArgs, WhereArgs},
     point::{LonLatArgs, PointArg},
@@ -18,7 +18,7 @@ use nomad_core::group::RetrievalMode;
 pub(crate) const NEARBY_HELP: &str = "\
 Examples:
   nomad nearby 0.5,0.3 --radius 0.1
-  nomad nearby 0.5,0.3 --limit 10 --prefix player:
+  nomad nearby 0.5,0.3 --limit 10 --prefix player: --max-age 5m
   nomad nearby 0.5,0.3 --limit 5 --where \"state = 'free' AND seats >= 4\"
   nomad nearby -0.12,51.5 --radius 2000 --output geojson
   nomad nearby --around bus:7 --radius 500 --count
@@ -68,6 +68,9 @@ pub(crate) struct SpatialArgs {
     /// Only objects at this height or below
     #[arg(long, value_name = "Z", allow_hyphen_values = true)]
     pub max_z: Option<f64>,
+    /// Only objects whose position is at most this old, such as 90s or 5m; not for shapes
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub max_age: Option<Duration>,
     /// Include the values
     #[arg(long, conflicts_with = "count")]
     pub value: bool,
@@ -93,6 +96,7 @@ impl SpatialArgs {
             self.order.parameter(),
             ("minZ", self.min_z.map(|z| z.to_string())),
             ("maxZ", self.max_z.map(|z| z.to_string())),
+            ("maxAge", self.max_age.map(|age| format!("{}ms", age.as_millis()))),
             ("value", self.value.then(|| true.to_string())),
             ("partial", self.partial.clone()),
         ])

@@ -89,6 +89,8 @@ pub enum Feature {
     ImportProgress,
     /// Several requests to another group share a message.
     RequestBatches,
+    /// A search leaves out the positions before a time.
+    RecentPositions,
 }
 
 impl Feature {
@@ -112,6 +114,7 @@ impl Feature {
             | Self::FilterFunctions
             | Self::ImportProgress
             | Self::Moves
+            | Self::RecentPositions
             | Self::RequestBatches
             | Self::Restores
             | Self::TriggerDelivery

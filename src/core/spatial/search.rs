@@ -17,6 +17,8 @@ pub enum Target {
     Positions,
     /// The shapes in their values.
     Shapes,
+    /// The positions whose time is this or later. Since wire version 10.
+    PositionsSince(UnixMs),
 }
 
 /// A query for objects by position or for shapes, optionally with a filter on their values.
@@ -51,6 +53,17 @@ impl SpatialSearch {
     pub fn matching(self, filter: Filter) -> Self {
         Self { criteria: Some(filter).into(), ..self }
     }
+
+    /// Leaves out the objects whose position's time is before `time`. A search for shapes stays as it is.
+    #[must_use]
+    pub fn moved_since(self, time: UnixMs) -> Self {
+        match self.target {
+            Target::Shapes => self,
+            Target::Positions | Target::PositionsSince(_) => {
+                Self { target: Target::PositionsSince(time), ..self }
+            }
+        }
+    }
 }
 
 #[doc(hidden)]
@@ -64,6 +77,16 @@ impl SpatialSearch {
     /// Returns whether the index of the positions decides alone.
     pub fn is_plain(&self) -> bool {
         self.target == Target::Positions && self.criteria.is_empty()
+    }
+
+    /// Returns whether a candidate's value must be read.
+    pub fn tests_values(&self) -> bool {
+        self.target == Target::Shapes || !self.criteria.is_empty()
+    }
+
+    /// Returns whether a hit's position is recent enough. A live position counts, so [`hit`](Self::hit) cannot decide this.
+    pub fn is_recent(&self, hit: &PlacedObject) -> bool {
+        !matches!(self.target, Target::PositionsSince(time) if hit.position_time() < time)
     }
 
     /// Returns whether the index fills the page by itself. It has no budget of work, so the area must be cheap to test.
@@ -87,6 +110,11 @@ impl SpatialSearch {
     /// Returns a hash that identifies the search, independent of its cursor and limit.
     pub fn fingerprint(&self) -> u64 {
         let Self { query, target, criteria } = self;
+        // Each page of a query by age has a later time.
+        let target = match target {
+            Target::PositionsSince(_) => Target::PositionsSince(UnixMs(0)),
+            other => *other,
+        };
         let own =
             (!self.is_plain()).then(|| xxh3_64(format!("{target:?} {criteria:?}").as_bytes()));
         query.fingerprint() ^ own.unwrap_or(0)
@@ -94,7 +122,7 @@ impl SpatialSearch {
 
     /// Returns the part of the search that can be decided by a hit alone.
     pub fn query_of_hits(&self) -> SpatialQuery {
-        let area = self.query.area.clone().filter(|_| self.target == Target::Positions);
+        let area = self.query.area.clone().filter(|_| self.target != Target::Shapes);
         SpatialQuery { area, ..self.query.clone() }
     }
 
@@ -106,7 +134,7 @@ impl SpatialSearch {
         if !self.criteria.accepts(&object.value) {
             return Ok(None);
         }
-        if self.target == Target::Positions {
+        if self.target != Target::Shapes {
             return Ok(PlacedObject::of(object));
         }
         let Some(area) = &self.query.area else { return Ok(None) };

@@ -226,7 +226,7 @@ impl ReadPath {
             .buffer_unordered(READS_MAX);
         while let Some(read) = reads.next().await {
             let (hit, error) = read?;
-            merge.resolve(hit);
+            merge.resolve(hit.filter(|hit| search.is_recent(hit)));
             missing = missing.or(error);
         }
         drop(reads);
@@ -322,7 +322,7 @@ pub(crate) async fn hit_of(
     let is_small = object.value.len()
         + VERTEX_BYTES * search.query.area.as_ref().map_or(0, Area::vertices)
         <= INLINE_BYTES_MAX;
-    if search.is_plain() || is_small {
+    if !search.tests_values() || is_small {
         return search.hit(&object);
     }
     let search = search.clone();

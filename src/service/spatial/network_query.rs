@@ -130,6 +130,9 @@ impl ServiceCall {
             self.ensure_supported(Feature::Filters)?;
             self.ensure_filter_supported(search.criteria.filter.as_ref())?;
         }
+        if matches!(search.target, Target::PositionsSince(_)) {
+            self.ensure_supported(Feature::RecentPositions)?;
+        }
         let (result, scope) = match self.restriction() {
             Some(access) => Box::pin(self.find_readable(&access, &search, (mode, partial))).await?,
             None => self.find_anywhere(&search, mode, partial).await?,

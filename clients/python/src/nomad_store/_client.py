@@ -424,6 +424,7 @@ class AsyncClient:
         order_by: str | None = None,
         min_z: float | None = None,
         max_z: float | None = None,
+        max_age: float | None = None,
         values: bool = False,
         page_size: int = 100,
         mode: Mode | None = None,
@@ -431,6 +432,7 @@ class AsyncClient:
     ) -> AsyncIterator[Entry]:
         """Iterates over the objects around a point or another object, nearest first."""
         query = {"radius": radius, "orderBy": order_by, **_filters(prefix, where, min_z, max_z)}
+        query["maxAge"] = _duration(max_age)
         if isinstance(centre, str):
             query["around"] = centre
         else:
@@ -449,6 +451,7 @@ class AsyncClient:
         order_by: str | None = None,
         min_z: float | None = None,
         max_z: float | None = None,
+        max_age: float | None = None,
         values: bool = False,
         page_size: int = 100,
         mode: Mode | None = None,
@@ -456,6 +459,7 @@ class AsyncClient:
     ) -> AsyncIterator[Entry]:
         """Iterates over the objects in an area, by id."""
         query = {"orderBy": order_by, **_filters(prefix, where, min_z, max_z)}
+        query["maxAge"] = _duration(max_age)
         body = to_json(query_area(area))
         return self._hits("/within", query, body, limit, values, page_size, mode, timeout)
 
@@ -491,11 +495,13 @@ class AsyncClient:
         where: str | None = None,
         min_z: float | None = None,
         max_z: float | None = None,
+        max_age: float | None = None,
         mode: Mode | None = None,
         timeout: float | None = None,
     ) -> int:
         """Returns the number of objects in an area, or without one of those that `list` yields."""
         query = {**_filters(prefix, where, min_z, max_z), "count": True}
+        query["maxAge"] = _duration(max_age)
         pages: AsyncIterator[_wire.PlacePage]
         if area is None:
             pages = self._pages("/objects", {**query, "scope": "network"}, None, None, timeout)

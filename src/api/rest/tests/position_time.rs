@@ -58,3 +58,46 @@ async fn member_of_a_value_keeps_the_name_of_the_property() {
     assert_eq!(String::from_utf8_lossy(&page.body).matches("positionTime").count(), 1);
     client.node.stop().await;
 }
+
+#[tokio::test]
+async fn max_age_applies_before_the_limit_and_across_pages() {
+    let client = Client::start().await;
+    for (id, x, age_secs) in [("a", 1.0, 61), ("b", 2.0, 60), ("c", 3.0, 900), ("d", 4.0, 5)] {
+        client.report(id, x, age_secs).await;
+    }
+    assert_eq!(client.get(&format!("{ALL}&maxAge=1m&count=true")).await.json()["count"], 2);
+    let nearest = "/nomad/v1/nearby?x=0&y=1&limit=1&maxAge=1m";
+    let first = client.get(nearest).await;
+    assert_eq!(first.ids(), ["b"]);
+    client.node.clock.advance_ms(1);
+    let cursor = first.json()["next"].as_str().unwrap().to_owned();
+    assert_eq!(client.get(&format!("{nearest}&cursor={cursor}")).await.ids(), ["d"]);
+    assert_eq!(client.get(nearest).await.ids(), ["d"]);
+
+    client
+        .send("PUT /nomad/v1/objects/c/position", &[("nomad-mode", "live")], r#"{"x":3,"y":1}"#)
+        .await;
+    assert_eq!(client.get(nearest).await.ids(), ["c"]);
+    for id in ["a", "d"] {
+        client.send(&format!("PUT /nomad/v1/objects/{id}"), &[], r#"{"free":true}"#).await;
+    }
+    assert_eq!(client.get(&format!("{ALL}&maxAge=1m&where=free%3Dtrue")).await.ids(), ["d"]);
+    client.node.stop().await;
+}
+
+#[tokio::test]
+async fn invalid_max_age_is_named() {
+    let client = Client::start().await;
+    for age in ["", "0s", "-5s", "soon"] {
+        client.get(&format!("{ALL}&maxAge={age}")).await.assert_problem(
+            400,
+            "maxAge",
+            &format!("{age:?}"),
+        );
+    }
+    client
+        .get("/nomad/v1/intersects?x=1&y=1&maxAge=1m")
+        .await
+        .assert_problem(400, "query", "maxAge");
+    client.node.stop().await;
+}
