@@ -137,3 +137,15 @@ def test_consumer_goes_on_when_its_node_is_killed(together, group):
         assert client.deleteTrigger(name=name) is True
 
     together(scenario)
+
+
+def test_trigger_without_fences_reports_a_silent_subject_and_its_next_move(client):
+    name, van = client.prefix[:-1], client.id("v")
+    last_ms = int(time.time() - 3600) * 1000
+    client.move(id=van, position=[1, 1], upsert=True, recordedAtMs=last_ms)
+    assert client.putTrigger(name=name, subjects=van, silentMs=600_000)["fenceCount"] == 0
+    client.events(name=name)
+    assert client.nextEvents(count=1)[0][1:] == ["silent", van, None, last_ms + 600_000, 1]
+    client.move(id=van, position=[1, 1])
+    assert client.nextEvents(count=1)[0][1:3] == ["resumed", van]
+    assert client.deleteTrigger(name=name) is True

@@ -63,13 +63,22 @@ OMITTED = {
     "GroupSummary": ["imported"],
     "MemberAddress": ["state"],
     "NewPosition": ["patch", "recordedAt"],
-    "NewTrigger": ["secretOverlap", "webhookConcurrency", "webhookTimeout"],
+    "NewTrigger": ["secretOverlap", "silentMs", "webhookConcurrency", "webhookTimeout"],
     "ObjectPage": ["count", "warnings"],
     "PlaceItem": ["positionTime"],
     "ShownResult": ["ignored"],
-    "Trigger": ["stuck", "stuckCount", "warnings", "webhookConcurrency", "webhookTimeout"],
+    "Trigger": [
+        "silentMs",
+        "stuck",
+        "stuckCount",
+        "warnings",
+        "webhookConcurrency",
+        "webhookTimeout",
+    ],
     "WatchedObject": ["positionTime"],
 }
+# These were released as required. An empty text has the meaning of an omitted one.
+ALWAYS_SENT = {"NewTrigger": {"fences"}}
 # `Integer` may also be a string of digits, which this client never sends.
 BUILT_IN = {"Integer": "u64"}
 SCALARS = {"boolean": "bool", "number": "f64", "string": "String"}
@@ -186,6 +195,7 @@ class Generator:
         else:
             head, derived = f"struct {title}", "Default, "
             properties, required = self.members(schema)
+            required |= ALWAYS_SENT.get(name, set())
             for omitted in [] if self.is_lenient else OMITTED.get(name, []):
                 properties.pop(omitted, None)
             if not properties:

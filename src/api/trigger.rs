@@ -15,12 +15,12 @@ pub struct TriggerEvent<'a> {
     id: AsText<EventId>,
     /// The trigger's name.
     trigger: &'a str,
-    /// `enter`, `exit` or `dwell`; `gap` if events of the subject may be missing or repeated here; `dropped` if
+    /// `enter`, `exit`, `dwell`, `silent` or `resumed`; `gap` if events of the subject may be missing or repeated here; `dropped` if
     /// some were dropped at a limit.
     kind: &'static str,
     /// The id of the object that the event is about.
     subject: &'a str,
-    /// The id of the fence; absent for `gap` and `dropped`.
+    /// The id of the fence; only for `enter`, `exit` and `dwell`.
     #[serde(skip_serializing_if = "Option::is_none")]
     fence: Option<&'a str>,
     /// The subject's position at that time, if it is known.
@@ -32,7 +32,7 @@ pub struct TriggerEvent<'a> {
     position_detail: Option<Base64<'a>>,
     /// When it happened, in Unix milliseconds; for a move, its `recordedAt`.
     time: u64,
-    /// `moved`, `filter`, `area`, `deleted`, `expired` or `stayed`. For `gap`: `adopted` or `merged`. For
+    /// `moved`, `filter`, `area`, `deleted`, `expired`, `stayed` or `timeout`. For `gap`: `adopted` or `merged`. For
     /// `dropped`: `limit`, `retention` or `overlap`.
     cause: &'static str,
     /// Counts the events of this subject and trigger from 1.

@@ -26,6 +26,7 @@ pub(super) const TRIGGER_HELP: &str = "\
 Examples:
   nomad trigger create visits --subjects vehicle: --fences site:
   nomad trigger create stops --subjects vehicle: --fences site: --dwell 5m --exit-buffer 30
+  nomad trigger create offline --subjects vehicle: --silent 10m
   nomad trigger create billing --subjects vehicle: --fences site: --webhook https://example.com/visits
   nomad trigger list
   nomad trigger tail visits                  show events, and leave them to their consumers
@@ -70,16 +71,19 @@ pub(super) struct CreateArgs {
     #[arg(long, value_name = "PREFIX")]
     subjects: String,
     /// The start of the ids of the areas
-    #[arg(long, value_name = "PREFIX")]
-    fences: String,
+    #[arg(long, value_name = "PREFIX", required_unless_present = "silent")]
+    fences: Option<String>,
     #[command(flatten)]
     condition: WhereArgs,
-    /// The kinds of events [default: enter,exit, and dwell with --dwell]
-    #[arg(long, value_delimiter = ',', value_parser = ["enter", "exit", "dwell"])]
+    /// The kinds of events [default: all that the other options provide for]
+    #[arg(long, value_delimiter = ',', value_parser = ["enter", "exit", "dwell", "silent", "resumed"])]
     kinds: Option<Vec<String>>,
     /// Report a visit once it has lasted this long
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     dwell: Option<Duration>,
+    /// Report a subject that has had no new position for this long, and its next position
+    #[arg(long, value_parser = duration, value_name = "DURATION")]
+    silent: Option<Duration>,
     /// How far a subject must be from a fence to have left it; on Earth, in metres
     #[arg(long, value_name = "DISTANCE", allow_negative_numbers = true, value_parser = distance)]
     exit_buffer: Option<f64>,
@@ -205,13 +209,14 @@ async fn create(client: &ApiClient, args: &CreateArgs) -> Result<Vec<u8>, CliErr
     };
     let rule = NewTrigger {
         subjects: args.subjects.clone(),
-        fences: args.fences.clone(),
+        fences: args.fences.clone().unwrap_or_default(),
         r#where: args.condition.parameter().1,
         kinds: args.kinds.clone(),
         secret_overlap: args.secret_overlap.clone(),
         webhook_timeout: args.webhook_timeout.clone(),
         webhook_concurrency: args.webhook_concurrency,
         dwell_ms: args.dwell.map(|dwell| dwell.as_millis().try_into().unwrap_or(u64::MAX)),
+        silent_ms: args.silent.map(|time| time.as_millis().try_into().unwrap_or(u64::MAX)),
         exit_buffer: args.exit_buffer,
         retention: args.retention.clone(),
         webhook: args.webhook.clone(),
@@ -232,8 +237,12 @@ async fn create(client: &ApiClient, args: &CreateArgs) -> Result<Vec<u8>, CliErr
         return Ok(pretty(&response.json()?));
     }
 
-    let mut text =
-        format!("the trigger {} has {}\n", args.name, pluralize(trigger.fence_count, "fence"));
+    let mut text = match args.fences {
+        Some(_) => {
+            format!("the trigger {} has {}\n", args.name, pluralize(trigger.fence_count, "fence"))
+        }
+        None => format!("the trigger {} reports silent subjects\n", args.name),
+    };
     if let Some(secret) = trigger.secret.as_ref().filter(|_| args.secret_file.is_none()) {
         let _ = writeln!(text, "the secret of its webhook: {}", one_line(secret));
     }
@@ -242,12 +251,14 @@ async fn create(client: &ApiClient, args: &CreateArgs) -> Result<Vec<u8>, CliErr
 
 /// Returns a warning for each option that a trigger has lost, because the command did not repeat it.
 fn lost_options(before: &Trigger, given: &NewTrigger, after: &Trigger) -> Vec<String> {
-    let had_default_kinds = before.kinds.len() == 2 + usize::from(before.dwell_ms > 0);
+    let pairs = usize::from(!before.fences.is_empty()) + usize::from(before.silent_ms.is_some());
+    let had_default_kinds = before.kinds.len() == 2 * pairs + usize::from(before.dwell_ms > 0);
     let (before, given, after) = (json!(before), json!(given), json!(after));
     let options = [
         ("where", "where"),
         ("kinds", "kinds"),
         ("dwellMs", "dwell"),
+        ("silentMs", "silent"),
         ("exitBuffer", "exit-buffer"),
         ("retention", "retention"),
         ("webhook", "webhook"),
@@ -314,7 +325,7 @@ fn page(TriggerList { items }: &TriggerList) -> String {
             it.r#where
                 .as_ref()
                 .map_or(it.subjects.clone(), |text| format!("{} where {text}", it.subjects)),
-            it.fences.clone(),
+            if it.fences.is_empty() { "-".to_owned() } else { it.fences.clone() },
             it.kinds.join(","),
             it.webhook.clone().unwrap_or_else(|| "-".to_owned()),
             it.fence_count.to_string(),

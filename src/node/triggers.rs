@@ -102,6 +102,21 @@ impl Trigger {
         Self(Ok(TriggerSpec::new(subjects, fences)))
     }
 
+    /// Creates a trigger without fences, for the objects that have had no new position for this long.
+    pub fn of_silence(subjects: impl Into<String>, after: Duration) -> Self {
+        Self(Ok(TriggerSpec::of_silence(subjects, millis(after))))
+    }
+
+    /// Adds an event for each subject that has had no new position for this long, and one for its next position.
+    pub fn silent(self, after: Duration) -> Self {
+        self.with(|spec| {
+            spec.silent_ms = millis(after);
+            spec.kinds.extend([EventKind::Silent, EventKind::Resumed]);
+            spec.kinds.sort_unstable();
+            spec.kinds.dedup();
+        })
+    }
+
     /// Counts a subject whose value does not match as in no fence.
     pub fn filter(self, filter: Filter) -> Self {
         self.with(|spec| spec.filter = Some(filter))

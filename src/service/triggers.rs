@@ -218,6 +218,7 @@ impl ServiceCall {
         secret: SecretChange,
     ) -> Result<(TriggerInfo, bool), ServiceError> {
         self.authorize(|access| access.check_admin())?;
+        spec.check_persist_interval(self.service.realtime.live_options.persist_us / 1_000)?;
         check_name(name).and(spec.check())?;
         if let Some(webhook) = &spec.webhook {
             let checked = self.service.triggers.webhooks.check(&webhook.url);
@@ -226,6 +227,9 @@ impl ServiceCall {
         self.service.await_group(self.cx).await?;
         self.ensure_supported(Feature::Triggers)?;
         self.ensure_filter_supported(spec.filter.as_ref())?;
+        if spec.silent_ms > 0 {
+            self.ensure_supported(Feature::Silence)?;
+        }
         if spec.webhook.as_ref().is_some_and(|it| it.options != WebhookOptions::default()) {
             self.ensure_supported(Feature::TriggerDelivery)?;
         }

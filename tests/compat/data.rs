@@ -270,3 +270,12 @@ fn longest_fence_of_e96d2aa9_opens_with_relaxed_durability() {
 async fn snapshot_of_e96d2aa9_restores() {
     restore_snapshot("e96d2aa9").await;
 }
+
+/// Nodes of the previous release read these bytes, and signatures cover them.
+#[test]
+fn log_of_a_subject_is_encoded_as_it_was_pinned() {
+    for pinned in nomad_doubles::golden::all_versions("file-snapshot-state") {
+        let log: nomad_core::trigger::TriggerLog = postcard::from_bytes(&pinned).unwrap();
+        assert_eq!(log.encode(), pinned);
+    }
+}

@@ -13,12 +13,19 @@ use crate::{
 const PROSE: [&str; 4] = ["description", "summary", "example", "examples"];
 
 /// Released parameters that have become optional, with their present values.
-const OPTIONAL: [(&str, &str); 5] = [
+const OPTIONAL: [(&str, &str); 6] = [
     ("paths /nomad/v1/nearby get parameters query:x required", "false"),
     ("paths /nomad/v1/nearby get parameters query:y required", "false"),
     ("required parameters of get /nomad/v1/nearby", "{}"),
     ("paths /nomad/v1/within get parameters query:bbox required", "false"),
     ("required parameters of get /nomad/v1/within", "{}"),
+    ("required fields of NewTrigger", r#"{"subjects"}"#),
+];
+
+/// Released constraints on requests that are lifted: a trigger for silence needs no fences.
+const LIFTED: [&str; 2] = [
+    r#"components schemas NewTrigger required "fences""#,
+    "components schemas NewTrigger properties fences minLength",
 ];
 
 fn flatten(path: &str, value: &Value, contract: &mut Contract) {
@@ -124,6 +131,7 @@ async fn released_operations_and_schemas_exist() {
         let mut released = parse(&serde_json::from_str(&read(&dir.join("openapi.json"))).unwrap());
         // d81b4b0 describes an object's bytes as `application/octet-stream` instead.
         released.retain(|item, _| !(item.contains(" get responses ") && item.contains(" */*")));
+        released.retain(|item, _| !LIFTED.contains(&item.as_str()));
         for (item, value) in OPTIONAL {
             released.entry(item.to_owned()).and_modify(|released| *released = value.to_owned());
         }

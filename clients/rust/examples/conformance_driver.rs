@@ -14,7 +14,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};
 
 use nomad_client::{
     Area, Client, Entry, Error, EventKind, Events, Mode, Object, OperationResult, Position,
-    Positions, Query, Selector, View, Watch, WatchBuilder,
+    Positions, Query, Selector, TriggerOptions, View, Watch, WatchBuilder,
     op::{self, AnyOperation, Increment, Operation, Put},
     wire::NewTrigger,
 };
@@ -74,6 +74,7 @@ struct Request {
     subjects: String,
     fences: String,
     dwell_ms: Option<u64>,
+    silent_ms: Option<u64>,
     lease_ms: Option<u64>,
 }
 
@@ -270,7 +271,15 @@ impl Request {
                 let (r#where, dwell_ms) = (self.r#where.clone(), self.dwell_ms);
                 let trigger =
                     NewTrigger { subjects, fences, r#where, dwell_ms, ..NewTrigger::default() };
-                json!({ "fenceCount": client.put_trigger(&self.name, trigger).await?.fence_count })
+                let put = match self.silent_ms.map(Duration::from_millis) {
+                    Some(after) => client.put_trigger_with(
+                        &self.name,
+                        trigger,
+                        TriggerOptions::default().silent(after),
+                    ),
+                    None => client.put_trigger(&self.name, trigger),
+                };
+                json!({ "fenceCount": put.await?.fence_count })
             }
             "deleteTrigger" => client.delete_trigger(&self.name).await?.into(),
             "list" => self.query(client.list("")).await?.into_iter().map(|it| it.id).collect(),

@@ -80,7 +80,7 @@ pub use self::{
     object::{Entry, Object, Position, Value},
     positions::{Positions, RefusedMove},
     query::{Intersects, List, Nearby, Query, Within},
-    triggers::{Events, WebhookOptions},
+    triggers::{Events, TriggerOptions},
     view::View,
     watch::{Selector, Watch, WatchBuilder},
 };

@@ -28,10 +28,12 @@ fn request(method: Method, name: &str, resource: &str) -> Result<Request, Error>
     Ok(Request::new(method, format!("/nomad/v1/triggers/{}{resource}", encode(name))))
 }
 
-/// How a webhook is called. What is not set has the node's default.
+/// The options of a trigger that [`NewTrigger`] lacks. What is not set has the node's default.
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct WebhookOptions {
+pub struct TriggerOptions {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    silent_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     webhook_timeout: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -40,16 +42,22 @@ pub struct WebhookOptions {
     secret_overlap: Option<String>,
 }
 
-impl WebhookOptions {
+impl TriggerOptions {
+    /// Reports a subject that has had no new position for this long, and its next position. `fences` may then be empty.
+    #[must_use]
+    pub fn silent(self, after: Duration) -> Self {
+        Self { silent_ms: Some(after.as_millis().try_into().unwrap_or(u64::MAX)), ..self }
+    }
+
     /// How long the receiver may take for a response; default 15 s.
     #[must_use]
-    pub fn timeout(self, timeout: Duration) -> Self {
+    pub fn webhook_timeout(self, timeout: Duration) -> Self {
         Self { webhook_timeout: Some(format!("{}ms", timeout.as_millis())), ..self }
     }
 
     /// Maximum number of each node's requests in flight; default 32.
     #[must_use]
-    pub fn concurrency(self, concurrency: u32) -> Self {
+    pub fn webhook_concurrency(self, concurrency: u32) -> Self {
         Self { webhook_concurrency: Some(concurrency), ..self }
     }
 
@@ -65,7 +73,7 @@ struct Definition {
     #[serde(flatten)]
     trigger: NewTrigger,
     #[serde(flatten)]
-    options: WebhookOptions,
+    options: TriggerOptions,
 }
 
 impl Client {
@@ -75,15 +83,15 @@ impl Client {
         name: impl Into<String>,
         trigger: NewTrigger,
     ) -> Call<'static, Trigger> {
-        self.put_trigger_with(name, trigger, WebhookOptions::default())
+        self.put_trigger_with(name, trigger, TriggerOptions::default())
     }
 
-    /// Like [`put_trigger`](Self::put_trigger), with options for the trigger's webhook.
+    /// Like [`put_trigger`](Self::put_trigger), with further options.
     pub fn put_trigger_with(
         &self,
         name: impl Into<String>,
         trigger: NewTrigger,
-        options: WebhookOptions,
+        options: TriggerOptions,
     ) -> Call<'static, Trigger> {
         let name = name.into();
         Call::new(self, |target| async move {

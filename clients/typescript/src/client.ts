@@ -13,7 +13,7 @@ import { PositionStream, type PositionStreamOptions } from "./positions.js";
 import { type Deadline, backoffMs } from "./scope.js";
 import { type CallOptions, type Mode, type ModeOptions, type Settings, checkMode } from "./settings.js";
 import { type Call, type Resend, Transport, parseJson } from "./transport.js";
-import { type Events, type EventsOptions, type Trigger, type TriggerOptions, consume, encodeTrigger, triggerPath } from "./triggers.js";
+import { type Events, type EventsOptions, type SilenceOptions, type Trigger, type TriggerOptions, consume, encodeTrigger, triggerPath } from "./triggers.js";
 import { type Query, type Value, checkId, checkInteger, encodeValue, objectPath, toBytes, toJson, withQuery } from "./values.js";
 import { View, type ViewOptions } from "./view.js";
 import { Watch, type WatchOptions } from "./watch.js";
@@ -207,7 +207,7 @@ export class BaseClient {
   }
 
   /** Creates or changes a trigger. The result has its webhook's secret. */
-  async putTrigger(name: string, options: TriggerOptions): Promise<Trigger> {
+  async putTrigger(name: string, options: TriggerOptions | SilenceOptions): Promise<Trigger> {
     checkOptions("putTrigger", options);
     return await this.#call({ ...jsonRequest("PUT", triggerPath(name), encodeTrigger(options)), resend: "untilDeadline" }, options, parseJson<Trigger>);
   }

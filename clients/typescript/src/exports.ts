@@ -10,7 +10,7 @@ export type { Entry, Hit, StoredObject } from "./objects.js";
 export type { BatchOperation, Condition, IncrementOptions, MoveOperation, Operation, OperationResult, PutOptions } from "./operations.js";
 export type { PositionStream, PositionStreamOptions, RefusedMove } from "./positions.js";
 export type { CallOptions, Mode, ModeOptions, Settings } from "./settings.js";
-export type { Events, EventsOptions, Trigger, TriggerEvent, TriggerOptions } from "./triggers.js";
+export type { Events, EventsOptions, Trigger, TriggerEvent, TriggerOptions, SilenceOptions } from "./triggers.js";
 export type { Value } from "./values.js";
 export type { View, ViewOptions } from "./view.js";
 export type { EventKind, ObjectEventKind, Watch, WatchEvent, WatchOptions } from "./watch.js";

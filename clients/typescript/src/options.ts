@@ -7,7 +7,7 @@ const TYPES: Record<string, string | undefined> = {
   mustExist: "boolean", mustNotExist: "boolean", upsert: "boolean", values: "boolean", snapshot: "boolean", discover: "boolean", pipeline: "boolean",
   routeFast: "boolean",
   prefix: "string", where: "string", orderBy: "string", pointer: "string", resume: "string", onChange: "function",
-  radius: "number", minZ: "number", maxZ: "number", maxHz: "number", margin: "number", dwellMs: "number", recordedAt: "number",
+  radius: "number", minZ: "number", maxZ: "number", maxHz: "number", margin: "number", dwellMs: "number", silentMs: "number", recordedAt: "number",
 };
 
 const CONDITION = ["ifVersion", "mustExist", "mustNotExist"];
@@ -36,7 +36,7 @@ const OPTIONS = {
   view: [...VIEW, "onChange"],
   positions: ["upsert"],
   send: ["detail", "recordedAt"],
-  putTrigger: ["subjects", "fences", "where", "kinds", "dwellMs", "exitBuffer", "retentionMs", "webhook", "secret", "secretOverlapMs", "webhookTimeoutMs", "webhookConcurrency"],
+  putTrigger: ["subjects", "fences", "where", "kinds", "dwellMs", "silentMs", "exitBuffer", "retentionMs", "webhook", "secret", "secretOverlapMs", "webhookTimeoutMs", "webhookConcurrency"],
   deleteTrigger: [],
   events: ["pageSize", "leaseMs"],
 } satisfies Record<string, string[]>;

@@ -23,6 +23,8 @@ export interface TriggerOptions extends CallOptions {
   kinds?: ("enter" | "exit" | "dwell")[];
   /** The stay after which a visit has a `dwell` event. */
   dwellMs?: number;
+  /** The time without a new position after which a subject has a `silent` event. */
+  silentMs?: number;
   /** How far a subject must be from a fence to have left it. */
   exitBuffer?: number;
   /** How long an event waits for its acknowledgement; default 7 days. */
@@ -37,6 +39,13 @@ export interface TriggerOptions extends CallOptions {
   webhookTimeoutMs?: number;
   /** Maximum number of each node's requests in flight to the webhook; default 32. */
   webhookConcurrency?: number;
+}
+
+/** A trigger that reports silent subjects needs no fences, and has two more kinds of events. */
+export interface SilenceOptions extends Omit<TriggerOptions, "fences" | "kinds"> {
+  fences?: string;
+  kinds?: ("enter" | "exit" | "dwell" | "silent" | "resumed")[];
+  silentMs: number;
 }
 
 /** An iterator over a trigger's events. An event is handled once the next one is requested. */
@@ -55,7 +64,7 @@ export interface EventsOptions extends CallOptions {
 export interface TriggerEvent {
   /** The same in every delivery of this event. */
   id: string;
-  /** `enter`, `exit`, `dwell`, `gap` or `dropped`. */
+  /** `enter`, `exit`, `dwell`, `silent`, `resumed`, `gap` or `dropped`. */
   kind: string;
   subject: string;
   fence?: string;
@@ -79,12 +88,12 @@ export function triggerPath(name: string): string {
   return `/nomad/v1/triggers/${name}`;
 }
 
-export function encodeTrigger(options: TriggerOptions): Schemas["NewTrigger"] {
-  const { subjects, fences, where, kinds, dwellMs, exitBuffer, webhook, secret, webhookConcurrency } = options;
+export function encodeTrigger(options: TriggerOptions | SilenceOptions): Schemas["NewTrigger"] {
+  const { subjects, fences, where, kinds, dwellMs, silentMs, exitBuffer, webhook, secret, webhookConcurrency } = options;
   const duration = (name: "retentionMs" | "secretOverlapMs" | "webhookTimeoutMs", min: number) =>
     options[name] === undefined ? undefined : `${checkInteger(name, options[name], min)}ms`;
   const durations = { retention: duration("retentionMs", 1), secretOverlap: duration("secretOverlapMs", 0), webhookTimeout: duration("webhookTimeoutMs", 1) };
-  return { subjects, fences, where, kinds, dwellMs, exitBuffer, webhook, secret, webhookConcurrency, ...durations };
+  return { subjects, fences, where, kinds, dwellMs, silentMs, exitBuffer, webhook, secret, webhookConcurrency, ...durations };
 }
 
 function decodeEvent({ id, kind, subject, fence, position, positionDetail, time, cause, sequence, count }: Schemas["TriggerEvent"]): TriggerEvent {

@@ -181,8 +181,11 @@ impl PublisherArgs {
     fn hash(&self, mut record: PublishedObject) -> HashedCopy {
         // A group with triggers may have joined a network with nodes of the previous release.
         let network = self.tables.status();
-        if network.table.as_ref().is_some_and(|table| !table.supports(Feature::Triggers)) {
+        let lacks = |feature| network.table.as_ref().is_some_and(|table| !table.supports(feature));
+        if lacks(Feature::Triggers) {
             record.tracking = Default::default();
+        } else if lacks(Feature::Silence) {
+            record.tracking = record.tracking.without_silence();
         }
         HashedCopy::new(record)
     }

@@ -78,15 +78,20 @@ pub struct NewTrigger {
     /// The prefix of the objects that move. It cannot change.
     #[schema(min_length = 1)]
     subjects: String,
-    /// The prefix of the objects whose values are the areas, in GeoJSON. It cannot change.
-    #[schema(min_length = 1)]
+    /// The prefix of the objects whose values are the areas, in GeoJSON. It cannot change. With `silentMs`, it may be
+    /// omitted or empty.
+    #[serde(default)]
     fences: String,
-    /// A condition on a subject's value, as in a query. One that does not meet it is in no fence.
+    /// A condition on a subject's value, as in a query. One that does not meet it is in no fence, and does not become silent.
     r#where: Option<String>,
-    /// The kinds of events, of `enter`, `exit` and `dwell`. Default: the first two, and `dwell` with `dwellMs`.
+    /// The kinds of events, by default all that apply: `enter` and `exit` with `fences`, `dwell` with `dwellMs`, and
+    /// `silent` and `resumed` with `silentMs`.
     kinds: Option<Vec<String>>,
     /// The stay after which a visit has a `dwell` event; at most 30 days.
     dwell_ms: Option<u64>,
+    /// The time without a new position after which a subject has a `silent` event: from twice `spatial.persistEvery` to 30 days.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    silent_ms: Option<u64>,
     /// How far a subject must be from a fence to have left it; default 0. On Earth, in metres.
     exit_buffer: Option<f64>,
     /// How long an event waits for its acknowledgement, `1s` to `30d`; default `7d`.
@@ -127,6 +132,7 @@ impl NewTrigger {
             r#where: spec.filter.clone().map(String::from),
             kinds: Some(spec.kinds.iter().map(|kind| <&str>::from(kind).to_owned()).collect()),
             dwell_ms: Some(spec.dwell_ms).filter(|ms| *ms > 0),
+            silent_ms: Some(spec.silent_ms).filter(|ms| *ms > 0),
             exit_buffer: Some(spec.exit_buffer),
             retention: Some(format!("{}ms", spec.retention_ms)),
             webhook: webhook.map(|it| it.url.clone()),
@@ -174,24 +180,24 @@ impl NewTrigger {
         let (dwell_ms, webhook) = (self.dwell_ms.unwrap_or_default(), self.webhook()?);
         let kind = |name: &String| {
             name.parse().map_err(|_| {
-                let detail =
-                    format!("kinds has {:?}; choose from enter, exit and dwell", shorten(name));
+                let detail = format!(
+                    "kinds has {:?}; choose from enter, exit, dwell, silent and resumed",
+                    shorten(name)
+                );
                 ApiError::invalid("kinds", detail)
             })
         };
-        let mut kinds = match self.kinds {
-            Some(names) => names.iter().map(kind).collect::<Result<_, _>>()?,
-            None if dwell_ms > 0 => vec![EventKind::Enter, EventKind::Exit, EventKind::Dwell],
-            None => vec![EventKind::Enter, EventKind::Exit],
-        };
+        let mut kinds: Vec<EventKind> =
+            self.kinds.iter().flatten().map(kind).collect::<Result<_, _>>()?;
         kinds.sort_unstable();
         kinds.dedup();
-        Ok(TriggerSpec {
+        let spec = TriggerSpec {
             subjects: self.subjects,
             fences: self.fences,
             filter: filter::condition(&self.r#where.unwrap_or_default())?,
             kinds,
             dwell_ms,
+            silent_ms: self.silent_ms.unwrap_or_default(),
             exit_buffer: self.exit_buffer.unwrap_or_default(),
             retention_ms: duration_ms(
                 "retention",
@@ -199,7 +205,8 @@ impl NewTrigger {
                 RETENTION_DEFAULT_MS,
             )?,
             webhook,
-        })
+        };
+        Ok(if self.kinds.is_some() { spec } else { spec.with_default_kinds() })
     }
 }
 
@@ -211,7 +218,7 @@ pub struct Trigger<'a> {
     name: &'a str,
     /// The prefix of the objects that move.
     subjects: &'a str,
-    /// The prefix of the objects whose values are the areas.
+    /// The prefix of the objects whose values are the areas; empty if there are none.
     fences: &'a str,
     /// The condition on a subject's value.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -220,6 +227,9 @@ pub struct Trigger<'a> {
     kinds: Vec<&'static str>,
     /// The stay after which a visit has a `dwell` event; 0 = never.
     dwell_ms: u64,
+    /// The time without a new position after which a subject has a `silent` event.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    silent_ms: Option<u64>,
     /// How far a subject must be from a fence to have left it.
     exit_buffer: f64,
     /// How long an event waits for its acknowledgement.
@@ -307,6 +317,7 @@ impl<'a> Trigger<'a> {
             r#where: spec.filter.as_ref().map(|filter| filter.as_str()),
             kinds: spec.kinds.iter().map(Into::into).collect(),
             dwell_ms: spec.dwell_ms,
+            silent_ms: Some(spec.silent_ms).filter(|ms| *ms > 0),
             exit_buffer: spec.exit_buffer,
             retention: format_duration(spec.retention_ms),
             webhook: spec.webhook.as_ref().map(|webhook| &*webhook.url),

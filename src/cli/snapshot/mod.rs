@@ -192,7 +192,7 @@ async fn write_all(client: &ApiClient, only: Option<&str>) -> Result<(), CliErro
         events: 0,
         progress,
     };
-    for prefix in BTreeSet::from_iter(triggers.iter().map(SavedTrigger::fences)) {
+    for prefix in BTreeSet::from_iter(triggers.iter().filter_map(SavedTrigger::fences)) {
         match writer.write_prefix(prefix).await {
             Err(error) if error.is_denied() => {}
             written => written?,

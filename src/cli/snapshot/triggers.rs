@@ -45,6 +45,8 @@ struct Definition {
     kinds: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     dwell_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    silent_ms: Option<u64>,
     exit_buffer: f64,
     retention: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -88,8 +90,8 @@ impl SavedTrigger {
         &self.definition.subjects
     }
 
-    pub fn fences(&self) -> &str {
-        &self.definition.fences
+    pub fn fences(&self) -> Option<&str> {
+        Some(&*self.definition.fences).filter(|prefix| !prefix.is_empty())
     }
 }
 
@@ -136,7 +138,10 @@ impl SavedTriggers {
         }));
         let overlap = |a: &str, b: &str| a.starts_with(b) || b.starts_with(a);
         let has_fences = |it: &&SavedTrigger| {
-            self.items.iter().any(|other| overlap(it.subjects(), other.fences()))
+            self.items
+                .iter()
+                .filter_map(SavedTrigger::fences)
+                .any(|fences| overlap(it.subjects(), fences))
         };
         omitted.extend(self.items.iter().filter(has_fences).map(|it| {
             format!("some subjects of the trigger {} are fences too; a restore leaves out their visits and events", it.name)

@@ -316,7 +316,10 @@ impl GroupRequest {
         supports: impl Fn(Feature) -> bool,
     ) -> Self {
         let version_vector = std::mem::take(&mut payload.version_vector);
-        let tracking = std::mem::take(&mut payload.tracking);
+        let mut tracking = std::mem::take(&mut payload.tracking);
+        if !supports(Feature::Silence) {
+            tracking = tracking.without_silence();
+        }
         if !supports(Feature::Moves) {
             payload.idempotency_records.retain(|it| {
                 !matches!(it.effect, RecordedEffect::Reported | RecordedEffect::ReportedAhead)

@@ -91,6 +91,8 @@ pub enum Feature {
     RequestBatches,
     /// A search leaves out the positions before a time.
     RecentPositions,
+    /// A trigger reports silent subjects, and may have no fences.
+    Silence,
 }
 
 impl Feature {
@@ -117,6 +119,7 @@ impl Feature {
             | Self::RecentPositions
             | Self::RequestBatches
             | Self::Restores
+            | Self::Silence
             | Self::TriggerDelivery
             | Self::VersionedEnlisting => 10,
         })

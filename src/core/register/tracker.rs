@@ -30,7 +30,7 @@ impl<'a> Tracker<'a> {
         let (catalog, tracking) = (step.env.catalog(), history.tracking().clone());
         let (now, entropy) = (time.earliest, step.now.entropy);
         let mut tracker = Self { catalog, id, tracking, now, entropy, dropped: 0 };
-        if matches!(found, Value::Tombstone(_)) && tracker.tracking.has_visits() {
+        if matches!(found, Value::Tombstone(_)) && tracker.tracking.has_subject_state() {
             tracker.apply(found, (Cause::Expired, now), Catalog::advance);
         }
         tracker

@@ -23,7 +23,7 @@ pub struct Catalog {
     rules: RuleSet,
     /// The rules that are not deleted.
     triggers: Vec<Arc<Rule>>,
-    /// By prefix. Each trigger has one.
+    /// By prefix. Each trigger with fences has one.
     fences: BTreeMap<String, FenceSet>,
     status: SetStatus,
     inherited: BTreeSet<Version>,
@@ -107,7 +107,8 @@ impl Catalog {
         let changed = self.rules.merge(rules);
         self.triggers = self.rules.triggers().cloned().collect();
         let (mut unused, is_awaited) = (std::mem::take(&mut self.fences), self.lacks_rules());
-        for Rule { spec, created, .. } in self.triggers.iter().map(|rule| &**rule) {
+        let with_fences = self.triggers.iter().filter(|rule| rule.spec.has_fences());
+        for Rule { spec, created, .. } in with_fences.map(|rule| &**rule) {
             let new = || FenceSet::new(*created, is_awaited);
             let set = || unused.remove(&spec.fences).unwrap_or_else(new);
             self.fences.entry(spec.fences.clone()).or_insert_with(set);
@@ -169,7 +170,7 @@ impl Catalog {
     /// Returns whether no trigger can tell two positions of an object apart (trigger rule 4).
     pub fn is_same_place(&self, id: &ObjectId, a: Option<Position>, b: Option<Position>) -> bool {
         let is_same = |rule: &Arc<Rule>| {
-            let Some(fences) = self.loaded_fences(rule) else { return false };
+            let Some(fences) = self.loaded_fences(rule) else { return !rule.spec.has_fences() };
             fences.is_same_place(a, b, rule.spec.exit_buffer)
         };
         a == b || !self.may_be_covered(id) && self.covering(id).all(is_same)

@@ -68,7 +68,8 @@ impl Catalog {
     /// the same members and groups.
     pub(super) fn confirms(&self, rule: &Rule, is_same_roster: bool) -> bool {
         let is_durable = !self.lacks_rules() && !self.status().is_dirty;
-        self.loaded_fences(rule).is_some() && (rule.is_ready() || is_same_roster && is_durable)
+        let is_loaded = !rule.spec.has_fences() || self.loaded_fences(rule).is_some();
+        is_loaded && (rule.is_ready() || is_same_roster && is_durable)
     }
 }
 

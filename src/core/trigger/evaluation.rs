@@ -10,6 +10,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{
     Catalog, Cause, Event, EventKind, Fence, FenceSet, Rule, Tracking, TriggerLog,
     rule::RETENTION_MAX_MS,
+    silence::SilenceEvent,
     tracking::{EVENT_BYTES_MAX, EVENTS_MAX, EXITS_MAX, VISIT_BYTES_MAX, Visit},
 };
 use crate::model::{
@@ -57,6 +58,7 @@ impl Catalog {
     pub fn advance(&self, tracking: &Tracking, seen: Observation<'_>) -> Advance {
         self.edit_logs(tracking, seen, |editor| {
             editor.expire_events();
+            editor.compare_silence();
             editor.compare(self.loaded_fences(editor.rule));
         })
     }
@@ -91,7 +93,13 @@ impl Catalog {
             let dwells = log.visits.iter().filter_map(|visit| visit.dwell_at(rule));
             dwells.chain(log.events.iter().take(2).map(|event| expires_at(event, rule)))
         });
-        deadlines.chain(expiry).min()
+        let silences = object.into_iter().flat_map(|object| {
+            self.covering(&object.id).filter_map(|rule| {
+                let silence = tracking.log(rule.created).map(|log| log.state.silence);
+                silence.unwrap_or_default().deadline(&rule.spec, object)
+            })
+        });
+        deadlines.chain(expiry).chain(silences).min()
     }
 
     fn edit_logs(
@@ -223,6 +231,19 @@ impl Editor<'_> {
         }
     }
 
+    fn compare_silence(&mut self) {
+        let before = self.log.as_ref().map(|log| log.state.silence).unwrap_or_default();
+        let mut silence = before;
+        if let Some(SilenceEvent { kind, cause, time }) =
+            silence.advance(&self.rule.spec, &self.seen)
+        {
+            self.push(kind, cause, None, time);
+        }
+        if silence != before {
+            self.log_mut().state.silence = silence;
+        }
+    }
+
     /// `fences` is `None` while they are loading. Only what needs none is decided then.
     fn compare(&mut self, fences: Option<&FenceSet>) {
         let Observation { id, object, cause, .. } = self.seen;
@@ -265,7 +286,7 @@ impl Editor<'_> {
 
     fn exit_all(&mut self, cause: Cause) {
         if !self.visits().is_empty() {
-            self.log_mut().is_overfull = false;
+            self.log_mut().state.is_overfull = false;
             for visit in std::mem::take(&mut self.log_mut().visits) {
                 self.push_exit(cause, visit);
             }
@@ -348,10 +369,10 @@ impl Editor<'_> {
 
     /// Announces it once when entries begin to be skipped.
     fn set_skipped(&mut self, count: u64) {
-        if self.log.as_ref().is_some_and(|log| log.is_overfull) == (count > 0) {
+        if self.log.as_ref().is_some_and(|log| log.state.is_overfull) == (count > 0) {
             return;
         }
-        self.log_mut().is_overfull = count > 0;
+        self.log_mut().state.is_overfull = count > 0;
         if count > 0 {
             self.push(EventKind::Dropped, Cause::Overlap, None, self.seen.time);
             self.log_mut().events.last_mut().into_iter().for_each(|event| event.count = count);

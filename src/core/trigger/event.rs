@@ -37,12 +37,20 @@ pub enum EventKind {
     Gap,
     /// Events of the subject were dropped at a limit.
     Dropped,
+    /// The subject has had no new position for the trigger's time.
+    Silent,
+    /// A silent subject has a new position.
+    Resumed,
 }
 
 impl EventKind {
     /// Returns whether every trigger reports this kind.
     pub fn is_notice(self) -> bool {
         matches!(self, Self::Gap | Self::Dropped)
+    }
+
+    pub(super) fn is_of_silence(self) -> bool {
+        matches!(self, Self::Silent | Self::Resumed)
     }
 }
 
@@ -74,6 +82,8 @@ pub enum Cause {
     Retention,
     /// The subject is in too many fences.
     Overlap,
+    /// No report has come in time.
+    Timeout,
 }
 
 /// An event as its subject's register stores it.

@@ -97,13 +97,14 @@ impl TriggerReport {
         queue: QueueStatus,
     ) -> Self {
         let rule = catalog.triggers().iter().find(|rule| rule.created == trigger);
-        let Some((rule, set)) = rule.and_then(|it| Some((it, catalog.fences(&it.spec.fences)?)))
-        else {
-            return Self::default();
+        let Some(rule) = rule else { return Self::default() };
+        let is_loaded = catalog.confirms(rule, is_same_roster);
+        let Some(set) = catalog.fences(&rule.spec.fences) else {
+            return Self { is_loaded, queue, ..Self::default() };
         };
         let ((fences, invalid_count), named) = (set.counts(), set.invalid().take(NAMED_FENCES_MAX));
         Self {
-            is_loaded: catalog.confirms(rule, is_same_roster),
+            is_loaded,
             fences: fences as u64,
             invalid_count: invalid_count as u64,
             invalid: named.map(|(id, reason)| (id.clone(), reason.to_owned())).collect(),

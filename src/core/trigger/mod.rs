@@ -3,12 +3,14 @@
 //! | module | job |
 //! |---|---|
 //! | `rule` | a trigger's definition, and the set of them that nodes exchange |
+//! | `spec_format` | the encoding of a definition |
 //! | `webhook` | the options of a trigger's webhook |
 //! | `fences` | the areas under one prefix, with an index |
 //! | `follower` | keeps them equal to their objects |
 //! | `catalog` | the rules and their fences, as an input of rounds |
 //! | `event`, `tracking` | what a subject's register stores |
 //! | `evaluation` | the events that follow from a subject's state |
+//! | `silence` | when a subject is silent |
 //! | `backup` | a subject's logs in a snapshot |
 //! | `message` | requests between nodes |
 //! | `coverage` | whom a request concerns, and when a trigger is ready |
@@ -26,6 +28,8 @@ mod fences;
 mod follower;
 mod message;
 mod rule;
+mod silence;
+mod spec_format;
 #[cfg(test)]
 mod tests;
 mod tracking;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{EventKind, RuleExchange, TriggerResponse, Webhook, webhook};
+use super::{EventKind, RuleExchange, TriggerResponse, Webhook, spec_format::EncodedSpec};
 use crate::{
     filter::Filter,
     model::{
@@ -24,6 +24,8 @@ const NAME_BYTES_MAX: usize = 64;
 const DAY_MS: u64 = 86_400_000;
 pub const RETENTION_DEFAULT_MS: u64 = 7 * DAY_MS;
 const RETENTION_MIN_MS: u64 = 1_000;
+/// A new subject is first examined after this time (trigger rule 3).
+const SILENT_MIN_MS: u64 = 2_000;
 pub(super) const RETENTION_MAX_MS: u64 = 30 * DAY_MS;
 const EXIT_BUFFER_MAX: f64 = 1e6;
 
@@ -33,21 +35,23 @@ pub const RULE_OPTIONS: SetOptions =
 
 /// What a trigger reports, and where to.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(from = "EncodedSpec", into = "EncodedSpec")]
 pub struct TriggerSpec {
     /// The prefix of the objects that move.
     pub subjects: String,
-    /// The prefix of the objects whose values are the areas.
+    /// The prefix of the objects whose values are the areas; empty if the trigger reports only silence.
     pub fences: String,
     /// A subject whose value does not match is in no fence.
     pub filter: Option<Filter>,
-    /// The kinds of events to store, of `enter`, `exit` and `dwell`.
+    /// The kinds of events to store, besides the notices.
     pub kinds: Vec<EventKind>,
     /// The stay after which a visit has a `dwell` event; 0 = never.
     pub dwell_ms: u64,
+    /// The time without a new position after which a subject is silent; 0 = never.
+    pub silent_ms: u64,
     /// How far a subject must be from a fence to have left it.
     pub exit_buffer: f64,
     pub retention_ms: u64,
-    #[serde(with = "webhook::format")]
     pub webhook: Option<Webhook>,
 }
 
@@ -90,6 +94,7 @@ impl Rule {
     /// more. Once they are upgraded, its mark of readiness makes the whole rule replace this one.
     pub fn downgrade(rules: &mut Vec<Arc<Self>>) {
         rules.retain(|rule| !rule.spec.filter.as_ref().is_some_and(Filter::has_functions));
+        rules.retain(|rule| rule.spec.silent_ms == 0);
         for rule in rules.iter_mut().filter(|rule| !rule.is_deleted()).map(Arc::make_mut) {
             rule.state = RuleState::Created;
             rule.spec.webhook.iter_mut().for_each(|it| it.options = Default::default());
@@ -154,16 +159,47 @@ impl TriggerSpec {
             filter: None,
             kinds: vec![EventKind::Enter, EventKind::Exit],
             dwell_ms: 0,
+            silent_ms: 0,
             exit_buffer: 0.0,
             retention_ms: RETENTION_DEFAULT_MS,
             webhook: None,
         }
     }
 
+    /// Returns a trigger without fences, for subjects that have had no new position for this long.
+    pub fn of_silence(subjects: impl Into<String>, silent_ms: u64) -> Self {
+        Self { silent_ms, ..Self::new(subjects, "") }.with_default_kinds()
+    }
+
+    /// Selects all kinds of events that the other options provide for.
+    #[must_use]
+    pub fn with_default_kinds(mut self) -> Self {
+        self.kinds.clear();
+        if self.has_fences() {
+            self.kinds.extend([EventKind::Enter, EventKind::Exit]);
+        }
+        if self.dwell_ms > 0 {
+            self.kinds.push(EventKind::Dwell);
+        }
+        if self.silent_ms > 0 {
+            self.kinds.extend([EventKind::Silent, EventKind::Resumed]);
+        }
+        self
+    }
+
+    pub fn has_fences(&self) -> bool {
+        !self.fences.is_empty()
+    }
+
     /// Validates all but the webhook's URL, which depends on the node's configuration.
     pub fn check(&self) -> Result<(), TriggerError> {
         let invalid = |field, reason: String| Err(TriggerError::invalid(field, reason));
-        for (field, prefix) in [("subjects", &self.subjects), ("fences", &self.fences)] {
+        let needs_fences = self.has_fences()
+            || self.silent_ms == 0
+            || self.exit_buffer != 0.0
+            || !self.kinds.iter().all(|kind| kind.is_of_silence());
+        let fences = needs_fences.then_some(("fences", &self.fences));
+        for (field, prefix) in [("subjects", &self.subjects)].into_iter().chain(fences) {
             if prefix.is_empty() {
                 return invalid(field, "is missing; give the start of the objects' ids".into());
             }
@@ -171,12 +207,27 @@ impl TriggerSpec {
                 return invalid(field, format!("cannot start an id: {error}"));
             }
         }
-        let Self { dwell_ms, exit_buffer, retention_ms, .. } = *self;
+        let Self { dwell_ms, silent_ms, exit_buffer, retention_ms, .. } = *self;
         if self.kinds.is_empty() || self.kinds.iter().any(|kind| kind.is_notice()) {
-            return invalid("kinds", "must have some of enter, exit and dwell".into());
+            return invalid(
+                "kinds",
+                "must have some of enter, exit, dwell, silent and resumed".into(),
+            );
         }
         if self.kinds.contains(&EventKind::Dwell) != (dwell_ms > 0) {
             return invalid("kinds", "must have dwell exactly if dwellMs is given".into());
+        }
+        if self.kinds.iter().any(|kind| kind.is_of_silence()) != (silent_ms > 0) {
+            return invalid(
+                "kinds",
+                "must have silent or resumed exactly if silentMs is given".into(),
+            );
+        }
+        if silent_ms > 0 && !(SILENT_MIN_MS..=RETENTION_MAX_MS).contains(&silent_ms) {
+            return invalid(
+                "silentMs",
+                format!("is {silent_ms}; give {SILENT_MIN_MS} to {RETENTION_MAX_MS}"),
+            );
         }
         if dwell_ms > RETENTION_MAX_MS {
             return invalid("dwellMs", format!("is {dwell_ms}; at most {RETENTION_MAX_MS}"));
@@ -188,6 +239,19 @@ impl TriggerSpec {
             return invalid("retention", format!("is {retention_ms} ms; give 1s to 30d"));
         }
         self.webhook.as_ref().map_or(Ok(()), |webhook| webhook.options.check())
+    }
+
+    /// Checks that a subject which moves in mode live, and is stored at this interval, does not count as silent.
+    pub fn check_persist_interval(&self, persist_ms: u64) -> Result<(), TriggerError> {
+        let least_ms = 2 * persist_ms;
+        if (1..least_ms).contains(&self.silent_ms) {
+            let reason = format!(
+                "is {}; give at least {least_ms}, which is twice spatial.persistEvery",
+                self.silent_ms
+            );
+            return Err(TriggerError::invalid("silentMs", reason));
+        }
+        Ok(())
     }
 
     pub fn covers(&self, id: &ObjectId) -> bool {
@@ -275,7 +339,9 @@ impl RuleSet {
     /// Returns the rule that deletes a trigger. It retains only the prefixes.
     pub fn delete(&self, name: &str, version: Version) -> Result<Rule, TriggerError> {
         let rule = self.trigger(name)?;
-        let spec = TriggerSpec::new(&rule.spec.subjects, &rule.spec.fences);
+        let TriggerSpec { subjects, fences, .. } = &rule.spec;
+        // Without its options, a definition is valid only with some prefix of fences.
+        let spec = TriggerSpec::new(subjects, if fences.is_empty() { subjects } else { fences });
         Ok(Rule { version, state: RuleState::Deleted, spec, ..Rule::clone(rule) })
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Event, Rule};
+use super::{Event, Rule, silence::Silence};
 use crate::model::{
     object::{ObjectId, Version},
     position::Spot,
@@ -37,10 +37,45 @@ pub struct TriggerLog {
     pub(super) visits: Vec<Visit>,
     /// The last fences that the subject has left under a newer version than it had entered.
     pub(super) exits: Vec<(ObjectId, Version)>,
-    /// Whether the subject is in more fences than `visits` has room for.
-    pub(super) is_overfull: bool,
+    pub(super) state: SubjectState,
     /// Oldest first.
     pub events: Vec<Event>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "EncodedState", into = "EncodedState")]
+pub(super) struct SubjectState {
+    /// Whether the subject is in more fences than its visits have room for.
+    pub is_overfull: bool,
+    pub silence: Silence,
+}
+
+// The first two variants have the bytes of a `bool`. The third exists since wire version 10.
+#[derive(Serialize, Deserialize)]
+enum EncodedState {
+    Plain,
+    Overfull,
+    WithSilence { is_overfull: bool, silence: Silence },
+}
+
+impl From<SubjectState> for EncodedState {
+    fn from(SubjectState { is_overfull, silence }: SubjectState) -> Self {
+        match silence {
+            Silence::Reporting if is_overfull => Self::Overfull,
+            Silence::Reporting => Self::Plain,
+            _ => Self::WithSilence { is_overfull, silence },
+        }
+    }
+}
+
+impl From<EncodedState> for SubjectState {
+    fn from(encoded: EncodedState) -> Self {
+        match encoded {
+            EncodedState::Plain => Self::default(),
+            EncodedState::Overfull => Self { is_overfull: true, ..Self::default() },
+            EncodedState::WithSilence { is_overfull, silence } => Self { is_overfull, silence },
+        }
+    }
 }
 
 /// A subject's stay in a fence.
@@ -80,7 +115,7 @@ impl TriggerLog {
     pub(super) fn new(rule: &Rule) -> Self {
         let (name, created) = (Arc::clone(&rule.name), rule.created);
         let (visits, exits, events) = Default::default();
-        Self { name, created, sequence: 0, visits, exits, is_overfull: false, events }
+        Self { name, created, sequence: 0, visits, exits, state: SubjectState::default(), events }
     }
 
     pub(super) fn event_bytes(&self) -> usize {
@@ -122,6 +157,22 @@ impl Tracking {
         self.logs().iter().any(|log| !log.visits.is_empty())
     }
 
+    /// Returns whether a log has state that ends with the subject.
+    pub fn has_subject_state(&self) -> bool {
+        self.has_visits() || self.logs().iter().any(|log| log.state.silence != Silence::Reporting)
+    }
+
+    /// Returns what releases before wire version 10 can read.
+    #[must_use]
+    pub fn without_silence(&self) -> Self {
+        let mut logs = self.logs().to_vec();
+        for log in &mut logs {
+            log.state.silence = Silence::Reporting;
+            log.events.retain(|event| !event.kind.is_of_silence());
+        }
+        logs.into()
+    }
+
     /// Returns the tracking without these events; `None` if it has none of them.
     pub fn acknowledged(&self, trigger: Version, keys: &[u64]) -> Option<Self> {
         self.events(trigger).iter().find(|event| keys.contains(&event.key))?;
@@ -138,7 +189,7 @@ impl Tracking {
         let size = |log: &TriggerLog| {
             let fences =
                 log.visits.iter().map(|it| &it.fence).chain(log.exits.iter().map(|it| &it.0));
-            48 + log.name.len() + fences.map(Visit::size_bytes).sum::<usize>() + log.event_bytes()
+            72 + log.name.len() + fences.map(Visit::size_bytes).sum::<usize>() + log.event_bytes()
         };
         self.logs().iter().map(size).sum()
     }

@@ -117,37 +117,3 @@ impl PostFailure {
         self.status == Some(410)
     }
 }
-
-/// Encodes a webhook without options as releases before wire version 10 do.
-pub(super) mod format {
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-    use super::{Webhook, WebhookOptions};
-
-    // The first two variants have the bytes of an `Option`.
-    #[derive(Serialize, Deserialize)]
-    enum Encoded {
-        None,
-        Plain { url: String, secret: Vec<u8> },
-        WithOptions(Webhook),
-    }
-
-    pub fn serialize<S: Serializer>(webhook: &Option<Webhook>, to: S) -> Result<S::Ok, S::Error> {
-        let encoded = match webhook.clone() {
-            None => Encoded::None,
-            Some(Webhook { url, secret, options }) if options == WebhookOptions::default() => {
-                Encoded::Plain { url, secret }
-            }
-            Some(webhook) => Encoded::WithOptions(webhook),
-        };
-        encoded.serialize(to)
-    }
-
-    pub fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Option<Webhook>, D::Error> {
-        Ok(match Encoded::deserialize(from)? {
-            Encoded::None => None,
-            Encoded::Plain { url, secret } => Some(Webhook::new(url, secret)),
-            Encoded::WithOptions(webhook) => Some(webhook),
-        })
-    }
-}

@@ -131,7 +131,7 @@ impl ServiceCall {
         match refusal {
             LiveRefusal::Behind => ServiceError::Outbox(OutboxRefusal::Unordered),
             LiveRefusal::Full | LiveRefusal::Unknown => {
-                ServiceError::LiveFull { max: self.service.realtime.live_objects_max }
+                ServiceError::LiveFull { max: self.service.realtime.live_options.objects_max }
             }
         }
     }

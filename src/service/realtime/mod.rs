@@ -35,7 +35,7 @@ pub struct Realtime {
     /// At least one.
     watchers: Arc<[Address<WatcherMsg>]>,
     live: Address<LivePositionsMsg>,
-    live_objects_max: usize,
+    pub(crate) live_options: LiveOptions,
     watcher_stats: Arc<[Arc<StatusCell<WatcherStats>>]>,
     live_stats: Arc<StatusCell<LiveStats>>,
     last_connection: Arc<AtomicU64>,
@@ -87,11 +87,11 @@ impl Realtime {
             view: Arc::clone(view),
             clock: Arc::clone(&system.clock),
         };
-        let (live_objects_max, last_connection) = (live_options.objects_max, Arc::default());
+        let last_connection = Arc::default();
         let handles = Self {
             watchers: watchers.into(),
             live,
-            live_objects_max,
+            live_options,
             watcher_stats,
             live_stats,
             last_connection,

@@ -209,3 +209,20 @@ async fn snapshot_has_the_events_of_more_deleted_subjects_than_a_page_has() {
     restore(&to, &snapshot(&from).await, &[]).await;
     wait_for_state(&to.http(), TRIGGER, "waiting", (2 * VANS).into()).await;
 }
+
+#[tokio::test]
+async fn restored_silent_subject_resumes_without_a_second_silent_event() {
+    let from = Node::start();
+    report(&from.http(), "van:1", OUTSIDE, now_ms() - 3_600_000).await;
+    nomad(["trigger", "create", "visits", "--subjects", "van:", "--silent", "10m"])
+        .on(&from)
+        .ok()
+        .await;
+    assert_eq!(kinds(&consume(&from.http(), 1).await), ["silent timeout"]);
+
+    let to = Node::start();
+    assert_mentions(&restore(&to, &snapshot(&from).await, &[]).await, "1 trigger restored");
+    assert_eq!(to.http().get(TRIGGER).await.ok()["silentMs"], 600_000);
+    drive(&to.http(), "safe", "van:1", &[OUTSIDE]).await;
+    assert_eq!(kinds(&consume(&to.http(), 1).await), ["resumed moved"]);
+}

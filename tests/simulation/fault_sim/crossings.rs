@@ -18,14 +18,14 @@ use nomad_core::{
 use nomad_node::Node;
 use nomad_service::{EventQuery, Frontend, ServiceCall};
 
-const TRIGGER: &str = "visits";
+pub const TRIGGER: &str = "visits";
 const FENCE: &str = r#"{"type":"Polygon","coordinates":[[[2,0],[3,0],[3,3],[2,3],[2,0]]]}"#;
 /// The x of the positions after the start, which is outside: two visits, and a last move without a crossing.
 const TRACK: [f64; 5] = [2.5, 3.5, 2.6, 1.5, 1.4];
 const EVENTS: [EventKind; 4] =
     [EventKind::Enter, EventKind::Exit, EventKind::Enter, EventKind::Exit];
 
-fn call(node: &Node) -> ServiceCall {
+pub fn call(node: &Node) -> ServiceCall {
     ServiceCall::begin(&node.backend().service, Frontend::Embedded, "trigger", None, None)
 }
 
@@ -52,7 +52,7 @@ async fn drive(machine: &Machine, id: &str, first_key: u128) {
 }
 
 /// Acknowledges events until none has come for some seconds.
-async fn take_all(machine: &Machine) -> Vec<SubjectEvent> {
+pub async fn take_all(machine: &Machine) -> Vec<SubjectEvent> {
     let mut events = Vec::new();
     loop {
         let query = EventQuery { limit: 1_000, wait_ms: 4_000, ..EventQuery::default() };

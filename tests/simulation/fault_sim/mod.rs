@@ -25,6 +25,7 @@ mod salvage;
 mod scenario;
 mod searches;
 mod setup;
+mod silence;
 mod starts;
 mod transfers;
 mod vehicles;

@@ -20,7 +20,7 @@ _KINDS: list[tuple[str, type | tuple[type, ...], str]] = [
     ("text", str, "id prefix pointer content_type if_version mode resume where order_by"),
     ("text", str, "name trigger subjects fences webhook secret"),
     ("a whole number", numbers.Integral, "by min max ttl limit page_size webhook_concurrency"),
-    ("a number", numbers.Real, "timeout attempt_timeout resend_window dwell"),
+    ("a number", numbers.Real, "timeout attempt_timeout resend_window dwell silent"),
     ("a number", numbers.Real, "radius min_z max_z max_age max_hz margin"),
     ("a number", numbers.Real, "lease exit_buffer retention secret_overlap webhook_timeout"),
     ("a number or a datetime", (numbers.Real, datetime), "recorded_at"),

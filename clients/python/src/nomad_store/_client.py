@@ -588,10 +588,11 @@ class AsyncClient:
         name: str,
         *,
         subjects: str,
-        fences: str,
+        fences: str | None = None,
         where: str | None = None,
         kinds: Iterable[str] | None = None,
         dwell: float | None = None,
+        silent: float | None = None,
         exit_buffer: float | None = None,
         retention: float | None = None,
         webhook: str | None = None,
@@ -601,13 +602,18 @@ class AsyncClient:
         webhook_concurrency: int | None = None,
         timeout: float | None = None,
     ) -> Trigger:
-        """Creates or changes a trigger. `subjects` and `fences` are prefixes of ids."""
+        """Creates or changes a trigger. `subjects` and `fences` are prefixes of ids.
+
+        With `silent`, it reports a subject that has had no new position for that many seconds, and
+        needs no fences.
+        """
         rule: dict[str, object] = {
             "subjects": subjects,
             "fences": fences,
             "where": where,
             "kinds": None if kinds is None else [*kinds],
             "dwellMs": to_ms(dwell),
+            "silentMs": to_ms(silent),
             "exitBuffer": exit_buffer,
             "retention": _duration(retention),
             "webhook": webhook,

@@ -39,7 +39,7 @@ class TriggerEvent:
     id: str
     """The same in every delivery of this event."""
     kind: str
-    """`enter`, `exit`, `dwell`, `gap` or `dropped`."""
+    """`enter`, `exit`, `dwell`, `silent`, `resumed`, `gap` or `dropped`."""
     subject: str
     fence: str | None
     position: Position | None

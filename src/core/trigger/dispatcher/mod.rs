@@ -81,6 +81,8 @@ struct Subject {
     /// The local tracking, if the object is deleted or has an expiry.
     ending: Tracking,
     expires_at: Option<Expiry>,
+    /// Whether it has only a deadline of silence, which a write can but postpone.
+    is_idle: bool,
 }
 
 #[derive(Debug, Default)]
@@ -216,7 +218,7 @@ impl Dispatcher {
         match event {
             DispatcherEvent::Stored(subjects) => {
                 for (id, has_events) in subjects {
-                    if has_events || self.subjects.contains_key(&id) {
+                    if has_events || self.subjects.get(&id).is_some_and(|it| !it.is_idle) {
                         self.examine(now, &id, env);
                     } else {
                         self.unchecked.insert(id);
@@ -313,12 +315,14 @@ impl Dispatcher {
     /// Finds what a subject needs, and starts that or sets its timer.
     fn examine(&mut self, now: Now, id: &ObjectId, env: &dyn DispatcherEnv) {
         let (mut ending, mut expires_at) = (Tracking::default(), None);
+        let mut is_idle = false;
         let (task, deadline) = match env.replica(id) {
             Ok(Some(replica)) => {
                 expires_at = replica.object.as_ref().and_then(|object| object.expires_at);
                 if replica.object.is_none() || expires_at.is_some() {
                     ending.clone_from(&replica.tracking);
                 }
+                is_idle = !replica.tracking.has_events() && !replica.tracking.has_visits();
                 self.assess(now, id, &replica, env)
             }
             Ok(None) => {
@@ -337,6 +341,7 @@ impl Dispatcher {
         }
         let subject = self.subjects.entry(id.clone()).or_default();
         (subject.ending, subject.expires_at) = (ending, expires_at);
+        subject.is_idle = is_idle && task.is_none() && subject.running.is_none();
         subject.plan(task);
         let is_due = |(_, at): &&(Task, MonotonicUs)| *at <= now.monotonic;
         let may_start = subject.running.is_none() && self.running < RUNNING_MAX;

@@ -1,0 +1,233 @@
+//! Decides when a subject is silent, and when it has resumed (trigger rule 13).
+
+use serde::{Deserialize, Serialize};
+
+use super::{Cause, EventKind, Observation, TriggerSpec};
+use crate::model::{object::Object, time::UnixMs};
+
+/// A report's arrival is recorded only if that postpones the deadline by more than `silent_ms` divided by this.
+const DELAY_DIVISOR: u64 = 10;
+
+/// What a subject's log stores about its reports. Variant order is part of the format.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Silence {
+    /// The deadline follows from the position's time.
+    #[default]
+    Reporting,
+    /// A report has arrived long after its time, so the deadline follows from its arrival.
+    Delayed {
+        arrived_at: UnixMs,
+    },
+    Silent {
+        since: UnixMs,
+        position_time: UnixMs,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct SilenceEvent {
+    pub kind: EventKind,
+    pub cause: Cause,
+    pub time: UnixMs,
+}
+
+impl Silence {
+    /// Returns when the subject becomes silent unless it changes.
+    pub fn deadline(self, spec: &TriggerSpec, object: &Object) -> Option<UnixMs> {
+        let position_time = object.position_time().filter(|_| spec.silent_ms > 0)?;
+        let reported_at = self.reported_at(position_time)?;
+        let matches = spec.filter.as_ref().is_none_or(|filter| filter.matches(&object.value));
+        matches.then(|| UnixMs(reported_at.0.saturating_add(spec.silent_ms)))
+    }
+
+    fn reported_at(self, position_time: UnixMs) -> Option<UnixMs> {
+        match self {
+            Self::Reporting => Some(position_time),
+            Self::Delayed { arrived_at } => Some(position_time.max(arrived_at)),
+            Self::Silent { .. } => None,
+        }
+    }
+
+    /// Updates the state, and returns the event of that transition.
+    pub fn advance(&mut self, spec: &TriggerSpec, seen: &Observation<'_>) -> Option<SilenceEvent> {
+        let Some(position_time) = seen.object.and_then(Object::position_time) else {
+            *self = Self::Reporting;
+            return None;
+        };
+        match *self {
+            // The state stays, since another node may have a version of the rule that reports silence.
+            _ if spec.silent_ms == 0 => None,
+            Self::Silent { position_time: last, .. } if position_time <= last => None,
+            Self::Silent { since, .. } => {
+                *self = Self::Reporting;
+                if seen.cause == Cause::Moved {
+                    self.on_report(spec, position_time, seen.now);
+                }
+                let time = self.reported_at(position_time)?.max(since);
+                Some(SilenceEvent { kind: EventKind::Resumed, cause: Cause::Moved, time })
+            }
+            _ if seen.cause == Cause::Moved => {
+                self.on_report(spec, position_time, seen.now);
+                None
+            }
+            _ => {
+                let since = self.deadline(spec, seen.object?).filter(|at| *at <= seen.now)?;
+                *self = Self::Silent { since, position_time };
+                Some(SilenceEvent { kind: EventKind::Silent, cause: Cause::Timeout, time: since })
+            }
+        }
+    }
+
+    fn on_report(&mut self, spec: &TriggerSpec, position_time: UnixMs, now: UnixMs) {
+        let is_delayed = |at: UnixMs| now.0.saturating_sub(at.0) > spec.silent_ms / DELAY_DIVISOR;
+        if self.reported_at(position_time).is_some_and(is_delayed) {
+            *self = Self::Delayed { arrived_at: now };
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        fixtures::id,
+        model::object::Version,
+        model::{
+            position::{ObjectPosition, Position, Spot},
+            time::UnixSecs,
+        },
+        trigger::{Catalog, RuleSet, Tracking},
+    };
+
+    const CREATED: Version = Version { time: 1, node: 1 };
+
+    /// A subject under a trigger with ten seconds. All times are in seconds.
+    struct Subject {
+        catalog: Catalog,
+        tracking: Tracking,
+        object: Object,
+    }
+
+    impl Subject {
+        fn new(filter: Option<&str>) -> Self {
+            let filter = filter.map(|text| text.parse().unwrap());
+            let spec = TriggerSpec { filter, ..TriggerSpec::of_silence("s", 10_000) };
+            let mut catalog = Catalog::default();
+            catalog.merge(vec![RuleSet::default().put("t", spec, CREATED).unwrap().into()]);
+            let object = Object::plain(id("s1"), "{}".into(), CREATED, UnixSecs(1));
+            Self { catalog, tracking: Tracking::default(), object }
+        }
+
+        fn evaluate(&mut self, cause: Cause, now: u64) {
+            let now = UnixMs(now * 1_000);
+            let object = Some(&self.object).filter(|_| cause != Cause::Deleted);
+            let seen =
+                Observation { id: &self.object.id, object, cause, time: now, now, entropy: now.0 };
+            if let Some(tracking) = self.catalog.advance(&self.tracking, seen).tracking {
+                self.tracking = postcard::from_bytes(&tracking.encode()).unwrap();
+            }
+        }
+
+        fn report(&mut self, recorded: u64, now: u64) {
+            let spot = Spot::of(Position::default());
+            let version = spot.recorded_version(UnixMs(recorded * 1_000));
+            self.object.position =
+                Some(ObjectPosition::new(&self.object.id, Some(spot), version).into());
+            self.evaluate(Cause::Moved, now);
+        }
+
+        /// Evaluates the subject in each of these seconds.
+        fn wait(&mut self, seconds: std::ops::Range<u64>) {
+            seconds.for_each(|now| self.evaluate(Cause::Area, now));
+        }
+
+        fn deadline(&self) -> Option<UnixMs> {
+            self.catalog.next_deadline(&self.tracking, Some(&self.object))
+        }
+
+        fn events(&self) -> Vec<String> {
+            let events = self.tracking.events(CREATED).iter();
+            events.map(|it| format!("{} {}", <&str>::from(it.kind), it.time.0 / 1_000)).collect()
+        }
+    }
+
+    #[test]
+    fn each_silence_has_one_pair_of_events_and_prompt_reports_store_nothing() {
+        let mut subject = Subject::new(None);
+        subject.wait(0..100);
+        subject.report(100, 101);
+        subject.wait(101..110);
+        assert!(subject.tracking.is_empty());
+        assert_eq!(subject.deadline(), Some(UnixMs(110_000)));
+        subject.wait(110..200);
+        subject.report(100, 200);
+        subject.report(201, 201);
+        subject.wait(201..300);
+        assert_eq!(subject.events(), ["silent 110", "resumed 201", "silent 211"]);
+    }
+
+    #[test]
+    fn buffered_reports_count_from_their_arrival() {
+        let mut subject = Subject::new(None);
+        subject.report(100, 100);
+        subject.wait(100..500);
+        for step in 0..20 {
+            let now = 500 + 5 * step;
+            subject.report(101 + step, now);
+            subject.wait(now..now + 5);
+        }
+        subject.wait(600..700);
+        assert_eq!(subject.events(), ["silent 110", "resumed 500", "silent 605"]);
+    }
+
+    #[test]
+    fn only_a_matching_subject_becomes_silent_and_a_deleted_one_never_resumes() {
+        let mut subject = Subject::new(Some("active = true"));
+        subject.report(100, 100);
+        subject.wait(100..200);
+        assert!(subject.deadline().is_none() && subject.tracking.is_empty());
+        subject.object.value = r#"{"active":true}"#.into();
+        subject.evaluate(Cause::Filter, 200);
+        subject.evaluate(Cause::Deleted, 201);
+        subject.report(202, 202);
+        assert_eq!(subject.events(), ["silent 110"]);
+    }
+
+    #[test]
+    fn older_release_gets_neither_the_state_nor_the_events() {
+        let mut subject = Subject::new(None);
+        subject.report(100, 100);
+        subject.wait(100..200);
+        assert!(subject.tracking.has_subject_state() && subject.tracking.has_events());
+        let downgraded = subject.tracking.without_silence();
+        assert!(!downgraded.has_subject_state() && !downgraded.has_events());
+    }
+
+    #[test]
+    fn trigger_without_fences_follows_none_and_can_be_deleted() {
+        let mut catalog = Subject::new(None).catalog;
+        assert_eq!(catalog.fence_sets().count(), 0);
+        assert!(catalog.is_same_place(&id("s1"), None, Some(Position::default())));
+        let deletion = catalog.rules().delete("t", Version { time: 2, node: 1 }).unwrap();
+        catalog.merge(vec![deletion.into()]);
+        assert!(catalog.triggers().is_empty());
+    }
+
+    #[test]
+    fn invalid_definition_names_its_field() {
+        let valid = || TriggerSpec::of_silence("s", 10_000);
+        for (field, spec) in [
+            ("silentMs", TriggerSpec::of_silence("s", 999)),
+            ("silentMs", TriggerSpec::of_silence("s", 9_999)),
+            ("silentMs", TriggerSpec::of_silence("s", u64::MAX)),
+            ("fences", TriggerSpec::of_silence("s", 0)),
+            ("fences", TriggerSpec { dwell_ms: 5, ..valid() }.with_default_kinds()),
+            ("fences", TriggerSpec { exit_buffer: 1.0, ..valid() }),
+            ("kinds", TriggerSpec { silent_ms: 10_000, ..TriggerSpec::new("s", "f") }),
+        ] {
+            let error = spec.check().and(spec.check_persist_interval(5_000)).unwrap_err();
+            assert!(error.to_string().starts_with(field), "{error}");
+        }
+        assert_eq!(valid().check_persist_interval(5_000), Ok(()));
+    }
+}

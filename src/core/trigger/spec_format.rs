@@ -1,0 +1,84 @@
+//! The encoding of a trigger's definition. One without newer options has the bytes of wire version 9.
+
+use serde::{Deserialize, Serialize};
+
+use super::{EventKind, TriggerSpec, Webhook, WebhookOptions};
+use crate::filter::Filter;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct EncodedSpec {
+    subjects: String,
+    fences: String,
+    filter: Option<Filter>,
+    kinds: Vec<EventKind>,
+    dwell_ms: u64,
+    exit_buffer: f64,
+    retention_ms: u64,
+    options: EncodedOptions,
+}
+
+// The first two variants have the bytes of an `Option`. The others exist since wire version 10.
+#[derive(Serialize, Deserialize)]
+enum EncodedOptions {
+    None,
+    PlainWebhook { url: String, secret: Vec<u8> },
+    Webhook(Webhook),
+    Silence { silent_ms: u64, webhook: Option<Webhook> },
+}
+
+impl From<TriggerSpec> for EncodedSpec {
+    fn from(spec: TriggerSpec) -> Self {
+        let TriggerSpec {
+            subjects,
+            fences,
+            filter,
+            kinds,
+            dwell_ms,
+            silent_ms,
+            exit_buffer,
+            retention_ms,
+            webhook,
+        } = spec;
+        let options = match webhook {
+            webhook if silent_ms > 0 => EncodedOptions::Silence { silent_ms, webhook },
+            None => EncodedOptions::None,
+            Some(Webhook { url, secret, options }) if options == WebhookOptions::default() => {
+                EncodedOptions::PlainWebhook { url, secret }
+            }
+            Some(webhook) => EncodedOptions::Webhook(webhook),
+        };
+        Self { subjects, fences, filter, kinds, dwell_ms, exit_buffer, retention_ms, options }
+    }
+}
+
+impl From<EncodedSpec> for TriggerSpec {
+    fn from(encoded: EncodedSpec) -> Self {
+        let EncodedSpec {
+            subjects,
+            fences,
+            filter,
+            kinds,
+            dwell_ms,
+            exit_buffer,
+            retention_ms,
+            options,
+        } = encoded;
+        let (silent_ms, webhook) = match options {
+            EncodedOptions::None => (0, None),
+            EncodedOptions::PlainWebhook { url, secret } => (0, Some(Webhook::new(url, secret))),
+            EncodedOptions::Webhook(webhook) => (0, Some(webhook)),
+            EncodedOptions::Silence { silent_ms, webhook } => (silent_ms, webhook),
+        };
+        Self {
+            subjects,
+            fences,
+            filter,
+            kinds,
+            dwell_ms,
+            silent_ms,
+            exit_buffer,
+            retention_ms,
+            webhook,
+        }
+    }
+}
