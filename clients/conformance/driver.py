@@ -61,7 +61,8 @@ def encode(value: Any) -> object:
         return [it for it in dataclasses.astuple(value) if it is not None]
     if isinstance(value, nomad.NomadError):
         kind = type(value).__name__
-        return dict(kind=kind, message=str(value), code=value.code, operation=value.operation)
+        details = dict(code=value.code, operation=value.operation, position=value.position)
+        return dict(kind=kind, message=str(value), **details)
     members = {
         re.sub("_(.)", lambda lower: lower[1].upper(), field.name): getattr(value, field.name)
         for field in dataclasses.fields(value)

@@ -88,3 +88,19 @@ def test_view_outlasts_failures_of_the_token_callback(driver, secure, issue, sec
     issue("successor")
     (tmp_path / "successor").replace(tmp_path / subject)
     eventually(lambda: driver.shown("value"), {"a": "after"})
+
+
+def test_move_above_the_speed_limit_is_refused_with_the_position(driver, secure, issue):
+    id = driver.id("a")
+    driver.connect(secure.address, **issue("server"))
+    driver.put(id=id, value="x", position=[1, 2, 3])
+    driver.connect(secure.address, **issue("walker", "move:* speed:0.5"))
+    jump = {"id": id, "position": [9, 9]}
+    driver.send(**jump)
+    [streamed] = driver.flush()
+    [batched] = driver.batch(operations=[{"op": "move", **jump}])
+    concurrent = driver.parallel(requests=[{"op": "move", **jump}] * 8)
+    errors = [driver.fails("move", **jump), *(it["error"] for it in [batched, *concurrent])]
+    assert {it["kind"] for it in errors} == {"PreconditionFailed"}
+    for refusal in [streamed, *errors]:
+        assert (refusal["code"], refusal["position"]) == ("TOO_FAR", [1, 2, 3])

@@ -66,7 +66,7 @@ OMITTED = {
     "NewTrigger": ["secretOverlap", "silentMs", "webhookConcurrency", "webhookTimeout"],
     "ObjectPage": ["count", "warnings"],
     "PlaceItem": ["positionTime"],
-    "ShownResult": ["ignored"],
+    "ShownResult": ["ignored", "position"],
     "Trigger": [
         "silentMs",
         "stuck",

@@ -23,12 +23,13 @@ use nomad_core::{
     home::GroupName,
     live::{
         KnownObject, LiveEffect, LiveEnv, LiveEvent, LiveMove, LiveOptions, LivePositions,
-        LiveRefusal, LiveStats, PersistOutcome,
+        LiveRefusal, LiveStats, PersistOutcome, ReplicaPositions,
     },
     model::{
         node_id::NodeId,
         object::{ObjectId, Version},
         position::Spot,
+        speed::{SpeedLimit, Waypoint},
         time::UnixMs,
         trace::TraceContext,
     },
@@ -62,7 +63,9 @@ pub type MoveResults = Vec<Result<Version, Box<(MoveRequest, LiveRefusal)>>>;
 #[derive(Debug, IntoStaticStr)]
 pub enum LivePositionsMsg {
     /// Ask: takes moves, in order.
-    Move { moves: Vec<MoveRequest>, reply: Reply<MoveResults> },
+    Move { moves: Vec<MoveRequest>, limit: Option<SpeedLimit>, reply: Reply<MoveResults> },
+    /// Ask: returns the position from which a move under a speed limit starts at this node.
+    Locate { id: ObjectId, reply: Reply<Option<Waypoint>> },
     /// Tell: another group has taken moves of this group's objects.
     Forwarded(Vec<LiveMove>),
     /// Tell: this node has deleted an object.
@@ -99,13 +102,13 @@ impl Traceable for LivePositionsMsg {
         match self {
             Self::Move { moves, .. } => moves.first().map(|(id, ..)| id),
             Self::Driver(driver_message) => driver_message.object(),
-            Self::Deleted(id) => Some(id),
+            Self::Deleted(id) | Self::Locate { id, .. } => Some(id),
             Self::Forwarded(_) | Self::Stop { .. } => None,
         }
     }
 }
 
-actor_message!(LivePositionsMsg, completion: Persisted, asks: Move);
+actor_message!(LivePositionsMsg, completion: Persisted, asks: Move | Locate);
 
 #[derive(Clone)]
 pub struct LivePositionsArgs {
@@ -152,6 +155,17 @@ impl LiveEnv for StoreEnv<'_> {
         self.store.live_index().known(id, self.now)
     }
 
+    fn positions(&self, id: &ObjectId) -> Option<ReplicaPositions> {
+        self.store.live_index().positions(id, self.now)
+    }
+
+    fn read_waypoint(&self, id: &ObjectId) -> Option<Waypoint> {
+        let register = self.store.register(id).ok()??;
+        let position = register.value.object()?.position.as_ref()?;
+        let recorded = register.history.reached_at_ns(position.version);
+        Some(Waypoint::new(position.spot.clone()?, position.version).with_record(recorded))
+    }
+
     fn queued_move(&self, id: &ObjectId) -> Option<nomad_core::model::position::ObjectPosition> {
         self.store.outbox_move(id).ok().flatten()
     }
@@ -184,11 +198,22 @@ impl Worker for LivePositionsActor {
 
     fn handle(&mut self, cx: &LiveCx<'_>, message: LivePositionsMsg) -> HandlerResult {
         let event = match message {
-            LivePositionsMsg::Move { moves, reply } => {
-                let results = self.take(cx, moves);
+            LivePositionsMsg::Move { moves, limit, reply } => {
+                let results = self.take(cx, moves, limit);
                 // The local replicas have the moves before the caller learns of them.
                 self.step(cx, LiveEvent::Tick);
                 return Ok(reply.end(results, Outcome::Done("taken")));
+            }
+            LivePositionsMsg::Locate { id, reply } => {
+                let env = StoreEnv {
+                    store: &*self.args.store,
+                    now: cx.system.clock.wall(),
+                    catalog: None,
+                    latest_write: Version::default(),
+                };
+                return Ok(
+                    reply.end(self.driver.machine().waypoint(&id, &env), Outcome::Done("located"))
+                );
             }
             LivePositionsMsg::Forwarded(moves) => LiveEvent::Forwarded(moves),
             LivePositionsMsg::Deleted(id) => LiveEvent::Deleted(id),
@@ -212,7 +237,12 @@ impl Worker for LivePositionsActor {
 }
 
 impl LivePositionsActor {
-    fn take(&mut self, cx: &LiveCx<'_>, moves: Vec<MoveRequest>) -> MoveResults {
+    fn take(
+        &mut self,
+        cx: &LiveCx<'_>,
+        moves: Vec<MoveRequest>,
+        limit: Option<SpeedLimit>,
+    ) -> MoveResults {
         let EarlierWrites { catalog, order, .. } = &*self.args.writes;
         let (store, catalog) = (&*self.args.store, catalog.read());
         self.driver.with_machine(cx, |machine, now| {
@@ -222,7 +252,12 @@ impl LivePositionsActor {
             while moves.len() > 0 {
                 let mut order = order.lock();
                 results.extend(moves.by_ref().take(LOCKED_MOVES_MAX).map(|(id, spot, found)| {
-                    let taken = machine.take(now, (&id, &spot), found, &mut order, &env);
+                    let taken = match limit {
+                        Some(limit) => {
+                            machine.take_limited(now, &id, &spot, limit, &mut order, &env)
+                        }
+                        None => machine.take(now, (&id, &spot), found, &mut order, &env),
+                    };
                     taken.map_err(|refusal| Box::new(((id, spot, None), refusal)))
                 }));
             }

@@ -11,6 +11,7 @@ use nomad_core::{
     model::{
         change::WriteRefusal,
         object::{ObjectId, ObjectIdError, Version, VersionError},
+        position::Spot,
     },
     world::PositionError,
 };
@@ -47,6 +48,8 @@ error_codes! {
     EditRefused: "EDIT_REFUSED", CONFLICT, FailedPrecondition, "The edit does not fit the value";
     /// A precondition of the request does not hold.
     FailedPrecondition: "FAILED_PRECONDITION", PRECONDITION_FAILED, FailedPrecondition, "Precondition failed";
+    /// A move exceeds the speed limit of its token.
+    TooFar: "TOO_FAR", PRECONDITION_FAILED, FailedPrecondition, "The move is too far";
     /// The idempotency key was already used for a different request.
     RequestIdReused: "REQUEST_ID_REUSED", UNPROCESSABLE_ENTITY, InvalidArgument, "The idempotency key was already used";
     /// The value, or the body, is too large.
@@ -106,6 +109,8 @@ pub struct ApiError {
     pub allow: Option<&'static str>,
     /// The operation for which a transaction has failed.
     pub operation: Option<Box<FailedOperation>>,
+    /// The position that the object has, for [`ErrorCode::TooFar`].
+    pub position: Option<Box<Spot>>,
 }
 
 /// The operation for which a transaction has failed.
@@ -130,6 +135,7 @@ impl ApiError {
             retry_after: is_retryable.then_some(RETRY_AFTER),
             allow: None,
             operation: None,
+            position: None,
         }
     }
 
@@ -193,6 +199,9 @@ impl From<ServiceError> for ApiError {
         if let ServiceError::Operation { index, id, current, cause } = error {
             let operation = Some(Box::new(FailedOperation { index, id: Some(id), current }));
             return Self { detail, operation, ..Self::from(*cause) };
+        }
+        if let ServiceError::Refused(WriteRefusal::TooFar { position }) = error {
+            return Self { position: Some(position), ..Self::new(ErrorCode::TooFar, detail) };
         }
         let code = match error.kind() {
             _ if matches!(error, ServiceError::Denied(_)) => ErrorCode::PermissionDenied,

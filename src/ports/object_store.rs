@@ -15,7 +15,7 @@ use super::{
 use nomad_core::{
     boot::BootChanges,
     home::HomeEpoch,
-    live::{KnownObject, LiveMove},
+    live::{KnownObject, LiveMove, ReplicaPositions},
     model::{
         change::{Change, WriteRefusal, Written},
         checksum::Checksum,
@@ -405,6 +405,9 @@ pub trait LiveIndex {
 
     /// Returns an object that is indexed and has not expired.
     fn known(&self, id: &ObjectId, now: UnixMs) -> Option<KnownObject>;
+
+    /// Returns the stored and the newest position of such an object.
+    fn positions(&self, id: &ObjectId, now: UnixMs) -> Option<ReplicaPositions>;
 }
 
 /// An object store with a single writer. Cheap to share.

@@ -217,7 +217,10 @@ impl ServiceError {
             Self::Refused(refusal) => match refusal {
                 WriteRefusal::Exists { .. } => Kind::Exists,
                 WriteRefusal::Missing => Kind::Missing,
-                WriteRefusal::VersionMismatch { .. } | WriteRefusal::Edit(_) => Kind::Unmet,
+                WriteRefusal::VersionMismatch { .. }
+                | WriteRefusal::Edit(_)
+                | WriteRefusal::TooFar { .. }
+                | WriteRefusal::Unplaced => Kind::Unmet,
                 WriteRefusal::IdempotencyKeyReused { .. } => Kind::NameTaken,
                 WriteRefusal::LateResend => Kind::OutcomeUnknown,
             },

@@ -160,6 +160,9 @@ impl ServiceCall {
         };
         let mut plan = write.plan(requested, defaults);
         plan.grants.iter().try_for_each(|verb| self.check(*verb, id))?;
+        if let Some(access) = &self.access {
+            plan = write.restrict(plan, id, access)?;
+        }
         if let Some(at) = write.recorded_at() {
             let clock = &self.service.system.clock;
             let tolerance_ms = self.service.limits.device_skew.as_millis() as u64;
@@ -170,7 +173,8 @@ impl ServiceCall {
         }
         joined?;
         plan.feature.map_or(Ok(()), |feature| self.ensure_supported(feature))?;
-        let is_creation_denied = write.creates() && self.check(Verb::Write, id).is_err();
+        let is_creation_denied =
+            write.creates() && self.authorize(|access| access.check_upsert(id)).is_err();
         let mut change = write.into_change();
         self.validate(&mut change)?;
         if let Change::Moves(moves) = &mut change {
@@ -185,13 +189,22 @@ impl ServiceCall {
         &self,
         mut cx: RequestContext,
         id: &ObjectId,
-        PreparedWrite { change, mode, is_creation_denied }: PreparedWrite,
+        PreparedWrite { mut change, mode, is_creation_denied }: PreparedWrite,
     ) -> Vec<Outcome> {
         let count = if let Change::Moves(moves) = &change { moves.list.len() } else { 1 };
         let failed = |outcome| vec![outcome; count];
         cx.trace.idempotency_key.take_if(|_| change.is_repeatable());
         if let Err(refusal) = self.register_idempotency_key(cx) {
             return failed(self.local_outcome(Err(refusal.into())));
+        }
+        if let Change::Moves(moves) = &mut change
+            && let Some(limit) = self.speed_limit()
+        {
+            debug_assert_eq!(mode, StorageMode::Safe, "only a round checks the limit");
+            match Box::pin(self.speed_check(id, limit)).await {
+                Ok(check) => moves.speed = Some(Box::new(check)),
+                Err(error) => return failed(self.local_outcome(Err(error))),
+            }
         }
         let (service, is_move) = (&self.service, change.is_move());
         let start = service.system.clock.monotonic();
@@ -227,7 +240,7 @@ impl ServiceCall {
                 applied.results.into_iter().map(|it| outcome(Ok(Output::Written(it)))).collect()
             }
             Err(WriteRefusal::Missing) if is_creation_denied => {
-                let denied = self.check(Verb::Write, id).err();
+                let denied = self.authorize(|access| access.check_upsert(id)).err();
                 failed(self.local_outcome(Err(denied.unwrap_or(WriteRefusal::Missing.into()))))
             }
             Err(late @ WriteRefusal::LateResend) => failed(self.local_outcome(Err(late.into()))),

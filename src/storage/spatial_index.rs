@@ -18,7 +18,7 @@ use super::{
     table::RecordTable,
 };
 use nomad_core::{
-    live::{KnownObject, LiveMove},
+    live::{KnownObject, LiveMove, ReplicaPositions},
     model::{
         object::{ObjectId, Version},
         position::Spot,
@@ -178,6 +178,11 @@ impl LiveIndex for SpatialIndex {
     fn known(&self, id: &ObjectId, now: UnixMs) -> Option<KnownObject> {
         let IndexState::Ready(index) = &*self.state.read() else { return None };
         index.known(id, now)
+    }
+
+    fn positions(&self, id: &ObjectId, now: UnixMs) -> Option<ReplicaPositions> {
+        let IndexState::Ready(index) = &*self.state.read() else { return None };
+        index.positions(id, now)
     }
 }
 

@@ -399,7 +399,7 @@ impl Driver {
                 };
                 if request.op == "flush" {
                     let refused = positions.flush().await?.into_iter();
-                    return Ok(refused.map(|it| json!({ "id": it.id, "code": it.code })).collect());
+                    return Ok(refused.map(|it| json!({ "id": it.id, "code": it.code, "position": it.position().map(position) })).collect());
                 }
                 let position = required(request.position, "a position");
                 let id = &request.id;
@@ -467,6 +467,7 @@ fn error(error: &Error) -> Value {
         "message": error.to_string(),
         "code": detail.code,
         "operation": detail.operation,
+        "position": detail.position().map(position),
     })
 }
 

@@ -10,6 +10,7 @@ use crate::{
     attempts::Resend,
     clock::unix_secs,
     moves::MoveOperation,
+    object::FinitePosition,
     op::{AnyOperation, Condition, Increment, Operation, Patch, Put, Verb, ttl_secs},
     transport::{Failure, Request, Response},
     wire::{self, TransactionOperation as Encoded},
@@ -37,6 +38,7 @@ pub(crate) struct WireResult {
     pub result: wire::OperationResult,
     #[serde(default)]
     pub ignored: bool,
+    pub position: Option<FinitePosition>,
 }
 
 #[derive(Deserialize)]
@@ -158,7 +160,7 @@ fn one_each<T>(results: Vec<T>, operations: &[Operation<Verb>]) -> Result<Vec<T>
 }
 
 fn settle(
-    WireResult { result, ignored }: WireResult,
+    WireResult { result, ignored, position }: WireResult,
     operation: &Operation<Verb>,
     is_uncertain: bool,
     request_id: Option<&str>,
@@ -177,6 +179,7 @@ fn settle(
         status: result.status.try_into().ok(),
         request_id: request_id.map(str::to_owned),
         operation: None,
+        position,
     });
     match is_write(&operation) && (is_uncertain || matches!(result.status, 500 | 504)) {
         true => Err(Error::OutcomeUnknown(detail)),

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::transport::Refusal;
+use crate::{Position, object::FinitePosition, transport::Refusal};
 
 /// The error of a call. All variants but [`Self::OutcomeUnknown`] mean that the call has changed
 /// nothing, and never will.
@@ -48,9 +48,15 @@ pub struct ErrorDetail {
     pub request_id: Option<String>,
     /// The index of the operation that made a transaction fail.
     pub operation: Option<usize>,
+    pub(crate) position: Option<FinitePosition>,
 }
 
 impl ErrorDetail {
+    /// For the code `TOO_FAR`, returns the position that the object has.
+    pub fn position(&self) -> Option<Position> {
+        self.position.map(|position| position.0)
+    }
+
     pub(crate) fn new(message: impl fmt::Display) -> Box<Self> {
         Box::new(Self { message: message.to_string(), ..Self::default() })
     }
@@ -62,6 +68,7 @@ impl ErrorDetail {
             status: Some(refusal.status.as_u16()),
             request_id: refusal.request.clone(),
             operation: refusal.operation,
+            position: refusal.position,
         })
     }
 }

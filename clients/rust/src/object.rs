@@ -72,7 +72,7 @@ impl From<serde_json::Value> for Value {
 }
 
 /// A point with an optional height. On Earth, x is the longitude and y the latitude.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Position {
     pub x: f64,
     pub y: f64,
@@ -118,6 +118,13 @@ impl Position {
         }
     }
 }
+
+/// A position from a node's JSON. That has no NaN, so equality is total.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
+pub struct FinitePosition(pub(crate) Position);
+
+impl Eq for FinitePosition {}
 
 impl From<(f64, f64)> for Position {
     fn from((x, y): (f64, f64)) -> Self {

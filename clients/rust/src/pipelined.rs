@@ -59,7 +59,7 @@ fn is_version(text: &str) -> bool {
 
 /// Returns the response that the operation would have had as a request.
 pub(crate) fn response_of(
-    WireResult { mut result, ignored }: WireResult,
+    WireResult { mut result, ignored, position }: WireResult,
 ) -> Result<Response, Failure> {
     let status = u16::try_from(result.status).ok().and_then(|it| StatusCode::from_u16(it).ok());
     let status = status.ok_or_else(|| Failure::unexpected("a result has no status"))?;
@@ -92,6 +92,6 @@ pub(crate) fn response_of(
     };
     match status.is_success() {
         true => Ok(Response { headers, body }),
-        false => Err(Refusal::read(status, &headers, &body).into()),
+        false => Err(Refusal { position, ..Refusal::read(status, &headers, &body) }.into()),
     }
 }

@@ -14,6 +14,7 @@ use crate::{
     attempts::{Attempts, Resend},
     clock::unix_ms,
     move_queue::{MoveQueue, QueuedMove},
+    object::FinitePosition,
     socket::{IndexedRefusal, Socket, failure_of, within},
     transport::{Failure, Refusal},
     wire::Base64,
@@ -35,6 +36,14 @@ pub struct RefusedMove {
     pub code: String,
     #[serde(default)]
     pub message: String,
+    position: Option<FinitePosition>,
+}
+
+impl RefusedMove {
+    /// For the code `TOO_FAR`, returns the position that the object has.
+    pub fn position(&self) -> Option<Position> {
+        self.position.map(|position| position.0)
+    }
 }
 
 /// Sends live moves from a task, and reconnects by itself. Dropping it drops the unsent moves.

@@ -13,6 +13,8 @@ export interface ErrorDetails {
   requestId?: string;
   /** The index of the operation for which a transaction has failed. */
   operation?: number;
+  /** For the code `TOO_FAR`, the position that the object has. */
+  position?: { x: number; y: number; z?: number };
   cause?: unknown;
 }
 
@@ -22,14 +24,16 @@ export abstract class NomadError extends Error {
   readonly status?: number;
   readonly requestId?: string;
   readonly operation?: number;
+  readonly position?: ErrorDetails["position"];
 
-  constructor(message: string, { code, field, status, requestId, operation, cause }: ErrorDetails = {}) {
+  constructor(message: string, { code, field, status, requestId, operation, position, cause }: ErrorDetails = {}) {
     super(message, cause === undefined ? {} : { cause });
     this.code = code;
     this.field = field;
     this.status = status;
     this.requestId = requestId;
     this.operation = operation;
+    this.position = position;
   }
 }
 
@@ -88,12 +92,13 @@ const KIND_OF_CODE = new Map<string, Kind>([
   ["UNAVAILABLE", Unavailable], ["RESOURCE_EXHAUSTED", Unavailable], ["DEADLINE_EXCEEDED", Unavailable], ["INTERNAL", Unavailable],
 ]);
 
-export type Problem = Pick<components["schemas"]["Problem"], "code" | "detail" | "field" | "status" | "operation"> & { requestId?: string };
+export type Problem = Pick<components["schemas"]["Problem"], "code" | "detail" | "field" | "status" | "operation" | "position"> & { requestId?: string };
 
 /** Returns the error for a node's problem, assuming that the call has changed nothing. */
-export function problemError({ status, code, field, detail, requestId, operation }: Problem): NotDone {
+export function problemError({ status, code, field, detail, requestId, operation, position }: Problem): NotDone {
   const kind = KIND_OF_STATUS.get(status) ?? (status >= 500 ? Unavailable : Invalid);
-  return new kind(detail, { status, code, field: field ?? undefined, requestId, operation: operation?.index });
+  const at = position ? { x: position.x, y: position.y, ...typeof position.z === "number" && { z: position.z } } : undefined;
+  return new kind(detail, { status, code, field: field ?? undefined, requestId, operation: operation?.index, position: at });
 }
 
 /** Returns the error for a code on a stream. */

@@ -11,7 +11,7 @@ export interface Message {
   events?: components["schemas"]["WatchEvent"][];
   /** The length of its text. */
   chars?: number;
-  acks?: { seq: number; refused?: { index: number; id: string; code: string; message?: string }[] }[];
+  acks?: { seq: number; refused?: { index: number; id: string; code: string; message?: string; position?: { x: number; y: number; z?: number } }[] }[];
 }
 
 /** Unread text at which the socket stops reading. */

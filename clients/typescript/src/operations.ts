@@ -192,7 +192,7 @@ export function decodeResults(
     const { status, code, detail, version, numberText, object } = result;
     if (status === 404 && (operation.op === "get" || operation.op === "delete")) return {};
     if (status >= 400) {
-      const error = problemError({ status, code: code ?? "", detail: detail ?? `status ${status}`, requestId });
+      const error = problemError({ status, code: code ?? "", detail: detail ?? `status ${status}`, requestId, position: result.position });
       return { error: isWrite(operation) && (wasUncertain || isUncertainStatus(status)) ? outcomeUnknown(error) : error };
     }
     // The node sends the version of the position, which `ifVersion` does not take.

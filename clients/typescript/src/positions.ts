@@ -1,7 +1,7 @@
 // A stream of live moves.
 
 import { Invalid, OutcomeUnknown, Unavailable, streamError } from "./errors.js";
-import { type Position, toPoint } from "./geometry.js";
+import { type Point, type Position, decodePoint, toPoint } from "./geometry.js";
 import { Dialer, Link, type Message } from "./link.js";
 import { MoveQueue, type QueuedMove } from "./move-queue.js";
 import { checkOptions } from "./options.js";
@@ -18,6 +18,8 @@ export interface RefusedMove {
   id: string;
   code: string;
   message: string;
+  /** For the code `TOO_FAR`, the position that the object has. */
+  position?: Point;
 }
 
 export interface PositionStreamOptions extends CallOptions {
@@ -126,8 +128,8 @@ export class PositionStream {
       // A node that takes none of the moves may be cut off from the others.
       if (first && first.code !== "RESOURCE_EXHAUSTED" && transient.length === moves.length) throw streamError(first.code, first.message);
       const again = new Set(transient.map(({ index }) => index));
-      for (const { index, id, code, message = "" } of refusals) {
-        if (!again.has(index) && this.#refused.length < REFUSED_MAX) this.#refused.push({ id, code, message });
+      for (const { index, id, code, message = "", position } of refusals) {
+        if (!again.has(index) && this.#refused.length < REFUSED_MAX) this.#refused.push({ id, code, message, ...position && { position: decodePoint(position) } });
       }
       this.#dialer.onProgress();
       return moves.filter((_, index) => again.has(index));

@@ -18,7 +18,7 @@ const bytesOf = (text) => text && new TextEncoder().encode(text);
 const moveOf = ({ detail, recordedAtMs, ...others }) => ({ ...others, detail: bytesOf(detail), recordedAt: recordedAtMs });
 const operationOf = (request) => request.op === "move" ? moveOf(request) : request;
 const show = (item) => item && { ...item, detail: item.detail && new TextDecoder().decode(item.detail), value: item.value && item.text(), position: item.position && Object.values(item.position) };
-const showError = (error) => error && { kind: error.name, message: error.message, code: error.code, operation: error.operation };
+const showError = (error) => error && { kind: error.name, message: error.message, code: error.code, operation: error.operation, position: error.position && Object.values(error.position) };
 const showResults = (results) => results.map(({ version, bigint, object, ignored, error }) => ({ version, number: bigint, object: show(object), ignored, error: showError(error) }));
 
 async function collect(iterator, transform = show) {
@@ -96,7 +96,7 @@ const calls = {
     positions ??= await client.positions({ upsert });
     positions.send(id, position, moveOf(options));
   },
-  flush: () => positions.flush(),
+  flush: async () => (await positions.flush()).map(show),
   parallel: ({ requests }) => Promise.all(requests.map(respond)),
 };
 

@@ -52,6 +52,10 @@ pub(super) fn to_proto(result: OperationResult) -> BatchResult {
         warning,
         is_ignored,
     } = result;
+    let position = error
+        .as_ref()
+        .and_then(|error| error.position.as_deref())
+        .map(|spot| object::point(spot.at, spot.z));
     let (code, detail, field) = match error {
         Some(error) => (error.code.as_str(), error.detail, error.field.unwrap_or_default()),
         None => ("", String::new(), ""),
@@ -67,5 +71,6 @@ pub(super) fn to_proto(result: OperationResult) -> BatchResult {
         number,
         warning: warning.unwrap_or_default(),
         ignored: is_ignored,
+        position,
     }
 }

@@ -36,7 +36,8 @@ pub(super) fn status(error: &ApiError, id: TraceId) -> Status {
     let id_bytes = object.map_or(0, |id| id.as_str().len());
     let text = truncate_middle(&error.detail, TEXT_BYTES_MAX - id_bytes / 4);
     let mut details = ErrorDetails::new();
-    let metadata = error.operation.as_deref().map(operation_metadata).unwrap_or_default();
+    let mut metadata = error.operation.as_deref().map(operation_metadata).unwrap_or_default();
+    metadata.extend(error.position.iter().map(|spot| ("position".to_owned(), spot.to_string())));
     details.set_error_info(error.code.as_str(), "nomad", metadata);
     details.set_request_info(id.to_string(), "");
     if let Some(field) = error.field {

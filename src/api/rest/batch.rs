@@ -12,7 +12,7 @@ use super::{
     body::is_ndjson,
     common::WriteModeHeader,
     json,
-    object_json::{AsText, GameObject},
+    object_json::{AsText, GameObject, PointJson},
     operation::{NewOperation, WANTED},
     request::{RestRequest, RestResult},
     response,
@@ -150,6 +150,9 @@ pub struct ShownResult<'a> {
     /// The offending field of the operation, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     field: Option<&'static str>,
+    /// For `TOO_FAR`, the position that the object has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    position: Option<PointJson>,
     /// The members of the operation that were ignored, and why a value of the type `application/geo+json` is no shape.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
@@ -181,6 +184,7 @@ impl<'a> ShownResult<'a> {
             code: error.as_ref().map(|error| error.code.as_str()),
             detail: error.as_ref().map(|error| &*error.detail),
             field: error.as_ref().and_then(|error| error.field),
+            position: error.as_ref().and_then(|error| error.position.as_deref()).map(PointJson::of),
             warnings,
         }
     }

@@ -177,6 +177,9 @@ pub struct MoveResult<'a> {
     /// What failed, with which value, and how to fix it.
     #[serde(skip_serializing_if = "Option::is_none")]
     detail: Option<&'a str>,
+    /// For `TOO_FAR`, the position that the object has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    position: Option<PointJson>,
     /// The members of the move that were ignored.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
@@ -234,7 +237,7 @@ async fn show(call: &mut Call, request: &RestRequest) -> RestResult {
     responses(
         (status = 201, description = "`upsert` has created the object; not reported in mode live", headers(("Nomad-Position-Version" = String), ("Location" = String))),
         (status = 204, description = "The object was moved", headers(("Nomad-Position-Version" = String), ("Nomad-Ignored" = bool, description = "`true` if nothing has changed, because the position is newer than `recordedAt`"), ("Nomad-Warning" = String, description = "The members of the body that were ignored"))),
-        (status = 400), (status = 404), (status = 409), (status = 415), (status = 413), (status = 422)
+        (status = 400), (status = 404), (status = 409), (status = 412), (status = 415), (status = 413), (status = 422)
     )
 )]
 pub async fn put(call: &mut Call, request: &RestRequest) -> MaybeObject {
@@ -352,6 +355,7 @@ pub async fn positions(call: &mut Call, request: &RestRequest) -> RestResult {
             },
             code: error.map(|error| error.code.as_str()),
             detail: error.map(|error| &*error.detail),
+            position: error.and_then(|error| error.position.as_deref()).map(PointJson::of),
         }
     });
     let response = match use_ndjson {

@@ -94,7 +94,9 @@ impl Preconditions {
             WriteRefusal::Missing if self.may_create => return Ok(Condition::Absent),
             WriteRefusal::Missing if self.if_match.is_none() => return Err(missing(id)),
             WriteRefusal::IdempotencyKeyReused { .. } => return Err(refusal.into()),
-            WriteRefusal::Edit(_) => return Err(refused(id, refusal)),
+            WriteRefusal::Edit(_) | WriteRefusal::TooFar { .. } | WriteRefusal::Unplaced => {
+                return Err(refused(id, refusal));
+            }
             refusal => return Err(precondition_failed(id, refusal)),
         };
         let failed = if self.if_match.as_ref().is_some_and(|it| !it.matches(current, false)) {

@@ -5,6 +5,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 use warp::reply::Response;
 
+use super::object_json::PointJson;
 use crate::{
     backend::durability_header,
     error::{ApiError, ErrorCode, FailedOperation},
@@ -44,6 +45,9 @@ pub struct Problem {
     /// The operation for which a transaction has failed, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     operation: Option<ProblemOperation>,
+    /// For `TOO_FAR`, the position that the object has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    position: Option<PointJson>,
 }
 
 /// The operation for which a transaction has failed.
@@ -68,7 +72,7 @@ impl ProblemOperation {
 }
 
 pub fn problem(error: &ApiError, request_id: TraceId) -> Response {
-    let ApiError { code, detail, field, retry_after, allow, operation } = error;
+    let ApiError { code, detail, field, retry_after, allow, operation, position } = error;
     let document = Problem {
         kind: format!("urn:nomad:error:{}", code.as_str().to_ascii_lowercase().replace('_', "-")),
         title: code.title(),
@@ -78,6 +82,7 @@ pub fn problem(error: &ApiError, request_id: TraceId) -> Response {
         request_id: request_id.to_string(),
         field: *field,
         operation: operation.as_deref().map(ProblemOperation::of),
+        position: position.as_deref().map(PointJson::of),
     };
     let mut response = json(code.http(), &document);
     let headers = response.headers_mut();

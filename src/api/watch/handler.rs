@@ -15,9 +15,12 @@ use crate::{
     server::session::SessionContext,
 };
 use nomad_core::{watch::ResumeToken, world::Geometry, write::WriteMode};
-use nomad_proto::spatial::{
-    Cancel, Move, PositionAck, PositionBatch, Refusal, Start, Update, WatchRequest,
-    watch_request::Request,
+use nomad_proto::{
+    models::Position,
+    spatial::{
+        Cancel, Move, PositionAck, PositionBatch, Refusal, Start, Update, WatchRequest,
+        watch_request::Request,
+    },
 };
 use nomad_service::{Frontend, ServiceError, WatchControl};
 
@@ -257,7 +260,18 @@ fn refusals<'a>(
         let Some(error) = error else { continue };
         let has_message = refused.len() < REFUSAL_MESSAGES_MAX;
         let message = if has_message { error.detail.clone() } else { String::new() };
-        refused.push(Refusal { index, id, code: error.code.as_str().to_owned(), message });
+        let position = error.position.as_deref().map(|spot| Position {
+            x: spot.at.x,
+            y: spot.at.y,
+            z: spot.z,
+        });
+        refused.push(Refusal {
+            index,
+            id,
+            code: error.code.as_str().to_owned(),
+            message,
+            position,
+        });
     }
     refused
 }

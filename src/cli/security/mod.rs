@@ -76,7 +76,7 @@ impl KeyArg {
 /// What a token or a client certificate allows.
 #[derive(Debug, Args)]
 pub(super) struct PermissionArgs {
-    /// What to allow: VERBS:ID, VERBS:PREFIX*, within:RADIUS:ID, rate:N, metrics or admin;
+    /// What to allow: VERBS:ID, VERBS:PREFIX*, within:RADIUS:ID, speed:N, rate:N, metrics or admin;
     /// repeatable, or several with spaces between them
     #[arg(long = "grant", value_name = "GRANT")]
     grants: Vec<String>,

@@ -54,6 +54,8 @@ pub enum Grant {
     Within(f64, Pattern),
     /// `rate:100` or `rate:unlimited`.
     Rate(Rate),
+    /// `speed:10`: objects move at most this far in a second.
+    Speed(f64),
 }
 
 /// A grant, role or subject that is not valid.
@@ -127,6 +129,12 @@ impl Grant {
                 Ok(rate @ 1..=1_000_000_000) => Ok(Self::Rate(Rate::PerSecond(rate))),
                 _ => Err("needs operations per second, as in rate:100, or rate:unlimited".into()),
             },
+            ("speed", number) => match number.parse::<f64>() {
+                Ok(speed) if speed > 0.0 && speed <= 1e9 => Ok(Self::Speed(speed)),
+                _ => {
+                    Err("needs a distance per second above 0 and up to 1e9, as in speed:7.5".into())
+                }
+            },
             ("events", "") => {
                 Err("needs a trigger, as in events:fleet, or a prefix, as in events:*".into())
             }
@@ -143,7 +151,7 @@ impl Grant {
             (verbs, pattern) => {
                 let verbs = verbs.split(',').map(str::parse).collect::<Result<_, _>>().map_err(|_| {
                     "is unknown; give read, write, move or delete with an id or a prefix, as in \
-                     read,write:item:*, or admin, metrics, events:TRIGGER, within:RADIUS:ID or rate:N"
+                     read,write:item:*, or admin, metrics, events:TRIGGER, within:RADIUS:ID, speed:N or rate:N"
                 })?;
                 Ok(Self::Objects(verbs, Pattern::parse(pattern)?))
             }
@@ -163,6 +171,7 @@ impl fmt::Display for Grant {
             Self::Events(name) => write!(f, "events:{name}"),
             Self::Within(radius, id) => write!(f, "within:{radius}:{id}"),
             Self::Rate(Rate::PerSecond(rate)) => write!(f, "rate:{rate}"),
+            Self::Speed(speed) => write!(f, "speed:{speed}"),
             Self::Rate(Rate::Unlimited) => f.write_str("rate:unlimited"),
         }
     }

@@ -53,6 +53,7 @@ pub struct Access {
     has_metrics: bool,
     bound: Option<ViewBound>,
     rate: Option<Rate>,
+    speed: Option<f64>,
     unknown_roles: Vec<String>,
 }
 
@@ -67,7 +68,7 @@ pub fn check_subject(subject: &str) -> Result<(), GrantError> {
 }
 
 impl Access {
-    /// Resolves a subject's grants. Of several rates, and of several bounds around the same object,
+    /// Resolves a subject's grants. Of several rates or speeds, and of several bounds around the same object,
     /// the largest counts.
     pub fn new<'a>(
         subject: &str,
@@ -82,6 +83,7 @@ impl Access {
             has_metrics: false,
             bound: None,
             rate: None,
+            speed: None,
             unknown_roles: Vec::new(),
         };
         for (count, grant) in grants.into_iter().enumerate() {
@@ -96,6 +98,7 @@ impl Access {
             access.ids.iter_mut().for_each(|ids| ids.insert(everything.clone()));
             access.triggers.insert(everything);
             (access.has_metrics, access.bound) = (true, None);
+            access.speed = None;
         }
         Ok(access)
     }
@@ -149,6 +152,7 @@ impl Access {
                 self.bound = Some(ViewBound { centre, radius });
             }
             Grant::Rate(rate) => self.rate = self.rate.max(Some(*rate)),
+            Grant::Speed(speed) => self.speed = Some(speed.max(self.speed.unwrap_or_default())),
         }
         Ok(())
     }
@@ -163,6 +167,11 @@ impl Access {
 
     pub fn rate(&self) -> Option<Rate> {
         self.rate
+    }
+
+    /// Returns how far it may move an object in a second.
+    pub fn speed(&self) -> Option<f64> {
+        self.speed
     }
 
     pub fn bound(&self) -> Option<&ViewBound> {
@@ -229,6 +238,20 @@ impl Access {
 
     pub fn check_any_events(&self) -> Result<(), Denied> {
         self.require(!self.triggers.is_empty(), "events on any trigger")
+    }
+
+    /// Checks that it has no speed limit, which `action` would evade.
+    pub fn check_unlimited(&self, action: &str) -> Result<(), Denied> {
+        let Some(speed) = self.speed else { return Ok(()) };
+        Err(self.deny(format!(
+            "has the grant speed:{speed}, so it cannot {action}; use a token without that grant"
+        )))
+    }
+
+    /// Checks that its move may create the object.
+    pub fn check_upsert(&self, id: &ObjectId) -> Result<(), Denied> {
+        self.check(Verb::Write, id)?;
+        self.check_unlimited("create an object by moving it")
     }
 
     pub fn check_admin(&self) -> Result<(), Denied> {

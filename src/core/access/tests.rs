@@ -128,3 +128,12 @@ fn random_grants_match_their_definition() {
         }
     }
 }
+
+#[test]
+fn highest_speed_counts_and_an_admin_has_none() {
+    assert_eq!(access("1", "speed:7.5 speed:2").speed(), Some(7.5));
+    assert_eq!(access("1", "speed:2 admin").speed(), None);
+    for grant in ["speed", "speed:0", "speed:-1", "speed:NaN", "speed:inf", "speed:5m"] {
+        assert!(try_access("1", grant).unwrap_err().to_string().contains("speed:7.5"), "{grant}");
+    }
+}

@@ -322,7 +322,12 @@ impl GroupRequest {
         }
         if !supports(Feature::Moves) {
             payload.idempotency_records.retain(|it| {
-                !matches!(it.effect, RecordedEffect::Reported | RecordedEffect::ReportedAhead)
+                !matches!(
+                    it.effect,
+                    RecordedEffect::Reported
+                        | RecordedEffect::ReportedAhead
+                        | RecordedEffect::Reached { .. }
+                )
             });
         }
         if supports(Feature::TransferHistory) {

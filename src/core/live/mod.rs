@@ -10,6 +10,7 @@
 //! Invariant: a reported move is persisted, unless a newer one is, the object is gone, or the node
 //! stops.
 
+mod speed;
 #[cfg(test)]
 mod tests;
 
@@ -18,15 +19,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use slab::Slab;
 
+use self::speed::LimitedPath;
+pub use self::speed::ReplicaPositions;
 use crate::{
     home::{
         GroupName,
         queues::{HomeKey, HomeQueues},
     },
     model::{
+        change::WriteRefusal,
         hlc,
         object::{ObjectId, Version},
         position::{ObjectPosition, Spot},
+        speed::{SAVED_MS_MAX, Waypoint},
         time::{MonotonicUs, UnixMs},
     },
     order::{Behind, WriteOrder},
@@ -84,6 +89,16 @@ pub trait LiveEnv {
     /// Returns an object if this node has a replica of it with a position.
     fn replica(&self, id: &ObjectId) -> Option<KnownObject>;
 
+    /// Returns the positions of an object for which [`replica`](Self::replica) returns something.
+    fn positions(&self, _: &ObjectId) -> Option<ReplicaPositions> {
+        None
+    }
+
+    /// Returns the position in the object's register, with its detail and its recorded arrival.
+    fn read_waypoint(&self, _: &ObjectId) -> Option<Waypoint> {
+        None
+    }
+
     /// Returns the object's fast move in this node's outbox, which no replica may have yet.
     fn queued_move(&self, _: &ObjectId) -> Option<ObjectPosition> {
         None
@@ -101,14 +116,16 @@ pub trait LiveEnv {
 }
 
 /// The reason why a move was not taken.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LiveRefusal {
-    /// The caller must look the object up, and repeat the move with the result.
+    /// The caller must look the object up, and repeat the move with the result. Under a speed limit, the move needs a round.
     Unknown,
     /// The node is at its limit of moving objects.
     Full,
     /// Too many crossings of the subject wait to be persisted.
     Behind,
+    /// The move exceeds its speed limit.
+    Speed(WriteRefusal),
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -185,6 +202,8 @@ struct MovingObject {
     missing_since: Option<MonotonicUs>,
     /// Subjects only: the version of the last likely crossing.
     crossing: Option<Version>,
+    /// Set once a move has had a speed limit.
+    path: Option<Box<LimitedPath>>,
 }
 
 impl MovingObject {
@@ -409,6 +428,7 @@ impl LivePositions {
                     timer_at: now,
                     missing_since: None,
                     crossing: None,
+                    path: None,
                 });
                 self.slots.insert(taken.id.clone(), slot);
                 self.set_timer(slot, now);
@@ -444,7 +464,13 @@ impl LivePositions {
             let rests_at = object.moved_at.plus_us(REST_US);
             let due = rests_at.min(object.persist_at);
             let is_persisted = object.persisted >= object.newest.version;
-            if is_persisted && (rests_at <= now || self.is_stopping) {
+            // By then, the position's time gives the whole allowance.
+            let ends_at = if object.path.is_some() {
+                object.moved_at.plus_us(SAVED_MS_MAX * 1_000)
+            } else {
+                rests_at
+            };
+            if is_persisted && (ends_at <= now || self.is_stopping) {
                 self.remove(slot);
             } else if is_persisted {
                 // Another move may come, and may be due before the object is at rest.

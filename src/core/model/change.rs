@@ -221,6 +221,19 @@ pub enum WriteRefusal {
          executed, so it was not executed again; read the object to find out"
     )]
     LateResend,
+    /// The move exceeds its caller's speed limit.
+    #[error(
+        "the move is too far for the token's speed limit; the object stays at {position}, so continue from there"
+    )]
+    TooFar {
+        /// The position that the object has, without its detail.
+        position: Box<Spot>,
+    },
+    /// A caller with a speed limit has moved an object that has no position.
+    #[error(
+        "the object has no position, and a token with a speed limit cannot give it one; place it with another token"
+    )]
+    Unplaced,
 }
 
 /// Reason why content is invalid.

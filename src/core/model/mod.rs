@@ -24,6 +24,7 @@ pub mod node_id;
 pub mod object;
 #[deny(missing_docs, reason = "part of the library API")]
 pub mod position;
+pub mod speed;
 mod table_version;
 #[deny(missing_docs, reason = "part of the library API")]
 pub mod time;

@@ -8,6 +8,7 @@ use super::{
     hlc,
     object::Version,
     position::Spot,
+    speed::SpeedCheck,
     time::UnixMs,
 };
 
@@ -45,6 +46,8 @@ pub struct Moves {
     pub list: Vec<Move>,
     /// The lock of a transaction that had not committed when the moves began (trigger rule 9).
     pub passed_lock: Option<Version>,
+    /// Set if the caller has a speed limit (watch rule 10).
+    pub speed: Option<Box<SpeedCheck>>,
 }
 
 /// How a move that has a time compares with its object's position. Each variant has the version of
@@ -126,7 +129,7 @@ impl Move {
 
 impl From<Vec<Move>> for Moves {
     fn from(list: Vec<Move>) -> Self {
-        Self { list, passed_lock: None }
+        Self { list, passed_lock: None, speed: None }
     }
 }
 

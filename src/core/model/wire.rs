@@ -93,6 +93,8 @@ pub enum Feature {
     RecentPositions,
     /// A trigger reports silent subjects, and may have no fences.
     Silence,
+    /// A round checks moves against a speed limit, and records the allowance.
+    SpeedLimits,
 }
 
 impl Feature {
@@ -120,6 +122,7 @@ impl Feature {
             | Self::RequestBatches
             | Self::Restores
             | Self::Silence
+            | Self::SpeedLimits
             | Self::TriggerDelivery
             | Self::VersionedEnlisting => 10,
         })

@@ -77,6 +77,7 @@ impl Dependency {
     pub fn of(change: &Change, was_fast: bool) -> Self {
         match change {
             Change::Moves(moves) if moves.has_edit() => Self::Required,
+            Change::Moves(moves) if moves.speed.is_some() => Self::ValueAndMoves,
             _ if change.is_timed() || change.is_delete() => Self::ValueAndMoves,
             _ if was_fast || change.reads_value() => Self::Value,
             _ => Self::None,

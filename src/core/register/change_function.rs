@@ -272,7 +272,15 @@ impl Registers {
             }
             if let Change::Moves(moves) = change {
                 let (value, exists) = (value.clone(), current.is_some());
-                let target = MoveTarget { op: *op, id, key, value, exists, history };
+                let target = MoveTarget {
+                    op: *op,
+                    id,
+                    key,
+                    value,
+                    exists,
+                    history,
+                    speed: moves.speed.as_deref(),
+                };
                 let ended = self.evaluate_moves(time, tracker, target, moves, &mut evaluation);
                 evaluation.results.push((*op, ended));
                 continue;

@@ -42,7 +42,7 @@ pub(crate) const IDEMPOTENCY_RECORDS_MAX: usize = REPORT_RECORDS_MAX
     + OTHER_RECORDS_MAX
     + TRANSACTION_RECORDS_MAX
     + RESENT_RECORDS_MAX
-    + 2;
+    + 3;
 
 /// Typical memory of a version vector and an ownership.
 const EXTENSION_BYTES: usize = 384;
@@ -57,10 +57,11 @@ enum RecordClass {
     Adoption,
     Report,
     DeviceTime,
+    Speed,
 }
 
 impl RecordClass {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Other,
         Self::Increment,
         Self::Transaction,
@@ -68,6 +69,7 @@ impl RecordClass {
         Self::Adoption,
         Self::Report,
         Self::DeviceTime,
+        Self::Speed,
     ];
 
     fn limit(self) -> usize {
@@ -76,7 +78,7 @@ impl RecordClass {
             Self::Increment => INCREMENT_RECORDS_MAX,
             Self::Transaction => TRANSACTION_RECORDS_MAX,
             Self::Resent => RESENT_RECORDS_MAX,
-            Self::Adoption | Self::DeviceTime => 1,
+            Self::Adoption | Self::DeviceTime | Self::Speed => 1,
             Self::Report => REPORT_RECORDS_MAX,
         }
     }
@@ -246,6 +248,10 @@ pub enum RecordedEffect {
     Reported,
     /// No request: a report was applied whose time was ahead of the clock. Since wire version 10.
     ReportedAhead,
+    /// No request: the earliest arrival at the position of this version, under a speed limit. Since wire version 10.
+    Reached {
+        at_ns: u64,
+    },
 }
 
 impl IdempotencyRecord {
@@ -263,6 +269,20 @@ impl IdempotencyRecord {
     /// Returns the record of a report whose position could not get this version, because that was in the future.
     pub(super) fn of_report_ahead(version: Version) -> Self {
         Self { key: KeyDigest::NONE, version: Some(version), effect: RecordedEffect::ReportedAhead }
+    }
+
+    /// Returns the record of a move under a speed limit.
+    pub(super) fn of_limited_move(version: Version, at_ns: u64) -> Self {
+        Self {
+            key: KeyDigest::NONE,
+            version: Some(version),
+            effect: RecordedEffect::Reached { at_ns },
+        }
+    }
+
+    pub(super) fn reached_at_ns(&self, position: Version) -> Option<u64> {
+        let RecordedEffect::Reached { at_ns } = self.effect else { return None };
+        (self.version == Some(position)).then_some(at_ns)
     }
 
     /// Returns what a node of the oldest wire version can store of this record.
@@ -307,6 +327,7 @@ impl RecordedEffect {
             Self::Adopted => RecordClass::Adoption,
             Self::Reported => RecordClass::Report,
             Self::ReportedAhead => RecordClass::DeviceTime,
+            Self::Reached { .. } => RecordClass::Speed,
         }
     }
 }
@@ -390,6 +411,11 @@ impl History {
 
     pub(super) fn idempotency_records(&self) -> &[IdempotencyRecord] {
         &self.lineage().idempotency_records
+    }
+
+    /// Returns the earliest arrival at a position, if a round has checked its move against a speed limit.
+    pub fn reached_at_ns(&self, position: Version) -> Option<u64> {
+        self.idempotency_records().iter().find_map(|record| record.reached_at_ns(position))
     }
 
     /// Returns the record with this key's id, if any. It may be for a different request.

@@ -13,6 +13,7 @@ use crate::model::{
     moves::{AHEAD_MS_MAX, Move, Moves, Placement},
     object::{Object, ObjectId, Version},
     position::ObjectPosition,
+    speed::{SpeedCheck, Waypoint},
     time::UnixMs,
     trace::IdempotencyKey,
 };
@@ -27,6 +28,7 @@ pub(super) struct MoveTarget<'a> {
     /// Whether that value is an object that has not expired.
     pub exists: bool,
     pub history: &'a History,
+    pub speed: Option<&'a SpeedCheck>,
 }
 
 /// The effects of the moves so far. They count only if no move is refused.
@@ -66,6 +68,8 @@ impl Registers {
             self.ownership_on_create((&target.value, target.history), self.create_epoch(target.op));
         // A new home's versions must be above its home epoch.
         let floor = ownership.as_ref().map(|ownership| ownership.epoch.0);
+        // A live position from which a move starts must not replace that move later.
+        let floor = floor.max(target.speed.and_then(|check| Some(check.known.as_ref()?.version)));
         let mut progress = Progress::default();
         for moved in &moves.list {
             match self.apply_move(time, &target, floor, moved, evaluation, &mut progress) {
@@ -123,6 +127,10 @@ impl Registers {
             let earlier = target.history.idempotency_records().iter();
             earlier.chain(&evaluation.idempotency_records).chain(&progress.records)
         };
+        let reached_at_ns = target
+            .speed
+            .map(|check| check_speed(check, current, moved, records(), time.now))
+            .transpose()?;
         let is_known = |version| records().any(|it| *it == IdempotencyRecord::of_report(version));
         // Only reports with a time are compared with that of a device whose clock is ahead.
         let ahead = moved.recorded_at().and_then(|_| {
@@ -189,9 +197,32 @@ impl Registers {
             progress.written_value = Some(Written::Stored { version: issued, created });
         }
         progress.records.extend(added);
+        progress
+            .records
+            .extend(reached_at_ns.map(|at_ns| IdempotencyRecord::of_limited_move(version, at_ns)));
         progress.states.push(Value::Live(object));
         Ok(Written::Stored { version, created })
     }
+}
+
+/// Checks a move against the newer of the committed position and the one that its node knows (watch rule 10).
+fn check_speed<'a>(
+    SpeedCheck { limit, known }: &SpeedCheck,
+    current: Option<&Object>,
+    moved: &Move,
+    mut records: impl Iterator<Item = &'a IdempotencyRecord>,
+    now: UnixMs,
+) -> Result<u64, WriteRefusal> {
+    let position = current.and_then(|object| object.position.as_deref());
+    let (Some(ObjectPosition { spot: Some(spot), version, .. }), Some(to)) =
+        (position, moved.spot())
+    else {
+        return Err(WriteRefusal::Unplaced);
+    };
+    let known = known.clone().filter(|known| known.version >= *version);
+    let from = known.unwrap_or_else(|| Waypoint::new(spot.clone(), *version));
+    let recorded = records.find_map(|record| record.reached_at_ns(from.version));
+    limit.check(&from.with_record(recorded), to.at, now)
 }
 
 /// Returns the object after a move's edit, or the one that the move creates.

@@ -17,10 +17,11 @@ use super::{
     unplaced::{UnplacedMoves, is_recent},
 };
 use crate::{
-    live::KnownObject,
+    live::{KnownObject, ReplicaPositions},
     model::{
         object::{ObjectId, Version},
         position::Spot,
+        speed::Waypoint,
         time::{UnixMs, UnixSecs},
     },
     world::{Area, Bounds, Extent, Origin, Overlap, Position, World},
@@ -260,6 +261,17 @@ impl PositionIndex {
             held.live(now).map_or((held.at, held.moved), |it| (it.spot.at, it.version));
         let version = extra.map_or(moved, |extra| extra.version.max(moved));
         Some(KnownObject { home: None, at: Some(at), persisted: Some(held.at), version })
+    }
+
+    /// Returns the positions of an object that is [known](Self::known), without their details.
+    pub fn positions(&self, id: &ObjectId, now: UnixMs) -> Option<ReplicaPositions> {
+        self.known(id, now)?;
+        let held = self.at(*self.by_id.get(id)?)?;
+        let [stored, newest] = [Positions::Persisted, Positions::Live].map(|positions| {
+            let PlacedObject { at, z, moved, .. } = held.to_item((now, positions));
+            Waypoint::new(Spot { z, ..Spot::of(at) }, moved)
+        });
+        Some(ReplicaPositions { stored, newest })
     }
 
     fn add(&mut self, item: PlacedObject) {

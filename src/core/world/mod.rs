@@ -13,6 +13,7 @@ mod polygons;
 mod shape;
 mod sides;
 mod simple_polygon;
+mod speed;
 mod steps;
 
 pub use crate::model::position::Position;

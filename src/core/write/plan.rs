@@ -2,9 +2,9 @@
 
 use super::{ExpiryChange, Op, PositionChange, ValueChange, Write};
 use crate::{
-    access::Verb,
+    access::{Access, Denied, Verb},
     group::StorageMode,
-    model::{change::Condition, wire::Feature},
+    model::{change::Condition, object::ObjectId, wire::Feature},
 };
 
 /// From where a write is acknowledged.
@@ -82,6 +82,32 @@ impl Write {
             None => defaults.mode.into(),
         };
         Plan { grants, feature, mode }
+    }
+
+    /// Returns the plan for a caller who may have a speed limit (watch rule 10).
+    pub fn restrict(&self, plan: Plan, id: &ObjectId, access: &Access) -> Result<Plan, Denied> {
+        if access.speed().is_none() {
+            return Ok(plan);
+        }
+        let ends_object =
+            self.value == ValueChange::Delete || matches!(self.expiry, ExpiryChange::Set(_));
+        let evasion = match &self.position {
+            PositionChange::Remove => "remove a position",
+            PositionChange::Report(_) if !self.is_move() => "put an object with a position",
+            PositionChange::Report(report) if !report.is_plain() => "give recordedAt",
+            _ if ends_object && access.ids(Verb::Move).contains(id.as_str()) => {
+                "delete an object that it may move, or set its expiry"
+            }
+            PositionChange::Keep => return Ok(plan),
+            PositionChange::Report(_) => {
+                return Ok(Plan {
+                    feature: Some(Feature::SpeedLimits),
+                    mode: WriteMode::Safe,
+                    ..plan
+                });
+            }
+        };
+        access.check_unlimited(evasion).map(|()| plan)
     }
 
     /// A report with a time must be compared with the stored position.

@@ -248,6 +248,8 @@ fn client_certificate_has_roles_and_grants_until_revoked() {
         let chain = CertificateDer::pem_slice_iter(pem.as_bytes()).map(Result::unwrap).collect();
         fixture.verifier.verify_certificate(&chain)
     };
+    let misspelt = fixture.key.issue_client("1", &["speed:7,5".to_owned()], HOUR).unwrap();
+    assert!(verify(&misspelt.certificate_pem).is_err());
     let units = ["player".to_owned(), "metrics".to_owned()];
     let issued = fixture.key.issue_client("1", &units, HOUR).unwrap();
     let credential = verify(&issued.certificate_pem).unwrap();

@@ -245,6 +245,8 @@ impl TokenVerifier {
             match (self.roles.get(unit), unit.parse::<Grant>()) {
                 (Some(role), _) => grants.extend_from_slice(role),
                 (None, Ok(grant)) => grants.push(grant),
+                // Ignoring it would lift the limit.
+                (None, Err(error)) if unit.starts_with("speed:") => return Err(error.into()),
                 (None, Err(_)) => unknown_roles.push(unit.as_str()),
             }
         }

@@ -14,6 +14,7 @@ use nomad_core::{
         moves::{Move, Report},
         object::{ObjectId, Version},
         position::Spot,
+        wire::Feature,
     },
     outbox::OutboxRefusal,
     register::Value,
@@ -21,9 +22,9 @@ use nomad_core::{
 };
 
 /// The number of objects that one request looks up, or creates, concurrently.
-const LOOKUPS_MAX: usize = 64;
+pub(super) const LOOKUPS_MAX: usize = 64;
 
-type MoveResult = Result<Version, ServiceError>;
+pub(super) type MoveResult = Result<Version, ServiceError>;
 
 impl ServiceCall {
     /// Executes moves that can all be live, in order. A move that succeeds is in this node's memory.
@@ -98,6 +99,9 @@ impl ServiceCall {
         if let Some(fault) = self.service.system.clock.fault() {
             return Err(ServiceError::LiveClock(fault));
         }
+        if self.speed_limit().is_some() {
+            self.ensure_supported(Feature::SpeedLimits)?;
+        }
         let world = self.service.view.load().world;
         let check = |(id, spot): &(ObjectId, Spot)| {
             self.check(Verb::Move, id)?;
@@ -121,14 +125,17 @@ impl ServiceCall {
                 Err((_, refusal)) => *result = Err(self.live_error(refusal)),
             }
         }
-        if !unknown.is_empty() {
-            Box::pin(self.look_up_and_take(unknown)).await;
+        match self.speed_limit() {
+            _ if unknown.is_empty() => {}
+            Some(_) => Box::pin(self.move_in_rounds(unknown)).await,
+            None => Box::pin(self.look_up_and_take(unknown)).await,
         }
         Ok(results)
     }
 
     fn live_error(&self, refusal: LiveRefusal) -> ServiceError {
         match refusal {
+            LiveRefusal::Speed(refusal) => refusal.into(),
             LiveRefusal::Behind => ServiceError::Outbox(OutboxRefusal::Unordered),
             LiveRefusal::Full | LiveRefusal::Unknown => {
                 ServiceError::LiveFull { max: self.service.realtime.live_options.objects_max }
@@ -137,7 +144,7 @@ impl ServiceCall {
     }
 
     async fn take(&self, moves: Vec<MoveRequest>) -> Result<MoveResults, ServiceError> {
-        let make = |reply| LivePositionsMsg::Move { moves, reply };
+        let make = |reply| LivePositionsMsg::Move { moves, limit: self.speed_limit(), reply };
         self.service
             .realtime
             .live

@@ -3,6 +3,7 @@
 mod fences;
 mod live_moves;
 mod sources;
+mod speed;
 mod watches;
 
 use std::{

@@ -26,6 +26,7 @@ mod scenario;
 mod searches;
 mod setup;
 mod silence;
+mod speed;
 mod starts;
 mod transfers;
 mod vehicles;

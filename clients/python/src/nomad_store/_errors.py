@@ -1,6 +1,10 @@
 """The errors of all calls, and their mapping from the node's statuses and codes."""
 
 import logging
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from ._model import Position
 
 LOGGER = logging.getLogger("nomad_store")
 """Gets what is no reason to fail a call."""
@@ -18,6 +22,7 @@ class NomadError(Exception):
         field: str | None = None,
         operation: int | None = None,
         request_id: str | None = None,
+        position: "Position | None" = None,
     ) -> None:
         super().__init__(message)
         self.code = code
@@ -28,6 +33,8 @@ class NomadError(Exception):
         """The index of the operation that made a transaction fail."""
         self.request_id = request_id
         """The id that `nomad trace --request` takes."""
+        self.position = position
+        """For the code `TOO_FAR`, the position that the object has."""
 
 
 class OutcomeUnknown(NomadError):

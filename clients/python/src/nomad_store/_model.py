@@ -136,6 +136,8 @@ class RefusedMove:
     id: str
     code: str
     message: str
+    position: Position | None = None
+    """For the code `TOO_FAR`, the position that the object has."""
 
 
 def present(members: Mapping[str, T | None]) -> dict[str, T]:

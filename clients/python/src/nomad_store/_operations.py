@@ -16,6 +16,7 @@ from ._model import (
     Time,
     Value,
     decode_object,
+    decode_point,
     encode_detail,
     encode_point,
     encode_value,
@@ -214,5 +215,6 @@ def _decode_result(
     if kind is OutcomeUnknown and not is_write(operation):
         kind = Unavailable
     detail, code = result.get("detail") or f"status {status}", result.get("code")
-    error = kind(detail, code=code, status=status, field=result.get("field"))
+    position = decode_point(result.get("position"))
+    error = kind(detail, code=code, status=status, field=result.get("field"), position=position)
     return Result(error=unknown(error) if was_resent and is_write(operation) else error)

@@ -11,6 +11,7 @@ from ._model import (
     Point,
     RefusedMove,
     Time,
+    decode_point,
     encode_detail,
     encode_point,
     to_json,
@@ -178,5 +179,6 @@ class AsyncPositionStream(Stream):
             if code in ("UNAVAILABLE", "RESOURCE_EXHAUSTED", "DEADLINE_EXCEEDED"):
                 again.add(refusal.get("index", 0))
             elif len(self._refused) < REFUSALS_MAX:
-                self._refused.append(RefusedMove(id, code, refusal.get("message", "")))
+                position = decode_point(refusal.get("position"))
+                self._refused.append(RefusedMove(id, code, refusal.get("message", ""), position))
         return [move for index, move in enumerate(moves) if index in again]

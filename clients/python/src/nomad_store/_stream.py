@@ -29,6 +29,7 @@ WARNINGS_MAX = 3
 class Refusal(TypedDict):
     index: NotRequired[int]
     id: NotRequired[str]
+    position: NotRequired[_wire.Point]
     code: str
     message: NotRequired[str]
 

@@ -32,6 +32,7 @@ from ._errors import (
     recast,
     unknown,
 )
+from ._model import decode_point
 from ._network import Network
 from ._nodes import Nodes, backoff
 from ._operations import BatchOperation
@@ -109,6 +110,7 @@ class Failure(Exception):
                 field=problem.get("field"),
                 operation=operation["index"] if operation else None,
                 request_id=problem.get("requestId"),
+                position=decode_point(problem.get("position")),
             )
         except (ValueError, LookupError, AttributeError, TypeError):
             message = f"the response of {node}, with status {status}, is not from a nomad node"

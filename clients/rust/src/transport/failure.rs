@@ -5,6 +5,8 @@ use std::{error::Error, fmt, io, iter, time::Duration};
 use http::{HeaderMap, StatusCode, header};
 use serde_json::Value;
 
+use crate::object::FinitePosition;
+
 /// Any error.
 pub type BoxError = Box<dyn Error + Send + Sync>;
 
@@ -79,6 +81,8 @@ pub struct Refusal {
     pub request: Option<String>,
     /// The index of the operation that made a transaction fail.
     pub operation: Option<usize>,
+    /// For `TOO_FAR`, the position that the object has.
+    pub position: Option<FinitePosition>,
     pub retry_after: Option<Duration>,
 }
 
@@ -98,6 +102,9 @@ impl Refusal {
             field: text("field"),
             request: text("requestId").or_else(|| header("nomad-request-id").map(str::to_owned)),
             operation: index.and_then(|index| index.try_into().ok()),
+            position: document
+                .get("position")
+                .and_then(|at| serde_json::from_value(at.clone()).ok()),
             retry_after: retry_after.map(Duration::from_secs),
         }
     }

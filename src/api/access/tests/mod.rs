@@ -3,6 +3,7 @@
 mod credentials;
 mod isolation;
 mod routes;
+mod speed;
 mod transactions;
 
 use std::{net::Ipv4Addr, time::Duration};

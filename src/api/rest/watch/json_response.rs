@@ -148,6 +148,8 @@ struct RefusalJson<'a> {
     code: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     message: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    position: Option<PointJson>,
 }
 
 /// Encodes a response as the text of a WebSocket message.
@@ -165,11 +167,12 @@ pub fn encode(response: &Response) -> String {
 
 impl<'a> AckJson<'a> {
     fn of(ack: &'a PositionAck) -> Self {
-        let refusal = |Refusal { index, id, code, message }: &'a Refusal| RefusalJson {
+        let refusal = |Refusal { index, id, code, message, position }: &'a Refusal| RefusalJson {
             index: *index,
             id,
             code,
             message,
+            position: position.map(|at| PointJson { x: at.x, y: at.y, z: at.z }),
         };
         Self { seq: ack.seq, refused: ack.refused.iter().map(refusal).collect() }
     }

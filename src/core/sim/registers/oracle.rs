@@ -135,6 +135,9 @@ impl Oracle {
             ) => {
                 panic!("{id}: no client used an idempotency key")
             }
+            RegisterOutcome::Refused(WriteRefusal::TooFar { .. } | WriteRefusal::Unplaced) => {
+                panic!("{id}: no client has a speed limit")
+            }
             RegisterOutcome::Incremented { .. }
             | RegisterOutcome::Refused(WriteRefusal::Edit(_)) => {
                 panic!("{id}: no client sent an edit")
