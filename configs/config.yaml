@@ -91,6 +91,11 @@ spatial:                        # migration and rebalancing by position, watches
 triggers:
   webhookHosts: []              # hosts to which this node sends webhooks: host or host:port
 
+trackers:                       # endpoints for phones, under /nomad/v1/trackers/
+  osmand: false                 # OsmAnd and Traccar Client
+  owntracks: false
+  prefix: "device:"             # precedes a device's name in the id of its object
+
 overlay:                        # publication of objects to nodes of other groups, once there are any
   mode: full                    # full | pointer | off
   inlineBytes: 64KiB            # largest value that is published within a batch

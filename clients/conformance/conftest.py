@@ -27,6 +27,7 @@ def group(shared_group):
 @pytest.fixture(scope="session")
 def earth(tmp_path_factory):
     settings = {"NODE_WORLD_KIND": "earth", "TRIGGERS_WEBHOOKHOSTS": "127.0.0.1"}
+    settings |= {"TRACKERS_OSMAND": "true", "TRACKERS_OWNTRACKS": "true"}
     yield from single_node(tmp_path_factory.mktemp("earth"), settings)
 
 

@@ -6,9 +6,10 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+import httpx
 import pytest
 
-from nodes import PATIENCE_S, ROOT
+from nodes import BINARY, PATIENCE_S, ROOT
 from nomad_store import Client
 
 
@@ -143,3 +144,23 @@ def test_fleet_of_the_manual_verifies_its_webhook_with_a_stock_library(earth):
     assert len(program.splitlines()) <= 30
     command = [sys.executable, "-c", program.replace("localhost:8080", earth.address)]
     assert subprocess.check_output(command, text=True, timeout=PATIENCE_S) == expected
+
+
+def test_phones_fire_the_trigger_of_the_manual(earth):
+    [script] = blocks("docs/use/trackers.md", "sh")
+    prelude = f'nomad() {{ "{BINARY}" "$@" --url http://localhost:8080; }}\n'
+    command = ["sh", "-ec", (prelude + script).replace("localhost:8080", earth.address)]
+    printed = subprocess.check_output(command, text=True, timeout=PATIENCE_S)
+    expected = re.findall(r"^# (?:\.\. )?(.*)", script, re.M)
+    assert len(expected) == 3 and all(line in printed for line in expected), printed
+
+    coords = {"latitude": 51.51, "longitude": -0.13}
+    reports = {
+        "osmand": {"device_id": "bob", "location": {"coords": coords}},
+        "owntracks?id=eve": {"_type": "location", "lat": 51.51, "lon": -0.13},
+    }
+    for path, report in reports.items():
+        url = f"http://{earth.address}/nomad/v1/trackers/{path}"
+        httpx.post(url, json=report, trust_env=False).raise_for_status()
+    with Client(earth.address) as store, store.events("arrivals") as events:
+        assert {next(events).subject for _ in reports} == {"device:bob", "device:eve"}

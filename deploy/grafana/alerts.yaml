@@ -102,6 +102,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has dropped events of triggers"
+      - alert: NomadReportsDiscarded
+        expr: increase(nomad_tracker_discarded_reports_total[15m]) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps discarding invalid reports of devices"
       - alert: NomadTriggerNotReady
         expr: nomad_trigger_ready == 0
         for: 5m

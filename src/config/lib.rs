@@ -37,7 +37,7 @@ pub use load::{DEFAULT_FILE, Loaded, Sources, load};
 pub use model::{
     BalanceMode, BootstrapConfig, Config, DebugConfig, GroupConfig, LimitsConfig, LogConfig,
     LogFormat, NetworkConfig, OtlpConfig, OverlayConfig, OverlayMode, ScheduleConfig,
-    SpatialConfig, TraceConfig, TriggersConfig,
+    SpatialConfig, TraceConfig, TrackersConfig, TriggersConfig,
 };
 pub use node::{
     ConditionalMode, GroupingConfig, HostnamesConfig, NodeConfig, PortsConfig, Position,

@@ -28,6 +28,8 @@ sections! {
         pub spatial: SpatialConfig,
         /// Delivery of the events of triggers.
         pub triggers: TriggersConfig,
+        /// Endpoints for phones and GPS trackers.
+        pub trackers: TrackersConfig,
         /// Publication of objects to nodes of other groups.
         pub overlay: OverlayConfig,
         /// Tolerated clock skew.
@@ -167,6 +169,17 @@ sections! {
     pub struct TriggersConfig {
         /// The hosts to which this node sends webhooks: `host` for any port, or `host:port`; at most 64.
         pub webhook_hosts: Vec<String>,
+    }
+
+    /// Section `trackers`.
+    #[derive(Eq)]
+    pub struct TrackersConfig {
+        /// Whether the node takes reports of OsmAnd and Traccar Client.
+        pub osmand: bool,
+        /// Whether it takes those of OwnTracks.
+        pub owntracks: bool,
+        /// What precedes a device's name in the id of its object.
+        pub prefix: String = "device:".to_owned(),
     }
 
     /// Section `overlay`.

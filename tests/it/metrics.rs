@@ -388,6 +388,13 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ("trigger_rounds", TRIGGERED),
         ("trigger_dropped", TRIGGERED),
         ("late_moves", TRIGGERED),
+        (
+            "tracker_discarded_reports",
+            TestedBy(
+                "src/api/rest/tests/trackers.rs",
+                "invalid_report_is_confirmed_counted_and_changes_nothing",
+            ),
+        ),
         ("security_enforced", SECURED),
         ("security_refusals", SECURED),
         ("security_plain_connections", SECURED),

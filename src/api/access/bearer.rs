@@ -1,5 +1,6 @@
-//! Where a request has its token. It is never in the URL, which proxies and browsers log.
+//! Where a request has its token. Only a device's may be in the URL, which proxies and browsers log.
 
+use headers::{Authorization, HeaderMapExt as _, authorization::Basic};
 use http::{HeaderMap, HeaderName, header};
 
 use crate::error::{ApiError, ErrorCode};
@@ -44,6 +45,21 @@ pub fn find(headers: &HeaderMap, fallback: Fallback) -> Result<Option<&str>, Api
         Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => Ok(Some(token.trim())),
         _ => Err(invalid("the header Authorization must be `Bearer`, a space and the token")),
     }
+}
+
+/// Makes the parameter `token`, or else the password of basic authentication, the request's bearer token. The parameter is
+/// removed, so that nothing can log it.
+pub fn take_device_token(headers: &mut HeaderMap, query: &mut String) {
+    let (tokens, others): (Vec<_>, Vec<_>) =
+        query.split('&').partition(|it| it.starts_with("token="));
+    let in_url = tokens.first().and_then(|it| form_urlencoded::parse(it.as_bytes()).next());
+    let password = || Some(headers.typed_get::<Authorization<Basic>>()?.password().to_owned());
+    if let Some(token) = in_url.map(|(_, token)| token.into_owned()).or_else(password) {
+        // Whatever no header can hold must still count as an invalid credential.
+        let token = token.trim().replace(|letter: char| !letter.is_ascii_graphic(), "?");
+        Authorization::bearer(&token).into_iter().for_each(|bearer| headers.typed_insert(bearer));
+    }
+    *query = others.join("&");
 }
 
 /// Returns the rest of the first item of a list that starts with `prefix`.

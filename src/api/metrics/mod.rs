@@ -9,6 +9,7 @@ pub mod overlay;
 mod scrape;
 pub mod security;
 pub mod storage;
+mod trackers;
 mod transactions;
 mod triggers;
 pub mod watch;
@@ -22,8 +23,8 @@ use prometheus_client::{
     registry::{Registry, Unit},
 };
 
-use self::scrape::SourceCollector;
 pub use self::scrape::{MetricSource, Scrape};
+use self::{scrape::SourceCollector, trackers::DiscardedReports};
 use super::{backend::Network, metrics::group::GroupCollector, server::admission::Admission};
 use nomad_actors::shared::group_view::GroupView;
 use nomad_core::model::work_budget::BudgetStats;
@@ -59,6 +60,7 @@ pub struct ResponseLabels {
 pub struct Metrics {
     registry: Registry,
     requests: Arc<RequestDurations>,
+    pub(crate) discarded_reports: Arc<DiscardedReports>,
 }
 
 impl Metrics {
@@ -71,10 +73,16 @@ impl Metrics {
         operations: Arc<OperationLatencies>,
     ) -> Self {
         let requests = Arc::<RequestDurations>::default();
-        Self { registry: Registry::with_prefix("nomad"), requests: Arc::clone(&requests) }
-            .with(Arc::new(RequestCollector(requests, operations)))
-            .with(Arc::new(NodeCollector { actor_registry, store, admission }))
-            .with(Arc::new(GroupCollector { view, network }))
+        let discarded = Arc::<DiscardedReports>::default();
+        Self {
+            registry: Registry::with_prefix("nomad"),
+            requests: Arc::clone(&requests),
+            discarded_reports: Arc::clone(&discarded),
+        }
+        .with(discarded)
+        .with(Arc::new(RequestCollector(requests, operations)))
+        .with(Arc::new(NodeCollector { actor_registry, store, admission }))
+        .with(Arc::new(GroupCollector { view, network }))
     }
 
     #[must_use]

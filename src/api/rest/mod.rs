@@ -56,6 +56,7 @@ mod swagger;
 #[cfg(test)]
 mod tests;
 mod trace;
+mod trackers;
 mod transaction;
 mod triggers;
 mod watch;

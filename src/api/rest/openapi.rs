@@ -39,6 +39,7 @@ use crate::access::need::Need;
     tags(
         (name = "objects", description = "Objects under their own URLs, positions, spatial queries and watches"),
         (name = "triggers", description = "Stored rules that report entries into fences and exits, and their events"),
+        (name = "trackers", description = "Reports of phones and GPS trackers, in their own formats"),
         (name = "backup", description = "What `nomad snapshot` saves beyond the values: triggers, events and the times of positions"),
         (name = "node", description = "Status and administration of the node"),
         (name = "security", description = "Credentials and their revocation"),

@@ -102,6 +102,9 @@ impl RestRequest {
 
     /// Checks the credential, the permission and then the query. The error is the response.
     pub async fn admit(&mut self, route: &Route, fallback: Fallback) -> Result<(), Box<Response>> {
+        if route.is_for_devices {
+            access::bearer::take_device_token(&mut self.head.headers, &mut self.query);
+        }
         let RequestHead {
             endpoint: &Endpoint { call, need, .. }, ref headers, ref transport, ..
         } = self.head;
@@ -240,6 +243,11 @@ impl RestRequest {
     pub fn query_all(&self, name: &'static str) -> Result<Vec<String>, ApiError> {
         let values = self.query_pairs().filter(|(key, _)| *key == name);
         values.map(|(_, value)| Ok(decode(name, &value.replace('+', " "))?.into_owned())).collect()
+    }
+
+    /// Returns the query as it was sent.
+    pub fn raw_query(&self) -> &str {
+        &self.query
     }
 
     pub fn has_query(&self, name: &str) -> bool {
@@ -402,7 +410,9 @@ impl RestRequest {
         if self.headers().contains_key("nomad-position") {
             parts.extend(["nomad-position", "nomad-position-detail"].map(header));
         }
-        if self.has_query("upsert") {
+        if self.has_query("upsert")
+            || self.matched_path.path.as_str().starts_with("/nomad/v1/trackers/")
+        {
             parts.push(self.query.as_bytes());
         }
         call.set_fingerprint(&parts);

@@ -56,6 +56,8 @@ pub struct Route {
     pub query: Option<&'static [&'static [&'static str]]>,
     /// Set if the response outlasts the request. It returns where a browser may have put its token.
     pub session: Option<fn(&Method, &HeaderMap) -> Fallback>,
+    /// Whether the token may be in the URL or in basic authentication.
+    pub is_for_devices: bool,
 }
 
 /// One method of a path.
@@ -104,6 +106,7 @@ impl Route {
             except_suffixes: &[],
             query: Some(&[]),
             session: None,
+            is_for_devices: false,
         }
     }
 
@@ -127,6 +130,11 @@ impl Route {
     /// For probes and browsers, which add their own parameters.
     pub const fn any_query(self) -> Self {
         Self { query: None, ..self }
+    }
+
+    /// For devices, which add their own parameters and cannot set a header.
+    pub const fn for_devices(self) -> Self {
+        Self { is_for_devices: true, ..self.any_query() }
     }
 
     pub const fn session(self, token_fallback: fn(&Method, &HeaderMap) -> Fallback) -> Self {

@@ -15,7 +15,7 @@ use super::{
         BodyKind::{Area, Batch, Object, Raw, Saved, Small, SmallOrRaw},
         Endpoint, Route,
     },
-    security, settings, status, trace, transaction, triggers, watch, world,
+    security, settings, status, trace, trackers, transaction, triggers, watch, world,
 };
 #[cfg(feature = "web")]
 use super::{pages, swagger};
@@ -139,6 +139,11 @@ routes! {
         DELETE: AdminChange => triggers::delete,
     }
     "/nomad/v1/triggers" { GET: Credential => triggers::list }
+    "/nomad/v1/trackers/osmand".body(Raw).for_devices() {
+        GET: MOVE => trackers::osmand_query,
+        POST: MOVE => trackers::osmand_body,
+    }
+    "/nomad/v1/trackers/owntracks".body(Raw).for_devices() { POST: MOVE => trackers::owntracks_message }
     "/nomad/v1/backup/objects/{id}".body(Saved) { GET: READ => backup::object, PUT: WRITE => backup::restore }
     "/nomad/v1/backup/triggers" { GET: Credential => backup::triggers }
     "/nomad/v1/backup/triggers/{name}/deleted".query(&[backup::DeletedQuery::NAMES]) { GET: Events => backup::deleted }

@@ -4,6 +4,7 @@ mod credentials;
 mod isolation;
 mod routes;
 mod speed;
+mod trackers;
 mod transactions;
 
 use std::{net::Ipv4Addr, time::Duration};

@@ -24,6 +24,7 @@ mod shapes;
 mod slashed_ids;
 mod spatial;
 mod spatial_results;
+mod trackers;
 mod unknown_members;
 mod upsert;
 mod world;

@@ -1,0 +1,135 @@
+//! A device's report in common units, and the readers of its fields.
+//!
+//! Only a bad name, position or time makes a report invalid. Any other field that cannot be read counts as unknown.
+
+use std::fmt::Display;
+
+use serde_json::{Map, Value, json};
+
+use crate::{error::ApiError, rest::json::shorten};
+use nomad_core::{
+    model::{date_time::DateTime, moves::Report, position::Spot, time::UnixMs},
+    world::Position,
+    write::{ExpiryChange, Write},
+};
+
+/// In metres a second.
+pub const KILOMETRE_PER_HOUR: f64 = 1_000.0 / 3_600.0;
+/// A lower time is in seconds. As milliseconds this is in 1973, and as seconds in the year 5138.
+const MILLISECONDS_MIN: f64 = 1e11;
+
+#[derive(Debug, PartialEq)]
+pub struct DeviceReport {
+    pub device: String,
+    pub at: Position,
+    pub recorded_at: Option<UnixMs>,
+    pub altitude_m: Option<f64>,
+    pub speed_mps: Option<f64>,
+    pub heading_degrees: Option<f64>,
+    pub accuracy_m: Option<f64>,
+    pub battery_percent: Option<f64>,
+    pub is_charging: Option<bool>,
+}
+
+impl DeviceReport {
+    pub fn into_write(self) -> Write {
+        // Devices send -1 for what they do not know. Two decimals hide the conversion of units.
+        let known = |number: Option<f64>| {
+            number.filter(|it| *it >= 0.0).map(|it| (it * 100.0).round() / 100.0)
+        };
+        let of_position = [
+            ("speed", self.speed_mps),
+            ("heading", self.heading_degrees),
+            ("accuracy", self.accuracy_m),
+        ];
+        // A null removes the member that described the previous position.
+        let mut patch = Map::from_iter(
+            of_position.map(|(name, number)| (name.to_owned(), json!(known(number)))),
+        );
+        patch.extend(known(self.battery_percent).map(|it| ("battery".to_owned(), json!(it))));
+        patch.extend(self.is_charging.map(|it| ("charging".to_owned(), json!(it))));
+        let spot = Spot { z: self.altitude_m, ..Spot::of(self.at) };
+        let report = Report { spot, recorded_at: self.recorded_at };
+        Write::move_to(
+            Some(report),
+            Some(Value::Object(patch).to_string().into()),
+            ExpiryChange::Keep,
+            true,
+        )
+    }
+}
+
+pub fn malformed(error: impl Display) -> ApiError {
+    ApiError::invalid("body", format!("the body cannot be read: {error}"))
+}
+
+/// The parameters of a form, or the members of a JSON document. Dots in a name separate nested members.
+pub struct Fields(Value);
+
+impl Fields {
+    /// Of several parameters with one name, the last counts.
+    pub fn of_forms(forms: &[&[u8]]) -> Self {
+        Self(forms.iter().flat_map(|form| form_urlencoded::parse(form)).collect())
+    }
+
+    pub fn of_json(body: &[u8]) -> Result<Self, ApiError> {
+        serde_json::from_slice(body).map(Self).map_err(malformed)
+    }
+
+    /// Returns `None` for a field that is absent, null or blank.
+    pub fn text(&self, name: &str) -> Option<String> {
+        match name.split('.').try_fold(&self.0, |value, member| value.get(member))? {
+            Value::Null => None,
+            Value::String(text) => Some(text.trim().to_owned()).filter(|text| !text.is_empty()),
+            other => Some(other.to_string()),
+        }
+    }
+
+    pub fn number(&self, name: &str) -> Option<f64> {
+        self.text(name)?.parse().ok().filter(|number: &f64| number.is_finite())
+    }
+
+    pub fn flag(&self, name: &str) -> Option<bool> {
+        match &*self.text(name)?.to_ascii_lowercase() {
+            "true" | "1" => Some(true),
+            "false" | "0" => Some(false),
+            _ => None,
+        }
+    }
+
+    pub fn position(
+        &self,
+        longitude: &'static str,
+        latitude: &'static str,
+    ) -> Result<Position, ApiError> {
+        let degrees =
+            |name| self.number(name).ok_or_else(|| self.invalid(name, "a number of degrees"));
+        Ok(Position { x: degrees(longitude)?, y: degrees(latitude)? })
+    }
+
+    /// A time without an offset is in UTC.
+    pub fn time(&self, name: &'static str) -> Result<Option<UnixMs>, ApiError> {
+        let Some(text) = self.text(name) else { return Ok(None) };
+        let unix_ms = match self.number(name) {
+            Some(seconds @ ..MILLISECONDS_MIN) => Some((seconds * 1e3).round() as u64),
+            Some(milliseconds) => Some(milliseconds as u64),
+            None => {
+                // In a URL, an offset's unescaped plus arrives as a space.
+                let with_plus = || {
+                    text.rsplit_once(' ')
+                        .and_then(|(time, offset)| DateTime::parse(&format!("{time}+{offset}")))
+                };
+                let parsed = DateTime::parse(&text).or_else(with_plus).filter(|it| it.has_time);
+                parsed.and_then(|it| u64::try_from(it.nanos / 1_000_000).ok())
+            }
+        };
+        let form = "Unix seconds or milliseconds, or a time such as 2026-05-17T09:30:00Z";
+        unix_ms.map(|ms| Some(UnixMs(ms))).ok_or_else(|| self.invalid(name, form))
+    }
+
+    pub fn invalid(&self, name: &'static str, form: &str) -> ApiError {
+        let given =
+            self.text(name).map_or("missing".to_owned(), |text| format!("{:?}", shorten(&text)));
+        ApiError::invalid(name, format!("{name} is {given}; give {form}"))
+    }
+}
