@@ -10,7 +10,7 @@ import httpx
 import pytest
 
 from nodes import BINARY, PATIENCE_S, ROOT
-from nomad_store import Client
+from nomad_store import Circle, Client
 
 
 def blocks(page, language):
@@ -47,12 +47,13 @@ def test_python_examples_run(page, earth, capsys):
     assert len(capsys.readouterr().out.splitlines()) >= len(examples) > 0
 
 
-def run_recipe(function, group, capsys):
+def run_recipe(function, group, capsys, broker=""):
     """Runs the recipe that defines `function`, checks its output, and returns that function."""
     programs, outputs = (blocks("docs/use/recipes.md", it) for it in ["python", "text"])
     recipes = zip(programs, outputs, strict=True)
     [(program, expected)] = [it for it in recipes if f"def {function}(" in it[0]]
     names = {}
+    program = program.replace("localhost:4222", broker)
     exec(program.replace("localhost:8080", group.address), names)
     assert capsys.readouterr().out == expected
     return names[function]
@@ -120,6 +121,31 @@ def test_leaderboard_recipe_follows_concurrent_increments(group, capsys):
     race(group, lambda store, _: store.increment("rank:ada", 5, pointer="/score"))
     with Client(group.address) as store:
         assert leaders(store, 1) == [("rank:ada", 100)]
+
+
+def test_last_seen_recipe_has_no_time_without_a_position(group, capsys):
+    minutes_ago = run_recipe("minutes_ago", group, capsys)
+    with Client(group.address) as store:
+        store.put("truck:4", "")
+        assert minutes_ago(store, "truck:4") is None
+
+
+def test_chat_recipe_retains_concurrent_messages(group, capsys):
+    say = run_recipe("say", group, capsys)
+    race(group, lambda store, number: say(store, "ada", str(number)))
+    with Client(group.address) as store:
+        messages = store.within(Circle((2, 1), 2), prefix="chat:ada:", values=True)
+        assert sorted(it.text for it in messages) == list("012345")
+
+
+def test_bridge_recipe_delivers_to_jetstream(group, capsys, tmp_path):
+    command = ["nats-server", "--jetstream", "--addr", "127.0.0.1", "--port", "-1", "-sd", tmp_path]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as server:
+        try:
+            listening = next(line for line in server.stderr if "client connections on" in line)
+            run_recipe("bridge", group, capsys, broker=listening.split()[-1])
+        finally:
+            server.kill()
 
 
 def test_fleet_enters_and_exits_its_geofence(earth):
