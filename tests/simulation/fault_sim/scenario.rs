@@ -44,7 +44,7 @@ pub fn simulate(seed: u64, scenario: impl AsyncFnOnce(World)) {
     crate::run(seed, Conditions { base_ms: 1.0, side_ms: 4.0, jitter: 0.5, loss: 0.0 }, scenario);
 }
 
-/// Runs a scenario on `N` groups of three, whose configuration `configure` may change.
+/// Runs a scenario on `N` groups of three, whose configuration `configure` may change. `NOMAD_SEED` replaces its seed.
 pub fn run<const N: usize>(
     configure: impl FnOnce(&mut Config),
     scenario: impl AsyncFnOnce(World, [Group; N]),
@@ -52,7 +52,7 @@ pub fn run<const N: usize>(
     let mut config = base_config();
     (config.node.max_peers, config.node.group.voronoi_grouping) = (4, true);
     configure(&mut config);
-    simulate(1, async |world: World| {
+    simulate(super::number("NOMAD_SEED").unwrap_or(1), async |world: World| {
         start_at_sites(&world, &config, &SITES[..N], 3).await.unwrap();
         until(SETTLE_TIMEOUT, || world.check_settled()).await.unwrap();
         let groups = std::array::from_fn(|index| {
