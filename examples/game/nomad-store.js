@@ -6,13 +6,15 @@ var NomadError = class extends Error {
   status;
   requestId;
   operation;
-  constructor(message, { code, field, status, requestId, operation, cause } = {}) {
+  position;
+  constructor(message, { code, field, status, requestId, operation, position, cause } = {}) {
     super(message, cause === void 0 ? {} : { cause });
     this.code = code;
     this.field = field;
     this.status = status;
     this.requestId = requestId;
     this.operation = operation;
+    this.position = position;
   }
 };
 var OutcomeUnknown = class extends NomadError {
@@ -60,9 +62,10 @@ var KIND_OF_CODE = /* @__PURE__ */ new Map([
   ["DEADLINE_EXCEEDED", Unavailable],
   ["INTERNAL", Unavailable]
 ]);
-function problemError({ status, code, field, detail, requestId, operation }) {
+function problemError({ status, code, field, detail, requestId, operation, position }) {
   const kind = KIND_OF_STATUS.get(status) ?? (status >= 500 ? Unavailable : Invalid);
-  return new kind(detail, { status, code, field: field ?? void 0, requestId, operation: operation?.index });
+  const at = position ? { x: position.x, y: position.y, ...typeof position.z === "number" && { z: position.z } } : void 0;
+  return new kind(detail, { status, code, field: field ?? void 0, requestId, operation: operation?.index, position: at });
 }
 function streamError(code = "", message = code) {
   return new (KIND_OF_CODE.get(code) ?? Invalid)(message, { code });
@@ -224,17 +227,19 @@ function objectOfResponse(id, response) {
     contentType: response.header("content-type"),
     expiresAt: Number(response.header("nomad-expires")) || void 0,
     position: x === void 0 || y === void 0 ? void 0 : new Point(x, y, z),
-    ...decodeDetail(response.header("nomad-position-detail"))
+    ...decodeDetail(response.header("nomad-position-detail")),
+    ...decodePositionTime(response.header("nomad-position-time"))
   });
 }
-function objectOfJson({ id, value, version, contentType, ttl, position, positionDetail }) {
+function objectOfJson({ id, value, version, contentType, ttl, position, positionDetail, positionTime }) {
   const point = position ? decodePoint(position) : void 0;
-  return withDecoders({ id, value: fromBase64(value), version, contentType: contentType ?? void 0, expiresAt: ttl || void 0, position: point, ...decodeDetail(positionDetail) });
+  return withDecoders({ id, value: fromBase64(value), version, contentType: contentType ?? void 0, expiresAt: ttl || void 0, position: point, ...decodeDetail(positionDetail), ...decodePositionTime(positionTime) });
 }
-function hitOf({ id, version, position, distance, value, sortKey }, hasValues) {
+function hitOf({ id, version, position, positionTime, distance, value, sortKey }, hasValues) {
   const bytes = hasValues ? fromBase64(value ?? "") : void 0;
-  return withDecoders({ id, version, position: decodePoint(position), distance: distance ?? void 0, value: bytes, ...decodeSortKey(sortKey) });
+  return withDecoders({ id, version, position: decodePoint(position), distance: distance ?? void 0, value: bytes, ...decodeSortKey(sortKey), ...decodePositionTime(positionTime) });
 }
+var decodePositionTime = (time) => time ? { positionTime: Number(time) } : {};
 var decodeSortKey = (sortKey) => typeof sortKey === "number" || typeof sortKey === "string" ? { sortKey } : {};
 
 // src/operations.ts
@@ -340,7 +345,7 @@ function decodeResults(operations, { results }, wasUncertain, requestId) {
     const { status, code, detail, version, numberText, object } = result;
     if (status === 404 && (operation.op === "get" || operation.op === "delete")) return {};
     if (status >= 400) {
-      const error = problemError({ status, code: code ?? "", detail: detail ?? `status ${status}`, requestId });
+      const error = problemError({ status, code: code ?? "", detail: detail ?? `status ${status}`, requestId, position: result.position });
       return { error: isWrite(operation) && (wasUncertain || isUncertainStatus(status)) ? outcomeUnknown(error) : error };
     }
     if (operation.op === "move") return { ignored: result.ignored === true };
@@ -374,6 +379,7 @@ var TYPES = {
   maxHz: "number",
   margin: "number",
   dwellMs: "number",
+  silentMs: "number",
   recordedAt: "number"
 };
 var CONDITION = ["ifVersion", "mustExist", "mustNotExist"];
@@ -399,15 +405,15 @@ var OPTIONS = {
   move: MOVE,
   report: MOVE,
   list: ["prefix", "where", "orderBy", "pageSize"],
-  nearby: [...QUERY, "radius"],
-  within: QUERY,
+  nearby: [...QUERY, "radius", "maxAgeMs"],
+  within: [...QUERY, "maxAgeMs"],
   intersects: QUERY,
-  count: FILTER,
+  count: [...FILTER, "maxAgeMs"],
   watch: [...VIEW, "snapshot", "kinds", "resume"],
   view: [...VIEW, "onChange"],
   positions: ["upsert"],
   send: ["detail", "recordedAt"],
-  putTrigger: ["subjects", "fences", "where", "kinds", "dwellMs", "exitBuffer", "retentionMs", "webhook", "secret", "secretOverlapMs", "webhookTimeoutMs", "webhookConcurrency"],
+  putTrigger: ["subjects", "fences", "where", "kinds", "dwellMs", "silentMs", "exitBuffer", "retentionMs", "webhook", "secret", "secretOverlapMs", "webhookTimeoutMs", "webhookConcurrency"],
   deleteTrigger: [],
   events: ["pageSize", "leaseMs"]
 };
@@ -770,8 +776,8 @@ var PositionStream = class _PositionStream {
       const transient = refusals.filter(({ code }) => streamError(code) instanceof Unavailable), [first] = transient;
       if (first && first.code !== "RESOURCE_EXHAUSTED" && transient.length === moves.length) throw streamError(first.code, first.message);
       const again = new Set(transient.map(({ index }) => index));
-      for (const { index, id, code, message = "" } of refusals) {
-        if (!again.has(index) && this.#refused.length < REFUSED_MAX) this.#refused.push({ id, code, message });
+      for (const { index, id, code, message = "", position } of refusals) {
+        if (!again.has(index) && this.#refused.length < REFUSED_MAX) this.#refused.push({ id, code, message, ...position && { position: decodePoint(position) } });
       }
       this.#dialer.onProgress();
       return moves.filter((_, index) => again.has(index));
@@ -976,7 +982,8 @@ function responseOf(result, requestId) {
     "content-type": object?.contentType ?? "application/octet-stream",
     "nomad-expires": String(object?.ttl ?? 0),
     "nomad-position": position ? [position.x, position.y, position.z ?? []].flat().join() : void 0,
-    "nomad-position-detail": object?.positionDetail ?? void 0
+    "nomad-position-detail": object?.positionDetail ?? void 0,
+    "nomad-position-time": object?.positionTime?.toString()
   };
   return { status, header: (name) => headers[name], body: object ? fromBase64(object.value) : toBytes(JSON.stringify({ ...result, requestId })) };
 }
@@ -1376,10 +1383,10 @@ function triggerPath(name) {
   return `/nomad/v1/triggers/${name}`;
 }
 function encodeTrigger(options) {
-  const { subjects, fences, where, kinds, dwellMs, exitBuffer, webhook, secret, webhookConcurrency } = options;
+  const { subjects, fences, where, kinds, dwellMs, silentMs, exitBuffer, webhook, secret, webhookConcurrency } = options;
   const duration = (name, min) => options[name] === void 0 ? void 0 : `${checkInteger(name, options[name], min)}ms`;
   const durations = { retention: duration("retentionMs", 1), secretOverlap: duration("secretOverlapMs", 0), webhookTimeout: duration("webhookTimeoutMs", 1) };
-  return { subjects, fences, where, kinds, dwellMs, exitBuffer, webhook, secret, webhookConcurrency, ...durations };
+  return { subjects, fences, where, kinds, dwellMs, silentMs, exitBuffer, webhook, secret, webhookConcurrency, ...durations };
 }
 function decodeEvent({ id, kind, subject, fence, position, positionDetail, time, cause, sequence, count }) {
   return { id, kind, subject, fence: fence ?? void 0, position: position ? decodePoint(position) : void 0, ...decodeDetail(positionDetail), time, cause, sequence, count: count ?? void 0 };
@@ -1609,6 +1616,7 @@ function decodeEvent2({ kind, id, object, distance, cause, missing, valueOmitted
     ...id && { id },
     ...object?.version && { version: object.version },
     ...object?.position && { position: decodePoint(object.position) },
+    ...object?.positionTime && { positionTime: object.positionTime },
     ...decodeDetail(object?.positionDetail),
     ...hasValues && KINDS_WITH_VALUE.includes(kind) && !valueOmitted && { value: fromBase64(object?.value ?? "") },
     ...typeof distance === "number" && { distance },
@@ -1785,14 +1793,14 @@ var View = class _View {
     this.#hasCaughtUp = false;
     onSettled();
   }
-  #apply({ kind, id = "", version, position, detail, value, distance }) {
+  #apply({ kind, id = "", version, position, positionTime, detail, value, distance }) {
     switch (kind) {
       case "put":
       case "enter":
       case "inside":
       case "move": {
         const last = kind === "move" ? this.#entries.get(id) : void 0;
-        this.#entries.set(id, withDecoders({ id, version: version ?? last?.version, position, value: value ?? last?.value, distance, ...detail && { detail } }));
+        this.#entries.set(id, withDecoders({ id, version: version ?? last?.version, position, value: value ?? last?.value, distance, ...detail && { detail }, ...positionTime && { positionTime } }));
         this.#unconfirmed.delete(id);
         break;
       }
@@ -1822,6 +1830,7 @@ var View = class _View {
 
 // src/client.ts
 var PAGE_SIZE = 100;
+var maxAgeOf = ({ maxAgeMs }) => maxAgeMs === void 0 ? void 0 : `${checkInteger("maxAgeMs", maxAgeMs, 1)}ms`;
 function jsonRequest(method, path, body, headers = {}) {
   return { method, path, headers: { "Content-Type": "application/json", ...headers }, body: toBytes(toJson(body)) };
 }
@@ -1973,7 +1982,7 @@ var BaseClient = class {
   /** Returns the number of objects in an area, or without one of those that `list` yields. */
   async count(area, options = {}) {
     checkOptions("count", options);
-    const query = { count: true, prefix: options.prefix, where: options.where, minZ: options.minZ, maxZ: options.maxZ };
+    const query = { count: true, prefix: options.prefix, where: options.where, minZ: options.minZ, maxZ: options.maxZ, maxAge: maxAgeOf(options) };
     const pages = area === void 0 ? this.#pages({ method: "GET", path: "/nomad/v1/objects" }, { ...query, scope: "network" }, options) : this.#pages(this.#areaRequest("within", area, options), { ...query, partial: "refuse" }, options);
     let sum = 0;
     for await (const { count } of pages) sum += count ?? 0;
@@ -2068,7 +2077,7 @@ var BaseClient = class {
     let left = options.limit === void 0 ? Infinity : checkInteger("limit", options.limit, 0);
     if (left === 0) return;
     const limit = orderBy && left < Infinity ? left : Math.min(checkInteger("pageSize", pageSize, 1), left);
-    const query = { ...origin, prefix, where, orderBy, minZ, maxZ, value: values || void 0, limit, partial: "refuse" };
+    const query = { ...origin, prefix, where, orderBy, minZ, maxZ, maxAge: maxAgeOf(options), value: values || void 0, limit, partial: "refuse" };
     for await (const { items } of this.#pages(request, query, options)) {
       for (const item of items) {
         yield hitOf(item, values);

@@ -1,9 +1,11 @@
-//! The documents that the command line shows. They are not part of this crate's interface.
+//! The documents of the command line and of watches. They are not part of this crate's interface.
 //!
 //! In most, a missing member has its default, so that a node of another version can be shown too.
 // Generated from the OpenAPI document by generate.py. Do not edit.
 
 use serde::{Deserialize, Serialize};
+
+use crate::base64_bytes::Base64;
 
 /// A snapshot of one actor's stats.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -518,10 +520,11 @@ pub struct NewTrigger {
     /// How far a subject must be from a fence to have left it; default 0. On Earth, in metres.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_buffer: Option<f64>,
-    /// The prefix of the objects whose values are the areas, in GeoJSON. It cannot change.
+    /// The prefix of the objects whose values are the areas, in GeoJSON. It cannot change. With
+    /// `silentMs`, it may be omitted or empty.
     pub fences: String,
-    /// The kinds of events, of `enter`, `exit` and `dwell`. Default: the first two, and `dwell`
-    /// with `dwellMs`.
+    /// The kinds of events, by default all that apply: `enter` and `exit` with `fences`, `dwell`
+    /// with `dwellMs`, and `silent` and `resumed` with `silentMs`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kinds: Option<Vec<String>>,
     /// How long an event waits for its acknowledgement, `1s` to `30d`; default `7d`.
@@ -535,6 +538,10 @@ pub struct NewTrigger {
     /// stops at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_overlap: Option<String>,
+    /// The time without a new position after which a subject has a `silent` event: from twice
+    /// `spatial.persistEvery` to 30 days.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silent_ms: Option<u64>,
     /// The prefix of the objects that move. It cannot change.
     pub subjects: String,
     /// The URL to which each event is posted. Its host must be in `triggers.webhookHosts`.
@@ -546,7 +553,8 @@ pub struct NewTrigger {
     /// How long the receiver may take for a response, `1s` to `60s`; default `15s`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub webhook_timeout: Option<String>,
-    /// A condition on a subject's value, as in a query. One that does not meet it is in no fence.
+    /// A condition on a subject's value, as in a query. One that does not meet it is in no fence,
+    /// and does not become silent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub r#where: Option<String>,
 }
@@ -650,6 +658,19 @@ pub struct PlacedNode {
     /// Its zone, `node.zone`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
+}
+
+/// A point in the world.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Point {
+    /// On Earth, the longitude.
+    pub x: f64,
+    /// On Earth, the latitude.
+    pub y: f64,
+    /// The height, if it was given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub z: Option<f64>,
 }
 
 /// A point in the world.
@@ -985,7 +1006,7 @@ pub struct Trigger {
     pub exit_buffer: f64,
     /// The number of valid fences.
     pub fence_count: u64,
-    /// The prefix of the objects whose values are the areas.
+    /// The prefix of the objects whose values are the areas; empty if there are none.
     pub fences: String,
     /// The number of objects with the prefix of the fences that are no areas.
     pub invalid_fence_count: u64,
@@ -1008,6 +1029,9 @@ pub struct Trigger {
     /// The key of the webhook's signatures. Only the response to a PUT has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
+    /// The time without a new position after which a subject has a `silent` event.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silent_ms: Option<u64>,
     /// The 20 of them that have waited longest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stuck: Option<Vec<StuckSubject>>,
@@ -1046,6 +1070,49 @@ pub struct TriggerList {
     pub items: Vec<Trigger>,
 }
 
+/// An event of a watch.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct WatchEvent {
+    /// For `exit`: `moved`, `area`, `filter`, `deleted` or `expired`. For `move`: `rewound`, if
+    /// live moves were lost in a crash.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
+    /// For `error`: the error code.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub code: Option<String>,
+    /// The object's distance from the centre of a circle or `around`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub distance: Option<f64>,
+    /// For `error`: no watch with this number is running.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ended: bool,
+    /// The object's id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    /// `put`, `move`, `delete`, `expire`, `enter`, `exit`, `inside`, `snapshotEnd`, `bookmark`,
+    /// `gap`, `degraded`, `recovered` or `error`.
+    pub kind: String,
+    /// For `error`: what failed, and how to fix it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+    /// For `degraded`: the groups, or members as `group/node`, that do not respond.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<String>,
+    /// For `put`, `enter` and `inside`, the object's state. For `move`, its position.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub object: Option<WatchedObject>,
+    /// For `bookmark`: the token with which any node continues after this event.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+    /// The value was requested, but has more than 16 KiB.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub value_omitted: bool,
+    /// The number of the watch on a WebSocket; absent if it is 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub watch: Option<u32>,
+}
+
 /// The watches and live positions of a node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -1060,6 +1127,36 @@ pub struct WatchStatus {
     pub live_objects: u64,
     /// The objects that the watches cover.
     pub objects: u64,
+}
+
+/// The object of an event.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct WatchedObject {
+    /// The media type of the value, if one was stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub content_type: Option<String>,
+    /// Its position, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<Point>,
+    /// The payload attached to the position, in standard base64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position_detail: Option<Base64>,
+    /// When the position was recorded, or else when a node took it, in Unix milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position_time: Option<u64>,
+    /// The version of its last move.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position_version: Option<String>,
+    /// Expiry time, in Unix seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl: Option<u64>,
+    /// Its value in standard base64, if values were requested and it is not empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<Base64>,
+    /// The version of its value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
 }
 
 /// A transfer in progress.

@@ -306,10 +306,11 @@ pub struct NewTrigger {
     /// How far a subject must be from a fence to have left it; default 0. On Earth, in metres.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_buffer: Option<f64>,
-    /// The prefix of the objects whose values are the areas, in GeoJSON. It cannot change.
+    /// The prefix of the objects whose values are the areas, in GeoJSON. It cannot change. With
+    /// `silentMs`, it may be omitted or empty.
     pub fences: String,
-    /// The kinds of events, of `enter`, `exit` and `dwell`. Default: the first two, and `dwell`
-    /// with `dwellMs`.
+    /// The kinds of events, by default all that apply: `enter` and `exit` with `fences`, `dwell`
+    /// with `dwellMs`, and `silent` and `resumed` with `silentMs`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kinds: Option<Vec<String>>,
     /// How long an event waits for its acknowledgement, `1s` to `30d`; default `7d`.
@@ -324,7 +325,8 @@ pub struct NewTrigger {
     /// The URL to which each event is posted. Its host must be in `triggers.webhookHosts`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub webhook: Option<String>,
-    /// A condition on a subject's value, as in a query. One that does not meet it is in no fence.
+    /// A condition on a subject's value, as in a query. One that does not meet it is in no fence,
+    /// and does not become silent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub r#where: Option<String>,
 }
@@ -653,7 +655,7 @@ pub struct Trigger {
     pub exit_buffer: f64,
     /// The number of valid fences.
     pub fence_count: u64,
-    /// The prefix of the objects whose values are the areas.
+    /// The prefix of the objects whose values are the areas; empty if there are none.
     pub fences: String,
     /// The number of objects with the prefix of the fences that are no areas.
     pub invalid_fence_count: u64,
@@ -695,19 +697,19 @@ pub struct Trigger {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TriggerEvent {
-    /// `moved`, `filter`, `area`, `deleted`, `expired` or `stayed`. For `gap`: `adopted` or
-    /// `merged`. For `dropped`: `limit`, `retention` or `overlap`.
+    /// `moved`, `filter`, `area`, `deleted`, `expired`, `stayed` or `timeout`. For `gap`: `adopted`
+    /// or `merged`. For `dropped`: `limit`, `retention` or `overlap`.
     pub cause: String,
     /// For `dropped`, the number of events.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
-    /// The id of the fence; absent for `gap` and `dropped`.
+    /// The id of the fence; only for `enter`, `exit` and `dwell`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fence: Option<String>,
     /// The same in every delivery of this event, and never that of another.
     pub id: String,
-    /// `enter`, `exit` or `dwell`; `gap` if events of the subject may be missing or repeated here;
-    /// `dropped` if some were dropped at a limit.
+    /// `enter`, `exit`, `dwell`, `silent` or `resumed`; `gap` if events of the subject may be
+    /// missing or repeated here; `dropped` if some were dropped at a limit.
     pub kind: String,
     /// The subject's position at that time, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]

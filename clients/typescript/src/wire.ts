@@ -178,6 +178,11 @@ export interface components {
              * @description The payload attached to the position, in standard base64.
              */
             positionDetail?: string | null;
+            /**
+             * Format: int64
+             * @description When the position was recorded, or else when a node took it, in Unix milliseconds.
+             */
+            positionTime?: number | null;
             /** @description The version of the last move. A move changes this and leaves `version` unchanged. */
             positionVersion?: string | null;
             /**
@@ -558,9 +563,15 @@ export interface components {
              * @description How far a subject must be from a fence to have left it; default 0. On Earth, in metres.
              */
             exitBuffer?: number | null;
-            /** @description The prefix of the objects whose values are the areas, in GeoJSON. It cannot change. */
-            fences: string;
-            /** @description The kinds of events, of `enter`, `exit` and `dwell`. Default: the first two, and `dwell` with `dwellMs`. */
+            /**
+             * @description The prefix of the objects whose values are the areas, in GeoJSON. It cannot change. With `silentMs`, it may be
+             *     omitted or empty.
+             */
+            fences?: string;
+            /**
+             * @description The kinds of events, by default all that apply: `enter` and `exit` with `fences`, `dwell` with `dwellMs`, and
+             *     `silent` and `resumed` with `silentMs`.
+             */
             kinds?: string[] | null;
             /** @description How long an event waits for its acknowledgement, `1s` to `30d`; default `7d`. */
             retention?: string | null;
@@ -571,6 +582,11 @@ export interface components {
             secret?: string | null;
             /** @description How long a secret that is replaced signs beside the new one; default `24h`. With `0s`, it stops at once. */
             secretOverlap?: string | null;
+            /**
+             * Format: int64
+             * @description The time without a new position after which a subject has a `silent` event: from twice `spatial.persistEvery` to 30 days.
+             */
+            silentMs?: number | null;
             /** @description The prefix of the objects that move. It cannot change. */
             subjects: string;
             /** @description The URL to which each event is posted. Its host must be in `triggers.webhookHosts`. */
@@ -582,7 +598,7 @@ export interface components {
             webhookConcurrency?: number | null;
             /** @description How long the receiver may take for a response, `1s` to `60s`; default `15s`. */
             webhookTimeout?: string | null;
-            /** @description A condition on a subject's value, as in a query. One that does not meet it is in no fence. */
+            /** @description A condition on a subject's value, as in a query. One that does not meet it is in no fence, and does not become silent. */
             where?: string | null;
         };
         /** @description The metadata of an object. */
@@ -658,6 +674,11 @@ export interface components {
             id: string;
             /** @description Its position. For `intersects`, the centre of the shape's bounding box. */
             position: components["schemas"]["Point"];
+            /**
+             * Format: int64
+             * @description When the position was recorded, or else when a node took it, in Unix milliseconds; absent for a shape.
+             */
+            positionTime?: number | null;
             /** @description The version of its last move. */
             positionVersion: string;
             /** @description With `orderBy`: the number or text by which the object is sorted. */
@@ -755,6 +776,7 @@ export interface components {
             /** @description The offending part of the request, if any. */
             field?: string | null;
             operation?: components["schemas"]["ProblemOperation"] | null;
+            position?: components["schemas"]["Point"] | null;
             /** @description The request id, as in `Nomad-Request-Id`. */
             requestId: string;
             /**
@@ -808,6 +830,7 @@ export interface components {
             /** @description The same in decimal, for clients whose JSON numbers have only 53 bits. */
             numberText?: string | null;
             object?: components["schemas"]["GameObject"] | null;
+            position?: components["schemas"]["Point"] | null;
             /**
              * Format: int32
              * @description The HTTP status that the operation would have had on its own at `/nomad/v1/objects/{id}`.
@@ -881,7 +904,7 @@ export interface components {
              * @description The number of valid fences.
              */
             fenceCount: number;
-            /** @description The prefix of the objects whose values are the areas. */
+            /** @description The prefix of the objects whose values are the areas; empty if there are none. */
             fences: string;
             /**
              * Format: int64
@@ -907,6 +930,11 @@ export interface components {
             retention: string;
             /** @description The key of the webhook's signatures. Only the response to a PUT has it. */
             secret?: string | null;
+            /**
+             * Format: int64
+             * @description The time without a new position after which a subject has a `silent` event.
+             */
+            silentMs?: number | null;
             /** @description The 20 of them that have waited longest. */
             stuck?: components["schemas"]["StuckSubject"][] | null;
             /**
@@ -940,7 +968,7 @@ export interface components {
         /** @description An event of a trigger. */
         TriggerEvent: {
             /**
-             * @description `moved`, `filter`, `area`, `deleted`, `expired` or `stayed`. For `gap`: `adopted` or `merged`. For
+             * @description `moved`, `filter`, `area`, `deleted`, `expired`, `stayed` or `timeout`. For `gap`: `adopted` or `merged`. For
              *     `dropped`: `limit`, `retention` or `overlap`.
              */
             cause: string;
@@ -949,12 +977,12 @@ export interface components {
              * @description For `dropped`, the number of events.
              */
             count?: number | null;
-            /** @description The id of the fence; absent for `gap` and `dropped`. */
+            /** @description The id of the fence; only for `enter`, `exit` and `dwell`. */
             fence?: string | null;
             /** @description The same in every delivery of this event, and never that of another. */
             id: string;
             /**
-             * @description `enter`, `exit` or `dwell`; `gap` if events of the subject may be missing or repeated here; `dropped` if
+             * @description `enter`, `exit`, `dwell`, `silent` or `resumed`; `gap` if events of the subject may be missing or repeated here; `dropped` if
              *     some were dropped at a limit.
              */
             kind: string;
@@ -1041,6 +1069,11 @@ export interface components {
              * @description The payload attached to the position, in standard base64.
              */
             positionDetail?: string | null;
+            /**
+             * Format: int64
+             * @description When the position was recorded, or else when a node took it, in Unix milliseconds.
+             */
+            positionTime?: number | null;
             /** @description The version of its last move. */
             positionVersion?: string | null;
             /**

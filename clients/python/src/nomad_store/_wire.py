@@ -91,6 +91,7 @@ class FeatureProperties(TypedDict):
     distance: NotRequired[float | None]
     home: str
     id: str
+    positionTime: NotRequired[int | None]
     positionVersion: str
     sortKey: NotRequired[Any]
     value: NotRequired[str | None]
@@ -217,20 +218,6 @@ class MoveOptions(TypedDict):
     upsert: NotRequired[bool | None]
 
 
-class MoveResult(TypedDict):
-    code: NotRequired[str | None]
-    detail: NotRequired[str | None]
-    durability: str
-    ignored: NotRequired[bool]
-    positionVersion: NotRequired[str | None]
-    status: int
-    warnings: NotRequired[list[str]]
-
-
-class MoveResults(TypedDict):
-    results: list[MoveResult]
-
-
 class NamedObject(TypedDict):
     id: str
 
@@ -325,11 +312,12 @@ class NewStorageMode(TypedDict):
 class NewTrigger(TypedDict):
     dwellMs: NotRequired[int | None]
     exitBuffer: NotRequired[float | None]
-    fences: str
+    fences: NotRequired[str]
     kinds: NotRequired[list[str] | None]
     retention: NotRequired[str | None]
     secret: NotRequired[str | None]
     secretOverlap: NotRequired[str | None]
+    silentMs: NotRequired[int | None]
     subjects: str
     webhook: NotRequired[str | None]
     webhookConcurrency: NotRequired[int | None]
@@ -389,6 +377,7 @@ class PointGeometry(TypedDict):
 
 class PositionDocument(Point):
     detail: NotRequired[str]
+    positionTime: int
     positionVersion: str
 
 
@@ -448,6 +437,11 @@ class ReplicaItem(TypedDict):
 
 class ReplicationFactor(TypedDict):
     replicationFactor: int
+
+
+class ReportReceipt(TypedDict):
+    stored: bool
+    warning: NotRequired[str | None]
 
 
 class RestartCause(TypedDict):
@@ -622,6 +616,7 @@ class Trigger(TypedDict):
     ready: bool
     retention: str
     secret: NotRequired[str | None]
+    silentMs: NotRequired[int | None]
     stuck: NotRequired[list[StuckSubject] | None]
     stuckCount: NotRequired[int | None]
     subjects: str
@@ -671,6 +666,7 @@ class WatchedObject(TypedDict):
     contentType: NotRequired[str]
     position: NotRequired[Point | None]
     positionDetail: NotRequired[str | None]
+    positionTime: NotRequired[int | None]
     positionVersion: NotRequired[str | None]
     ttl: NotRequired[int]
     value: NotRequired[str | None]
@@ -776,6 +772,7 @@ class GameObject(TypedDict):
     lastModified: int
     position: NotRequired[Point | None]
     positionDetail: NotRequired[str | None]
+    positionTime: NotRequired[int | None]
     positionVersion: NotRequired[str | None]
     ttl: int
     value: str
@@ -852,6 +849,21 @@ class MemberStatus(TypedDict):
     zone: NotRequired[str | None]
 
 
+class MoveResult(TypedDict):
+    code: NotRequired[str | None]
+    detail: NotRequired[str | None]
+    durability: str
+    ignored: NotRequired[bool]
+    position: NotRequired[Point | None]
+    positionVersion: NotRequired[str | None]
+    status: int
+    warnings: NotRequired[list[str]]
+
+
+class MoveResults(TypedDict):
+    results: list[MoveResult]
+
+
 class NewObject(TypedDict):
     contentType: NotRequired[str | None]
     creationTime: NotRequired[Integer | None]
@@ -891,6 +903,7 @@ class PlaceItem(TypedDict):
     home: str
     id: str
     position: Point
+    positionTime: NotRequired[int | None]
     positionVersion: str
     sortKey: NotRequired[Any]
     value: NotRequired[str | None]
@@ -922,6 +935,7 @@ class Problem(TypedDict):
     detail: str
     field: NotRequired[str | None]
     operation: NotRequired[ProblemOperation | None]
+    position: NotRequired[Point | None]
     requestId: str
     status: int
     title: str
@@ -950,6 +964,7 @@ class ShownResult(TypedDict):
     number: NotRequired[int | None]
     numberText: NotRequired[str | None]
     object: NotRequired[GameObject | None]
+    position: NotRequired[Point | None]
     status: int
     version: NotRequired[str | None]
     warnings: NotRequired[list[str]]
