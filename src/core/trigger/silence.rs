@@ -214,6 +214,13 @@ mod tests {
     }
 
     #[test]
+    fn silence_is_from_two_seconds_to_thirty_days() {
+        let is_valid = |silent_ms| TriggerSpec::of_silence("s", silent_ms).check().is_ok();
+        let max_ms = 30 * 86_400_000;
+        assert_eq!([1_999, 2_000, max_ms, max_ms + 1].map(is_valid), [false, true, true, false]);
+    }
+
+    #[test]
     fn invalid_definition_names_its_field() {
         let valid = || TriggerSpec::of_silence("s", 10_000);
         for (field, spec) in [
