@@ -205,6 +205,14 @@ async fn long_networks_started_apart_become_one() {
         put(&network.http(group), "both", value, "safe", &[]).await.expect(201);
     }
 
+    // A network is weighed by the ledgers' last counts, which follow the writes by seconds.
+    for (group, count) in [5, 6, 20, 21].into_iter().enumerate() {
+        let is_counted = async || {
+            (network.http(group).metric("nomad_ledger_objects").await == count).then_some(())
+        };
+        eventually("the group has counted its objects", CONVERGE_TIMEOUT, is_counted).await;
+    }
+
     // A fifth group knows a node of each.
     network.add_group(1, [0, 2]).await;
     assert_eq!(network.wait_until_settled(0..5).await["network"], larger);
