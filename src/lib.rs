@@ -71,6 +71,7 @@ pub use nomad_config::Config;
 pub use nomad_core::{
     filter::{Filter, FilterError, Order, SortKey, Top},
     group::{RetrievalMode, StorageMode},
+    history::{Sample, TrackPage},
     model::{
         change::Condition,
         edit::Increment,
@@ -88,9 +89,9 @@ pub use nomad_core::{
     world::{Area, AreaError, Bounds, Circle, Geometry, Position, Shape},
 };
 pub use nomad_node::{
-    Move, MoveReceipt, Node, NodeAddresses, NodeStatus, OperationReceipt, StartError, StartOptions,
-    TakeOptions, Transaction, TransactionReceipt, Trigger, TriggerEvent, TriggerEvents,
-    TriggerStatus, Watch, WriteReceipt,
+    HistoryRule, HistoryStatus, Move, MoveReceipt, Node, NodeAddresses, NodeStatus,
+    OperationReceipt, StartError, StartOptions, TakeOptions, Transaction, TransactionReceipt,
+    Trigger, TriggerEvent, TriggerEvents, TriggerStatus, Watch, WriteReceipt,
 };
 pub use nomad_service::{
     DurabilityGuarantee, DurabilityScope, ErrorKind, ReadOptions, ServiceError, SpatialResult,

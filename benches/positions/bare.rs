@@ -19,7 +19,7 @@ use crate::support;
 use nomad::proto::{
     models::Position,
     spatial::{
-        GetWorldRequest, Item, NearbyRequest, PositionAck, PositionBatch, QueryResponse,
+        self, GetWorldRequest, Item, NearbyRequest, PositionAck, PositionBatch, QueryResponse,
         SetPositionRequest, SetPositionResponse, TriggerEventsRequest, TriggerEventsResponse,
         WatchRequest, WatchResponse, WithinRequest, World,
         spatial_service_server::{SpatialService, SpatialServiceServer},
@@ -77,6 +77,41 @@ impl SpatialService for Bare {
     }
 
     async fn within(&self, _: Request<WithinRequest>) -> Result<Response<QueryResponse>, Status> {
+        Err(Status::unimplemented("not used by any row"))
+    }
+
+    async fn get_history(
+        &self,
+        _: Request<spatial::GetHistoryRequest>,
+    ) -> Result<Response<spatial::HistoryPage>, Status> {
+        Err(Status::unimplemented("not used by any row"))
+    }
+
+    async fn erase_history(
+        &self,
+        _: Request<spatial::EraseHistoryRequest>,
+    ) -> Result<Response<spatial::HistoryErasure>, Status> {
+        Err(Status::unimplemented("not used by any row"))
+    }
+
+    async fn put_history_rule(
+        &self,
+        _: Request<spatial::HistoryRule>,
+    ) -> Result<Response<spatial::HistoryRuleStatus>, Status> {
+        Err(Status::unimplemented("not used by any row"))
+    }
+
+    async fn delete_history_rule(
+        &self,
+        _: Request<spatial::DeleteHistoryRuleRequest>,
+    ) -> Result<Response<spatial::DeleteHistoryRuleResponse>, Status> {
+        Err(Status::unimplemented("not used by any row"))
+    }
+
+    async fn list_history_rules(
+        &self,
+        _: Request<spatial::ListHistoryRulesRequest>,
+    ) -> Result<Response<spatial::HistoryRuleList>, Status> {
         Err(Status::unimplemented("not used by any row"))
     }
 

@@ -108,6 +108,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} keeps discarding invalid reports of devices"
+      - alert: NomadHistoryLag
+        expr: nomad_history_lag_seconds > 360 or increase(nomad_history_flush_failures_total[1m]) > 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot store the waiting positions of the history rule {{ $labels.rule }}"
+      - alert: NomadHistoryDropped
+        expr: increase(nomad_history_dropped_total[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has dropped positions from the history"
       - alert: NomadTriggerNotReady
         expr: nomad_trigger_ready == 0
         for: 5m

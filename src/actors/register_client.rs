@@ -54,8 +54,8 @@ async fn purge_in_network(
     else {
         return RegisterOutcome::Busy;
     };
-    if state.tracking.has_events() {
-        // It stays for them (trigger rule 6). The evaluation removes those of a deleted trigger.
+    if state.tracking.has_backlog() {
+        // The tombstone stays (trigger rule 6). The evaluation removes the backlog of a deleted rule.
         router.run_to_outcome(from, cx, &id, RegisterOp::Trigger(TriggerStep::Evaluate)).await;
         return RegisterOutcome::Busy;
     }

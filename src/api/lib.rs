@@ -39,3 +39,4 @@ mod trigger;
 mod watch;
 pub mod webhook;
 mod world;
+pub use self::rest::history::track_feature;

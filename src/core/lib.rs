@@ -13,6 +13,7 @@ pub mod filter;
 #[cfg(test)]
 mod fixtures;
 pub mod group;
+pub mod history;
 pub mod home;
 pub mod ledger;
 pub mod live;

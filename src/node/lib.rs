@@ -14,6 +14,8 @@ mod data_dir;
 #[deny(missing_docs, reason = "part of the library API")]
 mod edits;
 mod fencing;
+#[deny(missing_docs, reason = "part of the library API")]
+mod history;
 mod identity;
 mod limits;
 mod membership_config;
@@ -34,7 +36,6 @@ mod state_file;
 #[deny(missing_docs, reason = "part of the library API")]
 mod transaction;
 mod tree;
-#[deny(missing_docs, reason = "part of the library API")]
 mod triggers;
 #[deny(missing_docs, reason = "part of the library API")]
 mod watch;
@@ -49,6 +50,7 @@ use self::{boot::Boot, data_dir::DataDir, ports::NodePorts, resources::Resources
 pub use self::{
     client_api::WriteReceipt,
     data_dir::DataDirError,
+    history::{HistoryRule, HistoryStatus},
     moves::{Move, MoveReceipt},
     security::CredentialsError,
     transaction::{OperationReceipt, Transaction, TransactionReceipt},

@@ -46,7 +46,42 @@ impl ServiceCall {
     }
 
     pub(super) fn check(&self, verb: Verb, id: &ObjectId) -> Result<(), ServiceError> {
-        self.authorize(|access| access.check(verb, id))
+        let Some(access) = &self.access else { return Ok(()) };
+        access.check(verb, id)?;
+        let Some(catalog) = self.service.writes.catalog.read() else { return Ok(()) };
+        match catalog.segment_prefix(id.as_str()) {
+            Some(_) => Ok(access.check_segment(verb)?),
+            None if catalog.may_be_segment(id.as_str()) => {
+                access.check_segment(verb).map_err(|_| ReplicationError::NotReady.into())
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns whether an entry about an object belongs in the caller's results.
+    pub(super) fn may_read(&self, id: &ObjectId) -> Result<bool, ServiceError> {
+        if self.access.as_ref().is_some_and(|access| !access.may_read(id)) {
+            return Ok(false);
+        }
+        match self.check(Verb::Read, id) {
+            Err(ServiceError::Denied(_)) => Ok(false),
+            checked => checked.map(|()| true),
+        }
+    }
+
+    /// Like [`restriction`](Self::restriction), for results that may have segments of history.
+    pub(super) fn listing_restriction(&self) -> Option<Arc<Access>> {
+        let may_have_segments = || {
+            self.service
+                .writes
+                .catalog
+                .read()
+                .is_some_and(|it| it.lacks_rules() || !it.segment_prefixes().is_empty())
+        };
+        self.access
+            .as_ref()
+            .filter(|it| !it.sees_everything() || !it.may_read_segments() && may_have_segments())
+            .cloned()
     }
 
     /// Returns the caller's grants, unless it may see everything.
@@ -118,7 +153,10 @@ impl ServiceCall {
             }
             // An id sorts first among those that start with it.
             let left = if is_prefix { limit - whole.items.len() } else { 1 };
-            let page = self.list_prefix(scope, &text, after, left).await?;
+            let page = match access.may_read_segments() {
+                true => self.list_prefix(scope, &text, after, left).await?,
+                false => self.list_without_segments(scope, &text, after, left).await?,
+            };
             whole.items.extend(
                 page.items.into_iter().filter(|item| is_prefix || item.id.as_str() == text),
             );
@@ -128,6 +166,45 @@ impl ServiceCall {
             }
         }
         Ok(whole)
+    }
+
+    /// Lists a prefix, and continues after each prefix of segments that it meets (history rule 7).
+    async fn list_without_segments(
+        &self,
+        scope: &ListingScope,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<ListingPage, ServiceError> {
+        let mut after = after.map(str::to_owned);
+        let mut whole = ListingPage::default();
+        loop {
+            let mut page = self
+                .list_prefix(scope, prefix, after.as_deref(), limit - whole.items.len())
+                .await?;
+            let met = self.service.writes.catalog.with(|catalog| {
+                let mut ids =
+                    page.items.iter().map(|item| &item.id).chain(&page.next).map(ObjectId::as_str);
+                if ids.clone().any(|id| catalog.may_be_segment(id)) {
+                    return Err(ReplicationError::NotReady);
+                }
+                Ok(ids.find_map(|id| Some((catalog.segment_prefix(id)?.to_owned(), id.to_owned()))))
+            })?;
+            page.items.retain(|item| {
+                met.as_ref().is_none_or(|(segments, _)| item.id.as_str() < segments.as_str())
+            });
+            whole.items.append(&mut page.items);
+            let Some((segments, first)) = met else {
+                return Ok(ListingPage { next: page.next, ..whole });
+            };
+            if whole.items.len() >= limit {
+                return Ok(ListingPage {
+                    next: whole.items.last().map(|item| item.id.clone()),
+                    ..whole
+                });
+            }
+            after = Some(format!("{segments}{}", char::MAX).max(first));
+        }
     }
 
     /// Queries each granted range, and merges the pages.

@@ -10,7 +10,7 @@ use nomad_core::{
     home::group_message::ObjectOp,
     model::{
         change::{Change, Condition, Content, Restored, Written},
-        object::{Object, ObjectId, Tier},
+        object::{Object, ObjectId, Tier, Version},
         time::UnixMs,
         wire::Feature,
     },
@@ -69,7 +69,15 @@ impl ServiceCall {
         name: &str,
         after: Option<ObjectId>,
     ) -> Result<(Vec<ObjectId>, bool), ServiceError> {
-        let (peers, trigger) = (self.trigger_peers(), self.rule(name).await?.created);
+        self.deleted_subjects_of(self.rule(name).await?.created, after).await
+    }
+
+    pub(crate) async fn deleted_subjects_of(
+        &self,
+        trigger: Version,
+        after: Option<ObjectId>,
+    ) -> Result<(Vec<ObjectId>, bool), ServiceError> {
+        let peers = self.trigger_peers();
         self.ensure_supported(Feature::Restores)?;
         let found = peers.gather(peers.network(), TriggerRequest::Deleted { trigger, after }).await;
         if !found.missing.is_empty() {

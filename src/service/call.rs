@@ -384,14 +384,19 @@ impl ServiceCall {
     ) -> Result<LedgerPage, ServiceError> {
         // Every cursor that a node issues is an id.
         let mut after = after.and_then(|after| ObjectId::parse(after).ok());
-        let Some(access) = self.restriction() else { return self.whole_ledger(after, limit).await };
+        let Some(access) = self.listing_restriction() else {
+            return self.whole_ledger(after, limit).await;
+        };
         access.check_any(Verb::Read)?;
         let _turn = self.begin_scan().await?;
         let (mut readable, mut left) = (LedgerPage::default(), limit);
         loop {
             let page = self.whole_ledger(after, ENTRIES_MAX).await?;
             readable.missing.extend(page.missing);
-            for item in page.items.into_iter().filter(|item| access.may_read(&item.id)) {
+            for item in page.items {
+                if !self.may_read(&item.id)? {
+                    continue;
+                }
                 if let Some(last) = readable.items.last().filter(|_| item.replicas.len() > left) {
                     readable.next = Some(last.id.clone());
                     return Ok(readable);

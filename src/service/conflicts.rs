@@ -34,7 +34,7 @@ impl ServiceCall {
         after: Option<&ConflictKey>,
         limit: usize,
     ) -> Result<ConflictPage, ServiceError> {
-        let Some(access) = self.restriction() else {
+        let Some(access) = self.listing_restriction() else {
             return self.all_conflicts(after, limit).await;
         };
         access.check_any(Verb::Read)?;
@@ -43,7 +43,11 @@ impl ServiceCall {
         let (mut items, mut after) = (Vec::new(), after.cloned());
         loop {
             let page = self.all_conflicts(after.as_ref(), usize::MAX).await?;
-            items.extend(page.items.into_iter().filter(|(_, it)| access.may_read(&it.id)));
+            for (key, conflict) in page.items {
+                if self.may_read(&conflict.id)? {
+                    items.push((key, conflict));
+                }
+            }
             after = page.next;
             if items.len() > limit {
                 items.truncate(limit);
@@ -96,7 +100,13 @@ impl ServiceCall {
 
     /// Removes a conflict and its losing value. Returns `false` if it does not exist.
     pub async fn forget_conflict(&mut self, key: &ConflictKey) -> Result<bool, ServiceError> {
-        if self.authorize(|access| access.check_all(Verb::Delete)).is_err() {
+        let has_segments = self.service.writes.catalog.with(|it| !it.segment_prefixes().is_empty());
+        if self
+            .authorize(|access| {
+                if has_segments { access.check_admin() } else { access.check_all(Verb::Delete) }
+            })
+            .is_err()
+        {
             let Some(conflict) = self.readable_conflict(key).await? else { return Ok(false) };
             self.check(Verb::Delete, &conflict.id)?;
         }

@@ -169,7 +169,7 @@ pub enum ServiceError {
     /// Another node did not respond in time.
     #[error("{0} did not respond within the deadline")]
     Silent(SocketAddr),
-    /// A request about a trigger, or a recorded move, is refused.
+    /// A request about a trigger or about history, or a recorded move, is refused.
     #[error(transparent)]
     Trigger(#[from] TriggerError),
 }
@@ -322,8 +322,13 @@ impl ServiceError {
             },
             Self::Trigger(error) => match error {
                 TriggerError::Invalid { .. } => Kind::Invalid,
-                TriggerError::Missing { .. } => Kind::Missing,
-                TriggerError::Full | TriggerError::OtherPrefixes { .. } => Kind::Unmet,
+                TriggerError::NoSegment { .. } => Kind::Defect,
+                TriggerError::Missing { .. }
+                | TriggerError::NoHistoryRule { .. }
+                | TriggerError::Unrecorded { .. } => Kind::Missing,
+                TriggerError::Full
+                | TriggerError::Conflict { .. }
+                | TriggerError::OtherPrefixes { .. } => Kind::Unmet,
                 TriggerError::NoMajority | TriggerError::Incomplete { .. } => Kind::Unavailable,
                 _ => Kind::OutcomeUnknown,
             },

@@ -23,6 +23,7 @@ mod durability;
 mod error;
 mod execute;
 mod group_switch;
+mod history;
 mod idempotency;
 pub mod latency;
 mod leave;
@@ -55,6 +56,7 @@ pub use self::{
     durability::{DurabilityGuarantee, DurabilityScope},
     error::{ErrorKind, RETRY_AFTER, ServiceError},
     execute::{Outcome, Output},
+    history::{HistoryInfo, SavedHistory},
     legacy_tier_migration::LegacyMigration,
     listing::{ListingError, ListingScope},
     network::GroupReadRpcHandler,

@@ -18,6 +18,7 @@ impl ServiceCall {
     pub async fn locate(&mut self, id: &ObjectId) -> Result<Location, ServiceError> {
         self.set_object(id);
         self.authorize(|access| access.check_locate(id))?;
+        self.check(Verb::Read, id)?;
         let view = self.service.view.load_full();
         error::ensure_serving(&view)?;
         let (from, cx) = (Arc::clone(self.from), self.cx);

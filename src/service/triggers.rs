@@ -142,6 +142,7 @@ impl Triggers {
         let args = TriggersArgs {
             peers: handles.peers.clone(),
             router: storage.router.clone(),
+            homes: writes.homes.clone(),
             paths: Arc::new(paths),
             webhooks: Arc::clone(&handles.webhooks),
             status_cell: Arc::clone(&handles.status_cell),
@@ -250,7 +251,12 @@ impl ServiceCall {
             }
             rules.put(name, spec, version)
         });
-        let rule = changed.await?;
+        let info = self.await_ready(changed.await?).await?;
+        Ok((info, is_new))
+    }
+
+    /// Waits a few seconds until a rule is ready. Returns it with its secret.
+    pub(crate) async fn await_ready(&self, rule: Arc<Rule>) -> Result<TriggerInfo, ServiceError> {
         let until = self.scan_end().min(self.now().plus_us(LOAD_WAIT_US));
         loop {
             let info = self
@@ -259,7 +265,7 @@ impl ServiceCall {
                 .pop()
                 .ok_or(TriggerError::Unconfirmed)?;
             if info.report.is_loaded || until <= self.now() {
-                return Ok((TriggerInfo { rule: Rule::clone(&rule), ..info }, is_new));
+                return Ok(TriggerInfo { rule: Rule::clone(&rule), ..info });
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -289,7 +295,7 @@ impl ServiceCall {
         Ok(if rules.is_empty() { Vec::new() } else { self.describe(rules).await })
     }
 
-    async fn describe(&self, rules: Vec<Arc<Rule>>) -> Vec<TriggerInfo> {
+    pub(crate) async fn describe(&self, rules: Vec<Arc<Rule>>) -> Vec<TriggerInfo> {
         let TriggerResponse { reports, missing, .. } = self.trigger_peers().report(&rules).await;
         let is_admin = self.authorize(|access| access.check_admin()).is_ok();
         let describe = |(rule, mut report): (Arc<Rule>, TriggerReport)| {

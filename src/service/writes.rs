@@ -18,6 +18,7 @@ use nomad_actors::{
 };
 use nomad_core::{
     group::{StorageMode, view::RoleState},
+    history::FULL_REASON,
     home::group_message::ObjectOp,
     model::{
         change::{Applied, Change, Condition, WriteRefusal, Written},
@@ -26,7 +27,7 @@ use nomad_core::{
     order::{Dependency, OrderStep, Writer},
     outbox::{FastWrite, OutboxRefusal},
     register::{
-        Value,
+        RegisterOutcome, Value,
         error::{self, ReplicationError},
     },
 };
@@ -35,6 +36,8 @@ use nomad_runtime::RequestContext;
 
 /// The time that a fast write which may create its object waits for other groups.
 const REMOTE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// The interval at which a write is repeated while the pending list of its history is full.
+const FULL_LIST_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The results of a change, or its refusal, which has changed nothing.
 pub(crate) struct ChangeEnd {
@@ -128,8 +131,24 @@ impl WritePath {
     ) -> Result<ChangeEnd, ServiceError> {
         let earlier = self.earlier.replicate(from, cx, id, Dependency::of(&change, was_fast));
         earlier.await.map_err(ServiceError::Outbox)?;
-        let (ended, provenance) = self.homes.run(from, cx, id, ObjectOp::Change(change)).await?;
-        Ok(ChangeEnd { result: ended.applied()?, provenance })
+        let is_recorded = self.catalog.read().is_some_and(|it| it.history_of(id).is_some());
+        let clock = &self.reads.system.clock;
+        let until = cx.deadline.filter(|_| is_recorded).map(|end| {
+            let now = clock.monotonic();
+            now.plus_us(end.since(now) / 2)
+        });
+        let mut operation = ObjectOp::Change(change);
+        loop {
+            let again = until.filter(|until| clock.monotonic() < *until).map(|_| operation.clone());
+            let (ended, provenance) = self.homes.run(from, cx, id, operation).await?;
+            let is_full =
+                matches!(&ended, RegisterOutcome::Declined { reason } if reason == FULL_REASON);
+            let Some(again) = again.filter(|_| is_full) else {
+                return Ok(ChangeEnd { result: ended.applied()?, provenance });
+            };
+            operation = again;
+            tokio::time::sleep(FULL_LIST_INTERVAL).await;
+        }
     }
 
     async fn write_fast(

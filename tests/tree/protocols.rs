@@ -14,7 +14,7 @@ struct Protocol {
     fault_flags: (&'static str, &'static str),
 }
 
-const PROTOCOLS: [Protocol; 6] = [
+const PROTOCOLS: [Protocol; 7] = [
     Protocol {
         file: "register/protocol.md",
         rule: "Rule",
@@ -44,6 +44,11 @@ const PROTOCOLS: [Protocol; 6] = [
         file: "trigger/triggers.md",
         rule: "Trigger rule",
         fault_flags: ("TriggerFaults", "trigger/mod.rs"),
+    },
+    Protocol {
+        file: "history/history.md",
+        rule: "History rule",
+        fault_flags: ("HistoryFaults", "history/mod.rs"),
     },
 ];
 
@@ -76,6 +81,10 @@ fn cited_rule_numbers(text: &str, rule: &str) -> BTreeSet<u32> {
     let mut numbers = BTreeSet::new();
     let mut cited = "Rule";
     while let Some(word) = words.next() {
+        // The word before belongs to another sentence.
+        if word.starts_with("Rule") {
+            cited = "Rule";
+        }
         let word = word.trim_start_matches(|c: char| !c.is_alphabetic());
         let next = match word {
             "home" | "Home" => "Home rule",
@@ -83,6 +92,7 @@ fn cited_rule_numbers(text: &str, rule: &str) -> BTreeSet<u32> {
             "watch" | "Watch" => "Watch rule",
             "transaction" | "Transaction" => "Transaction rule",
             "trigger" | "Trigger" => "Trigger rule",
+            "history" | "History" => "History rule",
             _ => "Rule",
         };
         let is_wanted = mem::replace(&mut cited, next) == rule;

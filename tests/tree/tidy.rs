@@ -45,7 +45,7 @@ const ALLOWED_IMPORTS: [(&str, &[&str]); 15] = [
 ];
 
 /// The modules of `core`. Each imports only those before it.
-const CORE_LAYERS: [&str; 30] = [
+const CORE_LAYERS: [&str; 31] = [
     "model",
     "filter",
     "state_machine",
@@ -62,6 +62,7 @@ const CORE_LAYERS: [&str; 30] = [
     "register",
     "ledger",
     "home",
+    "history",
     "overlay",
     "repair",
     "write",

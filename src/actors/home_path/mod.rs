@@ -6,6 +6,7 @@
 //!
 //! A standalone group only ever uses its own registers.
 
+mod jobs;
 mod location;
 mod location_cache;
 mod merge;
@@ -20,6 +21,7 @@ use thiserror::Error;
 use self::location_cache::LocationCache;
 pub(crate) use self::merge::{Outdated, failed_merge, merge_outcome, remote_home};
 pub use self::{
+    jobs::JobFailure,
     location::{HolderReport, HolderStatus, Location},
     overlay_read::{Fallback, RemoteRead},
     provenance::{Provenance, Source},

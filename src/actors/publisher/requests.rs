@@ -185,7 +185,7 @@ impl PublisherArgs {
         if lacks(Feature::Triggers) {
             record.tracking = Default::default();
         } else if lacks(Feature::Silence) {
-            record.tracking = record.tracking.without_silence();
+            record.tracking = record.tracking.downgraded();
         }
         HashedCopy::new(record)
     }

@@ -31,6 +31,12 @@ struct Shared {
     actor: Option<Address<TriggersMsg>>,
 }
 
+impl std::fmt::Debug for SharedCatalog {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SharedCatalog").finish_non_exhaustive()
+    }
+}
+
 impl SharedCatalog {
     /// Creates the catalog of the actor that is to run at `actor`.
     pub fn new(actor: Address<TriggersMsg>, catalog: Catalog) -> Self {
@@ -70,10 +76,10 @@ impl SharedCatalog {
         writes: impl Iterator<Item = &'a (ObjectId, Option<Register>)>,
     ) -> Option<Box<dyn FnOnce() + Send>> {
         let catalog = self.read()?;
-        let has_events = |register: &Register| register.history.tracking().has_events();
+        let is_urgent = |register: &Register| register.history.tracking().is_urgent();
         let subjects = writes.filter(|(id, _)| catalog.is_subject(id));
         let subjects: Vec<_> =
-            subjects.map(|(id, it)| (id.clone(), it.as_ref().is_some_and(has_events))).collect();
+            subjects.map(|(id, it)| (id.clone(), it.as_ref().is_some_and(is_urgent))).collect();
         let shared = (!subjects.is_empty()).then(|| self.clone())?;
         Some(Box::new(move || shared.notify(DispatcherEvent::Stored(subjects))))
     }

@@ -1,4 +1,5 @@
-//! The `triggers` actor: keeps this node's fences current, and delivers the events of its replicas.
+//! The `triggers` actor: keeps this node's fences current, delivers the events of its replicas, and flushes
+//! their pending lists.
 //!
 //! Drives [`Dispatcher`]. Events are in the subjects' registers, so a killed actor loses only leases: their
 //! events are delivered again.
@@ -18,8 +19,9 @@ use futures::{FutureExt, future::BoxFuture, stream::BoxStream};
 pub use self::{
     catalog::SharedCatalog, peers::TriggerPeers, records::load_catalog, rules::RulesMsg,
 };
-use crate::{replica_writer::ShardRouter, rpc::handler::PeerMessage};
+use crate::{home_path::HomePath, replica_writer::ShardRouter, rpc::handler::PeerMessage};
 use nomad_core::{
+    history::{Subject, Update},
     model::{
         node_id::NodeId,
         object::{Object, ObjectId, Version},
@@ -46,6 +48,7 @@ use nomad_runtime::{
 const WAIT_MS_MAX: u64 = 1_000;
 const WAITERS_MAX: usize = 4_096;
 const STATUS_INTERVAL_US: u64 = 1_000_000;
+const FLUSH_TIMEOUT_US: u64 = 15_000_000;
 
 #[derive(Debug)]
 pub enum TriggersMsg {
@@ -70,6 +73,7 @@ impl Traceable for Completion {
         match &self.0 {
             DispatcherEvent::Finished { id, .. }
             | DispatcherEvent::Acknowledged { id, .. }
+            | DispatcherEvent::Flushed { id, .. }
             | DispatcherEvent::Posted { id, .. } => Some(id),
             _ => None,
         }
@@ -126,13 +130,14 @@ pub trait Webhooks: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<(), PostFailure>>;
 }
 
-/// This node's report on each trigger, by name.
-pub type TriggerStatusCell = StatusCell<Vec<(Arc<str>, TriggerReport)>>;
+/// This node's report on each trigger and history rule.
+pub type TriggerStatusCell = StatusCell<Vec<(Arc<Rule>, TriggerReport)>>;
 
 #[derive(Clone)]
 pub struct TriggersArgs {
     pub peers: TriggerPeers,
     pub router: ShardRouter,
+    pub homes: HomePath,
     pub paths: Arc<dyn FencePaths>,
     pub webhooks: Arc<dyn Webhooks>,
     pub status_cell: Arc<TriggerStatusCell>,
@@ -192,7 +197,8 @@ impl Worker for TriggersActor {
 
 impl TriggersActor {
     fn sweep_all(&mut self, cx: &TriggersCx<'_>) {
-        let rules = self.args.peers.catalog.with(|catalog| catalog.triggers().to_vec());
+        let rules =
+            self.args.peers.catalog.with(|catalog| Vec::from_iter(catalog.active_rules().cloned()));
         self.step(cx, DispatcherEvent::Rules(rules));
         self.step(cx, DispatcherEvent::Members);
     }
@@ -296,19 +302,24 @@ impl TriggersActor {
 
     fn update_status(&mut self, cx: &TriggersCx<'_>) {
         let now = cx.system.clock.monotonic();
-        let Some(has_triggers) = self.args.peers.catalog.read().map(|it| !it.triggers().is_empty())
+        let Some(has_rules) =
+            self.args.peers.catalog.read().map(|it| it.active_rules().next().is_some())
         else {
             return;
         };
-        if self.status_at <= now || !has_triggers {
-            let rules = self.args.peers.catalog.with(|catalog| catalog.triggers().to_vec());
+        if self.status_at <= now || !has_rules {
+            let rules = self
+                .args
+                .peers
+                .catalog
+                .with(|catalog| Vec::from_iter(catalog.active_rules().cloned()));
             let reports =
                 self.reports(&Vec::from_iter(rules.iter().map(|rule| rule.created)), true);
-            let names = rules.iter().map(|rule| Arc::clone(&rule.name));
-            self.args.status_cell.set(names.zip(reports).collect());
+
+            self.args.status_cell.set(rules.into_iter().zip(reports).collect());
             self.status_at = now.plus_us(STATUS_INTERVAL_US);
         }
-        if has_triggers {
+        if has_rules {
             self.driver.wake_after(cx, self.status_at.since(now));
         }
     }
@@ -331,6 +342,8 @@ impl TriggersActor {
                 DispatcherEffect::Run(id, step) => self.run(cx, id, RegisterOp::Trigger(step)),
                 DispatcherEffect::Repair(id) => self.run(cx, id, RegisterOp::Repair),
                 DispatcherEffect::Confirm(id, doubt) => self.confirm(cx, id, doubt),
+                DispatcherEffect::CatchUp(id) => self.catch_up(cx, id),
+                DispatcherEffect::Flush { rule, id } => self.flush_list(cx, &rule, id),
                 DispatcherEffect::Post { rule, id, events } => self.post(cx, rule, id, events),
             }
         }
@@ -365,6 +378,38 @@ impl TriggersActor {
                 }
             })
         });
+    }
+
+    fn catch_up(&self, cx: &TriggersCx<'_>, id: ObjectId) {
+        let router = self.args.router.clone();
+        let me = cx.me.clone();
+        let request = cx.system.new_context();
+        cx.tasks.spawn(async move {
+            drop(router.run(me.name(), request, &id, RegisterOp::Repair).await)
+        });
+    }
+
+    fn flush_list(&self, cx: &TriggersCx<'_>, rule: &Rule, id: ObjectId) {
+        let clock = &cx.system.clock;
+        // A wrong clock would take samples for expired.
+        let subject = match clock.fault() {
+            Some(fault) => Err(fault.to_string()),
+            None => Subject::new(&id, Some(rule), clock.wall()).map_err(|error| error.to_string()),
+        };
+        let deadline = Some(clock.monotonic().plus_us(FLUSH_TIMEOUT_US));
+        let request = RequestContext { deadline, ..cx.system.new_context() };
+        let homes = self.args.homes.clone();
+        let me = cx.me.clone();
+        let flushed = async move {
+            homes
+                .run_job(me.name(), request, &mut Update::flush(subject?))
+                .await
+                .map_err(|error| error.to_string())
+        };
+        let guard = self.driver.optional_guard(cx);
+        cx.tasks.spawn(flushed.map(move |result| {
+            guard.complete(Completion(DispatcherEvent::Flushed { id, error: result.err() }));
+        }));
     }
 
     fn confirm(&self, cx: &TriggersCx<'_>, id: ObjectId, Doubt { prefix, fence, version }: Doubt) {

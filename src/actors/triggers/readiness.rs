@@ -54,7 +54,8 @@ impl TriggerPeers {
     pub(super) async fn check_readiness(self) {
         let mut changes = self.changes.subscribe();
         let pending = || {
-            let mut rules = self.catalog.with(|catalog| catalog.triggers().to_vec());
+            let mut rules =
+                self.catalog.with(|catalog| Vec::from_iter(catalog.active_rules().cloned()));
             rules.retain(|rule| !rule.is_ready());
             rules
         };

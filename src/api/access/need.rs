@@ -17,6 +17,8 @@ pub enum Need {
     Objects(&'static [Verb]),
     /// `events`, on some trigger.
     Events,
+    /// `history`, on some id.
+    History,
     Metrics,
     Admin,
     /// `admin`, and the call leaves an audit line.
@@ -48,6 +50,7 @@ impl Need {
                 missing.map_or(Ok(()), |verb| access.check_any(*verb))
             }
             Self::Events => access.check_any_events(),
+            Self::History => access.check_any_history(),
             Self::Metrics => access.check_metrics(),
             Self::Admin | Self::AdminChange | Self::Node => access.check_admin(),
         }

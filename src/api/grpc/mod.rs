@@ -21,6 +21,7 @@ mod call;
 mod control;
 mod edits;
 mod health;
+mod history;
 mod link;
 mod list;
 mod metadata;

@@ -2,7 +2,7 @@
 
 use crate::access::need::{
     DELETE, MOVE,
-    Need::{self, Admin, AdminChange, Credential, Events, Node, Probe, Public},
+    Need::{self, Admin, AdminChange, Credential, Events, History, Node, Probe, Public},
     OPERATE, OPERATE_OR_MOVE, READ, READ_OR_MOVE, WRITE,
 };
 
@@ -95,6 +95,11 @@ pub static STORAGE: &[Route] = routes! {
         Intersects: READ,
         SetPosition: MOVE,
         GetWorld: Credential,
+        GetHistory: History,
+        EraseHistory: History,
+        PutHistoryRule: AdminChange,
+        DeleteHistoryRule: AdminChange,
+        ListHistoryRules: Credential,
     }
     "nomad.spatial.v1.SpatialService" => SpatialSession {
         Watch: READ_OR_MOVE,

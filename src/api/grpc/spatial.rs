@@ -5,7 +5,7 @@ use tonic::{Request, Streaming};
 use super::{
     Services,
     call::{GrpcCall, GrpcResult, MessageStream, unary_service},
-    object,
+    history, object,
     operation::decode_move,
     trigger_events, watch,
 };
@@ -24,7 +24,9 @@ use nomad_core::{
     write::WriteMode,
 };
 use nomad_proto::spatial::{
-    Area, Cell, Corner, Filter, GetWorldRequest, Group, Item, LostGroup, NearbyRequest,
+    Area, Cell, Corner, DeleteHistoryRuleRequest, DeleteHistoryRuleResponse, EraseHistoryRequest,
+    Filter, GetHistoryRequest, GetWorldRequest, Group, HistoryErasure, HistoryPage, HistoryRule,
+    HistoryRuleList, HistoryRuleStatus, Item, ListHistoryRulesRequest, LostGroup, NearbyRequest,
     NetworkGroup, Node, PositionAck, PositionBatch, QueryResponse, SetPositionRequest,
     SetPositionResponse, TriggerEventsRequest, TriggerEventsResponse, WatchRequest, WatchResponse,
     WithinRequest, World, area::Shape, spatial_service_server::SpatialService,
@@ -38,6 +40,11 @@ unary_service! {
         set_position(request: SetPositionRequest) -> SetPositionResponse { result, position_version, created, ignored } =
             set_position(ctx, request);
         get_world(request: GetWorldRequest) -> World = get_world(ctx, request);
+        get_history(request: GetHistoryRequest) -> HistoryPage = history::get(ctx, request);
+        erase_history(request: EraseHistoryRequest) -> HistoryErasure = history::erase(ctx, request);
+        put_history_rule(request: HistoryRule) -> HistoryRuleStatus = history::put_rule(ctx, request);
+        delete_history_rule(request: DeleteHistoryRuleRequest) -> DeleteHistoryRuleResponse = history::delete_rule(ctx, request);
+        list_history_rules(_request: ListHistoryRulesRequest) -> HistoryRuleList = history::rules(ctx);
     } {
         type WatchStream = MessageStream<WatchResponse>;
         type StreamPositionsStream = MessageStream<PositionAck>;

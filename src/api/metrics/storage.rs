@@ -121,13 +121,18 @@ impl MetricSource for StorageCollector {
             ),
             (
                 "trigger_rounds",
-                "Rounds that only evaluated triggers or acknowledged events",
+                "Rounds that only evaluated triggers, acknowledged events, or read or removed waiting positions",
                 rounds.trigger_steps,
             ),
             (
                 "trigger_dropped",
                 "Events of triggers that were dropped at a limit",
                 rounds.dropped_events,
+            ),
+            (
+                "history_dropped",
+                "Positions that history has dropped at a limit",
+                rounds.dropped_samples,
             ),
             (
                 "late_moves",

@@ -62,7 +62,7 @@ pub struct SavedTrigger<'a> {
     has_webhook: bool,
 }
 
-/// Deleted subjects whose events wait.
+/// Deleted subjects whose events or positions wait.
 #[derive(Serialize, ToSchema)]
 pub struct DeletedSubjects<'a> {
     /// Their ids, sorted.
@@ -116,6 +116,21 @@ pub struct SavedState {
     waiting: usize,
     /// The visits and the events, in an internal form that later releases read too.
     state: String,
+}
+
+impl DeletedQuery {
+    pub fn after(&self) -> Result<Option<ObjectId>, ApiError> {
+        let after = self.cursor.as_deref().map(decode_cursor).transpose()?;
+        let after = after.as_deref().map(ObjectId::parse).transpose();
+        after.map_err(|_| ApiError::invalid("cursor", "cursor is not the next of a page"))
+    }
+}
+
+impl<'a> DeletedSubjects<'a> {
+    pub fn new(ids: &'a [ObjectId], has_more: bool) -> Self {
+        let next = ids.last().filter(|_| has_more).map(|last| encode_cursor(last.as_str()));
+        Self { ids: ids.iter().map(ObjectId::as_str).collect(), next }
+    }
 }
 
 impl SavedObject {
@@ -201,13 +216,9 @@ pub async fn triggers(call: &mut Call, _: &RestRequest) -> RestResult {
     responses((status = 200, description = "A page", body = DeletedSubjects), (status = 400), (status = 404), (status = 503))
 )]
 pub async fn deleted(call: &mut Call, request: &RestRequest) -> RestResult {
-    let after = DeletedQuery::read(request)?.cursor.as_deref().map(decode_cursor).transpose()?;
-    let after = after.as_deref().map(ObjectId::parse).transpose();
-    let after =
-        after.map_err(|_| ApiError::invalid("cursor", "cursor is not the next of a page"))?;
-    let (ids, has_more) = call.deleted_subjects(&request.name()?, after).await?;
-    let next = ids.last().filter(|_| has_more).map(|last| encode_cursor(last.as_str()));
-    Ok(response::ok(&DeletedSubjects { ids: ids.iter().map(ObjectId::as_str).collect(), next }))
+    let (ids, has_more) =
+        call.deleted_subjects(&request.name()?, DeletedQuery::read(request)?.after()?).await?;
+    Ok(response::ok(&DeletedSubjects::new(&ids, has_more)))
 }
 
 /// Returns an object with its visits and waiting events.

@@ -39,8 +39,9 @@ use crate::access::need::Need;
     tags(
         (name = "objects", description = "Objects under their own URLs, positions, spatial queries and watches"),
         (name = "triggers", description = "Stored rules that report entries into fences and exits, and their events"),
+        (name = "history", description = "Where an object was, and when"),
         (name = "trackers", description = "Reports of phones and GPS trackers, in their own formats"),
-        (name = "backup", description = "What `nomad snapshot` saves beyond the values: triggers, events and the times of positions"),
+        (name = "backup", description = "What `nomad snapshot` saves beyond the values: triggers, events, history and the times of positions"),
         (name = "node", description = "Status and administration of the node"),
         (name = "security", description = "Credentials and their revocation"),
         (name = "config", description = "Settings that can be changed while the node runs"),
@@ -125,6 +126,7 @@ fn denial(need: Need) -> Option<String> {
         Need::Objects(verbs) => {
             verbs.iter().map(ToString::to_string).collect::<Vec<_>>().join("` or `")
         }
+        Need::History => "history:ID".into(),
         Need::Events => "events:NAME".into(),
         Need::Metrics => "metrics".into(),
         Need::Admin | Need::AdminChange | Need::Node => "admin".into(),

@@ -8,7 +8,7 @@ use utoipa::OpenApi;
 
 use super::{
     actors, adopt, adoption_report, backup, balance, batch, compat, conflicts, demo, edits, groups,
-    listing, location, log_level, members,
+    history, history_backup, history_rules, listing, location, log_level, members,
     nearby::{self, FilterQuery},
     objects, openapi, pipeline, positions, repair,
     route::{
@@ -23,7 +23,7 @@ use crate::access::{
     bearer::Fallback,
     need::{
         DELETE, MOVE,
-        Need::{Admin, AdminChange, Credential, Events, Metrics, Probe, Public},
+        Need::{Admin, AdminChange, Credential, Events, History, Metrics, Probe, Public},
         OPERATE, OPERATE_OR_MOVE, READ, READ_OR_MOVE, WRITE,
     },
 };
@@ -139,6 +139,16 @@ routes! {
         DELETE: AdminChange => triggers::delete,
     }
     "/nomad/v1/triggers" { GET: Credential => triggers::list }
+    "/nomad/v1/history".query(&[history::RangeQuery::NAMES, history::PageQuery::NAMES]) {
+        GET: History => history::get,
+        DELETE: History => history::erase,
+    }
+    "/nomad/v1/history/rules/{name}".body(Small) {
+        GET: History => history_rules::get,
+        PUT: AdminChange => history_rules::put,
+        DELETE: AdminChange => history_rules::delete,
+    }
+    "/nomad/v1/history/rules" { GET: Credential => history_rules::list }
     "/nomad/v1/trackers/osmand".body(Raw).for_devices() {
         GET: MOVE => trackers::osmand_query,
         POST: MOVE => trackers::osmand_body,
@@ -147,6 +157,10 @@ routes! {
     "/nomad/v1/backup/objects/{id}".body(Saved) { GET: READ => backup::object, PUT: WRITE => backup::restore }
     "/nomad/v1/backup/triggers" { GET: Credential => backup::triggers }
     "/nomad/v1/backup/triggers/{name}/deleted".query(&[backup::DeletedQuery::NAMES]) { GET: Events => backup::deleted }
+    "/nomad/v1/backup/history" { GET: Credential => history_backup::rules }
+    "/nomad/v1/backup/history/{name}/deleted".query(&[backup::DeletedQuery::NAMES]) { GET: History => history_backup::deleted }
+    "/nomad/v1/backup/pending/{id}" { GET: History => history_backup::pending }
+    "/nomad/v1/backup/segments".body(Saved) { POST: Admin => history_backup::restore }
     "/nomad/v1/conflicts".query(&[conflicts::PageQuery::NAMES]) { GET: READ => conflicts::conflicts }
     "/nomad/v1/conflicts/{key}" {
         GET: READ => conflicts::get_conflict,

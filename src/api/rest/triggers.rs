@@ -65,7 +65,7 @@ parameters! {
 const RECENT_OVERLAP_MS: u64 = 2_000;
 
 impl RestRequest {
-    fn path_name(&self, _: &'static str) -> Result<String, ApiError> {
+    pub fn path_name(&self, _: &'static str) -> Result<String, ApiError> {
         Ok(self.name()?.into_owned())
     }
 }
@@ -109,7 +109,11 @@ pub struct NewTrigger {
     webhook_concurrency: Option<u32>,
 }
 
-fn duration_ms(field: &'static str, text: Option<&str>, default_ms: u64) -> Result<u64, ApiError> {
+pub fn duration_ms(
+    field: &'static str,
+    text: Option<&str>,
+    default_ms: u64,
+) -> Result<u64, ApiError> {
     let Some(text) = text else { return Ok(default_ms) };
     let invalid =
         |error| ApiError::invalid(field, format!("{field} is {:?}; {error}", shorten(text)));
@@ -205,6 +209,7 @@ impl NewTrigger {
                 RETENTION_DEFAULT_MS,
             )?,
             webhook,
+            history: None,
         };
         Ok(if self.kinds.is_some() { spec } else { spec.with_default_kinds() })
     }

@@ -56,6 +56,8 @@ pub enum Grant {
     Rate(Rate),
     /// `speed:10`: objects move at most this far in a second.
     Speed(f64),
+    /// `history:van:*`: the recorded positions of these objects.
+    History(Pattern),
 }
 
 /// A grant, role or subject that is not valid.
@@ -139,6 +141,7 @@ impl Grant {
                 Err("needs a trigger, as in events:fleet, or a prefix, as in events:*".into())
             }
             ("events", name) => Ok(Self::Events(Pattern::parse(name)?)),
+            ("history", subjects) => Ok(Self::History(Pattern::parse(subjects)?)),
             ("within", rest) => {
                 let (radius, id) = rest.split_once(':').unwrap_or((rest, ""));
                 match (radius.parse::<f64>(), Pattern::parse(id)) {
@@ -151,7 +154,7 @@ impl Grant {
             (verbs, pattern) => {
                 let verbs = verbs.split(',').map(str::parse).collect::<Result<_, _>>().map_err(|_| {
                     "is unknown; give read, write, move or delete with an id or a prefix, as in \
-                     read,write:item:*, or admin, metrics, events:TRIGGER, within:RADIUS:ID, speed:N or rate:N"
+                     read,write:item:*, or admin, metrics, events:TRIGGER, history:ID, within:RADIUS:ID, speed:N or rate:N"
                 })?;
                 Ok(Self::Objects(verbs, Pattern::parse(pattern)?))
             }
@@ -169,6 +172,7 @@ impl fmt::Display for Grant {
             Self::Admin => f.write_str("admin"),
             Self::Metrics => f.write_str("metrics"),
             Self::Events(name) => write!(f, "events:{name}"),
+            Self::History(subjects) => write!(f, "history:{subjects}"),
             Self::Within(radius, id) => write!(f, "within:{radius}:{id}"),
             Self::Rate(Rate::PerSecond(rate)) => write!(f, "rate:{rate}"),
             Self::Speed(speed) => write!(f, "speed:{speed}"),

@@ -49,6 +49,8 @@ pub struct Access {
     ids: [IdSet; 4],
     /// The triggers whose events it may have.
     triggers: IdSet,
+    /// The objects whose history it may read.
+    histories: IdSet,
     is_admin: bool,
     has_metrics: bool,
     bound: Option<ViewBound>,
@@ -79,6 +81,7 @@ impl Access {
             subject: subject.into(),
             ids: Default::default(),
             triggers: IdSet::default(),
+            histories: IdSet::default(),
             is_admin: false,
             has_metrics: false,
             bound: None,
@@ -96,6 +99,7 @@ impl Access {
         if access.is_admin {
             let everything = IdRange { text: String::new(), is_prefix: true };
             access.ids.iter_mut().for_each(|ids| ids.insert(everything.clone()));
+            access.histories.insert(everything.clone());
             access.triggers.insert(everything);
             (access.has_metrics, access.bound) = (true, None);
             access.speed = None;
@@ -136,6 +140,10 @@ impl Access {
             Grant::Events(pattern) => {
                 let range = IdRange { text: resolve(pattern)?, is_prefix: pattern.is_prefix };
                 self.triggers.insert(range);
+            }
+            Grant::History(pattern) => {
+                let range = IdRange { text: resolve(pattern)?, is_prefix: pattern.is_prefix };
+                self.histories.insert(range);
             }
             Grant::Admin => self.is_admin = true,
             Grant::Metrics => self.has_metrics = true,
@@ -240,6 +248,32 @@ impl Access {
         self.require(!self.triggers.is_empty(), "events on any trigger")
     }
 
+    pub fn check_history(&self, id: &ObjectId) -> Result<(), Denied> {
+        self.require(self.histories.contains(id.as_str()), format_args!("history:{id}"))
+    }
+
+    pub fn check_any_history(&self) -> Result<(), Denied> {
+        self.require(!self.histories.is_empty(), "history on any object")
+    }
+
+    /// Returns whether it may read the history of some object with this prefix.
+    pub fn has_history_under(&self, prefix: &str) -> bool {
+        !self.histories.with_prefix(prefix).is_empty()
+    }
+
+    pub fn may_read_segments(&self) -> bool {
+        self.histories.contains_prefix("")
+    }
+
+    /// Checks what a verb needs in addition if its object is a segment (history rule 7).
+    pub fn check_segment(&self, verb: Verb) -> Result<(), Denied> {
+        match verb {
+            Verb::Read => self
+                .require(self.may_read_segments(), "history:*, and the id is reserved for history"),
+            _ => self.require(self.is_admin, "admin, and the id is reserved for history"),
+        }
+    }
+
     /// Checks that it has no speed limit, which `action` would evade.
     pub fn check_unlimited(&self, action: &str) -> Result<(), Denied> {
         let Some(speed) = self.speed else { return Ok(()) };
@@ -270,7 +304,9 @@ impl Access {
                 .as_ref()
                 .is_some_and(|it| it.centre == own.centre && it.radius <= own.radius)
         });
-        covers_bound && self.ids(Verb::Read).covers(other.ids(Verb::Read))
+        covers_bound
+            && (self.may_read_segments() || !other.may_read_segments())
+            && self.ids(Verb::Read).covers(other.ids(Verb::Read))
     }
 
     fn require(&self, is_granted: bool, grant: impl Display) -> Result<(), Denied> {

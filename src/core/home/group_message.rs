@@ -25,7 +25,7 @@ use crate::{
         GroupVersionVector, History, IDEMPOTENCY_RECORDS_MAX, IdempotencyRecord, RecordedEffect,
         RegisterOp, RegisterOutcome, SalvagedValue, Value, intent::TransactionStep,
     },
-    trigger::{EVENTS_MAX, Tracking, TriggerStep},
+    trigger::{EVENTS_MAX, Tracking, TriggerStep, samples::PENDING_MAX},
     world::Position,
 };
 
@@ -45,7 +45,7 @@ pub enum ObjectOp {
     Transfer { to: GroupName },
     /// A step of a transaction.
     Transaction(Box<TransactionStep>),
-    /// An acknowledgement of events. Since wire version 9.
+    /// A step on a subject's events or pending list. Since wire version 9.
     Trigger(TriggerStep),
 }
 
@@ -318,7 +318,7 @@ impl GroupRequest {
         let version_vector = std::mem::take(&mut payload.version_vector);
         let mut tracking = std::mem::take(&mut payload.tracking);
         if !supports(Feature::Silence) {
-            tracking = tracking.without_silence();
+            tracking = tracking.downgraded();
         }
         if !supports(Feature::Moves) {
             payload.idempotency_records.retain(|it| {
@@ -382,6 +382,9 @@ impl GroupRequest {
                     ObjectOp::Merge(value) => is_valid(id, value),
                     ObjectOp::Salvage(salvaged) => {
                         is_valid(id, &salvaged.value) && salvaged.is_valid()
+                    }
+                    ObjectOp::Trigger(TriggerStep::Flushed { keys, .. }) => {
+                        keys.len() <= PENDING_MAX
                     }
                     ObjectOp::Trigger(TriggerStep::Acknowledge { keys, .. }) => {
                         keys.len() <= EVENTS_MAX

@@ -95,6 +95,8 @@ pub enum Feature {
     Silence,
     /// A round checks moves against a speed limit, and records the allowance.
     SpeedLimits,
+    /// History rules, and the pending lists in registers.
+    History,
 }
 
 impl Feature {
@@ -116,6 +118,7 @@ impl Feature {
             Self::ComplexityRefusals
             | Self::Exclusions
             | Self::FilterFunctions
+            | Self::History
             | Self::ImportProgress
             | Self::Moves
             | Self::RecentPositions

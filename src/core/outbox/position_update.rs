@@ -108,6 +108,10 @@ impl Outbox {
             {
                 // A replica may have shown the last of these live moves, which no quorum has.
                 Placement::Late(_) if let Some(accepted) = moved.accepted => accepted,
+                // Only a round can add it to the history.
+                Placement::Late(_) if catalog.is_some_and(|it| it.may_record(id)) => {
+                    return Err(OutboxRefusal::Unordered);
+                }
                 Placement::Late(held) => {
                     results.push(Written::Late(held));
                     continue;
@@ -128,6 +132,7 @@ impl Outbox {
                 Some(catalog) => {
                     let is_same_place = runs.moves().next_back().is_some_and(|last| {
                         catalog.is_same_place(id, position_of(last), position_of(&moved))
+                            && catalog.is_thinned(id, last, &moved)
                     });
                     runs.push(moved, queued, is_same_place);
                 }

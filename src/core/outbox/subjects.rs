@@ -61,6 +61,10 @@ impl Outbox {
         let Some(catalog) = env.catalog().filter(|it| it.is_subject(id)) else {
             return Ok(ValueOrder::default());
         };
+        // A later write may replace the position before a round records it (history rule 1).
+        if has_spot && catalog.history_of(id).is_some() {
+            return Err(OutboxRefusal::Unordered);
+        }
         let key = id.of_move();
         let moves = self.unmerged_moves(&key, &self.newest(&key, Value::Absent, env)?);
         // A node caches the objects of other groups without their values.

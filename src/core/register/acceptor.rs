@@ -98,7 +98,10 @@ impl Registers {
                 self.serve_accept(step, id, ballot, (value, history))
             }
             PaxosMessage::Move { id, ballot, base, step: moved } => {
-                self.serve_move(step, (id, ballot), (base, moved))
+                self.serve_move(step, (id, ballot), (base, moved), None)
+            }
+            PaxosMessage::RecordedMove { id, ballot, base, step: moved, appended } => {
+                self.serve_move(step, (id, ballot), (base, moved), Some(&appended))
             }
             PaxosMessage::PrepareAccept { .. } => self.serve_combined(step, (from, trace), body),
             PaxosMessage::Query { id, query } => self.serve_query(step, id, query),
@@ -304,6 +307,7 @@ impl Registers {
             | PaxosMessage::Accept { id, .. }
             | PaxosMessage::PrepareAccept { id, .. }
             | PaxosMessage::Move { id, .. }
+            | PaxosMessage::RecordedMove { id, .. }
             | PaxosMessage::Query { id, .. }
             | PaxosMessage::Drop { id, .. } => id,
             _ => return true,
@@ -322,7 +326,12 @@ impl Registers {
             }
             PaxosMessage::Accept { .. } | PaxosMessage::PrepareAccept { .. } => return false,
             PaxosMessage::Move { id, ballot, step, .. } if step.is_valid_for(id) => *ballot,
-            PaxosMessage::Move { .. } => return false,
+            PaxosMessage::RecordedMove { id, ballot, step, appended, .. }
+                if step.is_valid_for(id) && appended.is_valid() =>
+            {
+                *ballot
+            }
+            PaxosMessage::Move { .. } | PaxosMessage::RecordedMove { .. } => return false,
             _ => return true,
         };
         let faults = self.options.faults();

@@ -122,8 +122,12 @@ impl Registers {
             (RoundTask::ChangeOwnership(..), _) | (_, None) => {}
             (RoundTask::Salvage(..), Some(value)) if value.differs_from(found) => {
                 tracker.add_gap(value, Cause::Merged);
+                tracker.record_change(found, value);
             }
-            (_, Some(value)) => tracker.observe(found, value),
+            (_, Some(value)) => {
+                tracker.observe(found, value);
+                tracker.record_change(found, value);
+            }
         }
         let is_ahead = |it: &IdempotencyRecord| it.effect == RecordedEffect::ReportedAhead;
         let is_created =
@@ -136,6 +140,7 @@ impl Registers {
         }
         self.mark_if_forced(&mut evaluation, id, task, (found, history));
         self.counts.dropped_events += tracker.dropped;
+        self.counts.dropped_samples += tracker.dropped_samples;
         evaluation.tracking = Some(tracker.tracking).filter(|it| it != history.tracking());
         evaluation
     }
@@ -252,7 +257,8 @@ impl Registers {
                 continue;
             }
             let intent = self.blocking_intent(history);
-            if let Some(ended) = intent.and_then(|it| tracker.meet_intent(change, found, it)) {
+            let blocked = intent.and_then(|it| tracker.meet_intent(change, found, it));
+            if let Some(ended) = blocked.or_else(|| tracker.decline_if_full(change)) {
                 evaluation.results.push((*op, ended));
                 continue;
             }
@@ -331,7 +337,10 @@ impl Registers {
             };
             match change {
                 Change::Restore(restored) => tracker.restore(&restored.tracking, &next),
-                _ => self.observe_change(tracker, value, &next),
+                _ => {
+                    self.observe_change(tracker, value, &next);
+                    tracker.record_change(value, &next);
+                }
             }
             evaluation.value = Some(next);
             let effect = self.recorded_effect(key, created, number);

@@ -7,7 +7,10 @@ use strum::IntoStaticStr;
 use super::{
     Ballot, BulkEntry, BulkState, History, Ownership, PositionDelta, Value, intent::LockedObject,
 };
-use crate::model::{GroupName, object::ObjectId, time::UnixMs};
+use crate::{
+    model::{GroupName, object::ObjectId, time::UnixMs},
+    trigger::samples::Pending,
+};
 
 /// Exclusive upper bound of counters. No round comes near it.
 pub(super) const COUNTER_MAX: u64 = 1 << 62;
@@ -138,6 +141,14 @@ pub enum PaxosMessage {
         /// Asks for a promise ahead of the acceptance, so that the sender can write meanwhile.
         wants_promise: bool,
     },
+    /// A [`Move`](Self::Move) that also appends samples to the pending list (history rule 1). Since wire version 10.
+    RecordedMove {
+        id: ObjectId,
+        ballot: Ballot,
+        base: Ballot,
+        step: PositionDelta,
+        appended: Pending,
+    },
 }
 
 /// The kind of write that a replica refuses because its store is full or failing.
@@ -169,6 +180,7 @@ impl PaxosMessage {
             | Self::NotHome { id, .. }
             | Self::Locked { id, .. }
             | Self::Move { id, .. }
+            | Self::RecordedMove { id, .. }
             | Self::MissingBase { id, .. }
             | Self::Bulk { id, .. }
             | Self::BulkResponse { id, .. }
@@ -206,7 +218,9 @@ impl PaxosMessage {
     /// Returns whether the payload matches its checksum.
     pub(super) fn is_intact(&self) -> bool {
         match self {
-            Self::Move { id, step, .. } => step.is_valid_for(id),
+            Self::Move { id, step, .. } | Self::RecordedMove { id, step, .. } => {
+                step.is_valid_for(id)
+            }
             _ => self.values().all(|it| !matches!(it, Value::Live(object) if !object.is_intact())),
         }
     }
@@ -220,6 +234,7 @@ impl PaxosMessage {
             Self::Accept { value, history, .. } | Self::PrepareAccept { value, history, .. } => {
                 Some(value.len_bytes() + history.payload_bytes())
             }
+            Self::RecordedMove { appended, .. } => Some(appended.size_bytes()),
             Self::Bulk { .. } => Some(self.value_bytes()),
             _ => None,
         }

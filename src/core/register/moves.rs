@@ -79,10 +79,14 @@ impl Registers {
         }
         let Progress { states, results, written_value, records, has_missing } = progress;
         let Some(last) = states.last() else {
-            return match has_missing {
-                true => RegisterOutcome::Refused(WriteRefusal::Missing),
-                false => RegisterOutcome::Moved(Applied { results, value: None }),
-            };
+            if has_missing {
+                return RegisterOutcome::Refused(WriteRefusal::Missing);
+            }
+            record_moves(tracker, moves, &results);
+            if tracker.tracking != *target.history.tracking() {
+                evaluation.value = Some(target.value);
+            }
+            return RegisterOutcome::Moved(Applied { results, value: None });
         };
         if let Some(key) = target.key {
             if target.history.may_have_evicted(key, RecordedEffect::Changed) {
@@ -95,6 +99,7 @@ impl Registers {
         }
         evaluation.idempotency_records.extend(records);
         evaluation.ownership = evaluation.ownership.take().or(ownership);
+        record_moves(tracker, moves, &results);
         let mut before = target.value;
         for after in states {
             self.observe_change(tracker, &before, &after);
@@ -202,6 +207,18 @@ impl Registers {
             .extend(reached_at_ns.map(|at_ns| IdempotencyRecord::of_limited_move(version, at_ns)));
         progress.states.push(Value::Live(object));
         Ok(Written::Stored { version, created })
+    }
+}
+
+/// Adds moves to the history, the late ones too (history rule 1).
+fn record_moves(tracker: &mut Tracker<'_>, moves: &Moves, results: &[Written]) {
+    for (moved, result) in moves.list.iter().zip(results) {
+        let issued = moved.accepted.or(result.version().filter(|_| !result.is_late()));
+        if let Some((spot, time)) =
+            moved.spot().zip(moved.recorded_at().or(issued.map(hlc::to_wall)))
+        {
+            tracker.record(spot, time);
+        }
     }
 }
 

@@ -11,10 +11,13 @@ use super::{
     pending_writes::OnDurable,
     round::{Round, RoundPhase},
 };
-use crate::model::{
-    node_id::NodeId,
-    object::{Object, ObjectId},
-    position::ObjectPosition,
+use crate::{
+    model::{
+        node_id::NodeId,
+        object::{Object, ObjectId},
+        position::ObjectPosition,
+    },
+    trigger::samples::Pending,
 };
 
 /// The changes that a move makes to a register.
@@ -37,7 +40,12 @@ pub(super) struct Base {
 impl PositionDelta {
     /// Returns the delta from `base` to the value proposed under `ballot`; `None` = the change is
     /// not purely one of position.
-    fn between(base: &Base, (value, history): (&Value, &History), ballot: Ballot) -> Option<Self> {
+    fn between(
+        base: &Base,
+        (value, history): (&Value, &History),
+        ballot: Ballot,
+        appended: Option<&Pending>,
+    ) -> Option<Self> {
         let (Value::Live(before), Value::Live(after)) = (&base.value, value) else { return None };
         let position = after.position.clone().filter(|_| before.position != after.position)?;
         let idempotency_records =
@@ -47,7 +55,8 @@ impl PositionDelta {
         let step = Self { position, idempotency_records: idempotency_records.copied().collect() };
         // Compare by pointer: a move shares the base's buffer.
         let is_same = before.value.as_ptr_range() == after.value.as_ptr_range();
-        let (Value::Live(moved), next_history) = step.apply((&base.value, &base.history), ballot)
+        let (Value::Live(moved), next_history) =
+            step.apply((&base.value, &base.history), ballot, appended)
         else {
             return None;
         };
@@ -56,7 +65,12 @@ impl PositionDelta {
     }
 
     /// Applies the delta to an accepted value.
-    fn apply(&self, (value, history): (&Value, &History), ballot: Ballot) -> (Value, History) {
+    fn apply(
+        &self,
+        (value, history): (&Value, &History),
+        ballot: Ballot,
+        appended: Option<&Pending>,
+    ) -> (Value, History) {
         let (mut value, mut history) = (value.clone(), history.clone());
         if let Value::Live(object) = &mut value {
             object.position = Some(self.position.clone());
@@ -64,6 +78,9 @@ impl PositionDelta {
         history.add(ballot);
         history.add_idempotency_records(self.idempotency_records.iter().copied());
         history.record_change(&value, None);
+        if let Some(tail) = appended {
+            history.set_tracking(history.tracking().with_appended(tail));
+        }
         (value, history)
     }
 
@@ -134,8 +151,19 @@ impl Registers {
         let RoundPhase::Accept { value, history, .. } = &round.phase else { return None };
         // Objects stored without a register all share one ballot, which identifies no value.
         let base = round.base.as_ref().filter(|base| base.ballot.epoch > 0)?;
-        let step = PositionDelta::between(base, (value, history), round.ballot)?;
-        Some(PaxosMessage::Move { id: id.clone(), ballot: round.ballot, base: base.ballot, step })
+        let appended = history.tracking().appended_to(base.history.tracking());
+        let ballot = round.ballot;
+        let step = PositionDelta::between(base, (value, history), ballot, appended.as_ref())?;
+        Some(match appended {
+            Some(appended) => PaxosMessage::RecordedMove {
+                id: id.clone(),
+                ballot,
+                base: base.ballot,
+                step,
+                appended,
+            },
+            None => PaxosMessage::Move { id: id.clone(), ballot, base: base.ballot, step },
+        })
     }
 
     /// Accepts a move if its base is the last value accepted here.
@@ -144,11 +172,12 @@ impl Registers {
         step: StepContext<'_>,
         (id, ballot): (ObjectId, Ballot),
         (base, moved): (Ballot, PositionDelta),
+        appended: Option<&Pending>,
     ) -> Option<ReplicaResponse> {
         let held = self.register(step, &id).ok()?.unwrap_or_default();
         let is_base = held.accepted == base || self.options.faults().moves_any_base;
         if is_base && matches!(held.value, Value::Live(_)) {
-            let next = moved.apply((&held.value, &held.history), ballot);
+            let next = moved.apply((&held.value, &held.history), ballot, appended);
             return self.serve_accept(step, id, ballot, next);
         }
         if held.accepted == ballot && held.value.is_readable() {

@@ -143,7 +143,7 @@ impl Registers {
             RoundTask::Rescan => (None, None),
             // Phase 1 can serve a query without a write.
             RoundTask::ChangeOwnership(_, step) if step.is_query() => (None, None),
-            RoundTask::Trigger(_, TriggerStep::Evaluate) => (None, None),
+            RoundTask::Trigger(_, TriggerStep::Evaluate | TriggerStep::Read) => (None, None),
             _ => (self.last_written.take(id), self.own_record(step, id, &round)),
         };
         // Do not propose if the promise is superseded or no quorum is reachable: without a

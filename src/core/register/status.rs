@@ -61,6 +61,8 @@ pub struct ShardStats {
     pub trigger_steps: u64,
     /// Events that evaluations have dropped at a limit. A round that is repeated counts them again.
     pub dropped_events: u64,
+    /// Positions that history has dropped at a limit, counted in the same way.
+    pub dropped_samples: u64,
     /// Moves with a version of their own that found a newer position.
     pub late_moves: u64,
 }
@@ -97,6 +99,7 @@ impl ShardStats {
         self.future_versions += other.future_versions;
         self.trigger_steps += other.trigger_steps;
         self.dropped_events += other.dropped_events;
+        self.dropped_samples += other.dropped_samples;
         self.late_moves += other.late_moves;
     }
 }

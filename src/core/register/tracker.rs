@@ -1,4 +1,5 @@
-//! The part of the change function that writes a subject's events with its change (trigger rule 1).
+//! The part of the change function that writes a subject's events and samples with its change (trigger rule 1,
+//! history rule 1).
 
 use super::{
     History, OpId, RegisterOp, RegisterOutcome, Registers, StepContext, Value,
@@ -6,8 +7,11 @@ use super::{
     intent::{Intent, LockedObject},
 };
 use crate::{
-    model::{change::Change, hlc, object::ObjectId, time::UnixMs},
-    trigger::{Advance, Catalog, CatalogWait, Cause, Observation, Tracking, TriggerStep},
+    model::{change::Change, hlc, object::ObjectId, position::Spot, time::UnixMs},
+    trigger::{
+        Advance, Catalog, CatalogWait, Cause, Observation, Tracking, TriggerStep,
+        samples::{FULL_REASON, Pending, Sample},
+    },
 };
 
 /// A subject's tracking while a task is applied.
@@ -18,6 +22,7 @@ pub(super) struct Tracker<'a> {
     now: UnixMs,
     entropy: u64,
     pub dropped: u64,
+    pub dropped_samples: u64,
 }
 
 impl<'a> Tracker<'a> {
@@ -29,7 +34,8 @@ impl<'a> Tracker<'a> {
     ) -> Self {
         let (catalog, tracking) = (step.env.catalog(), history.tracking().clone());
         let (now, entropy) = (time.earliest, step.now.entropy);
-        let mut tracker = Self { catalog, id, tracking, now, entropy, dropped: 0 };
+        let mut tracker =
+            Self { catalog, id, tracking, now, entropy, dropped: 0, dropped_samples: 0 };
         if matches!(found, Value::Tombstone(_)) && tracker.tracking.has_subject_state() {
             tracker.apply(found, (Cause::Expired, now), Catalog::advance);
         }
@@ -48,6 +54,35 @@ impl<'a> Tracker<'a> {
             _ => return,
         };
         self.apply(after, (cause, version.map_or(self.now, hlc::to_wall)), Catalog::advance);
+    }
+
+    /// Adds a position to the pending list, if a history rule covers the object.
+    pub fn record(&mut self, spot: &Spot, time: UnixMs) {
+        if let Some(rule) = self.catalog.and_then(|catalog| catalog.history_of(self.id)) {
+            let sample = Sample { time, spot: spot.clone() };
+            self.dropped_samples +=
+                u64::from(!self.tracking.record(rule, self.id, sample, self.now));
+        }
+    }
+
+    /// Records the position that a change other than moves has set.
+    pub fn record_change(&mut self, before: &Value, after: &Value) {
+        let moved = after.position_version().filter(|it| Some(*it) != before.position_version());
+        if let Some((version, spot)) = moved.zip(after.object().and_then(|object| object.spot())) {
+            self.record(spot, hlc::to_wall(version));
+        }
+    }
+
+    /// Returns the outcome of a change whose position the pending list has no room for (history rule 4).
+    pub fn decline_if_full(&self, change: &Change) -> Option<RegisterOutcome> {
+        let rule = self.catalog?.history_of(self.id)?;
+        let is_full = self.tracking.pending(rule.created).is_some_and(Pending::is_full);
+        let has_position = match change {
+            Change::Moves(moves) => moves.list.iter().any(|moved| moved.spot().is_some()),
+            _ => change.spot().is_some(),
+        };
+        (is_full && has_position)
+            .then(|| RegisterOutcome::Declined { reason: FULL_REASON.to_owned() })
     }
 
     /// Returns the outcome of a change that cannot pass an intent. Moves pass it if it leaves them their
@@ -120,6 +155,17 @@ impl<'a> Tracker<'a> {
     ) -> Evaluation {
         match step {
             TriggerStep::Evaluate => self.evaluate(found),
+            // A transaction that was acknowledged has its sample only once its intent is resolved (history rule 3).
+            TriggerStep::Read
+                if history.intent().and_then(|it| it.next.as_ref()?.position_version())
+                    > found.position_version() =>
+            {
+                return Evaluation::no_change(op, RegisterOutcome::Blocked);
+            }
+            TriggerStep::Read => {}
+            TriggerStep::Flushed { rule, keys } => {
+                self.tracking.remove_flushed(*rule, keys, self.now)
+            }
             TriggerStep::Acknowledge { trigger, keys } => {
                 if let Some(rest) = self.tracking.acknowledged(*trigger, keys) {
                     self.tracking = rest;

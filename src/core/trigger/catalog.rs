@@ -21,8 +21,10 @@ use crate::{
 #[derive(Debug, Default)]
 pub struct Catalog {
     rules: RuleSet,
-    /// The rules that are not deleted.
+    /// The triggers and the history rules that are not deleted.
     triggers: Vec<Arc<Rule>>,
+    histories: Vec<Arc<Rule>>,
+    segment_prefixes: BTreeSet<String>,
     /// By prefix. Each trigger with fences has one.
     fences: BTreeMap<String, FenceSet>,
     status: SetStatus,
@@ -70,6 +72,20 @@ impl Catalog {
         &self.triggers
     }
 
+    pub fn histories(&self) -> &[Arc<Rule>] {
+        &self.histories
+    }
+
+    /// Returns the triggers and the history rules.
+    pub fn active_rules(&self) -> impl Iterator<Item = &Arc<Rule>> {
+        self.triggers.iter().chain(&self.histories)
+    }
+
+    /// Returns the prefixes of segments, those of deleted rules included.
+    pub fn segment_prefixes(&self) -> &BTreeSet<String> {
+        &self.segment_prefixes
+    }
+
     pub fn status(&self) -> &SetStatus {
         &self.status
     }
@@ -106,6 +122,8 @@ impl Catalog {
     pub fn merge(&mut self, rules: Vec<Arc<Rule>>) -> Vec<Arc<Rule>> {
         let changed = self.rules.merge(rules);
         self.triggers = self.rules.triggers().cloned().collect();
+        self.histories = self.rules.histories().cloned().collect();
+        self.segment_prefixes = self.rules.segment_prefixes().map(str::to_owned).collect();
         let (mut unused, is_awaited) = (std::mem::take(&mut self.fences), self.lacks_rules());
         let with_fences = self.triggers.iter().filter(|rule| rule.spec.has_fences());
         for Rule { spec, created, .. } in with_fences.map(|rule| &**rule) {
@@ -137,12 +155,12 @@ impl Catalog {
     }
 
     /// Returns whether a trigger that this node does not know yet may be ready, and cover the object.
-    fn may_be_covered(&self, id: &ObjectId) -> bool {
+    pub(super) fn may_be_covered(&self, id: &ObjectId) -> bool {
         self.status.phase == SetPhase::Joining && !id.is_hidden()
     }
 
     pub fn is_subject(&self, id: &ObjectId) -> bool {
-        self.may_be_covered(id) || self.covering(id).next().is_some()
+        self.may_record(id) || self.covering(id).next().is_some()
     }
 
     /// Returns why this node must not change an object yet, because it might miss an event.

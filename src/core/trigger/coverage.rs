@@ -32,7 +32,7 @@ impl Coverage {
     /// Covers a report on triggers. Each member matters until they are ready.
     pub fn of_report(roster: &Roster, catalog: &Catalog, triggers: &[Version]) -> Self {
         let is_ready = |trigger: &Version| {
-            catalog.triggers().iter().any(|rule| rule.created == *trigger && rule.is_ready())
+            catalog.active_rules().any(|rule| rule.created == *trigger && rule.is_ready())
         };
         match triggers.iter().all(is_ready) || catalog.faults.ignores_absent_members {
             true => Self::of_events(roster),

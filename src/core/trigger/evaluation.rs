@@ -70,11 +70,15 @@ impl Catalog {
         })
     }
 
-    /// Returns whether a tombstone has events that must still be delivered (trigger rule 6).
+    /// Returns whether a tombstone has events that must still be delivered (trigger rule 6), or pending samples.
     pub fn has_events(&self, tracking: &Tracking) -> bool {
         let is_current = |log: &&TriggerLog| !self.rules().has_ended(&log.name, log.created);
         // A node that lacked the trigger has left the visits open.
-        let has_work = |log: &TriggerLog| !log.events.is_empty() || !log.visits.is_empty();
+        let has_work = |log: &TriggerLog| {
+            !log.events.is_empty()
+                || !log.visits.is_empty()
+                || log.state.pending.as_ref().is_some_and(|list| !list.is_empty())
+        };
         tracking.logs().iter().filter(is_current).any(has_work)
     }
 

@@ -120,6 +120,22 @@ pub struct SubjectEvent {
 }
 
 impl SubjectEvent {
+    /// Returns an entry that only names a subject.
+    pub(super) fn naming(subject: &ObjectId) -> Self {
+        let event = Event {
+            key: 0,
+            sequence: 0,
+            kind: EventKind::Gap,
+            cause: Cause::Deleted,
+            fence: None,
+            spot: None,
+            time: UnixMs(0),
+            stored_at: UnixMs(0),
+            count: 0,
+        };
+        Self { subject: subject.clone(), event }
+    }
+
     pub fn id(&self) -> EventId {
         EventId { subject: self.subject.clone(), key: self.event.key }
     }

@@ -50,7 +50,8 @@ pub enum TriggerRequest {
         trigger: Version,
         ids: Vec<EventId>,
     },
-    /// Asks for one event of each deleted subject that has some, by subject. Since wire version 10.
+    /// Asks for one event of each deleted subject that has some, by subject. For a history rule, an event
+    /// only names a subject with pending samples. Since wire version 10.
     Deleted {
         trigger: Version,
         after: Option<ObjectId>,
@@ -96,7 +97,7 @@ impl TriggerReport {
         is_same_roster: bool,
         queue: QueueStatus,
     ) -> Self {
-        let rule = catalog.triggers().iter().find(|rule| rule.created == trigger);
+        let rule = catalog.active_rules().find(|rule| rule.created == trigger);
         let Some(rule) = rule else { return Self::default() };
         let is_loaded = catalog.confirms(rule, is_same_roster);
         let Some(set) = catalog.fences(&rule.spec.fences) else {

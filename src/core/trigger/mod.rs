@@ -11,6 +11,8 @@
 //! | `event`, `tracking` | what a subject's register stores |
 //! | `evaluation` | the events that follow from a subject's state |
 //! | `silence` | when a subject is silent |
+//! | `recording` | history rules, and their pending lists |
+//! | `samples` | the data of history |
 //! | `backup` | a subject's logs in a snapshot |
 //! | `message` | requests between nodes |
 //! | `coverage` | whom a request concerns, and when a trigger is ready |
@@ -27,7 +29,9 @@ mod event;
 mod fences;
 mod follower;
 mod message;
+mod recording;
 mod rule;
+pub(crate) mod samples;
 mod silence;
 mod spec_format;
 #[cfg(test)]

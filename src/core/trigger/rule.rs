@@ -14,6 +14,7 @@ use crate::{
         truncate::truncate,
     },
     replicated_set::{Difference, SetContent, SetOptions},
+    trigger::samples::HistorySpec,
 };
 
 /// Maximum number of triggers in a network.
@@ -53,6 +54,8 @@ pub struct TriggerSpec {
     pub exit_buffer: f64,
     pub retention_ms: u64,
     pub webhook: Option<Webhook>,
+    /// Set if this defines a history rule and no trigger. Only `subjects` then counts beside it.
+    pub history: Option<HistorySpec>,
 }
 
 // Variant order is part of the format. Before wire version 10, this was a flag for the deletion.
@@ -94,7 +97,7 @@ impl Rule {
     /// more. Once they are upgraded, its mark of readiness makes the whole rule replace this one.
     pub fn downgrade(rules: &mut Vec<Arc<Self>>) {
         rules.retain(|rule| !rule.spec.filter.as_ref().is_some_and(Filter::has_functions));
-        rules.retain(|rule| rule.spec.silent_ms == 0);
+        rules.retain(|rule| rule.spec.silent_ms == 0 && rule.spec.history.is_none());
         for rule in rules.iter_mut().filter(|rule| !rule.is_deleted()).map(Arc::make_mut) {
             rule.state = RuleState::Created;
             rule.spec.webhook.iter_mut().for_each(|it| it.options = Default::default());
@@ -102,7 +105,7 @@ impl Rule {
     }
 }
 
-/// The reason why a request about a trigger failed.
+/// The reason why a request about a trigger or about history failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TriggerError {
@@ -119,7 +122,7 @@ pub enum TriggerError {
     )]
     OtherPrefixes { name: String, subjects: String, fences: String },
     #[error(
-        "no majority of this group responds, so no trigger can change; try again when it is back"
+        "no majority of this group responds, so no trigger or history rule can change; try again when it is back"
     )]
     NoMajority,
     #[error(
@@ -131,6 +134,15 @@ pub enum TriggerError {
         .missing.join(", ")
     )]
     Incomplete { missing: Vec<String> },
+    #[error("there is no history rule {name:?}; `nomad history rules` shows those that there are")]
+    NoHistoryRule { name: String },
+    #[error("no history rule covers {:?}; create one with `nomad history record`", .id.as_str())]
+    Unrecorded { id: ObjectId },
+    /// A rule cannot exist beside the other rules, or beside the stored objects.
+    #[error("{reason}")]
+    Conflict { reason: String },
+    #[error("the object {:?} is no segment of history; delete it, and restore it from a snapshot", .id.as_str())]
+    NoSegment { id: ObjectId },
 }
 
 impl TriggerError {
@@ -163,6 +175,7 @@ impl TriggerSpec {
             exit_buffer: 0.0,
             retention_ms: RETENTION_DEFAULT_MS,
             webhook: None,
+            history: None,
         }
     }
 
@@ -193,6 +206,9 @@ impl TriggerSpec {
 
     /// Validates all but the webhook's URL, which depends on the node's configuration.
     pub fn check(&self) -> Result<(), TriggerError> {
+        if let Some(history) = &self.history {
+            return history.check();
+        }
         let invalid = |field, reason: String| Err(TriggerError::invalid(field, reason));
         let needs_fences = self.has_fences()
             || self.silent_ms == 0
@@ -270,7 +286,7 @@ impl RuleSet {
     }
 
     pub fn triggers(&self) -> impl Iterator<Item = &Arc<Rule>> {
-        self.all().filter(|rule| !rule.is_deleted())
+        self.all().filter(|rule| !rule.is_deleted() && rule.spec.history.is_none())
     }
 
     pub fn trigger(&self, name: &str) -> Result<&Arc<Rule>, TriggerError> {
@@ -296,14 +312,17 @@ impl RuleSet {
     pub fn merge(&mut self, rules: impl IntoIterator<Item = Arc<Rule>>) -> Vec<Arc<Rule>> {
         let mut changed = Vec::new();
         for rule in rules {
-            let is_valid = check_name(&rule.name).and(rule.spec.check()).is_ok();
+            let is_valid = check_name(rule.short_name()).and(rule.spec.check()).is_ok();
             if is_valid && !self.includes(&rule) {
                 changed.extend(self.0.insert(Arc::clone(&rule.name), Arc::clone(&rule)));
                 changed.push(rule);
             }
         }
         while self.0.len() > RULES_MAX {
-            let oldest = self.all().min_by_key(|rule| (!rule.is_deleted(), rule.version)).cloned();
+            let oldest = self
+                .all()
+                .min_by_key(|rule| (!rule.is_deleted(), rule.spec.history.is_some(), rule.version))
+                .cloned();
             let Some(oldest) = oldest else { break };
             self.0.remove(&oldest.name);
             changed.retain(|rule| *rule != oldest);
@@ -319,6 +338,7 @@ impl RuleSet {
         version: Version,
     ) -> Result<Rule, TriggerError> {
         check_name(name).and(spec.check())?;
+        self.check_apart_from_segments(&spec)?;
         let Ok(rule) = self.trigger(name) else {
             let state = RuleState::Created;
             let new = Rule { name: name.into(), created: version, version, state, spec };

@@ -199,8 +199,10 @@ mod tests {
         subject.report(100, 100);
         subject.wait(100..200);
         assert!(subject.tracking.has_subject_state() && subject.tracking.has_events());
-        let downgraded = subject.tracking.without_silence();
-        assert!(!downgraded.has_subject_state() && !downgraded.has_events());
+        let downgraded = subject.tracking.downgraded();
+        assert!(!downgraded.has_subject_state());
+        let kinds = downgraded.events(CREATED).iter().map(|event| event.kind);
+        assert_eq!(Vec::from_iter(kinds), [EventKind::Gap]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{EventKind, TriggerSpec, Webhook, WebhookOptions};
-use crate::filter::Filter;
+use crate::{filter::Filter, trigger::samples::HistorySpec};
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct EncodedSpec {
@@ -24,6 +24,7 @@ enum EncodedOptions {
     PlainWebhook { url: String, secret: Vec<u8> },
     Webhook(Webhook),
     Silence { silent_ms: u64, webhook: Option<Webhook> },
+    History(HistorySpec),
 }
 
 impl From<TriggerSpec> for EncodedSpec {
@@ -38,8 +39,10 @@ impl From<TriggerSpec> for EncodedSpec {
             exit_buffer,
             retention_ms,
             webhook,
+            history,
         } = spec;
         let options = match webhook {
+            _ if let Some(history) = history => EncodedOptions::History(history),
             webhook if silent_ms > 0 => EncodedOptions::Silence { silent_ms, webhook },
             None => EncodedOptions::None,
             Some(Webhook { url, secret, options }) if options == WebhookOptions::default() => {
@@ -64,6 +67,7 @@ impl From<EncodedSpec> for TriggerSpec {
             options,
         } = encoded;
         let (silent_ms, webhook) = match options {
+            EncodedOptions::History(history) => return history.into(),
             EncodedOptions::None => (0, None),
             EncodedOptions::PlainWebhook { url, secret } => (0, Some(Webhook::new(url, secret))),
             EncodedOptions::Webhook(webhook) => (0, Some(webhook)),
@@ -79,6 +83,7 @@ impl From<EncodedSpec> for TriggerSpec {
             exit_buffer,
             retention_ms,
             webhook,
+            history: None,
         }
     }
 }

@@ -5,11 +5,14 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Event, Rule, silence::Silence};
-use crate::model::{
-    object::{ObjectId, Version},
-    position::Spot,
-    time::UnixMs,
+use super::{Cause, Event, EventKind, Rule, silence::Silence};
+use crate::{
+    model::{
+        object::{ObjectId, Version},
+        position::Spot,
+        time::UnixMs,
+    },
+    trigger::samples::Pending,
 };
 
 /// Maximum number of a subject's unacknowledged events for one trigger.
@@ -23,7 +26,7 @@ pub(super) const EXITS_MAX: usize = 4;
 /// Above all of these for twice the number of triggers, and below what a message may have beside its value.
 const TRACKING_BYTES_MAX: usize = 1_536 << 10;
 
-/// A subject's logs, one for each trigger that has had an event. Clones share them.
+/// A subject's logs, one for each trigger that has had an event, and one for its history rule. Clones share them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tracking(Option<Arc<Vec<TriggerLog>>>);
 
@@ -42,25 +45,29 @@ pub struct TriggerLog {
     pub events: Vec<Event>,
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "EncodedState", into = "EncodedState")]
 pub(super) struct SubjectState {
     /// Whether the subject is in more fences than its visits have room for.
     pub is_overfull: bool,
     pub silence: Silence,
+    /// Set in the log of a history rule, which has nothing else.
+    pub pending: Option<Pending>,
 }
 
-// The first two variants have the bytes of a `bool`. The third exists since wire version 10.
+// The first two variants have the bytes of a `bool`. The others exist since wire version 10.
 #[derive(Serialize, Deserialize)]
 enum EncodedState {
     Plain,
     Overfull,
     WithSilence { is_overfull: bool, silence: Silence },
+    Pending(Pending),
 }
 
 impl From<SubjectState> for EncodedState {
-    fn from(SubjectState { is_overfull, silence }: SubjectState) -> Self {
+    fn from(SubjectState { is_overfull, silence, pending }: SubjectState) -> Self {
         match silence {
+            _ if let Some(pending) = pending => Self::Pending(pending),
             Silence::Reporting if is_overfull => Self::Overfull,
             Silence::Reporting => Self::Plain,
             _ => Self::WithSilence { is_overfull, silence },
@@ -73,7 +80,10 @@ impl From<EncodedState> for SubjectState {
         match encoded {
             EncodedState::Plain => Self::default(),
             EncodedState::Overfull => Self { is_overfull: true, ..Self::default() },
-            EncodedState::WithSilence { is_overfull, silence } => Self { is_overfull, silence },
+            EncodedState::WithSilence { is_overfull, silence } => {
+                Self { is_overfull, silence, pending: None }
+            }
+            EncodedState::Pending(pending) => Self { pending: Some(pending), ..Self::default() },
         }
     }
 }
@@ -109,11 +119,24 @@ pub enum TriggerStep {
     Evaluate,
     /// Removes the events with these keys.
     Acknowledge { trigger: Version, keys: Vec<u64> },
+    /// Changes nothing. Since wire version 10.
+    Read,
+    /// Removes the pending samples with these keys. Since wire version 10.
+    Flushed { rule: Version, keys: Vec<Version> },
 }
 
 impl TriggerLog {
     pub(super) fn new(rule: &Rule) -> Self {
-        let (name, created) = (Arc::clone(&rule.name), rule.created);
+        Self::empty(Arc::clone(&rule.name), rule.created)
+    }
+
+    /// Returns the log of a history rule with another list.
+    pub(super) fn with_pending(&self, list: Pending) -> Self {
+        let state = SubjectState { pending: Some(list), ..SubjectState::default() };
+        Self { state, ..Self::empty(Arc::clone(&self.name), self.created) }
+    }
+
+    fn empty(name: Arc<str>, created: Version) -> Self {
         let (visits, exits, events) = Default::default();
         Self { name, created, sequence: 0, visits, exits, state: SubjectState::default(), events }
     }
@@ -140,6 +163,19 @@ impl Tracking {
         self.logs().iter().find(|log| log.created == trigger)
     }
 
+    /// Returns a rule's log, which is created if there is none.
+    #[expect(clippy::indexing_slicing, reason = "the log was found or inserted there")]
+    pub(super) fn log_mut(&mut self, rule: &Rule) -> &mut TriggerLog {
+        let logs = Arc::make_mut(self.0.get_or_insert_default());
+        let index =
+            logs.binary_search_by_key(&rule.created, |log| log.created).unwrap_or_else(|index| {
+                logs.reserve_exact(1);
+                logs.insert(index, TriggerLog::new(rule));
+                index
+            });
+        &mut logs[index]
+    }
+
     /// Returns the unacknowledged events for a trigger.
     pub fn events(&self, trigger: Version) -> &[Event] {
         self.log(trigger).map_or(&[], |log| &log.events)
@@ -162,13 +198,17 @@ impl Tracking {
         self.has_visits() || self.logs().iter().any(|log| log.state.silence != Silence::Reporting)
     }
 
-    /// Returns what releases before wire version 10 can read.
+    /// Returns what releases before wire version 10 can read. Each event of silence becomes a `gap`.
     #[must_use]
-    pub fn without_silence(&self) -> Self {
+    pub fn downgraded(&self) -> Self {
         let mut logs = self.logs().to_vec();
+        logs.retain(|log| log.state.pending.is_none());
         for log in &mut logs {
             log.state.silence = Silence::Reporting;
-            log.events.retain(|event| !event.kind.is_of_silence());
+            for event in log.events.iter_mut().filter(|event| event.kind.is_of_silence()) {
+                event.kind = EventKind::Gap;
+                event.cause = Cause::Merged;
+            }
         }
         logs.into()
     }
@@ -189,7 +229,10 @@ impl Tracking {
         let size = |log: &TriggerLog| {
             let fences =
                 log.visits.iter().map(|it| &it.fence).chain(log.exits.iter().map(|it| &it.0));
-            72 + log.name.len() + fences.map(Visit::size_bytes).sum::<usize>() + log.event_bytes()
+            72 + log.name.len()
+                + fences.map(Visit::size_bytes).sum::<usize>()
+                + log.event_bytes()
+                + log.state.pending.as_ref().map_or(0, Pending::size_bytes)
         };
         self.logs().iter().map(size).sum()
     }
@@ -199,6 +242,7 @@ impl Tracking {
         let events = self.logs().iter().flat_map(|log| &log.events);
         self.size_bytes() <= TRACKING_BYTES_MAX
             && self.logs().iter().all(|log| log.sequence < u64::MAX / 2)
+            && self.logs().iter().flat_map(|log| &log.state.pending).all(Pending::is_valid)
             && events.flat_map(|event| &event.spot).all(Spot::is_valid)
     }
 }

@@ -77,7 +77,7 @@ impl ServiceCall {
         after: Option<&str>,
         limit: usize,
     ) -> Result<ListingPage, ServiceError> {
-        match self.restriction() {
+        match self.listing_restriction() {
             Some(access) => {
                 Box::pin(self.list_readable(&access, scope, (prefix, after), limit)).await
             }

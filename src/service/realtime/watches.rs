@@ -2,7 +2,10 @@
 
 use std::{
     pin::Pin,
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::{Context, Poll, ready},
 };
 
@@ -10,10 +13,14 @@ use futures::Stream;
 use tokio::sync::{mpsc, watch};
 
 use crate::{Frontend, NodeService, ServiceError};
-use nomad_actors::watcher::{ClientSink, EventBatch, WatcherMsg};
+use nomad_actors::{
+    triggers::SharedCatalog,
+    watcher::{ClientSink, EventBatch, WatcherMsg},
+};
 use nomad_core::{
     access::Access,
-    watch::{ConnectionId, ResumeToken, Selector, WatchCommand, WatchError, WatchSpec},
+    history::{Hour, SEGMENT_MEDIA_TYPE},
+    watch::{ConnectionId, ResumeToken, Selector, WatchCommand, WatchError, WatchEvent, WatchSpec},
 };
 use nomad_runtime::{Address, RequestContext};
 
@@ -28,6 +35,8 @@ pub struct WatchControl {
     connection: ConnectionId,
     /// The client's grants, unless it may see everything.
     access: Option<Arc<Access>>,
+    /// Whether a watch of the stream has had grants that exclude segments of history.
+    hides_segments: Arc<AtomicBool>,
 }
 
 /// The events of one stream. An error is the last item. Dropping it ends the watches.
@@ -38,6 +47,7 @@ pub struct WatchBatches {
     control: WatchControl,
     batches: mpsc::Receiver<EventBatch>,
     closed: watch::Receiver<Option<WatchError>>,
+    catalog: SharedCatalog,
     is_ended: bool,
 }
 
@@ -48,7 +58,9 @@ impl NodeService {
         let watchers = &self.realtime.watchers;
         #[expect(clippy::indexing_slicing, reason = "the index is a remainder of the length")]
         let watcher = watchers[connection as usize % watchers.len()].clone();
-        WatchControl::open(watcher, frontend.name(), connection)
+        let (control, mut batches) = WatchControl::open(watcher, frontend.name(), connection);
+        batches.catalog = self.writes.catalog.clone();
+        (control, batches)
     }
 }
 
@@ -58,19 +70,30 @@ impl WatchControl {
         from: &'static Arc<str>,
         connection: ConnectionId,
     ) -> (Self, WatchBatches) {
-        let control = Self { watcher, from, connection, access: None };
+        let control =
+            Self { watcher, from, connection, access: None, hides_segments: Arc::default() };
         let ((sender, batches), (reason, closed)) =
             (mpsc::channel(BATCHES_MAX), watch::channel(None));
         control.tell(WatcherMsg::Open {
             connection,
             sink: ClientSink { batches: sender, closed: reason },
         });
-        (control.clone(), WatchBatches { control, batches, closed, is_ended: false })
+        (
+            control.clone(),
+            WatchBatches {
+                control,
+                batches,
+                closed,
+                catalog: SharedCatalog::default(),
+                is_ended: false,
+            },
+        )
     }
 
     /// Restricts the watches that start from now on to a client's grants.
     #[must_use]
     pub fn with_access(self, access: Arc<Access>) -> Self {
+        self.hides_segments.fetch_or(!access.may_read_segments(), Relaxed);
         Self { access: Some(access).filter(|access| !access.sees_everything()), ..self }
     }
 
@@ -109,11 +132,42 @@ impl WatchControl {
     }
 }
 
+impl WatchBatches {
+    /// Removes the events about segments (history rule 7). A rule may be newer than the watch.
+    fn hide_segments(&self, batch: &mut EventBatch) {
+        let Some(catalog) = self.catalog.read() else { return };
+        batch.retain(|(_, event)| match event {
+            WatchEvent::Put { object, .. }
+            | WatchEvent::Move { object, .. }
+            | WatchEvent::Enter { object, .. }
+            | WatchEvent::Inside { object, .. } => {
+                let id = object.id.as_str();
+                let is_of_unknown_rule = object.content_type.as_deref() == Some(SEGMENT_MEDIA_TYPE)
+                    && Hour::split(id).is_some();
+                catalog.segment_prefix(id).is_none() && !is_of_unknown_rule
+            }
+            WatchEvent::Delete { id }
+            | WatchEvent::Expire { id }
+            | WatchEvent::Exit { id, .. }
+            | WatchEvent::Mismatch { id } => catalog.segment_prefix(id.as_str()).is_none(),
+            _ => true,
+        });
+    }
+}
+
 impl Stream for WatchBatches {
     type Item = Result<EventBatch, WatchError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         Poll::Ready(match ready!(self.batches.poll_recv(cx)) {
+            Some(mut batch) if self.control.hides_segments.load(Relaxed) => {
+                self.hide_segments(&mut batch);
+                if batch.is_empty() {
+                    cx.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
+                Some(Ok(batch))
+            }
             Some(batch) => Some(Ok(batch)),
             None if std::mem::replace(&mut self.is_ended, true) => None,
             None => Some(Err(self.closed.borrow().clone().unwrap_or(WatchError::Interrupted))),

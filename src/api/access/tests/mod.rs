@@ -1,6 +1,7 @@
 //! Tests of permissions at both edges, over real actors and an in-memory store.
 
 mod credentials;
+mod history;
 mod isolation;
 mod routes;
 mod speed;

@@ -52,6 +52,7 @@ fn grants(need: Need) -> (String, String) {
     let enough: Vec<_> = match need {
         Need::Probe | Need::Public | Need::Credential => Vec::new(),
         Need::Objects(verbs) => verbs.iter().map(|verb| format!("{verb}:*")).collect(),
+        Need::History => vec!["history:*".into()],
         Need::Events => vec!["events:*".into()],
         Need::Metrics => vec!["metrics".into()],
         Need::Admin | Need::AdminChange | Need::Node => vec!["admin".into()],
@@ -246,9 +247,18 @@ async fn verbs_admit_no_call_about_the_node() {
         "PeerService/",
         "/triggers/",
         "TriggerEvents",
+        "/history",
+        "History",
+        "/backup/pending",
+        "/backup/segments",
     ];
     for (_, call) in rows() {
-        let is_about_node = about_node.iter().any(|part| call.contains(part)) || is_for_nodes(call);
+        // Any caller may list the rules, and sees those of its grants.
+        let lists_rules = ["/history/rules", "/backup/history", "ListHistoryRules"]
+            .iter()
+            .any(|end| call.ends_with(end));
+        let is_about_node =
+            about_node.iter().any(|part| call.contains(part)) && !lists_rules || is_for_nodes(call);
         assert_eq!(attempt(&fixture, &sender, call).await != Admitted, is_about_node, "{call}");
     }
     fixture.node.stop().await;

@@ -315,3 +315,27 @@ async fn subject_has_limited_streams_watches_and_moves() {
     assert_eq!(socket.ack().await["refused"][0]["code"], "RESOURCE_EXHAUSTED");
     secure.fixture.stop().await;
 }
+
+#[tokio::test]
+async fn watch_from_before_a_history_rule_shows_segments_only_with_that_grant() {
+    let secure = Secure::start().await;
+    let mut reader = secure.sse(&secure.token("1", "read:*", HOUR), "prefix=h&value=true").await;
+    let mut historian =
+        secure.sse(&secure.token("2", "read:* history:*", HOUR), "prefix=h&value=true").await;
+    for watch in [&mut reader, &mut historian] {
+        assert_eq!(watch.until_bookmark().await, ["snapshotEnd"]);
+    }
+    let json = ("content-type", "application/json");
+    secure
+        .as_admin(
+            "PUT /nomad/v1/history/rules/game",
+            json,
+            r#"{"subjects":"player:","retention":"1h"}"#,
+        )
+        .await;
+    secure.put("player:1", "2,2", "").await;
+    secure.as_admin("DELETE /nomad/v1/history?id=player:1", json, "").await;
+    assert!(historian.expect("put").await.to_string().contains("history:player:1/"));
+    secure.put("hut", "2,2", "").await;
+    assert!(reader.expect("put").await.to_string().contains("hut"));
+}

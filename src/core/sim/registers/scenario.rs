@@ -60,7 +60,7 @@ fn message_kind(body: &PaxosMessage) -> Kind {
         | PaxosMessage::Locked { .. } => Kind::Reading,
         PaxosMessage::Drop { .. } => Kind::Drop,
         PaxosMessage::Declined { .. } => Kind::Declined,
-        PaxosMessage::Move { .. } => Kind::Move,
+        PaxosMessage::Move { .. } | PaxosMessage::RecordedMove { .. } => Kind::Move,
         PaxosMessage::MissingBase { .. } => Kind::MissingBase,
         PaxosMessage::Bulk { .. } => Kind::Bulk,
         PaxosMessage::BulkResponse { .. } => Kind::BulkResponse,

@@ -3,8 +3,11 @@
 //!
 //! The code between the state machines is modelled: membership, routing to a subject's home, the steps of a
 //! transfer, the watch of the fences, and the gathering of reports. `oracle.rs` checks what the consumer has received.
+//! `history.rs` runs another workload on the same nodes.
 
 mod fences;
+mod history;
+mod history_tests;
 mod node;
 mod oracle;
 mod rules;
@@ -25,6 +28,7 @@ use crate::{
     filter::Filter,
     fixtures::id,
     group::table::Configuration,
+    history::Request,
     model::{
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},
@@ -86,6 +90,12 @@ enum SimEvent {
     Confirm(ObjectId, Doubt),
     /// The node notices which members are alive.
     Liveness,
+    /// A request of a job reaches the home of its object.
+    JobRequest {
+        job: u64,
+        index: usize,
+        request: Box<Request>,
+    },
     Restart,
     Heal,
 }
@@ -98,6 +108,12 @@ enum Purpose {
     Task,
     Acknowledgement,
     Transfer(OwnershipChange),
+    /// The report with this index in the recorder.
+    Report(usize),
+    Job {
+        job: u64,
+        index: usize,
+    },
     Nobody,
 }
 
@@ -127,11 +143,13 @@ struct World {
     /// The fences as their homes have them.
     fences: BTreeMap<ObjectId, FenceState>,
     oracle: Oracle,
+    recorder: history::Recorder,
     counts: Counts,
 }
 
 impl World {
-    fn new(seed: u64, bugs: TriggerFaults) -> Self {
+    /// The nodes that run from the start have `stored` on their disks.
+    fn new(seed: u64, bugs: TriggerFaults, stored: &[Arc<Rule>]) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let plan = Plan {
             loss: [0.0, 0.003, 0.03][rng.random_range(0..3)],
@@ -176,6 +194,7 @@ impl World {
             transfers: BTreeMap::new(),
             fences: BTreeMap::new(),
             oracle: Oracle::default(),
+            recorder: history::Recorder::default(),
             counts: Counts::new(),
         };
         for name in ["f1", "f2", "f3"] {
@@ -189,7 +208,10 @@ impl World {
             world.nodes[n].incarnation = None;
             world.queue.push(world.rng.random_range(0..5 * S), (n, None, SimEvent::Restart));
         }
-        (0..first_late).for_each(|n| world.start(n));
+        for n in 0..first_late {
+            world.nodes[n].rules = stored.to_vec();
+            world.start(n);
+        }
         world
     }
 

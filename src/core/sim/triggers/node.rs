@@ -152,6 +152,10 @@ impl World {
         });
         let chain = vec![self.groups[node.group].clone()];
         self.step_registers(n, RegisterEvent::Configured { chain });
+        let histories = self.process(n).catalog.histories().to_vec();
+        if !histories.is_empty() {
+            self.step_dispatcher(n, DispatcherEvent::Rules(histories));
+        }
         self.update_roster(n);
         self.report_liveness();
     }
@@ -235,6 +239,9 @@ impl World {
                     self.step_dispatcher(n, DispatcherEvent::Members);
                 }
             }
+            SimEvent::JobRequest { job, index, request } => {
+                self.on_job_request(job, index, *request)
+            }
             SimEvent::Restart => self.start_or_join(n),
             SimEvent::Heal => {
                 self.cuts.retain(|(a, b)| *a != n && *b != n);
@@ -249,10 +256,10 @@ impl World {
         match job {
             RegisterEffect::Persist { ticket, state, writes } => {
                 node.state = state.or(node.state.take());
-                let has_events = |it: &Register| it.history.tracking().has_events();
+                let is_urgent = |it: &Register| it.history.tracking().is_urgent();
                 let ids = writes
                     .iter()
-                    .map(|(id, it)| (id.clone(), it.as_ref().is_some_and(has_events)))
+                    .map(|(id, it)| (id.clone(), it.as_ref().is_some_and(is_urgent)))
                     .collect();
                 for (id, register) in writes {
                     match register {
@@ -343,6 +350,10 @@ impl World {
                 DispatcherEffect::Confirm(id, doubt) => {
                     self.post(20 * MS, n, SimEvent::Confirm(id, doubt))
                 }
+                DispatcherEffect::CatchUp(id) => {
+                    self.begin(n, &id, RegisterOp::Repair, Purpose::Nobody)
+                }
+                DispatcherEffect::Flush { id, .. } => self.flush(n, &id),
                 DispatcherEffect::Post { rule, id, events } => {
                     let accepted = self.consume(&id, events);
                     let status = [None, Some(400)][self.rng.random_range(0..2)];

@@ -14,7 +14,7 @@ const OF_CHANGE: &str = "the events differ from change";
 const AT_REST: &str = "the events differ from the state";
 
 fn run(seed: u64, bugs: TriggerFaults) -> Counts {
-    let mut world = World::new(seed, bugs);
+    let mut world = World::new(seed, bugs, &[]);
     world.run_with_faults();
     world.come_to_rest();
     world.counts

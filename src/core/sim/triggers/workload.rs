@@ -80,7 +80,7 @@ impl World {
         (0..self.nodes.len()).filter(is_running).choose(&mut self.rng)
     }
 
-    fn at_home(&mut self, id: &ObjectId, operation: RegisterOp, purpose: Purpose) {
+    pub(super) fn at_home(&mut self, id: &ObjectId, operation: RegisterOp, purpose: Purpose) {
         if let Some(n) = self.running_member(self.homes[id]) {
             self.begin(n, id, operation, purpose);
         }
@@ -120,7 +120,7 @@ impl World {
         }
     }
 
-    fn purge(&mut self, id: &ObjectId) {
+    pub(super) fn purge(&mut self, id: &ObjectId) {
         let Some(n) = self.running_member(self.homes[id]) else { return };
         if let Some(Value::Tombstone(it)) = self.nodes[n].registers.get(id).map(|it| &it.value) {
             self.begin(n, id, RegisterOp::PurgeTombstone(it.version), Purpose::Nobody);
@@ -154,7 +154,7 @@ impl World {
         self.count("changes of fences");
     }
 
-    fn begin_transfer(&mut self, id: &ObjectId) {
+    pub(super) fn begin_transfer(&mut self, id: &ObjectId) {
         let to = self.rng.random_range(0..self.groups.len());
         // A register takes only so many arrivals until their receipts are released.
         let has_receipts = self.counts.get("transfers").is_some_and(|count| *count >= 6);
@@ -165,7 +165,7 @@ impl World {
         }
     }
 
-    fn resume_transfers(&mut self) {
+    pub(super) fn resume_transfers(&mut self) {
         for id in Vec::from_iter(self.transfers.keys().cloned()) {
             let Transfer { to, step, is_running: false } = &self.transfers[&id] else { continue };
             let is_arrival = matches!(step, OwnershipChange::Arrive { .. });
@@ -180,6 +180,8 @@ impl World {
         match purpose {
             Purpose::Client(index) => self.oracle.operations[index].end(self.now, &ended),
             Purpose::Transfer(step) => self.on_transfer_step(id, &step, ended),
+            Purpose::Report(index) => self.on_reported(index, &ended),
+            Purpose::Job { job, index } => self.on_job_outcome(job, index, ended),
             Purpose::Task | Purpose::Acknowledgement | Purpose::Nobody => {}
         }
     }
@@ -213,7 +215,7 @@ impl World {
         };
     }
 
-    fn inject_fault(&mut self) {
+    pub(super) fn inject_fault(&mut self) {
         let n = self.rng.random_range(0..self.nodes.len());
         if self.nodes[n].process.is_none() {
             return;

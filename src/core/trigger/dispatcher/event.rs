@@ -49,7 +49,7 @@ pub type ScanCursor = (u8, Option<ObjectId>);
 
 #[derive(Debug, strum::IntoStaticStr)]
 pub enum DispatcherEvent {
-    /// The store has written the registers of these subjects. Each comes with whether it has events.
+    /// The store has written the registers of these subjects. Each comes with whether its tracking is urgent.
     Stored(Vec<(ObjectId, bool)>),
     /// These rules have changed, their fences are loaded, or writes of their subjects were not reported.
     Rules(Vec<Arc<Rule>>),
@@ -77,6 +77,11 @@ pub enum DispatcherEvent {
         accepted: Vec<Event>,
         failure: Option<PostFailure>,
     },
+    /// Completion of [`DispatcherEffect::Flush`].
+    Flushed {
+        id: ObjectId,
+        error: Option<String>,
+    },
     Tick,
 }
 
@@ -92,4 +97,8 @@ pub enum DispatcherEffect {
     Confirm(ObjectId, Doubt),
     /// Send a subject's events to a webhook, in order, until one fails.
     Post { rule: Arc<Rule>, id: ObjectId, events: Vec<Event> },
+    /// Run [`Update::flush`](crate::history::Update::flush).
+    Flush { rule: Arc<Rule>, id: ObjectId },
+    /// Like `Repair`, without a completion.
+    CatchUp(ObjectId),
 }

@@ -1,5 +1,5 @@
 //! The dispatcher: examines each subject that this node stores, runs the rounds that it needs, and
-//! hands out its events (trigger rules 3 and 5).
+//! hands out its events (trigger rules 3 and 5). It also starts the flushes of history.
 //!
 //! It has no durable state. After a start, a sweep finds everything again.
 
@@ -36,6 +36,7 @@ use crate::{
         time::{Expiry, MonotonicUs, UnixMs},
     },
     state_machine::{NoResponse, Now, StateMachine},
+    trigger::samples::{FlushSchedule, WaitingList},
     world::Bounds,
 };
 
@@ -96,7 +97,9 @@ pub struct Dispatcher {
     checking: Vec<ObjectId>,
     /// By [`Rule::created`].
     queues: BTreeMap<Version, Queue>,
+    histories: Vec<Version>,
     sweeps: Sweeps,
+    flushes: FlushSchedule,
     faults: TriggerFaults,
     out: Vec<DispatcherEffect>,
 }
@@ -126,6 +129,7 @@ impl StateMachine for Dispatcher {
             self.examine(now, &id, env);
         }
         self.run_checks(now, env);
+        self.start_flushes(now, env);
         for rule in env.catalog().triggers() {
             if let Some(queue) = self.queues.get_mut(&rule.created) {
                 queue.start_posts(rule, &mut self.out);
@@ -139,7 +143,12 @@ impl StateMachine for Dispatcher {
         let subject = self.timers.first().filter(|_| self.running < RUNNING_MAX).map(|(at, _)| *at);
         let queues = self.queues.values().filter_map(Queue::next_due);
         let checks = if self.checking.is_empty() { self.check_at } else { Some(MonotonicUs(0)) };
-        queues.chain(subject).chain(checks).chain(self.sweeps.next_due()).min()
+        queues
+            .chain(subject)
+            .chain(checks)
+            .chain(self.sweeps.next_due())
+            .chain(self.flushes.next_due())
+            .min()
     }
 }
 
@@ -187,6 +196,11 @@ impl Dispatcher {
         after: Option<&ObjectId>,
         now: UnixMs,
     ) -> Option<Vec<SubjectEvent>> {
+        if self.histories.contains(&trigger) {
+            let page = self.flushes.deleted_subjects(trigger, after, now).take(PAGE_EVENTS_MAX);
+            return (!self.sweeps.has_whole_prefix())
+                .then(|| page.map(SubjectEvent::naming).collect());
+        }
         let later = self.subjects.range::<ObjectId, _>((
             after.map_or(Bound::Unbounded, Bound::Excluded),
             Bound::Unbounded,
@@ -202,10 +216,15 @@ impl Dispatcher {
 
     /// Takes time in proportion to the number of subjects with events.
     pub fn status(&self, trigger: Version) -> QueueStatus {
-        self.queues.get(&trigger).map(Queue::status).unwrap_or_default()
+        self.queues
+            .get(&trigger)
+            .map_or_else(|| self.flushes.backlog(trigger).into(), Queue::status)
     }
 
     fn update_queues(&mut self, now: MonotonicUs, catalog: &Catalog) {
+        self.histories.clear();
+        self.histories.extend(catalog.histories().iter().map(|rule| rule.created));
+        self.flushes.retain_rules(|rule| self.histories.contains(&rule));
         let triggers = || catalog.triggers().iter().map(|rule| rule.created);
         self.queues.retain(|trigger, _| triggers().any(|it| it == *trigger));
         for rule in catalog.triggers() {
@@ -217,8 +236,11 @@ impl Dispatcher {
     fn handle(&mut self, now: Now, event: DispatcherEvent, env: &dyn DispatcherEnv) {
         match event {
             DispatcherEvent::Stored(subjects) => {
-                for (id, has_events) in subjects {
-                    if has_events || self.subjects.get(&id).is_some_and(|it| !it.is_idle) {
+                for (id, is_urgent) in subjects {
+                    if is_urgent
+                        || self.flushes.is_urgent(&id)
+                        || self.subjects.get(&id).is_some_and(|it| !it.is_idle)
+                    {
                         self.examine(now, &id, env);
                     } else {
                         self.unchecked.insert(id);
@@ -236,6 +258,7 @@ impl Dispatcher {
                 self.on_fences(env.catalog(), &prefix, &changed)
             }
             DispatcherEvent::Members => {
+                self.flushes.reassign(now, |id| env.is_responsible(id));
                 self.subjects.values_mut().for_each(|subject| subject.repaired = None);
                 let ids: Vec<_> = self.subjects.keys().cloned().collect();
                 ids.iter().for_each(|id| self.set_timer(id, Some(now.monotonic)));
@@ -260,6 +283,15 @@ impl Dispatcher {
                     ));
                 }
             }
+            DispatcherEvent::Flushed { id, error } => {
+                let is_flushed = error.is_none();
+                self.flushes.finish(now.monotonic, &id, error);
+                self.examine(now, &id, env);
+                // This replica has missed a round, such as that of a transfer.
+                if is_flushed && self.flushes.is_repeating(&id) {
+                    self.out.push(DispatcherEffect::CatchUp(id));
+                }
+            }
             DispatcherEvent::Tick => {}
         }
     }
@@ -270,6 +302,18 @@ impl Dispatcher {
         }
         for id in self.checking.split_off(self.checking.len().saturating_sub(STEP_SUBJECTS_MAX)) {
             self.examine(now, &id, env);
+        }
+    }
+
+    fn start_flushes(&mut self, now: Now, env: &dyn DispatcherEnv) {
+        while let Some((id, created)) = self.flushes.start(now.monotonic) {
+            match env.catalog().histories().iter().find(|rule| rule.created == created) {
+                Some(rule) => self.out.push(DispatcherEffect::Flush { rule: Arc::clone(rule), id }),
+                None => {
+                    self.flushes.finish(now.monotonic, &id, None);
+                    self.flushes.set(now, &id, None);
+                }
+            }
         }
     }
 
@@ -318,6 +362,7 @@ impl Dispatcher {
         let mut is_idle = false;
         let (task, deadline) = match env.replica(id) {
             Ok(Some(replica)) => {
+                self.flushes.set(now, id, waiting_list(id, &replica, env));
                 expires_at = replica.object.as_ref().and_then(|object| object.expires_at);
                 if replica.object.is_none() || expires_at.is_some() {
                     ending.clone_from(&replica.tracking);
@@ -326,6 +371,7 @@ impl Dispatcher {
                 self.assess(now, id, &replica, env)
             }
             Ok(None) => {
+                self.flushes.set(now, id, None);
                 self.queues.values_mut().for_each(|queue| queue.remove(id));
                 (None, None)
             }
@@ -418,6 +464,24 @@ impl Dispatcher {
         }
         self.timers.extend(due.map(|due| (due, id.clone())));
     }
+}
+
+fn waiting_list(
+    id: &ObjectId,
+    Replica { object, tracking }: &Replica,
+    env: &dyn DispatcherEnv,
+) -> Option<WaitingList> {
+    env.catalog().histories().iter().find_map(|rule| {
+        let list = tracking.pending(rule.created).filter(|list| !list.is_empty())?;
+        Some(WaitingList {
+            rule: rule.created,
+            len: list.len(),
+            since: list.since,
+            is_deleted: object.is_none(),
+            expires_at: object.as_ref().and_then(|object| object.expires_at),
+            is_responsible: env.is_responsible(id),
+        })
+    })
 }
 
 /// Returns whether a trigger can tell a subject's stored position from its newer live one. A changed fence

@@ -2,12 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{model::time::UnixMs, trigger::EventId};
+use crate::{
+    model::time::UnixMs,
+    trigger::{EventId, samples::Backlog},
+};
 
 /// Maximum number of stuck subjects that a report names.
 const NAMED_SUBJECTS_MAX: usize = 20;
 
-/// The events of one trigger that a node is responsible for.
+/// The events of one trigger that a node is responsible for, or the [`Backlog`] of a history rule.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueStatus {
     pub waiting: u64,
@@ -45,6 +48,19 @@ enum EncodedProblems {
     None,
     Error(String),
     Stuck { error: Option<String>, stuck_count: u64, stuck: Vec<StuckSubject> },
+}
+
+impl From<Backlog> for QueueStatus {
+    fn from(Backlog { waiting, oldest, flushes, failures, error }: Backlog) -> Self {
+        let problems = WebhookProblems { error, ..WebhookProblems::default() };
+        Self { waiting, oldest, posted: flushes, failures, problems }
+    }
+}
+
+impl From<QueueStatus> for Backlog {
+    fn from(QueueStatus { waiting, oldest, posted, failures, problems }: QueueStatus) -> Self {
+        Self { waiting, oldest, flushes: posted, failures, error: problems.error }
+    }
 }
 
 impl From<WebhookProblems> for EncodedProblems {

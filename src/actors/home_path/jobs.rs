@@ -1,0 +1,57 @@
+//! Runs the jobs of history.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use thiserror::Error;
+
+use super::{HomePath, HomePathError};
+use nomad_core::{
+    history::{Job, JobError, Progress, Request},
+    register::{RegisterOutcome, error::ReplicationError},
+    trigger::TriggerError,
+};
+use nomad_runtime::RequestContext;
+
+#[derive(Debug, Error)]
+pub enum JobFailure {
+    #[error(transparent)]
+    Path(HomePathError),
+    #[error(transparent)]
+    Refused(TriggerError),
+}
+
+impl HomePath {
+    /// Runs a job to its end. The deadline is that of all its steps.
+    pub async fn run_job<J: Job>(
+        &self,
+        from: &Arc<str>,
+        mut cx: RequestContext,
+        job: &mut J,
+    ) -> Result<J::Output, JobFailure> {
+        cx.trace.idempotency_key = None;
+        let mut outcomes = Vec::new();
+        // The job sees these errors as unknown outcomes.
+        let mut first_error = None;
+        loop {
+            let requests = match job.advance(outcomes) {
+                Ok(Progress::Run(requests)) => requests,
+                Ok(Progress::Done(output)) => return Ok(output),
+                Err(JobError::Refused(error)) => return Err(JobFailure::Refused(error)),
+                Err(JobError::Replication(error)) => {
+                    let cause = first_error.filter(|_| error == ReplicationError::Unknown);
+                    return Err(JobFailure::Path(cause.unwrap_or(error.into())));
+                }
+            };
+            let run =
+                |Request { id, operation }| async move { self.run(from, cx, &id, operation).await };
+            let results = join_all(requests.into_iter().map(run)).await;
+            first_error =
+                first_error.or_else(|| results.iter().find_map(|it| it.as_ref().err().cloned()));
+            outcomes = results
+                .into_iter()
+                .map(|it| it.map_or(RegisterOutcome::Unknown, |(outcome, _)| outcome))
+                .collect();
+        }
+    }
+}

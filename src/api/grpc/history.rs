@@ -1,0 +1,86 @@
+//! The calls of `SpatialService` about history.
+
+use super::{call::GrpcCall, object};
+use crate::{area, error::ApiError};
+use nomad_core::{
+    history::{HistorySpec, Sample, TrackPage, TrackQuery, Updated},
+    model::time::UnixMs,
+};
+use nomad_proto::spatial::{
+    DeleteHistoryRuleRequest, DeleteHistoryRuleResponse, EraseHistoryRequest, GetHistoryRequest,
+    HistoryErasure, HistoryPage, HistoryPosition, HistoryRule, HistoryRuleList, HistoryRuleStatus,
+};
+use nomad_service::{HistoryInfo, ServiceError};
+
+pub(super) async fn get(
+    ctx: &mut GrpcCall,
+    request: GetHistoryRequest,
+) -> Result<HistoryPage, ApiError> {
+    let GetHistoryRequest { id, from_time, to_time, limit, at } = request;
+    let limit = (limit > 0).then_some(limit as usize);
+    let query = TrackQuery::new(from_time.map(UnixMs), to_time.map(UnixMs), limit, at.map(UnixMs))
+        .map_err(ServiceError::from)?;
+    let TrackPage { samples, next, dropped, .. } =
+        ctx.call.history(&area::id("id", &id)?, query).await?;
+    let item = |Sample { time, spot }| HistoryPosition {
+        time: time.0,
+        position: Some(object::point(spot.at, spot.z)),
+        detail: spot.detail,
+    };
+    Ok(HistoryPage {
+        items: samples.into_iter().map(item).collect(),
+        next: next.map(|time| time.0),
+        dropped,
+    })
+}
+
+pub(super) async fn erase(
+    ctx: &mut GrpcCall,
+    EraseHistoryRequest { id, from_time, to_time }: EraseHistoryRequest,
+) -> Result<HistoryErasure, ApiError> {
+    let id = area::id("id", &id)?;
+    let Updated { erased, next } =
+        ctx.call.erase_history(&id, from_time.map(UnixMs), to_time.map(UnixMs)).await?;
+    Ok(HistoryErasure { erased, next: next.map(|time| time.0) })
+}
+
+pub(super) async fn put_rule(
+    ctx: &mut GrpcCall,
+    rule: HistoryRule,
+) -> Result<HistoryRuleStatus, ApiError> {
+    let mut spec = HistorySpec::new(rule.subjects, rule.retention_ms);
+    if rule.min_interval_ms > 0 {
+        spec.min_interval_ms = rule.min_interval_ms;
+    }
+    if !rule.into.is_empty() {
+        spec.into = rule.into;
+    }
+    let (info, _) = ctx.call.put_history_rule(&rule.name, spec).await?;
+    Ok(status(info))
+}
+
+pub(super) async fn delete_rule(
+    ctx: &mut GrpcCall,
+    request: DeleteHistoryRuleRequest,
+) -> Result<DeleteHistoryRuleResponse, ApiError> {
+    ctx.call.delete_history_rule(&request.name).await?;
+    Ok(DeleteHistoryRuleResponse {})
+}
+
+pub(super) async fn rules(ctx: &mut GrpcCall) -> Result<HistoryRuleList, ApiError> {
+    Ok(HistoryRuleList { items: ctx.call.history_rules().await?.into_iter().map(status).collect() })
+}
+
+fn status(
+    HistoryInfo { name, spec, is_ready, backlog, lag_ms, missing }: HistoryInfo,
+) -> HistoryRuleStatus {
+    let HistorySpec { subjects, retention_ms, min_interval_ms, into, .. } = spec;
+    HistoryRuleStatus {
+        rule: Some(HistoryRule { name, subjects, retention_ms, min_interval_ms, into }),
+        ready: is_ready,
+        waiting: backlog.waiting,
+        lag_ms,
+        error: backlog.error.unwrap_or_default(),
+        missing,
+    }
+}

@@ -1,0 +1,327 @@
+//! Segments, rules and jobs at their limits.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use rand::{Rng, SeedableRng, rngs::SmallRng, seq::SliceRandom};
+
+use super::{
+    segment::{HOUR_MS, MARKERS_MAX, size_bytes_max},
+    *,
+};
+use crate::{
+    fixtures::id,
+    home::group_message::ObjectOp,
+    model::{
+        change::WriteDecision,
+        object::{Object, ObjectId, Version},
+        position::{DETAIL_BYTES_MAX, Position, Spot},
+        time::UnixMs,
+    },
+    register::RegisterOutcome,
+    trigger::{Rule, RuleSet, Tracking, TriggerSpec, TriggerStep},
+};
+
+/// 2027-01-15T08:00:00Z.
+const NOW: u64 = 1_800_000_000_000;
+const DAY_MS: u64 = 24 * HOUR_MS;
+
+fn spec() -> HistorySpec {
+    HistorySpec::new("van:", 40 * DAY_MS)
+}
+
+fn version(time: u64) -> Version {
+    Version { time, node: 1 }
+}
+
+fn sample(time: u64, x: f64) -> Sample {
+    Sample { time: UnixMs(time), spot: Spot::of(Position { x, y: 2.0 }) }
+}
+
+/// A subject's register and its segments, without failures.
+struct Home {
+    rule: Rule,
+    tracking: Tracking,
+    segments: BTreeMap<ObjectId, Object>,
+}
+
+impl Home {
+    fn with(times: impl IntoIterator<Item = u64>) -> Self {
+        let rule = RuleSet::default().put_history("fleet", spec(), version(1)).unwrap();
+        let mut home = Self { rule, tracking: Tracking::default(), segments: BTreeMap::new() };
+        times.into_iter().for_each(|time| assert!(home.record(time)));
+        home
+    }
+
+    fn record(&mut self, time: u64) -> bool {
+        self.tracking.record(&self.rule, &id("van:1"), sample(time, 1.0), UnixMs(NOW))
+    }
+
+    fn subject(&self) -> Subject {
+        Subject::new(&id("van:1"), Some(&self.rule), UnixMs(NOW)).unwrap()
+    }
+
+    fn serve(&mut self, Request { id, operation }: Request) -> RegisterOutcome {
+        match operation {
+            ObjectOp::Read => return RegisterOutcome::Read(self.segments.get(&id).cloned()),
+            ObjectOp::Change(change) => {
+                let WriteDecision::Store { object, created } =
+                    change.apply(&id, None, UnixMs(NOW).secs(), version(2))
+                else {
+                    unreachable!()
+                };
+                self.segments.insert(id, object);
+                return RegisterOutcome::Written { version: Some(version(2)), created };
+            }
+            ObjectOp::Trigger(TriggerStep::Flushed { rule, keys }) => {
+                self.tracking.remove_flushed(rule, &keys, UnixMs(NOW))
+            }
+            _ => {}
+        }
+        RegisterOutcome::Tracked(self.tracking.clone())
+    }
+
+    fn run<J: Job>(&mut self, mut job: J) -> Result<J::Output, JobError> {
+        let mut outcomes = Vec::new();
+        loop {
+            match job.advance(outcomes)? {
+                Progress::Run(requests) => {
+                    outcomes = requests.into_iter().map(|it| self.serve(it)).collect()
+                }
+                Progress::Done(output) => return Ok(output),
+            }
+        }
+    }
+
+    fn read(&mut self, query: TrackQuery) -> TrackPage {
+        self.run(Read::new(self.subject(), query).unwrap()).unwrap()
+    }
+
+    fn times(&mut self, limit: usize) -> Vec<u64> {
+        let mut times = Vec::new();
+        let mut from = Some(UnixMs(0));
+        while from.is_some() {
+            let page = self.read(TrackQuery::Range { from, to: Some(UnixMs(u64::MAX)), limit });
+            assert!(page.samples.len() <= limit);
+            times.extend(page.samples.iter().map(|sample| sample.time.0));
+            from = page.next;
+        }
+        times
+    }
+
+    fn erase(&mut self, from: Option<UnixMs>, to: Option<UnixMs>) -> Result<Updated, JobError> {
+        self.run(Update::erase(self.subject(), from, to)?)
+    }
+}
+
+#[test]
+fn segment_of_format_1_has_these_bytes_and_this_id() {
+    let detailed =
+        Spot { z: Some(0.5), detail: "ab".into(), ..Spot::of(Position { x: -2.0, y: 2.0 }) };
+    let segment = Segment {
+        erased: vec![TimeRange { from: UnixMs(5), to: UnixMs(6) }],
+        samples: vec![sample(100, 1.0), Sample { time: UnixMs(1_100), spot: detailed }],
+    };
+    let bytes = b"\x01\x01\x05\x06\x02\x64\0\0\0\0\0\0\xf0\x3f\0\0\0\0\0\0\0\x40\0\0\
+        \xe8\x07\0\0\0\0\0\0\0\xc0\0\0\0\0\0\0\0\x40\x01\0\0\0\0\0\0\xe0\x3f\x02ab";
+    assert_eq!(segment.encode()[..], bytes[..]);
+    assert_eq!(Segment::decode(bytes, Hour::of(UnixMs(0))), Some(segment));
+    assert_eq!(Segment::decode(bytes, Hour::of(UnixMs(NOW))), None);
+    assert!(
+        (0..bytes.len()).all(|len| Segment::decode(&bytes[..len], Hour::of(UnixMs(0))).is_none())
+    );
+
+    let name = id("history:van:1/2027011508");
+    assert_eq!(Home::with([]).subject().segment_id(Hour::of(UnixMs(NOW))), name);
+    assert_eq!(spec().parse_segment_id(&name), Some((id("van:1"), Hour::of(UnixMs(NOW)))));
+    for other in [
+        "history:bus:1/2027011508",
+        "history:van:1/2027011524",
+        "history:van:1/2é2701150",
+        "van:1/2027011508",
+    ] {
+        assert_eq!(spec().parse_segment_id(&id(other)), None, "{other}");
+    }
+}
+
+#[test]
+fn merges_in_any_order_retain_the_first_sample_of_each_interval() {
+    for seed in 0..200 {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let spec = HistorySpec { min_interval_ms: rng.random_range(100..3_000), ..spec() };
+        let mut samples = Vec::from_iter(
+            (0..40).map(|_| sample(NOW + 100 * rng.random_range(0..90), rng.random())),
+        );
+        let mut pending = Pending::default();
+        for sample in &samples {
+            if pending.wants(sample, &spec) {
+                pending.push(sample, UnixMs(NOW));
+            }
+        }
+        samples.extend_from_within(..10);
+        samples.shuffle(&mut rng);
+        let mut segment = Segment::default();
+        for part in samples.chunks(7) {
+            segment.merge(Segment { erased: Vec::new(), samples: part.to_vec() }, &spec);
+            segment = Segment::decode(&segment.encode(), Hour::of(UnixMs(NOW))).unwrap();
+        }
+        let mut flushed = Segment::default();
+        pending.into_segments().into_values().for_each(|part| flushed.merge(part, &spec));
+        assert_eq!(segment, flushed, "seed {seed}");
+        let mut first = Vec::from_iter(samples.iter().map(|it| it.time.0 - NOW));
+        first.sort_unstable();
+        first.dedup_by_key(|time| *time / spec.min_interval_ms);
+        assert!(segment.samples.iter().map(|it| it.time.0 - NOW).eq(first), "seed {seed}");
+    }
+}
+
+#[test]
+fn fullest_segment_is_within_its_bound() {
+    let spot = Spot {
+        z: Some(1.0),
+        detail: vec![7; DETAIL_BYTES_MAX].into(),
+        ..Spot::of(Position::default())
+    };
+    for interval_ms in [100, 1_000, 2_100_000, HOUR_MS] {
+        let times = (NOW..NOW + HOUR_MS).step_by(interval_ms as usize).map(UnixMs);
+        let samples = times.map(|time| Sample { time, spot: spot.clone() }).collect();
+        let segment = Segment { erased: vec![Hour::of(UnixMs(NOW)).range(); MARKERS_MAX], samples };
+        assert!(segment.encode().len() as u64 <= size_bytes_max(interval_ms));
+    }
+    let finest = HistorySpec { min_interval_ms: 100, ..spec() };
+    assert!(finest.check_size(4 << 20).is_ok() && finest.check_size(1 << 20).is_err());
+}
+
+#[test]
+fn pages_have_each_retained_sample_once_before_and_after_a_flush() {
+    let times = Vec::from_iter(
+        (0..=120).map(|n| NOW - 40 * DAY_MS + n * 8 * HOUR_MS).flat_map(|it| [it, it + 1_000]),
+    );
+    let mut home = Home::with(times.iter().copied().chain([NOW - 40 * DAY_MS - 1]));
+    for _ in 0..2 {
+        [1, 5, PAGE_LEN_MAX].into_iter().for_each(|limit| assert_eq!(home.times(limit), times));
+        home.run(Update::flush(home.subject())).unwrap();
+        assert!(!home.tracking.has_backlog() && home.segments.len() == 121);
+    }
+}
+
+#[test]
+fn position_at_a_time_looks_back_for_48_hours() {
+    let time = NOW - 5 * DAY_MS + 7;
+    let mut home = Home::with([time]);
+    for (at, count) in [
+        (time - 1, 0),
+        (time, 1),
+        (time + 2 * DAY_MS, 1),
+        (time + 2 * DAY_MS + 1, 0),
+        (0, 0),
+        (u64::MAX, 0),
+    ] {
+        assert_eq!(home.read(TrackQuery::At(UnixMs(at))).samples.len(), count, "{at}");
+    }
+}
+
+#[test]
+fn erasure_is_continued_and_covers_a_clock_that_is_ahead_but_no_later_report() {
+    let mut home = Home::with([NOW - 39 * DAY_MS, NOW - 5_000, NOW + 3_000]);
+    let first = home.erase(None, None).unwrap();
+    assert_eq!(first, Updated { erased: 1, next: Some(UnixMs(NOW - 8 * DAY_MS)) });
+    assert_eq!(home.erase(first.next, None), Ok(Updated { erased: 2, next: None }));
+    assert!(!home.tracking.has_backlog());
+    assert!(home.record(NOW - 5_000) && home.record(NOW + 3_001));
+    assert_eq!(home.times(10), [NOW + 3_001]);
+}
+
+#[test]
+fn erasure_beyond_the_markers_of_an_hour_is_refused_unless_it_joins_some() {
+    let mut home = Home::with([NOW - 1]);
+    let mut erase =
+        |before_ms| home.erase(Some(UnixMs(NOW - before_ms)), Some(UnixMs(NOW - before_ms)));
+    (1..=MARKERS_MAX as u64).for_each(|n| assert_eq!(erase(10 * n), Ok(Updated::default())));
+    assert!(erase(1).unwrap_err().to_string().contains("64 separate erased ranges"));
+    assert!(erase(11).is_ok());
+}
+
+#[test]
+fn foreign_object_fails_its_hour_only() {
+    let mut home = Home::with([NOW - 1, NOW]);
+    let name = id("history:van:1/2027011507");
+    home.segments
+        .insert(name.clone(), Object::plain(name, "{}".into(), version(1), UnixMs(NOW).secs()));
+    let error = home.run(Update::flush(home.subject())).unwrap_err();
+    assert!(error.to_string().contains("2027011507\" is no segment"), "{error}");
+    assert_eq!(
+        Vec::from_iter(home.tracking.pending(version(1)).unwrap().samples()),
+        [sample(NOW - 1, 1.0)]
+    );
+}
+
+#[test]
+fn positions_beyond_the_limits_of_a_list_and_of_an_id_are_counted() {
+    let mut home = Home::with((0..PENDING_MAX as u64).map(|n| NOW - 1_000 * n));
+    assert!(!home.record(NOW + 1_000) && home.tracking.is_valid());
+    assert_eq!(home.read(TrackQuery::At(UnixMs(NOW))).dropped, 1);
+    assert!(home.tracking.downgraded().is_empty());
+    for (len, fits) in [(1_005, true), (1_006, false)] {
+        let long = id(&format!("{:x<len$}", "van:"));
+        assert_eq!(
+            Tracking::default().record(&home.rule, &long, sample(NOW, 1.0), UnixMs(NOW)),
+            fits
+        );
+        let name = Subject::new(&long, Some(&home.rule), UnixMs(NOW))
+            .map(|it| it.segment_id(Hour::of(UnixMs(NOW))));
+        assert_eq!(name.is_ok(), fits);
+    }
+}
+
+#[test]
+fn rule_that_overlaps_another_is_refused() {
+    let mut rules = RuleSet::default();
+    rules.merge([Arc::new(
+        rules.put("fleet", TriggerSpec::new("van:", "site:"), version(1)).unwrap(),
+    )]);
+    rules.merge([Arc::new(rules.put_history("fleet", spec(), version(2)).unwrap())]);
+    assert_eq!([rules.triggers().count(), rules.histories().count()], [1, 1]);
+    for (name, subjects, into, refusal) in [
+        ("buses", "bus:", "history:", None),
+        ("fleet", "van:", "history:", None),
+        ("fleet", "bus:", "history:", Some("cannot change")),
+        ("fleet", "van:", "past:", Some("cannot change")),
+        ("buses", "v", "history:", Some("can have one rule")),
+        ("buses", "bus:", "history:v", Some("a separate one")),
+        ("buses", "bus:", "site:x", Some("subjects or fences of")),
+        ("buses", "bus:", "bus:past:", Some("history is stored")),
+        ("buses", "h", "past:", Some("history is stored")),
+        ("a/b", "bus:", "past:", Some("ASCII letters")),
+    ] {
+        let new = HistorySpec { subjects: subjects.into(), into: into.into(), ..spec() };
+        let error = rules.put_history(name, new, version(3)).err().map(|it| it.to_string());
+        assert_eq!(error.is_some(), refusal.is_some(), "{name} {subjects} {into}: {error:?}");
+        assert!(
+            error.unwrap_or_default().contains(refusal.unwrap_or_default()),
+            "{name} {subjects} {into}"
+        );
+    }
+    rules.merge([Arc::new(rules.delete_history("fleet", version(4)).unwrap())]);
+    assert!(rules.put("other", TriggerSpec::new("history:", "site:"), version(5)).is_err());
+    let mut sent = Vec::from_iter(rules.all().cloned());
+    Rule::downgrade(&mut sent);
+    assert_eq!(sent.len(), 1);
+}
+
+#[test]
+fn erasure_covers_a_former_retention_and_recent_moves_that_are_still_on_their_way() {
+    let mut home = Home::with([NOW - 30 * DAY_MS]);
+    home.run(Update::flush(home.subject())).unwrap();
+    let mut rules = RuleSet::default();
+    rules.merge([Arc::new(home.rule.clone())]);
+    assert!(
+        rules
+            .put_history("fleet", HistorySpec { min_interval_ms: 1_001, ..spec() }, version(2))
+            .is_err()
+    );
+    home.rule = rules.put_history("fleet", HistorySpec::new("van:", DAY_MS), version(2)).unwrap();
+    let first = home.erase(None, None).unwrap();
+    assert_eq!(first.erased, 1);
+    home.erase(first.next, None).unwrap();
+    assert!(home.record(NOW - HOUR_MS) && home.times(10).is_empty());
+}

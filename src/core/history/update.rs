@@ -1,0 +1,283 @@
+//! The job that merges samples and markers into segments: a flush, an erasure or a restore (history rules 2, 5 and 6).
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::{
+    Hour, Job, JobError, Progress, Request, SEGMENT_MEDIA_TYPE, Sample, Segment, Subject,
+    TimeRange,
+    segment::{HOUR_MS, MARKERS_MAX},
+    spec::RETENTION_MAX_MS,
+};
+use crate::{
+    home::group_message::ObjectOp,
+    model::{
+        change::{Change, Condition, Content},
+        object::{Object, Version},
+        time::{Expiry, UnixMs},
+    },
+    register::{RegisterOutcome, error::ReplicationError},
+    trigger::{TriggerError, TriggerStep},
+};
+
+/// Maximum number of segments that one erasure examines: 32 days.
+const ERASED_HOURS_MAX: usize = 768;
+/// Maximum number of steps in which a job finds that another has written a segment first.
+const CONFLICTS_MAX: u32 = 16;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Updated {
+    /// The number of samples that an erasure has removed.
+    pub erased: u64,
+    /// The time from which an erasure must be continued.
+    pub next: Option<UnixMs>,
+}
+
+#[derive(Debug)]
+enum Phase {
+    Start,
+    Pending,
+    Reading(Vec<Hour>),
+    Writing(Vec<SegmentWrite>),
+    Removing,
+}
+
+#[derive(Debug)]
+struct SegmentWrite {
+    hour: Hour,
+    erased: u64,
+}
+
+#[derive(Debug)]
+pub struct Update {
+    subject: Subject,
+    erasure: Option<TimeRange>,
+    /// The samples to merge: the pending list, or a saved segment.
+    added: BTreeMap<Hour, Segment>,
+    is_restore: bool,
+    /// The segments that are still to be read.
+    hours: VecDeque<Hour>,
+    /// The pending samples whose segments are stored.
+    stored: Vec<Version>,
+    conflicts: u32,
+    /// The first failure of a segment. The other segments of its step are still completed.
+    failure: Option<JobError>,
+    has_written: bool,
+    phase: Phase,
+    result: Updated,
+}
+
+impl Update {
+    pub fn flush(subject: Subject) -> Self {
+        Self {
+            subject,
+            erasure: None,
+            added: BTreeMap::new(),
+            is_restore: false,
+            hours: VecDeque::new(),
+            stored: Vec::new(),
+            conflicts: 0,
+            failure: None,
+            has_written: false,
+            phase: Phase::Start,
+            result: Updated::default(),
+        }
+    }
+
+    /// The default range has all that is stored.
+    pub fn erase(
+        subject: Subject,
+        from: Option<UnixMs>,
+        to: Option<UnixMs>,
+    ) -> Result<Self, TriggerError> {
+        TimeRange::check(from, to)?;
+        let oldest =
+            Hour::of(UnixMs(subject.now.0.saturating_sub(subject.spec.longest_retention_ms)))
+                .range()
+                .from;
+        let asked = TimeRange { from: from.unwrap_or(oldest), to: to.unwrap_or(subject.latest()) };
+        let earliest = UnixMs(subject.now.0.saturating_sub(RETENTION_MAX_MS)).min(oldest);
+        let range = asked.within(TimeRange { from: earliest, to: subject.latest() });
+        let mut all = range.into_iter().flat_map(Hour::all_of);
+        let hours = all.by_ref().take(ERASED_HOURS_MAX).collect();
+        let result = Updated { erased: 0, next: all.next().map(|hour| hour.range().from) };
+        Ok(Self { erasure: Some(asked), hours, result, ..Self::flush(subject) })
+    }
+
+    pub fn restore(subject: Subject, hour: Hour, saved: Segment) -> Self {
+        Self {
+            added: [(hour, saved)].into(),
+            is_restore: true,
+            hours: [hour].into(),
+            ..Self::flush(subject)
+        }
+    }
+
+    /// Returns whether a job that has failed may have changed a segment.
+    pub fn has_written(&self) -> bool {
+        self.has_written
+    }
+
+    /// Begins the next step after the last one's segments are complete.
+    fn proceed(&mut self) -> Result<Progress<Updated>, JobError> {
+        if !self.hours.is_empty() && self.failure.is_none() {
+            let count = self.hours.len().min(self.subject.step_hours());
+            let hours = Vec::from_iter(self.hours.drain(..count));
+            let requests = hours.iter().map(|hour| self.subject.read_request(*hour)).collect();
+            self.phase = Phase::Reading(hours);
+            return Ok(Progress::Run(requests));
+        }
+        if !self.stored.is_empty() {
+            self.phase = Phase::Removing;
+            return Ok(Progress::Run(vec![self.removal()]));
+        }
+        self.failure.take().map_or(Ok(Progress::Done(self.result)), Err)
+    }
+
+    fn removal(&mut self) -> Request {
+        let keys = std::mem::take(&mut self.stored);
+        self.subject.request(TriggerStep::Flushed { rule: self.subject.rule, keys })
+    }
+
+    fn on_stored(&mut self, hour: Hour) {
+        if let Some(added) = self.added.get(&hour).filter(|_| !self.is_restore) {
+            self.stored.extend(added.samples.iter().map(Sample::key));
+        }
+    }
+
+    fn fail(&mut self, error: impl Into<JobError>) {
+        self.failure.get_or_insert(error.into());
+    }
+
+    fn on_read(
+        &mut self,
+        hours: Vec<Hour>,
+        outcomes: Vec<RegisterOutcome>,
+    ) -> Result<Progress<Updated>, JobError> {
+        let mut writes = Vec::new();
+        let mut requests = Vec::new();
+        for (hour, outcome) in hours.into_iter().zip(outcomes) {
+            match outcome
+                .read()
+                .map_err(JobError::from)
+                .and_then(|found| self.plan(hour, found.as_ref()))
+            {
+                Ok(Some((write, request))) => {
+                    writes.push(write);
+                    requests.push(request);
+                }
+                Ok(None) => self.on_stored(hour),
+                Err(error) => self.fail(error),
+            }
+        }
+        if writes.is_empty() {
+            return self.proceed();
+        }
+        if self.subject.faults.removes_first {
+            writes.iter().for_each(|write| self.on_stored(write.hour));
+            requests.push(self.removal());
+        }
+        self.has_written = true;
+        self.phase = Phase::Writing(writes);
+        Ok(Progress::Run(requests))
+    }
+
+    /// Returns the write that a segment needs, if any.
+    fn plan(
+        &self,
+        hour: Hour,
+        found: Option<&Object>,
+    ) -> Result<Option<(SegmentWrite, Request)>, JobError> {
+        let Subject { spec, now, faults, .. } = &self.subject;
+        let expiry = Expiry::from(
+            UnixMs(hour.range().to.0.saturating_add(spec.retention_ms + 1_000)).secs(),
+        );
+        let is_recent =
+            (Hour::of(UnixMs(now.0.saturating_sub(HOUR_MS)))..=Hour::of(*now)).contains(&hour);
+        let has_content = self.added.contains_key(&hour) || self.erasure.is_some() && is_recent;
+        if found.is_none() && (!has_content || expiry.is_over(*now)) {
+            return Ok(None);
+        }
+        let mut segment = self.subject.merged(hour, found, &self.added)?;
+        let erased = self.add_marker(hour, &mut segment);
+        if segment.erased.len() > MARKERS_MAX {
+            let reason = format!(
+                "would leave over {MARKERS_MAX} separate erased ranges in the hour {hour}; erase a range that joins some"
+            );
+            return Err(TriggerError::invalid("from", reason).into());
+        }
+        let value = segment.encode();
+        if found.is_some_and(|object| object.value == value) {
+            return Ok(None);
+        }
+        let condition = match found {
+            _ if faults.overwrites_segment => Condition::Any,
+            Some(object) => Condition::Version(object.version),
+            None => Condition::Absent,
+        };
+        let content = Content {
+            expires_at: Some(expiry),
+            content_type: Some(SEGMENT_MEDIA_TYPE.into()),
+            ..Content::of(value)
+        };
+        let operation = ObjectOp::Change(Change::Write { content, condition });
+        Ok(Some((
+            SegmentWrite { hour, erased },
+            Request { id: self.subject.segment_id(hour), operation },
+        )))
+    }
+
+    /// Applies the erasure to a segment. Returns the number of samples that it removes.
+    fn add_marker(&self, hour: Hour, segment: &mut Segment) -> u64 {
+        let Subject { spec, now, faults, .. } = &self.subject;
+        let len = segment.samples.len();
+        // The marker must not discard the reports that are yet to be made.
+        let last = segment.samples.last().map_or(*now, |sample| sample.time.max(*now));
+        let past = TimeRange { to: last.min(hour.range().to), ..hour.range() };
+        if let Some(marker) = self.erasure.and_then(|range| range.within(past)) {
+            segment.merge(Segment { erased: vec![marker], samples: Vec::new() }, spec);
+        }
+        if faults.omits_marker {
+            segment.erased.clear();
+        }
+        (len - segment.samples.len()) as u64
+    }
+
+    fn on_written(&mut self, writes: Vec<SegmentWrite>, outcomes: Vec<RegisterOutcome>) {
+        let len = self.hours.len();
+        for (SegmentWrite { hour, erased }, outcome) in writes.into_iter().zip(outcomes) {
+            match outcome.written() {
+                Ok(Ok(_)) => {
+                    self.result.erased += erased;
+                    self.on_stored(hour);
+                }
+                Ok(Err(_)) if self.conflicts < CONFLICTS_MAX => self.hours.push_front(hour),
+                Ok(Err(_)) => self.fail(ReplicationError::NoAgreement),
+                Err(error) => self.fail(error),
+            }
+        }
+        self.conflicts += u32::from(self.hours.len() > len);
+    }
+}
+
+impl Job for Update {
+    type Output = Updated;
+
+    fn advance(&mut self, outcomes: Vec<RegisterOutcome>) -> Result<Progress<Updated>, JobError> {
+        match std::mem::replace(&mut self.phase, Phase::Pending) {
+            Phase::Start if self.is_restore => {}
+            Phase::Start => {
+                return Ok(Progress::Run(vec![self.subject.request(TriggerStep::Read)]));
+            }
+            Phase::Pending => {
+                self.added = self.subject.pending(outcomes)?.into_segments();
+                if self.erasure.is_none() {
+                    self.hours = self.added.keys().copied().collect();
+                }
+            }
+            Phase::Reading(hours) => return self.on_read(hours, outcomes),
+            Phase::Writing(writes) => self.on_written(writes, outcomes),
+            Phase::Removing => drop(self.subject.pending(outcomes)?),
+        }
+        self.proceed()
+    }
+}
