@@ -59,6 +59,8 @@ def encode(value: Any) -> object:
         return value.decode()
     if isinstance(value, nomad.Position):
         return [it for it in dataclasses.astuple(value) if it is not None]
+    if isinstance(value, nomad.Sample):
+        return [round(value.time * 1000), value.position, value.detail]
     if isinstance(value, nomad.NomadError):
         kind = type(value).__name__
         details = dict(code=value.code, operation=value.operation, position=value.position)
@@ -139,6 +141,16 @@ class Driver:
                 return {"fenceCount": (await self.call(client.put_trigger, **given)).fence_count}
             case "deleteTrigger":
                 return await self.call(client.delete_trigger, **given)
+            case "putHistoryRule":
+                return await self.call(client.put_history_rule, **given)
+            case "deleteHistoryRule":
+                return await self.call(client.delete_history_rule, **given)
+            case "history":
+                return await self.collect(client.history(**given))
+            case "positionAt":
+                return await self.call(client.position_at, **given)
+            case "eraseHistory":
+                return await self.call(client.erase_history, **given)
             case "events":
                 streams[op] = client.events(given.pop("name"), **given)
             case "closeEvents":

@@ -39,6 +39,9 @@ OPERATOR_ROOTS = [
     "Balance",
     "ConflictList",
     "Groups",
+    "HistoryErasure",
+    "HistoryPage",
+    "HistoryRuleList",
     "LogLevel",
     "LostGroup",
     "NewTrigger",
@@ -52,7 +55,14 @@ OPERATOR_ROOTS = [
     "World",
 ]
 # These need all their members, so that the response of another program is no success.
-STRICT = {"ActorTree", "LogLevel", "RepairBegun", "RevocationReceipt"}
+STRICT = {
+    "ActorTree",
+    "HistoryErasure",
+    "HistoryPage",
+    "LogLevel",
+    "RepairBegun",
+    "RevocationReceipt",
+}
 # The second has all members of the first.
 SUPERSETS = {"NetworkGroup": "GroupSummary"}
 RENAMED = {"PlaceItem": "Hit", "PlacePage": "HitPage", "ShownResult": "OperationResult"}

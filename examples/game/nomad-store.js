@@ -202,6 +202,23 @@ function watchArea(area) {
   return { box: { minX, minY, maxX, maxY } };
 }
 
+// src/history.ts
+function historyRulePath(name) {
+  if (typeof name !== "string" || !/^[\w-]+$/.test(name)) throw new Invalid("the name of a history rule must have only ASCII letters, digits, - and _");
+  return `/nomad/v1/history/rules/${name}`;
+}
+function historyPath(id, times) {
+  return withQuery("/nomad/v1/history", { id: checkId(id), ...times });
+}
+function encodeHistoryRule({ subjects, retentionMs, minIntervalMs, into }) {
+  const minInterval = minIntervalMs === void 0 ? void 0 : `${checkInteger("minIntervalMs", minIntervalMs, 1)}ms`;
+  return { subjects, retention: `${checkInteger("retentionMs", retentionMs, 1)}ms`, minInterval, into };
+}
+function samplesOf(id, { items, next, dropped }) {
+  if (dropped > 0 && !next) warn(`the history of ${JSON.stringify(id)} lacks ${dropped} dropped positions`);
+  return items.map((item) => ({ time: item.time, position: decodePoint(item), ...decodeDetail(item.detail) }));
+}
+
 // src/objects.ts
 var Item = class {
   text() {
@@ -380,7 +397,9 @@ var TYPES = {
   margin: "number",
   dwellMs: "number",
   silentMs: "number",
-  recordedAt: "number"
+  recordedAt: "number",
+  start: "number",
+  end: "number"
 };
 var CONDITION = ["ifVersion", "mustExist", "mustNotExist"];
 var FILTER = ["prefix", "where", "minZ", "maxZ"];
@@ -415,6 +434,11 @@ var OPTIONS = {
   send: ["detail", "recordedAt"],
   putTrigger: ["subjects", "fences", "where", "kinds", "dwellMs", "silentMs", "exitBuffer", "retentionMs", "webhook", "secret", "secretOverlapMs", "webhookTimeoutMs", "webhookConcurrency"],
   deleteTrigger: [],
+  putHistoryRule: ["subjects", "retentionMs", "minIntervalMs", "into"],
+  deleteHistoryRule: [],
+  history: ["start", "end"],
+  positionAt: [],
+  eraseHistory: ["start", "end"],
   events: ["pageSize", "leaseMs"]
 };
 function inheritedOptions(call) {
@@ -1948,6 +1972,45 @@ var BaseClient = class {
    */
   events(trigger, options = {}) {
     return consume(this.#transport, trigger, options);
+  }
+  /** Creates or changes a history rule, and returns whether all nodes record by now. */
+  async putHistoryRule(name, options) {
+    checkOptions("putHistoryRule", options);
+    const request = jsonRequest("PUT", historyRulePath(name), encodeHistoryRule(options));
+    return (await this.#call({ ...request, resend: "untilDeadline" }, options, parseJson)).ready;
+  }
+  /** Deletes a history rule, and returns whether it existed. */
+  async deleteHistoryRule(name, options = {}) {
+    checkOptions("deleteHistoryRule", options);
+    return await this.#call({ method: "DELETE", path: historyRulePath(name), resend: "untilDeadline" }, options, () => true).catch(ifAbsent(false));
+  }
+  /** Iterates over an object's positions between two times, by default the last 24 hours. */
+  async *history(id, options = {}) {
+    checkOptions("history", options);
+    let from = options.start;
+    do {
+      const page = await this.#call({ method: "GET", path: historyPath(id, { from, to: options.end }) }, options, parseJson);
+      yield* samplesOf(id, page);
+      from = page.next ?? void 0;
+    } while (from !== void 0);
+  }
+  /** Returns the last position at or before a time in Unix milliseconds, if it is at most 48 hours older. */
+  async positionAt(id, time, options = {}) {
+    checkOptions("positionAt", options);
+    const path = historyPath(id, { at: checkInteger("time", time, 0) });
+    return samplesOf(id, await this.#call({ method: "GET", path }, options, parseJson))[0];
+  }
+  /** Erases an object's positions between two times, by default all, and returns their number. After any error, a part may be erased. */
+  async eraseHistory(id, options = {}) {
+    checkOptions("eraseHistory", options);
+    let from = options.start, count = 0;
+    do {
+      const path = historyPath(id, { from, to: options.end });
+      const part = await this.#call({ method: "DELETE", path, resend: "untilDeadline" }, options, parseJson);
+      count += part.erased;
+      from = part.next ?? void 0;
+    } while (from !== void 0);
+    return count;
   }
   /** Iterates over the whole network's objects by id, without their values. */
   async *list(options = {}) {

@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};
 
 use nomad_client::{
-    Area, Client, Entry, Error, EventKind, Events, Mode, Object, OperationResult, Position,
-    Positions, Query, Selector, TriggerOptions, View, Watch, WatchBuilder,
+    Area, Client, Entry, Error, EventKind, Events, HistoryRule, Mode, Object, OperationResult,
+    Position, Positions, Query, Sample, Selector, TriggerOptions, View, Watch, WatchBuilder,
     op::{self, AnyOperation, Increment, Operation, Put},
     wire::NewTrigger,
 };
@@ -76,10 +76,28 @@ struct Request {
     dwell_ms: Option<u64>,
     silent_ms: Option<u64>,
     lease_ms: Option<u64>,
+    retention_ms: u64,
+    min_interval_ms: Option<u64>,
+    start_ms: Option<u64>,
+    end_ms: Option<u64>,
+    at_ms: u64,
 }
 
 #[derive(Clone, Copy, Deserialize)]
 struct Coordinates(f64, f64, #[serde(default)] Option<f64>);
+
+fn time(unix_ms: u64) -> SystemTime {
+    UNIX_EPOCH + Duration::from_millis(unix_ms)
+}
+
+fn sample(Sample { time, position: Position { x, y, z }, detail, .. }: Sample) -> Value {
+    let time_ms = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+    json!([
+        time_ms,
+        Vec::from_iter([x, y].into_iter().chain(z)),
+        detail.as_deref().map(String::from_utf8_lossy)
+    ])
+}
 
 impl From<Coordinates> for Position {
     fn from(Coordinates(x, y, z): Coordinates) -> Self {
@@ -282,6 +300,25 @@ impl Request {
                 json!({ "fenceCount": put.await?.fence_count })
             }
             "deleteTrigger" => client.delete_trigger(&self.name).await?.into(),
+            "putHistoryRule" => {
+                let rule =
+                    HistoryRule::new(&self.subjects, Duration::from_millis(self.retention_ms))
+                        .optional(
+                            self.min_interval_ms.map(Duration::from_millis),
+                            HistoryRule::min_interval,
+                        );
+                client.put_history_rule(&self.name, rule).await?.into()
+            }
+            "deleteHistoryRule" => client.delete_history_rule(&self.name).await?.into(),
+            "history" => {
+                let track = client.history(id, self.start_ms.map(time), self.end_ms.map(time));
+                track.await?.into_iter().map(sample).collect()
+            }
+            "positionAt" => client.position_at(id, time(self.at_ms)).await?.map(sample).into(),
+            "eraseHistory" => client
+                .erase_history(id, self.start_ms.map(time), self.end_ms.map(time))
+                .await?
+                .into(),
             "list" => self.query(client.list("")).await?.into_iter().map(|it| it.id).collect(),
             "nearby" => {
                 let query = self.position.map_or(client.nearby_object(id), |at| client.nearby(at));

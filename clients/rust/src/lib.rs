@@ -43,6 +43,7 @@ mod clock;
 mod error;
 mod event;
 mod filter;
+mod history;
 mod hub;
 mod move_queue;
 mod moves;
@@ -76,6 +77,7 @@ pub use self::{
     error::{Error, ErrorDetail},
     event::{Event, EventKind},
     filter::bind,
+    history::{HistoryRule, Sample},
     moves::{Move, MoveResult},
     object::{Entry, Object, Position, Value},
     positions::{Positions, RefusedMove},

@@ -313,6 +313,86 @@ pub struct Groups {
     pub wire_version: Option<u32>,
 }
 
+/// The result of an erasure.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct HistoryErasure {
+    /// Whether the whole range is erased. If not, send the request again with `next` as `from`.
+    pub complete: bool,
+    /// The number of positions that this request has erased.
+    pub erased: u64,
+    /// The start of what is left of the range.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<u64>,
+}
+
+/// A part of an object's history.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct HistoryPage {
+    /// The number of the object's positions, of any time, that were dropped at a limit.
+    pub dropped: u64,
+    /// The positions, in order of time. There may be none although another page follows.
+    pub items: Vec<HistoryPosition>,
+    /// The `from` of the next page; null on the last page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<u64>,
+}
+
+/// A position in an object's history.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct HistoryPosition {
+    /// The payload attached to the position, in standard base64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detail: Option<Base64>,
+    /// Its `recordedAt`, or else when a node took it, in Unix milliseconds.
+    pub time: u64,
+    /// On Earth, the longitude.
+    pub x: f64,
+    /// On Earth, the latitude.
+    pub y: f64,
+    /// The height, if it was given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub z: Option<f64>,
+}
+
+/// A history rule, and its state in the whole network.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct HistoryRule {
+    /// Why some cannot be stored. Only an admin sees it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// The prefix of the objects that store the history.
+    pub into: String,
+    /// How long the oldest of them has waited. Up to five minutes is normal.
+    pub lag_ms: u64,
+    /// Of each interval of this length, the earliest position is retained.
+    pub min_interval: String,
+    /// The groups, or members as `group/node`, that these numbers lack, or that the rule needs to
+    /// become ready.
+    pub missing: Vec<String>,
+    /// Its name.
+    pub name: String,
+    /// Whether every node has had the rule, so that every later report is recorded.
+    pub ready: bool,
+    /// How long positions are retained.
+    pub retention: String,
+    /// The prefix of the objects whose positions are recorded.
+    pub subjects: String,
+    /// The number of positions that wait to be stored in segments. Reads include them.
+    pub waiting: u64,
+}
+
+/// History rules.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct HistoryRuleList {
+    /// By name.
+    pub items: Vec<HistoryRule>,
+}
+
 /// A DHT holder of the object's location.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

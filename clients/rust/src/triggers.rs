@@ -106,10 +106,13 @@ impl Client {
 
     /// Deletes a trigger with its events, and yields whether it existed.
     pub fn delete_trigger(&self, name: impl Into<String>) -> Call<'static, bool> {
-        let name = name.into();
+        self.delete_rule(request(Method::DELETE, &name.into(), ""))
+    }
+
+    pub(crate) fn delete_rule(&self, request: Result<Request, Error>) -> Call<'static, bool> {
         Call::new(self, |target| async move {
-            let (request, resend) = (request(Method::DELETE, &name, "")?, Resend::UntilDeadline);
-            match target.client.execute(request, "", resend, target.deadline(), |_| Ok(true)).await
+            let resend = Resend::UntilDeadline;
+            match target.client.execute(request?, "", resend, target.deadline(), |_| Ok(true)).await
             {
                 Err(Error::NotFound(_)) => Ok(false),
                 result => result,

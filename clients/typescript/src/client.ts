@@ -2,6 +2,7 @@
 
 import { Invalid, NotFound, PreconditionFailed, Unavailable, warn } from "./errors.js";
 import { type Area, type Position, asArea, queryArea, toPoint } from "./geometry.js";
+import { type HistoryOptions, type HistoryRuleOptions, type Sample, encodeHistoryRule, historyPath, historyRulePath, samplesOf } from "./history.js";
 import { type Hit, type StoredObject, decodeSortKey, hitOf, objectOfResponse, versionOf } from "./objects.js";
 import {
   type BatchOperation, type Condition, type IncrementOptions, type MoveChanges, type MoveOperation, type Operation, type OperationResult, type PutOptions,
@@ -225,6 +226,50 @@ export class BaseClient {
    */
   events(trigger: string, options: EventsOptions = {}): Events {
     return consume(this.#transport, trigger, options);
+  }
+
+  /** Creates or changes a history rule, and returns whether all nodes record by now. */
+  async putHistoryRule(name: string, options: HistoryRuleOptions): Promise<boolean> {
+    checkOptions("putHistoryRule", options);
+    const request = jsonRequest("PUT", historyRulePath(name), encodeHistoryRule(options));
+    return (await this.#call({ ...request, resend: "untilDeadline" }, options, parseJson<Schemas["HistoryRule"]>)).ready;
+  }
+
+  /** Deletes a history rule, and returns whether it existed. */
+  async deleteHistoryRule(name: string, options: CallOptions = {}): Promise<boolean> {
+    checkOptions("deleteHistoryRule", options);
+    return await this.#call({ method: "DELETE", path: historyRulePath(name), resend: "untilDeadline" }, options, () => true).catch(ifAbsent(false));
+  }
+
+  /** Iterates over an object's positions between two times, by default the last 24 hours. */
+  async *history(id: string, options: HistoryOptions = {}): AsyncGenerator<Sample, void> {
+    checkOptions("history", options);
+    let from = options.start;
+    do {
+      const page = await this.#call({ method: "GET", path: historyPath(id, { from, to: options.end }) }, options, parseJson<Schemas["HistoryPage"]>);
+      yield* samplesOf(id, page);
+      from = page.next ?? undefined;
+    } while (from !== undefined);
+  }
+
+  /** Returns the last position at or before a time in Unix milliseconds, if it is at most 48 hours older. */
+  async positionAt(id: string, time: number, options: CallOptions = {}): Promise<Sample | undefined> {
+    checkOptions("positionAt", options);
+    const path = historyPath(id, { at: checkInteger("time", time, 0) });
+    return samplesOf(id, await this.#call({ method: "GET", path }, options, parseJson<Schemas["HistoryPage"]>))[0];
+  }
+
+  /** Erases an object's positions between two times, by default all, and returns their number. After any error, a part may be erased. */
+  async eraseHistory(id: string, options: HistoryOptions = {}): Promise<number> {
+    checkOptions("eraseHistory", options);
+    let from = options.start, count = 0;
+    do {
+      const path = historyPath(id, { from, to: options.end });
+      const part = await this.#call({ method: "DELETE", path, resend: "untilDeadline" }, options, parseJson<Schemas["HistoryErasure"]>);
+      count += part.erased;
+      from = part.next ?? undefined;
+    } while (from !== undefined);
+    return count;
   }
 
   /** Iterates over the whole network's objects by id, without their values. */

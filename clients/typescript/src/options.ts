@@ -8,6 +8,7 @@ const TYPES: Record<string, string | undefined> = {
   routeFast: "boolean",
   prefix: "string", where: "string", orderBy: "string", pointer: "string", resume: "string", onChange: "function",
   radius: "number", minZ: "number", maxZ: "number", maxHz: "number", margin: "number", dwellMs: "number", silentMs: "number", recordedAt: "number",
+  start: "number", end: "number",
 };
 
 const CONDITION = ["ifVersion", "mustExist", "mustNotExist"];
@@ -38,6 +39,11 @@ const OPTIONS = {
   send: ["detail", "recordedAt"],
   putTrigger: ["subjects", "fences", "where", "kinds", "dwellMs", "silentMs", "exitBuffer", "retentionMs", "webhook", "secret", "secretOverlapMs", "webhookTimeoutMs", "webhookConcurrency"],
   deleteTrigger: [],
+  putHistoryRule: ["subjects", "retentionMs", "minIntervalMs", "into"],
+  deleteHistoryRule: [],
+  history: ["start", "end"],
+  positionAt: [],
+  eraseHistory: ["start", "end"],
   events: ["pageSize", "leaseMs"],
 } satisfies Record<string, string[]>;
 

@@ -332,6 +332,93 @@ export interface components {
              */
             wireVersion?: number | null;
         };
+        /** @description The result of an erasure. */
+        HistoryErasure: {
+            /** @description Whether the whole range is erased. If not, send the request again with `next` as `from`. */
+            complete: boolean;
+            /**
+             * Format: int64
+             * @description The number of positions that this request has erased.
+             */
+            erased: number;
+            /**
+             * Format: int64
+             * @description The start of what is left of the range.
+             */
+            next?: number | null;
+        };
+        /** @description A part of an object's history. */
+        HistoryPage: {
+            /**
+             * Format: int64
+             * @description The number of the object's positions, of any time, that were dropped at a limit.
+             */
+            dropped: number;
+            /** @description The positions, in order of time. There may be none although another page follows. */
+            items: components["schemas"]["HistoryPosition"][];
+            /**
+             * Format: int64
+             * @description The `from` of the next page; null on the last page.
+             */
+            next?: number | null;
+        };
+        /** @description A position in an object's history. */
+        HistoryPosition: {
+            /**
+             * Format: byte
+             * @description The payload attached to the position, in standard base64.
+             */
+            detail?: string | null;
+            /**
+             * Format: int64
+             * @description Its `recordedAt`, or else when a node took it, in Unix milliseconds.
+             */
+            time: number;
+            /**
+             * Format: double
+             * @description On Earth, the longitude.
+             */
+            x: number;
+            /**
+             * Format: double
+             * @description On Earth, the latitude.
+             */
+            y: number;
+            /**
+             * Format: double
+             * @description The height, if it was given.
+             */
+            z?: number | null;
+        };
+        /** @description A history rule, and its state in the whole network. */
+        HistoryRule: {
+            /** @description Why some cannot be stored. Only an admin sees it. */
+            error?: string | null;
+            /** @description The prefix of the objects that store the history. */
+            into: string;
+            /**
+             * Format: int64
+             * @description How long the oldest of them has waited. Up to five minutes is normal.
+             */
+            lagMs: number;
+            /** @description Of each interval of this length, the earliest position is retained. */
+            minInterval: string;
+            /** @description The groups, or members as `group/node`, that these numbers lack, or that the rule needs to become ready. */
+            missing: string[];
+            /** @description Its name. */
+            name: string;
+            /** @description Whether every node has had the rule, so that every later report is recorded. */
+            ready: boolean;
+            /** @description How long positions are retained. */
+            retention: string;
+            /** @description The prefix of the objects whose positions are recorded. */
+            subjects: string;
+            /**
+             * Format: int64
+             * @description The number of positions that wait to be stored in segments. Reads include them.
+             */
+            waiting: number;
+        };
         /** @description The caller's credential. */
         Identity: {
             /** @description `token`, `certificate`, or `none` if the node does not enforce security. */
@@ -420,6 +507,23 @@ export interface components {
              *     ended or is lost.
              */
             unreachableSince?: number | null;
+        };
+        /**
+         * @description The definition of a history rule.
+         * @example {
+         *       "retention": "30d",
+         *       "subjects": "van:"
+         *     }
+         */
+        NewHistoryRule: {
+            /** @description The prefix of the objects that store the history; default `history:`. It cannot change. */
+            into?: string | null;
+            /** @description Of each interval of this length, the earliest position is retained: `100ms` to `1h`; default `1s`. */
+            minInterval?: string | null;
+            /** @description How long positions are retained, `1m` to `3660d`. */
+            retention: string;
+            /** @description The prefix of the objects whose positions are recorded. It cannot change, and overlaps that of no other rule. */
+            subjects: string;
         };
         /**
          * @description An increment. Its integers have 64 bits, and may also be given as strings of digits.

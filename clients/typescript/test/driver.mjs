@@ -18,6 +18,7 @@ const bytesOf = (text) => text && new TextEncoder().encode(text);
 const moveOf = ({ detail, recordedAtMs, ...others }) => ({ ...others, detail: bytesOf(detail), recordedAt: recordedAtMs });
 const operationOf = (request) => request.op === "move" ? moveOf(request) : request;
 const show = (item) => item && { ...item, detail: item.detail && new TextDecoder().decode(item.detail), value: item.value && item.text(), position: item.position && Object.values(item.position) };
+const showSample = (sample) => sample && [sample.time, show(sample).position, show(sample).detail];
 const showError = (error) => error && { kind: error.name, message: error.message, code: error.code, operation: error.operation, position: error.position && Object.values(error.position) };
 const showResults = (results) => results.map(({ version, bigint, object, ignored, error }) => ({ version, number: bigint, object: show(object), ignored, error: showError(error) }));
 
@@ -47,6 +48,11 @@ const calls = {
   report: ({ id, position, ...options }) => client.report(id, position, moveOf(options)),
   putTrigger: ({ name, ...options }) => client.putTrigger(name, options),
   deleteTrigger: ({ name }) => client.deleteTrigger(name),
+  putHistoryRule: ({ name, ...options }) => client.putHistoryRule(name, options),
+  deleteHistoryRule: ({ name }) => client.deleteHistoryRule(name),
+  history: ({ id, startMs, endMs }) => collect(client.history(id, { start: startMs, end: endMs }), showSample),
+  positionAt: async ({ id, atMs }) => showSample(await client.positionAt(id, atMs)),
+  eraseHistory: ({ id, startMs, endMs }) => client.eraseHistory(id, { start: startMs, end: endMs }),
   events({ name, ...options }) {
     events = client.events(name, options);
   },

@@ -16,6 +16,7 @@ from ._errors import (
     Unavailable,
 )
 from ._filter import bind
+from ._history import Sample
 from ._model import (
     Entry,
     Event,
@@ -89,6 +90,7 @@ __all__ = [
     "Put",
     "RefusedMove",
     "Result",
+    "Sample",
     "Touch",
     "Trigger",
     "TriggerEvent",

@@ -16,6 +16,7 @@ from ._areas import Area, Circle, point_of, query_area
 from ._arguments import checked
 from ._credentials import Authority, TokenSource
 from ._errors import LOGGER, Invalid, NotFound, PreconditionFailed, Unavailable
+from ._history import Sample, decode_samples, rule_path
 from ._hub import Hubs
 from ._model import (
     Entry,
@@ -37,6 +38,7 @@ from ._model import (
     present,
     to_json,
     to_ms,
+    to_unix_ms,
 )
 from ._nodes import Nodes, backoff
 from ._operations import (
@@ -629,12 +631,85 @@ class AsyncClient:
     @checked
     async def delete_trigger(self, name: str, *, timeout: float | None = None) -> bool:
         """Deletes a trigger with its events, and returns whether it existed."""
-        request = Request("DELETE", trigger_path(name), Resend.UNTIL_DEADLINE, {})
-        try:
-            await self._send(request, timeout)
-        except NotFound:
-            return False
-        return True
+        return await self._delete_rule(trigger_path(name), timeout)
+
+    @checked
+    async def put_history_rule(
+        self,
+        name: str,
+        *,
+        subjects: str,
+        retention: float,
+        min_interval: float | None = None,
+        into: str | None = None,
+        timeout: float | None = None,
+    ) -> bool:
+        """Creates or changes a history rule, and returns whether all nodes record by now."""
+        rule = {
+            "subjects": subjects,
+            "retention": _duration(retention),
+            "minInterval": _duration(min_interval),
+            "into": into,
+        }
+        request = Request("PUT", rule_path(name), Resend.UNTIL_DEADLINE, JSON, to_json(rule))
+        created: _wire.HistoryRule = (await self._send(request, timeout)).json()
+        return created["ready"]
+
+    @checked
+    async def delete_history_rule(self, name: str, *, timeout: float | None = None) -> bool:
+        """Deletes a history rule, and returns whether it existed."""
+        return await self._delete_rule(rule_path(name), timeout)
+
+    @checked
+    async def history(
+        self,
+        id: str,
+        start: Time | None = None,
+        end: Time | None = None,
+        *,
+        timeout: float | None = None,
+    ) -> AsyncIterator[Sample]:
+        """Iterates over an object's positions between two times, by default the last 24 hours."""
+        query = {"id": id, "from": to_unix_ms(start, "start"), "to": to_unix_ms(end, "end")}
+        while True:
+            page = (await self._read(with_query("/history", query), "safe", timeout)).json()
+            for sample in decode_samples(id, page):
+                yield sample
+            if page.get("next") is None:
+                return
+            query["from"] = page["next"]
+
+    @checked
+    async def position_at(
+        self, id: str, at: Time, *, timeout: float | None = None
+    ) -> Sample | None:
+        """Returns the last position at or before a time, if it is at most 48 hours older."""
+        target = with_query("/history", {"id": id, "at": to_unix_ms(at, "at")})
+        samples = decode_samples(id, (await self._read(target, "safe", timeout)).json())
+        return samples[0] if samples else None
+
+    @checked
+    async def erase_history(
+        self,
+        id: str,
+        start: Time | None = None,
+        end: Time | None = None,
+        *,
+        timeout: float | None = None,
+    ) -> int:
+        """Erases an object's positions between two times, by default all. Returns their number.
+
+        After any error, a part may be erased. The call can be repeated.
+        """
+        query = {"id": id, "from": to_unix_ms(start, "start"), "to": to_unix_ms(end, "end")}
+        count = 0
+        while True:
+            request = Request("DELETE", with_query("/history", query), Resend.UNTIL_DEADLINE)
+            part: _wire.HistoryErasure = (await self._send(request, timeout)).json()
+            count += part["erased"]
+            if part["complete"]:
+                return count
+            query["from"] = part["next"]
 
     @checked
     def events(
@@ -664,6 +739,13 @@ class AsyncClient:
         request = write("PUT", move.id, suffix, mode, headers, to_json(move_body(move)))
         response = await self._send(request, timeout, move)
         return MoveResult(ignored=response.headers.get("nomad-ignored") == "true")
+
+    async def _delete_rule(self, path: str, timeout: float | None) -> bool:
+        try:
+            await self._send(Request("DELETE", path, Resend.UNTIL_DEADLINE), timeout)
+        except NotFound:
+            return False
+        return True
 
     async def _send(
         self, request: Request, timeout: float | None, operation: BatchOperation | None = None

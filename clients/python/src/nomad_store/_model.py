@@ -170,11 +170,11 @@ Time: TypeAlias = float | datetime
 """Unix seconds, or a `datetime` with a time zone."""
 
 
-def to_unix_ms(at: Time | None) -> int | None:
+def to_unix_ms(at: Time | None, name: str = "recorded_at") -> int | None:
     if not isinstance(at, datetime):
         return to_ms(at)
     if at.utcoffset() is None:
-        raise Invalid(f"recorded_at is {at}, which has no time zone; give it one, such as UTC")
+        raise Invalid(f"{name} is {at}, which has no time zone; give it one, such as UTC")
     return to_ms(at.timestamp())
 
 

@@ -118,6 +118,37 @@ class Health(TypedDict):
     status: str
 
 
+class HistoryErasure(TypedDict):
+    complete: bool
+    erased: int
+    next: NotRequired[int | None]
+
+
+class HistoryPosition(TypedDict):
+    detail: NotRequired[str | None]
+    time: int
+    x: float
+    y: float
+    z: NotRequired[float | None]
+
+
+class HistoryRule(TypedDict):
+    error: NotRequired[str | None]
+    into: str
+    lagMs: int
+    minInterval: str
+    missing: list[str]
+    name: str
+    ready: bool
+    retention: str
+    subjects: str
+    waiting: int
+
+
+class HistoryRuleList(TypedDict):
+    items: list[HistoryRule]
+
+
 class HomeItem(TypedDict):
     epoch: str
     group: str
@@ -242,6 +273,13 @@ class NewCapture(TypedDict):
     object: NotRequired[str | None]
     own: NotRequired[bool | None]
     request: NotRequired[str | None]
+
+
+class NewHistoryRule(TypedDict):
+    into: NotRequired[str | None]
+    minInterval: NotRequired[str | None]
+    retention: str
+    subjects: str
 
 
 class NewHome(TypedDict):
@@ -468,6 +506,20 @@ class RevocationReceipt(TypedDict):
     members: int
     nodes: int
     revokedAt: str
+
+
+class SavedHistoryRule(TypedDict):
+    definition: NewHistoryRule
+    name: str
+
+
+class SavedSegment(TypedDict):
+    id: str
+    value: str
+
+
+class SavedSegments(TypedDict):
+    items: list[SavedSegment]
 
 
 class SavedState(TypedDict):
@@ -813,6 +865,12 @@ class Groups(TypedDict):
     wireVersion: NotRequired[int | None]
 
 
+class HistoryPage(TypedDict):
+    dropped: int
+    items: list[HistoryPosition]
+    next: NotRequired[int | None]
+
+
 class HolderItem(TypedDict):
     answers: bool
     entries: list[HomeItem]
@@ -940,6 +998,12 @@ class Problem(TypedDict):
     status: int
     title: str
     type: str
+
+
+class SavedHistory(TypedDict):
+    hidden: bool
+    prefixes: list[str]
+    rules: list[SavedHistoryRule]
 
 
 class SavedObject(TypedDict):

@@ -1,0 +1,30 @@
+"""The history of positions."""
+
+import time
+
+DAY_MS = 86_400_000
+
+
+def test_track_spans_pages_and_an_erasure_spans_requests(client):
+    name, van = client.prefix[:-1], client.id("van")
+    rule = {"subjects": van, "retentionMs": 40 * DAY_MS, "minIntervalMs": 5000}
+    assert client.putHistoryRule(name=name, **rule) is True
+    now = int(time.time() // 10 - 1) * 10_000
+    track = [
+        [now - 39 * DAY_MS, [1.0, 1.0], None],
+        [now - 3 * DAY_MS, [2.0, 1.0, 30.5], "fast"],
+        [now + 1, [3.0, 1.0], None],
+    ]
+    for at, position, detail in [[now + 2000, [4, 1], None], *reversed(track)]:
+        more = {"detail": detail} if detail else {}
+        client.move(id=van, position=position, recordedAtMs=at, upsert=True, **more)
+
+    assert client.history(id=van, startMs=0) == track
+    assert client.history(id=van) == track[2:]
+    assert client.history(id=van, startMs=track[1][0], endMs=now) == track[1:2]
+    assert client.positionAt(id=van, atMs=now - 2 * DAY_MS) == track[1]
+    assert client.positionAt(id=van, atMs=now) is None
+
+    assert client.eraseHistory(id=van, endMs=now) == 2
+    assert client.history(id=van, startMs=0) == track[2:]
+    assert [client.deleteHistoryRule(name=name) for _ in range(2)] == [True, False]

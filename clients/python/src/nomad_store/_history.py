@@ -1,0 +1,37 @@
+"""The history of positions."""
+
+from dataclasses import dataclass
+from urllib.parse import quote
+
+from . import _wire
+from ._errors import LOGGER, Invalid
+from ._model import Position, decode_detail, to_utf8
+
+
+@dataclass(frozen=True)
+class Sample:
+    """A position in an object's history."""
+
+    time: float
+    """In Unix seconds."""
+    position: Position
+    detail: bytes | None = None
+
+
+def rule_path(name: str) -> str:
+    if name in ("", ".", ".."):
+        raise Invalid(f"{name!r} is not the name of a history rule")
+    return f"/history/rules/{quote(to_utf8(name), safe='')}"
+
+
+def decode_samples(id: str, page: _wire.HistoryPage) -> list[Sample]:
+    if page["dropped"] and page.get("next") is None:
+        LOGGER.warning("the history of %r lacks %d dropped positions", id, page["dropped"])
+    return [
+        Sample(
+            item["time"] / 1000,
+            Position(item["x"], item["y"], item.get("z")),
+            decode_detail(item.get("detail")),
+        )
+        for item in page["items"]
+    ]

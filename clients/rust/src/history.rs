@@ -1,0 +1,185 @@
+//! The history of positions.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use http::Method;
+use serde::Serialize;
+
+use crate::{
+    Call, Client, Error, Position, Target,
+    attempts::Resend,
+    clock::{from_unix_ms, unix_ms},
+    operator::{self, HistoryErasure, HistoryPage, HistoryPosition},
+    transport::{Request, Response, encode},
+};
+
+const PATH: &str = "/nomad/v1/history";
+
+/// The definition of a history rule.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[must_use]
+pub struct HistoryRule {
+    subjects: String,
+    retention: String,
+    min_interval: Option<String>,
+    into: Option<String>,
+}
+
+/// A position in an object's history.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct Sample {
+    /// When a device has recorded the position, or else when a node has taken it.
+    pub time: SystemTime,
+    /// The position.
+    pub position: Position,
+    /// The payload attached to the position.
+    pub detail: Option<Bytes>,
+}
+
+impl HistoryRule {
+    /// Records the positions of the objects with this prefix.
+    pub fn new(subjects: impl Into<String>, retention: Duration) -> Self {
+        Self {
+            subjects: subjects.into(),
+            retention: format!("{}ms", retention.as_millis()),
+            min_interval: None,
+            into: None,
+        }
+    }
+
+    /// Retains the earliest position of each interval of this length; default one second.
+    pub fn min_interval(self, interval: Duration) -> Self {
+        Self { min_interval: Some(format!("{}ms", interval.as_millis())), ..self }
+    }
+
+    /// Sets `into`, the prefix of the objects that store the history; default `history:`.
+    pub fn segment_prefix(self, prefix: impl Into<String>) -> Self {
+        Self { into: Some(prefix.into()), ..self }
+    }
+}
+
+impl Sample {
+    fn of(HistoryPosition { time, x, y, z, detail }: HistoryPosition) -> Self {
+        Self {
+            time: from_unix_ms(time).unwrap_or(UNIX_EPOCH),
+            position: Position { x, y, z },
+            detail: detail.map(|it| it.0),
+        }
+    }
+}
+
+fn rule_request(method: Method, name: &str) -> Result<Request, Error> {
+    if matches!(name, "" | "." | "..") {
+        return Err(Error::invalid(format!("{name:?} is not the name of a history rule")));
+    }
+    Ok(Request::new(method, format!("{PATH}/rules/{}", encode(name))))
+}
+
+fn request<const N: usize>(method: Method, id: &str, times: [(&str, Option<u64>); N]) -> Request {
+    let times = times.map(|(name, time)| (name, time.map(|it| it.to_string())));
+    Request::new(method, PATH).query([("id", Some(id.to_owned()))]).query(times)
+}
+
+async fn read_page(target: &Target, id: &str, request: Request) -> Result<HistoryPage, Error> {
+    let page: HistoryPage = target.client.read(request, target.deadline(), |it| it.json()).await?;
+    if page.dropped > 0 && page.next.is_none() {
+        tracing::warn!(
+            id,
+            page.dropped,
+            "the history lacks positions that were dropped at a limit"
+        );
+    }
+    Ok(page)
+}
+
+impl Client {
+    /// Creates or changes a history rule, and yields whether all nodes record by now.
+    pub fn put_history_rule(
+        &self,
+        name: impl Into<String>,
+        rule: HistoryRule,
+    ) -> Call<'static, bool> {
+        let name = name.into();
+        Call::new(self, |target| async move {
+            let request = rule_request(Method::PUT, &name)?.json(&rule);
+            let decode = |response: Response| Ok(response.json::<operator::HistoryRule>()?.ready);
+            target
+                .client
+                .execute(request, "", Resend::UntilDeadline, target.deadline(), decode)
+                .await
+        })
+    }
+
+    /// Deletes a history rule, and yields whether it existed.
+    pub fn delete_history_rule(&self, name: impl Into<String>) -> Call<'static, bool> {
+        self.delete_rule(rule_request(Method::DELETE, &name.into()))
+    }
+
+    /// Yields an object's positions between two times, by default the last 24 hours. The timeout applies to each page.
+    pub fn history(
+        &self,
+        id: impl Into<String>,
+        start: Option<SystemTime>,
+        end: Option<SystemTime>,
+    ) -> Call<'static, Vec<Sample>> {
+        let id = id.into();
+        Call::new(self, move |target| async move {
+            let mut from = start.map(unix_ms);
+            let mut samples = Vec::new();
+            loop {
+                let request = request(Method::GET, &id, [("from", from), ("to", end.map(unix_ms))]);
+                let page = read_page(&target, &id, request).await?;
+                samples.extend(page.items.into_iter().map(Sample::of));
+                from = page.next;
+                if from.is_none() {
+                    return Ok(samples);
+                }
+            }
+        })
+    }
+
+    /// Yields the last position at or before a time, if it is at most 48 hours older.
+    pub fn position_at(
+        &self,
+        id: impl Into<String>,
+        time: SystemTime,
+    ) -> Call<'static, Option<Sample>> {
+        let id = id.into();
+        Call::new(self, move |target| async move {
+            let request = request(Method::GET, &id, [("at", Some(unix_ms(time)))]);
+            Ok(read_page(&target, &id, request).await?.items.pop().map(Sample::of))
+        })
+    }
+
+    /// Erases an object's positions between two times, by default all, and yields their number. After any error, a part
+    /// may be erased. The call can be repeated.
+    pub fn erase_history(
+        &self,
+        id: impl Into<String>,
+        start: Option<SystemTime>,
+        end: Option<SystemTime>,
+    ) -> Call<'static, u64> {
+        let id = id.into();
+        Call::new(self, move |target| async move {
+            let mut from = start.map(unix_ms);
+            let mut count = 0;
+            loop {
+                let request =
+                    request(Method::DELETE, &id, [("from", from), ("to", end.map(unix_ms))]);
+                let decode = |response: Response| response.json::<HistoryErasure>();
+                let part = target
+                    .client
+                    .execute(request, "", Resend::UntilDeadline, target.deadline(), decode)
+                    .await?;
+                count += part.erased;
+                from = part.next;
+                if from.is_none() {
+                    return Ok(count);
+                }
+            }
+        })
+    }
+}

@@ -1,0 +1,52 @@
+// The history of positions.
+
+import { Invalid, warn } from "./errors.js";
+import { type Point, decodePoint } from "./geometry.js";
+import type { CallOptions } from "./settings.js";
+import { checkId, checkInteger, decodeDetail, withQuery } from "./values.js";
+import type { components } from "./wire.js";
+
+type Schemas = components["schemas"];
+
+export interface HistoryRuleOptions extends CallOptions {
+  /** The prefix of the objects whose positions are recorded. */
+  subjects: string;
+  retentionMs: number;
+  /** Of each interval of this length, the earliest position is retained; default 1,000. */
+  minIntervalMs?: number;
+  /** The prefix of the objects that store the history; default `history:`. */
+  into?: string;
+}
+
+/** The first and the last time, in Unix milliseconds. */
+export interface HistoryOptions extends CallOptions {
+  start?: number;
+  end?: number;
+}
+
+/** A position in an object's history. */
+export interface Sample {
+  /** In Unix milliseconds. */
+  time: number;
+  position: Point;
+  detail?: Uint8Array;
+}
+
+export function historyRulePath(name: string): string {
+  if (typeof name !== "string" || !/^[\w-]+$/.test(name)) throw new Invalid("the name of a history rule must have only ASCII letters, digits, - and _");
+  return `/nomad/v1/history/rules/${name}`;
+}
+
+export function historyPath(id: string, times: { from?: number; to?: number; at?: number }): string {
+  return withQuery("/nomad/v1/history", { id: checkId(id), ...times });
+}
+
+export function encodeHistoryRule({ subjects, retentionMs, minIntervalMs, into }: HistoryRuleOptions): Schemas["NewHistoryRule"] {
+  const minInterval = minIntervalMs === undefined ? undefined : `${checkInteger("minIntervalMs", minIntervalMs, 1)}ms`;
+  return { subjects, retention: `${checkInteger("retentionMs", retentionMs, 1)}ms`, minInterval, into };
+}
+
+export function samplesOf(id: string, { items, next, dropped }: Schemas["HistoryPage"]): Sample[] {
+  if (dropped > 0 && !next) warn(`the history of ${JSON.stringify(id)} lacks ${dropped} dropped positions`);
+  return items.map((item) => ({ time: item.time, position: decodePoint(item), ...decodeDetail(item.detail) }));
+}
