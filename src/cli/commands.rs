@@ -12,7 +12,7 @@ use super::{
     client::ApiClient,
     configuration, cwd, debug, delete, dev, edits,
     error::CliError,
-    files, get, groups, leave, list, location, log_level, lost, manual, move_to, nearby,
+    files, get, groups, history, leave, list, location, log_level, lost, manual, move_to, nearby,
     node_address, output, put, remove, repair, runtime, security, snapshot, start, status, trace,
     transaction, trigger, watch, world,
 };
@@ -120,6 +120,9 @@ commands! {
         /// Create, list, follow and delete triggers, whose events report entries into fences and exits
         #[command(subcommand, after_help = trigger::TRIGGER_HELP)]
         Trigger(Box<trigger::TriggerCommand>) => call(trigger::run),
+        /// Record where objects have been, and print, export or erase their tracks
+        #[command(subcommand, after_help = history::HISTORY_HELP)]
+        History(Box<history::HistoryCommand>) => call(history::run),
         /// Show an object's home group, replicas and holders
         #[command(after_help = location::LOCATE_HELP)]
         Locate(location::LocateArgs) => stream(location::locate, show.connection),

@@ -27,6 +27,7 @@ mod format;
 mod get;
 mod groups;
 mod help;
+mod history;
 mod leave;
 mod list;
 mod location;

@@ -63,6 +63,7 @@ mod groups_control;
 mod groups_dev;
 mod groups_founding;
 mod hints;
+mod history;
 mod hostile;
 mod lagging_replica;
 mod metrics;

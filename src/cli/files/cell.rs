@@ -60,7 +60,7 @@ pub(super) fn to_text(cell: &str) -> &str {
 }
 
 /// Returns the cell, with its quotes, for a column that is always read as text.
-pub(super) fn of_text(text: &str) -> String {
+pub(crate) fn of_text(text: &str) -> String {
     enclosed(text.is_empty() || starts_formula(text) || to_text(text) != text, text)
 }
 

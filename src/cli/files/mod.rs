@@ -33,6 +33,7 @@ use clap::ValueEnum;
 
 pub(super) use self::{
     args::{EXPORT_HELP, ExportArgs, IMPORT_HELP, ImportArgs},
+    cell::of_text as csv_text,
     export::export,
     import::import,
 };

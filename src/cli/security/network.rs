@@ -51,7 +51,7 @@ Examples:
   export SECURITY_NETWORKKEY=secrets/network.key
   nomad network issue node-1 node-1 --hostname node-1.example.org --hostname 10.0.0.1
   nomad network issue node-1 node-1 --hostname node-1.example.org --overwrite       renew it
-  nomad network issue backup backup --client --grant 'read:* events:* metrics' --ttl 90d
+  nomad network issue backup backup --client --grant 'read:* events:* history:* metrics' --ttl 90d
 
 Writes tls.crt, tls.key and ca.crt. A node that has these files needs no network key, and reloads them when
 they change.";

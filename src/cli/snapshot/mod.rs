@@ -3,8 +3,9 @@
 //!
 //! The format is JSON lines: a header, one line per object, and a trailer with the object count,
 //! which reveals truncation. With triggers, the fences come first, then the triggers, the other objects,
-//! and the deleted subjects whose events wait.
+//! and the deleted subjects whose events wait. History rules and their waiting positions precede all of these.
 
+mod history;
 mod reader;
 mod restore;
 mod triggers;
@@ -18,7 +19,10 @@ use http::{HeaderName, HeaderValue, Method, header};
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::restore::{RESTORE_HELP, RestoreArgs, restore};
-use self::triggers::{SavedState, SavedTrigger, SavedTriggers};
+use self::{
+    history::{SavedHistory, SavedHistoryRule, SavedSegment},
+    triggers::{SavedState, SavedTrigger, SavedTriggers},
+};
 use super::{
     args::ConnectionArgs,
     client::{ApiClient, CliRequest, CliResponse, encode},
@@ -44,8 +48,8 @@ Examples:
   nomad snapshot --group group-5kAXWHr5 > group.snapshot
   nomad snapshot | sed 1d | jq -r '.object.id // empty'
 
-A snapshot has the objects, the times of their positions, and the triggers with their visits and waiting
-events. With security, triggers need the grant events:*, and their webhooks admin.
+A snapshot has the objects, the times of their positions, their history, and the triggers with their visits
+and waiting events. With security, history needs the grant history:*, triggers events:*, and webhooks admin.
 Each object is saved as it was at some moment while the command ran, so the snapshot includes writes that
 were acknowledged before. Only a very recent fast write accepted by another node may be missing.
 If a group does not answer, the command fails, and removes what it wrote if the output is a file. Progress
@@ -61,7 +65,7 @@ pub(crate) struct SnapshotArgs {
     pub connection: ConnectionArgs,
 }
 
-/// The format of a snapshot with triggers, which older releases must refuse, and that of any other.
+/// The format of a snapshot with triggers or history, which older releases must refuse, and that of any other.
 const FORMAT: u32 = 2;
 const FORMAT_OF_OBJECTS: u32 = 1;
 /// The first byte of gzip data, which starts no text.
@@ -107,6 +111,8 @@ enum SnapshotLine {
     End {
         objects: u64,
     },
+    History(SavedHistoryRule),
+    Segment(SavedSegment),
 }
 
 /// An object with all client-settable attributes.
@@ -175,19 +181,25 @@ async fn write_all(client: &ApiClient, only: Option<&str>) -> Result<(), CliErro
     list(client, scope, "", None).await?;
     let (world, limited_to) = (WorldJson::fetch(client).await?, limited_subject(client).await?);
     limited_to.iter().for_each(|subject| warn_of_limit(subject));
-    let (triggers, omitted) = SavedTriggers::fetch(client).await?.select(only.is_some());
+    let (triggers, mut omitted) = SavedTriggers::fetch(client).await?.select(only.is_some());
+    let history = SavedHistory::fetch(client).await?;
+    omitted.extend(history.omitted(only.is_some()));
     omitted.iter().for_each(|it| print_status(&format!("warning: {it}")));
-    let format = if triggers.is_empty() { FORMAT_OF_OBJECTS } else { FORMAT };
+    let format =
+        if triggers.is_empty() && history.prefixes.is_empty() { FORMAT_OF_OBJECTS } else { FORMAT };
     let group = only.map(Into::into).or(group);
     write(&SnapshotLine::Snapshot { format, group, at, world: Some(world), limited_to, omitted })?;
+    history.write_rules(client, scope).await?;
 
     let progress = Progress::new("saved", None);
     let mut writer = Writer {
         client,
         scope,
         triggers: &triggers,
+        history: &history,
         saved: Vec::new(),
-        deleted: triggers::deleted_ids(client, &triggers).await?,
+        deleted: triggers::deleted_ids(client, "triggers", triggers.iter().map(SavedTrigger::name))
+            .await?,
         objects: 0,
         events: 0,
         progress,
@@ -211,6 +223,12 @@ async fn write_all(client: &ApiClient, only: Option<&str>) -> Result<(), CliErro
             pluralize(events, "waiting event")
         ),
     });
+    if !history.rules.is_empty() {
+        print_status(&format!(
+            "with the history of {}",
+            pluralize(history.rules.len() as u64, "rule")
+        ));
+    }
     Ok(())
 }
 
@@ -227,6 +245,7 @@ struct Writer<'a> {
     client: &'a ApiClient,
     scope: Scope<'a>,
     triggers: &'a [SavedTrigger],
+    history: &'a SavedHistory,
     /// The prefixes whose objects are written.
     saved: Vec<&'a str>,
     /// The subjects that were deleted with waiting events at the start, and are not written yet.
@@ -252,8 +271,14 @@ impl<'a> Writer<'a> {
             items.retain(|item| !self.saved.iter().any(|saved| item.id.starts_with(saved)));
             let mut lines = stream::iter(items).map(&read).buffered(READS_MAX);
             while let Some(line) = lines.next().await {
-                if let Some(line @ SnapshotLine::Object(_)) = line? {
-                    self.write(&line)?;
+                match line? {
+                    Some(SnapshotLine::Object(SavedObject { id, value, .. }))
+                        if self.history.is_segment(&id) =>
+                    {
+                        self.write(&SnapshotLine::Segment(SavedSegment { id, value }))?
+                    }
+                    Some(line @ SnapshotLine::Object(_)) => self.write(&line)?,
+                    _ => {}
                 }
             }
             cursor = next;
@@ -266,8 +291,15 @@ impl<'a> Writer<'a> {
 
     /// A subject that was deleted at the start may have been created since the listing has passed it.
     async fn write_deleted(&mut self) -> Result<(), CliError> {
-        let (client, mut ids) =
-            (self.client, triggers::deleted_ids(self.client, self.triggers).await?);
+        let (client, mut ids) = (
+            self.client,
+            triggers::deleted_ids(
+                self.client,
+                "triggers",
+                self.triggers.iter().map(SavedTrigger::name),
+            )
+            .await?,
+        );
         ids.extend(self.deleted.iter().cloned());
         let mut lines = stream::iter(ids)
             .map(async |id| triggers::read_subject(client, &id).await)

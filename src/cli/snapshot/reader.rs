@@ -5,7 +5,8 @@ use std::io::{self, BufRead, BufReader, Read as _};
 use flate2::bufread::MultiGzDecoder;
 
 use super::{
-    DeletedSubject, FORMAT, FORMAT_OF_OBJECTS, GZIP_MAGIC, SavedObject, SavedTrigger, SnapshotLine,
+    DeletedSubject, FORMAT, FORMAT_OF_OBJECTS, GZIP_MAGIC, SavedHistoryRule, SavedObject,
+    SavedSegment, SavedTrigger, SnapshotLine,
 };
 use crate::{error::CliError, world::WorldJson};
 use nomad_core::model::byte_order_mark;
@@ -23,6 +24,8 @@ pub(super) enum SnapshotItem {
     Object(SavedObject),
     Trigger(SavedTrigger),
     Deleted(DeletedSubject),
+    History(SavedHistoryRule),
+    Segment(SavedSegment),
     /// The end of one snapshot.
     End,
 }
@@ -79,6 +82,12 @@ impl<'a> SnapshotReader<'a> {
             }
             (Some(SnapshotLine::Deleted(subject)), Some(_)) => {
                 return Ok(Some(SnapshotItem::Deleted(subject)));
+            }
+            (Some(SnapshotLine::History(rule)), Some(_)) => {
+                return Ok(Some(SnapshotItem::History(rule)));
+            }
+            (Some(SnapshotLine::Segment(segment)), Some(_)) => {
+                return Ok(Some(SnapshotItem::Segment(segment)));
             }
             (Some(SnapshotLine::End { objects }), Some(count)) if objects == count => {
                 self.objects = None;

@@ -41,12 +41,13 @@ and of several snapshots with the same id the first wins. Restored objects get n
 majority of their replicas when the command returns. The network may have other groups than the one that
 was saved, but its world must contain that one's. Progress goes to standard error.
 Triggers are restored with their visits and waiting events, which needs the grant admin. Existing triggers
-and subjects retain theirs. A restored webhook gets the waiting events at once; see --no-triggers.";
+and subjects retain theirs. A restored webhook gets the waiting events at once; see --no-triggers.
+History needs admin too. It is merged with the present history, and what was erased there stays erased.";
 
 /// `nomad restore`.
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// Restore only the objects whose ids begin with this, and create no triggers
+    /// Restore only the objects whose ids begin with this, with their history, and create no triggers or rules
     #[arg(long)]
     pub prefix: Option<String>,
     /// Replace existing objects too; of several snapshots with one id, the last then wins
@@ -73,6 +74,9 @@ enum RestoreOutcome {
     Expired,
     /// The events of a deleted subject, which is no object.
     Deleted,
+    Segment {
+        is_merged: bool,
+    },
 }
 
 #[derive(Default)]
@@ -80,6 +84,8 @@ struct Counts {
     restored: u64,
     existing: u64,
     expired: u64,
+    segments: u64,
+    skipped_segments: u64,
 }
 
 impl Counts {
@@ -88,6 +94,8 @@ impl Counts {
             RestoreOutcome::Restored => &mut self.restored,
             RestoreOutcome::AlreadyExists => &mut self.existing,
             RestoreOutcome::Expired => &mut self.expired,
+            RestoreOutcome::Segment { is_merged: true } => &mut self.segments,
+            RestoreOutcome::Segment { is_merged: false } => &mut self.skipped_segments,
             RestoreOutcome::Deleted => return,
         } += 1;
     }
@@ -95,11 +103,15 @@ impl Counts {
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { restored, existing, expired } = self;
+        let Self { restored, existing, expired, segments, .. } = self;
         write!(
             f,
             "{restored} objects restored, {existing} were there already, {expired} have expired"
-        )
+        )?;
+        if *segments > 0 {
+            write!(f, "; {} of history merged", pluralize(*segments, "segment"))?;
+        }
+        Ok(())
     }
 }
 
@@ -114,6 +126,8 @@ struct Restore<'a> {
     /// Whether a token's bound may have hidden positions of the current snapshot.
     is_limited: bool,
     lacks_times: bool,
+    /// The prefixes of the segments that `--prefix` selects.
+    segment_prefixes: Vec<String>,
 }
 
 /// Restores what is on standard input. Each run of lines of one kind is finished before the next begins.
@@ -131,6 +145,7 @@ pub(crate) async fn restore(client: &ApiClient, args: &RestoreArgs) -> Result<Ve
         size_bytes: 0,
         is_limited: false,
         lacks_times: false,
+        segment_prefixes: Vec::new(),
     };
     let (mut counts, mut progress) = (Counts::default(), Progress::new("restored", None));
     let (mut next, mut last_kind, mut result) = (None, None, None);
@@ -163,6 +178,12 @@ pub(crate) async fn restore(client: &ApiClient, args: &RestoreArgs) -> Result<Ve
         }
     }
     restore.triggers.finish();
+    if counts.skipped_segments > 0 {
+        print_status(&format!(
+            "warning: left out {} of history; they need a history rule for their objects, and the grant admin",
+            pluralize(counts.skipped_segments, "segment")
+        ));
+    }
     if restore.lacks_times {
         print_status(
             "warning: the positions have the time of this restore, because some nodes have an older release",
@@ -211,7 +232,27 @@ impl Restore<'_> {
                     }));
                 }
             }
-            SnapshotItem::Object(_) | SnapshotItem::Deleted(_) | SnapshotItem::End => {}
+            SnapshotItem::History(rule) => match &args.prefix {
+                Some(prefix) => self.segment_prefixes.push(rule.segment_prefix(prefix)),
+                None => rule.restore(client).await?,
+            },
+            SnapshotItem::Segment(segment)
+                if args.prefix.is_none()
+                    || self.segment_prefixes.iter().any(|it| segment.id.starts_with(it)) =>
+            {
+                self.size_bytes += segment.value.len();
+                self.writes.push(Box::pin(async move {
+                    let merged = segment.restore(client).await;
+                    (
+                        segment.value.len(),
+                        merged.map(|is_merged| RestoreOutcome::Segment { is_merged }),
+                    )
+                }));
+            }
+            SnapshotItem::Object(_)
+            | SnapshotItem::Deleted(_)
+            | SnapshotItem::Segment(_)
+            | SnapshotItem::End => {}
         }
         Ok(())
     }

@@ -77,7 +77,7 @@ pub(super) struct SavedTriggers {
     supported: bool,
 }
 
-fn warn(text: &str) {
+pub(super) fn warn(text: &str) {
     print_status(&one_line(&format!("warning: {text}")));
 }
 
@@ -86,6 +86,10 @@ pub(super) fn object_request(method: Method, id: &str, verb: &str) -> CliRequest
 }
 
 impl SavedTrigger {
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
     pub fn subjects(&self) -> &str {
         &self.definition.subjects
     }
@@ -169,10 +173,11 @@ pub(super) async fn read_subject(
     line.map(Some).map_err(|error| client.unexpected(error))
 }
 
-/// Returns the deleted subjects whose events wait.
-pub(super) async fn deleted_ids(
+/// Returns the deleted subjects whose events or positions wait. `kind` is `triggers` or `history`.
+pub(super) async fn deleted_ids<'a>(
     client: &ApiClient,
-    triggers: &[SavedTrigger],
+    kind: &str,
+    names: impl IntoIterator<Item = &'a str>,
 ) -> Result<BTreeSet<String>, CliError> {
     #[derive(Deserialize)]
     struct Page {
@@ -180,8 +185,8 @@ pub(super) async fn deleted_ids(
         next: Option<String>,
     }
     let mut all = BTreeSet::new();
-    for SavedTrigger { name, .. } in triggers {
-        let path = format!("{PATH}/triggers/{}/deleted", encode(name));
+    for name in names {
+        let path = format!("{PATH}/{kind}/{}/deleted", encode(name));
         let (request, mut cursor) = (CliRequest::get(path, "list the deleted subjects"), None);
         loop {
             let page = request.clone().query([("cursor", cursor)]);

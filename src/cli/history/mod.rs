@@ -1,0 +1,307 @@
+//! `nomad history`: manages history rules, and prints and erases tracks.
+
+mod track_writer;
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use http::Method;
+use serde_json::json;
+
+use self::track_writer::{TrackFormat, TrackWriter};
+use super::{
+    args::{ConnectionArgs, ShowArgs, duration},
+    client::{ApiClient, CliRequest, encode},
+    commands::{run_and_print, with_client},
+    error::CliError,
+    format::{self, columns, one_line, pluralize, print_status},
+    output,
+    progress::Progress,
+    snapshot::send_with_retry,
+    world::WorldJson,
+};
+use nomad_client::operator::{HistoryErasure, HistoryPage, HistoryRule, HistoryRuleList};
+use nomad_core::{
+    model::{date_time::parse_unix_ms, time::UnixMs},
+    world::Geometry,
+};
+use nomad_ports::{Clock as _, SystemClock};
+
+pub(super) const HISTORY_HELP: &str = "\
+Examples:
+  nomad history record fleet --subjects van: --retention 30d
+  nomad history show van:7                                 the last 24 hours
+  nomad history show van:7 --at 2026-05-17T09:30:00+02:00  where it was then
+  nomad history show van:7 --from 7d --output gpx > van-7.gpx
+  nomad history erase van:7 --from 3h --to 1h
+  nomad history rules
+  nomad history stop fleet
+
+A TIME is one with an offset as above, Unix milliseconds, or how long ago it was, such as 90m.
+With security, show needs the grant history:ID, and erase also delete:ID. record and stop need admin.";
+
+const PATH: &str = "/nomad/v1/history";
+
+/// `nomad history ..`.
+#[derive(Debug, Subcommand)]
+pub(super) enum HistoryCommand {
+    /// Create a rule that records the positions of objects, or replace its options
+    #[command(after_help = HISTORY_HELP)]
+    Record(RecordArgs),
+    /// Print or export an object's track, or its position at a time
+    #[command(after_help = HISTORY_HELP)]
+    Show(TrackArgs),
+    /// Erase an object's positions
+    #[command(after_help = HISTORY_HELP)]
+    Erase(EraseArgs),
+    /// List the rules, with the positions that wait to be stored
+    #[command(after_help = HISTORY_HELP)]
+    Rules(ShowArgs),
+    /// Delete a rule with the positions that wait. The stored ones stay until they expire
+    #[command(after_help = HISTORY_HELP)]
+    Stop(StopArgs),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct RecordArgs {
+    /// The rule's name: letters, digits, - and _
+    name: String,
+    /// The start of the ids of the objects that move
+    #[arg(long, value_name = "PREFIX")]
+    subjects: String,
+    /// How long positions are retained, 1m to 3660d
+    #[arg(long, value_name = "DURATION")]
+    retention: String,
+    /// Retain the earliest position of each interval of this length, 100ms to 1h [default: 1s]
+    #[arg(long, value_name = "DURATION")]
+    min_interval: Option<String>,
+    /// The start of the ids of the objects that store the history [default: history:]
+    #[arg(long, value_name = "PREFIX")]
+    into: Option<String>,
+    #[command(flatten)]
+    show: ShowArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct TrackArgs {
+    /// The object's id
+    id: String,
+    /// The first time [default: 24 hours before the last]
+    #[arg(long, value_name = "TIME", value_parser = Time::parse)]
+    from: Option<Time>,
+    /// The last time [default: now]
+    #[arg(long, value_name = "TIME", value_parser = Time::parse)]
+    to: Option<Time>,
+    /// Print only the last position at or before this time, if it is at most 48 hours older
+    #[arg(long, value_name = "TIME", value_parser = Time::parse, conflicts_with_all = ["from", "to"])]
+    at: Option<Time>,
+    /// Output format
+    #[arg(long, value_enum, default_value_t)]
+    output: TrackFormat,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct EraseArgs {
+    /// The object's id
+    id: String,
+    /// The first time [default: that of the oldest position]
+    #[arg(long, value_name = "TIME", value_parser = Time::parse)]
+    from: Option<Time>,
+    /// The last time [default: now]
+    #[arg(long, value_name = "TIME", value_parser = Time::parse)]
+    to: Option<Time>,
+    /// Erase all of the object's positions
+    #[arg(long, conflicts_with_all = ["from", "to"], required_unless_present_any = ["from", "to"])]
+    all: bool,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct StopArgs {
+    /// The rule's name
+    name: String,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Time {
+    At(UnixMs),
+    Ago(Duration),
+}
+
+impl Time {
+    fn parse(text: &str) -> Result<Self, &'static str> {
+        let time = parse_unix_ms(text).map(Self::At).or_else(|| duration(text).ok().map(Self::Ago));
+        time.ok_or(
+            "give a time such as 2026-05-17T09:30:00Z, Unix milliseconds, or an age such as 90m",
+        )
+    }
+
+    fn unix_ms(self) -> String {
+        match self {
+            Self::At(time) => time.0.to_string(),
+            Self::Ago(age) => {
+                u128::from(SystemClock::new().wall().0).saturating_sub(age.as_millis()).to_string()
+            }
+        }
+    }
+}
+
+pub(super) fn run(command: Box<HistoryCommand>) -> Result<(), CliError> {
+    match *command {
+        HistoryCommand::Record(args) => {
+            run_and_print(&args.show.connection, async |client| record(&client, &args).await)
+        }
+        HistoryCommand::Show(args) => {
+            with_client(&args.connection, async |client| show(&client, &args).await)
+        }
+        HistoryCommand::Erase(args) => {
+            run_and_print(&args.connection, async |client| erase(&client, &args).await)
+        }
+        HistoryCommand::Rules(args) => run_and_print(&args.connection, async |client| {
+            client
+                .show(
+                    CliRequest::get(format!("{PATH}/rules"), "list the history rules"),
+                    args.output,
+                    rules_page,
+                )
+                .await
+        }),
+        HistoryCommand::Stop(StopArgs { name, connection }) => {
+            run_and_print(&connection, async |client| {
+                client.send(rule_request(Method::DELETE, &name, "delete")).await?;
+                Ok(format!(
+                    "deleted the history rule {name}; its stored positions stay until they expire\n"
+                )
+                .into_bytes())
+            })
+        }
+    }
+}
+
+pub(super) fn rule_request(method: Method, name: &str, verb: &str) -> CliRequest {
+    CliRequest::new(
+        method,
+        format!("{PATH}/rules/{}", encode(name)),
+        format!("{verb} the history rule {name:?}"),
+    )
+}
+
+async fn record(client: &ApiClient, args: &RecordArgs) -> Result<Vec<u8>, CliError> {
+    let RecordArgs { name, subjects, retention, min_interval, into, show } = args;
+    let body = json!({ "subjects": subjects, "retention": retention, "minInterval": min_interval, "into": into });
+    let page = |rule: &HistoryRule| {
+        let HistoryRule { name, subjects, retention, min_interval, .. } = rule;
+        let line = format!(
+            "the rule {name} records {subjects}* for {retention}, at most one position per {min_interval}"
+        );
+        format!("{}\n{}", one_line(&line), remarks(rule))
+    };
+    client
+        .show(rule_request(Method::PUT, name, "create").json(body.to_string()), show.output, page)
+        .await
+}
+
+/// Returns a line for each of a rule's problems.
+fn remarks(HistoryRule { name, ready, error, missing, .. }: &HistoryRule) -> String {
+    let remarks = [
+        (!ready).then(|| "it is not ready, so some nodes may not record yet".to_owned()),
+        (!missing.is_empty()).then(|| format!("no response from {}", missing.join(", "))),
+        error.as_ref().map(|error| format!("cannot store the positions of {error}")),
+    ];
+    remarks
+        .into_iter()
+        .flatten()
+        .map(|remark| one_line(&format!("{name}: {remark}")) + "\n")
+        .collect()
+}
+
+fn rules_page(HistoryRuleList { items }: &HistoryRuleList) -> String {
+    if items.is_empty() {
+        return "no history rules; nomad history record creates one\n".to_owned();
+    }
+    let mut rows = vec![
+        ["NAME", "SUBJECTS", "INTO", "RETENTION", "INTERVAL", "WAITING", "LAG"].map(str::to_owned),
+    ];
+    rows.extend(items.iter().map(|rule| {
+        let lag = format::duration(rule.lag_ms / 1_000);
+        [
+            &rule.name,
+            &rule.subjects,
+            &rule.into,
+            &rule.retention,
+            &rule.min_interval,
+            &rule.waiting.to_string(),
+            &lag,
+        ]
+        .map(|cell| one_line(cell))
+    }));
+    columns(&rows, 3).into_iter().map(|line| line + "\n").chain(items.iter().map(remarks)).collect()
+}
+
+async fn show(client: &ApiClient, args: &TrackArgs) -> Result<(), CliError> {
+    let is_earth = WorldJson::fetch(client).await?.to_world().geometry == Geometry::Earth;
+    let mut writer = TrackWriter::new(args.output, &args.id, is_earth)?;
+    let request = CliRequest::get(PATH, format!("get the history of {:?}", args.id)).query([
+        ("id", Some(args.id.clone())),
+        ("to", args.to.map(Time::unix_ms)),
+        ("at", args.at.map(Time::unix_ms)),
+    ]);
+    let mut from = args.from.map(Time::unix_ms);
+    let mut progress = Progress::new("read", None);
+    let mut is_empty = true;
+    loop {
+        let page: HistoryPage =
+            send_with_retry(client, || request.clone().query([("from", from)])).await?.json()?;
+        is_empty &= page.items.is_empty();
+        progress.add(page.items.len());
+        output::write(writer.add(&page.items).as_bytes())?;
+        from = page.next.map(|time| time.to_string());
+        if from.is_some() {
+            continue;
+        }
+        if page.dropped > 0 {
+            print_status(&format!(
+                "warning: the history lacks {}, dropped at a limit",
+                pluralize(page.dropped, "position")
+            ));
+        }
+        if is_empty {
+            print_status(if args.at.is_some() {
+                "no position in the 48 hours before that time"
+            } else {
+                "no positions in that range"
+            });
+        }
+        return output::write(writer.finish().as_bytes());
+    }
+}
+
+async fn erase(client: &ApiClient, args: &EraseArgs) -> Result<Vec<u8>, CliError> {
+    let request =
+        CliRequest::new(Method::DELETE, PATH, format!("erase the history of {:?}", args.id))
+            .query([("id", Some(args.id.clone())), ("to", args.to.map(Time::unix_ms))]);
+    let mut from = args.from.map(Time::unix_ms);
+    let mut progress = Progress::new("erased", None);
+    let mut count = 0;
+    loop {
+        let response = send_with_retry(client, || request.clone().query([("from", from)])).await;
+        if response.is_err() && count > 0 {
+            print_status(&format!(
+                "stopped after {}; the command can be repeated",
+                pluralize(count, "position")
+            ));
+        }
+        let HistoryErasure { erased, next, .. } = response?.json()?;
+        count += erased;
+        progress.add(erased as usize);
+        from = next.map(|time| time.to_string());
+        if from.is_none() {
+            return Ok(format!("erased {}\n", pluralize(count, "position")).into_bytes());
+        }
+    }
+}

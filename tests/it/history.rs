@@ -1,0 +1,122 @@
+//! `nomad history`, its exports, and history in snapshots.
+
+use serde_json::{Value, json};
+
+use crate::support::{
+    RESPONSE_TIMEOUT, assert_mentions, cli::nomad, eventually, node::Node, unix_now,
+};
+
+const RECORD: [&str; 7] =
+    ["history", "record", "fleet", "--subjects", "van:", "--retention", "40d"];
+
+/// Sends reports ten seconds apart.
+async fn drive(node: &Node, id: &str, first_ms: i64, count: i64) {
+    let report = |n| json!({ "id": id, "x": n as f64 / 8.0, "y": 2.5, "z": 9, "recordedAt": first_ms + 10_000 * n });
+    let http = node.http();
+    let call = http.call("POST", "/nomad/v1/positions?upsert=true").header("nomad-mode", "safe");
+    call.json(&(0..count).map(report).collect()).send().await.ok();
+}
+
+async fn show(node: &Node, id: &str, format: &str) -> String {
+    nomad(["history", "show", id, "--from", "40d", "--output", format]).on(node).ok().await.text()
+}
+
+async fn await_waiting(node: &Node, count: u64) {
+    let is_reached = async || {
+        (node.http().get("/nomad/v1/history/rules/fleet").await.ok()["waiting"] == count)
+            .then_some(())
+    };
+    eventually("the number of waiting positions", RESPONSE_TIMEOUT, is_reached).await;
+}
+
+fn days_ago_ms(days: i64) -> i64 {
+    (unix_now() - days * 86_400) * 1_000 + 250
+}
+
+#[tokio::test]
+async fn track_is_printed_exported_and_erased() {
+    let node = Node::builder().env("NODE_WORLD_KIND", "earth").started().await;
+    let id = "van:<a & \"b\">,";
+    assert_mentions(
+        &nomad(["history", "show", id]).on(&node).fails(3).await,
+        "nomad history record",
+    );
+    assert_mentions(&nomad(RECORD).on(&node).ok().await.text(), "records van:* for 40d");
+    let recent_ms = days_ago_ms(2);
+    drive(&node, id, recent_ms, 2).await;
+    drive(&node, id, days_ago_ms(39), 1).await;
+
+    let at = (recent_ms + 19_000).to_string();
+    let found = nomad(["history", "show", id, "--at", &at]).on(&node).ok().await.text();
+    assert!(found.ends_with(".250Z  0.125,2.5,9\n") && found.lines().count() == 1, "{found}");
+    let csv = show(&node, id, "csv").await;
+    assert!(
+        csv.starts_with("id,time,lon,lat,z,detail\r\n\"van:<a & \"\"b\"\">,\",20")
+            && csv.lines().count() == 4,
+        "{csv}"
+    );
+    let gpx = show(&node, id, "gpx").await;
+    assert_mentions(&gpx, "<name>van:&lt;a &amp; \"b\"&gt;,</name>");
+    assert_mentions(&gpx, r#"<trkpt lat="2.5" lon="0.125"><ele>9</ele><time>"#);
+    let feature: Value = serde_json::from_str(&show(&node, id, "geojson").await).unwrap();
+    assert_eq!(
+        feature["geometry"]["coordinates"],
+        json!([[0.0, 2.5, 9.0], [0.0, 2.5, 9.0], [0.125, 2.5, 9.0]])
+    );
+    assert_eq!(feature["properties"]["times"][1], recent_ms);
+
+    assert_mentions(&nomad(["history", "erase", id]).on(&node).fails(2).await, "--all");
+    assert_eq!(
+        nomad(["history", "erase", id, "--all"]).on(&node).ok().await.text(),
+        "erased 3 positions\n"
+    );
+    assert_eq!(show(&node, id, "json").await, "");
+    assert_mentions(&nomad(["history", "rules"]).on(&node).ok().await.text(), "fleet  van:");
+    nomad(["history", "stop", "fleet"]).on(&node).ok().await;
+    assert_mentions(&nomad(["history", "rules"]).on(&node).ok().await.text(), "no history rules");
+}
+
+#[tokio::test]
+async fn restore_has_the_rule_the_segments_and_the_pending_positions() {
+    let from = Node::builder().started().await;
+    nomad(RECORD).on(&from).ok().await;
+    let start_ms = days_ago_ms(1);
+    drive(&from, "van:1", start_ms, 40).await;
+    drive(&from, "van:gone", start_ms, 2).await;
+    from.http().delete("/nomad/v1/objects/van:gone").await.expect(204);
+    let is_flushed = async || {
+        from.http()
+            .get("/metrics")
+            .await
+            .text()
+            .contains("nomad_history_flushes_total{rule=\"fleet\"} 2")
+            .then_some(())
+    };
+    eventually("both lists are flushed", RESPONSE_TIMEOUT, is_flushed).await;
+    drive(&from, "van:1", start_ms + 5_000, 3).await;
+    await_waiting(&from, 3).await;
+    let saved = nomad(["snapshot"]).on(&from).ok().await.stdout;
+
+    let to = Node::builder().started().await;
+    let restore = async |flags: &[&str]| {
+        nomad(["restore"].iter().chain(flags).copied())
+            .on(&to)
+            .stdin(saved.clone())
+            .ok()
+            .await
+            .combined_output()
+    };
+    assert_mentions(&restore(&["--prefix", "van:gone"]).await, "they need a history rule");
+    assert_mentions(&restore(&[]).await, "segments of history merged");
+    for (id, count) in [("van:1", 43), ("van:gone", 2)] {
+        let track = show(&to, id, "json").await;
+        assert_eq!(track.lines().count(), count);
+        assert_eq!(track, show(&from, id, "json").await);
+    }
+
+    nomad(["history", "erase", "van:gone", "--all"]).on(&to).ok().await;
+    drive(&to, "van:1", start_ms + 7_000, 1).await;
+    restore(&[]).await;
+    assert_eq!(show(&to, "van:gone", "json").await, "");
+    assert_eq!(show(&to, "van:1", "json").await.lines().count(), 44);
+}
