@@ -10,6 +10,7 @@ mod crossings;
 mod empty_groups;
 mod fast_writes;
 mod full_holders;
+mod history;
 mod injector;
 mod join;
 mod leaving_reads;

@@ -1,0 +1,177 @@
+//! History in a network of whole nodes: crashes, transfers and a full list.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::{join, join_all};
+
+use super::{
+    SETTLE_TIMEOUT,
+    crossings::call,
+    scenario::{Group, heal, ids, retry, run, seconds},
+};
+use crate::{Machine, until};
+use nomad_core::{
+    history::{FULL_REASON, Sample},
+    model::{change::Written, moves::Report, position::Spot, time::UnixMs},
+    world::Position,
+    write::{ExpiryChange, Write, WriteMode},
+};
+use nomad_node::{HistoryRule, Node, Transaction};
+use nomad_service::{ErrorKind, ListingScope, ServiceError, WriteOptions};
+
+const HOUR_MS: u64 = 3_600_000;
+
+async fn create_rule(machine: &Machine) {
+    let rule = HistoryRule::new("van:", Duration::from_millis(3 * HOUR_MS));
+    let create = async |node: Arc<Node>| node.put_history_rule("fleet", rule.clone()).await;
+    while !retry(machine, &create).await.is_ready {}
+}
+
+fn sample(time: u64, at: Position) -> Sample {
+    Sample { time: UnixMs(time), spot: Spot { z: Some(time as f64), ..Spot::of(at) } }
+}
+
+async fn report(
+    node: Arc<Node>,
+    id: &str,
+    sample: &Sample,
+    mode: WriteMode,
+) -> Result<Written, ServiceError> {
+    let report = Report { spot: sample.spot.clone(), recorded_at: Some(sample.time) };
+    let write = Write::move_to(Some(report), None, ExpiryChange::Keep, true);
+    call(&node).execute(&id.parse().unwrap(), write.into(), Some(mode)).await.written()
+}
+
+async fn track(machine: &Machine, id: &str) -> Vec<Sample> {
+    retry(machine, async |node| node.history(id, UnixMs(0), None).await).await.samples
+}
+
+async fn waiting(machine: &Machine) -> u64 {
+    retry(machine, async |node| node.history_rules().await).await[0].waiting
+}
+
+#[test]
+fn tracks_are_complete_through_crashes_transfers_and_a_delete() {
+    run(
+        |_| {},
+        async |world, [home, other]: [Group; 2]| {
+            let vans = ids("van", 4);
+            let sender = &other.members[1];
+            create_rule(sender).await;
+            let mut expected = Vec::new();
+            for victim in &home.members {
+                let drive = async {
+                    for _ in 0..25 {
+                        for late_ms in [0, HOUR_MS] {
+                            let sample = sample(world.wall().0 - late_ms, home.site);
+                            let modes = vans
+                                .iter()
+                                .zip([WriteMode::Safe, WriteMode::Fast].into_iter().cycle());
+                            join_all(modes.map(async |(id, mode)| {
+                                retry(sender, async |node| report(node, id, &sample, mode).await)
+                                    .await
+                            }))
+                            .await;
+                            expected.push(sample);
+                        }
+                        seconds(1).await;
+                    }
+                };
+                let crash = async {
+                    seconds(10).await;
+                    victim.power_off();
+                    seconds(8).await;
+                    victim.start().await;
+                    until(SETTLE_TIMEOUT, || world.check_settled()).await.unwrap();
+                };
+                join(drive, crash).await;
+                for id in &vans[..2] {
+                    assert!(home.transfer(id, &other).await);
+                }
+            }
+            retry(sender, async |node| node.delete(&vans[0], WriteOptions::safe()).await).await;
+            expected.sort_by_key(|sample| sample.time);
+            for has_waiting in [true, false] {
+                seconds(if has_waiting { 3 } else { 310 }).await;
+                assert_eq!(waiting(sender).await > 0, has_waiting);
+                for id in &vans {
+                    assert_eq!(track(&home.members[0], id).await, expected, "{id}");
+                }
+            }
+        },
+    );
+}
+
+#[test]
+fn full_list_refuses_reports_until_it_is_flushed() {
+    run(
+        |config| config.network.balance = "off".parse().unwrap(),
+        async |world, [home, other]: [Group; 2]| {
+            let sender = &home.members[0];
+            create_rule(sender).await;
+            let start = (world.wall().0 / HOUR_MS - 1) * HOUR_MS;
+            let samples =
+                Vec::from_iter((0..32 + 1_024 + 1).map(|n| sample(start + 1_000 * n, home.site)));
+            let send = async |sample, mode| {
+                sender.call(|node| report(node, "van:1", sample, mode)).await.unwrap()
+            };
+            let (last, earlier) = samples.split_last().unwrap();
+            for sample in &earlier[..32] {
+                send(sample, WriteMode::Safe).await.unwrap();
+            }
+            seconds(1).await;
+            let list = async |node: Arc<Node>| {
+                call(&node).list(&ListingScope::Network, "history:", None, 9).await
+            };
+            let segment = retry(sender, list).await.items.remove(0);
+            assert!(home.transfer(segment.id.as_str(), &other).await);
+            other.isolate(&world);
+
+            for sample in &earlier[32..] {
+                send(sample, WriteMode::Safe).await.unwrap();
+            }
+            let refusal = send(last, WriteMode::Safe).await.unwrap_err();
+            assert!(
+                refusal.kind() == ErrorKind::Unavailable
+                    && refusal.to_string().contains(FULL_REASON),
+                "{refusal}"
+            );
+            let read = sender
+                .call(async |node| node.history("van:1", UnixMs(0), None).await)
+                .await
+                .unwrap();
+            assert!(read.is_err(), "a track without its segment was returned");
+            send(last, WriteMode::Fast).await.unwrap();
+            seconds(30).await;
+            let backlog =
+                retry(sender, async |node| call(&node).history_rule("fleet").await).await.backlog;
+            assert!(backlog.waiting == 1_024 && backlog.error.is_some(), "{backlog:?}");
+
+            heal(&world);
+            seconds(60).await;
+            assert_eq!(track(sender, "van:1").await, samples);
+            assert_eq!(waiting(sender).await, 1);
+        },
+    );
+}
+
+#[test]
+fn track_has_the_position_of_a_transaction_as_soon_as_that_is_acknowledged() {
+    run(
+        |_| {},
+        async |_, [home, other]: [Group; 2]| {
+            let sender = &other.members[0];
+            create_rule(sender).await;
+            other.put(&ids("order", 1), "", Some(other.site)).await;
+            for count in 1..=10 {
+                let moved =
+                    WriteOptions { spot: Some(Spot::of(home.site)), ..WriteOptions::safe() };
+                let transaction =
+                    || Transaction::new().put("order:0", "").put_with("van:1", "", moved.clone());
+                retry(sender, async |node| node.transaction(transaction()).await).await;
+                assert_eq!(track(&home.members[0], "van:1").await.len(), count);
+                seconds(2).await;
+            }
+        },
+    );
+}
