@@ -1,9 +1,9 @@
 //! A backup and its restore into a new network, with the requests of `nomad snapshot` and `nomad restore`. The model
-//! expects the same objects, times of positions and events as without them.
+//! expects the same objects, times of positions, events and tracks as without them.
 
 use serde_json::{Value, json};
 
-use super::{request::Id, writer::Writer};
+use super::{request::Id, tracks::RULE_PATH, writer::Writer};
 
 const PATH: &str = "/nomad/v1/backup";
 
@@ -15,6 +15,8 @@ impl Writer {
     /// Returns the number of events that were waiting.
     pub async fn restore_into_new_network(&mut self) -> Result<u64, String> {
         self.rest().await?;
+        let history = self.get(&format!("{PATH}/history")).await?;
+        let segments = self.save_segments().await?;
         let listed = self.get(&format!("{PATH}/triggers")).await?;
         let triggers = listed["items"].as_array().unwrap();
         let fences = self.save(self.model.trigger.fences.keys().cloned().collect()).await?;
@@ -33,6 +35,13 @@ impl Writer {
         self.note("a new network replaces the first".to_owned());
         self.cluster.replace().await?;
         self.switch_to(&self.cluster.writer());
+        for rule in history["rules"].as_array().unwrap() {
+            self.client.call("PUT", RULE_PATH, &rule["definition"]).await?;
+            self.await_rule(RULE_PATH).await?;
+        }
+        for segment in segments {
+            self.client.call("POST", &format!("{PATH}/segments"), &segment).await?;
+        }
         for (id, saved) in fences {
             self.client.call("PUT", &object_path(&id), &saved).await?;
         }
@@ -54,7 +63,7 @@ impl Writer {
         self.rest().await.map(|()| waiting)
     }
 
-    async fn get(&self, path: &str) -> Result<Value, String> {
+    pub async fn get(&self, path: &str) -> Result<Value, String> {
         self.client.call_json("GET", path, &Value::Null).await
     }
 
@@ -66,6 +75,24 @@ impl Writer {
             all.push((id, saved));
         }
         Ok(all)
+    }
+
+    async fn save_segments(&self) -> Result<Vec<Value>, String> {
+        let mut segments = Vec::new();
+        if self.model.tracks.is_none() {
+            return Ok(segments);
+        }
+        for id in self.model.subjects() {
+            let pending = self.get(&format!("{PATH}/pending/{}", id.0)).await?;
+            segments.extend_from_slice(pending["items"].as_array().unwrap());
+        }
+        let listed = self.get("/nomad/v1/objects?scope=network&prefix=history:").await?;
+        for item in listed["items"].as_array().unwrap() {
+            let id = Id(item["id"].as_str().unwrap().to_owned());
+            segments
+                .push(json!({ "id": id.0, "value": self.get(&object_path(&id)).await?["value"] }));
+        }
+        Ok(segments)
     }
 
     async fn restore_object(&mut self, id: &Id, mut saved: Value) -> Result<(), String> {

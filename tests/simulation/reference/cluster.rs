@@ -4,7 +4,7 @@ use std::{panic, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 
-use super::{interfaces::Client, model::RESTRICTED, request::Id};
+use super::{interfaces::Client, model::RESTRICTED, request::Id, speed::SPEED};
 use crate::{Machine, World, base_config, network::Conditions, until};
 use nomad_config::{Config, SecurityMode};
 use nomad_core::world::Position;
@@ -49,6 +49,7 @@ pub struct Cluster {
     pub world: World,
     pub settings: Settings,
     token: Option<String>,
+    limited_token: Option<String>,
     config: Config,
     /// The number of the world's first machines that belonged to an earlier network.
     destroyed: usize,
@@ -104,8 +105,9 @@ impl Cluster {
             config.security.mode = Some(SecurityMode::Permissive);
             config.security.network_key = Some(key.to_pem().into());
         }
-        let token = key.map(|key| create_token(&key, &world, &settings));
-        let cluster = Self { world, settings, token, config, destroyed: 0 };
+        let token = key.as_ref().map(|key| create_token(key, &world, &settings, None));
+        let limited_token = key.map(|key| create_token(&key, &world, &settings, Some(SPEED)));
+        let cluster = Self { world, settings, token, limited_token, config, destroyed: 0 };
         cluster.start_machines().await?;
         Ok(cluster)
     }
@@ -170,12 +172,21 @@ impl Cluster {
         }
     }
 
+    pub fn connect_with_speed_limit(&self) -> Client {
+        Client::connect(&self.writer(), self.limited_token.clone())
+    }
+
     pub fn connect(&self, machine: &Arc<Machine>) -> Client {
         Client::connect(machine, self.token.clone())
     }
 }
 
-fn create_token(key: &NetworkKey, world: &World, settings: &Settings) -> String {
+fn create_token(
+    key: &NetworkKey,
+    world: &World,
+    settings: &Settings,
+    speed: Option<f64>,
+) -> String {
     let grants = [
         "read,write,move,delete:item:*".to_owned(),
         "read,write,move,delete:van:own*".to_owned(),
@@ -183,7 +194,7 @@ fn create_token(key: &NetworkKey, world: &World, settings: &Settings) -> String 
     ];
     let spec = TokenSpec {
         subject: settings.pad("writer", TOKEN_SUBJECT_BYTES_MAX),
-        grants: grants.into(),
+        grants: grants.into_iter().chain(speed.map(|speed| format!("speed:{speed}"))).collect(),
         roles: Vec::new(),
         lifetime: Duration::from_secs(86_400),
     };

@@ -1,5 +1,5 @@
 //! The reference test of writes: one sequential writer uses the public interfaces, and a plain model predicts each
-//! reply, the objects and the events of a trigger.
+//! reply, the objects, their history and the events of triggers.
 //!
 //! To add an operation, give it a variant or a field in `request`, its effect in `record`, a translation in each
 //! adapter of `interfaces` that has it, and a draw in `generator`.
@@ -14,10 +14,16 @@ mod program;
 mod record;
 mod request;
 mod schedules;
+mod silence;
+mod speed;
+mod tracks;
 mod trigger;
 mod writer;
 
-use self::{interfaces::Interface, program::run_seed};
+use self::{
+    interfaces::Interface,
+    program::{run_fleet_seed, run_seed},
+};
 use crate::fault_sim::check_seeds;
 
 const QUICK_SEEDS: u64 = 64;
@@ -28,6 +34,16 @@ fn random_programs_match_the_model() {
     if std::env::var_os("NOMAD_SEED").is_none() && std::env::var_os("NOMAD_SOAK").is_none() {
         let steps = ["fast", "safe", "live", "repeat", "query", "fence", "event", "restored event"];
         for kind in Interface::ALL.map(Interface::name).into_iter().chain(steps) {
+            assert!(counts.get(kind) > Some(&0), "no program has a {kind}");
+        }
+    }
+}
+
+#[test]
+fn random_programs_with_history_silence_and_a_speed_limit_match_the_model() {
+    let counts = check_seeds(QUICK_SEEDS / 2, run_fleet_seed);
+    if std::env::var_os("NOMAD_SEED").is_none() && std::env::var_os("NOMAD_SOAK").is_none() {
+        for kind in ["sample", "resumed event", "speed limit", "restored event"] {
             assert!(counts.get(kind) > Some(&0), "no program has a {kind}");
         }
     }

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use super::{
     record::{Context, Record},
     request::{Action, Id, Mode, Move, Operation, Received, Reply, Request, Response},
-    trigger::{Fence, Observation, Rule, Trigger},
+    silence::Silence,
+    tracks::Reported,
+    trigger::{Fence, Observation, Rule, SUBJECTS, Trigger},
 };
 
 /// The token has only the grants `read` and `move` for ids with this prefix.
@@ -15,6 +17,9 @@ pub const RESTRICTED: &str = "van:leased";
 pub struct Model {
     pub records: BTreeMap<Id, Record>,
     pub trigger: Trigger,
+    /// `None` without a history rule.
+    pub tracks: Option<Vec<Reported>>,
+    pub silence: Silence,
     /// Whether the writer's node stores every object.
     pub is_replica: bool,
     /// When the last response arrived. A node has dated no write later.
@@ -31,6 +36,11 @@ struct Refusal {
 impl Model {
     pub fn record(&self, id: &Id) -> Record {
         self.records.get(id).cloned().unwrap_or_default()
+    }
+
+    /// Returns the ids that have been written, and that the rules cover.
+    pub fn subjects(&self) -> impl Iterator<Item = &Id> {
+        self.records.keys().filter(|id| id.0.starts_with(SUBJECTS))
     }
 
     /// Applies a request that was sent at `now_ms`, and compares the response.
@@ -78,7 +88,26 @@ impl Model {
             is_transaction: request.interface.is_transaction(),
             is_replica: self.is_replica,
         };
-        self.records.entry(operation.id.clone()).or_default().apply(&operation.action, context)
+        let replies =
+            self.records.entry(operation.id.clone()).or_default().apply(&operation.action, context);
+        if !context.is_transaction && replies.iter().any(Reply::is_success) {
+            let is_required = context.mode != Mode::Live && replies.iter().all(Reply::is_success);
+            self.add_to_track(operation, now_ms, is_required);
+        }
+        replies
+    }
+
+    fn add_to_track(
+        &mut self,
+        Operation { id, action }: &Operation,
+        sent_ms: u64,
+        is_required: bool,
+    ) {
+        let Some((tracks, position)) = self.tracks.as_mut().zip(action.position()) else { return };
+        // The version of a live move lies in the millisecond before the move.
+        let earliest_ms = action.recorded_ms().unwrap_or(sent_ms - 1);
+        let latest_ms = action.recorded_ms().unwrap_or(self.last_response_ms);
+        tracks.push(Reported { id: id.clone(), position, earliest_ms, latest_ms, is_required });
     }
 
     fn apply_each(&mut self, request: &Request, now_ms: u64) -> Vec<Vec<Reply>> {
@@ -130,6 +159,11 @@ impl Model {
             return Err(refusals.into_values().collect());
         }
         *self = committed;
+        for operation in &request.operations {
+            if operation.action.position() == self.records[&operation.id].position {
+                self.add_to_track(operation, now_ms, true);
+            }
+        }
         // All changes of an object are one observation, so only the first call for an id finds a difference.
         for Operation { id, .. } in &request.operations {
             let mut own = request.operations.iter().filter(|operation| operation.id == *id);
@@ -204,6 +238,7 @@ impl Model {
         for (id, record) in &mut self.records {
             if record.expiry_ms().is_some_and(|expiry_ms| expiry_ms <= now_ms) {
                 record.remove(context);
+                self.silence.observe(id, record);
                 self.trigger.observe(id, None, Observation::of("expired"));
             }
         }
@@ -233,6 +268,7 @@ impl Model {
     }
 
     fn observe(&mut self, id: &Id, observation: Observation) {
+        self.silence.observe(id, &self.record(id));
         let object = self.records.get(id).and_then(Record::object);
         self.trigger.observe(id, object, observation);
     }

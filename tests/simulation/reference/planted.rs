@@ -74,3 +74,34 @@ fn invented_visit_is_caught() {
     let error = error_of(moves(&[INSIDE, OUTSIDE]), moves(&[OUTSIDE, OUTSIDE]));
     assert_starts_with(&error, "surplus event");
 }
+
+#[test]
+fn lost_and_invented_positions_of_a_track_are_caught() {
+    for (is_executed, symptom) in [(false, "lacks"), (true, "was never at")] {
+        let result = simulate(1, Settings::of(Topology::OneNode), async |cluster| {
+            let mut writer = Writer::new(cluster);
+            writer.create_history_rule().await?;
+            writer.pause(1_000).await;
+            let request = |action| {
+                Request::new(
+                    Interface::Rest,
+                    Mode::Safe,
+                    vec![Operation { id: Id("van:1".to_owned()), action }],
+                )
+            };
+            writer.send(&request(put(Expiry::Never))).await?;
+            let now_ms = writer.now_ms();
+            let late = request(Action::Move(Move {
+                to: Some(INSIDE),
+                recorded_ms: Some(now_ms - 5_000),
+                ..Move::default()
+            }));
+            match is_executed {
+                true => drop(writer.send_unchecked(&late).await),
+                false => drop(writer.model.apply(&late, &late.operations[0], now_ms)),
+            }
+            writer.check_at_rest().await
+        });
+        assert_starts_with(&result.unwrap_err(), &format!("wrong track: van:1 {symptom}"));
+    }
+}

@@ -24,8 +24,17 @@ struct Program {
     counts: BTreeMap<&'static str, u64>,
 }
 
-/// With `NOMAD_SEED` and without `NOMAD_SOAK`, it prints the steps.
 pub fn run_seed(seed: u64) -> Result<Summary, String> {
+    run_program(seed, false)
+}
+
+/// Like [`run_seed`], under a history rule, and with silence and a speed limit at the end.
+pub fn run_fleet_seed(seed: u64) -> Result<Summary, String> {
+    run_program(seed, true)
+}
+
+/// With `NOMAD_SEED` and without `NOMAD_SOAK`, it prints the steps.
+fn run_program(seed: u64, is_fleet: bool) -> Result<Summary, String> {
     // Not the world's generator, so that a change of the nodes changes a program as little as possible.
     let random = Random::new(!seed);
     // A run's cost grows with its nodes, so the larger networks get few seeds.
@@ -39,8 +48,9 @@ pub fn run_seed(seed: u64) -> Result<Summary, String> {
     let settings = Settings {
         topology,
         delay_ms: *random.pick(&[1.0, 1.0, 5.0]).unwrap(),
-        has_long_names: random.chance(0.2),
-        has_token: random.chance(0.25),
+        // The longest ids have no history.
+        has_long_names: random.chance(0.2) && !is_fleet,
+        has_token: random.chance(0.25) || is_fleet,
     };
     simulate(seed, settings, async |cluster| {
         let names = ["van:own1", "van:own2", RESTRICTED, "item:1", "item:2"];
@@ -48,7 +58,7 @@ pub fn run_seed(seed: u64) -> Result<Summary, String> {
         let generator = Generator::new(random.fork(), ids, settings.has_token);
         let writer = Writer::new(cluster);
         let mut program = Program { writer, random, generator, counts: BTreeMap::new() };
-        let result = program.run().await;
+        let result = if is_fleet { program.run_fleet().await } else { program.run().await };
         if std::env::var_os("NOMAD_SEED").is_some() && std::env::var_os("NOMAD_SOAK").is_none() {
             println!("{settings:?}\n{}", program.writer.log.join("\n"));
         }
@@ -86,6 +96,26 @@ impl Program {
             self.change_network().await?;
         }
         self.counts.insert("event", self.writer.model.trigger.event_count() as u64);
+        Ok(())
+    }
+
+    async fn run_fleet(&mut self) -> Result<(), String> {
+        self.writer.create_history_rule().await?;
+        // After a start, a node's versions lead its clock by up to half a second.
+        self.writer.pause(1_000).await;
+        self.run().await?;
+        for id in Vec::from_iter(self.writer.model.subjects().cloned()) {
+            if self.writer.check_speed_limit(&id, &self.random).await? {
+                self.count("speed limit");
+            }
+        }
+        self.writer.check_silence().await?;
+        for _ in 0..STEPS_AFTER_RESTART {
+            self.request().await?;
+        }
+        self.counts.insert("resumed event", self.writer.check_silence().await?);
+        self.writer.check_at_rest().await?;
+        self.counts.insert("sample", self.writer.check_tracks().await?);
         Ok(())
     }
 

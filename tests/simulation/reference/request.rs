@@ -206,6 +206,13 @@ impl Action {
         self.is_edit() || self.as_move().is_some_and(Move::writes_value)
     }
 
+    pub fn position(&self) -> Option<Position> {
+        match self {
+            Self::Move(Move { to: position, .. }) | Self::Put { position, .. } => *position,
+            _ => None,
+        }
+    }
+
     pub fn sets_position(&self) -> bool {
         matches!(self, Self::Move(_) | Self::Put { position: Some(_), .. })
     }

@@ -144,11 +144,14 @@ impl Writer {
     }
 
     pub async fn await_ready(&mut self) -> Result<(), String> {
+        self.await_rule(&self.cluster.settings.trigger_path()).await
+    }
+
+    pub async fn await_rule(&mut self, path: &str) -> Result<(), String> {
         let deadline_ms = self.now_ms() + WAIT_MAX_MS;
-        let path = self.cluster.settings.trigger_path();
-        while self.client.call_json("GET", &path, &Value::Null).await?["ready"] != true {
+        while self.get(path).await?["ready"] != true {
             if self.now_ms() > deadline_ms {
-                return Err("the trigger does not become ready".to_owned());
+                return Err(format!("{path} does not become ready"));
             }
             sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
         }
@@ -200,7 +203,7 @@ impl Writer {
         }
     }
 
-    /// Comes to rest, and compares all objects and events with the model.
+    /// Comes to rest, and compares all objects, events and tracks with the model.
     pub async fn check_at_rest(&mut self) -> Result<(), String> {
         self.rest().await?;
         let ids: Vec<_> = self.model.records.keys().cloned().collect();
@@ -221,6 +224,7 @@ impl Writer {
         if self.model.trigger.rule.is_some() {
             self.take_events().await?;
         }
+        self.check_tracks().await?;
         self.model.trigger.check(&self.events)
     }
 

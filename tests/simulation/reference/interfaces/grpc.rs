@@ -182,7 +182,7 @@ fn status_of(code: &str) -> u16 {
         "PERMISSION_DENIED" => 403,
         "NOT_FOUND" => 404,
         "EDIT_REFUSED" => 409,
-        "FAILED_PRECONDITION" => 412,
+        "FAILED_PRECONDITION" | "TOO_FAR" => 412,
         "REQUEST_ID_REUSED" => 422,
         "UNAVAILABLE" => 503,
         "DEADLINE_EXCEEDED" => 504,
@@ -242,7 +242,7 @@ pub async fn position_stream(client: &Client, request: &Request) -> Response {
         let mut replies = vec![Received::new(Reply::of(204), ""); request.operations.len()];
         for refusal in acks.remove(0).refused {
             replies[refusal.index as usize] = match status_of(&refusal.code) {
-                412 => Received::new(Reply::ignored(), ""),
+                412 if refusal.code != "TOO_FAR" => Received::new(Reply::ignored(), ""),
                 status => Received::failed(status, refusal.message),
             };
         }

@@ -1,0 +1,66 @@
+//! The model of history: the positions that a track must have, and those that it may have.
+
+use serde_json::{Value, json};
+
+use super::{interfaces::read_position, request::Id, trigger::SUBJECTS, writer::Writer};
+use nomad_core::world::Position;
+
+pub const RULE_PATH: &str = "/nomad/v1/history/rules/tracks";
+const INTERVAL_MS: u64 = 100;
+
+#[derive(Debug, Clone)]
+pub struct Reported {
+    pub id: Id,
+    pub position: Position,
+    /// The bounds of its time, which differ if a node has dated it.
+    pub earliest_ms: u64,
+    pub latest_ms: u64,
+    /// A live move may be left out, for example.
+    pub is_required: bool,
+}
+
+impl Writer {
+    pub async fn create_history_rule(&mut self) -> Result<(), String> {
+        let rule = json!({ "subjects": SUBJECTS, "retention": "1h", "minInterval": format!("{INTERVAL_MS}ms") });
+        self.client.call("PUT", RULE_PATH, &rule).await?;
+        self.model.tracks = Some(Vec::new());
+        self.await_rule(RULE_PATH).await
+    }
+
+    /// Compares the tracks at rest with the reports. Returns the number of their positions.
+    pub async fn check_tracks(&self) -> Result<u64, String> {
+        let Some(reports) = &self.model.tracks else { return Ok(0) };
+        let mut count = 0;
+        for id in self.model.subjects() {
+            let page = self.get(&format!("/nomad/v1/history?id={}", id.0)).await?;
+            let items = page["items"].as_array().unwrap();
+            let own = Vec::from_iter(reports.iter().filter(|report| report.id == *id));
+            check_track(items, &own).map_err(|error| format!("wrong track: {id:?} {error}"))?;
+            count += items.len() as u64;
+        }
+        Ok(count)
+    }
+}
+
+fn check_track(items: &[Value], reports: &[&Reported]) -> Result<(), String> {
+    let times = Vec::from_iter(items.iter().map(|item| item["time"].as_u64().unwrap()));
+    if !times.is_sorted_by(|a, b| a / INTERVAL_MS < b / INTERVAL_MS) {
+        return Err(format!("is not thinned: {times:?}"));
+    }
+    for (item, time) in items.iter().zip(&times) {
+        let is_it = |report: &&Reported| {
+            Some(report.position) == read_position(item)
+                && (report.earliest_ms..=report.latest_ms).contains(time)
+        };
+        if !reports.iter().any(is_it) {
+            return Err(format!("was never at {item}"));
+        }
+    }
+    for report in reports.iter().filter(|report| report.is_required) {
+        let interval_ms = report.earliest_ms - report.earliest_ms % INTERVAL_MS;
+        if !times.iter().any(|time| (interval_ms..=report.latest_ms).contains(time)) {
+            return Err(format!("lacks {report:?}"));
+        }
+    }
+    Ok(())
+}
