@@ -120,3 +120,24 @@ async fn restore_has_the_rule_the_segments_and_the_pending_positions() {
     assert_eq!(show(&to, "van:gone", "json").await, "");
     assert_eq!(show(&to, "van:1", "json").await.lines().count(), 44);
 }
+
+#[tokio::test]
+async fn metrics_count_the_positions_that_wait_or_are_dropped() {
+    let node = Node::builder().started().await;
+    nomad(RECORD).on(&node).ok().await;
+    let too_long = format!("{:x<1006}", "van:");
+    drive(&node, &too_long, days_ago_ms(1), 2).await;
+    drive(&node, "van:1", days_ago_ms(1), 3).await;
+    let http = node.http();
+    let is_counted = async || {
+        http.get("/metrics")
+            .await
+            .text()
+            .contains(r#"nomad_history_waiting{rule="fleet"} 3"#)
+            .then_some(())
+    };
+    eventually("the waiting positions are counted", RESPONSE_TIMEOUT, is_counted).await;
+    assert_eq!(http.metric("nomad_history_dropped_total").await, 2);
+    let refusal = http.get(&format!("/nomad/v1/history?id={too_long}")).await;
+    assert_mentions(&refusal.problem(400, "INVALID_ARGUMENT"), "its positions are skipped");
+}

@@ -387,6 +387,10 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ("live_persists", WATCHED),
         ("trigger_rounds", TRIGGERED),
         ("trigger_dropped", TRIGGERED),
+        (
+            "history_dropped",
+            TestedBy("tests/it/history.rs", "metrics_count_the_positions_that_wait_or_are_dropped"),
+        ),
         ("late_moves", TRIGGERED),
         (
             "tracker_discarded_reports",
