@@ -32,6 +32,7 @@ pub mod server;
 mod spatial;
 pub mod startup;
 pub mod status;
+mod summary;
 #[cfg(test)]
 pub mod test_backend;
 mod transaction;

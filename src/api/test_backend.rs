@@ -333,6 +333,7 @@ impl TestNode {
             demo: Default::default(),
             config,
         });
+        backend.share_summary();
         let mut children = vec![membership_spec];
         children.extend(storage.children);
         let root = RootSupervisor::start(&system, "node", children).await.unwrap();

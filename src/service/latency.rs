@@ -26,8 +26,7 @@ impl LatencyHistogram {
     /// Records a duration in microseconds.
     pub fn observe(&self, us: u64) {
         self.sum_us.fetch_add(us, Relaxed);
-        let bounds = (0..Self::BUCKETS).map(|exponent| Self::FIRST_US << exponent);
-        let index = bounds.take_while(|&bound| us > bound).count();
+        let index = Self::bounds_us().take_while(|&bound| us > bound).count();
         if let Some(bucket) = self.buckets.get(index) {
             bucket.fetch_add(1, Relaxed);
         }
@@ -44,6 +43,11 @@ impl LatencyHistogram {
     /// Returns the number of observations.
     pub fn count(&self) -> u64 {
         self.buckets.iter().map(|bucket| bucket.load(Relaxed)).sum()
+    }
+
+    /// Returns the upper bounds of all buckets but the last.
+    pub fn bounds_us() -> impl Iterator<Item = u64> {
+        (0..Self::BUCKETS).map(|exponent| Self::FIRST_US << exponent)
     }
 
     /// Encodes the histogram, in seconds.
@@ -93,6 +97,13 @@ impl OperationLatencies {
         if let Some((_, histogram)) = of_mode {
             histogram.observe(us);
         }
+    }
+
+    /// Returns the number of all reads and writes in each bucket.
+    pub fn counts(&self) -> Vec<u64> {
+        let mut all = LatencyHistogram::default();
+        self.reads.iter().chain(&self.writes).for_each(|histogram| all.add(histogram));
+        all.buckets.map(AtomicU64::into_inner).into()
     }
 
     /// Encodes one histogram per operation and mode.

@@ -31,6 +31,7 @@ mod legacy_tier_migration;
 mod listing;
 mod location;
 mod network;
+mod node_summaries;
 #[deny(missing_docs, reason = "part of the library API")]
 mod options;
 mod reads;

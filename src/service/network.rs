@@ -51,7 +51,7 @@ impl ServiceCall {
     }
 
     /// Returns the time at which a scan must end: half of the request's time is left for its last page.
-    pub(crate) fn scan_end(&self) -> MonotonicUs {
+    pub fn scan_end(&self) -> MonotonicUs {
         let now = self.service.system.clock.monotonic();
         now.plus_us(self.cx.deadline.map_or(u64::MAX, |deadline| deadline.since(now)) / 2)
     }
@@ -133,6 +133,7 @@ impl ReadPath {
                 GroupReadResponse::Details(report, details)
             }
             GroupReadRequest::Imported => GroupReadResponse::Imported(self.imported()),
+            GroupReadRequest::Summaries => GroupReadResponse::Summaries(self.summaries(cx).await),
             GroupReadRequest::Load { samples } => {
                 GroupReadResponse::Load(self.load(samples as usize).await.map(Box::new))
             }

@@ -241,6 +241,7 @@ impl Storage {
         let local = (Arc::clone(store), Arc::clone(&stats.repair));
         let listing =
             ListingRpcHandler::new(system.clone(), reader.clone(), Arc::clone(view), local.clone());
+        let summary = Arc::clone(&listing.summary);
         let handlers = [
             (Service::Replica, member_filter.wrap(Service::Replica, replicas)),
             (Service::Listing, member_filter.wrap(Service::Listing, listing)),
@@ -254,6 +255,7 @@ impl Storage {
         let of_group = (Arc::clone(view), Arc::clone(transport), homes.clone());
         let mut reads = ReadPath::new(system.clone(), reader, local, of_group);
         reads.ledger = Arc::clone(&stats.ledger);
+        reads.summary = summary;
         let writes = WritePath {
             store: Arc::clone(store),
             view: Arc::clone(view),

@@ -1,6 +1,10 @@
 //! RPC handler for other members' listings, lookups and spatial queries. Its input is untrusted.
 
-use std::{future::ready, sync::Arc, time::Duration};
+use std::{
+    future::ready,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -21,6 +25,7 @@ use nomad_core::{
     read::listing::{
         CurrentQuery, LISTED_MAX, ListingQuery, ListingRequest, ListingResponse, MemberSpatialPage,
     },
+    read::node_summary::NodeSummary,
     register::error::ensure_member,
     spatial::{Effort, Positions, SPATIAL_PAGE_MAX, SpatialSearch, Target},
     world::AREA_BYTES_MAX,
@@ -37,6 +42,9 @@ const _: () =
 
 /// The first byte of a [`CurrentQuery`].
 pub const CURRENT_QUERY_ENCODING: u8 = 9;
+
+/// Builds this node's summary. The edge sets the function, because only the edge sees all parts of the node.
+pub type SummarySource = Arc<OnceLock<Box<dyn Fn() -> Option<NodeSummary> + Send + Sync>>>;
 
 /// A query that is served on the link's task, as a step of the actor.
 struct ShortQuery;
@@ -56,6 +64,7 @@ pub struct ListingRpcHandler {
     repair: Arc<RepairStatusCell>,
     from: Arc<str>,
     inline_pause: InlinePause,
+    pub summary: SummarySource,
 }
 
 impl ListingRpcHandler {
@@ -73,6 +82,7 @@ impl ListingRpcHandler {
             repair,
             from: "link".into(),
             inline_pause: InlinePause::default(),
+            summary: SummarySource::default(),
         }
     }
 
@@ -181,6 +191,7 @@ impl PeerHandler for ListingRpcHandler {
         let deadline = self.system.clock.monotonic().plus_us(REQUEST_TIMEOUT.as_micros() as u64);
         let (actor, name) = (self.actor.clone(), Arc::clone(&self.from));
         let (view, world) = (self.view.clone(), self.view.load().world);
+        let summary = Arc::clone(&self.summary);
         Box::pin(async move {
             let cx = RequestContext { trace, deadline: Some(deadline) };
             let request = request?;
@@ -226,6 +237,9 @@ impl PeerHandler for ListingRpcHandler {
                     let found = actor.ask(&name, cx, make).await;
                     found.map(|found| found.map(ListingResponse::Spatial))
                 }
+                ListingRequest::Summary { .. } => Ok(Ok(ListingResponse::Summary(
+                    summary.get().and_then(|build| build()).map(Box::new),
+                ))),
                 ListingRequest::Density { .. } => {
                     let make = |reply| ReplicaReaderMsg::Density { world, reply };
                     let counted = actor.ask(&name, cx, make).await;

@@ -108,6 +108,11 @@ impl Metrics {
         requests.entry(labels).or_default().observe(duration_us);
     }
 
+    /// Returns the number of completed requests.
+    pub(crate) fn request_count(&self) -> u64 {
+        self.requests.0.read().values().map(LatencyHistogram::count).sum()
+    }
+
     /// Encodes all metrics as text.
     pub fn encode(&self) -> String {
         let mut out = String::new();

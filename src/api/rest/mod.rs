@@ -32,6 +32,7 @@ mod location;
 mod log_level;
 mod members;
 mod nearby;
+mod nodes;
 pub(crate) mod object_json;
 mod objects;
 mod openapi;

@@ -10,7 +10,7 @@ use super::{
     actors, adopt, adoption_report, backup, balance, batch, compat, conflicts, demo, edits, groups,
     history, history_backup, history_rules, listing, location, log_level, members,
     nearby::{self, FilterQuery},
-    objects, openapi, pipeline, positions, repair,
+    nodes, objects, openapi, pipeline, positions, repair,
     route::{
         BodyKind::{Area, Batch, Object, Raw, Saved, Small, SmallOrRaw},
         Endpoint, Route,
@@ -174,6 +174,7 @@ routes! {
 
     // They count all objects and writes, so they need a grant.
     "/nomad/v1/status" { GET: Metrics => status::status }
+    "/nomad/v1/nodes" { GET: Metrics => nodes::nodes }
     "/metrics".any_query() { GET: Metrics => status::metrics as untraced }
 
     // A client needs these to find a node. The density is empty unless the caller may read everything.

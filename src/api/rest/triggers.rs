@@ -465,7 +465,7 @@ pub async fn list(call: &mut Call, _: &RestRequest) -> RestResult {
 
 /// Takes unacknowledged events.
 ///
-/// Acknowledge them within the lease, or they are delivered again. Several consumers can share a trigger: a
+/// Acknowledge them within `leaseMs`, or they are delivered again. Several consumers can share a trigger: a
 /// subject's later events go to none of them until then.
 #[utoipa::path(
     get, path = "/nomad/v1/triggers/{name}/events", operation_id = "takeEvents", tag = "triggers",
@@ -518,10 +518,10 @@ pub async fn acks(call: &mut Call, request: &RestRequest) -> RestResult {
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
-/// Ends the leases of events, so that they are delivered again at once.
+/// Releases events, so that they are delivered again at once.
 ///
 /// This is for a consumer that stops, or is too slow for its page. It applies to the later events of their subjects
-/// too. Send it only while the lease lasts: afterwards it would end that of another consumer.
+/// too. Send it only within `leaseMs`: afterwards it would release the events of another consumer.
 #[utoipa::path(
     post, path = "/nomad/v1/triggers/{name}/releases", operation_id = "releaseEvents", tag = "triggers",
     params(NamePath), request_body = Acknowledgement,

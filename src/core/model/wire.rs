@@ -97,6 +97,8 @@ pub enum Feature {
     SpeedLimits,
     /// History rules, and the pending lists in registers.
     History,
+    /// A node reports its health and its counters.
+    NodeSummaries,
 }
 
 impl Feature {
@@ -121,6 +123,7 @@ impl Feature {
             | Self::History
             | Self::ImportProgress
             | Self::Moves
+            | Self::NodeSummaries
             | Self::RecentPositions
             | Self::RequestBatches
             | Self::Restores

@@ -8,6 +8,7 @@ use super::{
     adoption_report::AdoptionReport,
     listing::{ListingPage, ListingQuery},
     network_listing::QuorumPage,
+    node_summary::NodeSummary,
 };
 use crate::{
     balance::GroupLoad,
@@ -60,6 +61,8 @@ pub enum GroupReadRequest {
     /// Asks how many objects the group's import has covered. Response: [`GroupReadResponse::Imported`]. Since wire
     /// version 10.
     Imported,
+    /// Asks for the summaries of the members. Response: [`GroupReadResponse::Summaries`]. Since wire version 10.
+    Summaries,
 }
 
 /// The response to a [`GroupReadRequest`].
@@ -78,6 +81,8 @@ pub enum GroupReadResponse {
     Verdicts(Vec<Option<bool>>),
     Exclusion(Exclusion),
     Imported(u64),
+    /// Members that have not responded are left out.
+    Summaries(BTreeMap<NodeId, NodeSummary>),
 }
 
 /// A group as one of its members sees it. Unverified, and for display only.

@@ -128,6 +128,8 @@ pub enum ListingRequest {
     ShapeExtent { group: String },
     /// Asks which of at most [`LISTED_MAX`] values match.
     Evaluate { group: String, evaluation: Evaluation },
+    /// Asks for the member's summary. Since wire version 10.
+    Summary { group: String },
 }
 
 /// A request to test versions of objects. Its response has a verdict for each, or `None` if the version
@@ -148,6 +150,7 @@ impl ListingRequest {
             | Self::Density { group }
             | Self::Search { group, .. }
             | Self::ShapeExtent { group }
+            | Self::Summary { group }
             | Self::Evaluate { group, .. } => group,
         }
     }
@@ -175,6 +178,8 @@ pub enum ListingResponse {
     /// `None` while the member's index of shapes is loading.
     ShapeExtent(Option<Extent>),
     Verdicts(Vec<Option<bool>>),
+    /// `None` while the member starts.
+    Summary(Option<Box<super::node_summary::NodeSummary>>),
 }
 
 /// One member's result of a spatial query.

@@ -5,3 +5,4 @@ pub mod conflict;
 pub mod group_read;
 pub mod listing;
 pub mod network_listing;
+pub mod node_summary;

@@ -91,7 +91,7 @@ pub fn backend(
     let guard = node.security.clone().map(start_guard).transpose();
     let guard = guard.map_err(|error| SecurityError::invalid("security.tokens", error))?;
     let metrics = metrics.with(Arc::new(guard.clone()));
-    Ok(Arc::new(Backend {
+    let backend = Arc::new(Backend {
         service,
         guard,
         storage_stats: storage.stats,
@@ -106,7 +106,9 @@ pub fn backend(
         store_stats,
         started: system.clock.monotonic(),
         demo: Default::default(),
-    }))
+    });
+    backend.share_summary();
+    Ok(backend)
 }
 
 fn with_collectors(

@@ -28,7 +28,7 @@ use super::{HomePath, Provenance, ServiceError, Source, reads::session::SessionG
 use nomad_actors::{
     ledger::LedgerStatusCell,
     repair_sweeper::RepairStatusCell,
-    replica_reader::{LocalRead, ReplicaReaderMsg},
+    replica_reader::{LocalRead, ReplicaReaderMsg, SummarySource},
     replica_writer::QUORUM_TIMEOUT,
     settler::CensusCell,
     shared::{
@@ -70,6 +70,7 @@ pub struct ReadPath {
     /// What the node knows of its group's objects: the settler's census, and the ledger's count.
     pub census: Arc<CensusCell>,
     pub(crate) ledger: Arc<LedgerStatusCell>,
+    pub summary: SummarySource,
     pub(crate) value_sizes: Arc<parking_lot::Mutex<Option<crate::balance::ValueSizes>>>,
     hedge: Arc<Hedge>,
     /// The same estimate for the homes of remote objects.
@@ -101,6 +102,7 @@ impl ReadPath {
             homes,
             census: Arc::default(),
             ledger: Arc::default(),
+            summary: Arc::default(),
             value_sizes: Arc::default(),
             hedge,
             home_hedge,

@@ -65,6 +65,12 @@ class BatchTouch(TypedDict):
     version: NotRequired[str | None]
 
 
+class ChangeProgress(TypedDict):
+    copying: int
+    joining: int
+    leaving: int
+
+
 class ChangeStatus(TypedDict):
     joining: list[str]
     leaving: list[str]
@@ -361,6 +367,30 @@ class NewTrigger(TypedDict):
     webhookConcurrency: NotRequired[int | None]
     webhookTimeout: NotRequired[str | None]
     where: NotRequired[str | None]
+
+
+class NodeItem(TypedDict):
+    change: NotRequired[ChangeProgress | None]
+    diskBytes: int
+    freeBytes: NotRequired[int | None]
+    group: str
+    latencyCounts: list[int]
+    nodeId: str
+    problems: list[str]
+    ready: bool
+    requests: int
+    residentBytes: int
+    storeWrites: int
+    tolerates: int
+    underReplicatedObjects: NotRequired[int | None]
+    uptimeMs: int
+    version: str
+
+
+class NodeList(TypedDict):
+    items: list[NodeItem]
+    latencyBoundsUs: list[int]
+    missing: list[str]
 
 
 class ObjectItem(TypedDict):
