@@ -24,7 +24,8 @@ pub fn order(
     Ok(order)
 }
 
-fn parse<T: FromStr<Err = FilterError>>(
+/// An error names `field`.
+pub fn parse<T: FromStr<Err = FilterError>>(
     field: &'static str,
     text: &str,
 ) -> Result<Option<T>, ApiError> {

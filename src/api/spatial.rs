@@ -12,7 +12,7 @@ use crate::{
     filter,
 };
 use nomad_core::{
-    filter::{Order, SortKey},
+    filter::{Criteria, Order, SortKey},
     group::RetrievalMode,
     model::{object::ObjectId, time::UnixMs, truncate::truncate},
     spatial::{GroupState, PlacedObject, SpatialQuery, SpatialSearch, Target},
@@ -196,7 +196,8 @@ pub async fn find(
     } else {
         (None, page(call, &search, (around, order), consistency).await?)
     };
-    if with_values && let Some(last) = Box::pin(add_values(call, &search, &mut items, mode)).await?
+    if with_values
+        && let Some(last) = Box::pin(add_values(call, &search.criteria, &mut items, mode)).await?
     {
         // An order has no next page.
         found.is_complete &= !is_ordered;
@@ -233,9 +234,9 @@ async fn shape_hint(call: &mut Call, prefix: &str) -> Option<String> {
 
 /// Reads the values of the items, and drops those that have stopped matching since. If not all fit into a
 /// response, returns the last that does.
-async fn add_values(
+pub(crate) async fn add_values(
     call: &mut Call,
-    search: &SpatialSearch,
+    criteria: &Criteria,
     items: &mut Vec<SpatialHit>,
     mode: Option<RetrievalMode>,
 ) -> Result<Option<PlacedObject>, ApiError> {
@@ -245,7 +246,7 @@ async fn add_values(
     items.truncate(values.len());
     let last = items.last().filter(|_| is_cut).map(|last| last.object.clone());
     items.iter_mut().zip(values).for_each(|(item, value)| item.value = value);
-    items.retain(|item| item.value.as_ref().is_none_or(|value| search.criteria.accepts(value)));
+    items.retain(|item| item.value.as_ref().is_none_or(|value| criteria.accepts(value)));
     Ok(last)
 }
 

@@ -1,4 +1,6 @@
-//! GDAL reads every export, and the pages of a query.
+//! GDAL reads every export, the pages of a query, OGC API Features and vector tiles.
+
+use std::collections::BTreeSet;
 
 use serde_json::json;
 use tokio::process::Command;
@@ -67,4 +69,91 @@ async fn query_in_geojson_has_attributes_and_links_to_all_pages() {
     assert_eq!(seats, [4, 5, 6, 7, 8]);
     let features = ogrinfo(&[&format!("http://{}{url}", node.rest)]).await;
     assert_mentions(&features, "seats (Integer) = 8");
+}
+
+/// Returns the ids of the features that `ogrinfo` has printed.
+fn ids(features: &str) -> Vec<&str> {
+    features.lines().filter_map(|line| line.strip_prefix("  id (String) = ")).collect()
+}
+
+/// GDAL takes a tile's place from the name of its file. Also returns the header `Nomad-Thinned`.
+async fn tile(node: &Node, name: &str, query: &str) -> (String, bool) {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join(format!("{}.mvt", name.replace('/', "-")));
+    let response =
+        node.http().get(&format!("/nomad/v1/tiles/{name}.mvt?{query}")).await.expect(200);
+    std::fs::write(&path, &response.body).unwrap();
+    (ogrinfo(&[path.to_str().unwrap()]).await, response.headers["nomad-thinned"] == "true")
+}
+
+#[tokio::test]
+async fn tile_has_geometries_and_typed_attributes() {
+    let node = Node::builder().env("NODE_WORLD_KIND", "earth").started().await;
+    let square = |it: i32| json!([[-it, -it], [it, -it], [it, it], [-it, it], [-it, -it]]);
+    let properties =
+        json!({"n": -3, "kg": 1.5, "free": true, "name": "Zoë", "tags": [1], "secret": 1});
+    let features = [
+        ("van", "Point", json!([90, 0])),
+        ("park", "Polygon", json!([square(45), square(10)])),
+        ("road", "MultiLineString", json!([[[0, 0], [45, 0]], [[45, 0], [90, 0]]])),
+    ];
+    let features = features.map(|(id, kind, coordinates)| {
+        json!({"type": "Feature", "id": id, "geometry": {"type": kind, "coordinates": coordinates}, "properties": properties})
+    });
+    nomad(["import", "--mode", "safe"]).on(&node).stdin(json!(features).to_string()).ok().await;
+    let (features, is_thinned) = tile(&node, "0/0/0", "fields=n,kg,free,name,tags,absent").await;
+    assert_eq!((ids(&features), is_thinned), (vec!["park", "road", "van"], false));
+    // A quarter of the equator is 10,018,754 m in Web Mercator.
+    for expected in [
+        "POINT (10018754.",
+        "LINESTRING (0 0,5009377.",
+        "),(",
+        "n (Integer) = -3",
+        "kg (Real) = 1.5",
+        "free (Integer(Boolean)) = 1",
+        "name (String) = Zoë",
+        "tags (String) = [1]",
+    ] {
+        assert!(features.contains(expected), "{expected}: {features}");
+    }
+    assert!(!features.contains("secret") && !features.contains("MULTIPOLYGON"), "{features}");
+}
+
+#[tokio::test]
+async fn long_gdal_reads_all_features_and_a_full_tile_is_thinned() {
+    if crate::support::skip_long() {
+        return;
+    }
+    let node = Node::builder().env("NODE_WORLD_KIND", "earth").started().await;
+    let row = |number: i32| {
+        format!(
+            "van:{number:05},{},{},{number}\n",
+            f64::from(number % 250) / 25.0,
+            f64::from(number / 250) / 20.0
+        )
+    };
+    for first in (0..50_000).step_by(10_000) {
+        let rows: String = (first..first + 10_000).map(row).collect();
+        nomad(["import", "--mode", "safe"])
+            .on(&node)
+            .stdin(format!("id,lon,lat,n\n{rows}yacht:1,-150,-20,0\n"))
+            .ok()
+            .await;
+    }
+    let source = format!("OAPIF:http://{}/nomad/v1/ogc", node.rest);
+    let all = ogrinfo(&["-q", "-oo", "PAGE_SIZE=1000", &source]).await;
+    assert_eq!([ids(&all).len(), BTreeSet::from_iter(ids(&all)).len()], [50_001; 2]);
+    let some = ogrinfo(&["-q", "-spat", "1", "2", "2", "2.5", &source]).await;
+    let within = node.http().get("/nomad/v1/within?bbox=1,2,2,2.5&limit=1000").await.ok();
+    let within = within["items"].as_array().unwrap().iter().map(|it| it["id"].as_str().unwrap());
+    assert_eq!((ids(&some), ids(&some).len()), (within.collect(), 26 * 11));
+
+    let (full, is_thinned) = tile(&node, "0/0/0", "prefix=van:0").await;
+    assert_eq!((ids(&full).len(), is_thinned, full.contains("thinned")), (10_000, false, false));
+    let (sample, is_thinned) = tile(&node, "0/0/0", "").await;
+    assert!(is_thinned && sample.contains("Layer name: thinned"));
+    assert!(
+        ids(&sample).len() <= 12_048 && ids(&sample).contains(&"yacht:1"),
+        "the remote object is missing"
+    );
 }

@@ -91,6 +91,10 @@ async fn assert_queries_name(http: &Http, dead: &str, others: &[String]) {
     .await;
     assert_ne!(entry(&page, dead)["state"], "answered", "{page}");
     assert_mentions(&safe_query(http, WITHIN).await.expect(503).text(), dead);
+    for path in ["ogc/collections/*/items", "tiles/0/0/0.mvt"] {
+        assert_mentions(&http.get(&format!("/nomad/v1/{path}")).await.expect(503).text(), dead);
+    }
+    assert_mentions(&http.get("/nomad/v1/nodes").await.ok()["missing"].to_string(), dead);
 }
 
 /// Goal: a dead group stays listed, reported and missing from results until it is back.

@@ -40,6 +40,7 @@ use crate::access::need::Need;
         (name = "objects", description = "Objects under their own URLs, positions, spatial queries and watches"),
         (name = "triggers", description = "Stored rules that report entries into fences and exits, and their events"),
         (name = "history", description = "Where an object was, and when"),
+        (name = "maps", description = "OGC API Features and vector tiles, for GIS tools and web maps"),
         (name = "trackers", description = "Reports of phones and GPS trackers, in their own formats"),
         (name = "backup", description = "What `nomad snapshot` saves beyond the values: triggers, events, history and the times of positions"),
         (name = "node", description = "Status and administration of the node"),

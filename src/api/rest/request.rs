@@ -189,15 +189,25 @@ impl RestRequest {
         &self.head.method
     }
 
-    /// Returns the request's URL with another `cursor`. It is absolute, since some clients of OGC API
-    /// Features resolve no other.
-    pub fn page_url(&self, cursor: &str) -> String {
+    /// Returns the scheme and the host by which the client has reached this node.
+    pub fn origin(&self) -> String {
         let header = |name| self.header(name).ok().flatten();
         let is_tls = self.head.transport.as_ref().is_some_and(|transport| transport.is_tls);
         let is_https = is_tls || header("x-forwarded-proto") == Some("https");
         let scheme = if is_https { "https" } else { "http" };
-        let origin = header("host").map(|host| format!("{scheme}://{host}")).unwrap_or_default();
-        let path = self.head.endpoint.call.split_once(' ').unwrap_or_default().1;
+        header("host").map(|host| format!("{scheme}://{host}")).unwrap_or_default()
+    }
+
+    /// Returns the request's URL. It is absolute, since some clients of OGC API Features resolve no other.
+    pub fn url(&self) -> String {
+        let separator = if self.query.is_empty() { "" } else { "?" };
+        format!("{}{}{separator}{}", self.origin(), self.matched_path.path.as_str(), self.query)
+    }
+
+    /// Like [`url`](Self::url), with another `cursor`.
+    pub fn page_url(&self, cursor: &str) -> String {
+        let origin = self.origin();
+        let path = self.matched_path.path.as_str();
         let others =
             self.query.split('&').filter(|it| !it.is_empty() && !it.starts_with("cursor="));
         let others: String = others.flat_map(|parameter| [parameter, "&"]).collect();
@@ -469,7 +479,8 @@ pub fn check_escapes(name: &'static str, raw: &str) -> Result<(), ApiError> {
     })
 }
 
-fn decode<'a>(name: &'static str, raw: &'a str) -> Result<Cow<'a, str>, ApiError> {
+/// Percent-decodes a part of the URL as UTF-8.
+pub fn decode<'a>(name: &'static str, raw: &'a str) -> Result<Cow<'a, str>, ApiError> {
     check_escapes(name, raw)?;
     percent_decode_str(raw).decode_utf8().map_err(|_| {
         ApiError::invalid(name, format!("{name} is {:?}, which is not UTF-8", shorten(raw)))

@@ -126,6 +126,13 @@ pub fn ok(value: &impl Serialize) -> Response {
     json(StatusCode::OK, value)
 }
 
+/// Like [`ok`], for a kind of JSON with its own media type.
+pub fn ok_as(media_type: &'static str, value: &impl Serialize) -> Response {
+    let mut response = ok(value);
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
+    response
+}
+
 /// Builds a 200 response with one line of JSON per value.
 pub fn ndjson(values: impl Iterator<Item = impl Serialize>) -> Response {
     let mut text = Vec::new();

@@ -40,8 +40,10 @@ impl BodyKind {
 
 /// One path with all its methods.
 pub struct Route {
-    /// The path up to its `{parameter}`, of which it has at most one.
+    /// The path up to its first `{parameter}`. Several parameters are matched as one, which the handler splits.
     before: &'static str,
+    /// The text between the first two parameters.
+    between: &'static str,
     /// The rest; `None` without a parameter.
     after: Option<&'static str>,
     pub endpoints: &'static [Endpoint],
@@ -92,12 +94,22 @@ impl Route {
         allow: &'static str,
         endpoints: &'static [Endpoint],
     ) -> Self {
-        let (before, after) = match (split_once(path, b'{'), split_once(path, b'}')) {
-            (Some((before, _)), Some((_, after))) => (before, Some(after)),
-            _ => (path, None),
+        let (before, mut rest) = match split_once(path, b'{') {
+            Some(parts) => parts,
+            None => (path, ""),
         };
+        let mut between = "";
+        let mut after = None;
+        while let Some((_, tail)) = split_once(rest, b'}') {
+            if let (None, Some((text, _))) = (after, split_once(tail, b'{')) {
+                between = text;
+            }
+            after = Some(tail);
+            rest = tail;
+        }
         Self {
             before,
+            between,
             after,
             endpoints,
             allow,
@@ -172,7 +184,8 @@ impl Route {
         let rest = path.strip_prefix(self.before)?;
         let Some(after) = self.after else { return rest.is_empty().then_some(0..0) };
         let parameter = rest.strip_suffix(after)?;
-        let is_other = self.except_values.contains(&parameter)
+        let is_other = !parameter.contains(self.between)
+            || self.except_values.contains(&parameter)
             || self.except_suffixes.iter().any(|end| parameter.ends_with(end));
         (!is_other).then(|| self.before.len()..self.before.len() + parameter.len())
     }

@@ -10,12 +10,14 @@ use super::{
     actors, adopt, adoption_report, backup, balance, batch, compat, conflicts, demo, edits, groups,
     history, history_backup, history_rules, listing, location, log_level, members,
     nearby::{self, FilterQuery},
-    nodes, objects, openapi, pipeline, positions, repair,
+    nodes, objects,
+    ogc::{self, collections, items},
+    openapi, pipeline, positions, repair,
     route::{
         BodyKind::{Area, Batch, Object, Raw, Saved, Small, SmallOrRaw},
         Endpoint, Route,
     },
-    security, settings, status, trace, trackers, transaction, triggers, watch, world,
+    security, settings, status, tiles, trace, trackers, transaction, triggers, watch, world,
 };
 #[cfg(feature = "web")]
 use super::{pages, swagger};
@@ -154,6 +156,18 @@ routes! {
         POST: MOVE => trackers::osmand_body,
     }
     "/nomad/v1/trackers/owntracks".body(Raw).for_devices() { POST: MOVE => trackers::owntracks_message }
+    "/nomad/v1/tiles/{z}/{x}/{y}.mvt".query(&[tiles::TileQuery::NAMES]) { GET: READ => tiles::tile }
+    "/nomad/v1/tiles.json".query(&[tiles::TileQuery::NAMES]) { GET: READ => tiles::tile_json }
+    "/nomad/v1/ogc/collections/{collection}/items/{id}".query(&[ogc::FormatQuery::NAMES]) { GET: READ => items::item }
+    "/nomad/v1/ogc/collections/{collection}/items".query(&[ogc::FormatQuery::NAMES, items::ItemsQuery::NAMES]) {
+        GET: READ => items::items,
+    }
+    "/nomad/v1/ogc/collections/{collection}/queryables".query(&[ogc::FormatQuery::NAMES]) { GET: READ => collections::queryables }
+    "/nomad/v1/ogc/collections/{collection}".query(&[ogc::FormatQuery::NAMES]) { GET: READ => collections::collection }
+    "/nomad/v1/ogc/collections".query(&[ogc::FormatQuery::NAMES]) { GET: READ => collections::list }
+    "/nomad/v1/ogc/conformance".query(&[ogc::FormatQuery::NAMES]) { GET: Credential => ogc::conformance }
+    "/nomad/v1/ogc/api".query(&[ogc::FormatQuery::NAMES]) { GET: Credential => ogc::definition }
+    "/nomad/v1/ogc".query(&[ogc::FormatQuery::NAMES]) { GET: Credential => ogc::landing_page }
     "/nomad/v1/backup/objects/{id}".body(Saved) { GET: READ => backup::object, PUT: WRITE => backup::restore }
     "/nomad/v1/backup/triggers" { GET: Credential => backup::triggers }
     "/nomad/v1/backup/triggers/{name}/deleted".query(&[backup::DeletedQuery::NAMES]) { GET: Events => backup::deleted }
@@ -246,6 +260,13 @@ routes! {
 }
 
 routes! {
+    ALIASES:
+
+    // The standard writes the landing page with a final slash.
+    "/nomad/v1/ogc/".query(&[ogc::FormatQuery::NAMES]) { GET: Credential => ogc::landing_page }
+}
+
+routes! {
     DEMO:
 
     "/nomad/demo/nodes" { GET: Credential => demo::nodes as untraced }
@@ -275,5 +296,5 @@ routes! {
 static PAGES: &[Route] = &[];
 
 pub fn all() -> impl Iterator<Item = &'static Route> {
-    API.iter().chain(DEMO).chain(PAGES)
+    API.iter().chain(ALIASES).chain(DEMO).chain(PAGES)
 }

@@ -222,25 +222,28 @@ pub fn sort_key(key: &SortKey) -> Option<Box<RawValue>> {
     RawValue::from_string(key.as_json().to_owned()).ok()
 }
 
+impl<'a> PlaceItem<'a> {
+    pub fn of(hit: &'a SpatialHit) -> Self {
+        let SpatialHit { object, position_time, distance, home, value, sort_key: key } = hit;
+        PlaceItem {
+            id: object.id.as_str(),
+            version: AsText(object.version),
+            position: PointJson { x: object.at.x, y: object.at.y, z: object.z },
+            position_version: AsText(object.moved),
+            position_time: position_time.map(|time| time.0),
+            distance: *distance,
+            home,
+            value: value.as_deref().map(Base64),
+            sort_key: key.as_ref().and_then(sort_key),
+        }
+    }
+}
+
 impl<'a> PlacePage<'a> {
     pub fn of(found: &'a SpatialHits) -> Self {
-        let item = |hit: &'a SpatialHit| {
-            let SpatialHit { object, position_time, distance, home, value, sort_key: key } = hit;
-            PlaceItem {
-                id: object.id.as_str(),
-                version: AsText(object.version),
-                position: PointJson { x: object.at.x, y: object.at.y, z: object.z },
-                position_version: AsText(object.moved),
-                position_time: position_time.map(|time| time.0),
-                distance: *distance,
-                home,
-                value: value.as_deref().map(Base64),
-                sort_key: key.as_ref().and_then(sort_key),
-            }
-        };
         let group = |(name, state): &'a (Arc<str>, &'static str)| AskedGroup { name, state };
         Self {
-            items: found.items.iter().map(item).collect(),
+            items: found.items.iter().map(PlaceItem::of).collect(),
             next: found.next.clone(),
             complete: found.is_complete,
             count: found.count,
@@ -286,6 +289,12 @@ impl<'a> Feature<'a> {
         feature
     }
 
+    /// Removes the value in base64. Its members stay.
+    pub fn without_value(mut self) -> Self {
+        self.properties.value = None;
+        self
+    }
+
     pub fn of_position(item: PlaceItem<'a>) -> Self {
         let PlaceItem {
             id,
@@ -324,9 +333,13 @@ impl<'a> Feature<'a> {
 
 /// Returns the members of a value that is a JSON object, under their names as properties.
 fn members(value: &[u8]) -> IndexMap<String, &RawValue> {
-    const TAKEN: [&str; 6] = ["id", "version", "positionVersion", "distance", "home", "value"];
     let members: IndexMap<String, _> = serde_json::from_slice(value).unwrap_or_default();
-    let is_taken = |name: &str| TAKEN.contains(&name) || name.starts_with("value.");
-    let rename = |name: String| if is_taken(&name) { format!("value.{name}") } else { name };
+    let rename = |name: String| if is_reserved(&name) { format!("value.{name}") } else { name };
     members.into_iter().map(|(name, json)| (rename(name), json)).collect()
+}
+
+/// Returns whether a member of a value needs another name as a property.
+pub fn is_reserved(name: &str) -> bool {
+    const TAKEN: [&str; 6] = ["id", "version", "positionVersion", "distance", "home", "value"];
+    TAKEN.contains(&name) || name.starts_with("value.")
 }

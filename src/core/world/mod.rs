@@ -9,6 +9,7 @@ mod extent;
 mod geojson;
 mod geometry;
 mod intersection;
+mod outline;
 mod polygons;
 mod shape;
 mod sides;
@@ -23,6 +24,8 @@ pub use extent::{Extent, Overlap, RecentExtent};
 pub use geojson::is_geojson_type;
 pub use geometry::{EARTH_RADIUS_M, Geometry, Origin};
 pub use intersection::PreparedArea;
+#[doc(hidden)]
+pub use outline::Outline;
 pub use polygons::{SMALL_VERTICES_MAX, VERTICES_MAX};
 pub use shape::{Bounds, Circle, Shape};
 pub use steps::{STEPS_MAX, StepBudget};

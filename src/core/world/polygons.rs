@@ -144,7 +144,7 @@ fn coord(Position { x, y }: Position) -> Coord {
 }
 
 /// Returns a ring without the repetition of its first vertex.
-fn open(ring: &[Position]) -> &[Position] {
+pub(super) fn open(ring: &[Position]) -> &[Position] {
     match ring.split_last() {
         Some((last, others)) if others.first() == Some(last) => others,
         _ => ring,
@@ -161,7 +161,10 @@ fn oriented(ring: &[Position], is_anticlockwise: bool) -> Polygon {
 }
 
 /// Returns the rings on a plane that stand for a ring.
-fn copies(geometry: Geometry, ring: &[Position]) -> Result<Vec<Vec<Position>>, &'static str> {
+pub(super) fn copies(
+    geometry: Geometry,
+    ring: &[Position],
+) -> Result<Vec<Vec<Position>>, &'static str> {
     if ring.len() < 3 {
         return Err("has fewer than 3 vertices");
     }

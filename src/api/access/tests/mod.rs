@@ -3,6 +3,7 @@
 mod credentials;
 mod history;
 mod isolation;
+mod maps;
 mod routes;
 mod speed;
 mod trackers;

@@ -1,0 +1,158 @@
+//! OGC API Features. `tests/it/gdal.rs` reads it with GDAL.
+
+use serde_json::{Value, json};
+
+use super::Client;
+
+const COLLECTIONS: &str = "/nomad/v1/ogc/collections";
+
+fn href<'a>(document: &'a Value, relation: &str) -> Option<&'a str> {
+    document["links"].as_array()?.iter().find(|link| link["rel"] == relation)?["href"].as_str()
+}
+
+fn ids(list: &Value) -> Vec<String> {
+    list.as_array().unwrap().iter().map(|it| it["id"].as_str().unwrap().to_owned()).collect()
+}
+
+/// Follows the links to the end, and returns the ids of the features.
+async fn all_ids(client: &Client, target: &str) -> String {
+    let mut found = Vec::new();
+    let mut next = Some(format!("{COLLECTIONS}/{target}"));
+    while let Some(url) = next {
+        let page = client.get(&url).await.json();
+        next = href(&page, "next").map(str::to_owned);
+        assert!(
+            page["features"].is_array() && (page["numberReturned"] != 0 || next.is_none()),
+            "{page}"
+        );
+        found.extend(ids(&page["features"]));
+    }
+    found.join(" ")
+}
+
+/// Has `a:N` at the longitude N, a second apart. 2, 3 and 6 are shapes, and 3 also has a position.
+async fn mixed() -> Client {
+    let client = Client::on_earth().await;
+    for number in 1..=7 {
+        let at = format!("{number},0");
+        let mut headers = vec![("nomad-mode", "safe")];
+        let mut value = json!({"n": number, "id": "own"});
+        if ![2, 6].contains(&number) {
+            headers.push(("nomad-position", &at));
+        }
+        if [2, 3, 6].contains(&number) {
+            headers.push(("content-type", "application/geo+json"));
+            let line = json!({"type": "LineString", "coordinates": [[number, 0], [number, 1]]});
+            value = json!({"type": "Feature", "geometry": line, "properties": value});
+        }
+        client.node.clock.advance_ms(1_000);
+        assert_eq!(
+            client
+                .send(&format!("PUT /nomad/v1/objects/a:{number}"), &headers, value.to_string())
+                .await
+                .status,
+            201
+        );
+    }
+    client
+}
+
+#[tokio::test]
+async fn pages_of_any_size_have_each_matching_point_and_shape_once() {
+    let client = mixed().await;
+    let time = client.get(&format!("{COLLECTIONS}/a:/items/a:4")).await.json()["properties"]["positionTime"].clone();
+    for (query, expected) in [
+        ("f=json", "a:1 a:2 a:3 a:4 a:5 a:6 a:7"),
+        ("bbox=2,-1,5,0", "a:2 a:3 a:4 a:5"),
+        ("bbox=0,0.5,9,2", "a:2 a:3 a:6"),
+        ("bbox=6,-1,1,1", "a:1 a:6 a:7"),
+        ("filter=n+IN+(1,6,7)&filter-lang=cql2-text", "a:1 a:6 a:7"),
+        ("filter=n%3E9", ""),
+        ("datetime=TIME/..", "a:2 a:3 a:4 a:5 a:6 a:7"),
+        ("datetime=TIME", "a:2 a:3 a:4 a:6"),
+        ("datetime=../2001-01-01T00:00:00Z", "a:2 a:3 a:6"),
+    ] {
+        for limit in [1, 2, 3, 50_000] {
+            let target =
+                format!("a:/items?limit={limit}&{}", query.replace("TIME", &time.to_string()));
+            assert_eq!(all_ids(&client, &target).await, expected, "{target}");
+        }
+    }
+    client.node.stop().await;
+}
+
+#[tokio::test]
+async fn links_lead_from_the_landing_page_to_features_and_their_members() {
+    let client = mixed().await;
+    let follow = async |document: &Value, relation| {
+        client.get(href(document, relation).unwrap()).await.json()
+    };
+    let landing = client.get("/nomad/v1/ogc/").await.json();
+    assert!(follow(&landing, "conformance").await.to_string().contains("conf/cql2-text"));
+    assert!(follow(&landing, "service-desc").await["paths"]["/collections"].is_object());
+    let collection = &follow(&landing, "data").await["collections"][0];
+    let queryables = follow(collection, "http://www.opengis.net/def/rel/ogc/1.0/queryables").await;
+    assert_eq!(queryables["properties"], json!({"n": {"type": "number"}}));
+    let features = &follow(collection, "items").await["features"];
+    assert_eq!(
+        [&features[0]["geometry"]["type"], &features[2]["geometry"]["type"]],
+        ["Point", "LineString"]
+    );
+    assert_eq!([&features[0]["properties"]["n"], &features[2]["properties"]["n"]], [1, 3]);
+    assert_eq!(
+        client.get(&format!("{COLLECTIONS}/*/items/a:3")).await.json()["geometry"],
+        features[2]["geometry"]
+    );
+    client.node.stop().await;
+}
+
+#[tokio::test]
+async fn every_feature_is_in_a_listed_collection() {
+    let client = Client::start().await;
+    let listed = async || ids(&client.get(COLLECTIONS).await.json()["collections"]);
+    let put = async |id: String| {
+        let headers = [("nomad-position", "1,1"), ("nomad-mode", "safe")];
+        assert_eq!(
+            client.send(&format!("PUT /nomad/v1/objects/{id}"), &headers, "").await.status,
+            201
+        );
+    };
+    for number in 0..120 {
+        put(format!("bus:{number}")).await;
+    }
+    put("tram%2Fitems%2F1".into()).await;
+    assert_eq!(listed().await, ["bus:", "tram/"]);
+    assert_eq!(
+        client.get(&format!("{COLLECTIONS}/tram%2F/items/tram%2Fitems%2F1")).await.json()["id"],
+        "tram/items/1"
+    );
+    for number in 0..98 {
+        put(format!("kind{number}:1")).await;
+    }
+    assert_eq!(listed().await.len(), 100);
+    put("van:1".into()).await;
+    assert_eq!(listed().await[..2], ["*", "bus:"]);
+    assert!(all_ids(&client, "*/items").await.ends_with(" van:1"));
+    client.node.stop().await;
+}
+
+#[tokio::test]
+async fn bad_request_names_its_parameter() {
+    let client = mixed().await;
+    for (target, status, field, text) in [
+        ("a:/items?bbox=1,2,3", 400, "bbox", "1,2,3"),
+        ("a:/items?bbox=0,5,1,4", 400, "bbox", "no inside"),
+        ("a:/items?limit=0", 400, "limit", "from 1"),
+        ("a:/items?filter=n==1", 400, "filter", "column 2"),
+        ("a:/items?filter-lang=cql2-json", 400, "filter-lang", "cql2-text"),
+        ("a:/items?datetime=today", 400, "datetime", "today"),
+        ("a:/items?cursor=!", 400, "cursor", "next"),
+        ("a:/items?f=html", 400, "f", "json"),
+        ("a:/items?sortby=n", 400, "query", "sortby"),
+        ("a:/items/a:", 404, "", "no object"),
+        ("b:/items/a:1", 404, "", "b:"),
+    ] {
+        client.get(&format!("{COLLECTIONS}/{target}")).await.assert_problem(status, field, text);
+    }
+    client.node.stop().await;
+}

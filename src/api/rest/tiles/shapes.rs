@@ -1,0 +1,101 @@
+//! Converts the outline of a shape to a tile's coordinates, in the form that the specification of vector tiles demands.
+
+use super::{clip, grid::Tile};
+use nomad_core::world::{Geometry, Outline, Position};
+
+/// A side is straight in longitude and latitude, and so curved in Web Mercator. It is halved up to this many times.
+const HALVINGS_MAX: u32 = 4;
+
+/// All coordinates are whole numbers, and no ring or line begins where the previous one ends: the encoder would join them.
+#[derive(Debug, Default)]
+pub struct TileShape {
+    /// Open rings: each outer one has a positive area, and is followed by its holes.
+    pub rings: Vec<Vec<Position>>,
+    pub lines: Vec<Vec<Position>>,
+    pub points: Vec<Position>,
+}
+
+impl TileShape {
+    /// A shape that is too small for the tile's resolution becomes a point.
+    pub fn new(outline: Outline, tile: &Tile) -> Self {
+        let bounds = tile.bounds();
+        let mut vertices = outline.polygons.iter().flatten().chain(&outline.lines).flatten();
+        let any_vertex = vertices.find(|at| bounds.contains(**at)).copied();
+        let mut shape = Self::default();
+        for polygon in outline.polygons {
+            let mut rings =
+                polygon.into_iter().map(|ring| project(&clip::ring(ring, bounds), tile));
+            if rings.next().is_some_and(|outer| shape.add_ring(outer, true)) {
+                for hole in rings {
+                    shape.add_ring(hole, false);
+                }
+            }
+        }
+        for line in outline.lines.into_iter().flat_map(|line| clip::line(line, bounds)) {
+            shape.add_line(project(&line, tile));
+        }
+        let substitute = any_vertex.filter(|_| shape.rings.is_empty() && shape.lines.is_empty());
+        let points = outline.points.into_iter().filter(|at| bounds.contains(*at)).chain(substitute);
+        shape.points = points.map(|at| rounded(tile.project(at))).collect();
+        shape
+    }
+
+    /// Takes a closed ring, and returns whether it has an area.
+    fn add_ring(&mut self, mut ring: Vec<Position>, is_outer: bool) -> bool {
+        ring.pop();
+        let area = signed_area(&ring);
+        if area == 0.0 {
+            return false;
+        }
+        if (area > 0.0) != is_outer {
+            ring.reverse();
+        }
+        if self.rings.last().and_then(|previous| previous.last()) == ring.first() {
+            ring.rotate_left(1);
+        }
+        self.rings.push(ring);
+        true
+    }
+
+    fn add_line(&mut self, line: Vec<Position>) {
+        match self.lines.last_mut() {
+            Some(previous) if previous.last() == line.first() => {
+                previous.extend(line.iter().skip(1))
+            }
+            _ if line.len() > 1 => self.lines.push(line),
+            _ => {}
+        }
+    }
+}
+
+pub fn signed_area(ring: &[Position]) -> f64 {
+    ring.iter().zip(ring.iter().cycle().skip(1)).map(|(a, b)| a.x * b.y - b.x * a.y).sum::<f64>()
+        / 2.0
+}
+
+fn rounded(Position { x, y }: Position) -> Position {
+    Position { x: x.round(), y: y.round() }
+}
+
+fn project(line: &[Position], tile: &Tile) -> Vec<Position> {
+    let halvings = if tile.world.geometry == Geometry::Earth { HALVINGS_MAX } else { 0 };
+    let mut projected = Vec::from_iter(line.first().map(|at| rounded(tile.project(*at))));
+    for (from, to) in line.iter().zip(line.iter().skip(1)) {
+        add_side(*from, *to, halvings, tile, &mut projected);
+    }
+    projected.dedup();
+    projected
+}
+
+/// Adds the points of a side after its start.
+fn add_side(from: Position, to: Position, halvings: u32, tile: &Tile, points: &mut Vec<Position>) {
+    let middle = Position { x: from.x.midpoint(to.x), y: from.y.midpoint(to.y) };
+    let end = tile.project(to);
+    let is_curved = || (tile.project(middle).y - tile.project(from).y.midpoint(end.y)).abs() > 1.0;
+    if halvings > 0 && from.x != to.x && is_curved() {
+        add_side(from, middle, halvings - 1, tile, points);
+        add_side(middle, to, halvings - 1, tile, points);
+    } else {
+        points.push(rounded(end));
+    }
+}

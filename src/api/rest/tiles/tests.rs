@@ -1,0 +1,107 @@
+//! The geometry of tiles, compared with what the same shapes contain.
+
+use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use serde_json::{Value, json};
+
+use super::{
+    grid::{EXTENT, Tile},
+    shapes::{TileShape, signed_area},
+};
+use nomad_core::world::{Area, Geometry, Outline, Position, World};
+
+fn on_earth(shape: &Value) -> Area {
+    Area::from_any_geojson(Geometry::Earth, shape.to_string().as_bytes()).unwrap()
+}
+
+fn drawn(shape: &Value, tile: &str) -> TileShape {
+    TileShape::new(Outline::of(&on_earth(shape)), &Tile::parse(World::EARTH, tile).unwrap())
+}
+
+fn circle(x: f64, y: f64, radius: f64) -> Value {
+    json!({"type": "Feature", "geometry": {"type": "Point", "coordinates": [x, y]}, "properties": {"radius": radius}})
+}
+
+/// Returns a polygon with a hole. It may cross the antimeridian.
+fn star(x: f64, y: f64, rng: &mut SmallRng) -> Value {
+    let rings = [10.0..30.0, 2.0..8.0].map(|radii| {
+        let vertex = |index: i32| {
+            let (sin, cos) = f64::from(30 * index).to_radians().sin_cos();
+            let radius: f64 = rng.random_range(radii.clone());
+            [(x + radius * cos + 180.0).rem_euclid(360.0) - 180.0, y + radius * sin]
+        };
+        let mut ring: Vec<_> = (0..12).map(vertex).collect();
+        ring.push(ring[0]);
+        ring
+    });
+    json!({"type": "Polygon", "coordinates": rings})
+}
+
+fn winding_number(shape: &TileShape, x: f64, y: f64) -> i32 {
+    let sides = shape.rings.iter().flat_map(|ring| ring.iter().zip(ring.iter().cycle().skip(1)));
+    let crossed = sides.filter(|(a, b)| {
+        (a.y <= y) != (b.y <= y) && x < a.x + (b.x - a.x) * (y - a.y) / (b.y - a.y)
+    });
+    crossed.map(|(a, b)| if b.y > a.y { 1 } else { -1 }).sum()
+}
+
+#[test]
+fn tile_covers_what_its_shape_contains() {
+    let mut inside = 0;
+    for seed in 0..200 {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let (x, y) = (rng.random_range(-180.0..180.0), rng.random_range(-50.0..50.0));
+        let shape = if seed % 2 == 0 {
+            star(x, y, &mut rng)
+        } else {
+            circle(x, 1.7 * y, rng.random_range(1e5..3e6))
+        };
+        let zoom = rng.random_range(0..3);
+        let name =
+            format!("{zoom}/{}/{}", rng.random_range(0..1 << zoom), rng.random_range(0..1 << zoom));
+        let tile = Tile::parse(World::EARTH, &name).unwrap();
+        let area = on_earth(&shape);
+        let drawn = drawn(&shape, &name);
+        for _ in 0..200 {
+            let (x, y) = (rng.random_range(0.0..EXTENT), rng.random_range(0.0..EXTENT));
+            // Points near the border may fall on either side.
+            let near = [-24.0, 0.0, 24.0].map(|dx| {
+                [-24.0, 0.0, 24.0].map(|dy| area.contains(tile.square(x + dx, y + dy, 0.0).min))
+            });
+            let winding = winding_number(&drawn, x, y);
+            assert!(
+                near.as_flattened().iter().any(|it| i32::from(*it) == winding),
+                "seed {seed}: {x}, {y}"
+            );
+            inside += winding;
+        }
+    }
+    assert!(inside > 300, "{inside}");
+}
+
+#[test]
+fn grid_is_web_mercator_or_the_square_around_a_plane() {
+    let corner = Tile::parse(World::EARTH, "2/1/1").unwrap().square(0.0, 0.0, 0.0).min;
+    assert!(corner.x == -90.0 && (corner.y - 66.513_260_4).abs() < 1e-6, "{corner:?}");
+    let tile = Tile::parse(World::plane(8.0, 4.0), "1/1/1").unwrap();
+    assert_eq!(tile.project(Position { x: 5.0, y: 1.0 }), Position { x: 1024.0, y: 3072.0 });
+    for name in ["", "0/0", "0/0/0/0", "0/1/0", "3/0/8", "25/0/0", "32/0/0", "1/-1/0", "1.5/0/0"] {
+        assert!(Tile::parse(World::EARTH, name).is_none(), "{name}");
+    }
+}
+
+#[test]
+fn shape_is_a_point_from_afar_and_fills_a_tile_inside_it() {
+    let small = drawn(&circle(0.0, 0.0, 100.0), "0/0/0");
+    assert_eq!((small.rings.len(), small.points), (0, vec![Position { x: 2048.0, y: 2048.0 }]));
+    let large = drawn(&circle(0.0, 0.0, 1e6), "24/8388608/8388608");
+    assert_eq!(signed_area(&large.rings[0]), 4224.0 * 4224.0);
+}
+
+#[test]
+fn line_across_the_antimeridian_has_a_part_at_each_edge() {
+    let shape =
+        drawn(&json!({"type": "LineString", "coordinates": [[135, 0], [-135, 0]]}), "0/0/0");
+    let columns =
+        Vec::from_iter(shape.lines.iter().map(|line| Vec::from_iter(line.iter().map(|at| at.x))));
+    assert_eq!(columns, [[3584.0, 4096.0], [0.0, 512.0]]);
+}
