@@ -4,23 +4,17 @@
 import argparse
 import json
 import math
-import os
 import random
-import shutil
-import signal
-import socket
 import statistics
-import struct
-import subprocess
-import tempfile
 import threading
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 
-from fleet import WORLD, Fleet, Point, check, fleet, free_port, grid, until
+from fleet import WORLD, Fleet, Point, check, fleet, grid, until
+from postgres import Postgres, postgres
 from triggers import BATCH, VEHICLES, Json, report, restart, send
 
 RULE = "history/rules/fleet"
@@ -158,66 +152,9 @@ def rates(args: argparse.Namespace) -> None:
         show({name: own[1:] for name, own in found.items()}, "no rule", "reports/s")
 
 
-class Postgres:
-    """A connection that, like the one to the nodes, receives its results without decoding them."""
-
-    def __init__(self, port: int) -> None:
-        self.link = socket.create_connection(("127.0.0.1", port))
-        self.exchange(self.message(b"", b"\0\3\0\0user\0postgres\0\0"))
-
-    @staticmethod
-    def message(kind: bytes, body: bytes = b"") -> bytes:
-        return kind + struct.pack(">I", len(body) + 4) + body
-
-    def exchange(self, request: bytes) -> bytearray:
-        self.link.sendall(request)
-        received = bytearray()
-        while not received.endswith(b"Z\0\0\0\5I"):
-            chunk = self.link.recv(1 << 16)
-            check(chunk, f"PostgreSQL has closed the connection: {received[-300:]!r}")
-            received += chunk
-        check(b"SERROR" not in received[:100], repr(received[:300]))
-        return received
-
-    def execute(self, statement: str, rows: str = "") -> None:
-        copied = self.message(b"d", rows.encode()) + self.message(b"c") if rows else b""
-        self.exchange(self.message(b"Q", statement.encode() + b"\0") + copied)
-
-    def read_day(self, vehicle: int, start_ms: int, is_binary: bool) -> None:
-        values = [str(it).encode() for it in (f"vehicle:{vehicle}", start_ms, start_ms + DAY_MS - 1)]
-        bind = b"\0track\0\0\0\0\3" + b"".join(struct.pack(">I", len(it)) + it for it in values)
-        request = self.message(b"B", bind + struct.pack(">HH", 1, is_binary))
-        received = self.exchange(request + self.message(b"E", bytes(5)) + self.message(b"S"))
-        check(f"SELECT {DAY_LEN}".encode() in received[-40:], repr(received[-300:]))
-
-
-@contextmanager
-def postgres() -> Iterator[Postgres]:
-    """Yields a server with an indexed table of positions, and a prepared query of a track."""
-    # The server refuses to run as root.
-    user = "nobody" if os.geteuid() == 0 else None
-    with tempfile.TemporaryDirectory() as folder:
-        if user:
-            shutil.chown(folder, user)
-        command = ["initdb", "-D", "data", "--auth=trust", "--username=postgres", "--no-sync"]
-        subprocess.run(command, cwd=folder, user=user, check=True, capture_output=True)
-        port = free_port()
-        command = ["postgres", "-D", "data", "-h", "127.0.0.1", "-p", str(port), "-k", ""]
-        command += ["-c", "shared_buffers=1GB", "-c", "jit=off", "-c", "autovacuum=off"]
-        with subprocess.Popen(command, cwd=folder, user=user, stderr=subprocess.DEVNULL) as server:
-            try:
-                probe = ["pg_isready", "-q", "-h", "127.0.0.1", "-p", str(port)]
-                until("PostgreSQL is ready", 60, lambda: subprocess.call(probe) == 0)
-                database = Postgres(port)
-                database.execute(
-                    "CREATE TABLE positions (id text, time int8, x float8, y float8);"
-                    "CREATE INDEX ON positions (id, time); SET enable_bitmapscan = off;"
-                    "PREPARE track AS SELECT time, x, y FROM positions"
-                    " WHERE id = $1 AND time BETWEEN $2 AND $3 ORDER BY time"
-                )
-                yield database
-            finally:
-                server.send_signal(signal.SIGQUIT)
+def select_day(database: Postgres, vehicle: int, start_ms: int, is_binary: bool) -> None:
+    received = database.query("track", [f"vehicle:{vehicle}", start_ms, start_ms + DAY_MS - 1], is_binary)
+    check(f"SELECT {DAY_LEN}".encode() in received[-40:], repr(received[-300:]))
 
 
 def reads(args: argparse.Namespace) -> None:
@@ -255,6 +192,12 @@ def reads(args: argparse.Namespace) -> None:
     with fleet(args.binary, 3) as small, fleet(args.binary, 3) as large, postgres() as database:
         fill(small, 1)
         fill(large, 10)
+        database.execute(
+            "CREATE TABLE positions (id text, time int8, x float8, y float8);"
+            "CREATE INDEX ON positions (id, time); SET enable_bitmapscan = off;"
+            "PREPARE track AS SELECT time, x, y FROM positions"
+            " WHERE id = $1 AND time BETWEEN $2 AND $3 ORDER BY time"
+        )
         for vehicle in range(vehicles):
             rows = ("{id}\t{recordedAt}\t{x}\t{y}\n".format(**it) for it in day(vehicle, last_ms))
             database.execute("COPY positions FROM STDIN", "".join(rows))
@@ -262,8 +205,8 @@ def reads(args: argparse.Namespace) -> None:
         readers: dict[str, Callable[[int], None]] = {
             "nomad": lambda it: read_day(small, it, 1),
             "nomad, ten times the history": lambda it: read_day(large, it, 10),
-            "PostgreSQL, as text": lambda it: database.read_day(it, last_ms, is_binary=False),
-            "PostgreSQL, binary": lambda it: database.read_day(it, last_ms, is_binary=True),
+            "PostgreSQL, as text": lambda it: select_day(database, it, last_ms, is_binary=False),
+            "PostgreSQL, binary": lambda it: select_day(database, it, last_ms, is_binary=True),
         }
         found: dict[str, list[float]] = defaultdict(list)
         for _ in range(args.rounds):
