@@ -115,6 +115,10 @@ rest:
   cors:
     origins: []                 # origins that may call this node from a browser: https://game.example
 
+console:
+  tileUrl: ""                   # raster tiles under a map of the Earth: https://tiles.example/{z}/{x}/{y}.png
+  tileCredit: ""                # the credit that the map shows for them
+
 security:                       # files are PEM, and are reloaded when they change
   mode: auto                    # auto | open | permissive | enforced; auto = enforced with a key or certificate, else open
   networkKey: ""                # the file from `nomad network init`, or its text; the node issues its own certificate

@@ -35,8 +35,8 @@ pub use error::{ConfigErrors, ConfigProblem, Origin, Origins, Setting, Suggestio
 pub use keys::{ConfigKey, key_table_markdown};
 pub use load::{DEFAULT_FILE, Loaded, Sources, load};
 pub use model::{
-    BalanceMode, BootstrapConfig, Config, DebugConfig, GroupConfig, LimitsConfig, LogConfig,
-    LogFormat, NetworkConfig, OtlpConfig, OverlayConfig, OverlayMode, ScheduleConfig,
+    BalanceMode, BootstrapConfig, Config, ConsoleConfig, DebugConfig, GroupConfig, LimitsConfig,
+    LogConfig, LogFormat, NetworkConfig, OtlpConfig, OverlayConfig, OverlayMode, ScheduleConfig,
     SpatialConfig, TraceConfig, TrackersConfig, TriggersConfig,
 };
 pub use node::{

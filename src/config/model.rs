@@ -38,6 +38,8 @@ sections! {
         pub log: LogConfig,
         /// The REST listener.
         pub rest: RestConfig,
+        /// The console for browsers.
+        pub console: ConsoleConfig,
         /// TLS, tokens and permissions.
         pub security: SecurityConfig,
         /// Limits on the resources that clients can use.
@@ -226,6 +228,15 @@ sections! {
     pub struct RestConfig {
         /// Cross-origin access from browsers.
         pub cors: CorsConfig,
+    }
+
+    /// Section `console`.
+    #[derive(Eq)]
+    pub struct ConsoleConfig {
+        /// The URL of raster tiles for the map, with `{z}`, `{x}` and `{y}`; empty for none.
+        pub tile_url: String,
+        /// The credit that the map shows for those tiles.
+        pub tile_credit: String,
     }
 
     /// Section `rest.cors`.

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 
-import { call, drawn, launchBrowser, notDrawn, openTab, shows, startDev } from "./support.js";
+import { call, drawn, launchBrowser, notDrawn, openTab, shows, startDev, submit } from "./support.js";
 
 let browser, dev;
 
@@ -30,7 +30,7 @@ test("the map fits itself across the antimeridian, and to one city with many obj
   await batch([{ delete: { id: "suva" } }, { delete: { id: "lakeba" } }]);
   await notDrawn(page, "lakeba");
   await page.click("#fit");
-  await Promise.all(["90°W", "90°E", "90°N"].map((label) => drawn(page, label)));
+  await Promise.all(["90°W", "90°E", "180°"].map((label) => drawn(page, label)));
 
   // At 60°N a degree of longitude is half as long as one of latitude, so these two are equally far from the third.
   await batch([put("centre", 10.75, 60), put("east", 10.77, 60), put("north", 10.75, 60.01)]);
@@ -44,7 +44,7 @@ test("the map fits itself across the antimeridian, and to one city with many obj
 
   const buses = Array.from({ length: 5100 }, (_, index) => put(`bus:${index}`, 10.6 + index % 64 / 200, 59.9 + index / 40_000));
   while (buses.length > 0) await batch(buses.splice(0, 1000));
-  await page.reload();
+  await page.goto(`${dev.origin}/nomad/world`);
   await shows(page, "#trouble", "only some");
   await page.fill("#search", "north");
   await page.press("#search", "Enter");

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 
-import { colourCells } from "../../src/api/rest/map/topology.js";
+import { colourCells } from "../../src/api/rest/console/topology.js";
 import { call, drawn, launchBrowser, movedFrom, notDrawn, openTab, shows, startDev } from "./support.js";
 
 const SINGLE_NODE = ["--peers", "0"];
@@ -48,7 +48,7 @@ test("neighbouring cells get distinct colours, and keep them", () => {
 
 test("the entry page leads to the map, on which a click only inspects a node", async (t) => {
   const page = await openTab(t, browser, dev.origin);
-  await page.getByRole("link", { name: "Map" }).click();
+  await page.getByRole("link", { name: "Console" }).click();
   await page.getByRole("button", { name: "node-0" }).click();
   await shows(page, "#details .role", "super-peer");
   assert.ok(await page.locator("#demo").isHidden());
@@ -166,7 +166,7 @@ test("a plane with a negative origin is shown whole", async (t) => {
   const page = await openTab(t, browser, `${shifted.origin}/nomad/world`);
   t.after(() => shifted.stop());
   const [middle, corner, canvas] = [await drawn(page, "middle"), await drawn(page, "corner"), await page.locator("#map").boundingBox()];
-  assert.ok(Math.abs(middle.x - canvas.width / 2) < 1 && Math.abs(middle.y + LABEL_OFFSET_PX - canvas.height / 2) < 1, JSON.stringify(middle));
+  assert.ok(Math.abs(middle.x - canvas.width / 2) < 1 && Math.abs(middle.y + LABEL_OFFSET_PX - canvas.y - canvas.height / 2) < 1, JSON.stringify(middle));
   assert.ok(corner.x < middle.x && corner.y > middle.y);
 });
 

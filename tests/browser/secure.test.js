@@ -13,7 +13,7 @@ let browser, node;
 
 before(async () => {
   [browser, node] = await Promise.all([launchBrowser(), startSecureNode()]);
-  for (const [id, at] of [["player:ada", "5,5"], ["item:near", "6,5"], ["item:far", "9,9"], ["vault", "5,6"]]) {
+  for (const [id, at] of [["player:ada", "5,5"], ["item:near", "6,4"], ["item:far", "9,9"], ["vault", "5,6"]]) {
     await node.run("put", id, "", "--at", at);
   }
 });
@@ -41,7 +41,7 @@ test("the map asks for a token, shows what that may read, and asks again when it
 
   await node.run("token", "revoke", "viewer");
   await shows(page, "#refusal", "revoked");
-  await notDrawn(page, "item:far");
+  assert.ok(await page.locator("#map").isHidden());
 });
 
 test("a token in the fragment leaves the address, and its bound limits the map", async (t) => {

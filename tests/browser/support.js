@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtemp, rm } from "node:fs/promises";
+import { createServer } from "node:http";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { createInterface } from "node:readline";
@@ -14,8 +15,8 @@ import { chromium } from "playwright-core";
 /** Bounds every wait. Only a failing test waits this long. */
 export const TIMEOUT_MS = 60_000;
 
-export function launchBrowser() {
-  return chromium.launch({ executablePath: process.env.CHROMIUM, args: ["--disable-gpu", "--disable-quic"] });
+export function launchBrowser(args = ["--disable-gpu"]) {
+  return chromium.launch({ executablePath: process.env.CHROMIUM, args: [...args, "--disable-quic"] });
 }
 
 /** Starts `nomad dev`, and returns once it has printed its addresses. */
@@ -50,28 +51,47 @@ export async function startDev(args, env = {}) {
   };
 }
 
-/** Starts a node with a new network key, and returns once it runs. */
-export async function startSecureNode(settings = {}) {
-  const cwd = await mkdtemp(path.join(tmpdir(), "nomad-browser-"));
-  const env = { PATH: process.env.PATH, BOOTSTRAP_MDNS: "false", BOOTSTRAP_DISCOVERYWINDOW: "1s", SECURITY_NETWORKKEY: "secrets/network.key", ...settings };
+/** Starts a group of processes, and returns once they run. The test reaches the first. */
+export async function startNodes({ count = 1, isSecure = false, settings = {} }) {
+  const cwd = await mkdtemp(path.join(tmpdir(), "nomad-browser-")), nodes = [];
+  const key = isSecure && { SECURITY_NETWORKKEY: "secrets/network.key" };
+  const env = { PATH: process.env.PATH, BOOTSTRAP_MDNS: "false", BOOTSTRAP_DISCOVERYWINDOW: "1s", ...key, ...settings };
   /** Runs a command as an admin, and returns its output. */
   const run = async (...args) => (await promisify(execFile)(process.env.NOMAD_BINARY, args, { cwd, env, timeout: TIMEOUT_MS })).stdout.trim();
-  await run("network", "init", "secrets");
-  const child = spawn(process.env.NOMAD_BINARY, ["start"], { cwd, env, stdio: ["ignore", "pipe", "inherit"], timeout: 10 * TIMEOUT_MS });
-  process.once("exit", () => child.kill("SIGKILL"));
-  const closed = once(child, "close");
-  const running = new Promise((resolve) => createInterface(child.stdout).on("line", (line) => line.includes('"Node running"') && resolve(JSON.parse(line))));
-  const { REST } = await Promise.race([running, closed.then(() => ({}))]);
-  assert.ok(REST, "the node has ended");
+  if (isSecure) await run("network", "init", "secrets");
+  while (nodes.length < count) {
+    const own = { NODE_NAME: `node-${nodes.length}`, ...nodes[0] && { BOOTSTRAP_PEERS: nodes[0].overlay, BOOTSTRAP_DISCOVERYWINDOW: "10s" } };
+    const child = spawn(process.env.NOMAD_BINARY, ["start"], { cwd, env: { ...env, ...own }, stdio: ["ignore", "pipe", "inherit"], timeout: 10 * TIMEOUT_MS });
+    process.once("exit", () => child.kill("SIGKILL"));
+    const closed = once(child, "close");
+    const running = new Promise((resolve) => createInterface(child.stdout).on("line", (line) => line.includes('"Node running"') && resolve(JSON.parse(line))));
+    const { REST, overlay } = await Promise.race([running, closed.then(() => ({}))]);
+    assert.ok(REST, "the node has ended");
+    nodes.push({ origin: `${isSecure ? "https" : "http"}://${REST}`, overlay, child, closed });
+  }
+  const kill = async (index) => {
+    nodes[index].child.kill("SIGKILL");
+    await nodes[index].closed;
+  };
   return {
-    origin: `https://${REST}`,
+    origin: nodes[0].origin,
     run,
+    kill,
     async stop() {
-      child.kill("SIGKILL");
-      await closed;
+      await Promise.all([...nodes.keys()].map(kill));
       await rm(cwd, { recursive: true });
     },
   };
+}
+
+export const startSecureNode = (settings) => startNodes({ isSecure: true, settings });
+
+/** Starts a web server for the duration of a test, and returns its origin. */
+export async function startServer(t, handler) {
+  const server = createServer(handler);
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  t.after(() => server.close().closeAllConnections());
+  return `http://127.0.0.1:${server.address().port}`;
 }
 
 /** Sends a request that must succeed. */
@@ -88,12 +108,12 @@ function recordFrames() {
   const observe = (name, record) => {
     const original = pen[name];
     pen[name] = function (...args) {
-      record(...args);
+      if (this.canvas.id !== "base") record(this, ...args);
       return original.apply(this, args);
     };
   };
   observe("clearRect", () => (window.frame = { labels: new Map(), squares: 0, hatchings: 0 }));
-  observe("fillText", (text, x, y) => window.frame.labels.set(text, { x, y }));
+  observe("fillText", (context, text, x, y) => window.frame?.labels.set(text, { x, y: y + context.canvas.getBoundingClientRect().top, width: context.measureText(text).width }));
   observe("fillRect", () => window.frame.squares++);
   observe("clip", () => window.frame.hatchings++);
 }
@@ -125,7 +145,7 @@ export async function openTab(t, browser, url, { isExpected = () => false, prepa
 /** Waits until an element contains a text. */
 export const shows = (page, selector, text) => page.locator(selector, { hasText: text }).first().waitFor();
 
-/** Waits until a label is drawn, and returns its position on the canvas. */
+/** Waits until a label is drawn, and returns its position on the page. */
 export async function drawn(page, text) {
   return (await page.waitForFunction((label) => window.frame?.labels.get(label), text)).jsonValue();
 }
@@ -140,3 +160,18 @@ export async function movedFrom(page, text, from, pixels) {
   }, [text, from, pixels]);
   return moved.jsonValue();
 }
+
+/** Fills fields by their selectors, and submits the form of the last. */
+export async function submit(page, fields) {
+  for (const [selector, text] of Object.entries(fields)) await page.fill(selector, text);
+  await page.keyboard.press("Enter");
+}
+
+export async function drag(page, from, to) {
+  await page.mouse.move(from.x, from.y);
+  await page.mouse.down();
+  await page.mouse.move(to.x, to.y, { steps: 3 });
+  await page.mouse.up();
+}
+
+export const openView = (page, name) => page.getByRole("navigation").getByRole("link", { name }).click();

@@ -238,6 +238,7 @@ fn non_default_value(key: &ConfigKey) -> String {
             Syntax::Durability => "interval:20ms",
             Syntax::LogFilter => "warn,nomad=debug",
             Syntax::OptionalHttpUrl => "http://collector:4317",
+            Syntax::OptionalTileUrl => "https://one.example.org/{z}/{x}/{y}.png",
             Syntax::Origin => "https://one.example.org",
         }
         .to_owned(),

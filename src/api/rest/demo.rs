@@ -86,6 +86,6 @@ pub async fn file(request: &RestRequest) -> RestResult {
         })?;
         let sources = pages::connect_sources(&pages::demo_origins(request));
         let policy = format!("{FILE_POLICY}; connect-src {sources}");
-        Ok(pages::serve(file.text.to_owned(), file.content_type, &policy))
+        Ok(pages::serve(request, file.text, file.content_type, &policy))
     })
 }

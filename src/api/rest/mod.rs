@@ -15,6 +15,8 @@ mod body;
 mod common;
 mod compat;
 mod conflicts;
+#[cfg(feature = "web")]
+mod console_files;
 mod coordinates;
 mod cors;
 mod demo;

@@ -20,7 +20,7 @@ use super::{
     security, settings, status, tiles, trace, trackers, transaction, triggers, watch, world,
 };
 #[cfg(feature = "web")]
-use super::{pages, swagger};
+use super::{console_files, pages, swagger};
 use crate::access::{
     bearer::Fallback,
     need::{
@@ -284,7 +284,8 @@ routes! {
     PAGES:
 
     "/nomad/demo/{file}".any_query() { GET: Public => demo::file as untraced }
-    "/nomad/world".any_query() { GET: Public => pages::map as untraced }
+    "/nomad/world".any_query() { GET: Public => pages::console as untraced }
+    "/nomad/console/{file}".any_query() { GET: Public => console_files::file as untraced }
     "/swagger/{file}".any_query() { GET: Public => swagger::swagger as untraced }
     "/nomad/swagger-ui/{file}".any_query() { GET: Public => swagger::swagger as untraced }
     "/swagger".any_query() { GET: Public => swagger::to_swagger as untraced }

@@ -11,6 +11,7 @@ use utoipa_swagger_ui::Config;
 use warp::reply::Response;
 
 use super::{
+    console_files::accepts_gzip,
     json::shorten,
     request::{RestRequest, RestResult},
     response,
@@ -29,8 +30,7 @@ pub async fn swagger(request: &RestRequest) -> RestResult {
         let detail = format!("the Swagger UI has no file {:?}", shorten(&name));
         ApiError::new(ErrorCode::NotFound, detail)
     })?;
-    let accepted = request.headers().get(header::ACCEPT_ENCODING).and_then(|it| it.to_str().ok());
-    let takes_gzip = accepted.is_some_and(|it| it.split(',').any(|it| it.trim() == "gzip"));
+    let takes_gzip = accepts_gzip(request);
     let mut response = match file.gzpipped && !takes_gzip {
         true => Response::new(unpack(&file.bytes)?.into()),
         false => Response::new(file.bytes.into_owned().into()),

@@ -74,18 +74,6 @@ async fn node_position_can_be_set_within_world() {
 }
 
 #[tokio::test]
-async fn map_page_is_small_and_restricted_by_csp() {
-    let client = Client::start().await;
-    let page = client.get("/nomad/world").await;
-    assert_eq!((page.status, page.header("content-type")), (200, "text/html; charset=utf-8"));
-    assert!(page.body.len() <= 60_000, "{} bytes", page.body.len());
-    let policy = page.header("content-security-policy");
-    assert!(policy.contains("default-src 'none'; connect-src 'self';"), "{policy}");
-    assert!(policy.contains("script-src 'sha256-") && policy.contains("style-src 'sha256-"));
-    client.node.stop().await;
-}
-
-#[tokio::test]
 async fn ordinary_node_has_no_demo_endpoints() {
     let client = Client::start().await;
     for call in [

@@ -2,6 +2,9 @@
 
 export const RADIANS = Math.PI / 180;
 export const METRES_PER_DEGREE = 6_371_008.8 * RADIANS;
+/** Web Mercator ends at this latitude, where its map is a square. */
+const LATITUDE_MAX = 85.0511288;
+const CIRCLE_CORNERS = 90;
 
 /** @type {(world: Space) => boolean} */
 export const isEarth = ({ kind }) => kind === "earth";
@@ -14,6 +17,36 @@ export function remoteness(world, a, b) {
   if (!isEarth(world)) return Math.hypot(a.x - b.x, a.y - b.y);
   const haversine = (/** @type {number} */ degrees) => Math.sin(degrees * RADIANS / 2) ** 2;
   return haversine(a.y - b.y) + Math.cos(a.y * RADIANS) * Math.cos(b.y * RADIANS) * haversine(a.x - b.x);
+}
+
+/** On Earth, in metres. @type {(world: Space, a: Point, b: Point) => number} */
+export function distanceIn(world, a, b) {
+  const way = remoteness(world, a, b);
+  return isEarth(world) ? 2 * Math.asin(Math.min(Math.sqrt(way), 1)) / RADIANS * METRES_PER_DEGREE : way;
+}
+
+/** Returns the y of a latitude in Web Mercator, from -180 to 180. @type {(latitude: number) => number} */
+export const mercatorY = (latitude) => Math.asinh(Math.tan(Math.min(Math.max(latitude, -LATITUDE_MAX), LATITUDE_MAX) * RADIANS)) / RADIANS;
+
+/** @type {(y: number) => number} */
+export const mercatorLatitude = (y) => Math.atan(Math.sinh(y * RADIANS)) / RADIANS;
+
+/** Returns the border of a circle as a closed ring, clockwise from north. @type {(world: Space, centre: Point, radius: number) => Point[]} */
+export function circleRing(world, { x, y }, radius) {
+  const { sin, cos } = Math, arc = radius / METRES_PER_DEGREE * RADIANS, latitude = y * RADIANS;
+  return Array.from({ length: CIRCLE_CORNERS + 1 }, (_, index) => {
+    const bearing = 2 * Math.PI * index / CIRCLE_CORNERS;
+    if (!isEarth(world)) return { x: x + radius * sin(bearing), y: y + radius * cos(bearing) };
+    const north = sin(latitude) * cos(arc) + cos(latitude) * sin(arc) * cos(bearing);
+    const outward = cos(latitude) * cos(arc) - sin(latitude) * sin(arc) * cos(bearing);
+    return { x: x + Math.atan2(sin(arc) * sin(bearing), outward) / RADIANS, y: Math.asin(north) / RADIANS };
+  });
+}
+
+/** Makes each step of a line take the shorter way around the Earth, unless it spans the globe. @type {(world: Space, line: Point[]) => Point[]} */
+export function continuous(world, line) {
+  let last = line[0]?.x ?? 0;
+  return line.map(({ x, y }) => ({ x: last = Math.abs(x - last) === 360 ? x : wrapX(world, x, last), y }));
 }
 
 /** Returns a box around points on Earth. Across the antimeridian, `maxX` exceeds 180. @type {(points: Point[]) => Box} */

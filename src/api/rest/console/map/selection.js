@@ -1,6 +1,6 @@
 // The selected object: a watch on its id delivers its value and position, and a request its replicas.
 
-import { reasonOf } from "./connection.js";
+import { reasonOf } from "../connection.js";
 import { Marker } from "./objects.js";
 
 export class SelectedObject {
@@ -8,6 +8,10 @@ export class SelectedObject {
   put = null;
   /** @type {Marker | null} */
   marker = null;
+  /** @type {number | undefined} */
+  positionTime;
+  /** @type {number | undefined} */
+  height;
   /** @type {ObjectLocation | string} The location, or why there is none. */
   location = "…";
   /** What to show while there is no object. */
@@ -18,7 +22,7 @@ export class SelectedObject {
   #world;
   #onChange;
 
-  /** @param {string} id @param {import("./connection.js").Connection} connection @param {Space} world @param {() => void} onChange */
+  /** @param {string} id @param {import("../connection.js").Connection} connection @param {Space} world @param {() => void} onChange */
   constructor(id, connection, world, onChange) {
     this.id = id;
     this.#connection = connection;
@@ -66,6 +70,8 @@ export class SelectedObject {
   #update(event) {
     const position = event.object?.position, now = performance.now(), isNew = !this.put;
     if (event.kind === "put") this.put = event;
+    this.height = position?.z;
+    this.positionTime = event.object?.positionTime;
     if (position && this.marker) this.marker.moveTo(position, now, this.#world);
     else this.marker = position ? new Marker(position, now) : null;
     if (isNew) void this.poll();

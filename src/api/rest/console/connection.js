@@ -112,16 +112,48 @@ export class Connection {
 
   /**
    * Sends a request, and throws the node's reason if it fails.
-   * @template T @param {string} path @returns {Promise<T>}
+   * @template T @param {string} path @param {{method?: string, body?: object, mode?: string, origin?: string}} options @returns {Promise<T>}
    */
-  async request(path, method = "GET", origin = this.origin) {
+  async request(path, { method = "GET", body, mode, origin = this.origin } = {}) {
     const headers = new Headers(this.token ? { Authorization: `Bearer ${this.token}` } : {});
-    const response = await fetch(origin + path, { method, headers, signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) });
-    const body = await response.json();
-    if (!response.ok) throw new Refusal(response.status, body.detail ?? `status ${response.status}`);
-    return body;
+    if (body) headers.set("Content-Type", "application/json");
+    if (mode) headers.set("Nomad-Mode", mode);
+    const response = await fetch(origin + path, { method, headers, body: JSON.stringify(body), signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) });
+    const result = response.headers.get("Content-Type")?.includes("json") ? await response.json() : {};
+    if (!response.ok) throw new Refusal(response.status, result.detail ?? `status ${response.status}`);
+    return result;
+  }
+
+  /** Runs operations in mode `safe`. Each has its own result. @param {object[]} operations */
+  async batch(operations) {
+    /** @type {{results: OperationResult[]}} */
+    const { results } = await this.request("/nomad/v1/batch", { method: "POST", body: { operations }, mode: "safe" });
+    return results;
+  }
+
+  /** Runs one operation, and throws if it fails. Unlike a path, a batch takes any id, also `..`. @param {object} operation */
+  async execute(operation) {
+    const [result = { status: 500 }] = await this.batch([operation]);
+    if (result.status >= 400) throw new Refusal(result.status, result.detail ?? `status ${result.status}`);
+    return result;
+  }
+
+  /** Returns an object, or null if there is none. @param {string} id */
+  async read(id) {
+    try {
+      return (await this.execute({ get: { id } })).object ?? null;
+    } catch (error) {
+      if (statusOf(error) === 404) return null;
+      throw error;
+    }
   }
 }
+
+/** Returns 0 if the node has not responded. @type {(error: unknown) => number} */
+export const statusOf = (error) => error instanceof Refusal ? error.status : 0;
+
+/** Whether another client has created, changed or deleted the object. @type {(error: unknown) => boolean} */
+export const isConflict = (error) => [404, 409, 412].includes(statusOf(error));
 
 /** @type {(error: unknown) => string} */
 export const reasonOf = (error) => error instanceof Error ? error.message : String(error);

@@ -1,7 +1,5 @@
 // The token for a secure node. It stays in this tab, and never in the address bar.
 
-import { formatLength } from "./geometry.js";
-
 const TOKEN_KEY = "nomad.token";
 /** The characters of a JWT. Others are not allowed in a header or a subprotocol. */
 const TOKEN_FORM = /^[\w-]+\.[\w-]+\.[\w-]*$/;
@@ -32,23 +30,4 @@ export const isToken = (text) => TOKEN_FORM.test(text);
 export function switchToken(token) {
   sessionStorage.setItem(TOKEN_KEY, token);
   location.reload();
-}
-
-/** Returns the circle to which the grants limit the view, if they do. @param {Identity} identity @returns {Around | null} */
-export function boundOf({ subject, grants }) {
-  const bounds = grants.flatMap((grant) => {
-    const [, radius, id] = /^within:([^:]+):(.+)$/.exec(grant) ?? [];
-    return id ? [{ objectId: id.split("{sub}").join(subject), radius: Number(radius) }] : [];
-  });
-  return grants.includes("admin") ? null : bounds.sort((a, b) => b.radius - a.radius)[0] ?? null;
-}
-
-/** Says who the viewer is, and which part of the world the map shows. @param {Identity} identity @param {Space} world */
-export function describeIdentity(identity, world) {
-  const { subject, grants } = identity, bound = boundOf(identity);
-  const readable = grants.flatMap((grant) => /^(?:\w+,)*read(?:,\w+)*:(.+)$/.exec(grant)?.[1]?.split("{sub}").join(subject) ?? []);
-  const seesAll = grants.includes("admin") || readable.includes("*");
-  if (!seesAll && readable.length === 0) return `You are ${subject}, and may read no objects.`;
-  const area = bound ? ` within ${formatLength(world, bound.radius)} of ${bound.objectId}` : "";
-  return `You are ${subject}, and see ${seesAll ? "all objects" : `only ${readable.join(", ")}`}${area}.`;
 }

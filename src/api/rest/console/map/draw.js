@@ -1,21 +1,26 @@
 // Draws the scene on the canvas.
 
-import { METRES_PER_DEGREE, isEarth } from "./geometry.js";
+import { isEarth } from "../geometry.js";
+import { BaseMap } from "./base-map.js";
+import { addLine, beginFrame, cross, disc, polygon, readTheme, trace } from "./canvas.js";
 import { graticule, scaleBar } from "./graticule.js";
+import { drawLabels } from "./labels.js";
 import { prefixOf, squareBox } from "./objects.js";
 import { RING_MS } from "./triggers.js";
-import { clamp, distance } from "./view.js";
+import { distance } from "./view.js";
 
 const NODE_RADIUS_PX = 8;
 const HATCH_SPACING_PX = 12;
 /** The radius of the hatched disc that stands for an unreachable group without a cell. */
 const LOST_RADIUS_PX = 90;
-/** With at most this many objects or nodes on the screen, each has a label. */
+/** With at most this many nodes, shapes or objects of one prefix on the screen, they have labels. */
 const LABELS_MAX = 60;
-const LABEL_LENGTH_MAX = 32;
 /** A moving object has a tail as long as its way in this time. */
 const TAIL_MS = 1000;
 const TAIL_MAX_PX = 22;
+const OBJECT_LABELS_MAX = 200;
+const DOT_RADIUS_PX = 2.2;
+const LABELLED_DOT_RADIUS_PX = 4.5;
 /** On Earth, larger squares of the density say less than the sample does. */
 const SQUARE_MAX_PX = 60;
 const TURN = 2 * Math.PI;
@@ -23,15 +28,17 @@ const TURN = 2 * Math.PI;
 /**
  * @typedef {object} Scene
  * @property {import("./view.js").View} view
- * @property {import("./topology.js").Topology} topology
+ * @property {import("../topology.js").Topology} topology
  * @property {import("./objects.js").ObjectLayer} objects
  * @property {import("./shapes.js").ShapeLayer} shapes
  * @property {import("./triggers.js").TriggerLayer} triggers
  * @property {import("./selection.js").SelectedObject | null} selected
  * @property {boolean} coloursPrefixes
+ * @property {boolean} showsGroups
+ * @property {Sketch[]} sketches
  *
  * @typedef {{at: Point, node: MapNode}} DrawnNode
- * @typedef {{at: Point, id: string}} DrawnObject
+ * @typedef {{at: Point, id: string, marker: import("./objects.js").Marker}} DrawnObject
  */
 
 export class Painter {
@@ -39,48 +46,55 @@ export class Painter {
   nodes = [];
   /** @type {DrawnObject[]} */
   objects = [];
-  #theme = { back: "", text: "", soft: "", alert: "", tone: "" };
+  /** @type {{id: string, path: Path2D, isArea: boolean}[]} */
+  #outlines = [];
+  /** @type {import("./labels.js").Label[]} */
+  #labels = [];
+  #theme = readTheme();
   #pen;
   #scene;
 
-  /** @param {CanvasRenderingContext2D} pen @param {Scene} scene */
-  constructor(pen, scene) {
+  /** @param {CanvasRenderingContext2D} pen @param {Scene} scene @param {() => void} redraw */
+  constructor(pen, scene, redraw) {
     this.#pen = pen;
     this.#scene = scene;
-    this.readTheme();
-  }
-
-  readTheme() {
-    const style = getComputedStyle(document.documentElement), read = (/** @type {string} */ name) => style.getPropertyValue(name).trim();
-    this.#theme = { back: read("--back"), text: read("--text"), soft: read("--soft"), alert: read("--alert"), tone: read("--tone") };
+    this.baseMap = new BaseMap(scene.view, redraw);
+    matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => {
+      this.#theme = readTheme();
+      redraw();
+    });
   }
 
   /** Draws a frame, and returns whether anything in it is moving. @param {number} now */
   draw(now) {
-    const pen = this.#pen, { view, topology, objects } = this.#scene, ratio = devicePixelRatio;
-    const [width, height] = [Math.round(view.screen.width * ratio), Math.round(view.screen.height * ratio)];
-    if (pen.canvas.width !== width || pen.canvas.height !== height) Object.assign(pen.canvas, { width, height });
-    pen.setTransform(ratio, 0, 0, ratio, 0, 0);
-    pen.clearRect(0, 0, view.screen.width, view.screen.height);
-    pen.lineJoin = pen.lineCap = "round";
-    pen.textAlign = "center";
+    const pen = this.#pen, { view, topology, objects, showsGroups, sketches, selected } = this.#scene;
+    beginFrame(pen, view.screen);
     if (!topology.world) return false;
-    this.nodes = spread(topology.nodes().map((node) => ({ node, at: view.toScreen(node.position) })));
+    this.#labels = isEarth(view.world) ? this.baseMap.draw(this.#theme) : [];
+    this.nodes = showsGroups ? spread(topology.nodes().map((node) => ({ node, at: view.toScreen(node.position) }))) : [];
     pen.save();
     if (isEarth(view.world)) pen.clip(this.#rectangle(view.visible()));
-    this.#drawCells(topology.world);
+    if (showsGroups) this.#drawCells(topology.world);
     if (objects.fallback && objects.density && !objects.isFiltered) this.#drawDensity(objects.density);
-    const shapeLabels = this.#drawShapes();
+    this.#drawShapes();
     pen.restore();
     if (isEarth(view.world)) this.#drawGraticule();
-    const isMoving = this.#drawObjects(now), unlabelled = shapeLabels.filter(({ id }) => !objects.markers.has(id));
-    if (shapeLabels.length <= LABELS_MAX) for (const { id, at } of unlabelled) this.#label(id, at, -6, this.#theme.soft);
-    this.objects.push(...unlabelled);
-    this.#drawSelected(now);
+    const isMoving = this.#drawObjects(now);
+    sketches.forEach((sketch) => this.#drawSketch(sketch));
     const isLabelled = this.nodes.filter(({ at }) => this.#isOnScreen(at)).length <= LABELS_MAX;
     for (const drawn of this.nodes) this.#drawNode(drawn, isLabelled);
-    this.#drawSites(topology.world);
-    return this.#drawEvents(now) || isMoving || (this.#scene.selected?.marker?.isMoving(now) ?? false);
+    if (showsGroups) this.#drawSites(topology.world);
+    this.#drawSelected(now);
+    drawLabels(pen, this.#labels, view.screen, this.#theme.back);
+    return this.#drawEvents(now) || isMoving || (selected?.marker?.isMoving(now) ?? false);
+  }
+
+  /** Returns the id of the shape whose outline is at a pixel, else of one that contains it. @param {Point} pixel */
+  shapeAt(pixel) {
+    const pen = this.#pen, x = pixel.x * devicePixelRatio, y = pixel.y * devicePixelRatio;
+    pen.lineWidth = 12;
+    const outlined = this.#outlines.find(({ path }) => pen.isPointInStroke(path, x, y));
+    return (outlined ?? this.#outlines.find(({ path, isArea }) => isArea && pen.isPointInPath(path, x, y, "evenodd")))?.id;
   }
 
   /** @param {string | undefined} group */
@@ -113,12 +127,9 @@ export class Painter {
     this.#pen.fill(path, rule);
   }
 
-  /** @param {string} text @param {Point} at @param {number} dy */
-  #label(text, { x, y }, dy, colour = this.#theme.text, weight = 400) {
-    const pen = this.#pen, shown = text.length > LABEL_LENGTH_MAX ? `${text.slice(0, LABEL_LENGTH_MAX)}…` : text;
-    Object.assign(pen, { font: `${weight} 12px system-ui, sans-serif`, lineWidth: 3, strokeStyle: this.#theme.back, fillStyle: colour });
-    pen.strokeText(shown, x, y + dy);
-    pen.fillText(shown, x, y + dy);
+  /** @param {import("./labels.js").Label["kind"]} kind @param {string} text @param {Point} at @param {number} dy */
+  #label(kind, text, { x, y }, dy, colour = this.#theme.text) {
+    this.#labels.push({ kind, text, x, y: y + dy, colour });
   }
 
   /** @param {World} world @param {string} group */
@@ -128,34 +139,45 @@ export class Painter {
 
   /** @param {World} world */
   #drawCells(world) {
-    const { project, toScreen } = this.#scene.view, turns = isEarth(world.world) ? [-360, 0, 360] : [0];
+    const { view } = this.#scene;
     for (const { group, corners, site } of world.cells) {
-      const outline = new Path2D();
-      for (const turn of turns) outline.addPath(polygon(corners.map(({ x, y }) => project({ x: x + turn, y }))));
-      this.#fill(outline, this.#colour(group, 0.13));
+      const outline = trace(view, [[...corners, ...corners.slice(0, 1)]]);
+      if (!isEarth(view.world)) this.#fill(outline, this.#colour(group, 0.13));
       this.#stroke(outline, this.#colour(group, 0.45), 1);
-      if (this.#isUnreachable(world, group)) this.#hatch(corners.length > 0 ? outline : disc(toScreen(site), LOST_RADIUS_PX));
+      if (this.#isUnreachable(world, group)) this.#hatch(corners.length > 0 ? outline : disc(view.toScreen(site), LOST_RADIUS_PX));
     }
   }
 
-  /** Draws the shapes, and returns the first vertex of each. @returns {DrawnObject[]} */
   #drawShapes() {
-    const { view, topology, shapes } = this.#scene, onEarth = isEarth(view.world);
-    return shapes.shown.map(({ id, radius, outlines }) => {
-      const hue = topology.hueOfPrefix(prefixOf(id)), width = 2 * radius * view.scale / (onEarth ? METRES_PER_DEGREE : 1);
+    const { view, topology, shapes, objects, selected } = this.#scene;
+    this.#outlines = [];
+    for (const { id, radius, outlines } of shapes.shown) {
+      const hue = topology.hueOfPrefix(prefixOf(id)), [first = view.centre, ...others] = outlines[0]?.lines[0] ?? [];
+      const top = others.reduce((highest, vertex) => vertex.y > highest.y ? vertex : highest, first);
       for (const { isArea, lines } of outlines) {
-        const path = new Path2D();
-        for (const turn of onEarth ? [-360, 0, 360] : [0]) {
-          for (const line of lines) {
-            line.map(({ x, y }) => view.project({ x: x + turn, y })).forEach((at, index) => index ? path.lineTo(at.x, at.y) : addLine(path, at, { x: at.x + 0.01, y: at.y }));
-          }
-        }
-        if (isArea) this.#fill(path, this.#shade(hue, 0.2), "evenodd");
-        else if (width > 0) this.#stroke(path, this.#shade(hue, 0.2), width);
-        this.#stroke(path, this.#shade(hue), 1.5);
+        const path = trace(view, lines);
+        if (isArea) this.#fill(path, this.#shade(hue, 0.18), "evenodd");
+        else if (radius > 0) this.#stroke(path, this.#shade(hue, 0.18), 2 * radius / view.pixelLength(top.y));
+        this.#stroke(path, this.#shade(hue), id === selected?.id ? 3 : 1.5);
+        this.#outlines.push({ id, path, isArea });
       }
-      return { id, at: view.toScreen(outlines[0]?.lines[0]?.[0] ?? view.centre) };
-    });
+      if (shapes.shown.length <= LABELS_MAX && !objects.markers.has(id)) this.#label("shape", id, view.toScreen(top), -6);
+    }
+  }
+
+  /** @param {Sketch} sketch */
+  #drawSketch({ lines = [], isArea, handles = [], active, label }) {
+    const { view } = this.#scene, { link, back } = this.#theme, path = trace(view, lines);
+    this.#pen.globalAlpha = 0.15;
+    if (isArea) this.#fill(path, link);
+    this.#pen.globalAlpha = 1;
+    this.#stroke(path, link, 2.5);
+    for (const handle of handles) {
+      const outline = disc(view.toScreen(handle), 6);
+      this.#fill(outline, handle === active ? link : back);
+      this.#stroke(outline, link, 2);
+    }
+    if (active && label) this.#label("selected", label, view.toScreen(active), 23, link);
   }
 
   /** @param {Box} box */
@@ -170,17 +192,15 @@ export class Painter {
     const [from, to] = [view.project({ x: minX, y: maxY }), view.project({ x: maxX, y: minY })];
     for (const { at } of meridians) addLine(lines, { x: at, y: from.y }, { x: at, y: to.y });
     for (const { at } of parallels) addLine(lines, { x: from.x, y: at }, { x: to.x, y: at });
-    pen.globalAlpha = 0.3;
+    pen.globalAlpha = 0.14;
     this.#stroke(lines, soft, 1);
     pen.globalAlpha = 1;
     const bottom = Math.min(to.y + 16, view.screen.height - 6);
-    for (const { at, label } of meridians) if (at > 24 && at < view.screen.width - 24) this.#label(label, { x: at, y: bottom }, 0, soft);
-    pen.textAlign = "right";
-    for (const { at, label } of parallels) if (at > 48 && at < bottom - 12) this.#label(label, { x: to.x - 4, y: at }, -4, soft);
+    for (const { at, label } of meridians) if (at > 24 && at < view.screen.width - 24) this.#label("grid", label, { x: at, y: bottom }, 0, soft);
+    for (const { at, label } of parallels) if (at > 48 && at < bottom - 40) this.#labels.push({ kind: "grid", text: label, x: to.x - 2, y: at - 4, colour: soft, isRightAligned: true });
     const bar = scaleBar(view), end = { x: view.screen.width - 12, y: 28 };
     this.#stroke(addLine(new Path2D(), end, { x: end.x - bar.pixels, y: end.y }), text, 2);
-    this.#label(bar.label, end, -7);
-    pen.textAlign = "center";
+    this.#labels.push({ kind: "alert", text: bar.label, x: end.x, y: end.y - 7, colour: text, isRightAligned: true });
   }
 
   /** @param {Path2D} area */
@@ -196,47 +216,59 @@ export class Painter {
 
   /** @param {Density} density */
   #drawDensity({ cells, groups }) {
-    const { world, toScreen, scale, scaleX } = this.#scene.view, [width, height] = [world.width / cells * scaleX, world.height / cells * scale];
-    if (isEarth(world) && height > SQUARE_MAX_PX && this.#scene.objects.markers.size > 0) return;
+    const { world, toScreen, scale } = this.#scene.view, width = world.width / cells * scale;
+    if (isEarth(world) && width > SQUARE_MAX_PX && this.#scene.objects.markers.size > 0) return;
     const most = groups.flatMap(({ squares }) => squares).reduce((max, [, count]) => Math.max(max, count), 1);
     for (const { group, squares } of groups) {
       for (const [index, count] of squares) {
         const { minX, minY, maxX, maxY } = squareBox(index, cells, world);
-        const { x, y } = toScreen({ x: (minX + maxX) / 2, y: (minY + maxY) / 2 });
+        const top = toScreen({ x: (minX + maxX) / 2, y: maxY }), bottom = toScreen({ x: minX, y: minY });
         this.#pen.fillStyle = this.#colour(group, 0.1 + 0.6 * Math.log1p(count) / Math.log1p(most));
-        this.#pen.fillRect(x - width / 2, y - height / 2, width, height);
+        this.#pen.fillRect(top.x - width / 2, top.y, width, bottom.y - top.y);
       }
     }
   }
 
   /** @param {number} now */
   #drawObjects(now) {
-    const { view, topology, objects, selected } = this.#scene, radius = clamp(2.6 + Math.log2(view.zoom / view.fitZoom), 2.6, 5.5);
+    const { view, objects, selected } = this.#scene;
+    /** @type {Map<string, DrawnObject[]>} */
+    const byPrefix = new Map();
+    let isMoving = false;
+    for (const [id, listed] of objects.markers) {
+      const marker = (id === selected?.id && selected.marker) || listed, at = view.toScreen(marker.at(now)), prefix = prefixOf(id);
+      isMoving ||= marker.isMoving(now);
+      if (!byPrefix.has(prefix)) byPrefix.set(prefix, []);
+      if (this.#isOnScreen(at)) byPrefix.get(prefix)?.push({ id, at, marker });
+    }
+    const kinds = [...byPrefix.values()], rare = kinds.filter(({ length }) => length <= LABELS_MAX).flat();
+    const labelled = new Set(rare.length <= OBJECT_LABELS_MAX ? rare : []);
+    this.objects = kinds.flat();
+    this.#drawDots(this.objects.filter((object) => !labelled.has(object)), DOT_RADIUS_PX, now);
+    this.#drawDots(labelled, LABELLED_DOT_RADIUS_PX, now);
+    for (const { id, at } of labelled) if (id !== selected?.id) this.#label("object", id, at, -8, this.#theme.soft);
+    return isMoving;
+  }
+
+  /** @param {Iterable<DrawnObject>} objects @param {number} radius @param {number} now */
+  #drawDots(objects, radius, now) {
+    const { view, topology, coloursPrefixes } = this.#scene;
     /** @type {Map<number, {dots: Path2D, tails: Path2D}>} Two paths per colour are faster than two per object. */
     const layers = new Map();
-    let isMoving = false;
-    this.objects = [];
-    for (const [id, listed] of objects.markers) {
-      const marker = (id === selected?.id && selected.marker) || listed, at = view.toScreen(marker.at(now));
-      isMoving ||= marker.isMoving(now);
-      if (!this.#isOnScreen(at)) continue;
-      this.objects.push({ id, at });
-      const hue = this.#scene.coloursPrefixes ? topology.hueOfPrefix(prefixOf(id)) : topology.hueOf(topology.cellAt(marker.to)?.group);
+    for (const { id, at, marker } of objects) {
+      const hue = coloursPrefixes ? topology.hueOfPrefix(prefixOf(id)) : topology.hueOf(topology.cellAt(marker.to)?.group);
       const layer = layers.get(hue) ?? { dots: new Path2D(), tails: new Path2D() };
       layers.set(hue, layer);
       disc(at, radius, layer.dots);
+      if (!marker.isMoving(now)) continue;
       const [from, to] = [view.project(marker.from), view.project(marker.to)];
       const stretch = Math.min(TAIL_MS / marker.glideMs, TAIL_MAX_PX / distance(from, to));
-      if (marker.isMoving(now)) addLine(layer.tails, at, { x: at.x + (from.x - to.x) * stretch, y: at.y + (from.y - to.y) * stretch });
+      addLine(layer.tails, at, { x: at.x + (from.x - to.x) * stretch, y: at.y + (from.y - to.y) * stretch });
     }
     for (const [hue, { dots, tails }] of layers) {
       this.#stroke(tails, this.#shade(hue, 0.3), radius);
       this.#fill(dots, this.#shade(hue));
     }
-    if (this.objects.length <= LABELS_MAX) {
-      for (const { id, at } of this.objects) if (id !== selected?.id) this.#label(id, at, -radius - 5, this.#theme.soft);
-    }
-    return isMoving;
   }
 
   /** Draws a widening ring for each new event, and returns whether there is any. @param {number} now */
@@ -259,7 +291,7 @@ export class Painter {
     this.#stroke(lines, this.#theme.soft, 1, [3, 5]);
     this.#fill(disc(at, 4), this.#theme.text);
     this.#stroke(disc(at, 9), this.#theme.text, 1.5);
-    this.#label(selected.id, at, -15, this.#theme.text, 600);
+    this.#label("selected", selected.id, at, -15);
   }
 
   /** @param {DrawnNode} drawn @param {boolean} isLabelled */
@@ -275,7 +307,7 @@ export class Painter {
     this.#stroke(shape, colour, 2);
     if (isDown) this.#stroke(cross(at, 3.5, 3.5), alert, 2);
     if (node.state === "leaving" || node.state === "starting") this.#stroke(disc(at, reach + 3), colour, 1.5, [3, 4]);
-    if (isLabelled) this.#label(node.name, at, reach + 15, isDown ? alert : undefined);
+    if (isLabelled) this.#label("node", node.name, at, reach + 15, isDown ? alert : undefined);
   }
 
   /** @param {World} world */
@@ -285,38 +317,10 @@ export class Painter {
       if (this.nodes.every((drawn) => distance(drawn.at, at) > NODE_RADIUS_PX)) this.#stroke(cross(at, 5, 0), this.#theme.text, 1);
       // The count of a group that does not respond is out of date.
       const isUnreachable = this.#isUnreachable(world, group), label = isUnreachable ? group : `${group} ${members}/${capacity}`;
-      if (world.cells.length <= LABELS_MAX || this.#scene.view.zoom > 2) this.#label(label, at, 44, this.#colour(group), 600);
-      if (isUnreachable) this.#label("does not respond", at, 60, this.#theme.alert, 600);
+      if (world.cells.length <= LABELS_MAX || this.#scene.view.zoom > 2) this.#label(isUnreachable ? "alert" : "group", label, at, 44, this.#colour(group));
+      if (isUnreachable) this.#label("alert", "does not respond", at, 60, this.#theme.alert);
     }
   }
-}
-
-/** @type {(path: Path2D, from: Point, to: Point) => Path2D} */
-function addLine(path, from, to) {
-  path.moveTo(from.x, from.y);
-  path.lineTo(to.x, to.y);
-  return path;
-}
-
-/** @type {(centre: Point, radius: number, path?: Path2D) => Path2D} */
-function disc({ x, y }, radius, path = new Path2D()) {
-  path.moveTo(x + radius, y);
-  path.arc(x, y, radius, 0, TURN);
-  return path;
-}
-
-/** @type {(corners: Point[]) => Path2D} */
-function polygon(corners) {
-  const path = new Path2D();
-  for (const { x, y } of corners) path.lineTo(x, y);
-  path.closePath();
-  return path;
-}
-
-/** Returns two lines at a right angle, one of which reaches (dx, dy) from the centre. @type {(centre: Point, dx: number, dy: number) => Path2D} */
-function cross({ x, y }, dx, dy) {
-  const first = addLine(new Path2D(), { x: x - dx, y: y - dy }, { x: x + dx, y: y + dy });
-  return addLine(first, { x: x + dy, y: y - dx }, { x: x - dy, y: y + dx });
 }
 
 /** Spreads overlapping nodes on a circle around their position. @type {(nodes: DrawnNode[]) => DrawnNode[]} */

@@ -1,6 +1,6 @@
 // The meridians and parallels in view, and the scale bar.
 
-import { METRES_PER_DEGREE, RADIANS, formatLength, wrapX } from "./geometry.js";
+import { RADIANS, formatLength, wrapX } from "../geometry.js";
 
 const LINE_SPACING_MIN_PX = 84;
 const SCALE_BAR_MIN_PX = 50;
@@ -30,14 +30,14 @@ function formatDegrees(degrees, negative, positive) {
 export function graticule(view) {
   const { minX, minY, maxX, maxY } = view.visible(), { x, y } = view.centre;
   return {
-    meridians: ticks(minX, maxX, view.scaleX).map((lon) => ({ at: view.project({ x: lon, y }).x, label: formatDegrees(wrapX(view.world, lon), "W", "E") })),
-    parallels: ticks(minY, maxY, view.scale).map((lat) => ({ at: view.project({ x, y: lat }).y, label: formatDegrees(lat, "S", "N") })),
+    meridians: ticks(minX, maxX, view.scale).map((lon) => ({ at: view.project({ x: lon, y }).x, label: formatDegrees(wrapX(view.world, lon), "W", "E") })),
+    parallels: ticks(Math.max(minY, -85), Math.min(maxY, 85), view.scale / Math.cos(y * RADIANS)).map((lat) => ({ at: view.project({ x, y: lat }).y, label: formatDegrees(lat, "S", "N") })),
   };
 }
 
-/** Returns a round length, as it is from west to east at the centre. @param {import("./view.js").View} view */
+/** Returns a round length, as it is at the centre. @param {import("./view.js").View} view */
 export function scaleBar(view) {
-  const metresPerPixel = METRES_PER_DEGREE * Math.max(Math.cos(view.centre.y * RADIANS), 1e-9) / view.scaleX;
+  const metresPerPixel = view.pixelLength(view.centre.y);
   const metres = roundUp(SCALE_BAR_MIN_PX * metresPerPixel);
   return { pixels: metres / metresPerPixel, label: formatLength(view.world, metres) };
 }

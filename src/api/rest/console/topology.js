@@ -98,13 +98,18 @@ export class Topology {
   }
 
   /** @param {string} id */
-  #demoNode(id) {
+  demoNode(id) {
     return this.demoNodes.find(({ nodeId }) => nodeId === id);
   }
 
   /** @param {string} id */
   nameOf(id) {
-    return this.#demoNode(id)?.name ?? this.#members.get(id)?.member.name ?? shortId(id);
+    return this.demoNode(id)?.name ?? this.#members.get(id)?.member.name ?? shortId(id);
+  }
+
+  /** Names groups, and members that are given as `group/node`. @param {string[]} missing */
+  namesOf(missing) {
+    return missing.map((name) => name.includes("/") ? this.nameOf(name.slice(name.indexOf("/") + 1)) : name).sort().join(", ");
   }
 
   /** @returns {MapNode[]} */
@@ -115,7 +120,7 @@ export class Topology {
       group: this.cellAt(position, () => true)?.group ?? "",
     }));
     const nodes = [...this.#members.values(), ...unlisted].map(({ member, group }) => {
-      const id = member.nodeId, demo = this.#demoNode(id), state = demo && demo.state !== "running" ? demo.state : member.state;
+      const id = member.nodeId, demo = this.demoNode(id), state = demo && demo.state !== "running" ? demo.state : member.state;
       return { ...member, name: this.nameOf(id), group, state, demo };
     });
     return nodes.sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));

@@ -1,6 +1,6 @@
 // The stored shapes in view. They are polled, because a watch follows only positions.
 
-import { wrapX } from "./geometry.js";
+import { circleRing, continuous } from "../geometry.js";
 
 const SHAPES_MAX = 200;
 
@@ -11,15 +11,12 @@ function linesOf(nested, type) {
   return type === "MultiPoint" ? lines.flat().map((point) => [point]) : lines;
 }
 
-/** @type {(geometry: GeoJsonGeometry, world: Space) => Outline[]} */
-function outlinesOf({ type, coordinates, geometries, longSides }, world) {
-  if (!coordinates) return geometries?.flatMap((part) => outlinesOf(part, world)) ?? [];
-  const lines = linesOf(coordinates, type).map((line) => {
-    let last = line[0]?.[0] ?? 0;
-    // A side takes the shorter way around the Earth, unless it spans the globe.
-    return line.map(([x = 0, y = 0]) => ({ x: last = longSides === "direct" || Math.abs(x - last) === 360 ? x : wrapX(world, x, last), y }));
-  });
-  return [{ isArea: type.endsWith("Polygon"), lines }];
+/** @type {(geometry: GeoJsonGeometry, radius: number, world: Space) => Outline[]} */
+function outlinesOf({ type, coordinates, geometries, longSides }, radius, world) {
+  if (!coordinates) return geometries?.flatMap((part) => outlinesOf(part, radius, world)) ?? [];
+  const lines = linesOf(coordinates, type).map((line) => line.map(([x = 0, y = 0]) => ({ x, y })));
+  if (type.endsWith("Point") && radius > 0) return lines.flat().map((centre) => ({ isArea: true, lines: [circleRing(world, centre, radius)] }));
+  return [{ isArea: type.endsWith("Polygon"), lines: longSides === "direct" ? lines : lines.map((line) => continuous(world, line)) }];
 }
 
 export class ShapeLayer {
@@ -40,7 +37,7 @@ export class ShapeLayer {
     /** @type {ShapePage | null} */
     const shapes = page?.items.length ? await objects.query(`${target}&format=geojson`) : { features: [] };
     if (!shapes) return;
-    this.shown = shapes.features.map(({ id, geometry, properties }) => ({ id, radius: properties.radius ?? 0, outlines: outlinesOf(geometry, view.world) }));
+    this.shown = shapes.features.map(({ id, geometry, properties: { radius = 0 } }) => ({ id, radius, outlines: outlinesOf(geometry, radius, view.world) }));
     this.#versions = versions;
   }
 }

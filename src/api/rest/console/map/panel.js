@@ -1,58 +1,14 @@
-// The side panel. All text reaches the page as text nodes, never as markup.
+// The lists and the details in the map's side panel.
 
-import { formatPoint } from "./geometry.js";
+import { actionOf } from "../demo.js";
+import { actionButton, element, render } from "../dom.js";
+import { counted, formatAge, formatValue } from "../format.js";
+import { formatPoint } from "../geometry.js";
 
-const EVENTS_MAX = 50;
 const VALUE_LENGTH_MAX = 2000;
-const HEX_BYTES_MAX = 256;
 const PREFIXES_SHOWN_MAX = 8;
 /** The multiple of its fair part at which a group's bar is full. */
 const LOAD_SHOWN_MAX = 3;
-
-/** Returns the page's element with this id. @template {HTMLElement} T @param {string} id @param {new () => T} type @returns {T} */
-export function byId(id, type) {
-  const found = document.getElementById(id);
-  if (!(found instanceof type)) throw new Error(`the page has no #${id}`);
-  return found;
-}
-
-/** @type {(tag: string, className: string, ...children: (Node | string)[]) => HTMLElement} */
-function element(tag, className, ...children) {
-  const created = document.createElement(tag);
-  if (className) created.className = className;
-  created.append(...children);
-  return created;
-}
-
-/**
- * Gives an element these children. Equal ones stay, so that focus and selected text survive.
- * @type {(id: string, ...children: Node[]) => void}
- */
-function render(id, ...children) {
-  const parent = byId(id, HTMLElement);
-  children.forEach((child, index) => {
-    const old = parent.childNodes[index];
-    if (!old) parent.append(child);
-    else if (!old.isEqualNode(child)) old.replaceWith(child);
-  });
-  while (parent.childNodes.length > children.length) parent.lastChild?.remove();
-}
-
-/** @type {(id: string, text: string) => void} */
-export const showText = (id, text) => render(id, ...text ? [new Text(text)] : []);
-
-/** @type {(count: number, noun: string) => string} */
-export const counted = (count, noun) => `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`;
-
-/** Returns what a click on a node does in the demo. @type {(node: MapNode) => "kill" | "restart" | undefined} */
-export const actionOf = ({ demo }) => demo?.state === "running" ? "kill" : demo?.state === "killed" ? "restart" : undefined;
-
-/** @param {string} text */
-export function logEvent(text, list = "events") {
-  const events = byId(list, HTMLElement);
-  events.prepend(element("li", "", element("time", "soft", new Date().toLocaleTimeString("en-GB")), element("span", "", text)));
-  while (events.children.length > EVENTS_MAX) events.lastChild?.remove();
-}
 
 /** @param {string[]} ids */
 export function showSuggestions(ids) {
@@ -66,7 +22,7 @@ function swatchOf(hue) {
   return swatch;
 }
 
-/** Lists the most frequent prefixes with their colours. @param {string[]} prefixes @param {import("./topology.js").Topology} topology */
+/** Lists the most frequent prefixes with their colours. @param {string[]} prefixes @param {import("../topology.js").Topology} topology */
 export function showPrefixes(prefixes, topology) {
   /** @type {Map<string, number>} */
   const counts = new Map();
@@ -94,7 +50,7 @@ function loadOf(cell, hue) {
   return [line, bar];
 }
 
-/** @param {import("./topology.js").Topology} topology */
+/** @param {import("../topology.js").Topology} topology */
 export function showGroups(topology) {
   const nodes = topology.nodes();
   // A node lists its own group first, and both that node and its group can change.
@@ -102,8 +58,8 @@ export function showGroups(topology) {
   render("groups", ...groups.flatMap(({ name, state, unreachableSince }) => {
     const note = unreachableSince === null ? element("span", "soft", state) : element("span", "alert", "does not respond");
     const buttons = nodes.filter(({ group }) => group === name).map((node) => {
-      const button = element("button", `node ${node.state}`, `${node.role === "super-peer" ? "◆" : "●"} ${node.name}`), action = actionOf(node);
-      button.dataset.node = node.nodeId;
+      const text = `${node.role === "super-peer" ? "◆" : "●"} ${node.name}`, action = actionOf(node.demo);
+      const button = actionButton(text, { name: "node", value: node.nodeId, className: `node ${node.state}` });
       button.title = `${node.role}, ${node.state}${action ? `: click to ${action} it` : ""}`;
       return button;
     });
@@ -113,30 +69,16 @@ export function showGroups(topology) {
   }));
 }
 
-/** Shows a value as text if it is UTF-8, and else its first bytes in hexadecimal. @param {WatchEvent} put */
-function formatValue({ object, valueOmitted }) {
-  if (valueOmitted) return "(more than 16 KiB: read it with nomad get)";
-  const bytes = Uint8Array.from(atob(object?.value ?? ""), (letter) => letter.charCodeAt(0));
-  try {
-    const text = new TextDecoder("utf-8", { fatal: true }).decode(bytes);
-    return text.length > VALUE_LENGTH_MAX ? `${text.slice(0, VALUE_LENGTH_MAX)}…` : text || "(empty)";
-  } catch {
-    const hex = [...bytes.subarray(0, HEX_BYTES_MAX)].map((byte) => byte.toString(16).padStart(2, "0"));
-    return `${counted(bytes.length, "byte")}: ${hex.join(" ")}${bytes.length > HEX_BYTES_MAX ? " …" : ""}`;
-  }
-}
-
-/** @param {Record<string, string | undefined>} rows */
-export function showDetails(rows) {
-  const pairs = Object.entries(rows).flatMap(([name, text]) => text ? [element("dt", "", name), element("dd", name, text)] : []);
-  render("details", ...pairs);
-  byId("inspector", HTMLElement).hidden = pairs.length === 0;
-}
-
-/** @param {import("./selection.js").SelectedObject} selected @param {import("./topology.js").Topology} topology @param {Space} world */
-export function objectDetails({ id, put, marker, location, absence }, topology, world) {
+/** @param {import("./selection.js").SelectedObject} selected @param {import("../topology.js").Topology} topology @param {Space} world */
+export function objectDetails({ id, put, marker, positionTime, location, absence }, topology, world) {
   if (!put) return { id, state: absence };
-  const rows = { id, value: formatValue(put), type: put.object?.contentType, position: marker ? formatPoint(world, marker.to) : "none" };
+  const rows = {
+    id,
+    "value": put.valueOmitted ? "(more than 16 KiB: open the object)" : formatValue(put.object?.value ?? "", VALUE_LENGTH_MAX),
+    "type": put.object?.contentType,
+    "position": marker ? formatPoint(world, marker.to) : "none",
+    "last seen": positionTime ? formatAge(positionTime) : undefined,
+  };
   if (typeof location === "string") return { ...rows, home: location };
   const { home, onItsWay, replicas } = location;
   const names = replicas.map(({ nodeId, state }) => topology.nameOf(nodeId) + (state === "alive" ? "" : ` (${state})`));

@@ -1,6 +1,6 @@
 // The objects in view: from a watch, or as a density if there are too many or the watch is refused.
 
-import { boxAround, isEarth, wrapX } from "./geometry.js";
+import { boxAround, isEarth, wrapX } from "../geometry.js";
 import { clamp } from "./view.js";
 
 const MARKERS_MAX = 5000;
@@ -109,7 +109,7 @@ export class ObjectLayer {
   #view;
   #onChange;
 
-  /** @param {import("./connection.js").Connection} connection @param {import("./view.js").View} view @param {() => void} onChange */
+  /** @param {import("../connection.js").Connection} connection @param {import("./view.js").View} view @param {() => void} onChange */
   constructor(connection, view, onChange) {
     this.#connection = connection;
     this.#view = view;
@@ -196,7 +196,7 @@ export class ObjectLayer {
     if (!density || this.#isPaused) {
       // Nothing can start yet.
     } else if (this.#sample?.next) {
-      this.#fallBack("These are only some of the objects: zoom in, or filter by prefix.");
+      this.#fallBack("This sample has only some of the objects: zoom in, or filter by prefix.");
       for (const { id, position } of this.#sample.items) this.markers.set(id, new Marker(position, 0));
     } else if (isRefused) {
       // The next try is not due yet.

@@ -1,0 +1,57 @@
+// Numbers, times and values as text.
+
+const HEX_BYTES_MAX = 256;
+
+/** @type {(count: number) => string} */
+export const formatCount = (count) => Math.round(count).toLocaleString("en");
+
+/** @type {(count: number, noun: string) => string} */
+export const counted = (count, noun) => `${formatCount(count)} ${noun}${count === 1 ? "" : "s"}`;
+
+/** @param {number} bytes */
+export function formatBytes(bytes) {
+  const power = Math.min(Math.floor(Math.log2(Math.max(bytes, 1)) / 10), 4);
+  return `${+(bytes / 1024 ** power).toFixed(1)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
+
+/** @param {number} ms */
+export function formatDuration(ms) {
+  const [unit, unitMs] = Object.entries({ d: 86_400_000, h: 3_600_000, min: 60_000 }).find(([, length]) => ms >= 2 * length) ?? ["s", 1000];
+  return `${Math.floor(Math.max(ms, 0) / unitMs)} ${unit}`;
+}
+
+/** @type {(timeMs: number) => string} */
+export const formatAge = (timeMs) => `${formatDuration(Date.now() - timeMs)} ago`;
+
+/** Returns the local time, with the date unless that is today's. @param {number} timeMs */
+export function formatTime(timeMs) {
+  // Swedish has the order of ISO 8601.
+  return new Date(timeMs).toLocaleString("sv").replace(`${new Date().toLocaleDateString("sv")} `, "");
+}
+
+/** @type {(base64: string) => Uint8Array} */
+const bytesOf = (base64) => Uint8Array.from(atob(base64), (letter) => letter.charCodeAt(0));
+
+/** @type {(text: string) => string} */
+export const encodeText = (text) => btoa(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(""));
+
+/** Returns null unless the value is UTF-8. @param {string} base64 */
+export function decodeText(base64) {
+  try {
+    return new TextDecoder("utf-8", { fatal: true }).decode(bytesOf(base64));
+  } catch {
+    return null;
+  }
+}
+
+/** Shows a value as text if it is UTF-8, and else its first bytes in hexadecimal. @param {string} base64 @param {number} lengthMax */
+export function formatValue(base64, lengthMax) {
+  const text = decodeText(base64) ?? formatBinary(bytesOf(base64));
+  return text.length > lengthMax ? `${text.slice(0, lengthMax)}…` : text || "(empty)";
+}
+
+/** @param {Uint8Array} bytes */
+function formatBinary(bytes) {
+  const hex = [...bytes.subarray(0, HEX_BYTES_MAX)].map((byte) => byte.toString(16).padStart(2, "0"));
+  return `${counted(bytes.length, "byte")}: ${hex.join(" ")}${bytes.length > HEX_BYTES_MAX ? " …" : ""}`;
+}

@@ -1,0 +1,77 @@
+// The tables of triggers, events and history rules.
+
+import { actionButton, definitions, element, table } from "../dom.js";
+import { counted, formatCount, formatDuration, formatTime } from "../format.js";
+import { formatPoint } from "../geometry.js";
+
+/** @typedef {import("../session.js").Session} Session */
+
+/** @type {(className: string, text: string) => HTMLElement} */
+const badge = (className, text) => element("span", `badge ${className}`, text);
+/** @type {(id: string) => HTMLElement} */
+const objectLink = (id) => actionButton(id, { name: "locate", value: id, className: "link" });
+/** @type {(rule: Rule, noun: string) => string} */
+const backlogOf = ({ waiting, lagMs }, noun) => waiting > 0 ? `${counted(waiting, noun)}, the oldest for ${formatDuration(lagMs)}` : "none";
+/** @type {(rule: Rule) => HTMLElement} */
+const readinessOf = ({ ready, missing }) => !ready ? badge("warn", "not ready") : missing.length > 0 ? badge("warn", "incomplete") : badge("good", "ready");
+
+/** @param {Trigger[]} triggers @param {Session} session */
+export function triggerTable(triggers, session) {
+  return table(triggers.map((trigger) => ({
+    "Name": actionButton(trigger.name, { name: "select", value: trigger.name, className: "link" }),
+    "State": trigger.stuckCount ? badge("alert", `${formatCount(trigger.stuckCount)} stuck`) : trigger.webhookError ? badge("alert", "webhook fails") : readinessOf(trigger),
+    "Subjects": trigger.subjects,
+    "Fences": trigger.fences && `${trigger.fences} (${formatCount(trigger.fenceCount)})`,
+    "Backlog": backlogOf(trigger, "event"),
+    "": actionButton("Delete", { name: "delete-trigger", value: trigger.name, className: "alert", denial: session.denial("admin") }),
+  })), session.denial("events") || "There is no trigger. A trigger reports when objects enter or leave fences, and when they stop reporting.");
+}
+
+/** @param {Trigger} trigger @param {TriggerEvent[]} events @param {string[]} missing @param {Session} session */
+export function triggerDetails(trigger, events, missing, session) {
+  const invalid = trigger.invalidFences.map(({ id, reason }) => `${id}: ${reason}`).join("; ");
+  const facts = definitions({
+    "events": trigger.kinds.join(", "),
+    "condition": trigger.where,
+    "dwell after": trigger.dwellMs ? formatDuration(trigger.dwellMs) : "",
+    "silent after": trigger.silentMs ? formatDuration(trigger.silentMs) : "",
+    "retention": trigger.retention,
+    "webhook": trigger.webhook,
+    "no response from": session.topology.namesOf([...new Set([...trigger.missing, ...missing])]),
+  });
+  const stuck = trigger.stuck?.map(({ subject, status, attempts, event }) => ({
+    "Stuck subject": objectLink(subject),
+    "Status of the webhook": `${status}`,
+    "Attempts": formatCount(attempts),
+    "": actionButton("Discard the event", { name: "discard", value: event }),
+  }));
+  const rows = events.map(({ time, kind, subject, fence, cause, position, count }) => ({
+    Time: formatTime(time),
+    Event: badge(["enter", "resumed"].includes(kind) ? "good" : ["exit", "dwell"].includes(kind) ? "soft" : "warn", count ? `${count} ${kind}` : kind),
+    Subject: objectLink(subject),
+    Fence: fence ?? "",
+    Cause: cause,
+    Position: position ? formatPoint(session.space, position) : "",
+  }));
+  return [
+    element("h2", "", `Trigger ${trigger.name}`),
+    element("dl", "card", ...facts),
+    element("p", "alert", trigger.webhookError ? `The webhook's last error: ${trigger.webhookError}` : ""),
+    element("p", "alert", invalid && `${counted(trigger.invalidFenceCount, "invalid fence")}. ${invalid}`),
+    table(stuck ?? []),
+    element("p", "soft", "The latest events, in local time. Looking at them acknowledges none."),
+    element("div", "scrolls", table(rows, "There is no recent event.")),
+  ];
+}
+
+/** @param {HistoryRule[]} rules @param {Session} session */
+export function ruleTable(rules, session) {
+  return table(rules.map((rule) => ({
+    "Name": rule.name,
+    "State": rule.error ? element("span", "alert", rule.error) : readinessOf(rule),
+    "Subjects": rule.subjects,
+    "Retention": rule.retention,
+    "Not in segments yet": backlogOf(rule, "position"),
+    "": actionButton("Delete", { name: "delete-rule", value: rule.name, className: "alert", denial: session.denial("admin") }),
+  })), session.denial("history") || "There is no history rule. With one, the map can replay the track of an object.");
+}
