@@ -1,16 +1,18 @@
 // A multiplayer game without a game server. `nomad dev --demo` serves it and prints its address.
 // Each player is an object. It sends its position on a stream, and has a view of its surroundings.
 //
-// A secure node needs a token, as `#token=…` in the address or when the page asks for it:
-//   nomad token create ada --grant 'write,move,delete:player:{sub} read:* within:2:player:{sub}'
+// The nodes enforce two rules: the speed limit of the player's token, and that only one player takes a coin. They do not check
+// that the player is at the coin, or that its score is earned: where that matters, a server must run the transaction.
 
-import { Client, Unauthenticated } from "./nomad-store.js"; // The npm package, as one file.
+import { TTL_S, join } from "./lobby.js";
+import { NotFound, PreconditionFailed, Unauthenticated } from "./nomad-store.js"; // The npm package, as one file.
 
 /** @typedef {{x: number, y: number}} Point */
 
 const canvas = /** @type {HTMLCanvasElement} */ (document.querySelector("canvas"));
 const pen = /** @type {CanvasRenderingContext2D} */ (canvas.getContext("2d"));
 const status = /** @type {HTMLElement} */ (document.querySelector("[role=status]"));
+const [board, notice] = /** @type {[HTMLElement, HTMLElement]} */ (["#scores", "#notice"].map((name) => document.querySelector(name)));
 
 /** Shows why the game has stopped. If the node wants another token, asks for it. @param {ErrorEvent} event */
 function onFailure(event) {
@@ -24,31 +26,21 @@ function onFailure(event) {
 }
 addEventListener("error", onFailure, { once: true });
 
-const given = new URLSearchParams(location.hash.slice(1)).get("token");
-if (given !== null) {
-  sessionStorage.setItem("nomad.token", given);
-  history.replaceState(null, "", location.pathname + location.search);
-}
-const store = new Client(location.origin, { token: sessionStorage.getItem("nomad.token") ?? "" });
-
-const [{ kind, minX, minY, width, height }, { subject, grants }] = await Promise.all([store.world(), store.whoami()]);
-if (kind === "earth") throw new Error("This game needs a plane: start the nodes without node.world.kind: earth.");
-const bounds = grants.filter((grant) => grant.startsWith("within:")).map((grant) => Number(grant.split(":")[1]));
-const SIGHT = Math.min(width / 5, ...bounds);
-const SPEED = width / 12; // per second
+const { store, name, arena: { minX, minY, width, height }, start: me, isEarth } = await join();
+const id = `player:${name}`, { grants } = await store.whoami();
+const limits = (/** @type {string} */ kind) => grants.filter((grant) => grant.startsWith(kind)).map((grant) => Number(grant.split(":")[1]));
+/** The length of one unit of x and of y. On Earth, that of a degree in metres. */
+const UNIT = isEarth ? { x: 111_195 * Math.cos(me.y * Math.PI / 180), y: 111_195 } : { x: 1, y: 1 };
+const SIGHT = Math.min(width * UNIT.x / 5, ...limits("within:")), REACH = SIGHT / 16;
+const SPEED = 0.95 * (limits("speed:")[0] ?? width * UNIT.x / 12); // per second
+const CHEAT_FACTOR = 5;
+const SEND_PAUSE_MS = 50;
 const HALF = canvas.width / 2, SCALE = HALF / SIGHT; // in pixels
-const TTL_S = 90; // A browser runs the timers of a hidden tab as rarely as once a minute.
 
-const id = `player:${subject || crypto.randomUUID().slice(0, 6)}`;
-const me = { x: minX + width * (0.45 + Math.random() / 10), y: minY + height * (0.45 + Math.random() / 10) };
-
-/** Creates the player or renews its ttl. If the tab crashes, the player expires. */
-const save = () => store.put(id, { gold: 0 }, { position: me, ttl: TTL_S });
-await save();
-setInterval(() => save().catch(console.warn), TTL_S * 1000 / 4);
-onpagehide = () => void store.delete(id);
-
-const [others, moves] = await Promise.all([store.view({ area: { around: id, radius: SIGHT } }), store.positions()]);
+const [others, scores, moves] = await Promise.all([store.view({ area: { around: id, radius: SIGHT } }), store.view({ prefix: "score:", values: true }), store.positions()]);
+/** The coins that this player has just tried to take. */
+const claimed = new Set();
+let hasMoved = false;
 /** @type {Map<string, Point>} Where the others are drawn. */
 let drawn = new Map();
 
@@ -62,41 +54,85 @@ canvas.onpointerdown = canvas.onpointermove = canvas.onpointerup = canvas.onpoin
   pointer = buttons && type !== "pointerleave" ? { x: offsetX - canvas.clientWidth / 2, y: canvas.clientHeight / 2 - offsetY } : null;
 };
 
-/** Draws an object relative to the player. @param {string} name @param {Point} position */
-function draw(name, { x, y }) {
-  const left = HALF + (x - me.x) * SCALE, top = HALF - (y - me.y) * SCALE, isPlayer = name.startsWith("player:");
-  pen.fillStyle = name === id ? "#55d391" : isPlayer ? "#f0b94d" : "#7f8fa3";
+/** Of the players that reach a coin, only the one whose transaction deletes it scores. @param {string} coin */
+async function take(coin) {
+  claimed.add(coin);
+  try {
+    await store.transaction([{ op: "delete", id: coin, mustExist: true }, { op: "increment", id: `score:${name}`, ttl: TTL_S }]);
+    notice.textContent = `You took ${coin}.`;
+  } catch (error) {
+    notice.textContent = error instanceof NotFound || error instanceof PreconditionFailed ? `Another player took ${coin} first.` : `${error}`;
+  }
+  setTimeout(() => claimed.delete(coin), 3000);
+}
+
+/** Sends the position. A refusal names the position that the player has, and the player continues from there. */
+async function sendPosition() {
+  if (hasMoved) moves.send(id, me);
+  hasMoved = false;
+  const refused = (await moves.flush().catch(() => [])).findLast(({ code }) => code === "TOO_FAR");
+  if (refused?.position) {
+    Object.assign(me, { x: refused.position.x, y: refused.position.y });
+    notice.textContent = "Too fast: the node has refused your move.";
+  }
+  setTimeout(sendPosition, SEND_PAUSE_MS);
+}
+
+/** Returns the way from the player to a position. @type {(position: Point) => Point} */
+const wayTo = ({ x, y }) => ({ x: (x - me.x) * UNIT.x, y: (y - me.y) * UNIT.y });
+
+/** Draws an object relative to the player. @param {string} object @param {Point} position */
+function draw(object, position) {
+  const { x, y } = wayTo(position), left = HALF + x * SCALE, top = HALF - y * SCALE;
+  const isPlayer = object.startsWith("player:"), isCoin = object.startsWith("coin:");
+  pen.fillStyle = object === id ? "#55d391" : isPlayer ? "#7db4ff" : isCoin ? "#ffcf40" : "#4d5a6b";
   pen.beginPath();
-  pen.arc(left, top, isPlayer ? 11 : 5, 0, 2 * Math.PI);
+  pen.arc(left, top, isPlayer ? 13 : isCoin ? 9 : 4, 0, 2 * Math.PI);
   pen.fill();
-  if (isPlayer) pen.fillText(name, left, top - 18);
+  if (isPlayer) pen.fillText(object, left, top - 20);
+}
+
+/** @type {(target: HTMLElement, text: string) => void} */
+function show(target, text) {
+  if (target.textContent !== text) target.textContent = text;
+}
+
+function showTexts() {
+  const inSight = (/** @type {string} */ prefix) => [...others.keys()].filter((other) => other.startsWith(prefix));
+  const sight = [`${inSight("walker:").length} walkers`, `${inSight("coin:").length} coins`, ...inSight("player:")].join(", ");
+  show(status, `You are ${id}. In sight: ${sight}.${others.isCurrent ? "" : " Changes may be late."}`);
+  const rivals = [...scores].map(([score, entry]) => ({ player: score.replace("score:", ""), coins: Number(entry.text()) })).filter(({ player }) => player !== name);
+  const best = rivals.sort((a, b) => b.coins - a.coins).slice(0, 3).map(({ player, coins }) => ` · ${player}: ${coins}`);
+  show(board, `Your score: ${scores.get(`score:${name}`)?.text() ?? 0}${best.join("")}`);
 }
 
 /** @param {number} last the time of the previous frame @param {number} now */
 function frame(last, now) {
   const seconds = Math.min(now - last, 100) / 1000;
   const way = pointer ?? { x: +keys.has("ArrowRight") - +keys.has("ArrowLeft"), y: +keys.has("ArrowUp") - +keys.has("ArrowDown") };
-  const step = SPEED * seconds / (Math.hypot(way.x, way.y) || 1);
-  me.x = Math.min(Math.max(me.x + way.x * step, minX), minX + width);
-  me.y = Math.min(Math.max(me.y + way.y * step, minY), minY + height);
-  if (way.x || way.y) moves.send(id, me);
+  const step = SPEED * (keys.has("Shift") ? CHEAT_FACTOR : 1) * seconds / (Math.hypot(way.x, way.y) || 1);
+  me.x = Math.min(Math.max(me.x + way.x * step / UNIT.x, minX), minX + width);
+  me.y = Math.min(Math.max(me.y + way.y * step / UNIT.y, minY), minY + height);
+  if (way.x || way.y) hasMoved = true;
+  for (const [object, { position = me }] of others) {
+    const { x, y } = wayTo(position);
+    if (object.startsWith("coin:") && Math.hypot(x, y) < REACH && !claimed.has(object)) void take(object);
+  }
 
   const part = seconds * 8; // Smooths the steps between two events.
-  drawn = new Map([...others].map(([name, { position: to = me }]) => {
-    const { x, y } = drawn.get(name) ?? to;
-    return [name, { x: x + (to.x - x) * part, y: y + (to.y - y) * part }];
+  drawn = new Map([...others].map(([object, { position: to = me }]) => {
+    const { x, y } = drawn.get(object) ?? to;
+    return [object, { x: x + (to.x - x) * part, y: y + (to.y - y) * part }];
   }));
+  const corner = wayTo({ x: minX, y: minY });
   pen.clearRect(0, 0, canvas.width, canvas.height);
-  pen.strokeRect(HALF + (minX - me.x) * SCALE, HALF - (minY - me.y) * SCALE, width * SCALE, -height * SCALE);
-  drawn.forEach((position, name) => draw(name, position));
+  pen.strokeRect(HALF + corner.x * SCALE, HALF - corner.y * SCALE, width * UNIT.x * SCALE, -height * UNIT.y * SCALE);
+  drawn.forEach((position, object) => draw(object, position));
   draw(id, me);
-
-  const players = [...others.keys()].filter((other) => other.startsWith("player:"));
-  const sight = [`${others.size - players.length} walkers`, ...players].join(", ");
-  const text = `You are ${id}. In sight: ${sight}.${others.isCurrent ? "" : " Changes may be late."}`;
-  if (status.textContent !== text) status.textContent = text;
+  showTexts();
   requestAnimationFrame((next) => frame(now, next));
 }
 
 Object.assign(pen, { font: "15px system-ui, sans-serif", textAlign: "center", strokeStyle: "#7f8fa3" });
 frame(0, 0);
+void sendPosition();

@@ -4,24 +4,57 @@
 //! A request only changes a node's state to `Stopping` or `Starting`. The command that runs the
 //! nodes watches the states, does the work, and sets `Killed` or `Running`.
 
-use std::sync::atomic::AtomicBool;
+use std::{
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 use serde::Serialize;
 use tokio::sync::watch;
 
 use crate::error::{ApiError, ErrorCode};
-use nomad_core::world::Position;
+use nomad_core::world::{Bounds, Position};
+use nomad_security::{
+    NetworkKey,
+    token::{self, TokenSpec},
+};
 
 /// The number of members of each of the demo's groups.
 pub const GROUP_SIZE: usize = 3;
 
 /// The state of a demo.
-#[derive(Debug)]
 pub struct Demo {
     pub nodes: watch::Sender<Vec<DemoNode>>,
     /// Whether the walkers form a crowd.
     pub has_crowd: AtomicBool,
     pub files: &'static [DemoFile],
+    pub game: Game,
+}
+
+/// The rules of the demo's game.
+pub struct Game {
+    /// Signs the players' tokens.
+    pub key: Arc<NetworkKey>,
+    pub arena: Bounds,
+    /// The speed limit, in the world's unit of distance per second.
+    pub speed: f64,
+}
+
+impl Game {
+    pub(crate) fn token(&self, player: &str) -> Result<String, ApiError> {
+        let grants = format!(
+            "read:* move:player:{{sub}} write:score:{{sub}} delete:coin:* speed:{}",
+            self.speed
+        );
+        let spec = TokenSpec {
+            subject: player.to_owned(),
+            grants: grants.split(' ').map(str::to_owned).collect(),
+            roles: Vec::new(),
+            lifetime: Duration::from_hours(24),
+        };
+        token::create(&self.key, &spec)
+            .map_err(|error| ApiError::invalid("name", error.to_string()))
+    }
 }
 
 /// A file that the demo's nodes serve under `/nomad/demo/`.

@@ -3,11 +3,16 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 
-import { call, drawn, launchBrowser, movedFrom, notDrawn, openTab, shows, startDev } from "./support.js";
+import { call, drawn, launchBrowser, movedFrom, notDrawn, openTab, openView, shows, startDev } from "./support.js";
 
 /** A node's label is this far below it. */
 const LABEL_OFFSET_PX = 27;
+/** Without a graphics card, a larger game takes most of a core. */
+const GAME_VIEWPORT = { width: 400, height: 400 };
 let browser, demo;
+
+/** The browser itself reports the refused transaction of a player that is second at a coin. */
+const isLostRace = (problem) => /status of (404|412).*transaction/.test(problem);
 
 before(async () => {
   browser = await launchBrowser();
@@ -19,7 +24,7 @@ after(async () => {
 });
 
 async function openMap(t, options) {
-  const page = await openTab(t, browser, demo.printed("The map"), options);
+  const page = await openTab(t, browser, `${demo.printed("The map")}?prefix=walker:`, options);
   await shows(page, "#status", "live");
   await shows(page, "#summary", "300 objects in view, 9 nodes, 3 groups");
   return page;
@@ -54,7 +59,7 @@ test("walkers move, and show their value, home and replicas", async (t) => {
 
 test("two tabs of the game see each other and the walkers", async (t) => {
   const join = async () => {
-    const page = await openTab(t, browser, demo.printed("A game"));
+    const page = await openTab(t, browser, demo.printed("A game"), { viewport: GAME_VIEWPORT, isExpected: isLostRace });
     return [page, await playerOf(page)];
   };
   const [[first, firstId], [second, secondId]] = [await join(), await join()];
@@ -73,10 +78,45 @@ test("two tabs of the game see each other and the walkers", async (t) => {
 
   const { expiresAt } = await call("GET", `${demo.origin}/nomad/v1/objects/${firstId}/location`);
   assert.ok(expiresAt > 0, "a player that does not leave expires");
-  const map = await openTab(t, browser, demo.printed("The map"));
-  await shows(map, "#summary", "302 objects");
+  const map = await openTab(t, browser, `${demo.printed("The map")}?prefix=player:`);
+  await shows(map, "#summary", /^2 objects/);
   await Promise.all([first.goto("about:blank"), second.goto("about:blank")]);
-  await shows(map, "#summary", "300 objects");
+  await shows(map, "#summary", /^0 objects/);
+});
+
+test("a coin between two players counts once, and a player that is too fast is refused", async (t) => {
+  // Both players begin at the centre.
+  const prepare = (tab) => tab.addInitScript(() => {
+    const { random } = Math;
+    Math.random = () => new Error().stack.includes("at join") && !new Error().stack.includes("scatterCoins") ? 0.5 : random();
+  });
+  const join = () => openTab(t, browser, demo.printed("A game"), { viewport: GAME_VIEWPORT, isExpected: isLostRace, prepare });
+  const games = [await join(), await join()];
+  await Promise.all(games.map(playerOf));
+  // Neither transaction starts before both players have seen the coin.
+  const held = [];
+  const attempts = games.map((game) => game.waitForResponse((response) => response.request().postData()?.includes("coin:rare")));
+  for (const game of games) {
+    await game.route("**/transaction", (route) => {
+      if (!route.request().postData().includes("coin:rare")) return route.continue();
+      if (held.push(route) === 2) held.forEach((waiting) => waiting.continue());
+    });
+  }
+  await call("PUT", `${demo.origin}/nomad/v1/objects/coin:rare`, "", { "Nomad-Position": "5,5", "Nomad-Mode": "safe" });
+  const wins = (await Promise.all(attempts)).map((response) => response.ok());
+  assert.deepEqual(wins.toSorted(), [false, true]);
+  await shows(games[wins.indexOf(true)], "#scores", /Your score: [1-9]/);
+  await shows(games[wins.indexOf(false)], "#scores", /· \w+: [1-9]/);
+
+  await games[1].goto("about:blank");
+  // The player runs to and fro, so that no wall stops it.
+  await games[0].evaluate(() => {
+    const keys = ["ArrowLeft", "ArrowRight"], send = (type, key) => dispatchEvent(new KeyboardEvent(type, { key }));
+    send("keydown", "Shift");
+    setInterval(() => keys.reverse().forEach((key, index) => send(index ? "keyup" : "keydown", key)), 1500);
+  });
+  await shows(games[0], "#notice", "Too fast");
+  await games[0].goto("about:blank");
 });
 
 test("a click kills the node that serves the map and a game, and another restarts it", async (t) => {
@@ -89,7 +129,7 @@ test("a click kills the node that serves the map and a game, and another restart
   }));
   const page = await openMap(t, { isExpected, prepare });
   // It also reports a 503 or 504 that the game's client retries.
-  const game = await openTab(t, browser, demo.printed("A game"), { isExpected: (problem) => isExpected(problem) || /status of 50[34]/.test(problem) });
+  const game = await openTab(t, browser, demo.printed("A game"), { viewport: GAME_VIEWPORT, isExpected: (problem) => isExpected(problem) || isLostRace(problem) || /status of 50[34]/.test(problem) });
   const player = await playerOf(game);
   const { x, y } = await drawn(page, "node-0");
   await page.mouse.click(x, y - LABEL_OFFSET_PX);
@@ -108,7 +148,7 @@ test("a click kills the node that serves the map and a game, and another restart
   await call("POST", `${nodes[1].url}/nomad/v1/batch`, JSON.stringify({ operations: [{ delete: { id: player } }] }));
 
   // This walker's moves went through the killed node. A page of one can be empty while it moves.
-  const { items } = await call("GET", `${nodes[1].url}/nomad/v1/nearby?x=2.5&y=2.8&limit=10`);
+  const { items } = await call("GET", `${nodes[1].url}/nomad/v1/nearby?x=2.5&y=2.8&limit=10&prefix=walker:`);
   await seeWalking(page, items[0].id);
 
   await shows(page, ".node.killed", "node-0");
@@ -133,6 +173,10 @@ test("a group whose nodes are all killed is hatched until they are back", async 
 });
 
 test("a crowd is divided among the groups, and an added group gets its part", async (t) => {
+  for (const prefix of ["coin:", "player:", "score:"]) {
+    const { items } = await call("GET", `${demo.origin}/nomad/v1/objects?scope=network&prefix=${prefix}`);
+    if (items.length > 0) await call("POST", `${demo.origin}/nomad/v1/batch`, JSON.stringify({ operations: items.map(({ id }) => ({ delete: { id } })) }));
+  }
   const page = await openMap(t);
   /** Waits until this many groups have about equal parts of the walkers, and one of them spills. */
   const evensOut = (count) => page.waitForFunction((groups) => {
@@ -148,4 +192,6 @@ test("a crowd is divided among the groups, and an added group gets its part", as
   await page.click("#add-group");
   await shows(page, "#summary", "12 nodes, 4 groups");
   await evensOut(4);
+  await openView(page, "Cluster");
+  await shows(page, "#health", "All is well: 12 nodes in 4 groups. Each group can lose 1 node.");
 });

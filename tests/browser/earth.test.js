@@ -104,11 +104,20 @@ test("the map draws shapes, and filters them and the objects by their values", a
   await shows(page, "#trouble", "column 5");
 });
 
-test("the demo on Earth has vehicles and sites, and the map shows their events", async (t) => {
+test("the demo on Earth has vehicles between cities, their events and tracks, and the game", async (t) => {
   const demo = await startDev(["--demo", "--earth"]);
   // Hooks run in order, and a tab that outlives its node logs errors.
   const page = await openTab(t, browser, `${demo.origin}/nomad/world`).finally(() => t.after(() => demo.stop()));
-  await shows(page, "#summary", "320 objects in view, 12 shapes");
-  await shows(page, "#visits", /vehicle:\d+: enter site:\d+/);
-  await shows(page, "#visits", /vehicle:\d+: exit site:\d+/);
+  await shows(page, "#summary", "321 objects in view, 12 shapes");
+  await shows(page, "#visits", /vehicle:\d+: enter site:[a-z]+/);
+  await shows(page, "#visits", /vehicle:\d+: exit site:[a-z]+/);
+  await page.uncheck("#show-groups");
+  await Promise.all([drawn(page, "site:paris"), drawn(page, "France"), shows(page, "#visits", "vehicle:0: silent")]);
+  const labels = await page.evaluate(() => [...window.frame.labels.values()]);
+  assert.deepEqual(labels.filter((a) => labels.some((b) => a !== b && Math.abs(a.y - b.y) < 12 && Math.abs(a.x - b.x) < (a.width + b.width) / 2)), []);
+  await submit(page, { "#search": "vehicle:7" });
+  await page.click("#replay");
+  await shows(page, "#track-note", /[4-9]\d positions/);
+  await page.goto(demo.origin + await page.getAttribute("#demo a", "href"));
+  await shows(page, "[role=status]", "You are player:");
 });

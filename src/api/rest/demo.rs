@@ -17,6 +17,7 @@ use crate::{
     demo::{Demo, DemoState},
     error::{ApiError, ErrorCode},
 };
+use nomad_core::world::Bounds;
 
 #[cfg(feature = "web")]
 const FILE_POLICY: &str = "default-src 'self'; style-src 'unsafe-inline'; img-src data:";
@@ -65,6 +66,15 @@ pub async fn set_crowd(_: &mut Call, request: &RestRequest) -> RestResult {
     let demo = demo_of(request)?;
     demo.has_crowd.store(request.method() == Method::POST, Ordering::Relaxed);
     Ok(list(StatusCode::ACCEPTED, demo))
+}
+
+/// Issues a player's token, as the login server of a game would.
+pub async fn admit_player(_: &mut Call, request: &RestRequest) -> RestResult {
+    let game = &demo_of(request)?.game;
+    let Bounds { min, max } = game.arena;
+    let arena =
+        json!({ "minX": min.x, "minY": min.y, "width": max.x - min.x, "height": max.y - min.y });
+    Ok(response::ok(&json!({ "token": game.token(&request.name()?)?, "arena": arena })))
 }
 
 fn change(request: &RestRequest, action: fn(&Demo, &str) -> Result<(), ApiError>) -> RestResult {

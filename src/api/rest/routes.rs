@@ -273,6 +273,7 @@ routes! {
     "/nomad/demo/nodes/{name}/kill" { POST: AdminChange => demo::kill }
     "/nomad/demo/nodes/{name}/restart" { POST: AdminChange => demo::restart }
     "/nomad/demo/groups" { POST: AdminChange => demo::add_group }
+    "/nomad/demo/players/{name}" { POST: AdminChange => demo::admit_player }
     "/nomad/demo/crowd" {
         POST: AdminChange => demo::set_crowd,
         DELETE: AdminChange => demo::set_crowd,

@@ -10,14 +10,14 @@ pub(crate) const DEV_HELP: &str = "\
 Examples:
   nomad dev
   nomad dev --demo                      a populated world; prints the address of its map
-  nomad dev --demo --earth              the same in London, with vehicles, sites and a trigger
+  nomad dev --demo --earth              the same in Europe, with vehicles, depots, triggers and history
   nomad dev --peers 8 --super-peers 2
   nomad dev --data-dir dev-data         persist objects and groups across runs
 
 All nodes run in this process, on 127.0.0.1, as an isolated network. The first takes the ports 8080 for REST
 and 5001 for gRPC if they are free. A table shows all addresses.
 The configuration is read as for nomad start, but this command sets ports, directories,
-addresses and discovery, and the network is always open: it ignores the section security. Ctrl-C stops all
+addresses and discovery, and no request needs a credential: it ignores the section security. Ctrl-C stops all
 nodes gracefully, a second Ctrl-C immediately.
 While it runs, other commands in the same working directory find it through the link nomad-data/dev.";
 

@@ -1,4 +1,4 @@
-//! The walkers that populate the demo's world. On Earth, some further ones are vehicles.
+//! The walkers that populate the demo's world. On Earth, they stay around cities, and vehicles drive between those.
 
 use std::{f64::consts::TAU, time::Duration};
 
@@ -7,13 +7,13 @@ use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
 use super::{
     demo::{GROUPS, NODES, SITES},
-    fleet::{self, VEHICLES},
+    fleet::{CITIES, VEHICLES, Vehicle},
     node::DevNode,
     region::Region,
 };
 use nomad_core::{
     model::{change::Condition, object::ObjectId, position::Spot},
-    world::Geometry,
+    world::{Geometry, Position},
 };
 use nomad_node::WriteOptions;
 
@@ -24,11 +24,12 @@ const STEP_LENGTH: f64 = 0.0012;
 /// The largest turn per step, in radians.
 const TURN_MAX: f64 = 0.15;
 /// The centre and the radius of the crowd, and the multiple of their speed at which walkers join it.
-const CROWD_CENTRE: (f64, f64) = (0.38, 0.2);
+const CROWD_CENTRE: Position = Position { x: 0.38, y: 0.2 };
 const CROWD_RADIUS: f64 = 0.06;
 const HURRY_FACTOR: f64 = 6.0;
-/// The speed of a vehicle, as a multiple of a walker's.
-const VEHICLE_FACTOR: f64 = 2.5;
+/// The radius around its city that a walker keeps to, and the multiple of its speed there.
+const CITY_RADIUS: f64 = 0.02;
+const CITY_FACTOR: f64 = 0.1;
 const CREATES_IN_FLIGHT_MAX: usize = 32;
 
 /// An object on a random walk. Its coordinates are fractions of the region's size.
@@ -37,43 +38,36 @@ struct Walker {
     x: f64,
     y: f64,
     heading: f64,
-    /// For a vehicle, the site that it drives to.
-    destination: Option<usize>,
+    city: Option<Position>,
 }
 
 impl Walker {
-    fn new(number: usize, rng: &mut SmallRng) -> Option<Self> {
-        let destination = number.checked_sub(WALKERS);
-        let id =
-            destination.map_or(format!("walker:{number}"), |number| format!("vehicle:{number}"));
-        let id = ObjectId::parse(&id).ok()?;
-        Some(Self {
+    fn new(number: usize, region: Region, rng: &mut SmallRng) -> Option<Self> {
+        let id = ObjectId::parse(&format!("walker:{number}")).ok()?;
+        let city = CITIES.get(number % CITIES.len()).filter(|_| region.geometry == Geometry::Earth);
+        let city = city.map(|city| region.fractions(city.at));
+        let mut walker = Self {
             id,
             heading: rng.random_range(0.0..TAU),
             x: rng.random(),
             y: rng.random(),
-            destination,
-        })
-    }
-
-    /// Drives one step towards a site. From its centre, it goes on to another.
-    fn drive(&mut self, site: usize, rng: &mut SmallRng) {
-        let ((x, y), step) = (fleet::site_centre(site), VEHICLE_FACTOR * STEP_LENGTH);
-        let distance = (x - self.x).hypot(y - self.y);
-        if distance < step {
-            self.destination = Some(rng.random_range(0..fleet::SITES));
-        } else {
-            self.x += (x - self.x) * step / distance;
-            self.y += (y - self.y) * step / distance;
+            city,
+        };
+        if let Some(city) = city {
+            walker.x = city.x + (2.0 * walker.x - 1.0) * CITY_RADIUS;
+            walker.y = city.y + (2.0 * walker.y - 1.0) * CITY_RADIUS;
         }
+        Some(walker)
     }
 
-    /// Takes one step, towards the crowd if it is outside one, or turns round at the border.
+    /// Takes one step, towards the crowd or its city if it is outside that, or turns round at the border.
     fn step(&mut self, has_crowd: bool, rng: &mut SmallRng) {
-        let (dx, dy) = (CROWD_CENTRE.0 - self.x, CROWD_CENTRE.1 - self.y);
-        let is_joining = has_crowd && dx.hypot(dy) > CROWD_RADIUS;
-        let (heading, speed) =
-            if is_joining { (dy.atan2(dx), HURRY_FACTOR) } else { (self.heading, 1.0) };
+        let goal = if has_crowd { Some(CROWD_CENTRE) } else { self.city };
+        let radius = if has_crowd { CROWD_RADIUS } else { CITY_RADIUS };
+        let (dx, dy) = goal.map_or((0.0, 0.0), |goal| (goal.x - self.x, goal.y - self.y));
+        let heading = if dx.hypot(dy) > radius { dy.atan2(dx) } else { self.heading };
+        let usual = if self.city.is_some() { CITY_FACTOR } else { 1.0 };
+        let speed = if dx.hypot(dy) > CROWD_RADIUS { HURRY_FACTOR } else { usual };
         self.heading = heading + rng.random_range(-TURN_MAX..TURN_MAX);
         let x = self.x + speed * STEP_LENGTH * self.heading.cos();
         let y = self.y + speed * STEP_LENGTH * self.heading.sin();
@@ -84,29 +78,29 @@ impl Walker {
         }
     }
 
-    /// Returns the index of the super-peer whose site is nearest.
-    fn nearest_site(&self, region: Region) -> usize {
-        let at = region.at(self.x, self.y);
-        let distance = |&(x, y): &(f64, f64)| region.geometry.distance(region.at(x, y), at);
-        let distances = SITES.iter().map(distance).enumerate();
-        distances.min_by(|a, b| a.1.total_cmp(&b.1)).map_or(0, |(index, _)| index)
-    }
-
-    /// Returns the node that takes this walker's moves, as a game would connect its players: the
-    /// first ready one of the nearest group, else of any group.
-    fn node(&self, region: Region, is_ready: &[bool; NODES]) -> Option<usize> {
-        let mut candidates = (self.nearest_site(region)..NODES).step_by(GROUPS).chain(0..NODES);
-        candidates.find(|index| is_ready.get(*index) == Some(&true))
-    }
-
-    fn spot(&self, region: Region) -> Spot {
-        Spot::of(region.at(self.x, self.y))
+    fn position(&self, region: Region) -> Position {
+        region.at(self.x, self.y)
     }
 }
 
-/// All walkers of the demo.
+/// Returns the index of the super-peer whose site is nearest.
+fn nearest_site(region: Region, at: Position) -> usize {
+    let distance = |&(x, y): &(f64, f64)| region.geometry.distance(region.at(x, y), at);
+    let distances = SITES.iter().map(distance).enumerate();
+    distances.min_by(|a, b| a.1.total_cmp(&b.1)).map_or(0, |(index, _)| index)
+}
+
+/// Returns the node that takes the moves at a position, as a game would connect its players: the
+/// first ready one of the nearest group, else of any group.
+fn node_at(region: Region, at: Position, is_ready: &[bool; NODES]) -> Option<usize> {
+    let mut candidates = (nearest_site(region, at)..NODES).step_by(GROUPS).chain(0..NODES);
+    candidates.find(|index| is_ready.get(*index) == Some(&true))
+}
+
+/// All moving objects of the demo.
 pub(super) struct Crowd {
     walkers: Vec<Walker>,
+    pub vehicles: Vec<Vehicle>,
     region: Region,
     rng: SmallRng,
 }
@@ -114,9 +108,11 @@ pub(super) struct Crowd {
 impl Crowd {
     pub(super) fn new(region: Region) -> Self {
         let mut rng = SmallRng::seed_from_u64(0);
-        let count = WALKERS + if region.geometry == Geometry::Earth { VEHICLES } else { 0 };
-        let walkers = (0..count).filter_map(|number| Walker::new(number, &mut rng)).collect();
-        Self { walkers, region, rng }
+        let walkers =
+            (0..WALKERS).filter_map(|number| Walker::new(number, region, &mut rng)).collect();
+        let count = if region.geometry == Geometry::Earth { VEHICLES } else { 0 };
+        let vehicles = (0..count).filter_map(|number| Vehicle::new(number, &mut rng)).collect();
+        Self { walkers, vehicles, region, rng }
     }
 
     /// Creates or replaces the walkers' objects, each at the nearest super-peer.
@@ -125,9 +121,10 @@ impl Crowd {
     /// Names the first walker that could not be written, and the reason.
     pub(super) async fn create(&self, nodes: &[&DevNode]) -> Result<(), String> {
         let puts = self.walkers.iter().map(async |walker| {
-            let (spot, condition) = (Some(walker.spot(self.region)), Some(Condition::Any));
+            let at = walker.position(self.region);
+            let (spot, condition) = (Some(Spot::of(at)), Some(Condition::Any));
             let options = WriteOptions { spot, condition, ..WriteOptions::safe() };
-            let (id, dev) = (walker.id.as_str(), nodes.get(walker.nearest_site(self.region))?);
+            let (id, dev) = (walker.id.as_str(), nodes.get(nearest_site(self.region, at))?);
             let put = dev.enter(dev.node.put(id, r#"{"gold":100}"#, options)).await;
             put.err().map(|error| format!("{id} was not created: {error}"))
         });
@@ -136,21 +133,20 @@ impl Crowd {
         errors.into_iter().flatten().next().map_or(Ok(()), Err)
     }
 
-    /// Moves every walker by one step.
+    /// Moves every object by one step.
     pub(super) fn step(&mut self, has_crowd: bool) {
-        for walker in &mut self.walkers {
-            match walker.destination {
-                Some(site) => walker.drive(site, &mut self.rng),
-                None => walker.step(has_crowd, &mut self.rng),
-            }
-        }
+        self.walkers.iter_mut().for_each(|walker| walker.step(has_crowd, &mut self.rng));
+        self.vehicles.iter_mut().for_each(|vehicle| vehicle.drive(&mut self.rng));
     }
 
-    /// Returns the positions of the walkers that use the node `index`.
+    /// Returns the positions of the objects that report to the node `index`.
     pub(super) fn moves(&self, index: usize, is_ready: &[bool; NODES]) -> Vec<(ObjectId, Spot)> {
-        let own =
-            self.walkers.iter().filter(|walker| walker.node(self.region, is_ready) == Some(index));
-        own.map(|walker| (walker.id.clone(), walker.spot(self.region))).collect()
+        let walkers = self.walkers.iter().map(|walker| (&walker.id, walker.position(self.region)));
+        let vehicles = self.vehicles.iter().filter(|it| !it.is_silent()).map(|it| (&it.id, it.at));
+        let own = walkers
+            .chain(vehicles)
+            .filter(|(_, at)| node_at(self.region, *at, is_ready) == Some(index));
+        own.map(|(id, at)| (id.clone(), Spot::of(at))).collect()
     }
 }
 
@@ -161,14 +157,15 @@ mod tests {
 
     #[test]
     fn walkers_stay_inside_world_and_cross_cells() {
-        let Crowd { mut walkers, mut rng, region } = Crowd::new(Region::of(World::EARTH));
+        let Crowd { mut walkers, mut rng, region, .. } =
+            Crowd::new(Region::of(World::plane(1.0, 1.0)));
         let mut crossings = 0;
         for _ in 0..2_000 {
             for walker in &mut walkers {
-                let site = walker.nearest_site(region);
+                let site = nearest_site(region, walker.position(region));
                 walker.step(false, &mut rng);
                 assert!((0.0..=1.0).contains(&walker.x) && (0.0..=1.0).contains(&walker.y));
-                crossings += usize::from(walker.nearest_site(region) != site);
+                crossings += usize::from(nearest_site(region, walker.position(region)) != site);
             }
         }
         assert!(crossings > WALKERS / 2, "{crossings}");

@@ -23,10 +23,11 @@ use super::{
     region::Region,
 };
 use crate::format::print_status;
-use nomad_api::demo::{Demo, DemoFile, DemoNode, DemoState, GROUP_SIZE};
-use nomad_config::{BalanceMode, Config, PortsConfig, Position};
+use nomad_api::demo::{Demo, DemoFile, DemoNode, DemoState, GROUP_SIZE, Game};
+use nomad_config::{BalanceMode, Config, PortsConfig, Position, SecurityMode};
 use nomad_core::world::Geometry;
 use nomad_node::{Node, NodeAddresses};
+use nomad_security::NetworkKey;
 
 /// The groups' sites, as fractions of the region's width and height.
 pub(super) const SITES: [(f64, f64); 3] = [(0.25, 0.28), (0.75, 0.28), (0.5, 0.75)];
@@ -40,6 +41,8 @@ const FIRST_REST_PORT: u16 = 8080;
 const FIRST_STORAGE_PORT: u16 = 5001;
 const BALANCE_OBJECTS: u64 = 50;
 const BALANCE_AFTER: Duration = Duration::from_secs(3);
+/// The time in which a player may cross the arena.
+const CROSSING_SECS: f64 = 12.0;
 /// How long a node's next moves wait for a walker whose home does not respond.
 const MOVES_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -47,7 +50,12 @@ const MOVES_TIMEOUT: Duration = Duration::from_millis(500);
 static GAME: [DemoFile; 0] = [];
 /// `game/` is a link to `examples/game/`, which `cargo package` replaces with the files.
 #[cfg(feature = "web")]
-static GAME: [DemoFile; 3] = [
+static GAME: [DemoFile; 4] = [
+    DemoFile {
+        name: "lobby.js",
+        content_type: "text/javascript; charset=utf-8",
+        text: include_str!("game/lobby.js"),
+    },
     DemoFile {
         name: "game",
         content_type: "text/html; charset=utf-8",
@@ -69,7 +77,10 @@ static GAME: [DemoFile; 3] = [
 ///
 /// The REST ports are chosen before any node starts, because the map fails over to another node,
 /// and so each node must allow the pages of the others.
-pub(super) fn prepare(config: &mut Config) -> Vec<PortsConfig> {
+pub(super) fn prepare(config: &mut Config, key: &NetworkKey) -> Vec<PortsConfig> {
+    // Only a token can have a speed limit. A request without one still has full access.
+    config.security.network_key = Some(key.to_pem().into());
+    config.security.mode = Some(SecurityMode::Permissive);
     config.node.max_peers = GROUP_SIZE;
     (config.node.group.voronoi_grouping, config.node.group.pinned) = (true, Some(false));
     // A visitor should see the load even out within seconds.
@@ -168,14 +179,25 @@ pub(super) struct DemoRunner<'a> {
 
 impl<'a> DemoRunner<'a> {
     /// Enables the demo's endpoints on the nodes, and creates the walkers.
-    pub(super) async fn new(plan: &'a DevPlan, dir: &'a Path, nodes: &[&DevNode]) -> Self {
+    pub(super) async fn new(
+        plan: &'a DevPlan,
+        dir: &'a Path,
+        nodes: &[&DevNode],
+        key: &Arc<NetworkKey>,
+    ) -> Self {
         let listed = nodes.iter().map(|dev| running(&dev.node));
         let listed =
             listed.chain((nodes.len()..NODES_MAX).map(|index| reserved(index, plan))).collect();
-        // The game needs a plane.
-        let files: &[_] = if plan.region().geometry == Geometry::Plane { &GAME } else { &[] };
-        let demo =
-            Arc::new(Demo { nodes: watch::Sender::new(listed), has_crowd: false.into(), files });
+        let arena = plan.region().arena();
+        let side =
+            plan.region().geometry.distance(arena.min, Position { y: arena.min.y, ..arena.max });
+        let game = Game { key: Arc::clone(key), arena, speed: side / CROSSING_SECS };
+        let demo = Arc::new(Demo {
+            nodes: watch::Sender::new(listed),
+            has_crowd: false.into(),
+            files: &GAME,
+            game,
+        });
         for dev in nodes {
             dev.node.backend().demo.get_or_init(|| Arc::clone(&demo));
         }
@@ -183,9 +205,9 @@ impl<'a> DemoRunner<'a> {
         let crowd = Crowd::new(plan.region());
         crowd.create(nodes).await.unwrap_or_else(|reason| print_status(&reason));
         if let Some(first) = nodes.first().filter(|_| plan.region().geometry == Geometry::Earth) {
-            let created = super::fleet::create(first, plan.region()).await;
+            let created = super::fleet::create(first, &crowd.vehicles).await;
             created.unwrap_or_else(|error| {
-                print_status(&format!("the sites or their trigger were not created: {error}"))
+                print_status(&format!("a part of the fleet was not created: {error}"))
             });
         }
         let (crowd, is_ready) = (watch::Sender::new(crowd), Cell::new([true; NODES]));

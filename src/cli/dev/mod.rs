@@ -17,6 +17,7 @@ use std::{
     os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
     process::ExitCode,
+    sync::Arc,
     time::Duration,
 };
 
@@ -29,12 +30,14 @@ use super::{
     format::{self, print_status},
     node_address::DevLink,
     output,
+    security::SecurityCommandError,
     signals::Signals,
     start,
 };
 use nomad_config::{Config, Loaded, Origin, PortsConfig, Position};
 use nomad_core::world::{Geometry, World};
 use nomad_node::{Node, StartOptions};
+use nomad_security::NetworkKey;
 
 /// Time to wait for the groups to converge before the network is shown anyway.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -61,11 +64,15 @@ pub(super) fn run(args: DevArgs) -> Result<ExitCode, CliError> {
     let mut loaded = load_config(args.config, Vec::from_iter(earth))?;
     let dir = DataDir::create(args.data_dir)?;
     prepare(&mut loaded, &dir);
-    let ports =
-        if args.demo { demo::prepare(&mut loaded.config) } else { vec![demo::first_ports()] };
+    let demo_key = args.demo.then(|| NetworkKey::generate("demo").map(Arc::new)).transpose();
+    let demo_key = demo_key.map_err(SecurityCommandError::from)?;
+    let ports = match &demo_key {
+        Some(key) => demo::prepare(&mut loaded.config, key),
+        None => vec![demo::first_ports()],
+    };
     let count = if args.demo { demo::node_count(&dir.path) } else { count as usize };
     let super_peers = super_peers as usize;
-    let plan = DevPlan { config: loaded.config, count, super_peers, ports, is_demo: args.demo };
+    let plan = DevPlan { config: loaded.config, count, super_peers, ports, demo_key };
     start::run_logged(&plan.config, async |signals| serve(&plan, &dir, signals).await)
 }
 
@@ -77,7 +84,8 @@ struct DevPlan {
     super_peers: usize,
     /// The preferred ports of each node, if it has any.
     ports: Vec<PortsConfig>,
-    is_demo: bool,
+    /// Set for the demo, whose game needs tokens.
+    demo_key: Option<Arc<NetworkKey>>,
 }
 
 /// The network's data directory.
@@ -144,13 +152,17 @@ impl DevPlan {
         config.node.data_dir = Some(dir.join(&name));
         config.node.name = Some(name);
         config.node.ports = self.ports.get(index).cloned().unwrap_or_default();
-        config.node.position = match self.is_demo {
+        config.node.position = match self.is_demo() {
             true => demo::node_position(index, self.region()),
             false => spiral_position(index, self.count, config.node.world.to_world()),
         };
         config.bootstrap.peers.extend(peer);
-        let permanent = index < self.super_peers || self.is_demo && demo::is_super_peer(index);
+        let permanent = index < self.super_peers || self.is_demo() && demo::is_super_peer(index);
         StartOptions { permanent, ..StartOptions::new(config) }
+    }
+
+    fn is_demo(&self) -> bool {
+        self.demo_key.is_some()
     }
 
     fn region(&self) -> Region {
@@ -208,9 +220,11 @@ async fn run_nodes(
 ) -> Result<String, CliError> {
     start_nodes(plan, dir, nodes).await?;
     let link = DevLink::create(Path::new(""), dir);
-    let demo = match plan.is_demo {
-        true => Some(DemoRunner::new(plan, dir, &Vec::from_iter(nodes.iter().flatten())).await),
-        false => None,
+    let demo = match &plan.demo_key {
+        Some(key) => {
+            Some(DemoRunner::new(plan, dir, &Vec::from_iter(nodes.iter().flatten()), key).await)
+        }
+        None => None,
     };
     output::write(page(&running(nodes), plan, link.is_some()).as_bytes())?;
     Ok(match demo {
@@ -232,17 +246,17 @@ async fn start_nodes(
     let count = plan.count;
     print_status(&format!("starting {count} nodes, with their data in {}", dir.display()));
     let start = |index, peer: Option<String>| {
-        DevNode::start(index, plan.options(index, dir, peer), plan.is_demo)
+        DevNode::start(index, plan.options(index, dir, peer), plan.is_demo())
     };
     let first = start(0, None).await?;
     let overlay = first.node.addresses().overlay.clone();
     nodes.push(Some(first));
     // The demo's peers start once they can choose among all sites.
-    let waves = if plan.is_demo { vec![plan.super_peers, count] } else { vec![count] };
+    let waves = if plan.is_demo() { vec![plan.super_peers, count] } else { vec![count] };
     for end in waves {
         // On a busy machine, a peer may learn of no other group than that of its bootstrap node.
         let bootstrap = |index| {
-            let super_peer = demo::first_super_peer(index).filter(|_| plan.is_demo);
+            let super_peer = demo::first_super_peer(index).filter(|_| plan.is_demo());
             let started = super_peer.and_then(|it| nodes.get(it)?.as_ref());
             started.map_or(&overlay, |dev| &dev.node.addresses().overlay).clone()
         };
@@ -355,20 +369,20 @@ fn page(nodes: &[&Node], plan: &DevPlan, is_linked: bool) -> String {
     let (Some(first), Some(last)) = (nodes.first(), nodes.last()) else { return table };
     let (first, last) = (first.addresses().rest, last.addresses().rest);
     let url = if is_linked { String::new() } else { format!(" --url http://{last}") };
-    let (game, centre) = match (plan.region().geometry, plan.region().at(0.5, 0.5)) {
-        (Geometry::Earth, at) => (String::new(), format!("{:.2},{:.2}", at.x, at.y)),
-        (_, at) => {
-            (format!("A game: http://{first}/nomad/demo/game\n"), format!("{},{}", at.x, at.y))
-        }
-    };
+    let Position { x, y } = plan.region().at(0.5, 0.5);
     let tail = match plan.region().geometry {
-        Geometry::Earth => format!("  nomad trigger tail {}{url}\n", fleet::TRIGGER),
+        Geometry::Earth => format!(
+            "  nomad trigger tail {}{url}\n  nomad history show vehicle:7{url}\n",
+            fleet::TRIGGER
+        ),
         _ => String::new(),
     };
-    let (map, walkers) = match plan.is_demo {
+    let (map, walkers) = match plan.is_demo() {
         true => (
-            format!("The map: http://{first}/nomad/world\n{game}\n"),
-            format!("  nomad get walker:7{url}\n  nomad nearby {centre} --limit 5{url}\n{tail}"),
+            format!(
+                "The map: http://{first}/nomad/world\nA game: http://{first}/nomad/demo/game\n\n"
+            ),
+            format!("  nomad get walker:7{url}\n  nomad nearby {x},{y} --limit 5{url}\n{tail}"),
         ),
         false => Default::default(),
     };
@@ -378,7 +392,8 @@ fn page(nodes: &[&Node], plan: &DevPlan, is_linked: bool) -> String {
          \x20 curl -i http://{first}/nomad/v1/objects/item:1\n\
          \x20 curl http://{last}/nomad/v1/groups\n\
          \x20 nomad status{url}\n\
-         {walkers}Ctrl-C stops all.\n",
+         {walkers}The console: http://{first}/nomad/world\n\
+         Ctrl-C stops all.\n",
         nodes.len(),
         groups.len(),
     )
@@ -409,7 +424,7 @@ mod tests {
             count: 12,
             super_peers,
             ports: Vec::new(),
-            is_demo: false,
+            demo_key: None,
         };
         assert_eq!(plan(1).groups(4), 1);
         assert_eq!(plan(0).groups(12), 3);

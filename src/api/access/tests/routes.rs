@@ -237,6 +237,7 @@ async fn verbs_admit_no_call_about_the_node() {
         "balance",
         "members",
         "demo/groups",
+        "demo/players",
         "v1/nodes",
         "crowd",
         "repair",

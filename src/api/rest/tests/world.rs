@@ -79,6 +79,7 @@ async fn ordinary_node_has_no_demo_endpoints() {
     for call in [
         "GET /nomad/demo/nodes",
         "GET /nomad/demo/game",
+        "POST /nomad/demo/players/ada",
         "POST /nomad/demo/nodes/node-0/kill",
         "POST /nomad/demo/nodes/node-0/restart",
     ] {
@@ -102,9 +103,16 @@ async fn demo_kills_and_restarts_only_on_valid_requests() {
         error: None,
     };
     let nodes = [Running, Running, Killed].into_iter().enumerate().map(node).collect();
-    let demo =
-        Arc::new(Demo { nodes: watch::Sender::new(nodes), has_crowd: false.into(), files: &[] });
-    client.node.backend.demo.set(Arc::clone(&demo)).unwrap();
+    let key = nomad_security::NetworkKey::generate("demo").unwrap().into();
+    let game =
+        crate::demo::Game { key, arena: nomad_core::world::World::EARTH.bounds(), speed: 1.0 };
+    let demo = Arc::new(Demo {
+        nodes: watch::Sender::new(nodes),
+        has_crowd: false.into(),
+        files: &[],
+        game,
+    });
+    client.node.backend.demo.get_or_init(|| Arc::clone(&demo));
     let states = || demo.nodes.borrow().iter().map(|node| node.state).collect::<Vec<_>>();
 
     let foreign = [("host", "127.0.0.1:8080"), ("origin", "https://other.example")];
