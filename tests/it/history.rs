@@ -71,7 +71,7 @@ async fn track_is_printed_exported_and_erased() {
         "erased 3 positions\n"
     );
     assert_eq!(show(&node, id, "json").await, "");
-    assert_mentions(&nomad(["history", "rules"]).on(&node).ok().await.text(), "fleet  van:");
+    assert_mentions(&nomad(["history", "rules"]).on(&node).ok().await.text(), "LAG\nfleet  van:");
     nomad(["history", "stop", "fleet"]).on(&node).ok().await;
     assert_mentions(&nomad(["history", "rules"]).on(&node).ok().await.text(), "no history rules");
 }

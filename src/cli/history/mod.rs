@@ -240,7 +240,7 @@ fn rules_page(HistoryRuleList { items }: &HistoryRuleList) -> String {
         ]
         .map(|cell| one_line(cell))
     }));
-    columns(&rows, 3).into_iter().map(|line| line + "\n").chain(items.iter().map(remarks)).collect()
+    columns(&rows, 3).into_iter().chain(items.iter().map(remarks)).collect()
 }
 
 async fn show(client: &ApiClient, args: &TrackArgs) -> Result<(), CliError> {
