@@ -36,7 +36,7 @@ files! {
     "cluster/health.js" "cluster/page.js" "cluster/rates.js"
     "map/base-map.js" "map/canvas.js" "map/draw.js" "map/earth.json" "map/fence-editor.js"
     "map/gestures.js" "map/graticule.js" "map/inspector.js" "map/labels.js" "map/objects.js"
-    "map/page.js" "map/panel.js" "map/probe.js" "map/selection.js" "map/shapes.js"
+    "map/page.js" "map/panel.js" "map/probe.js" "map/sample.js" "map/selection.js" "map/shapes.js"
     "map/street-tiles.js" "map/track.js" "map/triggers.js" "map/view.js"
     "objects/editor.js" "objects/geojson.js" "objects/importer.js" "objects/page.js"
     "triggers/feed.js" "triggers/page.js" "triggers/tables.js"

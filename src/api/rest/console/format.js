@@ -2,6 +2,9 @@
 
 const HEX_BYTES_MAX = 256;
 
+/** Returns an id up to its first separator. @type {(id: string) => string} */
+export const prefixOf = (id) => /^.*?[:/_.-]/s.exec(id)?.[0] ?? "";
+
 /** @type {(count: number) => string} */
 export const formatCount = (count) => Math.round(count).toLocaleString("en");
 

@@ -80,7 +80,9 @@ export class ClusterPage {
     const loads = groups.flatMap(({ load }) => load ?? []), nodes = this.#nodes, rates = this.#rates.of(nodes?.items.map(({ nodeId }) => nodeId) ?? []);
     const scope = loads.length < groups.length ? ` in ${counted(loads.length, "group")}` : "";
     return {
-      ...loads.length > 0 && { [`objects${scope}`]: formatCount(sum(loads.map(({ objects }) => objects))), [`writes and moves/s${scope}`]: formatCount(sum(loads.map(({ operations }) => operations))) },
+      ...loads.length > 0 && { [`objects${scope}, at the last count`]: formatCount(sum(loads.map(({ objects }) => objects))) },
+      // Only a network of several groups measures this.
+      ...loads.length > 1 && { [`writes and moves/s${scope}`]: formatCount(sum(loads.map(({ operations }) => operations))) },
       ...nodes && {
         "requests/s": known(rates?.requests, formatCount),
         "median latency": formatLatency(rates, nodes.latencyBoundsUs, 0.5),
@@ -113,7 +115,8 @@ export class ClusterPage {
     const { name, label, state, load, criticalZones, unreachableSince } = group, { topology } = this.#session;
     const facts = [
       unreachableSince === null ? state : `no response for ${formatDuration(Date.now() - unreachableSince)}`,
-      load && `${counted(load.objects, "object")}, ${formatBytes(load.bytes)} of values, ${formatCount(load.operations)} writes and moves/s`,
+      load && `${counted(load.objects, "object")}, ${formatBytes(load.bytes)} of values`,
+      load?.operations && `${formatCount(load.operations)} writes and moves/s`,
       load?.ratio && `${load.ratio.toFixed(2)} times its fair load`,
       criticalZones?.length && `cannot lose the zone ${criticalZones.join(" or ")}`,
     ];

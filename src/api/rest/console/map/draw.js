@@ -1,11 +1,12 @@
 // Draws the scene on the canvas.
 
+import { prefixOf } from "../format.js";
 import { isEarth } from "../geometry.js";
 import { BaseMap } from "./base-map.js";
 import { addLine, beginFrame, cross, disc, polygon, readTheme, trace } from "./canvas.js";
 import { graticule, scaleBar } from "./graticule.js";
 import { drawLabels } from "./labels.js";
-import { prefixOf, squareBox } from "./objects.js";
+import { squareBox } from "./objects.js";
 import { RING_MS } from "./triggers.js";
 import { distance } from "./view.js";
 

@@ -2,9 +2,8 @@
 
 import { isConflict } from "../connection.js";
 import { attempt, input, onClick, onSubmit, reveal, setShown, showText } from "../dom.js";
-import { decodeText, encodeText } from "../format.js";
+import { decodeText, encodeText, prefixOf } from "../format.js";
 import { circleRing, continuous, distanceIn, isEarth } from "../geometry.js";
-import { prefixOf } from "./objects.js";
 import { distance } from "./view.js";
 
 const HANDLE_RADIUS_PX = 12;

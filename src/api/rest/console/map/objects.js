@@ -1,15 +1,13 @@
 // The objects in view: from a watch, or as a density if there are too many or the watch is refused.
 
 import { boxAround, isEarth, wrapX } from "../geometry.js";
+import { spreadSample } from "./sample.js";
 import { clamp } from "./view.js";
 
 const MARKERS_MAX = 5000;
 /** Below the maximum, so that the display does not alternate. */
 const ESTIMATE_MAX = 4000;
 const SAMPLE_MAX = 1000;
-/** A spread sample has the objects that are nearest to the points of a grid. */
-const GRID_SIDE = 5;
-const NEAREST_MAX = 120;
 const RATE_HZ = 10;
 const RETRY_MS = 10_000;
 const GLIDE_MAX_MS = 1000;
@@ -57,9 +55,6 @@ export function squareBox(index, side, world) {
 
 /** @type {(box: Box) => number} */
 const areaOf = ({ minX, minY, maxX, maxY }) => Math.max(maxX - minX, 0) * Math.max(maxY - minY, 0);
-
-/** Returns an id up to its first separator. @type {(id: string) => string} */
-export const prefixOf = (id) => /^.*?[:/_.-]/s.exec(id)?.[0] ?? "";
 
 /** @type {(density: Density | null) => number} */
 export const totalOf = (density) => density?.groups.reduce((sum, group) => sum + group.objects, 0) ?? 0;
@@ -127,8 +122,7 @@ export class ObjectLayer {
     // The density knows no filters, and on Earth a whole city is one of its squares.
     const needsSample = (isEarth(this.#view.world) || this.isFiltered) && totalOf(density) > ESTIMATE_MAX;
     const sample = needsSample ? await this.#readSample(box, density) : null;
-    // A page has the lowest ids, which may all be of one kind or in one place.
-    if (sample?.next) sample.items = await this.#readSpread(box, density);
+    if (sample?.next) sample.items = await spreadSample(this, box, this.#view.world, Math.min(density.pageSize, SAMPLE_MAX));
     if (prefix !== this.prefix || where !== this.where) return;
     this.#sample = sample;
     this.density = density;
@@ -158,20 +152,9 @@ export class ObjectLayer {
     return this.query(`within?${query}`);
   }
 
-  /** Returns objects from all over a box. @param {Box} box @param {Density} density */
-  async #readSpread({ minX, minY, maxX, maxY }, { pageSize }) {
-    const { world } = this.#view, width = maxX - minX + (maxX < minX ? world.width : 0);
-    const pages = await Promise.all(Array.from({ length: GRID_SIDE ** 2 }, (_, index) => {
-      const x = wrapX(world, minX + (index % GRID_SIDE + 0.5) / GRID_SIDE * width);
-      const y = minY + (Math.floor(index / GRID_SIDE) + 0.5) / GRID_SIDE * (maxY - minY);
-      return this.query(`nearby?x=${x}&y=${y}&limit=${Math.min(pageSize, NEAREST_MAX)}&partial=allow`);
-    }));
-    return pages.flatMap((page) => page?.items ?? []);
-  }
-
   /** Sends a query with the filter. @template [T=Sample] @param {string} target @returns {Promise<T | null>} */
-  query(target) {
-    return this.#connection.request(`/nomad/v1/${target}&${new URLSearchParams({ prefix: this.prefix, where: this.where })}`).catch(() => null);
+  query(target, prefix = this.prefix) {
+    return this.#connection.request(`/nomad/v1/${target}&${new URLSearchParams({ prefix, where: this.where })}`).catch(() => null);
   }
 
   /** Shows only the objects that match, from the next poll. @param {string} prefix @param {string} where */

@@ -3,7 +3,7 @@
 import { navigate, parameter, remember } from "../address.js";
 import { actionOf } from "../demo.js";
 import { byId, input, log, onAction, onClick, onSubmit, restrict, showText } from "../dom.js";
-import { counted } from "../format.js";
+import { counted, prefixOf } from "../format.js";
 import { formatPoint, isEarth } from "../geometry.js";
 import { boundOf } from "../grants.js";
 import { POLL_MS, SLOW_POLL_MS } from "../session.js";
@@ -12,7 +12,7 @@ import { Painter } from "./draw.js";
 import { FenceEditor } from "./fence-editor.js";
 import { ZOOM_STEP, attachKeys, attachPointer } from "./gestures.js";
 import { HIT_RADIUS_PX, Inspector } from "./inspector.js";
-import { ObjectLayer, prefixOf, totalOf } from "./objects.js";
+import { ObjectLayer, totalOf } from "./objects.js";
 import { showGroups, showPrefixes, showSuggestions } from "./panel.js";
 import { Probe } from "./probe.js";
 import { ShapeLayer } from "./shapes.js";
