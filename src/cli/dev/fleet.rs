@@ -120,8 +120,9 @@ pub(super) async fn create(dev: &DevNode, vehicles: &[Vehicle]) -> Result<(), Er
     let is_first_run = client.get("vehicle:spare").mode(Mode::Safe).await?.is_none();
     client.put_history_rule("fleet", HistoryRule::new(PREFIX, Duration::from_hours(24))).await?;
     if is_first_run {
+        let now = SystemTime::UNIX_EPOCH + Duration::from_millis(dev.node.status().at);
         futures::future::try_join_all(
-            vehicles.iter().map(|vehicle| create_vehicle(&client, vehicle)),
+            vehicles.iter().map(|vehicle| create_vehicle(&client, vehicle, now)),
         )
         .await?;
         // The demo never moves this one, so it stays where a visitor drags it.
@@ -141,9 +142,8 @@ pub(super) async fn create(dev: &DevNode, vehicles: &[Vehicle]) -> Result<(), Er
         .map(drop)
 }
 
-async fn create_vehicle(client: &Client, vehicle: &Vehicle) -> Result<(), Error> {
+async fn create_vehicle(client: &Client, vehicle: &Vehicle, now: SystemTime) -> Result<(), Error> {
     let id = vehicle.id.as_str();
-    let now = SystemTime::now();
     client
         .put(id, json!({ "state": "driving" }))
         .position((vehicle.at.x, vehicle.at.y))
