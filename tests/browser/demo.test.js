@@ -11,8 +11,8 @@ const LABEL_OFFSET_PX = 27;
 const GAME_VIEWPORT = { width: 400, height: 400 };
 let browser, demo;
 
-/** The browser itself reports the refused transaction of a player that is second at a coin. */
-const isLostRace = (problem) => /status of (404|412).*transaction/.test(problem);
+/** The browser itself reports the refused transaction of a player that is second at a coin, or whose client retries. */
+const isLostRace = (problem) => /status of (404|412|503).*transaction/.test(problem);
 
 before(async () => {
   browser = await launchBrowser();
@@ -95,10 +95,10 @@ test("a coin between two players counts once, and a player that is too fast is r
   await Promise.all(games.map(playerOf));
   // Neither transaction starts before both players have seen the coin.
   const held = [];
-  const attempts = games.map((game) => game.waitForResponse((response) => response.request().postData()?.includes("coin:rare")));
+  const attempts = games.map((game) => game.waitForResponse((response) => response.status() !== 503 && response.request().postData()?.includes("coin:rare")));
   for (const game of games) {
     await game.route("**/transaction", (route) => {
-      if (!route.request().postData().includes("coin:rare")) return route.continue();
+      if (held.length === 2 || !route.request().postData().includes("coin:rare")) return route.continue();
       if (held.push(route) === 2) held.forEach((waiting) => waiting.continue());
     });
   }
