@@ -3,7 +3,7 @@
 
 use std::{any::Any, panic::AssertUnwindSafe};
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::BoxFuture};
 use ractor::ActorCell;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -40,6 +40,11 @@ impl TaskScope {
         &self,
         work: impl Future<Output = ()> + Send + 'static,
     ) -> JoinHandle<()> {
+        self.spawn_boxed(Box::pin(work))
+    }
+
+    /// Not generic, so that tokio's task is compiled once, and not for each caller.
+    fn spawn_boxed(&self, work: BoxFuture<'static, ()>) -> JoinHandle<()> {
         let actor = self.actor.clone();
         tokio::spawn(AssertUnwindSafe(work).catch_unwind().map(move |ended| {
             if let Err(panic) = ended {
