@@ -172,6 +172,16 @@ async fn long_demo_has_three_groups_and_moving_walkers() {
     let map = first_line.strip_prefix("The map: http://").unwrap();
     let http = Http::new(map.strip_suffix("/nomad/world").unwrap());
     http.get("/nomad/world").await.page(200);
+    // Only the tokens of the game restrict a request.
+    let player = http.post("/nomad/demo/players/ada", &serde_json::json!({})).await.json();
+    let of_game = format!("Bearer {}", player["token"].as_str().unwrap());
+    for (credential, status) in [("Bearer foreign", 200), ("Basic YTpi", 200), (&of_game, 403)] {
+        http.call("GET", "/nomad/v1/revocations")
+            .header("authorization", credential)
+            .send()
+            .await
+            .expect(status);
+    }
 
     let world = dev.command(&["world"]).await;
     let sizes: Vec<_> =

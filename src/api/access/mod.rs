@@ -75,6 +75,8 @@ pub(crate) struct RequestHead<'a> {
     pub transport: Option<&'a Transport>,
     pub fallback: Fallback,
     pub is_peer_listener: bool,
+    /// The demo checks only the tokens of its game. It ignores other credentials, as an open node does.
+    pub is_demo: bool,
 }
 
 impl Guard {
@@ -105,6 +107,11 @@ impl Guard {
             tokio::spawn(repeat(Arc::downgrade(&guard.verifier), TokenVerifier::reload));
         }
         Ok(guard)
+    }
+
+    /// Verifies a token, unless the cache has its credential.
+    fn credential(&self, token: &str) -> Result<Arc<Credential>, TokenError> {
+        self.verifier.cached(token)?.map_or_else(|| self.verifier.verify(token), Ok)
     }
 
     fn clock(&self) -> &dyn Clock {
@@ -180,7 +187,10 @@ impl Caller {
     /// Identifies a client by its token, or else by its certificate.
     async fn identify_client(&self, head: &RequestHead<'_>) -> Result<Identity, ApiError> {
         let guard = &self.guard;
-        let token = bearer::find(head.headers, head.fallback);
+        let mut token = bearer::find(head.headers, head.fallback);
+        if head.is_demo {
+            token = Ok(token.ok().flatten().filter(|token| guard.credential(token).is_ok()));
+        }
         if let Some(token) = token.map_err(|error| self.refuse(Reason::Invalid, error))? {
             return self.verify_token(token).await.map(Identity::Client);
         }
@@ -205,7 +215,7 @@ impl Caller {
             Some(known) => known,
             None => {
                 // A request further ahead in the queue may have had the same token.
-                let verify = || verifier.cached(token)?.map_or_else(|| verifier.verify(token), Ok);
+                let verify = || self.guard.credential(token);
                 let turn = Box::pin(throttle.run(self.address, verify)).await;
                 turn.map_err(|error| self.refuse(Reason::RateLimit, error))?
             }

@@ -217,6 +217,7 @@ impl GrpcEdge {
                 transport: parts.extensions.get(),
                 fallback: Fallback::None,
                 is_peer_listener: self.inner.is_peer_listener,
+                is_demo: self.inner.backend.demo.get().is_some(),
             };
             match guard.authorize(head).await {
                 Ok(caller) => call.set_caller(Some(caller)),

@@ -111,8 +111,15 @@ impl RestRequest {
         let mut admitted = Ok(());
         if let Some(guard) = &self.shared.backend.guard {
             let (transport, is_peer_listener) = (transport.as_ref(), false);
-            let head =
-                access::RequestHead { call, need, headers, transport, fallback, is_peer_listener };
+            let head = access::RequestHead {
+                call,
+                need,
+                headers,
+                transport,
+                fallback,
+                is_peer_listener,
+                is_demo: self.shared.backend.demo.get().is_some(),
+            };
             admitted = guard.authorize(head).await.map(|caller| self.caller = Some(caller));
         }
         admitted.and_then(|()| route.check_query(&self.query)).map_err(|error| {
