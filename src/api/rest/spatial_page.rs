@@ -1,6 +1,6 @@
 //! The result of a spatial query, as a page of items or as GeoJSON (RFC 7946).
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
@@ -139,8 +139,8 @@ pub struct Feature<'a> {
 #[serde(untagged)]
 enum FeatureGeometry<'a> {
     Point(PointGeometry),
-    Stored(&'a RawValue),
-    Collection { r#type: &'static str, geometries: Vec<&'a RawValue> },
+    Stored(Cow<'a, RawValue>),
+    Collection { r#type: &'static str, geometries: Vec<Cow<'a, RawValue>> },
 }
 
 /// The parts of a stored shape.
@@ -153,21 +153,38 @@ struct StoredShape<'a> {
     properties: Option<&'a RawValue>,
     #[serde(borrow)]
     features: Option<Vec<StoredShape<'a>>>,
+    #[serde(borrow, rename = "longSides")]
+    long_sides: Option<&'a RawValue>,
+}
+
+/// Gives a geometry the `longSides` of the Feature or collection that it is taken out of, unless it has its own.
+fn with_long_sides<'a>(geometry: &'a RawValue, outer: Option<&RawValue>) -> Cow<'a, RawValue> {
+    let extended = outer.and_then(|outer| {
+        let mut members: IndexMap<String, &RawValue> = serde_json::from_str(geometry.get()).ok()?;
+        members.entry("longSides".into()).or_insert(outer);
+        serde_json::value::to_raw_value(&members).ok()
+    });
+    extended.map_or(Cow::Borrowed(geometry), Cow::Owned)
 }
 
 impl<'a> FeatureGeometry<'a> {
     /// Also returns the properties of a Feature.
     fn of_shape(value: &'a [u8]) -> Option<(Self, Option<&'a RawValue>)> {
         let whole: &RawValue = serde_json::from_slice(byte_order_mark::strip(value).ok()?).ok()?;
-        let StoredShape { r#type, geometry, properties, features } =
+        let StoredShape { r#type, geometry, properties, features, long_sides } =
             serde_json::from_str(whole.get()).ok()?;
         Some(match r#type {
-            "Feature" => (Self::Stored(geometry?), properties),
+            "Feature" => (Self::Stored(with_long_sides(geometry?, long_sides)), properties),
             "FeatureCollection" => {
-                let geometries = features?.into_iter().filter_map(|it| it.geometry).collect();
+                let geometries = features?
+                    .into_iter()
+                    .filter_map(|it| {
+                        Some(with_long_sides(it.geometry?, it.long_sides.or(long_sides)))
+                    })
+                    .collect();
                 (Self::Collection { r#type: "GeometryCollection", geometries }, None)
             }
-            _ => (Self::Stored(whole), None),
+            _ => (Self::Stored(Cow::Borrowed(whole)), None),
         })
     }
 }

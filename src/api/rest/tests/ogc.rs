@@ -156,3 +156,31 @@ async fn bad_request_names_its_parameter() {
     }
     client.node.stop().await;
 }
+
+#[tokio::test]
+async fn geometry_keeps_the_long_sides_of_its_feature_or_collection() {
+    let client = Client::on_earth().await;
+    let line = json!({"type": "LineString", "coordinates": [[-25, 0], [170, 0]]});
+    let plain = json!({"type": "Feature", "geometry": line, "properties": {}});
+    let mut direct = plain.clone();
+    direct["longSides"] = "direct".into();
+    let mut overridden = direct.clone();
+    overridden["geometry"]["longSides"] = "across".into();
+    let all =
+        json!({"type": "FeatureCollection", "longSides": "across", "features": [plain, direct]});
+    for (value, path, expected) in [
+        (&plain, "", None),
+        (&direct, "", Some("direct")),
+        (&overridden, "", Some("across")),
+        (&all, "/geometries/0", Some("across")),
+        (&all, "/geometries/1", Some("direct")),
+    ] {
+        let headers = [("nomad-mode", "safe"), ("content-type", "application/geo+json")];
+        client.send("PUT /nomad/v1/objects/a", &headers, value.to_string()).await;
+        let feature = client.get(&format!("{COLLECTIONS}/*/items/a")).await.json();
+        let geometry = feature["geometry"].pointer(path).unwrap();
+        assert_eq!(geometry["longSides"].as_str(), expected, "{value}");
+        assert_eq!(geometry["coordinates"], line["coordinates"]);
+    }
+    client.node.stop().await;
+}

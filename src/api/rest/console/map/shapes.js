@@ -13,7 +13,7 @@ function linesOf(nested, type) {
 
 /** @type {(geometry: GeoJsonGeometry, radius: number, world: Space) => Outline[]} */
 function outlinesOf({ type, coordinates, geometries, longSides }, radius, world) {
-  if (!coordinates) return geometries?.flatMap((part) => outlinesOf(part, radius, world)) ?? [];
+  if (!coordinates) return geometries?.flatMap((part) => outlinesOf({ longSides, ...part }, radius, world)) ?? [];
   const lines = linesOf(coordinates, type).map((line) => line.map(([x = 0, y = 0]) => ({ x, y })));
   if (type.endsWith("Point") && radius > 0) return lines.flat().map((centre) => ({ isArea: true, lines: [circleRing(world, centre, radius)] }));
   return [{ isArea: type.endsWith("Polygon"), lines: longSides === "direct" ? lines : lines.map((line) => continuous(world, line)) }];
