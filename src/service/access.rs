@@ -19,7 +19,7 @@ use nomad_core::{
     model::object::{Object, ObjectId, Tier},
     read::listing::ListingPage,
     register::error::ReplicationError,
-    spatial::{SPATIAL_PAGE_MAX, SpatialQuery, SpatialSearch, Target},
+    spatial::{SPATIAL_PAGE_MAX, SpatialQuery, SpatialSearch, Target, merge_pages},
     world::{Area, Circle, Position, Shape},
 };
 
@@ -262,7 +262,8 @@ impl ServiceCall {
         }
         // A query has one area. With a bound, the caller's own is applied to the results.
         let area = bound.or(search.query.area.as_ref()).cloned();
-        let limit = if area == search.query.area { query.limit } else { SPATIAL_PAGE_MAX };
+        let limit =
+            if area == search.query.area { query.limit } else { query.limit.max(SPATIAL_PAGE_MAX) };
         let mut inner =
             search.with_query(SpatialQuery { prefix: range.text, area, limit, ..query.clone() });
         let mut whole = merge(query, []);
@@ -309,13 +310,7 @@ fn merge(query: &SpatialQuery, pages: impl IntoIterator<Item = SpatialResult>) -
         is_complete &= page.is_complete;
         directory_age_ms = directory_age_ms.max(page.directory_age_ms);
     }
-    let mut next = cursors.into_iter().min();
-    items.retain(|(_, hit)| next.as_ref().is_none_or(|end| query.rank(hit) <= *end));
-    items.sort_by_cached_key(|(_, hit)| query.rank(hit));
-    if items.len() > query.limit {
-        items.truncate(query.limit);
-        next = items.last().map(|(_, hit)| query.rank(hit));
-    }
+    let next = merge_pages(&mut items, cursors, query.limit, |(_, hit)| query.rank(hit));
     let groups = groups.into_iter().collect();
     SpatialResult { items, next, is_complete, groups, directory_age_ms }
 }

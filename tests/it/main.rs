@@ -105,6 +105,7 @@ mod spatial_pages;
 mod stalled_calls;
 #[path = "../support/mod.rs"]
 mod support;
+mod tiles;
 mod tls;
 mod tls_limits;
 mod transactions;

@@ -27,7 +27,7 @@ use nomad_core::{
     },
     read::node_summary::NodeSummary,
     register::error::ensure_member,
-    spatial::{Effort, Positions, SPATIAL_PAGE_MAX, SpatialSearch, Target},
+    spatial::{Effort, LONG_PAGE_MAX, Positions, SpatialSearch, Target, fit_into_message},
     world::AREA_BYTES_MAX,
 };
 use nomad_ports::{ObjectStore, PeerHandler};
@@ -228,13 +228,19 @@ impl PeerHandler for ListingRpcHandler {
                     verdicts.map(|verdicts| verdicts.map(ListingResponse::Verdicts))
                 }
                 ListingRequest::Search { mut search, positions, .. } => {
-                    search.query.limit = search.query.limit.min(SPATIAL_PAGE_MAX);
+                    search.query.limit = search.query.limit.min(LONG_PAGE_MAX);
+                    let query = search.query.clone();
                     let make = |reply| ReplicaReaderMsg::Spatial {
                         search: search.into(),
                         positions,
                         reply,
                     };
-                    let found = actor.ask(&name, cx, make).await;
+                    let mut found = actor.ask(&name, cx, make).await;
+                    if let Ok(Ok(member)) = &mut found
+                        && let Some(page) = &mut member.page
+                    {
+                        fit_into_message(page, &query);
+                    }
                     found.map(|found| found.map(ListingResponse::Spatial))
                 }
                 ListingRequest::Summary { .. } => Ok(Ok(ListingResponse::Summary(

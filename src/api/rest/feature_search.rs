@@ -15,7 +15,7 @@ use nomad_core::{
         object::ObjectId,
         time::{MonotonicUs, UnixMs},
     },
-    spatial::{PlacedObject, Rank, SpatialQuery, SpatialSearch, Target},
+    spatial::{PlacedObject, Rank, SPATIAL_PAGE_MAX, SpatialQuery, SpatialSearch, Target},
     world::{Bounds, Geometry, Position, Shape, World},
 };
 
@@ -93,6 +93,8 @@ impl FeatureSearch {
     ) -> Result<FeaturePage, ApiError> {
         let area = area::validate(self.world.geometry, Shape::Box(self.bounds))
             .map_err(|error| ApiError { field: Some("bbox"), ..error })?;
+        // The size of the values would end a longer page early.
+        let limit = if self.with_values { limit.min(SPATIAL_PAGE_MAX) } else { limit };
         let mut search = SpatialSearch::from(SpatialQuery {
             prefix: self.prefix.clone(),
             heights: (self.min_z, self.max_z),
@@ -106,7 +108,7 @@ impl FeatureSearch {
         }
         // A node that serves all pages by itself would never let other requests run.
         tokio::task::yield_now().await;
-        let found = Box::pin(call.find_spatial(search, self.mode, Some(false))).await?;
+        let found = Box::pin(call.find_long_page(search, self.mode, Some(false))).await?;
         let hit = |(home, object): (_, PlacedObject)| SpatialHit {
             position_time: (self.target != Target::Shapes).then(|| object.position_time()),
             object,

@@ -106,7 +106,7 @@ pub enum ListingRequest {
         /// The group's name.
         group: String,
         /// The query, with a limit of at most
-        /// [`SPATIAL_PAGE_MAX`](crate::spatial::SPATIAL_PAGE_MAX).
+        /// [`LONG_PAGE_MAX`](crate::spatial::LONG_PAGE_MAX).
         query: SpatialQuery,
         /// The positions that it sees.
         positions: Positions,

@@ -145,7 +145,9 @@ impl SpatialFanOut {
             found.sort_by(|(_, a), (_, b)| (&a.id, stamp(a)).cmp(&(&b.id, stamp(b))));
             found.dedup_by(|(_, a), (_, b)| a.id == b.id);
         }
-        found.sort_by_cached_key(|(_, item)| query.rank(item));
+        if !found.iter().map(|(_, item)| query.order(item)).is_sorted() {
+            found.sort_by_cached_key(|(_, item)| query.rank(item));
+        }
         // Twice the limit leaves a full page even if later responses move some objects off it.
         let cut = (found.len() > query.limit.saturating_mul(2)).then(|| {
             found.truncate(query.limit * 2);

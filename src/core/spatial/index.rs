@@ -1,17 +1,13 @@
 //! In-memory spatial index: an R-tree of loose bounding boxes. A move within its box does not
 //! update the tree.
 
-use std::{
-    collections::{BTreeMap, BinaryHeap},
-    hint::black_box,
-    iter,
-    ops::Bound,
-};
+use std::{collections::BTreeMap, hint::black_box, iter, ops::Bound};
 
 use rstar::{AABB, RStarInsertionStrategy, RTree, RTreeParams};
 
 use super::{
     Density, PlacedObject, Rank, SPATIAL_PAGE_MAX, SpatialPage, SpatialQuery,
+    id_key::IdKey,
     motion::Motion,
     tree_search::{Leaf, NearestLeaves, Touching},
     unplaced::{UnplacedMoves, is_recent},
@@ -34,7 +30,7 @@ const COUNTED_MAX: usize = 100_000;
 /// area.
 const SCAN_STEPS_MAX: usize = 16;
 
-/// Maximum number of candidates of a nearest search that are loaded together.
+/// Maximum number of candidates that are loaded together.
 const CANDIDATES_MAX: usize = 32;
 
 /// The age at which a live position that was not persisted counts as lost.
@@ -334,9 +330,13 @@ impl PositionIndex {
             // searching all of them is cheap.
             (None, Some(area)) => {
                 let steps = query.limit.saturating_mul(SCAN_STEPS_MAX);
-                let has_many = self.candidates(area).nth(steps).is_some();
+                let leaves = self.tree.locate_with_selection_function(Touching::new(area));
+                let mut rest = leaves.map(|leaf| leaf.slot).fuse();
+                let first = Vec::from_iter(rest.by_ref().take(steps.saturating_add(1)));
+                let has_many = first.len() > steps;
                 let scanned = has_many.then(|| self.scan_by_id(query, now, steps)).flatten();
-                scanned.unwrap_or_else(|| self.within(query, area, now))
+                scanned
+                    .unwrap_or_else(|| self.lowest_ids(query, first.into_iter().chain(rest), now))
             }
             (None, None) => self.scan_by_id(query, now, usize::MAX).unwrap_or_default(),
         }
@@ -451,32 +451,40 @@ impl PositionIndex {
         Some(page)
     }
 
-    /// Returns the boxes that intersect an area's bounds.
-    fn candidates(&self, area: &Area) -> impl Iterator<Item = &Leaf> {
-        self.tree.locate_with_selection_function(Touching::new(area))
-    }
-
-    /// Searches all candidates in the area and retains the lowest ids.
-    fn within(&self, query: &SpatialQuery, area: &Area, now: Moment) -> SpatialPage {
+    /// Examines all candidates, and returns the matches with the lowest ids.
+    fn lowest_ids(
+        &self,
+        query: &SpatialQuery,
+        mut candidates: impl Iterator<Item = u32>,
+        now: Moment,
+    ) -> SpatialPage {
         // One extra item shows whether another page follows.
-        let mut lowest: BinaryHeap<(&ObjectId, u32)> = BinaryHeap::new();
-        for leaf in self.candidates(area) {
-            let Some(held) = self.at(leaf.slot) else { continue };
-            let is_behind = query.after.as_ref().is_none_or(|after| held.id > after.id);
-            let is_low = lowest.len() <= query.limit
-                || lowest.peek().is_some_and(|(highest, _)| held.id < **highest);
-            if is_behind && is_low && query.wants(&held.to_item(now), now.0) {
-                lowest.push((&held.id, leaf.slot));
-                if lowest.len() > query.limit + 1 {
-                    lowest.pop();
-                }
+        let enough = query.limit.saturating_add(1);
+        let mut lowest: Vec<(IdKey<'_>, &Slot)> = Vec::new();
+        let mut id_max = None;
+        let mut batch = Vec::with_capacity(CANDIDATES_MAX);
+        loop {
+            batch.extend(candidates.by_ref().take(CANDIDATES_MAX));
+            if batch.is_empty() {
+                break;
+            }
+            self.prefetch(&batch);
+            let matches = batch.drain(..).filter_map(|slot| self.at(slot)).filter(|held| {
+                id_max.is_none_or(|max: &ObjectId| held.id < *max)
+                    && query.after.as_ref().is_none_or(|after| held.id > after.id)
+                    && query.wants(&held.to_item(now), now.0)
+            });
+            lowest.extend(matches.map(|held| (IdKey::new(&held.id, &query.prefix), held)));
+            if lowest.len() / 2 >= enough {
+                lowest.select_nth_unstable_by_key(query.limit, |(key, _)| *key);
+                lowest.truncate(enough);
+                id_max = lowest.last().map(|(key, _)| key.id);
             }
         }
-        let mut found = lowest.into_sorted_vec();
-        let has_more = found.len() > query.limit;
-        found.truncate(query.limit);
-        let held = found.into_iter().filter_map(|(_, slot)| self.at(slot));
-        let items: Vec<_> = held.map(|held| held.to_item(now)).collect();
+        lowest.sort_unstable_by_key(|(key, _)| *key);
+        let has_more = lowest.len() > query.limit;
+        let items =
+            Vec::from_iter(lowest.iter().take(query.limit).map(|(_, held)| held.to_item(now)));
         let next = items.last().filter(|_| has_more).map(|last| query.rank(last));
         SpatialPage { items, next }
     }

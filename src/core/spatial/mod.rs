@@ -8,10 +8,12 @@ mod density;
 mod earth_tests;
 mod fan_out;
 mod filtered_page;
+mod id_key;
 mod index;
 mod merge;
-#[deny(missing_docs, reason = "part of the library API")]
 mod motion;
+mod paging;
+#[deny(missing_docs, reason = "part of the library API")]
 mod query;
 #[deny(missing_docs, reason = "part of the library API")]
 mod search;
@@ -24,6 +26,7 @@ pub use fan_out::{FanOutResult, GroupState, SpatialFanOut};
 pub use filtered_page::{CandidateSource, Effort, PREFETCHED_MAX, filtered_page};
 pub use index::{LIVE_TTL_MS, PositionIndex, Positions};
 pub use merge::{SpatialMerge, covers_all_writes};
+pub use paging::{LONG_PAGE_MAX, fit_into_message, merge_pages};
 pub use query::{
     GroupSpatialRequest, GroupSpatialResponse, PartialSpatialPage, PlacedObject, Rank,
     SPATIAL_PAGE_MAX, SpatialPage, SpatialQuery, SpatialResponse,

@@ -13,7 +13,7 @@ use crate::{
     world::{Area, AreaError, Extent, Geometry, Origin, Position},
 };
 
-/// Maximum number of objects in one member's page.
+/// Maximum number of objects in a client's page.
 pub const SPATIAL_PAGE_MAX: usize = 1_000;
 
 pub(super) const SHORT_LIMIT_MAX: usize = 128;
@@ -185,7 +185,7 @@ impl SpatialQuery {
     }
 
     /// Like `rank`, but borrows the id, for comparisons.
-    fn order<'a>(&self, item: &'a PlacedObject) -> (u64, &'a ObjectId) {
+    pub(super) fn order<'a>(&self, item: &'a PlacedObject) -> (u64, &'a ObjectId) {
         (self.origin().map_or(0.0, |from| from.distance_squared(item.at)).abs().to_bits(), &item.id)
     }
 

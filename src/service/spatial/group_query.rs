@@ -26,8 +26,8 @@ use nomad_core::{
     },
     register::error::ReplicationError,
     spatial::{
-        Density, Effort, PartialSpatialPage, PlacedObject, Positions, SPATIAL_PAGE_MAX,
-        SpatialMerge, SpatialPage, SpatialSearch, Target, covers_all_writes,
+        Density, Effort, LONG_PAGE_MAX, PartialSpatialPage, PlacedObject, Positions,
+        SPATIAL_PAGE_MAX, SpatialMerge, SpatialPage, SpatialSearch, Target, covers_all_writes,
     },
     world::{Area, AreaError},
 };
@@ -86,7 +86,7 @@ impl ReadPath {
         let start = self.system.clock.monotonic();
         let end = cx.deadline.map(|deadline| start.plus_us(deadline.since(start) / 2));
         for _ in 0..limit.div_ceil(SPATIAL_PAGE_MAX) + PARTS_MAX {
-            search.query.limit = limit.saturating_sub(whole.page.items.len()).min(SPATIAL_PAGE_MAX);
+            search.query.limit = limit.saturating_sub(whole.page.items.len()).min(LONG_PAGE_MAX);
             let found =
                 self.query_spatial_part(from, cx, &search, mode == RetrievalMode::Safe).await?;
             whole.missing = whole.missing.or(found.missing);

@@ -14,8 +14,9 @@ use nomad_core::{
     network::status::NetworkError,
     register::error,
     spatial::{
-        Density, FanOutResult, GroupSpatialRequest, GroupSpatialResponse, GroupState, PlacedObject,
-        Rank, SPATIAL_PAGE_MAX, SpatialFanOut, SpatialSearch, Target,
+        Density, FanOutResult, GroupSpatialRequest, GroupSpatialResponse, GroupState,
+        LONG_PAGE_MAX, PlacedObject, Rank, SPATIAL_PAGE_MAX, SpatialFanOut, SpatialSearch, Target,
+        fit_into_message,
     },
     world::{Area, AreaError, Extent},
 };
@@ -89,13 +90,18 @@ impl SpatialRpcHandler {
         mut search: SpatialSearch,
         is_safe: bool,
     ) -> Result<GroupSpatialResponse, ServiceError> {
-        search.query.limit = search.query.limit.min(SPATIAL_PAGE_MAX);
+        search.query.limit = search.query.limit.min(LONG_PAGE_MAX);
+        let query = search.query.clone();
         let mode = if is_safe { RetrievalMode::Safe } else { RetrievalMode::Fast };
         match self.0.query_spatial(&LINK, cx, search, mode).await {
             Err(ServiceError::Area(AreaError::TooComplex { shape })) if self.may_name_shape() => {
                 Ok(GroupSpatialResponse::TooComplex(shape))
             }
-            found => Ok(GroupSpatialResponse::Found(found?.into_partial().0)),
+            found => {
+                let (mut partial, _) = found?.into_partial();
+                fit_into_message(&mut partial.page, &query);
+                Ok(GroupSpatialResponse::Found(partial))
+            }
         }
     }
 
@@ -122,10 +128,21 @@ impl ServiceCall {
         partial: Option<bool>,
     ) -> Result<SpatialResult, ServiceError> {
         let mut search = search.into();
-        self.service.await_group(self.cx).await?;
-        search.query = search.query.in_geometry(self.service.view.load().world.geometry)?;
         search.query.limit =
             search.query.limit.min(self.service.limits.page_size).min(SPATIAL_PAGE_MAX);
+        self.find_long_page(search, mode, partial).await
+    }
+
+    /// Like [`find_spatial`](Self::find_spatial), but returns up to [`LONG_PAGE_MAX`] objects, whatever `limits.pageSize` is.
+    pub async fn find_long_page(
+        &mut self,
+        mut search: SpatialSearch,
+        mode: Option<RetrievalMode>,
+        partial: Option<bool>,
+    ) -> Result<SpatialResult, ServiceError> {
+        self.service.await_group(self.cx).await?;
+        search.query = search.query.in_geometry(self.service.view.load().world.geometry)?;
+        search.query.limit = search.query.limit.min(LONG_PAGE_MAX);
         if !search.is_released() {
             self.ensure_supported(Feature::Filters)?;
             self.ensure_filter_supported(search.criteria.filter.as_ref())?;

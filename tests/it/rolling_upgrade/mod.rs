@@ -21,6 +21,7 @@ use crate::{
         node::current_binary,
         report, saturate_processor, seed,
     },
+    tiles,
 };
 use nomad_core::model::wire::WIRE_VERSION;
 
@@ -192,4 +193,25 @@ async fn long_lost_group_is_adopted_with_a_report_during_the_upgrade() {
         };
         cluster.eventually("the report", CONVERGE_TIMEOUT, has_report).await;
     }
+}
+
+#[tokio::test]
+async fn long_tiles_and_the_list_of_nodes_work_beside_the_previous_release() {
+    if crate::support::skip_long() {
+        return;
+    }
+    let Some(previous) = previous_release() else { return };
+    let _processor = saturate_processor().await;
+    let mut network = Network::start_in(Cluster::new().binary(&previous), &[MEMBERS, 1], 2).await;
+    tiles::create_points(&network, 0).await;
+    let cluster = &mut network.cluster;
+    cluster.stop(1).await;
+    cluster.reconfigure(1, |builder| builder.binary(current_binary()));
+    cluster.start([1]).await;
+    cluster.wait_for_group(0..MEMBERS, CONVERGE_TIMEOUT).await;
+
+    tiles::assert_tile_has_all_points(&network, 1).await;
+    let nodes = network.cluster.node(1).http().get("/nomad/v1/nodes").await.ok();
+    assert_eq!(nodes["items"][0]["nodeId"], network.cluster.id(1), "{nodes}");
+    assert_eq!(nodes["missing"].as_array().unwrap().len(), 3, "{nodes}");
 }

@@ -21,7 +21,7 @@ use crate::{
 };
 use nomad_core::{
     model::{date_time::parse_unix_ms, object::ObjectId, time::UnixMs},
-    spatial::SPATIAL_PAGE_MAX,
+    spatial::{SPATIAL_PAGE_MAX, merge_pages},
     world::{Bounds, Position},
 };
 
@@ -130,17 +130,10 @@ pub(super) async fn merged_page(
 ) -> Result<FeaturePage, ApiError> {
     let shapes = search.for_shapes().page(call, after, limit).await?;
     let positions = search.page(call, after, limit).await?;
-    // After the end of either page, the other page alone would be incomplete.
-    let mut next = shapes.next.into_iter().chain(positions.next).min();
     let mut hits = shapes.hits;
     hits.extend(positions.hits);
-    hits.retain(|hit| next.as_ref().is_none_or(|last| hit.object.id <= *last));
-    hits.sort_by(|a, b| a.object.id.cmp(&b.object.id));
-    hits.dedup_by(|a, b| a.object.id == b.object.id);
-    if hits.len() > limit {
-        hits.truncate(limit);
-        next = hits.last().map(|hit| hit.object.id.clone());
-    }
+    let cursors = shapes.next.into_iter().chain(positions.next);
+    let next = merge_pages(&mut hits, cursors, limit, |hit| hit.object.id.clone());
     let mut page = FeaturePage { hits, next };
     search.add_values(call, &mut page).await?;
     Ok(page)
