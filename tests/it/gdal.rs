@@ -106,8 +106,8 @@ async fn tile_has_geometries_and_typed_attributes() {
     // A quarter of the equator is 10,018,754 m in Web Mercator.
     for expected in [
         "POINT (10018754.",
-        "LINESTRING (0 0,5009377.",
-        "),(",
+        "MULTILINESTRING ((0 0,5009377.",
+        " 0),(5009377.",
         "n (Integer) = -3",
         "kg (Real) = 1.5",
         "free (Integer(Boolean)) = 1",
@@ -116,6 +116,8 @@ async fn tile_has_geometries_and_typed_attributes() {
     ] {
         assert!(features.contains(expected), "{expected}: {features}");
     }
+    let has_hole = |line: &str| line.contains("POLYGON") && line.contains("),(");
+    assert!(features.lines().any(has_hole), "{features}");
     assert!(!features.contains("secret") && !features.contains("MULTIPOLYGON"), "{features}");
 }
 

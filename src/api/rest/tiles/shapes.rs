@@ -6,7 +6,7 @@ use nomad_core::world::{Geometry, Outline, Position};
 /// A side is straight in longitude and latitude, and so curved in Web Mercator. It is halved up to this many times.
 const HALVINGS_MAX: u32 = 4;
 
-/// All coordinates are whole numbers, and no ring or line begins where the previous one ends: the encoder would join them.
+/// All coordinates are whole numbers.
 #[derive(Debug, Default)]
 pub struct TileShape {
     /// Open rings: each outer one has a positive area, and is followed by its holes.
@@ -32,8 +32,9 @@ impl TileShape {
             }
         }
         for line in outline.lines.into_iter().flat_map(|line| clip::line(line, bounds)) {
-            shape.add_line(project(&line, tile));
+            shape.lines.push(project(&line, tile));
         }
+        shape.lines.retain(|line| line.len() > 1);
         let substitute = any_vertex.filter(|_| shape.rings.is_empty() && shape.lines.is_empty());
         let points = outline.points.into_iter().filter(|at| bounds.contains(*at)).chain(substitute);
         shape.points = points.map(|at| rounded(tile.project(at))).collect();
@@ -50,21 +51,8 @@ impl TileShape {
         if (area > 0.0) != is_outer {
             ring.reverse();
         }
-        if self.rings.last().and_then(|previous| previous.last()) == ring.first() {
-            ring.rotate_left(1);
-        }
         self.rings.push(ring);
         true
-    }
-
-    fn add_line(&mut self, line: Vec<Position>) {
-        match self.lines.last_mut() {
-            Some(previous) if previous.last() == line.first() => {
-                previous.extend(line.iter().skip(1))
-            }
-            _ if line.len() > 1 => self.lines.push(line),
-            _ => {}
-        }
     }
 }
 
