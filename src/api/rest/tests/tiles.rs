@@ -1,5 +1,6 @@
 //! What a tile selects. `tests/it/gdal.rs` decodes tiles, and `tests/browser` draws them.
 
+use futures::future::join_all;
 use serde_json::json;
 
 use super::Client;
@@ -50,5 +51,58 @@ async fn tile_json_passes_its_parameters_on_and_checks_them() {
     ] {
         client.get(&format!("/nomad/v1/tiles{target}")).await.assert_problem(400, field, text);
     }
+    client.node.stop().await;
+}
+
+async fn is_thinned(client: &Client, query: &str) -> bool {
+    let tile = client.get(&format!("/nomad/v1/tiles/0/0/0.mvt?{query}")).await;
+    assert_eq!(tile.status, 200, "{:?}", tile.body);
+    tile.header("nomad-thinned").parse().unwrap()
+}
+
+#[tokio::test]
+async fn tile_is_thinned_only_beyond_2000_shapes() {
+    let client = Client::on_earth().await;
+    let put = async |number: usize| {
+        let headers = [("nomad-mode", "safe"), ("content-type", "application/geo+json")];
+        let line = r#"{"type": "LineString", "coordinates": [[0, 0], [1, 1]]}"#;
+        assert_eq!(
+            client.send(&format!("PUT /nomad/v1/objects/{number}"), &headers, line).await.status,
+            201
+        );
+    };
+    for first in (0..2_000).step_by(50) {
+        join_all((first..first + 50).map(&put)).await;
+    }
+    assert!(!is_thinned(&client, "").await);
+    put(2_000).await;
+    assert!(is_thinned(&client, "").await);
+    client.node.stop().await;
+}
+
+#[tokio::test]
+async fn tile_with_fields_is_thinned_only_beyond_16_mib_of_values() {
+    let mut config = nomad_config::Config::default();
+    config.node.storage.max_object_bytes = 1 << 20;
+    let client = Client::with(config).await;
+    for count in 1..=17 {
+        let headers = [("nomad-mode", "safe"), ("nomad-position", "1,1")];
+        let put = client
+            .send(&format!("PUT /nomad/v1/objects/{count}"), &headers, vec![0; 1 << 20])
+            .await;
+        assert_eq!(put.status, 201);
+        assert_eq!(is_thinned(&client, "fields=a").await, count > 16, "{count} MiB");
+    }
+    assert!(!is_thinned(&client, "").await);
+    client.node.stop().await;
+}
+
+#[tokio::test]
+async fn tile_takes_at_most_32_fields() {
+    let client = Client::start().await;
+    let names = Vec::from_iter((0..32).map(|number| format!("f{number}"))).join(",");
+    let path = format!("/nomad/v1/tiles/0/0/0.mvt?fields={names}");
+    assert_eq!(client.get(&path).await.status, 200);
+    client.get(&format!("{path},more")).await.assert_problem(400, "fields", "at most 32");
     client.node.stop().await;
 }
