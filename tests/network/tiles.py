@@ -101,12 +101,13 @@ def main() -> None:
     parser.add_argument("--binary", default="target/release/nomad", help="the program")
     parser.add_argument("--points", type=int, default=1_000_000, help="at least 50,000")
     parser.add_argument("--rounds", type=int, default=7, help="turns of each system")
+    parser.add_argument("--members", type=int, default=1, help="nodes in the group")
     args = parser.parse_args()
     side = BUFFERED_SIDE * math.sqrt(args.points / TILE_POINTS)
     rng = random.Random(0)
     points = [position(COLUMN + side * rng.random(), ROW + side * rng.random()) for _ in range(args.points)]
     inner = range(1, int(side) - 1)
-    with fleet(args.binary, 1, NODE_WORLD_KIND="earth") as network, postgres() as database:
+    with fleet(args.binary, args.members, NODE_WORLD_KIND="earth") as network, postgres() as database:
         network.found_groups([(0, 0)])
         fill(network, database, points)
         measure(network, database, [Tile(ZOOM, COLUMN + x, ROW + y) for x in inner for y in inner], args.rounds)
