@@ -239,7 +239,7 @@ const KEYS: &[ConfigKey] = &[
     key("log.level", ValueType::Text(Syntax::LogFilter), "log filter"),
     key("log.format", ValueType::Choice(&["auto", "json", "text"]), "`auto` = text on a terminal, JSON lines elsewhere"),
     key("rest.cors.origins", ValueType::List(Syntax::Origin), "origins that may call this node from a browser, in addition to its own"),
-    key("console.tileUrl", ValueType::Text(Syntax::OptionalTileUrl), "raster tiles that the console draws under a map of the Earth; browsers fetch them directly, and anyone who can open the console sees the URL"),
+    key("console.tileUrl", ValueType::Text(Syntax::OptionalText), "the URL of raster tiles that the console draws under a map of the Earth, such as `https://tiles.example/{z}/{x}/{y}.png`; browsers fetch them directly, and anyone who can open the console sees the URL"),
     key("console.tileCredit", ValueType::Text(Syntax::OptionalText), "the credit that the console shows for those tiles"),
     key("security.mode", ValueType::Choice(&["auto", "open", "permissive", "enforced"]), "`enforced` requires credentials of nodes and clients, `permissive` checks those that are shown, `open` has none; `auto` = `enforced` with a network key or a certificate, else `open`"),
     key("security.networkKey", ValueType::Text(Syntax::OptionalKey), "the network key, with which the node issues and renews its own certificate; a file is reloaded when it changes, and the text is never printed"),

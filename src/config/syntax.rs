@@ -57,8 +57,6 @@ pub enum Syntax {
     OptionalText,
     /// `NAME=GRANT GRANT ...`. The grants are checked together with the other roles.
     Role,
-    /// An `http://` or `https://` URL with `{z}`, `{x}` and `{y}` after its host, or empty.
-    OptionalTileUrl,
 }
 
 impl Syntax {
@@ -79,9 +77,6 @@ impl Syntax {
             Self::OptionalHttpUrl => "a URL such as http://127.0.0.1:4317, or \"\"",
             Self::Origin => {
                 "an origin as a browser names it, such as https://game.example or http://localhost:3000"
-            }
-            Self::OptionalTileUrl => {
-                "a URL such as `https://tiles.example/{z}/{x}/{y}.png`, or \"\""
             }
             Self::File => "the path of a file",
             Self::OptionalFile => "the path of a PEM file, or \"\"",
@@ -124,7 +119,6 @@ impl Syntax {
                 Self::LogFilter => is_log_filter(text),
                 Self::OptionalHttpUrl => text.is_empty() || is_http_url(text),
                 Self::Origin => is_origin(text),
-                Self::OptionalTileUrl => text.is_empty() || is_tile_url(text),
             }
     }
 }
@@ -149,15 +143,6 @@ fn is_log_filter(text: &str) -> bool {
 fn is_http_url(text: &str) -> bool {
     text.parse::<http::Uri>().is_ok_and(|uri| {
         uri.scheme_str() == Some("http") && uri.host().is_some_and(|host| !host.is_empty())
-    })
-}
-
-/// The origin becomes part of a content security policy, so it can have no placeholder.
-fn is_tile_url(text: &str) -> bool {
-    let rest = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://"));
-    rest.and_then(|rest| rest.split_once('/')).is_some_and(|(host, path)| {
-        HostPort::parse(host).is_some()
-            && ["{z}", "{x}", "{y}"].iter().all(|name| path.contains(name))
     })
 }
 
@@ -203,19 +188,6 @@ mod tests {
         for text in bad {
             assert!(!form.matches(text), "{form:?} takes {text:?}");
         }
-    }
-
-    #[test]
-    fn tile_url_needs_a_fixed_host_and_all_placeholders() {
-        let good =
-            ["", "https://a.example/{z}/{x}/{y}.png?key=1", "http://10.0.0.1:81/t/{z}/{y}/{x}"];
-        let bad = [
-            "https://{s}.example/{z}/{x}/{y}",
-            "https://a.example/{z}/{x}",
-            "/{z}/{x}/{y}",
-            "https://a; b/{z}/{x}/{y}",
-        ];
-        check(Syntax::OptionalTileUrl, &good, &bad);
     }
 
     #[test]

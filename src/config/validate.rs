@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use config::ValueKind;
 use serde_yaml_ng::Value;
 
-use nomad_core::world::World;
+use nomad_core::{model::address::HostPort, world::World};
 
 use super::{
-    Config,
+    Config, ValueError,
     error::{ConfigErrors, ConfigProblem, Origins, Setting},
     keys,
     unit::KIB,
@@ -47,6 +47,7 @@ impl Config {
         check.position_is_inside();
         check.replicas_fit_in_group();
         check.voters_are_odd();
+        check.tile_url_is_a_template();
         check.security();
         check.findings
     }
@@ -176,6 +177,24 @@ impl<'a> Validator<'a> {
             let text =
                 format!("{setting}: an even number of voters is no safer than {}", voters - 1);
             self.findings.warnings.push(text);
+        }
+    }
+
+    /// The origin becomes part of a content security policy, so only the path can have placeholders.
+    fn tile_url_is_a_template(&mut self) {
+        let key = "console.tileUrl";
+        let url = &self.config.console.tile_url;
+        let rest = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"));
+        let is_template = rest.and_then(|rest| rest.split_once('/')).is_some_and(|(host, path)| {
+            HostPort::parse(host).is_some()
+                && ["{z}", "{x}", "{y}"].iter().all(|name| path.contains(name))
+        });
+        if !url.is_empty() && !is_template && self.are_valid(&[key]) {
+            self.findings.problems.push(ConfigProblem::NotAllowed {
+                setting: self.setting(key),
+                error: ValueError::NotAllowed,
+                allowed: "a URL such as `https://tiles.example/{z}/{x}/{y}.png`, or \"\"".into(),
+            });
         }
     }
 

@@ -227,6 +227,7 @@ fn non_default_value(key: &ConfigKey) -> String {
         ValueType::List(Syntax::Role) => "one=read,write:a*,two=admin".to_owned(),
         ValueType::List(_) => "one.example.org:1,two.example.org:2".to_owned(),
         ValueType::Text(form) => match form {
+            _ if key.path == "console.tileUrl" => "https://one.example.org/{z}/{x}/{y}.png",
             Syntax::Directory | Syntax::File | Syntax::OptionalFile | Syntax::OptionalKey => {
                 "/somewhere/else"
             }
@@ -238,7 +239,6 @@ fn non_default_value(key: &ConfigKey) -> String {
             Syntax::Durability => "interval:20ms",
             Syntax::LogFilter => "warn,nomad=debug",
             Syntax::OptionalHttpUrl => "http://collector:4317",
-            Syntax::OptionalTileUrl => "https://one.example.org/{z}/{x}/{y}.png",
             Syntax::Origin => "https://one.example.org",
         }
         .to_owned(),

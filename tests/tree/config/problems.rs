@@ -307,3 +307,20 @@ fn suspicious_settings_produce_warnings() {
         ]
     );
 }
+
+#[test]
+fn tile_url_needs_a_fixed_host_and_all_placeholders() {
+    let load = |url: &str| load_all(&format!("console: {{ tileUrl: {url:?} }}"), &[], &[]);
+    for url in ["", "https://a.example/{z}/{x}/{y}.png?key=1", "http://10.0.0.1:81/t/{z}/{y}/{x}"] {
+        assert_eq!(load(url).unwrap().config.console.tile_url, url);
+    }
+    for url in [
+        "https://{s}.example/{z}/{x}/{y}",
+        "https://a.example/{z}/{x}",
+        "/{z}/{x}/{y}",
+        "https://a; b/{z}/{x}/{y}",
+    ] {
+        let error = load(url).unwrap_err().to_string();
+        assert!(error.contains(url) && error.contains("write a URL such as"), "{error}");
+    }
+}
