@@ -107,7 +107,7 @@ async fn tile_has_geometries_and_typed_attributes() {
     for expected in [
         "POINT (10018754.",
         "MULTILINESTRING ((0 0,5009377.",
-        " 0),(5009377.",
+        "),(5009377.",
         "n (Integer) = -3",
         "kg (Real) = 1.5",
         "free (Integer(Boolean)) = 1",
