@@ -251,7 +251,7 @@ mod tests {
         worker,
     };
 
-    /// An empty group has nothing to transfer and keeps scanning. `tests/it/world.rs` covers
+    /// An empty group has nothing to transfer and keeps scanning. `tests/it/network/world.rs` covers
     /// transfers.
     #[tokio::test(start_paused = true)]
     async fn settler_scans_periodically_and_survives_kill() {

@@ -106,7 +106,7 @@ fn enum_variants<'a>(code: &'a str, name: &str) -> Option<BTreeSet<&'a str>> {
     Some(variants.filter_map(|item| item.split(|c: char| !c.is_alphanumeric()).next()).collect())
 }
 
-/// `tests/it/actors.rs` compares the same table with the live tree.
+/// `tests/it/monitoring/actors.rs` compares the same table with the live tree.
 #[test]
 fn actors_md_lists_exactly_the_message_variants() {
     let read = |path| fs::read_to_string(path).unwrap();

@@ -8,8 +8,8 @@ mod shapes;
 use serde_json::{Value, json};
 
 use crate::{
-    network::RETRY_TIMEOUT,
-    network_fixture::Network,
+    network::fixture::Network,
+    network::homes::RETRY_TIMEOUT,
     support::{
         assert_mentions,
         cluster::{CONVERGE_TIMEOUT, Cluster},

@@ -8,7 +8,7 @@ use super::{
     CELLS, ID_BYTES_MAX, assert_refused, padded, safe_get, send, transfer, wait_for_empty_outboxes,
 };
 use crate::{
-    network_fixture::Network,
+    network::fixture::Network,
     support::{
         http::{Http, HttpResponse},
         json::base64,

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::{CELLS, ID_BYTES_MAX, assert_refused, padded, send, send_with_key};
 use crate::{
-    network::RETRY_TIMEOUT,
-    network_fixture::Network,
+    network::fixture::Network,
+    network::homes::RETRY_TIMEOUT,
     support::{
         eventually,
         http::{Http, HttpResponse},

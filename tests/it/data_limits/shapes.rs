@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{CELLS, ID_BYTES_MAX, assert_refused, padded, safe_get, send};
 use crate::{
-    network_fixture::{Network, item_ids},
+    network::fixture::{Network, item_ids},
     support::{
         http::{Http, HttpResponse, segment},
         objects::resource_path,

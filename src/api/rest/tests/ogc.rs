@@ -1,4 +1,4 @@
-//! OGC API Features. `tests/it/gdal.rs` reads it with GDAL.
+//! OGC API Features. `tests/it/spatial/gdal.rs` reads it with GDAL.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! What a tile selects. `tests/it/gdal.rs` decodes tiles, and `tests/browser` draws them.
+//! What a tile selects. `tests/it/spatial/gdal.rs` decodes tiles, and `tests/browser` draws them.
 
 use futures::future::join_all;
 use serde_json::json;

@@ -1,0 +1,9 @@
+//! Snapshots and restores.
+
+mod concatenated;
+mod creation_time;
+mod gzip;
+mod options;
+mod progress;
+mod round_trip;
+mod snapshots;

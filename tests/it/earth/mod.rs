@@ -1,0 +1,6 @@
+//! Worlds of longitude and latitude.
+
+pub mod fixture;
+mod group;
+mod network;
+mod worlds;

@@ -1,0 +1,7 @@
+//! Replication within a group.
+
+mod lagging;
+mod lifecycle;
+mod modes;
+mod promises;
+mod removed_outbox;

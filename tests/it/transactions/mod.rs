@@ -1,0 +1,5 @@
+//! Transactions.
+
+mod bank;
+mod crash;
+mod interfaces;

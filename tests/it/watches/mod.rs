@@ -1,0 +1,5 @@
+//! Watches and live moves.
+
+mod group;
+mod network;
+mod transports;
