@@ -14,5 +14,5 @@ mod table;
 pub use boot::StubBootRegistry;
 pub use clock::ManualClock;
 pub use network::{MemoryLinks, MemoryNetwork};
-pub use skip::skip_test;
+pub use skip::{skip_long, skip_test};
 pub use table::{group_info, network_table};

@@ -17,3 +17,14 @@ pub fn skip_test(reason: &str) {
     // The test harness hides what `eprintln!` prints in a test that passes.
     let _ = writeln!(std::io::stderr().lock(), "\n    {test} is SKIPPED: {reason}");
 }
+
+/// Returns whether a test of the long set is skipped, which it is unless `NOMAD_LONG` or `NOMAD_SOAK` is set.
+/// Such a test is named `long_...`, and returns at once if this is true.
+#[track_caller]
+pub fn skip_long() -> bool {
+    let is_skipped = ["NOMAD_LONG", "NOMAD_SOAK"].iter().all(|it| std::env::var_os(it).is_none());
+    if is_skipped {
+        skip_test("it needs NOMAD_LONG=1");
+    }
+    is_skipped
+}

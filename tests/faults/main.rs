@@ -11,10 +11,6 @@
     reason = "a failed unwrap here is a failed test"
 )]
 
-#[path = "../support/linearizability.rs"]
-mod linearizability;
-#[path = "../support/mod.rs"]
-mod support;
 
 mod actors;
 mod checker;
@@ -37,6 +33,8 @@ use clients::Workload;
 use clock::Clocks;
 use faults::{FAULTS, Fault, FaultInjector};
 use final_checks::check_final_state;
+use nomad_oracles::linearizability;
+use nomad_test_support as support;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use support::{
     cluster::{CONVERGE_TIMEOUT, Cluster, Role},

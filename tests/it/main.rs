@@ -12,7 +12,6 @@ mod bad_input;
 mod command_line;
 mod data_limits;
 mod earth;
-mod earth_oracle;
 mod embedded;
 mod groups;
 mod harness;
@@ -24,8 +23,9 @@ mod replicas;
 mod rolling_upgrade;
 mod security;
 mod spatial;
-#[path = "../support/mod.rs"]
-mod support;
 mod transactions;
 mod triggers;
 mod watches;
+
+use nomad_oracles::earth as earth_oracle;
+use nomad_test_support as support;

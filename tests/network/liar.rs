@@ -1,18 +1,11 @@
 //! A Byzantine holder for the step `lies` of `run.py`. Takes the network name and overlay addresses
 //! as arguments, prints its id, and switches to the lie named on each line of stdin.
-#![allow(
-    dead_code,
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "test code that uses only part of the shared support module"
-)]
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};
 
-#[path = "../support/liar.rs"]
-mod liar;
 
-use liar::{ByzantineHolder, Lie};
+use nomad_test_support::liar::{ByzantineHolder, Lie};
 
 #[tokio::main]
 async fn main() {

@@ -105,8 +105,8 @@ fn assert_stored(store: &Store, keys: &[u64]) {
 /// Goal: on a disk that puts have filled, deletes work and space returns without a restart.
 #[tokio::test]
 async fn long_deletes_free_space_on_disk_filled_by_puts() {
-    if std::env::var_os("NOMAD_LONG").is_none() {
-        return nomad_doubles::skip_test("it needs NOMAD_LONG=1");
+    if nomad_doubles::skip_long() {
+        return;
     }
     let Some(disk) = SmallDisk::new(512) else { return };
     let store = Store::open(StoreOptions::new(disk.path().join("store"))).unwrap();

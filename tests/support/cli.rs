@@ -35,7 +35,7 @@ pub struct CliOutput {
 /// Prepares `nomad args...`.
 pub fn nomad<'a>(args: impl IntoIterator<Item = &'a str>) -> Invocation {
     let args: Vec<_> = args.into_iter().collect();
-    let mut command = StdCommand::new(env!("CARGO_BIN_EXE_nomad"));
+    let mut command = StdCommand::new(crate::node::current_binary());
     clean_env(&mut command).args(&args).current_dir(std::env::temp_dir());
     if args.first() == Some(&"start") {
         // Keep the node from discovering the nodes of other tests.

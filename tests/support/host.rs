@@ -15,7 +15,7 @@ use std::{
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
-use nomad::cli::ClientStream;
+use nomad_client::transport::ClientStream;
 use nomad_security::client::ClientTls;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::{net::TcpStream, sync::oneshot};

@@ -44,7 +44,12 @@ pub fn clean_env(command: &mut Command) -> &mut Command {
 
 /// The binary of this build.
 pub fn current_binary() -> &'static Path {
-    Path::new(env!("CARGO_BIN_EXE_nomad"))
+    static BINARY: std::sync::LazyLock<PathBuf> = std::sync::LazyLock::new(|| {
+        // A test binary that runs without Cargo lies in `deps`, beside the node's binary.
+        let beside = || std::env::current_exe().unwrap().parent().unwrap().with_file_name("nomad");
+        std::env::var_os("CARGO_BIN_EXE_nomad").map_or_else(beside, PathBuf::from)
+    });
+    &BINARY
 }
 
 /// A process's output so far.

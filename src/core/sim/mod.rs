@@ -6,8 +6,6 @@ mod balance;
 mod disk;
 mod homes;
 pub mod kernel;
-#[path = "../../../tests/support/linearizability.rs"]
-mod linearizability;
 mod membership;
 mod order;
 mod outbox;
@@ -16,3 +14,5 @@ pub mod seeds;
 mod transactions;
 mod triggers;
 mod watches;
+
+use nomad_oracles::linearizability;

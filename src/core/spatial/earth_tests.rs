@@ -1,10 +1,7 @@
 //! The index on Earth, against a brute-force oracle.
 
-#[allow(dead_code, reason = "shared with the tests of real processes")]
-#[path = "../../../tests/it/earth_oracle.rs"]
-mod oracle;
 
-use oracle::{Hit, Objects, Point, Region, Ring, Search};
+use nomad_oracles::earth::{self as oracle, Hit, Objects, Point, Region, Ring, Search};
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
 use super::{PlacedObject, PositionIndex, Positions, SpatialQuery};

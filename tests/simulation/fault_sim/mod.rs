@@ -14,8 +14,6 @@ mod history;
 mod injector;
 mod join;
 mod leaving_reads;
-#[path = "../../support/linearizability.rs"]
-mod linearizability;
 mod losses;
 mod operations;
 mod registers;
@@ -46,6 +44,7 @@ use self::{
     vehicles::Vehicles, watchers::Watchers,
 };
 use crate::{World, network::Conditions, until};
+use nomad_oracles::linearizability;
 use nomad_ports::{
     Holders as _,
     planted::{self, PlantedBug},

@@ -1,5 +1,4 @@
-//! A brute-force oracle for queries on Earth, and random points and regions for it. It shares no
-//! code with the product. The unit tests of `nomad-core` include this file too.
+//! A brute-force oracle for queries on Earth, and random points and regions for it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

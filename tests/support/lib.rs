@@ -3,10 +3,9 @@
 //! the node's wire contract and command line, except for the hostile nodes, which use its link and
 //! overlay code.
 #![allow(
-    dead_code,
     clippy::unwrap_used,
     clippy::indexing_slicing,
-    reason = "each test file uses its part of this; a failed unwrap here is a failed test"
+    reason = "a failed unwrap here is a failed test"
 )]
 
 pub mod cli;
@@ -35,6 +34,8 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
+
+pub use nomad_doubles::skip_long;
 
 /// Deadline for any single response, start or stop.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -120,17 +121,6 @@ pub fn fault_time(seconds: u64) -> Duration {
     let configured =
         configured.map(|text| text.parse().expect("NOMAD_FAULT_SECONDS is not a number"));
     Duration::from_secs(configured.unwrap_or(if soak() { 600 } else { seconds }))
-}
-
-/// Returns whether a test of the long set is skipped, which it is unless `NOMAD_LONG` or
-/// `NOMAD_SOAK` is set. Such a test begins with `if skip_long() { return; }`. In `tests/it` its name
-/// also begins with `long_`.
-pub fn skip_long() -> bool {
-    let is_skipped = std::env::var_os("NOMAD_LONG").is_none() && !soak();
-    if is_skipped {
-        nomad_doubles::skip_test("it needs NOMAD_LONG=1");
-    }
-    is_skipped
 }
 
 /// Waits until no other test saturates the processor. A test that does so holds the guard: beside

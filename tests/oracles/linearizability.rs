@@ -4,12 +4,6 @@
 //!
 //! Each write has a unique token, so a value identifies its write. A condition on a version is
 //! given as the token of the write that has that version.
-#![allow(
-    dead_code,
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "each test file uses its part of this; a failed unwrap here is a failed test"
-)]
 
 use std::{
     collections::{BTreeMap, HashSet},
