@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// The newest wire version that this release speaks.
-pub const WIRE_VERSION: u8 = 10;
+pub const WIRE_VERSION: u8 = 11;
 
 /// The oldest one. It is also the first byte of every message, since later versions only add variants.
 pub const ENCODING: u8 = 8;
