@@ -4,5 +4,7 @@
 
 #[path = "e96d2aa9/rust/mod.rs"]
 mod e96d2aa9;
+#[path = "e9a042e6/rust/mod.rs"]
+mod e9a042e6;
 #[path = "28ebe2e5/rust/mod.rs"]
 mod r28ebe2e5;

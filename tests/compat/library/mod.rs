@@ -5,5 +5,6 @@
 mod af6396f;
 mod d81b4b0;
 mod e96d2aa9;
+mod e9a042e6;
 #[path = "28ebe2e5/mod.rs"]
 mod r28ebe2e5;
