@@ -12,17 +12,19 @@ use nomad::{
 };
 
 use crate::{
-    fixture::{Fixture, extract, list},
+    fixture::{Fixture, extract},
     read, release_dir,
-    support::{cli::nomad, host::NetNamespace, http::Http, node::Node, secure::Credentials},
+    support::{
+        RESPONSE_TIMEOUT, cli::nomad, host::NetNamespace, http::Http, node::Node,
+        secure::Credentials, within,
+    },
 };
 
 /// Set in the child process of [`open_cluster_with`].
 const IS_CHILD: &str = "NOMAD_COMPAT_CHILD";
 
-/// What a restored object has in common with the original. Its versions and times are new.
-const RESTORED_HEADERS: [&str; 4] =
-    ["content-type", "nomad-expires", "nomad-position", "nomad-position-detail"];
+/// The host of the fixtures' webhook, whose trigger has no subjects.
+const WEBHOOK_HOST: &str = "127.0.77.1";
 
 /// The system's clock, shifted to a fixture's time.
 struct ShiftedClock {
@@ -31,9 +33,11 @@ struct ShiftedClock {
 }
 
 impl ShiftedClock {
-    fn starting_at(start: UnixMs) -> Self {
+    /// Starts a minute after the fixture's nodes have stopped.
+    fn after(fixture: &Fixture) -> Self {
+        let start_ms = fixture.stopped_at_ms + 60_000;
         let system = SystemClock::new();
-        Self { shift_ms: start.0.wrapping_sub(system.wall().0), system }
+        Self { shift_ms: start_ms.wrapping_sub(system.wall().0), system }
     }
 }
 
@@ -91,7 +95,7 @@ fn open_cluster_with(release: &str, name: &str, base: &Config) {
 }
 
 async fn run_cluster(fixture: &Fixture, dir: &Path, base: &Config) {
-    let clock = Arc::new(ShiftedClock::starting_at(UnixMs(fixture.stopped_at_ms + 60_000)));
+    let clock = Arc::new(ShiftedClock::after(fixture));
     let mut nodes = Vec::<nomad::Node>::new();
     for recorded in &fixture.nodes {
         let mut config = base.clone();
@@ -106,6 +110,7 @@ async fn run_cluster(fixture: &Fixture, dir: &Path, base: &Config) {
             config.security.network_key = Some(dir.join("secrets/network.key").into());
         }
         config.schedule.health_check = Duration::from_secs(1);
+        config.triggers.webhook_hosts = vec![WEBHOOK_HOST.to_owned()];
         config.bootstrap.mdns = false;
         config.bootstrap.peers.extend(nodes.iter().map(|node| node.addresses().overlay.clone()));
         let options = StartOptions {
@@ -130,16 +135,29 @@ async fn restore_snapshot(release: &str) {
     let snapshot = read(&release_dir(release).join("standalone.snapshot"));
     let node = Node::builder().started().await;
     nomad(["restore"]).stdin(snapshot).on(&node).ok().await;
+    fixture.assert_restored_at(&node.http()).await;
+}
 
-    let http = node.http();
-    assert_eq!(list(&http).await, fixture.objects.keys().cloned().collect::<Vec<_>>());
-    for (id, recorded) in &fixture.objects {
-        let restored = recorded.read_again(&http, id).await;
-        assert_eq!(restored.value, recorded.value, "the value of {id}");
-        for name in RESTORED_HEADERS {
-            assert_eq!(restored.headers[name], recorded.headers[name], "{name} of {id}");
-        }
-    }
+/// Events and positions have a retention, so the node needs the fixture's time.
+async fn restore_snapshot_at_its_time(release: &str, name: &str) {
+    let fixture = Fixture::load(release, name);
+    let dir = tempfile::tempdir().unwrap();
+    let mut config = Config::default();
+    config.node.data_dir = Some(dir.path().join("node"));
+    config.triggers.webhook_hosts = vec![WEBHOOK_HOST.to_owned()];
+    config.bootstrap.mdns = false;
+    config.bootstrap.discovery_window = Duration::from_millis(100);
+    let clock = Arc::new(ShiftedClock::after(&fixture));
+    let node =
+        nomad::Node::start(StartOptions { clock, ..StartOptions::new(config) }).await.unwrap();
+    within("a ready node", RESPONSE_TIMEOUT, node.ready()).await;
+
+    let address = node.addresses().rest.to_string();
+    let url = format!("http://{address}");
+    let snapshot = read(&release_dir(release).join(format!("{name}.snapshot")));
+    nomad(["restore", "--url", url.as_str()]).stdin(snapshot).ok().await;
+    fixture.assert_restored_at(&Http::new(&address)).await;
+    node.stop().await;
 }
 
 #[tokio::test]
@@ -269,6 +287,66 @@ fn longest_fence_of_e96d2aa9_opens_with_relaxed_durability() {
 #[tokio::test]
 async fn snapshot_of_e96d2aa9_restores() {
     restore_snapshot("e96d2aa9").await;
+}
+
+#[tokio::test]
+async fn standalone_node_of_e9a042e6_opens() {
+    open_standalone("e9a042e6").await;
+}
+
+#[test]
+fn group_of_e9a042e6_opens_and_drains_its_outbox() {
+    open_cluster("e9a042e6", "group");
+}
+
+#[test]
+fn two_groups_of_e9a042e6_open_with_homes_and_lost_and_found() {
+    open_cluster("e9a042e6", "two-groups");
+}
+
+#[test]
+fn intents_of_e9a042e6_are_applied_if_committed_and_else_released() {
+    open_cluster("e9a042e6", "intents");
+}
+
+#[test]
+fn secure_network_of_e9a042e6_opens_with_its_tokens_and_revocation() {
+    open_cluster("e9a042e6", "secure");
+}
+
+#[test]
+fn longest_ids_of_e9a042e6_open() {
+    open_cluster("e9a042e6", "long-ids");
+}
+
+#[test]
+fn triggers_of_e9a042e6_open_with_fences_visits_events_and_shapes() {
+    open_cluster("e9a042e6", "triggers");
+}
+
+#[test]
+fn balanced_groups_of_e9a042e6_open_with_their_plan_labels_and_zones() {
+    open_cluster("e9a042e6", "balanced");
+}
+
+#[test]
+fn longest_fence_of_e9a042e6_opens() {
+    open_cluster("e9a042e6", "long-fences");
+}
+
+#[tokio::test]
+async fn snapshot_of_e9a042e6_restores() {
+    restore_snapshot("e9a042e6").await;
+}
+
+#[test]
+fn history_of_e9a042e6_opens_with_segments_pending_positions_an_erasure_and_silences() {
+    open_cluster("e9a042e6", "history");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn snapshot_of_e9a042e6_restores_with_triggers_events_and_history() {
+    restore_snapshot_at_its_time("e9a042e6", "history").await;
 }
 
 /// Nodes of the previous release read these bytes, and signatures cover them.

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::{
+    history::RecordedHistory,
     read, release_dir,
     support::{
         assert_mentions,
@@ -17,6 +18,17 @@ use crate::{
         objects::resource_path,
     },
 };
+
+/// What a restored object has in common with the original. Its versions and modification time are new.
+const RESTORED_HEADERS: [&str; 5] = [
+    "content-type",
+    "nomad-expires",
+    "nomad-position",
+    "nomad-position-detail",
+    "nomad-position-time",
+];
+
+const SEGMENT_MEDIA_TYPE: &str = "application/vnd.nomad.history";
 
 /// The content of `NAME.json`, which describes `NAME.tar.gz`.
 #[derive(Deserialize)]
@@ -42,6 +54,9 @@ pub struct Fixture {
     events: BTreeMap<String, Value>,
     /// The members of the event that is due when its subject leaves its fence.
     next_exit: Option<Value>,
+    /// The members of the event that is due when its silent subject moves.
+    next_resumed: Option<Value>,
+    history: Option<RecordedHistory>,
     /// Of a secure network, whose key is in the archive's directory `secrets`.
     pub tokens: Option<Tokens>,
 }
@@ -62,6 +77,8 @@ pub struct Tokens {
     reader: String,
     /// Could read everything until it was revoked.
     revoked: String,
+    /// May move the object `moved` by one unit a second.
+    walker: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -104,7 +121,7 @@ pub fn extract(release: &str, name: &str) -> TempDir {
 
 /// A safe read, retried until it has a result. After a cold start, a node responds 503 until it has
 /// its group, and a read of another group's object can time out with 504.
-async fn get(http: &Http, path: &str) -> HttpResponse {
+pub async fn get(http: &Http, path: &str) -> HttpResponse {
     eventually(&format!("GET {path} other than 503 or 504"), CONVERGE_TIMEOUT, async || {
         let response = http.call("GET", path).header("nomad-mode", "safe").send().await;
         (!matches!(response.status, 503 | 504)).then_some(response)
@@ -113,14 +130,14 @@ async fn get(http: &Http, path: &str) -> HttpResponse {
 }
 
 /// The ids of all objects of the node's group.
-pub async fn list(http: &Http) -> Vec<String> {
+async fn list(http: &Http) -> Vec<String> {
     let page = get(http, "/nomad/v1/objects").await.ok();
     let items = page["items"].as_array().unwrap().iter();
     items.map(|item| item["id"].as_str().unwrap().to_owned()).collect()
 }
 
 /// Returns whether `found` is `recorded`, apart from members that a later release has added.
-fn includes(found: &Value, recorded: &Value) -> bool {
+pub fn includes(found: &Value, recorded: &Value) -> bool {
     match (found, recorded) {
         (Value::Object(_), Value::Object(members)) => {
             members.iter().all(|(name, member)| includes(&found[name], member))
@@ -133,7 +150,7 @@ fn includes(found: &Value, recorded: &Value) -> bool {
 }
 
 /// Waits until `read` includes `recorded`. After a start, fences and shapes load in the background.
-async fn wait_for_recorded(what: &str, recorded: &Value, read: impl AsyncFn() -> Value) {
+pub async fn wait_for_recorded(what: &str, recorded: &Value, read: impl AsyncFn() -> Value) {
     let mut found = Value::Null;
     let polled = eventually(what, 2 * CONVERGE_TIMEOUT, async || {
         found = read().await;
@@ -149,6 +166,10 @@ async fn waiting_events(http: &Http, trigger: &str) -> Vec<Value> {
     let mut events = page["events"].as_array().unwrap().clone();
     events.sort_by_key(|it| (it["subject"].as_str().map(str::to_owned), it["sequence"].as_u64()));
     events
+}
+
+fn is_segment(content_type: Option<&str>) -> bool {
+    content_type == Some(SEGMENT_MEDIA_TYPE)
 }
 
 impl RecordedObject {
@@ -195,12 +216,49 @@ impl Fixture {
             self.assert_objects(http, &node.dir).await;
             self.assert_grants(http).await;
             self.assert_responses(http).await;
+            if let Some(history) = &self.history {
+                history.assert_pending(http).await;
+                history.assert_tracks(http).await;
+            }
         }
         let groups: Vec<_> = groups.into_values().collect();
         self.assert_listings(&groups).await;
         self.assert_lost_and_found(&groups).await;
-        self.assert_next_exit(&clients[0]).await;
+        self.assert_rules_continue(&clients[0]).await;
         self.assert_writable(&clients[0]).await;
+        if let Some(history) = &self.history {
+            history.assert_flush_preserves_tracks(&clients[0]).await;
+        }
+    }
+
+    /// Asserts that a node has all that the fixture's snapshot saved and no more.
+    pub async fn assert_restored_at(&self, http: &Http) {
+        // A restore stores the pending positions in segments, so tracks are compared instead of those.
+        let mut listed = Vec::new();
+        for id in list(http).await {
+            if !is_segment(get(http, &resource_path(&id)).await.find_header("content-type")) {
+                listed.push(id);
+            }
+        }
+        assert_eq!(listed, self.client_objects().map(|(id, _)| id.clone()).collect::<Vec<_>>());
+        for (id, recorded) in self.client_objects() {
+            let restored = recorded.read_again(http, id).await;
+            assert_eq!(restored.value, recorded.value, "the value of {id}");
+            for name in RESTORED_HEADERS {
+                assert_eq!(
+                    restored.headers.get(name),
+                    recorded.headers.get(name),
+                    "{name} of {id}"
+                );
+            }
+        }
+        self.assert_responses(http).await;
+        self.assert_rules_continue(http).await;
+    }
+
+    /// All objects but the segments of history, which only nodes write.
+    fn client_objects(&self) -> impl Iterator<Item = (&String, &RecordedObject)> {
+        self.objects.iter().filter(|(_, it)| !is_segment(it.headers["content-type"].as_deref()))
     }
 
     /// Triggers, their events, searches and the plan of balancing are as the release showed them.
@@ -214,17 +272,22 @@ impl Fixture {
         }
     }
 
-    /// A visit that began under the release ends with its next sequence number.
-    async fn assert_next_exit(&self, http: &Http) {
-        let Some(exit) = &self.next_exit else { return };
-        let path = format!("{}/position", resource_path(exit["subject"].as_str().unwrap()));
-        let call = http.call("PUT", &path).header("nomad-mode", "safe");
-        call.json(&json!({ "x": 0, "y": 0 })).send().await.expect(204);
-        let read = async || {
-            let events = waiting_events(http, exit["trigger"].as_str().unwrap()).await;
-            events.into_iter().filter(|it| it["subject"] == exit["subject"]).collect::<Value>()
-        };
-        wait_for_recorded("the next exit", &json!([exit]), read).await;
+    /// An erasure of the release holds, and a visit or a silence that began under the release ends
+    /// with its next sequence number.
+    async fn assert_rules_continue(&self, http: &Http) {
+        if let Some(history) = &self.history {
+            history.assert_erasure_holds(http).await;
+        }
+        for event in self.next_exit.iter().chain(&self.next_resumed) {
+            let path = format!("{}/position", resource_path(event["subject"].as_str().unwrap()));
+            let call = http.call("PUT", &path).header("nomad-mode", "safe");
+            call.json(&json!({ "x": 0, "y": 0 })).send().await.expect(204);
+            let read = async || {
+                let events = waiting_events(http, event["trigger"].as_str().unwrap()).await;
+                events.into_iter().filter(|it| it["subject"] == event["subject"]).collect::<Value>()
+            };
+            wait_for_recorded("the next event", &json!([event]), read).await;
+        }
     }
 
     /// A repeat of a transaction that the release committed returns its first results.
@@ -247,7 +310,7 @@ impl Fixture {
 
     /// The release's tokens allow what they did, and its revocation holds.
     async fn assert_grants(&self, http: &Http) {
-        let Some(Tokens { reader, revoked, .. }) = &self.tokens else { return };
+        let Some(Tokens { reader, revoked, walker, .. }) = &self.tokens else { return };
         let cases = [(reader, "plain", 200), (reader, "bytes", 403), (revoked, "plain", 401)];
         for (token, id, status) in cases {
             let call = http.call("GET", &resource_path(id));
@@ -256,6 +319,12 @@ impl Fixture {
             if token == revoked {
                 assert_mentions(&response.text(), "revoked");
             }
+        }
+        if let Some(token) = walker {
+            let call = http.call("PUT", &format!("{}/position", resource_path("moved")));
+            let call = call.header("authorization", format!("Bearer {token}"));
+            let refused = call.json(&json!({ "x": 9, "y": 9 })).send().await.expect(412);
+            assert_mentions(&refused.text(), "TOO_FAR");
         }
     }
 
@@ -319,7 +388,7 @@ impl Fixture {
 
     /// A version that a client got from the release still works as a precondition.
     async fn assert_writable(&self, http: &Http) {
-        for (id, recorded) in &self.objects {
+        for (id, recorded) in self.client_objects() {
             let etag = recorded.headers["etag"].as_deref().unwrap();
             let put = http.call("PUT", &resource_path(id)).header("nomad-mode", "safe");
             let written = put.header("if-match", etag).body("new").send().await.expect(204);

@@ -32,6 +32,8 @@ REPOSITORY = HERE.parent.parent
 LISTEN = "127.0.77.1"
 NETWORK = "compat"
 TIMEOUT_S = 60
+HOUR_MS = 3_600_000
+REPORT_INTERVAL_MS = 10_000
 SITES = ((2, 2), (8, 8), (2, 8))
 # The last second of the year 9999.
 DISTANT_EXPIRY = "253402300799"
@@ -51,6 +53,7 @@ OBJECT_HEADERS = (
     "nomad-expires",
     "nomad-position",
     "nomad-position-detail",
+    "nomad-position-time",
     "nomad-position-version",
     "nomad-home",
 )
@@ -166,6 +169,8 @@ class Node:
         if position:
             env["NODE_POSITION_X"], env["NODE_POSITION_Y"] = map(str, position)
             command += ["--type", "super-peer"]
+        if release.has("history"):
+            env["TRIGGERS_WEBHOOKHOSTS"] = LISTEN
         if secrets:
             env["SECURITY_NETWORKKEY"] = str(secrets.directory / "network.key")
         if profile:
@@ -384,6 +389,11 @@ def pack(release: Release, name: str) -> Json:
     return {"network": NETWORK, "stoppedAtMs": stopped_at_ms}
 
 
+def save_snapshot(release: Release, name: str, node: Node) -> None:
+    snapshot = release.run("snapshot", "--url", "http://" + node.running()["REST"])
+    (release.out / f"{name}.snapshot").write_text(snapshot, encoding="utf-8")
+
+
 def record_standalone(release: Release) -> None:
     """One node, with objects in tables and in the journal, and its snapshot."""
     with ready(Node(release, "standalone/node-0")) as node:
@@ -400,9 +410,7 @@ def record_standalone(release: Release) -> None:
         objects = read_objects(node)
         overlay_tier = write_overlay_tier(release, node)
         if release.has("snapshot"):
-            url = "http://" + node.running()["REST"]
-            snapshot = release.run("snapshot", "--url", url)
-            (release.out / "standalone.snapshot").write_text(snapshot, encoding="utf-8")
+            save_snapshot(release, "standalone", node)
         node.stop()
     archive(release, "standalone", {**expected, **overlay_tier, "objects": objects})
 
@@ -582,6 +590,19 @@ def await_events(node: Node, trigger: str, count: int) -> list[Json]:
     return sorted(events, key=lambda event: (event["subject"], event["sequence"]))
 
 
+def acknowledge_only_event(node: Node, trigger: str) -> None:
+    ids = [event["id"] for event in await_events(node, trigger, 1)]
+    node.send_json("POST", f"/nomad/v1/triggers/{trigger}/acks", {"ids": ids})
+
+
+def await_home(node: Node, object_id: str) -> None:
+    group = node.status()["group"]
+    wait_until(
+        f"the transfer of {object_id}",
+        lambda: node.get(object_id).headers.get("nomad-home") == group,
+    )
+
+
 def read_rules(node: Node) -> Json:
     """Reads each trigger, without the members that hold a duration or a message."""
     items = node.call("GET", "/nomad/v1/triggers").json()["items"]
@@ -589,7 +610,7 @@ def read_rules(node: Node) -> Json:
         f"/nomad/v1/triggers/{item['name']}": {
             member: value
             for member, value in item.items()
-            if member not in ("lagMs", "invalidFences")
+            if member not in ("lagMs", "invalidFences", "warnings")
         }
         for item in items
     }
@@ -636,19 +657,13 @@ def record_triggers(release: Release) -> None:
 
         # This visit has no waiting event, so only its stored state gives the exit.
         put_van(west, "parked", 0, "2,2")
-        ids = [event["id"] for event in await_events(west, "visits", 1)]
-        west.send_json("POST", "/nomad/v1/triggers/visits/acks", {"ids": ids})
+        acknowledge_only_event(west, "visits")
         put_van(west, "deleted", 0, "2,2")
         west.call("DELETE", object_path("van:deleted"))
         put_van(east, "loaded", 2, "8,8")
         put_van(west, "transferred", 1, "2,2")
         drive(west, "van:transferred", (4, 4), (7, 6))
-
-        def has_moved_east() -> bool:
-            home = west.get("van:transferred").headers.get("nomad-home")
-            return bool(home == east.status()["group"])
-
-        wait_until("the transfer", has_moved_east)
+        await_home(east, "van:transferred")
         events = {
             "visits": await_events(west, "visits", 6),
             "stays": await_events(west, "stays", 2),
@@ -684,6 +699,139 @@ def record_long_fences(release: Release) -> None:
     archive(release, "long-fences", expected)
 
 
+def create_history_rule(node: Node, name: str, rule: Json) -> None:
+    path = f"/nomad/v1/history/rules/{name}"
+    node.send_json("PUT", path, rule)
+    wait_until(f"the rule {name}", lambda: node.call("GET", path).json()["ready"])
+
+
+def report(
+    node: Node, subject: str, first_ms: int, count: int = 1, **members: object
+) -> None:
+    """Sends a track in one request. By default it is in the west, outside any fence."""
+    reports = [
+        {
+            "id": subject,
+            "x": 0.1 + number / 16,
+            "y": 4,
+            "recordedAt": first_ms + number * REPORT_INTERVAL_MS,
+            **members,
+        }
+        for number in range(count)
+    ]
+    node.call("POST", "/nomad/v1/positions?upsert=true", json.dumps(reports).encode())
+
+
+def await_pending(node: Node, count: int) -> None:
+    def has_count() -> bool:
+        rules = node.call("GET", "/nomad/v1/history/rules").json()["items"]
+        return bool(sum(rule["waiting"] for rule in rules) == count)
+
+    wait_until(f"{count} pending positions", has_count)
+
+
+def write_tracks(west: Node, east: Node, start_ms: int) -> Json:
+    """Leaves positions in segments and in pending lists, and erases some."""
+    # Only the stored state of this visit gives the next exit.
+    west.put("van:parked", b"", {"nomad-position": "2,2"})
+    acknowledge_only_event(west, "visits")
+    # A list is flushed once it has 32 positions, or its subject is deleted or erased.
+    report(west, "van:flushed", start_ms, 40, z=120.5, detail=encode(b"\x00north\xff"))
+    report(east, "bike:thinned", start_ms, 12, x=8, y=8)
+    east.call("DELETE", object_path("bike:thinned"))
+    west.put("van:deleted", b"", {"nomad-position": "2,2"})
+    west.call("DELETE", object_path("van:deleted"))
+    report(west, "van:erased", start_ms, 5)
+    erased_ms = start_ms + REPORT_INTERVAL_MS
+    erased = f"from={erased_ms}&to={erased_ms + REPORT_INTERVAL_MS}"
+    west.call("DELETE", f"/nomad/v1/history?id=van:erased&{erased}")
+    segments = "/nomad/v1/objects?scope=network&prefix=history:"
+    wait_until("the segments", lambda: len(west.items(segments)) == 4)
+    await_pending(west, 1)
+
+    # These reports are late, and belong between the positions of a segment.
+    report(west, "van:flushed", start_ms + REPORT_INTERVAL_MS // 2, 3)
+    # A register records the reports that have the same time.
+    for y in (4, 4.5):
+        report(west, "van:patched", start_ms, y=y, patch={"lane": y})
+    report(west, "van:transferred", start_ms, 2)
+    drive(west, "van:transferred", (8, 8))
+    await_home(east, "van:transferred")
+    pending = 9
+    await_pending(west, pending)
+
+    lengths = {"van:parked": 1, "van:flushed": 43, "van:deleted": 1, "van:erased": 3}
+    lengths |= {"van:patched": 1, "van:transferred": 3, "bike:thinned": 2}
+    tracks = {it: west.items(f"/nomad/v1/history?id={it}") for it in lengths}
+    if {subject: len(track) for subject, track in tracks.items()} != lengths:
+        raise SystemExit(f"the tracks do not have the lengths {lengths}: {tracks}")
+    erasure = {"subject": "van:erased", "timeMs": erased_ms}
+    return {"tracks": tracks, "pending": pending, "erased": erasure}
+
+
+def write_silences(node: Node, start_ms: int) -> None:
+    """Leaves subjects in each state of silence. `start_ms` is over an hour ago."""
+    report(node, "phone:silent", start_ms, patch={"on": True})
+    report(node, "phone:resumed", start_ms, patch={"on": False})
+    rule = {"subjects": "phone:", "silentMs": HOUR_MS, "where": "on = true"}
+    create_trigger(node, "offline", rule)
+    # Only the stored state of this silence gives the next `resumed`.
+    acknowledge_only_event(node, "offline")
+    node.send_json("PATCH", object_path("phone:resumed"), {"on": True})
+    await_events(node, "offline", 1)
+    drive(node, "phone:resumed", (1, 4))
+    # Without the stored time of the report's arrival, this subject would be silent.
+    report(node, "phone:delayed", start_ms, patch={"on": True})
+
+
+def create_webhook(node: Node) -> None:
+    """Creates a trigger with a replaced secret. It has no subjects, so it never posts."""
+    rule: Json = {"subjects": "ship:", "fences": "site:"}
+    rule |= {"webhookTimeout": "7s", "webhookConcurrency": 3}
+    rule |= {"where": "CASEI(flag) = CASEI('nl')", "webhook": f"http://{LISTEN}/"}
+    for key in (b"0" * 24, b"1" * 24):
+        create_trigger(node, "posted", {**rule, "secret": "whsec_" + encode(key)})
+
+
+def read_history_rules(node: Node) -> Json:
+    """Reads the rules, without the members that a flush changes."""
+    path = "/nomad/v1/history/rules"
+    items = [
+        {member: item[member] for member in item if member not in ("lagMs", "waiting")}
+        for item in node.call("GET", path).json()["items"]
+    ]
+    return {path: {"items": items}}
+
+
+def record_history(release: Release) -> None:
+    """Two groups with history, silent subjects and a webhook, and their snapshot."""
+    # Three minutes before a full hour, so that a long track has two segments.
+    start_ms = (time.time_ns() // 1_000_000 // HOUR_MS - 2) * HOUR_MS - 180_000
+    with ExitStack() as stack:
+        both = west, east = start_groups(stack, release, "history", 2)
+        put_shape(west, "site:square", square(2, 2))
+        create_trigger(west, "visits", {"subjects": "van:", "fences": "site:"})
+        create_webhook(east)
+        create_history_rule(west, "vans", {"subjects": "van:", "retention": "30d"})
+        options = {"retention": "7d", "minInterval": "1m", "into": "rides:"}
+        create_history_rule(east, "bikes", {"subjects": "bike:", **options})
+        create_history_rule(west, "deleted", {"subjects": "ship:", "retention": "1d"})
+        west.call("DELETE", "/nomad/v1/history/rules/deleted")
+        history = write_tracks(west, east, start_ms)
+        write_silences(west, start_ms)
+        events = {name: await_events(west, name, 2) for name in ("visits", "offline")}
+        responses = read_rules(west) | read_history_rules(west)
+        responses |= read_hits(west, "within?bbox=0,0,10,10&maxAge=1h")
+        save_snapshot(release, "history", west)
+        expected = read_and_stop(both, ["van:deleted", "bike:thinned"])
+    expected |= {"history": history, "events": events, "responses": responses}
+    visit = {"trigger": "visits", "subject": "van:parked", "fence": "site:square"}
+    expected["nextExit"] = {**visit, "kind": "exit", "cause": "moved", "sequence": 2}
+    silence = {"trigger": "offline", "subject": "phone:silent"}
+    expected["nextResumed"] = {**silence, "kind": "resumed", "sequence": 2}
+    archive(release, "history", expected)
+
+
 def record_balanced(release: Release) -> None:
     """Two killed groups with labels and zones, whose objects a paused plan divides."""
     with ExitStack() as stack:
@@ -713,10 +861,10 @@ def record_balanced(release: Release) -> None:
         first.send_json("PUT", "/nomad/v1/balance", {"mode": "all"})
 
         def is_even() -> bool:
-            report = balance()
-            loads = [group["load"] for group in report["groups"] if group["load"]]
+            status = balance()
+            loads = [group["load"] for group in status["groups"] if group["load"]]
             counts = [load["objects"] for load in loads if not load["misplaced"]]
-            return bool(report["state"] == "even" and sum(counts) == 40)
+            return bool(status["state"] == "even" and sum(counts) == 40)
 
         wait_until("even groups", is_even)
         first.send_json("PUT", "/nomad/v1/balance", {"paused": True})
@@ -745,8 +893,8 @@ def record_secure(release: Release) -> None:
     directory.parent.mkdir()
     release.run("network", "init", str(directory))
 
-    def token(subject: str, grant: str) -> str:
-        options = ["--grant", grant, "--ttl", TOKEN_LIFETIME]
+    def token(subject: str, *grants: str) -> str:
+        options = [*(f"--grant={grant}" for grant in grants), "--ttl", TOKEN_LIFETIME]
         options += ["--network-key", str(directory / "network.key")]
         return release.run("token", "create", subject, *options).strip()
 
@@ -760,6 +908,15 @@ def record_secure(release: Release) -> None:
         both = west, east = start_groups(stack, release, "secure", 2, secrets)
         absent = write_objects(west, True)
         west.put("created-remotely", b"a dune", {"nomad-position": "9,9"})
+        if release.has("history"):
+            # A move under a speed limit stores the object's allowance.
+            tokens["walker"] = token("moved", "move:{sub}", "speed:1")
+            walker = {"authorization": f"Bearer {tokens['walker']}"}
+            path, step = object_path("moved") + "/position", b'{"x":2.5,"y":1}'
+            wait_until(
+                "a move within the speed limit",
+                lambda: west.request("PUT", path, step, walker).status == 204,
+            )
         west.send_json("POST", "/nomad/v1/revocations", {"subject": "mallory"})
         wait_until("the revocation", lambda: east.items("/nomad/v1/revocations"))
         expected = read_and_stop(both, absent)
@@ -851,6 +1008,12 @@ def record_interfaces(release: Release, commit: str) -> None:
                 "the trigger's metrics",
                 lambda: b"\nnomad_trigger_ready{" in node.call("GET", "/metrics").body,
             )
+        if release.has("history"):
+            create_history_rule(node, "vans", {"subjects": "van:", "retention": "1d"})
+            wait_until(
+                "the rule's metrics",
+                lambda: b"nomad_history_waiting{" in node.call("GET", "/metrics").body,
+            )
         metrics = metric_lines(node.call("GET", "/metrics").body.decode())
         (out / "metrics.txt").write_text("\n".join(metrics) + "\n", encoding="utf-8")
 
@@ -898,6 +1061,8 @@ def main() -> None:
             record_triggers(release)
             record_long_fences(release)
             record_balanced(release)
+        if release.has("history"):
+            record_history(release)
         shutil.rmtree(target, ignore_errors=True)
         shutil.copytree(release.out, target)
     print(f"recorded {target.relative_to(REPOSITORY)}")

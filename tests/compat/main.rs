@@ -15,6 +15,7 @@ mod data;
 mod dot_ids;
 mod failed_start;
 mod fixture;
+mod history;
 #[allow(deprecated, reason = "released programs use the names of their release")]
 mod library;
 mod metrics;
@@ -27,7 +28,7 @@ mod support;
 use std::path::{Path, PathBuf};
 
 /// The released commits, oldest first.
-const RELEASES: [&str; 4] = ["af6396f", "d81b4b0", "28ebe2e5", "e96d2aa9"];
+const RELEASES: [&str; 5] = ["af6396f", "d81b4b0", "28ebe2e5", "e96d2aa9", "e9a042e6"];
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))

@@ -36,9 +36,12 @@ async fn released_metrics_have_their_types_and_labels() {
     let http = node.http();
     let rule = json!({ "subjects": "van:", "fences": "site:" });
     http.put("/nomad/v1/triggers/visits", &rule).await.expect(201);
-    let exposition = eventually("the trigger's metrics", RESPONSE_TIMEOUT, async || {
+    let rule = json!({ "subjects": "van:", "retention": "1d" });
+    http.put("/nomad/v1/history/rules/vans", &rule).await.expect(201);
+    let exposition = eventually("the metrics of both rules", RESPONSE_TIMEOUT, async || {
         let exposition = http.get("/metrics").await.page(200).text();
-        exposition.contains("\nnomad_trigger_ready{").then_some(exposition)
+        let samples = ["\nnomad_trigger_ready{", "\nnomad_history_waiting{"];
+        samples.into_iter().all(|sample| exposition.contains(sample)).then_some(exposition)
     })
     .await;
     let current = exposition.lines().flat_map(|line| match line {
