@@ -1,12 +1,15 @@
-//! Filters, shapes and balancing, which must work in each mix of the two releases.
+//! Searches, maps, the list of nodes and balancing, which must work in each mix of the two releases.
 
+use std::collections::BTreeSet;
+
+use regex::bytes::Regex;
 use serde_json::{Value, json};
 
 use super::{GROUPS, fleet::FENCE, model::CELL_X, requests::result_of};
 use crate::{
     network::RETRY_TIMEOUT,
     network_fixture::{Network, table},
-    support::{http::Http, objects::resource_path},
+    support::{cluster::Cluster, http::Http, objects::resource_path},
 };
 
 const BALANCE: &str = "/nomad/v1/balance";
@@ -15,11 +18,15 @@ const CROWD: usize = 24;
 const PADDING_BYTES: usize = 32 << 10;
 
 /// Searches with the ids that they find.
-const SEARCHES: [(&str, &[&str]); 4] = [
+const SEARCHES: [(&str, &[&str]); 5] = [
     ("within?bbox=0,0,10,10&where=rank%3C2", &["crowd:0", "crowd:1"]),
     ("nearby?x=0&y=0&limit=1&where=rank%3E6", &["crowd:7"]),
     ("objects?scope=network&prefix=crowd:&orderBy=-rank&limit=2", &["crowd:23", "crowd:22"]),
     ("intersects?x=0.5&y=2", &[FENCE]),
+    (
+        "within?bbox=0,0,10,10&prefix=crowd:2&maxAge=1h&where=CASEI(name)%3DCASEI('N2')",
+        &["crowd:2"],
+    ),
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,7 +41,8 @@ pub enum BalancingCheck {
 /// The crowd is near the site, since `spatial.margin` lets a distant object stay in either group.
 pub async fn create_crowd(http: &Http) {
     for rank in 0..CROWD {
-        let value = json!({ "rank": rank, "padding": "x".repeat(PADDING_BYTES) });
+        let name = format!("n{rank}");
+        let value = json!({ "rank": rank, "name": name, "padding": "x".repeat(PADDING_BYTES) });
         let position = format!("{},{}", CELL_X[0], 4.5 + rank as f64 / CROWD as f64);
         let path = resource_path(&format!("crowd:{rank}"));
         let put = || http.call("PUT", &path).header("nomad-position", &position).json(&value);
@@ -56,6 +64,44 @@ pub async fn assert_searches_work(network: &Network) {
             let what = format!("{search} finds {ids:?} at node {number}");
             cluster.eventually(&what, RETRY_TIMEOUT, finds).await;
         }
+    }
+}
+
+/// Asserts that each node serves a tile with the whole crowd, and the fence as an OGC feature.
+pub async fn assert_maps_work(cluster: &Cluster) {
+    let pattern = Regex::new("crowd:[0-9]+").unwrap();
+    for number in cluster.running() {
+        let http = cluster.node(number).http();
+        let has_crowd = async || {
+            let path = "/nomad/v1/tiles/0/0/0.mvt?prefix=crowd:";
+            let tile = result_of(|| http.call("GET", path)).await.expect(200);
+            let ids: BTreeSet<_> = pattern.find_iter(&tile.body).map(|id| id.as_bytes()).collect();
+            (ids.len() == CROWD).then_some(())
+        };
+        cluster.eventually(&format!("the tile of node {number}"), RETRY_TIMEOUT, has_crowd).await;
+        let has_fence = async || {
+            let path = "/nomad/v1/ogc/collections/site:/items";
+            let page = result_of(|| http.call("GET", path)).await.ok();
+            (page["features"][0]["id"] == FENCE).then_some(())
+        };
+        cluster.eventually(&format!("the fence at node {number}"), RETRY_TIMEOUT, has_fence).await;
+    }
+}
+
+/// Asserts that each node has the summaries of all nodes.
+pub async fn assert_all_nodes_are_listed(cluster: &Cluster) {
+    let ids = cluster.ids(cluster.running());
+    for number in cluster.running() {
+        let http = cluster.node(number).http();
+        let lists_all = async || {
+            let page = result_of(|| http.call("GET", "/nomad/v1/nodes")).await.ok();
+            let items = page["items"].as_array().unwrap().iter();
+            let listed: BTreeSet<_> =
+                items.map(|it| it["nodeId"].as_str().unwrap().to_owned()).collect();
+            (listed == ids && page["missing"] == json!([])).then_some(())
+        };
+        let what = format!("node {number} lists all nodes");
+        cluster.eventually(&what, RETRY_TIMEOUT, lists_all).await;
     }
 }
 

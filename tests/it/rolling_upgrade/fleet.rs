@@ -10,7 +10,7 @@ use super::{
     NODES,
     load::Load,
     model::CELL_X,
-    requests::{attempt, result_of},
+    requests::{attempt, create_rule, delete_rule, result_of},
 };
 use crate::{
     network::RETRY_TIMEOUT,
@@ -19,10 +19,14 @@ use crate::{
 
 pub const FENCE: &str = "site:depot";
 const TRIGGER: &str = "/nomad/v1/triggers/visits";
-const VANS: usize = 2;
+pub const VANS: usize = 2;
+/// Each move of this van also writes its number to the value.
+const PATCHED_VAN: usize = 1;
+/// The shortest interval of a history rule's thinning, so that a track retains every move.
+pub const MOVE_INTERVAL_MS: i64 = 100;
 
 pub struct Fleet {
-    /// A van's moves are recorded a millisecond apart from this time, which follows its creation.
+    /// The recorded times of a van's moves count from this time, which follows its creation.
     start_ms: i64,
     /// The number of acknowledged moves of each van. The odd ones enter the fence.
     moves: RefCell<[i64; VANS]>,
@@ -30,20 +34,14 @@ pub struct Fleet {
     events: RefCell<BTreeMap<String, Value>>,
 }
 
-fn van_id(van: usize) -> String {
+pub fn van_id(van: usize) -> String {
     format!("van:{van}")
 }
 
 /// Creates a trigger on the vans and the fence, and waits until every node has both.
 async fn create_trigger(http: &Http, path: &str) {
     let rule = json!({ "subjects": "van:", "fences": "site:", "where": "busy = true" });
-    let created = result_of(|| http.call("PUT", path).json(&rule)).await;
-    assert!(created.status < 300, "{}", created.text());
-    eventually(&format!("{path} is ready"), RETRY_TIMEOUT, async || {
-        let trigger = result_of(|| http.call("GET", path)).await.ok();
-        (trigger["ready"] == true && trigger["fenceCount"] == 1).then_some(())
-    })
-    .await;
+    create_rule(http, path, &rule).await;
 }
 
 impl Fleet {
@@ -64,6 +62,21 @@ impl Fleet {
         Self { start_ms, moves: RefCell::default(), events: RefCell::default() }
     }
 
+    pub fn move_count(&self, van: usize) -> i64 {
+        self.moves.borrow()[van]
+    }
+
+    /// The recorded time of a van's move. The first move has the number 1.
+    pub fn time_ms(&self, number: i64) -> i64 {
+        self.start_ms + number * MOVE_INTERVAL_MS
+    }
+
+    /// The body of a van's move, without any patch.
+    pub fn report(&self, number: i64) -> Value {
+        let x = CELL_X[usize::from(number % 2 == 0)];
+        json!({ "x": x, "y": 2.0, "recordedAt": self.time_ms(number) })
+    }
+
     /// Moves the vans and consumes their events, through any node, until the load ends.
     pub async fn run_during(&self, load: &Load, seed: u64) {
         let mut seeds = SmallRng::seed_from_u64(seed);
@@ -77,15 +90,26 @@ impl Fleet {
     pub async fn assert_works(&self, cluster: &Cluster, http: &Http) {
         let path = "/nomad/v1/triggers/other";
         create_trigger(http, path).await;
-        // After a timeout, the repeat finds the trigger deleted.
-        let deleted = result_of(|| http.call("DELETE", path)).await;
-        assert!([204, 404].contains(&deleted.status), "{}", deleted.text());
+        delete_rule(http, path).await;
+        self.assert_patch_matches_position(http).await;
 
         let wanted = self.moves.borrow().map(|count| count + 3);
         let are_delivered = async || {
             (0..VANS).all(|van| self.events_of(van).len() as i64 >= wanted[van]).then_some(())
         };
         cluster.eventually("more events of each van", RETRY_TIMEOUT, are_delivered).await;
+    }
+
+    /// Asserts that value and position are of the same move, and that no later one was acknowledged.
+    pub async fn assert_patch_matches_position(&self, http: &Http) {
+        let has_moved = async || Some(self.move_count(PATCHED_VAN)).filter(|count| *count > 0);
+        let acknowledged = eventually("a move with a patch", RETRY_TIMEOUT, has_moved).await;
+        let path = resource_path(&van_id(PATCHED_VAN));
+        let van = result_of(|| http.call("GET", &path)).await.expect(200);
+        let value = van.json();
+        let number = value["moves"].as_i64().unwrap();
+        assert!(number >= acknowledged, "{value} after {acknowledged} moves");
+        assert_eq!(van.header("nomad-position-time"), self.time_ms(number).to_string(), "{value}");
     }
 
     /// Asserts that each acknowledged move has had exactly one event.
@@ -101,7 +125,7 @@ impl Fleet {
         for (van, count) in self.moves.borrow().iter().enumerate() {
             let expected = (1..=*count).map(|number| {
                 let kind = if number % 2 == 1 { "enter" } else { "exit" };
-                json!([number, kind, FENCE, self.start_ms + number])
+                json!([number, kind, FENCE, self.time_ms(number)])
             });
             assert_eq!(self.events_of(van), expected.collect::<Vec<_>>(), "of van {van}");
         }
@@ -122,9 +146,15 @@ impl Fleet {
         let path = format!("{}/position", resource_path(&van_id(van)));
         let mut turns = Load::turns();
         while load.next_turn(&mut turns).await {
-            let number = self.moves.borrow()[van] + 1;
-            let x = CELL_X[usize::from(number % 2 == 0)];
-            let report = json!({ "x": x, "y": 2, "recordedAt": self.start_ms + number });
+            let number = self.move_count(van) + 1;
+            // A report must not be dated in the future.
+            if self.time_ms(number) > unix_now() * 1_000 {
+                continue;
+            }
+            let mut report = self.report(number);
+            if van == PATCHED_VAN {
+                report["patch"] = json!({ "moves": number });
+            }
             let response = eventually("a move with a result", RETRY_TIMEOUT, async || {
                 let http = load.client(rng.random_range(0..NODES))?;
                 attempt(http.call("PUT", &path).json(&report)).await

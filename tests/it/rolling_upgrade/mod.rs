@@ -3,16 +3,21 @@
 //! `NOMAD_PREVIOUS_RELEASE` is the path of that release's binary, which
 //! `tests/compat/build-release` builds.
 
+mod beacon;
 mod checks;
 mod features;
 mod fleet;
 mod load;
 mod model;
 mod requests;
+mod tracks;
 
 use std::path::{Path, PathBuf};
 
-use self::{features::BalancingCheck, fleet::Fleet, load::Load, requests::attempt};
+use self::{
+    beacon::Beacon, features::BalancingCheck, fleet::Fleet, load::Load, requests::attempt,
+    tracks::Tracks,
+};
 use crate::{
     network_fixture::{Network, table},
     support::{
@@ -29,6 +34,21 @@ const GROUPS: usize = 2;
 const MEMBERS: usize = 3;
 const NODES: usize = GROUPS * MEMBERS;
 
+/// The rules that the previous release has created, with their subjects.
+struct Rules {
+    fleet: Fleet,
+    tracks: Tracks,
+    beacon: Beacon,
+}
+
+impl Rules {
+    async fn create(http: &Http) -> Self {
+        let (fleet, tracks, beacon) =
+            tokio::join!(Fleet::create(http), Tracks::create(http), Beacon::create(http));
+        Self { fleet, tracks, beacon }
+    }
+}
+
 fn previous_release() -> Option<PathBuf> {
     let Some(path) = std::env::var_os("NOMAD_PREVIOUS_RELEASE") else {
         nomad_doubles::skip_test("it needs NOMAD_PREVIOUS_RELEASE");
@@ -44,6 +64,7 @@ async fn start_network(binary: &Path) -> Network {
     let cluster = Cluster::new()
         .binary(binary)
         .env("SPATIAL_SETTLEAFTER", "200ms")
+        .env("SPATIAL_PERSISTEVERY", format!("{}ms", beacon::SILENT_MS / 2))
         .env("NODE_GROUP_PINNED", false)
         .env("NETWORK_BALANCEOBJECTS", 10)
         .env("NETWORK_BALANCEAFTER", "300ms");
@@ -70,25 +91,29 @@ async fn upgrade_node(cluster: &mut Cluster, load: &Load, number: usize) {
     load.set_client(number, Some(http));
 }
 
-/// Node `number` gets the requests that change a trigger and the mode of balancing.
+/// Node `number` gets the requests that change rules, tracks and the mode of balancing.
 async fn assert_everything_works(
     network: &Network,
     load: &Load,
-    fleet: &Fleet,
+    rules: &Rules,
     number: usize,
     check: BalancingCheck,
 ) {
     let http = network.cluster.node(number).http();
     tokio::join!(
         load.wait_for_every_operation(&network.cluster),
-        fleet.assert_works(&network.cluster, &http),
+        rules.fleet.assert_works(&network.cluster, &http),
+        rules.tracks.assert_works(&network.cluster, &http, &rules.fleet),
+        rules.beacon.assert_works(&network.cluster, &http),
+        features::assert_maps_work(&network.cluster),
+        features::assert_all_nodes_are_listed(&network.cluster),
         features::assert_searches_work(network),
         features::assert_balancing_works(network, &http, check),
     );
 }
 
 /// The root group goes first, so that a new root also serves a group that is wholly old.
-async fn upgrade_network(network: &mut Network, load: &Load, fleet: &Fleet, previous_version: u64) {
+async fn upgrade_network(network: &mut Network, load: &Load, rules: &Rules, previous_version: u64) {
     load.wait_for_every_operation(&network.cluster).await;
     for group in network.root_first::<GROUPS>().await {
         for number in network.groups[group].nodes.clone() {
@@ -98,7 +123,7 @@ async fn upgrade_network(network: &mut Network, load: &Load, fleet: &Fleet, prev
             let is_first_of_group = number == network.groups[group].nodes.start;
             let check =
                 if is_first_of_group { BalancingCheck::Transfers } else { BalancingCheck::Plan };
-            assert_everything_works(network, load, fleet, number, check).await;
+            Box::pin(assert_everything_works(network, load, rules, number, check)).await;
         }
     }
     for number in 0..NODES {
@@ -108,7 +133,7 @@ async fn upgrade_network(network: &mut Network, load: &Load, fleet: &Fleet, prev
         let what = "the table has the new version";
         network.cluster.eventually(what, CONVERGE_TIMEOUT, is_recorded).await;
     }
-    assert_everything_works(network, load, fleet, 0, BalancingCheck::Transfers).await;
+    Box::pin(assert_everything_works(network, load, rules, 0, BalancingCheck::Transfers)).await;
 }
 
 async fn assert_previous_release_is_refused(cluster: &Cluster, previous: &Path) {
@@ -129,9 +154,10 @@ async fn assert_zones_apply(cluster: &Cluster) {
     cluster.eventually("all groups have their zones", CONVERGE_TIMEOUT, has_zones).await;
 }
 
-/// Goal: every kind of write, triggers, filters and balancing work in each mix of the two releases
-/// and with the new wire version. Afterwards nothing that was acknowledged is lost, nothing deleted
-/// is back, queries are complete, and each crossing of a fence has had its event.
+/// Goal: every kind of write, triggers, history, searches, maps and balancing work in each mix of the
+/// two releases and with the new wire version. Afterwards nothing that was acknowledged is lost,
+/// nothing deleted is back, queries and tracks are complete, and each crossing of a fence has had its
+/// event.
 #[tokio::test]
 async fn long_network_of_the_previous_release_upgrades_node_by_node_under_load() {
     if crate::support::skip_long() {
@@ -142,17 +168,22 @@ async fn long_network_of_the_previous_release_upgrades_node_by_node_under_load()
     let mut network = start_network(&previous).await;
     features::create_crowd(&network.http(0)).await;
     features::wait_until_crowd_is_spread(&network).await;
-    let fleet = Fleet::create(&network.http(0)).await;
+    let rules = Rules::create(&network.http(0)).await;
+    let fleet = &rules.fleet;
     let previous_version = wire_version(&network.http(0)).await;
 
     let seed = seed();
     let load = Load::new(&network.cluster);
-    let upgrade = upgrade_network(&mut network, &load, &fleet, previous_version);
+    let upgrade = upgrade_network(&mut network, &load, &rules, previous_version);
     let (model, ()) = tokio::join!(load.run_during(seed, upgrade), fleet.run_during(&load, seed));
     report(&load.summary());
 
     checks::wait_until_at_rest(&network).await;
-    checks::assert_serves(&network, &model).await;
+    tokio::join!(
+        checks::assert_serves(&network, &model),
+        rules.tracks.assert_complete(&network.cluster, fleet)
+    );
+    fleet.assert_patch_matches_position(&network.http(0)).await;
     fleet.assert_events_match_moves(&network.http(0)).await;
     network.cluster.assert_one_history();
     assert_zones_apply(&network.cluster).await;
@@ -211,7 +242,5 @@ async fn long_tiles_and_the_list_of_nodes_work_beside_the_previous_release() {
     cluster.wait_for_group(0..MEMBERS, CONVERGE_TIMEOUT).await;
 
     tiles::assert_tile_has_all_points(&network, 1).await;
-    let nodes = network.cluster.node(1).http().get("/nomad/v1/nodes").await.ok();
-    assert_eq!(nodes["items"][0]["nodeId"], network.cluster.id(1), "{nodes}");
-    assert_eq!(nodes["missing"].as_array().unwrap().len(), 3, "{nodes}");
+    features::assert_all_nodes_are_listed(&network.cluster).await;
 }

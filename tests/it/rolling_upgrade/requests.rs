@@ -1,10 +1,12 @@
 //! Safe requests that are repeated while a node is down, but must not wait for the upgrade's end.
 
+use serde_json::Value;
+
 use crate::{
     network::RETRY_TIMEOUT,
     support::{
         eventually,
-        http::{Call, HttpResponse},
+        http::{Call, Http, HttpResponse},
     },
 };
 
@@ -19,4 +21,22 @@ pub async fn attempt(call: Call<'_>) -> Option<HttpResponse> {
 /// Repeats a request until it has a result.
 pub async fn result_of<'a>(call: impl Fn() -> Call<'a>) -> HttpResponse {
     eventually("a request with a result", RETRY_TIMEOUT, async || attempt(call()).await).await
+}
+
+/// Creates a trigger or a history rule, and waits until every node has the rule and any fence.
+pub async fn create_rule(http: &Http, path: &str, rule: &Value) {
+    let created = result_of(|| http.call("PUT", path).json(rule)).await;
+    assert!(created.status < 300, "{}", created.text());
+    eventually(&format!("{path} is ready"), RETRY_TIMEOUT, async || {
+        let status = result_of(|| http.call("GET", path)).await.ok();
+        let has_fence = rule["fences"].is_null() || status["fenceCount"] == 1;
+        (status["ready"] == true && has_fence).then_some(())
+    })
+    .await;
+}
+
+pub async fn delete_rule(http: &Http, path: &str) {
+    // After a timeout, the repeat finds the rule deleted.
+    let deleted = result_of(|| http.call("DELETE", path)).await;
+    assert!([204, 404].contains(&deleted.status), "{}", deleted.text());
 }
