@@ -22,10 +22,10 @@ mod metrics;
 mod openapi;
 mod overlay_tier;
 mod protos;
-#[path = "../support/mod.rs"]
-mod support;
 
 use std::path::{Path, PathBuf};
+
+use nomad_test_support as support;
 
 /// The released commits, oldest first.
 const RELEASES: [&str; 5] = ["af6396f", "d81b4b0", "28ebe2e5", "e96d2aa9", "e9a042e6"];

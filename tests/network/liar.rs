@@ -4,7 +4,6 @@
 
 use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};
 
-
 use nomad_test_support::liar::{ByzantineHolder, Lie};
 
 #[tokio::main]

@@ -1,6 +1,5 @@
 //! The index on Earth, against a brute-force oracle.
 
-
 use nomad_oracles::earth::{self as oracle, Hit, Objects, Point, Region, Ring, Search};
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 

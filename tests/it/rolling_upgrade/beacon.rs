@@ -10,7 +10,7 @@ use super::{
     requests::{create_rule, result_of},
 };
 use crate::{
-    network::RETRY_TIMEOUT,
+    network::homes::RETRY_TIMEOUT,
     support::{cluster::Cluster, http::Http, objects::resource_path, unix_now},
 };
 

@@ -10,8 +10,8 @@ use super::{
     model::{CELL_X, Model, Object, State},
 };
 use crate::{
-    network::RETRY_TIMEOUT,
-    network_fixture::{Network, wait_for_value},
+    network::fixture::{Network, wait_for_value},
+    network::homes::RETRY_TIMEOUT,
     support::{
         cluster::CONVERGE_TIMEOUT,
         eventually,

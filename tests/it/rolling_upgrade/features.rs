@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::{GROUPS, fleet::FENCE, model::CELL_X, requests::result_of};
 use crate::{
-    network::RETRY_TIMEOUT,
-    network_fixture::{Network, table},
+    network::fixture::{Network, table},
+    network::homes::RETRY_TIMEOUT,
     support::{cluster::Cluster, http::Http, objects::resource_path},
 };
 

@@ -13,7 +13,7 @@ use super::{
     requests::{attempt, create_rule, delete_rule, result_of},
 };
 use crate::{
-    network::RETRY_TIMEOUT,
+    network::homes::RETRY_TIMEOUT,
     support::{cluster::Cluster, eventually, http::Http, objects::resource_path, unix_now},
 };
 

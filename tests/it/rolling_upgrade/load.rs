@@ -16,7 +16,7 @@ use super::{
     model::{Accounts, CELL_X, Model, Object, State},
 };
 use crate::{
-    network::{RETRY_TIMEOUT, put_with_retry},
+    network::homes::{RETRY_TIMEOUT, put_with_retry},
     support::{
         cluster::Cluster,
         eventually,

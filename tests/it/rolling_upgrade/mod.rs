@@ -19,14 +19,14 @@ use self::{
     tracks::Tracks,
 };
 use crate::{
-    network_fixture::{Network, table},
+    network::fixture::{Network, table},
+    spatial::tiles,
     support::{
         cluster::{CONVERGE_TIMEOUT, Cluster, Role},
         http::Http,
         node::current_binary,
         report, saturate_processor, seed,
     },
-    tiles,
 };
 use nomad_core::model::wire::WIRE_VERSION;
 

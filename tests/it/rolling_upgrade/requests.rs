@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::{
-    network::RETRY_TIMEOUT,
+    network::homes::RETRY_TIMEOUT,
     support::{
         eventually,
         http::{Call, Http, HttpResponse},

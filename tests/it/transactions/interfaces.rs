@@ -14,7 +14,7 @@ use tonic_types::StatusExt as _;
 
 use crate::{
     api::edits::{clients, group, read},
-    embedded::nodes,
+    embedded::nodes as embedded,
     network::fixture::{Network, item_ids, safe_query},
     network::homes::{get, object_path, put},
     support::{
