@@ -116,6 +116,13 @@ impl GrpcCall {
 
     /// Finishes the call and builds its response.
     pub(super) fn respond<M>(self, result: Result<M, ApiError>) -> GrpcResult<M> {
+        let (metadata, (), extensions) = self.respond_empty(result.as_ref().err())?.into_parts();
+        let Ok(message) = result else { unreachable!("an error has no response") };
+        Ok(Response::from_parts(metadata, message, extensions))
+    }
+
+    /// The part of [`respond`](Self::respond) that is not compiled once for each message.
+    fn respond_empty(self, error: Option<&ApiError>) -> GrpcResult<()> {
         let Self { call, value_bytes, is_live, warning, .. } = self;
         let mut response_headers = HeaderMap::with_capacity(8);
         let durability = match is_live {
@@ -126,18 +133,18 @@ impl GrpcCall {
         set_placement_headers(&mut response_headers, &call);
         response_headers
             .extend(warning.and_then(|it| Some((crate::backend::WARNING, it.try_into().ok()?))));
-        let (code, result) = match result {
-            Ok(message) => {
+        let (code, result) = match error {
+            None => {
                 let metadata = MetadataMap::from_headers(response_headers);
                 let mut extensions = Extensions::new();
                 if value_bytes > UNCOUNTED_BYTES {
                     extensions.insert(RetainedBytes(value_bytes as u64));
                 }
-                (Code::Ok, Ok(Response::from_parts(metadata, message, extensions)))
+                (Code::Ok, Ok(Response::from_parts(metadata, (), extensions)))
             }
-            Err(error) => {
-                call.record_denial([&error]);
-                let mut status = status::status(&error, call.request_id());
+            Some(error) => {
+                call.record_denial([error]);
+                let mut status = status::status(error, call.request_id());
                 let metadata = std::mem::take(status.metadata_mut());
                 let mut headers = metadata.into_headers();
                 headers.extend(response_headers);

@@ -369,11 +369,8 @@ impl RestRequest {
         call
     }
 
-    /// Begins the call, runs `work`, and finishes the call with its response.
-    pub async fn respond(
-        mut self,
-        work: impl AsyncFnOnce(&mut Call, &Self) -> RestResult,
-    ) -> Response {
+    /// Apart from [`respond`](Self::respond), which is compiled once for each handler.
+    fn begin_described(&mut self) -> Call {
         let mut call = self.begin();
         if call.has_idempotency_key() {
             self.record_fingerprint(&mut call);
@@ -382,6 +379,15 @@ impl RestRequest {
             let body = String::from_utf8_lossy(self.body.as_deref().unwrap_or_default());
             [self.matched_path.parameter(), &self.query, &body].join(" ")
         });
+        call
+    }
+
+    /// Begins the call, runs `work`, and finishes the call with its response.
+    pub async fn respond(
+        mut self,
+        work: impl AsyncFnOnce(&mut Call, &Self) -> RestResult,
+    ) -> Response {
+        let mut call = self.begin_described();
         let result = work(&mut call, &self).await;
         end(call, result)
     }
