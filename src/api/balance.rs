@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use utoipa::ToSchema;
 
 use crate::{backend::Call, status::PositionStatus};
 use nomad_core::{
@@ -16,8 +15,9 @@ use nomad_service::GroupReports;
 
 /// A group's load, as one member estimates it from its own replicas. It is a few seconds old, and
 /// more in a group with very many objects.
-#[derive(Debug, Clone, Copy, Serialize, ToSchema)]
-#[schema(as = GroupLoad)]
+#[derive(Debug, Clone, Copy, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[cfg_attr(test, schema(as = GroupLoad))]
 pub struct LoadStatus {
     /// The number of its objects.
     pub objects: u64,
@@ -36,8 +36,9 @@ pub struct LoadStatus {
 }
 
 /// How a group gets its objects.
-#[derive(Debug, Clone, Copy, Serialize, ToSchema)]
-#[schema(as = GroupPlan)]
+#[derive(Debug, Clone, Copy, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[cfg_attr(test, schema(as = GroupPlan))]
 pub struct PlanStatus {
     /// The site of its cell.
     pub site: PositionStatus,

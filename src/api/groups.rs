@@ -1,7 +1,6 @@
 //! The state of each group of the network, as the status, the world and the list of groups show it.
 
 use serde::Serialize;
-use utoipa::ToSchema;
 
 use nomad_core::{
     group::view::View,
@@ -12,7 +11,8 @@ use nomad_core::{
 const UNLISTED: &str = "unlisted";
 
 /// A group's state in the network.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct NetworkGroup {
     /// The group's name.

@@ -16,24 +16,24 @@ pub const REQUEST_ID: HeaderName = HeaderName::from_static("nomad-request-id");
 const RESEND: HeaderName = HeaderName::from_static("nomad-resend");
 
 /// The idempotency key of a write.
-#[derive(utoipa::IntoParams)]
-#[into_params(parameter_in = Header)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
+#[cfg_attr(test, into_params(parameter_in = Header))]
 pub struct KeyHeaders {
     /// Idempotency key: the write is executed once, however often it is retried. 32 lower-case hex
     /// digits, not all 0; use the same key for each retry and a new one for each write. If absent,
     /// the node generates one. A live move is applied each time that it is sent.
-    #[param(
+    #[cfg_attr(test, param(
         rename = "Nomad-Request-Id",
         value_type = Option<String>,
         min_length = 32,
         max_length = 32,
         pattern = "^[0-9a-f]*[1-9a-f][0-9a-f]*$"
-    )]
+    ))]
     pub trace: Option<TraceContext>,
     /// On a retry after an unknown outcome: the milliseconds since the first attempt, and optionally a
     /// comma and the key of an earlier successful write of the object. A safe write then gets 504 if
     /// the object may have forgotten its key.
-    #[param(rename = "Nomad-Resend", value_type = Option<String>, pattern = "^[0-9]{1,15}(,[0-9a-f]{32})?$")]
+    #[cfg_attr(test, param(rename = "Nomad-Resend", value_type = Option<String>, pattern = "^[0-9]{1,15}(,[0-9a-f]{32})?$"))]
     pub resend: Option<(Duration, Option<TraceId>)>,
 }
 

@@ -211,9 +211,10 @@ fn warnings(view: &View, groups: &[NetworkGroup], without_copy: u64) -> Vec<Stri
 pub const SHUTTING_DOWN: &str = "the node is shutting down";
 
 /// The status of a node.
-#[derive(Debug, Clone, Serialize, utoipa::ToSchema)]
+#[derive(Debug, Clone, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = Status)]
+#[cfg_attr(test, schema(as = Status))]
 pub struct NodeStatus {
     /// The node's id.
     pub node_id: String,
@@ -320,8 +321,9 @@ pub struct NodeStatus {
 }
 
 /// An unreachable bootstrap address.
-#[derive(Debug, Clone, Serialize, utoipa::ToSchema)]
-#[schema(as = SilentAddress)]
+#[derive(Debug, Clone, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[cfg_attr(test, schema(as = SilentAddress))]
 pub struct SilentAddressStatus {
     /// The address as configured.
     pub address: String,
@@ -332,7 +334,8 @@ pub struct SilentAddressStatus {
 }
 
 /// One member of a group.
-#[derive(Debug, Clone, Serialize, utoipa::ToSchema)]
+#[derive(Debug, Clone, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct MemberStatus {
     /// The member's id.
@@ -395,7 +398,8 @@ impl MemberStatus {
 }
 
 /// A membership change in progress. The old and the new configuration are joint until it completes.
-#[derive(Debug, Clone, Serialize, utoipa::ToSchema)]
+#[derive(Debug, Clone, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct ChangeStatus {
     /// The ids of the joining nodes.
@@ -428,7 +432,8 @@ impl ChangeStatus {
 }
 
 /// A point in the world.
-#[derive(Debug, Clone, Copy, Serialize, utoipa::ToSchema)]
+#[derive(Debug, Clone, Copy, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct PositionStatus {
     /// On Earth, the longitude. A request may name it `lon` instead.
     pub x: f64,
@@ -443,8 +448,9 @@ impl PositionStatus {
 }
 
 /// The foreign cell that a node is in.
-#[derive(Debug, Clone, Serialize, utoipa::ToSchema)]
-#[schema(as = Away)]
+#[derive(Debug, Clone, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[cfg_attr(test, schema(as = Away))]
 pub struct AwayStatus {
     /// The group that owns the cell.
     pub cell: String,
@@ -459,7 +465,8 @@ impl AwayStatus {
 }
 
 /// The settings that can be changed at runtime.
-#[derive(Debug, Clone, Serialize, utoipa::ToSchema)]
+#[derive(Debug, Clone, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct SettingsStatus {
     /// The default write mode.
@@ -484,7 +491,8 @@ impl SettingsStatus {
 }
 
 /// The local store.
-#[derive(Debug, Clone, Serialize, utoipa::ToSchema)]
+#[derive(Debug, Clone, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct StoreStatus {
     /// `up` or `read-only`.

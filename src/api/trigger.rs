@@ -1,17 +1,17 @@
 //! The JSON form of a trigger's event, which responses and webhooks share.
 
 use serde::Serialize;
-use utoipa::ToSchema;
 
 use crate::rest::object_json::{AsText, Base64, PointJson};
 use nomad_core::trigger::{EventId, SubjectEvent};
 
 /// An event of a trigger.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct TriggerEvent<'a> {
     /// The same in every delivery of this event, and never that of another.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     id: AsText<EventId>,
     /// The trigger's name.
     trigger: &'a str,
@@ -28,7 +28,7 @@ pub struct TriggerEvent<'a> {
     position: Option<PointJson>,
     /// The payload attached to the position, in standard base64.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = Byte)]
+    #[cfg_attr(test, schema(value_type = Option<String>, format = Byte))]
     position_detail: Option<Base64<'a>>,
     /// When it happened, in Unix milliseconds; for a move, its `recordedAt`.
     time: u64,

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use utoipa::ToSchema;
 
 use crate::{
     backend::Call,
@@ -19,9 +18,10 @@ use nomad_core::{
 use nomad_service::GroupReports;
 
 /// The world as this node knows it.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = World)]
+#[cfg_attr(test, schema(as = World))]
 pub struct WorldStatus {
     /// The world's kind and dimensions.
     pub world: WorldSides,
@@ -38,7 +38,8 @@ pub struct WorldStatus {
 }
 
 /// A group that does not respond.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct LostGroupStatus {
     /// The group's name.
@@ -50,7 +51,8 @@ pub struct LostGroupStatus {
 }
 
 /// The kind and the dimensions of the world.
-#[derive(Debug, Clone, Copy, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct WorldSides {
     /// `plane`, or `earth`: x is the longitude and y the latitude, and distances are in metres.
@@ -72,9 +74,10 @@ impl WorldSides {
 }
 
 /// A group's Voronoi cell: all points nearer to its site than to any other.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = Cell)]
+#[cfg_attr(test, schema(as = Cell))]
 pub struct CellStatus {
     /// The group's name.
     pub group: String,
@@ -100,7 +103,8 @@ pub struct CellStatus {
 }
 
 /// A node and its position.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct PlacedNode {
     /// The node's id.

@@ -73,7 +73,8 @@ impl MetricSource for Option<Arc<Guard>> {
 }
 
 /// The security of a node.
-#[derive(Debug, Clone, Copy, Serialize, utoipa::ToSchema)]
+#[derive(Debug, Clone, Copy, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct SecurityStatus {
     /// `open`, `permissive` or `enforced`.

@@ -181,7 +181,8 @@ impl MetricSource for StorageCollector {
 }
 
 /// This node's fast writes that no quorum has yet.
-#[derive(Debug, Clone, Serialize, utoipa::ToSchema)]
+#[derive(Debug, Clone, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct OutboxStatus {
     /// Number of objects with such a write.
@@ -212,7 +213,8 @@ impl From<OutboxStats> for OutboxStatus {
 }
 
 /// The last count of the group's ledger.
-#[derive(Debug, Clone, Serialize, utoipa::ToSchema)]
+#[derive(Debug, Clone, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct LedgerStatus {
     /// Whether the other fields cover a whole group, as they do at every member.
@@ -248,7 +250,8 @@ impl From<CounterStatus> for LedgerStatus {
 }
 
 /// Progress of anti-entropy repair, and its totals since the node started.
-#[derive(Debug, Clone, Serialize, utoipa::ToSchema)]
+#[derive(Debug, Clone, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct RepairStatusShown {
     /// Since when repair has been running, in Unix milliseconds; null if idle.

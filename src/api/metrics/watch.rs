@@ -34,7 +34,8 @@ impl MetricSource for NodeService {
 }
 
 /// The watches and live positions of a node.
-#[derive(Debug, Clone, Copy, Serialize, utoipa::ToSchema)]
+#[derive(Debug, Clone, Copy, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct WatchStatus {
     /// The watches of this node's clients.

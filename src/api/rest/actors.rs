@@ -3,7 +3,6 @@
 
 use http::StatusCode;
 use serde::Serialize;
-use utoipa::ToSchema;
 
 use super::{
     json::shorten,
@@ -17,14 +16,16 @@ use crate::{
 use nomad_runtime::stats::{ActorFailure, ActorSnapshot};
 
 /// All actors.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct ActorTree {
     /// Sorted by name; `parent` defines the tree.
     actors: Vec<ActorReading>,
 }
 
 /// A snapshot of one actor's stats.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct ActorReading {
     /// The actor's name.
@@ -52,7 +53,8 @@ pub struct ActorReading {
 }
 
 /// The cause of an actor's restart.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct RestartCause {
     /// Time of the failure, in Unix milliseconds.
     at: u64,
@@ -61,7 +63,8 @@ pub struct RestartCause {
 }
 
 /// Latency percentiles, in microseconds.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Percentiles {
     /// The median.
     p50: u64,
@@ -70,7 +73,8 @@ pub struct Percentiles {
 }
 
 /// The actor that was killed.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Killed {
     /// The actor's name.
     killed: String,
@@ -97,10 +101,10 @@ impl From<ActorSnapshot> for ActorReading {
 }
 
 /// Returns the live supervision tree.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/debug/actors", operation_id = "actors", tag = "debug",
     responses((status = 200, description = "All actors", body = ActorTree))
-)]
+))]
 pub async fn actors(request: &RestRequest) -> RestResult {
     let actors = request
         .backend()
@@ -115,14 +119,14 @@ pub async fn actors(request: &RestRequest) -> RestResult {
 }
 
 /// Kills an actor, to observe how its supervisor restarts it.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/debug/actors/{name}/kill", operation_id = "killActor", tag = "debug",
     params(("name" = String, Path, description = "The actor's name", min_length = 1, example = "local_store")),
     responses(
         (status = 202, description = "The actor was killed", body = Killed),
         (status = 400), (status = 403), (status = 404)
     )
-)]
+))]
 pub async fn kill(_: &mut Call, request: &RestRequest) -> RestResult {
     let name = request.name()?;
     let backend = request.backend();

@@ -1,7 +1,6 @@
 //! Endpoint that declares a group permanently lost, so that other groups adopt its objects.
 
 use serde::Serialize;
-use utoipa::ToSchema;
 
 use super::{
     fields::parameters,
@@ -18,13 +17,14 @@ parameters! {
         /// Only count the surviving objects.
         "dryRun" => dry_run: Option<bool> = query_flag,
         /// Other groups to declare lost at the same time, separated by commas. Their objects are not counted.
-        #[param(pattern = "^[0-9A-Za-z._-]{1,64}(,[0-9A-Za-z._-]{1,64})*$")]
+        #[cfg_attr(test, param(pattern = "^[0-9A-Za-z._-]{1,64}(,[0-9A-Za-z._-]{1,64})*$"))]
         "with" => with: Option<String> = query,
     }
 }
 
 /// What survives of a lost group, or would in a dry run.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct LostGroup {
     /// The group's name.
@@ -42,7 +42,8 @@ pub struct LostGroup {
 }
 
 /// Counts of a group's objects that other nodes know of.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct LostObjects {
     /// Objects with a published copy.
@@ -86,7 +87,7 @@ impl LostGroup {
 ///
 /// If the network's root group is lost, every group that does not respond must be declared lost in
 /// the same call: name the others in `with`. Either all are declared lost or none.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/groups/{group}/adopt", operation_id = "adoptGroup", tag = "node",
     params(
         ("group" = String, Path, description = "The group's name", min_length = 1, max_length = 64, pattern = "^[0-9A-Za-z._-]+$"),
@@ -96,7 +97,7 @@ impl LostGroup {
         (status = 200, description = "What survives of the group", body = LostGroup),
         (status = 400), (status = 404), (status = 412), (status = 503)
     )
-)]
+))]
 pub async fn adopt(call: &mut Call, request: &RestRequest) -> RestResult {
     let group = group_name("group", &request.name()?)?;
     let AdoptQuery { dry_run, with } = AdoptQuery::read(request)?;

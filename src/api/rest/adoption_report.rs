@@ -1,7 +1,6 @@
 //! Endpoint that reports what became of a lost group's objects.
 
 use serde::Serialize;
-use utoipa::ToSchema;
 
 use super::{
     fields::parameters,
@@ -16,13 +15,14 @@ parameters! {
     /// A page of the report.
     pub struct PageQuery in Query {
         /// The `next` of the previous page.
-        #[param(max_length = 16, pattern = "^[0-9a-f]*$")]
+        #[cfg_attr(test, param(max_length = 16, pattern = "^[0-9a-f]*$"))]
         "cursor" => cursor: Option<String> = query_cursor,
     }
 }
 
 /// A page of the report on a lost group.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct AdoptionPage {
     /// The group's name.
@@ -40,7 +40,8 @@ pub struct AdoptionPage {
 }
 
 /// An object that the loss has damaged.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct AdoptionItem {
     /// The object's id.
     id: String,
@@ -72,7 +73,7 @@ impl From<ReportItem> for AdoptionItem {
 ///
 /// Any node collects the report from all groups. Its records are retained for seven days. Objects that
 /// were never published and whose directory slot was in the lost group too leave no trace.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/groups/{group}/adoption", operation_id = "getAdoption", tag = "node",
     params(
         ("group" = String, Path, description = "The group's name", min_length = 1, max_length = 64, pattern = "^[0-9A-Za-z._-]+$"),
@@ -82,7 +83,7 @@ impl From<ReportItem> for AdoptionItem {
         (status = 200, description = "A page", body = AdoptionPage),
         (status = 400), (status = 404), (status = 503)
     )
-)]
+))]
 pub async fn adoption(call: &mut Call, request: &RestRequest) -> RestResult {
     let group = group_name("group", &request.name()?)?;
     let after = PageQuery::read(request)?.cursor;

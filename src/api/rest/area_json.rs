@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::value::RawValue;
-use utoipa::ToSchema;
 
 use crate::error::ApiError;
 use nomad_core::model::truncate::truncate;
@@ -14,12 +13,13 @@ const ERROR_CHARS_MAX: usize = 400;
 /// An area. Set exactly one field.
 ///
 /// The body may also be a bare GeoJSON object, which is the same as that object in `geojson`.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct AskedArea {
     /// The 3 to 1,000 vertices of a polygon that does not intersect itself, each as x and y. A height
     /// is ignored.
-    #[schema(min_items = 3, max_items = 1000)]
+    #[cfg_attr(test, schema(min_items = 3, max_items = 1000))]
     polygon: Option<Vec<Vec<f64>>>,
     /// All points within a radius of a centre.
     circle: Option<AskedCircle>,
@@ -28,14 +28,15 @@ pub struct AskedArea {
     bbox: Option<[f64; 4]>,
     /// A GeoJSON Polygon, MultiPolygon, GeometryCollection, Feature or FeatureCollection, of at most
     /// 100,000 vertices. A Feature with the property `radius` may have points and lines.
-    #[schema(value_type = Option<HashMap<String, Value>>)]
+    #[cfg_attr(test, schema(value_type = Option<HashMap<String, Value>>))]
     geojson: Option<Box<RawValue>>,
     /// The id of an object whose value is such GeoJSON.
     geofence: Option<String>,
 }
 
 /// A circle.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct AskedCircle {
     /// The x of its centre. It may be named `lon` instead.
@@ -45,7 +46,7 @@ pub struct AskedCircle {
     #[serde(alias = "lat")]
     y: f64,
     /// Its radius; on Earth, in metres.
-    #[schema(minimum = 0)]
+    #[cfg_attr(test, schema(minimum = 0))]
     radius: f64,
 }
 

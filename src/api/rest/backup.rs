@@ -2,10 +2,10 @@
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
+#[cfg(test)]
+use super::{common::IdPath, triggers::NamePath};
 use super::{
-    common::IdPath,
     compat::missing,
     fields::parameters,
     listing::{decode_cursor, encode_cursor},
@@ -14,7 +14,7 @@ use super::{
     preconditions::precondition_failed,
     request::{RestRequest, RestResult},
     response,
-    triggers::{self, NamePath, NewTrigger},
+    triggers::{self, NewTrigger},
 };
 use crate::{backend::Call, error::ApiError};
 use nomad_core::{
@@ -31,13 +31,14 @@ use nomad_service::{SavedRules, ServiceError};
 parameters! {
     pub struct DeletedQuery in Query {
         /// The `next` of the previous page.
-        #[param(max_length = 1366, pattern = "^([A-Za-z0-9_-]{4})*([A-Za-z0-9_-][AQgw]|[A-Za-z0-9_-]{2}[AEIMQUYcgkosw048])?$")]
+        #[cfg_attr(test, param(max_length = 1366, pattern = "^([A-Za-z0-9_-]{4})*([A-Za-z0-9_-][AQgw]|[A-Za-z0-9_-]{2}[AEIMQUYcgkosw048])?$"))]
         "cursor" => cursor: Option<String> = query_cursor,
     }
 }
 
 /// The triggers that the caller may save.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct SavedTriggers<'a> {
     /// Those for which it has the grant `events:NAME`, by name.
@@ -51,7 +52,8 @@ pub struct SavedTriggers<'a> {
 }
 
 /// A trigger in a snapshot.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct SavedTrigger<'a> {
     /// Its name.
@@ -63,7 +65,8 @@ pub struct SavedTrigger<'a> {
 }
 
 /// Deleted subjects whose events or positions wait.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct DeletedSubjects<'a> {
     /// Their ids, sorted.
     ids: Vec<&'a str>,
@@ -72,9 +75,10 @@ pub struct DeletedSubjects<'a> {
 }
 
 /// An object in a snapshot.
-#[derive(Default, Serialize, Deserialize, ToSchema)]
+#[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[schema(example = json!({ "value": "e30=", "position": "0.5,0.25", "positionTime": 1_779_010_200_000_u64 }))]
+#[cfg_attr(test, schema(example = json!({ "value": "e30=", "position": "0.5,0.25", "positionTime": 1_779_010_200_000_u64 })))]
 pub struct SavedObject {
     /// Its version. A restore assigns a new one.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -106,7 +110,8 @@ pub struct SavedObject {
 }
 
 /// A subject's visits and waiting events for one trigger.
-#[derive(Serialize, Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SavedState {
     /// The trigger's name.
@@ -186,10 +191,10 @@ impl SavedState {
 }
 
 /// Returns the definitions of the triggers.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/backup/triggers", operation_id = "saveTriggers", tag = "backup",
     responses((status = 200, description = "The triggers", body = SavedTriggers))
-)]
+))]
 pub async fn triggers(call: &mut Call, _: &RestRequest) -> RestResult {
     let SavedRules { rules, hidden_count, is_admin, is_supported } = call.saved_rules().await?;
     let items = rules.iter().map(|rule| {
@@ -210,11 +215,11 @@ pub async fn triggers(call: &mut Call, _: &RestRequest) -> RestResult {
 }
 
 /// Lists the deleted subjects that have waiting events.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/backup/triggers/{name}/deleted", operation_id = "listDeletedSubjects", tag = "backup",
     params(NamePath, DeletedQuery),
     responses((status = 200, description = "A page", body = DeletedSubjects), (status = 400), (status = 404), (status = 503))
-)]
+))]
 pub async fn deleted(call: &mut Call, request: &RestRequest) -> RestResult {
     let (ids, has_more) =
         call.deleted_subjects(&request.name()?, DeletedQuery::read(request)?.after()?).await?;
@@ -224,10 +229,10 @@ pub async fn deleted(call: &mut Call, request: &RestRequest) -> RestResult {
 /// Returns an object with its visits and waiting events.
 ///
 /// It has those of the triggers for which the caller has the grant `events:NAME`.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/backup/objects/{id}", operation_id = "saveObject", tag = "backup", params(IdPath),
     responses((status = 200, description = "The object", body = SavedObject), (status = 400), (status = 404), (status = 503))
-)]
+))]
 pub async fn object(call: &mut Call, request: &RestRequest) -> RestResult {
     let id = request.id()?;
     let nomad_service::SavedObject { object, logs } = call.saved_object(&id).await?;
@@ -246,7 +251,7 @@ pub async fn object(call: &mut Call, request: &RestRequest) -> RestResult {
 /// Creates an object as it was saved, unless it exists.
 ///
 /// With `triggers`, it needs the grant `admin`, and those triggers must exist. Restore their fences first.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     put, path = "/nomad/v1/backup/objects/{id}", operation_id = "restoreObject", tag = "backup",
     params(IdPath), request_body = SavedObject,
     responses(
@@ -254,7 +259,7 @@ pub async fn object(call: &mut Call, request: &RestRequest) -> RestResult {
         (status = 204, description = "The events of a deleted subject were stored"),
         (status = 400), (status = 404), (status = 412), (status = 413), (status = 415), (status = 503)
     )
-)]
+))]
 pub async fn restore(call: &mut Call, request: &RestRequest) -> RestResult {
     let id = request.id()?;
     let saved: SavedObject = triggers::read(request, "what a GET of this path has returned")?;

@@ -1,7 +1,6 @@
 //! Endpoints that show and steer the balancing of the groups.
 
 use serde::Serialize;
-use utoipa::ToSchema;
 
 use super::{
     json::{Members, shorten},
@@ -18,7 +17,8 @@ use nomad_core::balance::{BALANCED_GROUPS_MAX, BalanceMode, BalanceState, balanc
 use nomad_service::BalanceReport;
 
 /// The plan by which objects are spread over the groups, and its progress.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Balance {
     /// Which objects are spread: `off`, `positions` or `all`.
@@ -37,7 +37,8 @@ pub struct Balance {
 }
 
 /// A group's part of the plan, and its load.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct BalancedGroup {
     /// The group's name.
     name: String,
@@ -48,7 +49,8 @@ pub struct BalancedGroup {
 }
 
 /// An object that alone gets half of a group's fair part of the operations.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct HotObject {
     /// The object's id.
     id: String,
@@ -59,10 +61,11 @@ pub struct HotObject {
 }
 
 /// The settings to change. One that is omitted stays.
-#[derive(Debug, ToSchema)]
+#[derive(Debug)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct NewBalance {
     /// `off`, `positions` or `all`. With `off`, the objects return to the cells of the groups' own sites.
-    #[schema(value_type = Option<String>, pattern = "^(off|positions|all)$")]
+    #[cfg_attr(test, schema(value_type = Option<String>, pattern = "^(off|positions|all)$"))]
     mode: Option<BalanceMode>,
     /// Whether to keep the plan as it is, and transfer no object for it.
     paused: Option<bool>,
@@ -118,10 +121,10 @@ fn has_unmovable_objects(BalanceReport { network, loads, .. }: &BalanceReport) -
 }
 
 /// Returns the plan, each group's load, and why objects move or do not.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/balance", operation_id = "balance", tag = "node",
     responses((status = 200, description = "The state of balancing", body = Balance))
-)]
+))]
 pub async fn get(call: &mut Call, _: &RestRequest) -> RestResult {
     let config = &call.backend().config.network;
     let report = call.balance_report(config.balance_floor()).await;
@@ -153,14 +156,14 @@ pub async fn get(call: &mut Call, _: &RestRequest) -> RestResult {
 }
 
 /// Changes the mode of balancing, or pauses it, for the whole network.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     put, path = "/nomad/v1/balance", operation_id = "setBalance", tag = "node",
     request_body = NewBalance,
     responses(
         (status = 200, description = "The new state of balancing", body = Balance),
         (status = 400), (status = 412), (status = 415), (status = 503)
     )
-)]
+))]
 pub async fn set(call: &mut Call, request: &RestRequest) -> RestResult {
     let body = request.body()?;
     let members = Members::read(&body)?;

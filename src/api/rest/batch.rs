@@ -6,22 +6,23 @@ use serde::{
     Deserialize, Deserializer, Serialize,
     de::{Error as _, SeqAccess, Visitor},
 };
-use utoipa::ToSchema;
 
+#[cfg(test)]
+use super::common::WriteModeHeader;
 use super::{
     body::is_ndjson,
-    common::WriteModeHeader,
     json,
     object_json::{AsText, GameObject, PointJson},
     operation::{NewOperation, WANTED},
     request::{RestRequest, RestResult},
     response,
 };
+#[cfg(test)]
+use crate::request_id::KeyHeaders;
 use crate::{
     backend::Call,
     batch::{self, OperationResult, WarnedItem},
     error::ApiError,
-    request_id::KeyHeaders,
 };
 use nomad_core::model::{
     object::Version,
@@ -30,12 +31,13 @@ use nomad_core::model::{
 use nomad_service::BATCH_MAX;
 
 /// Up to 1,000 operations.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct NewBatch<'a> {
     /// The operations to execute.
     #[serde(borrow, deserialize_with = "operations::<_, _, BATCH_MAX>")]
-    #[schema(min_items = 1, max_items = 1000)]
+    #[cfg_attr(test, schema(min_items = 1, max_items = 1000))]
     operations: Vec<NewOperation<'a>>,
 }
 
@@ -106,22 +108,24 @@ fn read(body: &[u8], is_ndjson: bool) -> Result<Vec<NewOperation<'_>>, ApiError>
 }
 
 /// The results, in the order of the operations.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct BatchResults<'a> {
     /// One result per operation.
     results: Vec<ShownResult<'a>>,
 }
 
 /// The result of one operation.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct ShownResult<'a> {
     /// The HTTP status that the operation would have had on its own at `/nomad/v1/objects/{id}`.
-    #[schema(minimum = 200, maximum = 599)]
+    #[cfg_attr(test, schema(minimum = 200, maximum = 599))]
     status: u16,
     /// The version of the object that was read or written.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
+    #[cfg_attr(test, schema(value_type = Option<String>))]
     version: Option<AsText<Version>>,
     /// The object that was read.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -131,7 +135,7 @@ pub struct ShownResult<'a> {
     number: Option<i64>,
     /// The same in decimal, for clients whose JSON numbers have only 53 bits.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
+    #[cfg_attr(test, schema(value_type = Option<String>))]
     number_text: Option<AsText<i64>>,
     /// Whether a move has changed nothing, because the position is newer than its `recordedAt`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -199,14 +203,14 @@ impl<'a> ShownResult<'a> {
 /// applies to gets, puts, deletes and moves; edits, and moves with a patch or a ttl, are always safe. With
 /// `application/x-ndjson`, the request has one operation per line and the response one result per
 /// line.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/batch", operation_id = "batch", tag = "objects",
     params(WriteModeHeader, KeyHeaders), request_body = NewBatch,
     responses(
         (status = 200, description = "One result per operation, in order", body = BatchResults),
         (status = 400), (status = 413), (status = 415), (status = 422)
     )
-)]
+))]
 pub async fn batch(call: &mut Call, request: &RestRequest) -> RestResult {
     let (mode, body) = (request.storage_mode()?, request.body()?);
     let use_ndjson = is_ndjson(request.headers());

@@ -26,8 +26,8 @@ const TTL_SECS_MAX: u64 = 4_000_000_000;
 parameters! {
     pub struct IdPath in Path {
         /// The object's id: 1 to 1024 bytes of UTF-8 without control characters, percent-encoded.
-        #[param(value_type = String, min_length = 1, max_length = 1024, example = "item:99")]
-        #[param(pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
+        #[cfg_attr(test, param(value_type = String, min_length = 1, max_length = 1024, example = "item:99"))]
+        #[cfg_attr(test, param(pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$"))]
         "id" => id: ObjectId = path_id,
     }
 }
@@ -35,7 +35,7 @@ parameters! {
 parameters! {
     pub struct ReadModeHeader in Header {
         /// The read mode for this request; defaults to the node's setting.
-        #[param(value_type = Option<String>, pattern = "^(fast|safe|parallel)$")]
+        #[cfg_attr(test, param(value_type = Option<String>, pattern = "^(fast|safe|parallel)$"))]
         "Nomad-Mode" => mode: Option<RetrievalMode> = mode,
     }
 }
@@ -45,7 +45,7 @@ parameters! {
         /// The write mode for this request: respond once durable on this node (`fast`) or on a quorum
         /// (`safe`); defaults to the node's setting, and to `safe` for a conditional write under
         /// `/nomad/v1`.
-        #[param(value_type = Option<String>, pattern = "^(fast|safe)$")]
+        #[cfg_attr(test, param(value_type = Option<String>, pattern = "^(fast|safe)$"))]
         "Nomad-Mode" => mode: Option<StorageMode> = mode,
     }
 }
@@ -56,7 +56,7 @@ parameters! {
         /// The write mode for this request: respond from this node's memory (`live`), or once durable on
         /// this node (`fast`) or on a quorum (`safe`); defaults to the node's setting. A live move takes
         /// no expiry.
-        #[param(value_type = Option<String>, pattern = "^(fast|safe|live)$")]
+        #[cfg_attr(test, param(value_type = Option<String>, pattern = "^(fast|safe|live)$"))]
         "Nomad-Mode" => is_live: bool = header_is(moves::LIVE_MODE),
     }
 }
@@ -64,7 +64,7 @@ parameters! {
 parameters! {
     pub struct IfMatch in Header {
         /// Only if the object has this version, quoted as in an `ETag`; `*` = only if it exists.
-        #[param(value_type = Option<String>, min_length = 1, pattern = r#"^([*]|"[0-9a-f]{16}-[0-9a-f]{16}")$"#)]
+        #[cfg_attr(test, param(value_type = Option<String>, min_length = 1, pattern = r#"^([*]|"[0-9a-f]{16}-[0-9a-f]{16}")$"#))]
         "If-Match" => tags: Option<Tags> = tags,
     }
 }
@@ -72,7 +72,7 @@ parameters! {
 parameters! {
     pub struct IfNoneMatch in Header {
         /// Only if the object does not have this version; `*` = only if there is no such object.
-        #[param(value_type = Option<String>, min_length = 1, pattern = r#"^([*]|"[0-9a-f]{16}-[0-9a-f]{16}")$"#)]
+        #[cfg_attr(test, param(value_type = Option<String>, min_length = 1, pattern = r#"^([*]|"[0-9a-f]{16}-[0-9a-f]{16}")$"#))]
         "If-None-Match" => tags: Option<Tags> = tags,
     }
 }
@@ -80,7 +80,7 @@ parameters! {
 parameters! {
     pub struct ExpiryHeaders in Header {
         /// Seconds from now until it expires.
-        #[param(minimum = 1, maximum = 4_000_000_000_u64)]
+        #[cfg_attr(test, param(minimum = 1, maximum = 4_000_000_000_u64))]
         "Nomad-Ttl" => ttl: Option<u64> = seconds,
         /// The Unix time in seconds at which it expires; 0 = never.
         "Nomad-Expires" => expires: Option<u64> = seconds,

@@ -2,16 +2,22 @@
 
 use http::header;
 use serde::Serialize;
-use utoipa::ToSchema;
 
 use super::{
-    common::{IdPath, IfMatch, ReadModeHeader, WriteModeHeader},
+    common::IfMatch,
     etag,
-    object_json::{GameObject, NewObject, RestObject},
+    object_json::{GameObject, RestObject},
     request::{RestRequest, RestResult},
     response,
 };
-use crate::{backend::Call, error::ApiError, request_id::KeyHeaders};
+#[cfg(test)]
+use super::{
+    common::{IdPath, ReadModeHeader, WriteModeHeader},
+    object_json::NewObject,
+};
+#[cfg(test)]
+use crate::request_id::KeyHeaders;
+use crate::{backend::Call, error::ApiError};
 use nomad_core::{
     group::{RetrievalMode, StorageMode},
     model::{
@@ -22,44 +28,45 @@ use nomad_core::{
 };
 
 /// Whether a write took effect.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Done {
     /// For a delete, whether the object existed; otherwise true.
     result: bool,
 }
 
 /// Reads an object.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/storage/get/{id}", operation_id = "get", tag = "storage",
     params(IdPath, ReadModeHeader),
     responses((status = 200, description = "The object", body = GameObject), (status = 400), (status = 404))
-)]
+))]
 pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     read(call, request, Tier::Group, None).await
 }
 
 /// Creates an object.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/storage/put", operation_id = "put", tag = "storage",
     params(WriteModeHeader, KeyHeaders), request_body = NewObject,
     responses(
         (status = 200, description = "The object was created", body = Done),
         (status = 400), (status = 409, description = "An object with this id already exists."), (status = 413), (status = 415), (status = 422)
     )
-)]
+))]
 pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
     create(call, request, Tier::Group, None).await
 }
 
 /// Replaces an existing object, preserving its creation time.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     put, path = "/nomad/storage/update", operation_id = "update", tag = "storage",
     params(WriteModeHeader, KeyHeaders, IfMatch), request_body = NewObject,
     responses(
         (status = 200, description = "The object was replaced", body = Done),
         (status = 400), (status = 404), (status = 412), (status = 413), (status = 415), (status = 422)
     )
-)]
+))]
 pub async fn update(call: &mut Call, request: &RestRequest) -> RestResult {
     let mode = request.storage_mode()?;
     let RestObject { id, content, version } = RestObject::read(&request.body()?)?;
@@ -70,24 +77,24 @@ pub async fn update(call: &mut Call, request: &RestRequest) -> RestResult {
 }
 
 /// Replaces an existing object; the POST form for older clients.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/storage/update", operation_id = "updateByPost", tag = "storage",
     params(WriteModeHeader, KeyHeaders, IfMatch), request_body = NewObject,
     responses(
         (status = 200, description = "The object was replaced", body = Done),
         (status = 400), (status = 404), (status = 412), (status = 413), (status = 415), (status = 422)
     )
-)]
+))]
 pub async fn update_by_post(call: &mut Call, request: &RestRequest) -> RestResult {
     update(call, request).await
 }
 
 /// Deletes an object.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     delete, path = "/nomad/storage/delete/{id}", operation_id = "delete", tag = "storage",
     params(IdPath, WriteModeHeader, KeyHeaders),
     responses((status = 200, description = "Whether the object existed", body = Done), (status = 400), (status = 422))
-)]
+))]
 pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
     let (id, mode) = (request.id()?, request.storage_mode()?);
     let result = match execute(call, &id, Write::delete(Condition::Any), mode).await? {
@@ -103,10 +110,10 @@ pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
 macro_rules! reads {
     ($($(#[$doc:meta])* $handler:ident: $path:tt, $name:tt, $tag:tt => $tier:expr, $mode:expr;)+) => {$(
         $(#[$doc])*
-        #[utoipa::path(
+        #[cfg_attr(test, utoipa::path(
             get, path = $path, operation_id = $name, tag = $tag, params(IdPath),
             responses((status = 200, description = "The object", body = GameObject), (status = 400), (status = 404))
-        )]
+        ))]
         pub async fn $handler(call: &mut Call, request: &RestRequest) -> RestResult {
             read(call, request, $tier, $mode).await
         }
@@ -117,13 +124,13 @@ macro_rules! reads {
 macro_rules! creates {
     ($($(#[$doc:meta])* $handler:ident: $path:tt, $name:tt, $tag:tt => $tier:expr, $mode:expr;)+) => {$(
         $(#[$doc])*
-        #[utoipa::path(
+        #[cfg_attr(test, utoipa::path(
             post, path = $path, operation_id = $name, tag = $tag, request_body = NewObject,
             responses(
                 (status = 200, description = "The object was created", body = Done),
                 (status = 400), (status = 409, description = "An object with this id already exists."), (status = 413), (status = 415)
             )
-        )]
+        ))]
         pub async fn $handler(call: &mut Call, request: &RestRequest) -> RestResult {
             create(call, request, $tier, $mode).await
         }

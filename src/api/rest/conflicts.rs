@@ -4,12 +4,13 @@
 
 use http::StatusCode;
 use serde::Serialize;
-use utoipa::ToSchema;
 
+#[cfg(test)]
+use super::object_json::RawBytes;
 use super::{
     fields::parameters,
     json::shorten,
-    object_json::{AsText, RawBytes},
+    object_json::AsText,
     objects,
     request::{RestRequest, RestResult},
     response,
@@ -30,16 +31,17 @@ parameters! {
     /// A page of the lost-and-found.
     pub struct PageQuery in Query {
         /// Maximum entries per page; default 100.
-        #[param(value_type = Option<u32>, minimum = 1, maximum = 100)]
+        #[cfg_attr(test, param(value_type = Option<u32>, minimum = 1, maximum = 100))]
         "limit" => limit: Option<usize> = query_limit(PAGE_DEFAULT),
         /// The `next` of the previous page.
-        #[param(max_length = 100, pattern = "^[0-9a-f-]*$")]
+        #[cfg_attr(test, param(max_length = 100, pattern = "^[0-9a-f-]*$"))]
         "cursor" => cursor: Option<String> = query_cursor,
     }
 }
 
 /// A page of conflicts.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct ConflictList {
     /// The conflicts, ordered by losing version, oldest first.
     items: Vec<ConflictItem>,
@@ -48,13 +50,14 @@ pub struct ConflictList {
 }
 
 /// A conflict between two values of an object.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct ConflictItem {
     /// The conflict's key.
     key: String,
     /// The object's id.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     id: AsText<ObjectId>,
     /// When the conflict was detected, in Unix seconds. It is retained for seven days.
     found_at: u64,
@@ -71,13 +74,14 @@ pub struct ConflictItem {
 }
 
 /// One side of a conflict.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct SideItem {
     /// The group that had this value.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     group: std::sync::Arc<str>,
     /// The version of its last change.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     version: AsText<Version>,
     /// Size of the value in bytes; null if the group had deleted the object.
     size: Option<u64>,
@@ -103,11 +107,11 @@ impl ConflictItem {
 /// A value ends up here when two groups that merged had both changed an object, when a group
 /// declared lost comes back, or when a fast write is more than a day late. Each is retained for
 /// seven days.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/lost", operation_id = "listLost", tag = "objects",
     params(PageQuery),
     responses((status = 200, description = "A page", body = ConflictList), (status = 400))
-)]
+))]
 pub async fn lost(call: &mut Call, request: &RestRequest) -> RestResult {
     let PageQuery { limit, cursor } = PageQuery::read(request)?;
     let after = cursor.map(|text| key("cursor", &text)).transpose()?;
@@ -117,7 +121,7 @@ pub async fn lost(call: &mut Call, request: &RestRequest) -> RestResult {
 }
 
 /// Reads a losing value. To restore it, put it under the object's id.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/lost/{key}", operation_id = "getLost", tag = "objects",
     params(("key" = String, Path, description = "The entry's key", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
     responses(
@@ -126,7 +130,7 @@ pub async fn lost(call: &mut Call, request: &RestRequest) -> RestResult {
         (status = 204, description = "The loser is a deletion"),
         (status = 400), (status = 404)
     )
-)]
+))]
 pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     let key = key("key", &request.name()?)?;
     match call.conflict(&key).await? {
@@ -139,11 +143,11 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
 }
 
 /// Deletes an entry of the lost-and-found.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     delete, path = "/nomad/v1/lost/{key}", operation_id = "dropLost", tag = "objects",
     params(("key" = String, Path, description = "The entry's key", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
     responses((status = 204, description = "The entry was deleted"), (status = 400), (status = 404))
-)]
+))]
 pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
     let key = key("key", &request.name()?)?;
     match call.forget_conflict(&key).await? {
@@ -173,17 +177,17 @@ fn missing(key: &ConflictKey) -> ApiError {
 /// Lists conflicts, such as objects changed concurrently in two groups that merged.
 ///
 /// An alias of `/nomad/v1/lost`. The newer version wins; the loser is retained for seven days.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/conflicts", operation_id = "listConflicts", tag = "objects",
     params(PageQuery),
     responses((status = 200, description = "A page", body = ConflictList), (status = 400))
-)]
+))]
 pub async fn conflicts(call: &mut Call, request: &RestRequest) -> RestResult {
     lost(call, request).await
 }
 
 /// Reads the losing value of a conflict. To restore it, put it under the object's id.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/conflicts/{key}", operation_id = "getConflict", tag = "objects",
     params(("key" = String, Path, description = "The conflict's key", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
     responses(
@@ -192,17 +196,17 @@ pub async fn conflicts(call: &mut Call, request: &RestRequest) -> RestResult {
         (status = 204, description = "The loser is a deletion"),
         (status = 400), (status = 404)
     )
-)]
+))]
 pub async fn get_conflict(call: &mut Call, request: &RestRequest) -> RestResult {
     get(call, request).await
 }
 
 /// Deletes a conflict and its losing value.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     delete, path = "/nomad/v1/conflicts/{key}", operation_id = "deleteConflict", tag = "objects",
     params(("key" = String, Path, description = "The conflict's key", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
     responses((status = 204, description = "The entry was deleted"), (status = 400), (status = 404))
-)]
+))]
 pub async fn delete_conflict(call: &mut Call, request: &RestRequest) -> RestResult {
     delete(call, request).await
 }

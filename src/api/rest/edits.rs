@@ -3,11 +3,11 @@
 
 use http::{StatusCode, header};
 use serde::Serialize;
-use utoipa::ToSchema;
 
+#[cfg(test)]
+use super::common::{ExpiryHeaders, IdPath, IfMatch, IfNoneMatch};
 use super::{
     body,
-    common::{ExpiryHeaders, IdPath, IfMatch, IfNoneMatch},
     fields::members,
     json::Members,
     object_json::AsText,
@@ -16,7 +16,9 @@ use super::{
     request::{RestRequest, RestResult},
     response,
 };
-use crate::{backend::Call, edit, error::ApiError, request_id::KeyHeaders};
+#[cfg(test)]
+use crate::request_id::KeyHeaders;
+use crate::{backend::Call, edit, error::ApiError};
 use nomad_core::{
     model::{change::Written, edit::ValueEdit, object::Version},
     write::{ExpiryChange, Write},
@@ -24,7 +26,7 @@ use nomad_core::{
 
 members! {
     /// An increment. Its integers have 64 bits, and may also be given as strings of digits.
-    #[schema(example = json!({ "by": -30, "pointer": "/gold", "min": 0 }))]
+    #[cfg_attr(test, schema(example = json!({ "by": -30, "pointer": "/gold", "min": 0 })))]
     pub struct NewIncrement {
         /// The amount to add, which may be negative; default 1.
         "by" => by: Option<i64> = signed,
@@ -39,16 +41,17 @@ members! {
 }
 
 /// The result of an increment.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Incremented {
     /// The number after this increment.
     number: i64,
     /// The same in decimal, for clients whose JSON numbers have only 53 bits.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     number_text: AsText<i64>,
     /// The object's new version.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     version: AsText<Version>,
 }
 
@@ -56,7 +59,7 @@ pub struct Incremented {
 ///
 /// A missing object or member starts at 0. On a node that enforces security, the caller needs
 /// `read` as well as `write`.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/objects/{id}/increment", operation_id = "incrementObject", tag = "objects",
     params(IdPath, KeyHeaders, IfMatch, IfNoneMatch, ExpiryHeaders),
     request_body(content = Option<NewIncrement>, description = "Without a body, adds 1 to the whole value"),
@@ -66,7 +69,7 @@ pub struct Incremented {
          headers(("ETag" = String), ("Location" = String))),
         (status = 400), (status = 409), (status = 412), (status = 413), (status = 415), (status = 422)
     )
-)]
+))]
 pub async fn increment(call: &mut Call, request: &RestRequest) -> RestResult {
     execute(call, request, increment_of(request)?).await
 }
@@ -80,7 +83,7 @@ fn increment_of(request: &RestRequest) -> Result<ValueEdit, ApiError> {
 }
 
 /// Applies a JSON merge patch (RFC 7396) to an object's value.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     patch, path = "/nomad/v1/objects/{id}", operation_id = "patchObject", tag = "objects",
     params(IdPath, KeyHeaders, IfMatch, IfNoneMatch, ExpiryHeaders),
     request_body(content = serde_json::Value, content_type = "application/merge-patch+json",
@@ -89,7 +92,7 @@ fn increment_of(request: &RestRequest) -> Result<ValueEdit, ApiError> {
         (status = 204, description = "The value was changed", headers(("ETag" = String))),
         (status = 400), (status = 404), (status = 409), (status = 412), (status = 413), (status = 415), (status = 422)
     )
-)]
+))]
 pub async fn patch(call: &mut Call, request: &RestRequest) -> RestResult {
     let patch = body::merge_patch(request.headers(), request.body())?;
     execute(call, request, ValueEdit::Patch(patch)).await
@@ -98,14 +101,14 @@ pub async fn patch(call: &mut Call, request: &RestRequest) -> RestResult {
 /// Sets or removes an object's expiry, and leaves its value unchanged.
 ///
 /// Needs `Nomad-Ttl` or `Nomad-Expires`. The object gets a new `ETag`.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/objects/{id}/touch", operation_id = "touchObject", tag = "objects",
     params(IdPath, KeyHeaders, IfMatch, IfNoneMatch, ExpiryHeaders),
     responses(
         (status = 204, description = "The expiry was set", headers(("ETag" = String))),
         (status = 400), (status = 404), (status = 412), (status = 422)
     )
-)]
+))]
 pub async fn touch(call: &mut Call, request: &RestRequest) -> RestResult {
     execute(call, request, ValueEdit::Keep).await
 }

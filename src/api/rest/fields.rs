@@ -7,8 +7,8 @@
 macro_rules! parameters {
     ($(#[$($meta:tt)+])* $vis:vis struct $name:ident in $location:ident { $($fields:tt)+ }) => {
         $crate::rest::fields::declare! {
-            #[derive(utoipa::IntoParams)]
-            #[into_params(parameter_in = $location)]
+            #[cfg_attr(test, derive(utoipa::IntoParams))]
+            #[cfg_attr(test, into_params(parameter_in = $location))]
             $(#[$($meta)+])*
             $vis struct $name(param, $location, $crate::rest::request::RestRequest) { $($fields)+ }
         }
@@ -24,7 +24,7 @@ macro_rules! members {
     };
     ($(#[$($meta:tt)+])* $vis:vis struct $name:ident from $source:ty { $($fields:tt)+ }) => {
         $crate::rest::fields::declare! {
-            #[derive(utoipa::ToSchema)]
+            #[cfg_attr(test, derive(utoipa::ToSchema))]
             $(#[$($meta)+])*
             $vis struct $name(schema, Body, $source) { $($fields)+ }
         }
@@ -39,7 +39,7 @@ macro_rules! declare {
         $(#[$($meta)+])*
         $vis struct $name {$(
             $(#[$($field_meta)+])*
-            #[$attribute(rename = $key)]
+            #[cfg_attr(test, $attribute(rename = $key))]
             $vis $field: $type,
         )+}
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use utoipa::ToSchema;
 
 use super::{
     json::shorten,
@@ -24,7 +23,8 @@ use nomad_core::{
 use nomad_service::GroupReports;
 
 /// The groups of a network.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Groups {
     /// The network's id; null if the node's group is standalone or has not joined one yet.
@@ -43,7 +43,8 @@ pub struct Groups {
 }
 
 /// A group. The fields that it shares with `NetworkGroup` are described there.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct GroupSummary {
     /// The group's name.
@@ -83,7 +84,8 @@ pub struct GroupSummary {
 }
 
 /// A member and the addresses at which it serves clients.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct MemberAddress {
     /// The member's id.
     node: String,
@@ -221,20 +223,20 @@ impl Groups {
 ///
 /// A group stays listed, whether it responds or not, until it has ended. The loads are null unless the
 /// caller may read all objects.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/groups", operation_id = "listGroups", tag = "node",
     responses((status = 200, description = "The groups", body = Groups))
-)]
+))]
 pub async fn groups(call: &mut Call, _: &RestRequest) -> RestResult {
     Ok(response::ok(&Groups::known(call, None).await))
 }
 
 /// Returns one group, as a list with one element.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/groups/{name}", operation_id = "getGroup", tag = "node",
     params(("name" = String, Path, description = "The group's name", min_length = 1)),
     responses((status = 200, description = "The group", body = Groups), (status = 400), (status = 404))
-)]
+))]
 pub async fn group(call: &mut Call, request: &RestRequest) -> RestResult {
     let name = request.name()?;
     let known = Groups::known(call, Some(&name)).await;

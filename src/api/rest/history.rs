@@ -3,7 +3,6 @@
 use http::{HeaderValue, header::CONTENT_TYPE};
 use serde::Serialize;
 use serde_json::{Value, json};
-use utoipa::ToSchema;
 
 use super::{
     fields::parameters,
@@ -21,13 +20,13 @@ use nomad_service::ServiceError;
 parameters! {
     pub struct RangeQuery in Query {
         /// The object's id.
-        #[param(value_type = String, min_length = 1, max_length = 1024, example = "van:7")]
+        #[cfg_attr(test, param(value_type = String, min_length = 1, max_length = 1024, example = "van:7"))]
         "id" => id: ObjectId = query_subject,
         /// The first time of the range, in Unix milliseconds or in RFC 3339.
-        #[param(value_type = Option<String>)]
+        #[cfg_attr(test, param(value_type = Option<String>))]
         "from" => from: Option<UnixMs> = query_time,
         /// The last time of the range; by default it has no end.
-        #[param(value_type = Option<String>)]
+        #[cfg_attr(test, param(value_type = Option<String>))]
         "to" => to: Option<UnixMs> = query_time,
     }
 }
@@ -35,13 +34,13 @@ parameters! {
 parameters! {
     pub struct PageQuery in Query {
         /// Instead of a range: return the last position at or before this time, if it is at most 48 hours older.
-        #[param(value_type = Option<String>)]
+        #[cfg_attr(test, param(value_type = Option<String>))]
         "at" => at: Option<UnixMs> = query_time,
         /// Maximum number of positions; default 10000.
-        #[param(value_type = Option<u32>, minimum = 1, maximum = 10_000)]
+        #[cfg_attr(test, param(value_type = Option<u32>, minimum = 1, maximum = 10_000))]
         "limit" => limit: Option<usize> = query_limit(PAGE_LEN_MAX),
         /// With `geojson`, the page is a Feature with a LineString, or a Point if it has one position.
-        #[param(value_type = Option<String>, pattern = "^(json|geojson)$")]
+        #[cfg_attr(test, param(value_type = Option<String>, pattern = "^(json|geojson)$"))]
         "format" => is_geojson: Option<bool> = query_choice("geojson", "json"),
     }
 }
@@ -60,7 +59,8 @@ impl RestRequest {
 }
 
 /// A position in an object's history.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct HistoryPosition<'a> {
     /// Its `recordedAt`, or else when a node took it, in Unix milliseconds.
     time: u64,
@@ -73,12 +73,13 @@ pub struct HistoryPosition<'a> {
     z: Option<f64>,
     /// The payload attached to the position, in standard base64.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = Byte)]
+    #[cfg_attr(test, schema(value_type = Option<String>, format = Byte))]
     detail: Option<Base64<'a>>,
 }
 
 /// A part of an object's history.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct HistoryPage<'a> {
     /// The positions, in order of time. There may be none although another page follows.
     items: Vec<HistoryPosition<'a>>,
@@ -89,7 +90,8 @@ pub struct HistoryPage<'a> {
 }
 
 /// The result of an erasure.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct HistoryErasure {
     /// The number of positions that this request has erased.
     erased: u64,
@@ -125,13 +127,13 @@ pub fn track_feature(id: &str, samples: &[Sample]) -> Value {
 ///
 /// Without `from`, the range is the 24 hours before `to` or before now. A page covers at most 48 hours. It has every safe report
 /// that was acknowledged before the request, and that the rule's thinning and retention retain.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/history", operation_id = "getHistory", tag = "history", params(RangeQuery, PageQuery),
     responses(
         (status = 200, description = "A page", content((HistoryPage = "application/json"), (Object = "application/geo+json"))),
         (status = 400), (status = 404), (status = 503)
     )
-)]
+))]
 pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     let RangeQuery { id, from, to } = RangeQuery::read(request)?;
     let PageQuery { at, limit, is_geojson } = PageQuery::read(request)?;
@@ -159,10 +161,10 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
 ///
 /// Without `from`, the range begins with the oldest retained position. A request covers at most 32 days, and can be repeated. It also
 /// needs the grant `delete` on the object. The object's present position stays.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     delete, path = "/nomad/v1/history", operation_id = "eraseHistory", tag = "history", params(RangeQuery),
     responses((status = 200, description = "The result", body = HistoryErasure), (status = 400), (status = 404), (status = 503))
-)]
+))]
 pub async fn erase(call: &mut Call, request: &RestRequest) -> RestResult {
     if let Some(name) = PageQuery::NAMES.iter().find(|name| request.has_query(name)) {
         return Err(ApiError::invalid(

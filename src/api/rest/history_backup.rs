@@ -3,21 +3,22 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 use super::{
     backup::{DeletedQuery, DeletedSubjects},
-    common::IdPath,
-    history_rules::{NewHistoryRule, RulePath},
+    history_rules::NewHistoryRule,
     objects::decode_base64,
     request::{RestRequest, RestResult},
     response,
     triggers::read,
 };
+#[cfg(test)]
+use super::{common::IdPath, history_rules::RulePath};
 use crate::{area, backend::Call};
 
 /// The history rules that the caller may save.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct SavedHistory {
     /// By name.
     rules: Vec<SavedHistoryRule>,
@@ -28,7 +29,8 @@ pub struct SavedHistory {
 }
 
 /// A history rule in a snapshot.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct SavedHistoryRule {
     /// Its name.
     name: String,
@@ -37,9 +39,10 @@ pub struct SavedHistoryRule {
 }
 
 /// Positions of one object and hour.
-#[derive(Serialize, Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
-#[schema(example = json!({ "id": "history:van:7/2026051709", "value": "AQAA" }))]
+#[cfg_attr(test, schema(example = json!({ "id": "history:van:7/2026051709", "value": "AQAA" })))]
 pub struct SavedSegment {
     /// The segment's id.
     id: String,
@@ -48,17 +51,18 @@ pub struct SavedSegment {
 }
 
 /// The positions of an object that wait to be stored in segments.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct SavedSegments {
     /// By hour.
     items: Vec<SavedSegment>,
 }
 
 /// Returns the definitions of the history rules.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/backup/history", operation_id = "saveHistoryRules", tag = "backup",
     responses((status = 200, description = "The rules", body = SavedHistory))
-)]
+))]
 pub async fn rules(call: &mut Call, _: &RestRequest) -> RestResult {
     let saved = call.saved_history().await?;
     let rules = saved
@@ -75,11 +79,11 @@ pub async fn rules(call: &mut Call, _: &RestRequest) -> RestResult {
 /// Lists the deleted subjects that have waiting positions.
 ///
 /// It needs the grant `history:*`.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/backup/history/{name}/deleted", operation_id = "listDeletedHistorySubjects", tag = "backup",
     params(RulePath, DeletedQuery),
     responses((status = 200, description = "A page", body = DeletedSubjects), (status = 400), (status = 404), (status = 503))
-)]
+))]
 pub async fn deleted(call: &mut Call, request: &RestRequest) -> RestResult {
     let after = DeletedQuery::read(request)?.after()?;
     let (ids, has_more) = call.deleted_history_subjects(&request.name()?, after).await?;
@@ -89,10 +93,10 @@ pub async fn deleted(call: &mut Call, request: &RestRequest) -> RestResult {
 /// Returns an object's waiting positions.
 ///
 /// Save them before the stored segments.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/backup/pending/{id}", operation_id = "savePendingPositions", tag = "backup", params(IdPath),
     responses((status = 200, description = "The positions", body = SavedSegments), (status = 400), (status = 404), (status = 503))
-)]
+))]
 pub async fn pending(call: &mut Call, request: &RestRequest) -> RestResult {
     let segments = call.pending_segments(&request.id()?).await?;
     let items = segments.iter().map(|(id, segment)| SavedSegment {
@@ -105,10 +109,10 @@ pub async fn pending(call: &mut Call, request: &RestRequest) -> RestResult {
 /// Merges a saved segment into the history.
 ///
 /// Its rule must exist. Positions that were erased in this network stay erased.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/backup/segments", operation_id = "restoreSegment", tag = "backup", request_body = SavedSegment,
     responses((status = 204, description = "The segment is merged"), (status = 400), (status = 404), (status = 413), (status = 415), (status = 503))
-)]
+))]
 pub async fn restore(call: &mut Call, request: &RestRequest) -> RestResult {
     let SavedSegment { id, value } = read(request, "the id and the value of a segment")?;
     call.restore_segment(&area::id("id", &id)?, &decode_base64("value", &value)?).await?;

@@ -2,7 +2,6 @@
 
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 use super::{
     fields::parameters,
@@ -17,18 +16,19 @@ use nomad_service::HistoryInfo;
 parameters! {
     pub struct RulePath in Path {
         /// The rule's name.
-        #[param(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9_-]+$", example = "fleet")]
+        #[cfg_attr(test, param(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9_-]+$", example = "fleet"))]
         "name" => name: String = path_name,
     }
 }
 
 /// The definition of a history rule.
-#[derive(Serialize, Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[schema(example = json!({ "subjects": "van:", "retention": "30d" }))]
+#[cfg_attr(test, schema(example = json!({ "subjects": "van:", "retention": "30d" })))]
 pub struct NewHistoryRule {
     /// The prefix of the objects whose positions are recorded. It cannot change, and overlaps that of no other rule.
-    #[schema(min_length = 1)]
+    #[cfg_attr(test, schema(min_length = 1))]
     subjects: String,
     /// How long positions are retained, `1m` to `3660d`.
     retention: String,
@@ -39,7 +39,8 @@ pub struct NewHistoryRule {
 }
 
 /// A history rule, and its state in the whole network.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct HistoryRule {
     /// Its name.
@@ -66,7 +67,8 @@ pub struct HistoryRule {
 }
 
 /// History rules.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct HistoryRuleList {
     /// By name.
     items: Vec<HistoryRule>,
@@ -121,7 +123,7 @@ impl HistoryRule {
 /// Creates or changes a history rule.
 ///
 /// The response waits up to 3 s until the rule is `ready`.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     put, path = "/nomad/v1/history/rules/{name}", operation_id = "putHistoryRule", tag = "history",
     params(RulePath), request_body = NewHistoryRule,
     responses(
@@ -129,7 +131,7 @@ impl HistoryRule {
         (status = 201, description = "The rule was created", body = HistoryRule),
         (status = 400), (status = 412), (status = 413), (status = 415), (status = 503)
     )
-)]
+))]
 pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
     let RulePath { name } = RulePath::read(request)?;
     let rule: NewHistoryRule = read(request, r#"{"subjects":"van:","retention":"30d"}"#)?;
@@ -141,10 +143,10 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
 }
 
 /// Returns a history rule.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/history/rules/{name}", operation_id = "getHistoryRule", tag = "history", params(RulePath),
     responses((status = 200, description = "The rule", body = HistoryRule), (status = 400), (status = 404))
-)]
+))]
 pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     Ok(response::ok(&HistoryRule::of(call.history_rule(&request.name()?).await?)))
 }
@@ -152,20 +154,20 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
 /// Deletes a history rule with the positions that wait.
 ///
 /// The stored positions stay until they expire. A new rule with the same `into` reads them.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     delete, path = "/nomad/v1/history/rules/{name}", operation_id = "deleteHistoryRule", tag = "history", params(RulePath),
     responses((status = 204, description = "The rule was deleted"), (status = 400), (status = 404), (status = 503))
-)]
+))]
 pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
     call.delete_history_rule(&request.name()?).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
 /// Lists the history rules for some of whose subjects the caller has the grant `history`.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/history/rules", operation_id = "listHistoryRules", tag = "history",
     responses((status = 200, description = "The rules", body = HistoryRuleList))
-)]
+))]
 pub async fn list(call: &mut Call, _: &RestRequest) -> RestResult {
     let items = call.history_rules().await?.into_iter().map(HistoryRule::of).collect();
     Ok(response::ok(&HistoryRuleList { items }))

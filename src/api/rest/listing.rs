@@ -6,7 +6,6 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use http::{HeaderName, HeaderValue};
 use serde::Serialize;
 use serde_json::value::RawValue;
-use utoipa::ToSchema;
 
 use super::{
     fields::parameters,
@@ -42,22 +41,22 @@ parameters! {
         /// Only ids with this prefix.
         "prefix" => prefix: Option<String> = query,
         /// Maximum objects per page; default 100, at most limits.pageSize.
-        #[param(value_type = Option<u32>, minimum = 1, maximum = 1000)]
+        #[cfg_attr(test, param(value_type = Option<u32>, minimum = 1, maximum = 1000))]
         "limit" => limit: Option<usize> = query_page_size,
         /// The `next` of the previous page.
-        #[param(max_length = 1366, pattern = "^([A-Za-z0-9_-]{4})*([A-Za-z0-9_-][AQgw]|[A-Za-z0-9_-]{2}[AEIMQUYcgkosw048])?$")]
+        #[cfg_attr(test, param(max_length = 1366, pattern = "^([A-Za-z0-9_-]{4})*([A-Za-z0-9_-][AQgw]|[A-Za-z0-9_-]{2}[AEIMQUYcgkosw048])?$"))]
         "cursor" => cursor: Option<String> = query_cursor,
         /// `group` (the default) or `network`.
-        #[param(pattern = "^(group|network)$")]
+        #[cfg_attr(test, param(pattern = "^(group|network)$"))]
         "scope" => scope: Option<String> = query,
         /// The group to list; default this node's. Not with `scope=network`.
-        #[param(max_length = 64, pattern = "^[0-9A-Za-z._-]*$")]
+        #[cfg_attr(test, param(max_length = 64, pattern = "^[0-9A-Za-z._-]*$"))]
         "group" => group: Option<String> = query,
         /// Only objects whose JSON value meets this condition, in a subset of CQL2 text.
-        #[param(example = "state = 'free' AND load.kg > 100", max_length = 4096)]
+        #[cfg_attr(test, param(example = "state = 'free' AND load.kg > 100", max_length = 4096))]
         "where" => condition: Option<String> = query,
         /// Return a single page, with the first objects by a member of their values. Not with `cursor`.
-        #[param(example = "score DESC", max_length = 4096)]
+        #[cfg_attr(test, param(example = "score DESC", max_length = 4096))]
         "orderBy" => order: Option<String> = query,
         /// Return the number of objects instead of them. Not with `orderBy`.
         "count" => count: Option<bool> = query_flag,
@@ -68,16 +67,17 @@ parameters! {
     /// A page of the ledger.
     pub struct LedgerQuery in Query {
         /// Maximum entries; default 10000. A page may have a few more, because an object's peers are never split.
-        #[param(value_type = Option<u32>, minimum = 1, maximum = 10_000)]
+        #[cfg_attr(test, param(value_type = Option<u32>, minimum = 1, maximum = 10_000))]
         "limit" => limit: Option<usize> = query_limit(LEDGER_ENTRIES_MAX),
         /// The `Nomad-Next-Cursor` of the previous response.
-        #[param(max_length = 1366, pattern = "^([A-Za-z0-9_-]{4})*([A-Za-z0-9_-][AQgw]|[A-Za-z0-9_-]{2}[AEIMQUYcgkosw048])?$")]
+        #[cfg_attr(test, param(max_length = 1366, pattern = "^([A-Za-z0-9_-]{4})*([A-Za-z0-9_-][AQgw]|[A-Za-z0-9_-]{2}[AEIMQUYcgkosw048])?$"))]
         "cursor" => cursor: Option<String> = query_cursor,
     }
 }
 
 /// A page of object metadata.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct ObjectPage {
     /// The objects, sorted by id or by `orderBy`.
@@ -100,11 +100,12 @@ pub struct ObjectPage {
 }
 
 /// The metadata of an object.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct ObjectItem {
     /// The object's id.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     id: AsText<ObjectId>,
     /// Size of the value in bytes.
     size: u64,
@@ -115,14 +116,14 @@ pub struct ObjectItem {
     /// Time of the last change by the node's clock, in Unix seconds.
     last_modified: u64,
     /// The version of the last change.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     version: AsText<Version>,
     /// The media type of the value; null if none was stored.
-    #[schema(value_type = Option<String>)]
+    #[cfg_attr(test, schema(value_type = Option<String>))]
     content_type: Option<std::sync::Arc<str>>,
     /// With `orderBy`: the number or text by which the object is sorted.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<Value>)]
+    #[cfg_attr(test, schema(value_type = Option<Value>))]
     sort_key: Option<Box<RawValue>>,
 }
 
@@ -142,7 +143,8 @@ impl ObjectItem {
 }
 
 /// One entry of a ledger.
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct LedgerEntry {
     /// The id of the object, or of the peer that has a replica.
     id: String,
@@ -155,11 +157,11 @@ pub struct LedgerEntry {
 /// Each object appears once; with `scope=network` also if it moves between groups meanwhile. A page
 /// may be shorter than its limit even if more objects follow: only `next` marks the end. Returns 503
 /// if too few members respond for a complete list, or if a group that is needed does not.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/objects", operation_id = "listObjects", tag = "objects",
     params(ListQuery),
     responses((status = 200, description = "A page", body = ObjectPage), (status = 400), (status = 404), (status = 503))
-)]
+))]
 pub async fn objects(call: &mut Call, request: &RestRequest) -> RestResult {
     let ListQuery { prefix, limit, cursor, scope, group, condition, order, count } =
         ListQuery::read(request)?;
@@ -193,7 +195,7 @@ pub async fn objects(call: &mut Call, request: &RestRequest) -> RestResult {
 }
 
 /// Lists the group's ledger by peer. Pages follow an internal order.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/storage/get/peer-ledger", operation_id = "peerLedger", tag = "storage",
     params(LedgerQuery),
     responses(
@@ -201,13 +203,13 @@ pub async fn objects(call: &mut Call, request: &RestRequest) -> RestResult {
          headers(("Nomad-Next-Cursor" = String, description = "The cursor of the next page, if any"), ("Nomad-Complete" = bool, description = "False if a member has not responded, so that its replicas are left out"))),
         (status = 400)
     )
-)]
+))]
 pub async fn peer_ledger(call: &mut Call, request: &RestRequest) -> RestResult {
     ledger(call, request, |object, peer| (peer, object)).await
 }
 
 /// Lists the group's ledger by object. Pages follow an internal order.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/storage/get/object-ledger", operation_id = "objectLedger", tag = "storage",
     params(LedgerQuery),
     responses(
@@ -215,7 +217,7 @@ pub async fn peer_ledger(call: &mut Call, request: &RestRequest) -> RestResult {
          headers(("Nomad-Next-Cursor" = String, description = "The cursor of the next page, if any"), ("Nomad-Complete" = bool, description = "False if a member has not responded, so that its replicas are left out"))),
         (status = 400)
     )
-)]
+))]
 pub async fn object_ledger(call: &mut Call, request: &RestRequest) -> RestResult {
     ledger(call, request, |object, peer| (object, peer)).await
 }

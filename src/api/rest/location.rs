@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use http::StatusCode;
 use serde::Serialize;
-use utoipa::ToSchema;
 
+#[cfg(test)]
+use super::common::IdPath;
 use super::{
-    common::IdPath,
     fields::members,
     json::{Members, shorten},
     object_json::AsText,
@@ -29,7 +29,8 @@ use nomad_core::{
 use nomad_service::{HolderStatus, Location};
 
 /// The location of an object: its home group, replicas and DHT holders.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct ObjectLocation {
     /// The home group; null if the object does not exist or is in transfer.
@@ -37,7 +38,7 @@ pub struct ObjectLocation {
     /// Set while the object is in transfer between two groups.
     on_its_way: Option<WayItem>,
     /// The latest known version.
-    #[schema(value_type = Option<String>)]
+    #[cfg_attr(test, schema(value_type = Option<String>))]
     version: Option<AsText<Version>>,
     /// Expiry time, in Unix seconds; null if it never expires or the time is unknown here.
     expires_at: Option<u64>,
@@ -51,13 +52,14 @@ pub struct ObjectLocation {
 }
 
 /// A transaction's lock on an object.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct IntentItem {
     /// The id of the object that decides on the commit; null if the caller may not read it.
     primary: Option<String>,
     /// The lock number; with `primary`, it names the transaction.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     lock: AsText<Version>,
     /// The start of the transaction, in Unix milliseconds.
     started_at_ms: u64,
@@ -66,47 +68,51 @@ pub struct IntentItem {
 }
 
 /// A group that is or may become the home of an object.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct HomeItem {
     /// The group's name.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     group: Arc<str>,
     /// The home epoch, a fencing token: of two homes, the later one has the higher epoch.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     epoch: AsText<Version>,
 }
 
 /// A transfer in progress.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct WayItem {
     /// The source group.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     from: Arc<str>,
     /// The target group.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     to: Arc<str>,
 }
 
 /// A replica of the object.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct ReplicaItem {
     /// The member's id.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     node_id: AsText<NodeId>,
     /// `alive`, `suspect` or `dead`, as seen by the queried member of its group.
     state: &'static str,
     /// The version of its copy; null if it has none or does not respond.
-    #[schema(value_type = Option<String>)]
+    #[cfg_attr(test, schema(value_type = Option<String>))]
     version: Option<AsText<Version>>,
 }
 
 /// A DHT holder of the object's location.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct HolderItem {
     /// The node's id.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     node_id: AsText<NodeId>,
     /// Whether it responded.
     answers: bool,
@@ -117,12 +123,13 @@ pub struct HolderItem {
 }
 
 /// A copy of an object that its home has published.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct RecordItem {
     /// The home that published the copy.
     home: HomeItem,
     /// The version of the copy.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     version: AsText<Version>,
     /// `object`, `pointer` (only the home has the value) or `deleted`.
     kind: &'static str,
@@ -134,7 +141,7 @@ members! {
     /// The target of a transfer.
     pub struct NewHome {
         /// The group's name, as `GET /nomad/v1/groups` shows it.
-        #[schema(value_type = String, pattern = "^[0-9A-Za-z._-]+$", min_length = 1, max_length = 64)]
+        #[cfg_attr(test, schema(value_type = String, pattern = "^[0-9A-Za-z._-]+$", min_length = 1, max_length = 64))]
         "group" => group: Option<String> = string,
     }
 }
@@ -202,11 +209,11 @@ impl ObjectLocation {
 ///
 /// Without `home` and `onItsWay`, the object does not exist. If its home, or the group that keeps its
 /// directory entry, does not respond, the response is 503 and names that group.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/objects/{id}/location", operation_id = "locateObject", tag = "objects",
     params(IdPath),
     responses((status = 200, description = "The object's location", body = ObjectLocation), (status = 400), (status = 503))
-)]
+))]
 pub async fn location(call: &mut Call, request: &RestRequest) -> MaybeObject {
     let location: Result<_, ApiError> = async { Ok(call.locate(&request.id()?).await?) }.await;
     let is_absent = |it: &Location| it.home.is_none() && it.in_transfer.is_none();
@@ -218,14 +225,14 @@ pub async fn location(call: &mut Call, request: &RestRequest) -> MaybeObject {
 ///
 /// Any node accepts the request, and responds once the transfer is complete. If the request times
 /// out first, the transfer continues; the object's location shows its progress.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/objects/{id}/home", operation_id = "moveObject", tag = "objects",
     params(IdPath), request_body = NewHome,
     responses(
         (status = 204, description = "The group is now the object's home"),
         (status = 400), (status = 415), (status = 404), (status = 503)
     )
-)]
+))]
 pub async fn move_home(call: &mut Call, request: &RestRequest) -> RestResult {
     let id = request.id()?;
     let body = request.body()?;

@@ -1,7 +1,6 @@
 //! Endpoints that read and change the log filter at runtime.
 
 use serde::Serialize;
-use utoipa::ToSchema;
 
 use super::{
     json::Members,
@@ -12,30 +11,31 @@ use crate::{backend::Call, error::ApiError};
 use nomad_service::{log_level, set_log_level};
 
 /// The log filter.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct LogLevel {
     /// `off`, `error`, `warn`, `info`, `debug` or `trace`, and comma-separated `target=level`
     /// pairs, as in `log.level`.
-    #[schema(example = "info,nomad=debug")]
+    #[cfg_attr(test, schema(example = "info,nomad=debug"))]
     level: String,
 }
 
 /// Returns the log level.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/log-level", operation_id = "logLevel", tag = "node",
     responses((status = 200, description = "The level", body = LogLevel), (status = 412))
-)]
+))]
 pub async fn get(_: &mut Call, _: &RestRequest) -> RestResult {
     level_response()
 }
 
 /// Sets the log level until it is set again, the node reloads its configuration (SIGHUP), or the
 /// process exits.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     put, path = "/nomad/v1/log-level", operation_id = "setLogLevel", tag = "node",
     request_body = LogLevel,
     responses((status = 200, description = "The new level", body = LogLevel), (status = 400), (status = 415), (status = 412))
-)]
+))]
 pub async fn set(_: &mut Call, request: &RestRequest) -> RestResult {
     let body = request.body()?;
     let members = Members::read(&body)?;

@@ -2,7 +2,6 @@
 
 use http::StatusCode;
 use serde::Serialize;
-use utoipa::ToSchema;
 
 use super::{
     json::shorten,
@@ -16,7 +15,8 @@ use crate::{
 use nomad_core::group::{control::ControlRequest, view::Liveness};
 
 /// Confirms that the node has started to leave.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Leaving {
     /// The group that it is leaving.
     group: Option<String>,
@@ -27,13 +27,13 @@ pub struct Leaving {
 /// The response is sent once leaving has started; the node has left when `group` in its status is
 /// null. It then joins no other group until it is restarted or added to one (`addPeer`,
 /// `handleJoin`). Stopping a node is not leaving: it returns as the same member.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/leave", operation_id = "leave", tag = "node",
     responses(
         (status = 202, description = "The node has started to leave", body = Leaving),
         (status = 412), (status = 501), (status = 503)
     )
-)]
+))]
 pub async fn leave(call: &mut Call, _: &RestRequest) -> RestResult {
     let group = call.backend().service.view.load().group().map(|table| table.name.clone());
     call.control(ControlRequest::Leave).await??;
@@ -46,14 +46,14 @@ pub async fn leave(call: &mut Call, _: &RestRequest) -> RestResult {
 ///
 /// The group copies its replicas to the other members at once, instead of after `group.removeAfter`.
 /// If the node is started again, it joins as a new member.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     delete, path = "/nomad/v1/members/{node}", operation_id = "removeMember", tag = "node",
     params(("node" = String, Path, description = "The member's id or peer address", min_length = 1)),
     responses(
         (status = 204, description = "The member is removed"),
         (status = 400), (status = 404), (status = 412), (status = 503), (status = 504)
     )
-)]
+))]
 pub async fn remove(call: &mut Call, request: &RestRequest) -> RestResult {
     let (name, view) = (request.name()?, call.backend().service.view.load_full());
     let table = view.group().ok_or_else(|| view.no_group())?;

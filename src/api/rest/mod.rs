@@ -82,7 +82,6 @@ use hyper::body::Incoming;
 use tower_service::Service as _;
 use warp::{filters::BoxedFilter, reply::Response};
 
-pub use self::openapi::generate as generate_openapi;
 use self::{
     request::{RestContext, RestState},
     router::RawQuery,

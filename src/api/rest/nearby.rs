@@ -7,14 +7,14 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use serde::Deserialize;
 
 use super::{
-    area_json::{self, AskedArea},
-    common::ReadModeHeader,
-    coordinates,
+    area_json, coordinates,
     fields::parameters,
     request::{RestRequest, RestResult},
     response,
     spatial_page::{Feature, FeatureCollection, GEOJSON, PlacePage},
 };
+#[cfg(test)]
+use super::{area_json::AskedArea, common::ReadModeHeader};
 use crate::{
     area,
     backend::Call,
@@ -40,7 +40,7 @@ parameters! {
         /// The id of an object whose position is the point, and which is left out. The cursor retains the point.
         "around" => around: Option<String> = query,
         /// Maximum distance from the point; on Earth, in metres.
-        #[param(minimum = 0)]
+        #[cfg_attr(test, param(minimum = 0))]
         "radius" => radius: Option<f64> = query_float,
     }
 }
@@ -49,7 +49,7 @@ parameters! {
     /// The area of `within` and `intersects`, unless that is in the body.
     pub struct AreaQuery in Query {
         /// minX,minY,maxX,maxY; the boundary is included. On Earth, it crosses the antimeridian if minX is above maxX.
-        #[param(example = "0,0,0.5,0.5")]
+        #[cfg_attr(test, param(example = "0,0,0.5,0.5"))]
         "bbox" => bbox: Option<String> = query,
         /// The id of an object whose value is a GeoJSON shape.
         "geofence" => geofence: Option<String> = query,
@@ -68,7 +68,7 @@ parameters! {
         /// Another name of y.
         "lat" => lat: Option<f64> = query_alias,
         /// Also the shapes within this distance of the point; on Earth, in metres.
-        #[param(minimum = 0)]
+        #[cfg_attr(test, param(minimum = 0))]
         "radius" => radius: Option<f64> = query_float,
     }
 }
@@ -82,7 +82,7 @@ parameters! {
         "prefix" => prefix: Option<String> = query,
         /// Only objects whose JSON value meets this condition, in a subset of CQL2 text. Of a GeoJSON Feature,
         /// it tests the properties.
-        #[param(example = "state = 'free' AND load.kg > 100", max_length = 4096)]
+        #[cfg_attr(test, param(example = "state = 'free' AND load.kg > 100", max_length = 4096))]
         "where" => r#where: Option<String> = query,
         /// Minimum height.
         "minZ" => min_z: Option<f64> = query_float,
@@ -121,23 +121,23 @@ parameters! {
     /// The form of a query's result.
     pub struct PageQuery in Query {
         /// Maximum objects per page; default 100, at most limits.pageSize.
-        #[param(value_type = Option<u32>, minimum = 1, maximum = 1000)]
+        #[cfg_attr(test, param(value_type = Option<u32>, minimum = 1, maximum = 1000))]
         "limit" => limit: Option<usize> = query_page_size,
         /// The `next` of the previous page.
         "cursor" => cursor: Option<String> = query,
         /// Return a single page, with the first objects of the area by a member of their values. Not with `cursor`.
-        #[param(example = "score DESC", max_length = 4096)]
+        #[cfg_attr(test, param(example = "score DESC", max_length = 4096))]
         "orderBy" => order_by: Option<String> = query,
         /// If too few nodes respond: allow = return a partial result, refuse = 503. Default: allow in fast mode,
         /// refuse in safe mode.
-        #[param(value_type = Option<String>, pattern = "^(allow|refuse)$")]
+        #[cfg_attr(test, param(value_type = Option<String>, pattern = "^(allow|refuse)$"))]
         "partial" => partial: Option<bool> = query_choice("allow", "refuse"),
         /// Return the number of objects instead of the objects; default false. Not with `limit` or
         /// `value`.
         "count" => count: Option<bool> = query_flag,
         /// `geojson` returns a `FeatureCollection`. Default: `json`, unless `Accept` prefers
         /// `application/geo+json`.
-        #[param(value_type = Option<String>, pattern = "^(json|geojson)$")]
+        #[cfg_attr(test, param(value_type = Option<String>, pattern = "^(json|geojson)$"))]
         "format" => is_geojson: Option<bool> = query_choice("geojson", "json"),
     }
 }
@@ -154,14 +154,14 @@ impl RestRequest {
 /// Give `x` and `y`, `lon` and `lat`, or `around`; and a `radius`, a `limit`, or both. The circle
 /// includes its boundary. Each page continues after the last object of the previous one, so an
 /// object that does not move meanwhile appears exactly once.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/nearby", operation_id = "nearby", tag = "objects",
     params(ReadModeHeader, NearQuery, FilterQuery, AgeQuery, PageQuery),
     responses(
         (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
         (status = 400), (status = 404), (status = 503)
     )
-)]
+))]
 pub async fn nearby(call: &mut Call, request: &RestRequest) -> RestResult {
     run_query(call, request, near(request)?).await
 }
@@ -186,21 +186,21 @@ fn near(request: &RestRequest) -> Result<Search, ApiError> {
 /// Finds the objects in a rectangle or a geofence, ordered by id.
 ///
 /// Give `bbox` or `geofence`.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/within", operation_id = "withinBox", tag = "objects",
     params(ReadModeHeader, AreaQuery, FilterQuery, AgeQuery, PageQuery),
     responses(
         (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
         (status = 400), (status = 404), (status = 503)
     )
-)]
+))]
 pub async fn within_box(call: &mut Call, request: &RestRequest) -> RestResult {
     within(call, request).await
 }
 
 /// Finds the objects in a polygon, a circle, a rectangle, a GeoJSON shape or a geofence, ordered by
 /// id.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/within", operation_id = "within", tag = "objects",
     params(ReadModeHeader, FilterQuery, AgeQuery, PageQuery),
     request_body = AskedArea,
@@ -208,7 +208,7 @@ pub async fn within_box(call: &mut Call, request: &RestRequest) -> RestResult {
         (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
         (status = 400), (status = 404), (status = 413), (status = 415), (status = 503)
     )
-)]
+))]
 pub async fn within(call: &mut Call, request: &RestRequest) -> RestResult {
     run_query(call, request, Search::Within(shape(request)?)).await
 }
@@ -217,20 +217,20 @@ pub async fn within(call: &mut Call, request: &RestRequest) -> RestResult {
 ///
 /// A shape is an object with the content type `application/geo+json` and a valid geometry. Give `x` and `y`,
 /// `lon` and `lat`, `bbox`, or `geofence`. Borders count.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/intersects", operation_id = "intersectsPoint", tag = "objects",
     params(ReadModeHeader, PointQuery, AreaQuery, FilterQuery, PageQuery),
     responses(
         (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
         (status = 400), (status = 404), (status = 503)
     )
-)]
+))]
 pub async fn intersects_point(call: &mut Call, request: &RestRequest) -> RestResult {
     intersects(call, request).await
 }
 
 /// Finds the shapes that meet a polygon, a circle, a rectangle, a GeoJSON shape or a geofence, ordered by id.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/intersects", operation_id = "intersects", tag = "objects",
     params(ReadModeHeader, FilterQuery, PageQuery),
     request_body = AskedArea,
@@ -238,7 +238,7 @@ pub async fn intersects_point(call: &mut Call, request: &RestRequest) -> RestRes
         (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
         (status = 400), (status = 404), (status = 413), (status = 415), (status = 503)
     )
-)]
+))]
 pub async fn intersects(call: &mut Call, request: &RestRequest) -> RestResult {
     let has_area = *request.method() == Method::POST
         || AreaQuery::NAMES.iter().any(|it| request.has_query(it));

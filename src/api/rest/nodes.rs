@@ -1,7 +1,6 @@
 //! The health and the counters of all nodes, in one response.
 
 use serde::Serialize;
-use utoipa::ToSchema;
 
 use super::{
     request::{RestRequest, RestResult},
@@ -15,7 +14,8 @@ use nomad_core::{
 use nomad_service::latency::LatencyHistogram;
 
 /// The nodes of the network.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct NodeList {
     /// The nodes that have responded, by group and id.
@@ -27,7 +27,8 @@ pub struct NodeList {
 }
 
 /// A node's health and counters. For rates, compare two responses.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct NodeItem {
     /// The node's id.
@@ -62,7 +63,8 @@ pub struct NodeItem {
 }
 
 /// A change of a group's members in progress.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct ChangeProgress {
     /// The number of nodes that join.
     joining: u32,
@@ -99,10 +101,10 @@ impl NodeItem {
 /// Returns the version, health, counters and disk space of each node.
 ///
 /// The node asks its own group and the 128 nearest others. During an upgrade from 0.3.0, other nodes may be `missing`.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/nodes", operation_id = "listNodes", tag = "node",
     responses((status = 200, description = "The nodes", body = NodeList))
-)]
+))]
 pub async fn nodes(call: &mut Call, _: &RestRequest) -> RestResult {
     let known = call.group_reports().await;
     let summaries = call.node_summaries(known.reports.keys().cloned().collect()).await;

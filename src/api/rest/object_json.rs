@@ -5,6 +5,7 @@ use std::sync::Arc;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use serde::{Serialize, Serializer};
+#[cfg(test)]
 use utoipa::{
     PartialSchema, ToSchema,
     openapi::{
@@ -27,7 +28,8 @@ use nomad_core::{
 };
 
 /// An object.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct GameObject<'a> {
     /// The object's id: 1 to 1024 bytes of UTF-8 without control characters.
@@ -39,10 +41,10 @@ pub struct GameObject<'a> {
     /// Time of the last change by the node's clock, in Unix seconds.
     last_modified: u64,
     /// The value in standard base64.
-    #[schema(value_type = String, format = Byte)]
+    #[cfg_attr(test, schema(value_type = String, format = Byte))]
     value: Base64<'a>,
     /// The version of the last change; the `ETag` of the resource API.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     version: AsText<Version>,
     /// The media type of the value, if one was stored.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -52,20 +54,21 @@ pub struct GameObject<'a> {
     position: Option<PointJson>,
     /// The version of the last move. A move changes this and leaves `version` unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
+    #[cfg_attr(test, schema(value_type = Option<String>))]
     position_version: Option<AsText<Version>>,
     /// When the position was recorded, or else when a node took it, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     position_time: Option<u64>,
     /// The payload attached to the position, in standard base64.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = Byte)]
+    #[cfg_attr(test, schema(value_type = Option<String>, format = Byte))]
     position_detail: Option<Base64<'a>>,
 }
 
 /// A point in the world.
-#[derive(Debug, Clone, Copy, Serialize, ToSchema)]
-#[schema(as = Point)]
+#[derive(Debug, Clone, Copy, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[cfg_attr(test, schema(as = Point))]
 pub struct PointJson {
     /// On Earth, the longitude.
     pub x: f64,
@@ -205,18 +208,18 @@ pub fn content_type(given: Option<&str>) -> Result<Option<Arc<str>>, ApiError> {
 
 members! {
     /// An object to store.
-    #[schema(
+    #[cfg_attr(test, schema(
         example = json!({ "id": "item:99", "ttl": 0, "value": "eyJ4IjoxfQ==" })
-    )]
+    ))]
     pub struct NewObject {
         /// The object's id: 1 to 1024 bytes of UTF-8 without control characters.
-        #[schema(
+        #[cfg_attr(test, schema(
             min_length = 1,
             max_length = 1024,
             example = "item:99",
             pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$"
-        )]
-        #[schema(value_type = String)]
+        ))]
+        #[cfg_attr(test, schema(value_type = String))]
         "id" => id: ObjectId = id,
         /// Creation time, in Unix seconds; 0 or absent = now. An update preserves the stored time.
         "creationTime" => creation_time: Option<Integer> = time,
@@ -225,28 +228,28 @@ members! {
         /// Accepted but ignored: the node sets it.
         "lastModified" => _last_modified: Option<Integer> = time,
         /// The value in padded standard base64; absent = empty.
-        #[schema(
+        #[cfg_attr(test, schema(
             nullable, format = Byte, example = "eyJ4IjoxfQ==",
             pattern = "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/][AQgw]==|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)?$"
-        )]
-        #[schema(value_type = Option<String>)]
+        ))]
+        #[cfg_attr(test, schema(value_type = Option<String>))]
         "value" => value: Vec<u8> = base64,
         /// In an update: replace this version only. Copy it from a `version` or an `ETag`.
-        #[schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$")]
+        #[cfg_attr(test, schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$"))]
         "version" => version: Option<Version> = version,
         /// The media type of the value.
-        #[schema(
+        #[cfg_attr(test, schema(
             nullable,
             max_length = 255,
             pattern = r"^[\x20-\x7e]*$",
             example = "application/json"
-        )]
-        #[schema(value_type = Option<String>)]
+        ))]
+        #[cfg_attr(test, schema(value_type = Option<String>))]
         "contentType" => content_type: Option<Arc<str>> = content_type,
         /// The position; if absent, an existing object retains its position.
         "position" => position: Option<NewPoint> = point,
         /// A payload attached to the position: at most 64 bytes, in standard base64.
-        #[schema(value_type = Option<String>, nullable, format = Byte, max_length = 84, pattern = "^([A-Za-z0-9+/]{4})*$")]
+        #[cfg_attr(test, schema(value_type = Option<String>, nullable, format = Byte, max_length = 84, pattern = "^([A-Za-z0-9+/]{4})*$"))]
         "positionDetail" => position_detail: Vec<u8> = detail,
     }
 }
@@ -267,6 +270,7 @@ members! {
 #[derive(Debug)]
 pub struct Integer(u64);
 
+#[cfg(test)]
 impl PartialSchema for Integer {
     fn schema() -> RefOr<Schema> {
         let number = ObjectBuilder::new().schema_type(Type::Integer).minimum(Some(0));
@@ -280,10 +284,11 @@ impl PartialSchema for Integer {
     }
 }
 
+#[cfg(test)]
 impl ToSchema for Integer {}
 
-#[derive(ToSchema)]
-#[schema(value_type = String, format = Binary)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[cfg_attr(test, schema(value_type = String, format = Binary))]
 pub struct RawBytes(pub Bytes);
 
 impl RawBytes {

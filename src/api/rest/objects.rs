@@ -11,8 +11,10 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use warp::reply::Response;
 
+#[cfg(test)]
+use super::common::{ExpiryHeaders, IdPath, ReadModeHeader, WriteModeHeader};
 use super::{
-    common::{ExpiryHeaders, IdPath, IfMatch, IfNoneMatch, ReadModeHeader, WriteModeHeader},
+    common::{IfMatch, IfNoneMatch},
     compat::missing,
     edits, etag, json,
     object_json::{self, RawBytes},
@@ -21,11 +23,12 @@ use super::{
     request::{RestRequest, RestResult},
     response,
 };
+#[cfg(test)]
+use crate::request_id::KeyHeaders;
 use crate::{
     area::ClaimedShape,
     backend::{Call, WARNING},
     error::{ApiError, ErrorCode},
-    request_id::KeyHeaders,
 };
 use nomad_core::{
     model::{
@@ -75,7 +78,7 @@ pub fn escaped_uri(method: &Method, uri: &Uri) -> Option<Uri> {
 }
 
 /// Reads an object's value.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/objects/{id}", operation_id = "getObject", tag = "objects",
     params(
         IdPath, ReadModeHeader,
@@ -100,7 +103,7 @@ pub fn escaped_uri(method: &Method, uri: &Uri) -> Option<Uri> {
         (status = 304, description = "Not modified"),
         (status = 400), (status = 404), (status = 412), (status = 416)
     )
-)]
+))]
 pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     let (id, mode) = (request.id()?, request.retrieval_mode()?);
     let (if_none_match, if_match) =
@@ -138,7 +141,7 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
 }
 
 /// Returns the headers of GET without the value.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     head, path = "/nomad/v1/objects/{id}", operation_id = "headObject", tag = "objects",
     params(IdPath, ReadModeHeader),
     responses(
@@ -148,7 +151,7 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
         (status = 404, description = "There is no such object"),
         (status = 412, description = "A precondition failed"),
     )
-)]
+))]
 pub async fn head(call: &mut Call, request: &RestRequest) -> RestResult {
     get(call, request).await
 }
@@ -310,7 +313,7 @@ fn set(headers: &mut HeaderMap, name: HeaderName, text: String) {
 }
 
 /// Creates or replaces an object. Preconditions restrict it to one of the two.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     put, path = "/nomad/v1/objects/{id}", operation_id = "putObject", tag = "objects",
     params(
         IdPath, WriteModeHeader, KeyHeaders, IfMatch, IfNoneMatch, ExpiryHeaders,
@@ -331,7 +334,7 @@ fn set(headers: &mut HeaderMap, name: HeaderName, text: String) {
          ("Nomad-Warning" = String, description = "Why a value of the type `application/geo+json` is no shape"))),
         (status = 400), (status = 412), (status = 413), (status = 422)
     )
-)]
+))]
 pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
     let (id, mode) = (request.id()?, request.storage_mode()?);
     if request.headers().contains_key(header::CONTENT_RANGE) {
@@ -407,14 +410,14 @@ pub fn decode_base64(name: &'static str, text: &str) -> Result<Vec<u8>, ApiError
 }
 
 /// Deletes an object.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     delete, path = "/nomad/v1/objects/{id}", operation_id = "deleteObject", tag = "objects",
     params(IdPath, WriteModeHeader, KeyHeaders, IfMatch, IfNoneMatch),
     responses(
         (status = 204, description = "The object was deleted"),
         (status = 400), (status = 404), (status = 412), (status = 422)
     )
-)]
+))]
 pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
     let (id, mode) = (request.id()?, request.storage_mode()?);
     let expected = Preconditions::read(request, false)?;

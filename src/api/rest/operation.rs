@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
+#[cfg(test)]
 use utoipa::{
     PartialSchema, ToSchema,
     openapi::{
@@ -44,30 +45,31 @@ pub const WANTED: &str = r#"{"put":{"id":..,"value":..}}, {"get":{"id":..}}, or 
 const REASON_CHARS_MAX: usize = 200;
 
 /// One operation.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum NewOperation<'a> {
     /// Creates or replaces an object. With `version` only that version is replaced.
     #[serde(borrow)]
-    #[schema(value_type = NewPut)]
+    #[cfg_attr(test, schema(value_type = NewPut))]
     Put(Members<'a>),
     /// Reads an object.
-    #[schema(value_type = NamedObject)]
+    #[cfg_attr(test, schema(value_type = NamedObject))]
     Get(Members<'a>),
     /// Deletes an object. With `version` only that version is deleted.
-    #[schema(value_type = OldObject)]
+    #[cfg_attr(test, schema(value_type = OldObject))]
     Delete(Members<'a>),
     /// Adds to an integer.
-    #[schema(value_type = BatchIncrement)]
+    #[cfg_attr(test, schema(value_type = BatchIncrement))]
     Increment(Members<'a>),
     /// Applies a JSON merge patch.
-    #[schema(value_type = BatchPatch)]
+    #[cfg_attr(test, schema(value_type = BatchPatch))]
     Patch(&'a RawValue),
     /// Sets or removes an object's expiry.
-    #[schema(value_type = BatchTouch)]
+    #[cfg_attr(test, schema(value_type = BatchTouch))]
     Touch(Members<'a>),
     /// Moves an object. The `version` in its result is that of the position.
-    #[schema(value_type = BatchMove)]
+    #[cfg_attr(test, schema(value_type = BatchMove))]
     Move(Members<'a>),
 }
 
@@ -125,30 +127,31 @@ impl NewOperation<'_> {
 }
 
 /// One operation of a transaction.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum TransactionOperation<'a> {
     /// Reads an object.
     #[serde(borrow)]
-    #[schema(value_type = TransactionRead)]
+    #[cfg_attr(test, schema(value_type = TransactionRead))]
     Get(Members<'a>),
     /// Only checks a condition.
-    #[schema(value_type = TransactionRead)]
+    #[cfg_attr(test, schema(value_type = TransactionRead))]
     Check(Members<'a>),
     /// Creates or replaces an object.
-    #[schema(value_type = TransactionPut)]
+    #[cfg_attr(test, schema(value_type = TransactionPut))]
     Put(Members<'a>),
     /// Deletes an object. Without a condition, it may be absent.
-    #[schema(value_type = TransactionDelete)]
+    #[cfg_attr(test, schema(value_type = TransactionDelete))]
     Delete(Members<'a>),
     /// Adds to an integer.
-    #[schema(value_type = TransactionIncrement)]
+    #[cfg_attr(test, schema(value_type = TransactionIncrement))]
     Increment(Members<'a>),
     /// Applies a JSON merge patch.
-    #[schema(value_type = TransactionPatch)]
+    #[cfg_attr(test, schema(value_type = TransactionPatch))]
     Patch(&'a RawValue),
     /// Sets or removes an object's expiry.
-    #[schema(value_type = TransactionTouch)]
+    #[cfg_attr(test, schema(value_type = TransactionTouch))]
     Touch(Members<'a>),
 }
 
@@ -206,7 +209,7 @@ members! {
     /// An increment in a batch. Its integers may also be given as strings of digits.
     pub struct BatchIncrement {
         /// The object's id.
-        #[schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
+        #[cfg_attr(test, schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$"))]
         "id" => id: ObjectId = id,
         /// The amount to add, which may be negative; default 1.
         "by" => by: Option<i64> = signed,
@@ -219,7 +222,7 @@ members! {
         /// Do not create the object; default false.
         "mustExist" => must_exist: Option<bool> = flag,
         /// Change only this version.
-        #[schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$")]
+        #[cfg_attr(test, schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$"))]
         "version" => version: Option<Version> = version,
         /// The new expiry time, in Unix seconds; 0 = never, absent = unchanged.
         "ttl" => ttl: Option<u64> = expiry,
@@ -239,13 +242,13 @@ members! {
     /// A merge patch in a batch.
     pub struct BatchPatch {
         /// The object's id.
-        #[schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
+        #[cfg_attr(test, schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$"))]
         "id" => id: ObjectId = id,
         /// The JSON merge patch (RFC 7396) itself, not in base64.
-        #[schema(value_type = serde_json::Value)]
+        #[cfg_attr(test, schema(value_type = serde_json::Value))]
         "patch" => patch: Bytes = required_patch,
         /// Change only this version.
-        #[schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$")]
+        #[cfg_attr(test, schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$"))]
         "version" => version: Option<Version> = version,
         /// The new expiry time, in Unix seconds; 0 = never, absent = unchanged.
         "ttl" => ttl: Option<u64> = expiry,
@@ -264,13 +267,13 @@ members! {
     /// A touch in a batch.
     pub struct BatchTouch {
         /// The object's id.
-        #[schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
+        #[cfg_attr(test, schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$"))]
         "id" => id: ObjectId = id,
         /// The new expiry time, in Unix seconds; 0 = never.
-        #[schema(value_type = u64)]
+        #[cfg_attr(test, schema(value_type = u64))]
         "ttl" => ttl: Option<u64> = expiry,
         /// Change only this version.
-        #[schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$")]
+        #[cfg_attr(test, schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$"))]
         "version" => version: Option<Version> = version,
     }
 }
@@ -304,6 +307,7 @@ impl BatchMove {
     }
 }
 
+#[cfg(test)]
 impl PartialSchema for BatchMove {
     fn schema() -> RefOr<Schema> {
         let [moved, options] = [NewMove::name(), MoveOptions::name()].map(Ref::from_schema_name);
@@ -311,6 +315,7 @@ impl PartialSchema for BatchMove {
     }
 }
 
+#[cfg(test)]
 impl ToSchema for BatchMove {
     fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
         schemas.push((MoveOptions::name().into(), MoveOptions::schema()));
@@ -337,6 +342,7 @@ impl NewPut {
     }
 }
 
+#[cfg(test)]
 impl PartialSchema for NewPut {
     fn schema() -> RefOr<Schema> {
         let create = ObjectBuilder::new()
@@ -347,13 +353,14 @@ impl PartialSchema for NewPut {
     }
 }
 
+#[cfg(test)]
 impl ToSchema for NewPut {}
 
 members! {
     /// An object to read.
     pub struct NamedObject {
         /// The object's id.
-        #[schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
+        #[cfg_attr(test, schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$"))]
         "id" => id: ObjectId = id,
     }
 }
@@ -362,10 +369,10 @@ members! {
     /// An object to delete.
     pub struct OldObject {
         /// The object's id.
-        #[schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
+        #[cfg_attr(test, schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$"))]
         "id" => id: ObjectId = id,
         /// Delete only this version.
-        #[schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$")]
+        #[cfg_attr(test, schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$"))]
         "version" => version: Option<Version> = version,
     }
 }
@@ -390,10 +397,10 @@ members! {
     /// An object to read or to check.
     pub struct ReadObject {
         /// The object's id.
-        #[schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
+        #[cfg_attr(test, schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$"))]
         "id" => id: ObjectId = id,
         /// Commit only if the object has this version.
-        #[schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$")]
+        #[cfg_attr(test, schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$"))]
         "version" => version: Option<Version> = version,
     }
 }
@@ -419,6 +426,7 @@ macro_rules! with_existence {
             }
         }
 
+        #[cfg(test)]
         impl PartialSchema for $name {
             fn schema() -> RefOr<Schema> {
                 let [base, existence] = [<$base>::name(), Existence::name()].map(Ref::from_schema_name);
@@ -426,6 +434,7 @@ macro_rules! with_existence {
             }
         }
 
+        #[cfg(test)]
         impl ToSchema for $name {
             fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
                 schemas.push((<$base>::name().into(), <$base>::schema()));

@@ -64,10 +64,10 @@ struct ResultJson<'a> {
 /// A message is `{"operations":[{"tag":1,"operation":..}]}`, with the operations of a batch. Each
 /// result returns as soon as it is known, in `{"results":[{"tag":1,"result":..}]}`. The subprotocol is
 /// `nomad.pipeline.v1`; a browser gives its token in a further one, `bearer.TOKEN`.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/pipeline", operation_id = "pipeline", tag = "objects",
     responses((status = 101, description = "A WebSocket"), (status = 400), (status = 403))
-)]
+))]
 pub async fn pipeline(call: &mut Call, request: &RestRequest) -> RestResult {
     if !websocket::is_requested(request.headers()) {
         let detail = "this path takes only a WebSocket; without one, use /nomad/v1/batch";

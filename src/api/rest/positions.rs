@@ -7,12 +7,13 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use http::HeaderValue;
 use serde::Serialize;
-use utoipa::ToSchema;
 use warp::reply::Response;
 
+#[cfg(test)]
+use super::common::{ExpiryHeaders, IdPath, ReadModeHeader, WriteModeHeader};
 use super::{
     body::{self, is_ndjson},
-    common::{ExpiryHeaders, IdPath, MoveModeHeader, ReadModeHeader, WriteModeHeader},
+    common::MoveModeHeader,
     compat::missing,
     fields::{members, parameters},
     json::{Members, array},
@@ -21,12 +22,13 @@ use super::{
     request::{MaybeObject, RestRequest, RestResult},
     response,
 };
+#[cfg(test)]
+use crate::request_id::KeyHeaders;
 use crate::{
     backend::{Call, WARNING},
     batch,
     error::{ApiError, ErrorCode},
     moves::{self, MOVES_MAX},
-    request_id::KeyHeaders,
 };
 use nomad_core::{
     model::{
@@ -69,7 +71,8 @@ parameters! {
 }
 
 /// The position of an object.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct PositionDocument {
     #[serde(flatten)]
@@ -78,7 +81,7 @@ pub struct PositionDocument {
     #[serde(skip_serializing_if = "String::is_empty")]
     detail: String,
     /// The version of the last move.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     position_version: AsText<Version>,
     /// When the position was recorded, or else when a node took it, in Unix milliseconds.
     position_time: u64,
@@ -89,7 +92,7 @@ members! {
     pub struct NewPosition {
         /// A payload attached to the position, such as heading and speed: at most 64 bytes, in standard
         /// base64.
-        #[schema(value_type = Option<String>, nullable, format = Byte, max_length = 84, pattern = "^([A-Za-z0-9+/]{4})*$")]
+        #[cfg_attr(test, schema(value_type = Option<String>, nullable, format = Byte, max_length = 84, pattern = "^([A-Za-z0-9+/]{4})*$"))]
         "detail" => detail: Vec<u8> = base64,
         /// On Earth, the longitude. A request may name it `lon` instead.
         "x" => x: f64 = coordinate,
@@ -99,11 +102,11 @@ members! {
         "z" => z: Option<f64> = float,
         /// When the device has recorded the position, in Unix milliseconds or as a text in RFC 3339; default now.
         /// The move is ignored if the object has a newer position. In mode live, such a move is a fast write.
-        #[schema(value_type = Option<u64>)]
+        #[cfg_attr(test, schema(value_type = Option<u64>))]
         "recordedAt" => recorded_at: Option<UnixMs> = instant,
         /// A JSON merge patch (RFC 7396) of the value, not in base64. It takes effect together with the position, in a safe
         /// write, and needs the grant `write`. Not allowed in mode live.
-        #[schema(value_type = Option<serde_json::Value>)]
+        #[cfg_attr(test, schema(value_type = Option<serde_json::Value>))]
         "patch" => patch: Option<Bytes> = merge_patch,
     }
 }
@@ -120,10 +123,10 @@ members! {
     /// A move of an object.
     pub struct NewMove {
         /// The object's id.
-        #[schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
+        #[cfg_attr(test, schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$"))]
         "id" => id: ObjectId = id,
         /// A payload attached to the position, as in a single move.
-        #[schema(value_type = Option<String>, nullable, format = Byte, max_length = 84, pattern = "^([A-Za-z0-9+/]{4})*$")]
+        #[cfg_attr(test, schema(value_type = Option<String>, nullable, format = Byte, max_length = 84, pattern = "^([A-Za-z0-9+/]{4})*$"))]
         "detail" => detail: Vec<u8> = base64,
         /// On Earth, the longitude. A request may name it `lon` instead.
         "x" => x: f64 = coordinate,
@@ -133,10 +136,10 @@ members! {
         "z" => z: Option<f64> = float,
         /// When the device has recorded the position, as in a single move. In mode live, it makes all moves of
         /// the request fast writes.
-        #[schema(value_type = Option<u64>)]
+        #[cfg_attr(test, schema(value_type = Option<u64>))]
         "recordedAt" => recorded_at: Option<UnixMs> = instant,
         /// A JSON merge patch (RFC 7396) of the value, not in base64. As in a single move.
-        #[schema(value_type = Option<serde_json::Value>)]
+        #[cfg_attr(test, schema(value_type = Option<serde_json::Value>))]
         "patch" => patch: Option<Bytes> = merge_patch,
     }
 }
@@ -149,22 +152,24 @@ impl NewMove {
 }
 
 /// The results, in the order of the moves.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct MoveResults<'a> {
     /// One result per move.
     results: Vec<MoveResult<'a>>,
 }
 
 /// The result of one move.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct MoveResult<'a> {
     /// The HTTP status that the move would have had on its own.
-    #[schema(minimum = 200, maximum = 599)]
+    #[cfg_attr(test, schema(minimum = 200, maximum = 599))]
     status: u16,
     /// The version of the position.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
+    #[cfg_attr(test, schema(value_type = Option<String>))]
     position_version: Option<AsText<Version>>,
     /// Whether the move has changed nothing, because the position is newer than its `recordedAt`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -198,11 +203,11 @@ fn upsert_refusal(request: &RestRequest) -> Option<MaybeObject> {
 }
 
 /// Returns an object's position.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/objects/{id}/position", operation_id = "getPosition", tag = "objects",
     params(IdPath, ReadModeHeader),
     responses((status = 200, description = "The position", body = PositionDocument), (status = 400), (status = 404))
-)]
+))]
 pub async fn get(call: &mut Call, request: &RestRequest) -> MaybeObject {
     if let Some(refusal) = upsert_refusal(request) {
         return refusal;
@@ -231,7 +236,7 @@ async fn show(call: &mut Call, request: &RestRequest) -> RestResult {
 ///
 /// Its value and `ETag` do not change. With a `patch`, `Nomad-Ttl` or `Nomad-Expires`, the move is one
 /// safe write of position, value and expiry, which gives the object a new `ETag`.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     put, path = "/nomad/v1/objects/{id}/position", operation_id = "moveObjectTo", tag = "objects",
     params(IdPath, MoveModeHeader, KeyHeaders, ExpiryHeaders, UpsertQuery), request_body = NewPosition,
     responses(
@@ -239,7 +244,7 @@ async fn show(call: &mut Call, request: &RestRequest) -> RestResult {
         (status = 204, description = "The object was moved", headers(("Nomad-Position-Version" = String), ("Nomad-Ignored" = bool, description = "`true` if nothing has changed, because the position is newer than `recordedAt`"), ("Nomad-Warning" = String, description = "The members of the body that were ignored"))),
         (status = 400), (status = 404), (status = 409), (status = 412), (status = 415), (status = 413), (status = 422)
     )
-)]
+))]
 pub async fn put(call: &mut Call, request: &RestRequest) -> MaybeObject {
     or_object(move_one(call, request).await)
 }
@@ -258,11 +263,11 @@ async fn move_one(call: &mut Call, request: &RestRequest) -> RestResult {
 }
 
 /// Removes an object's position. The object itself is not deleted.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     delete, path = "/nomad/v1/objects/{id}/position", operation_id = "deletePosition", tag = "objects",
     params(IdPath, WriteModeHeader, KeyHeaders),
     responses((status = 204, description = "The position was removed"), (status = 400), (status = 404), (status = 422))
-)]
+))]
 pub async fn delete(call: &mut Call, request: &RestRequest) -> MaybeObject {
     if let Some(refusal) = upsert_refusal(request) {
         return refusal;
@@ -319,14 +324,14 @@ async fn apply_move(call: &mut Call, request: &RestRequest, write: Write) -> Res
 /// object that have `recordedAt` are applied in the order of those times; up to 256 share a round, which one refused patch
 /// makes fail. After a move's 429, 503 or 504, the object's later moves get the same. With `application/x-ndjson`,
 /// the request has one move per line and the response one result per line.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/positions", operation_id = "moveObjects", tag = "objects",
     params(MoveModeHeader, KeyHeaders, ExpiryHeaders, UpsertQuery), request_body = Vec<NewMove>,
     responses(
         (status = 200, description = "One result per move, in order", body = MoveResults),
         (status = 400), (status = 413), (status = 415), (status = 422)
     )
-)]
+))]
 pub async fn positions(call: &mut Call, request: &RestRequest) -> RestResult {
     let (mode, body) = (mode(request)?, request.body()?);
     let (use_ndjson, is_upsert) = (is_ndjson(request.headers()), is_upsert(request)?);

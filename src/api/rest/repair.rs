@@ -2,7 +2,6 @@
 
 use http::StatusCode;
 use serde::Serialize;
-use utoipa::ToSchema;
 
 use super::{
     request::{RestRequest, RestResult},
@@ -11,7 +10,8 @@ use super::{
 use crate::backend::Call;
 
 /// Confirms that repair has started.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct RepairBegun {
     /// Number of members to compare with: those currently reachable.
     members: u64,
@@ -22,10 +22,10 @@ pub struct RepairBegun {
 ///
 /// The node also does this every `schedule.repair`. `repair` in the status shows the progress: it
 /// is done when `ordered` and `left` are 0.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/repair", operation_id = "repair", tag = "node",
     responses((status = 202, description = "Repair has started", body = RepairBegun), (status = 503))
-)]
+))]
 pub async fn repair(call: &mut Call, _: &RestRequest) -> RestResult {
     let members = call.sweep().await?;
     Ok(response::json(StatusCode::ACCEPTED, &RepairBegun { members }))

@@ -2,7 +2,6 @@
 
 use http::{HeaderName, HeaderValue, StatusCode, header};
 use serde::Serialize;
-use utoipa::ToSchema;
 use warp::reply::Response;
 
 use super::object_json::PointJson;
@@ -19,25 +18,26 @@ pub const DURABILITY: HeaderName = HeaderName::from_static("nomad-durability");
 pub const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
 /// An error, as a problem document (RFC 9457).
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Problem {
     /// Identifies the problem type; one per code.
     #[serde(rename = "type")]
-    #[schema(example = "urn:nomad:error:not-found")]
+    #[cfg_attr(test, schema(example = "urn:nomad:error:not-found"))]
     kind: String,
     /// A summary that is the same for every problem of this type.
     title: &'static str,
     /// The HTTP status.
-    #[schema(minimum = 400, maximum = 599)]
+    #[cfg_attr(test, schema(minimum = 400, maximum = 599))]
     status: u16,
     /// What failed, with which value, and how to fix it.
     detail: String,
     /// The error code, from the closed set shared with gRPC.
-    #[schema(example = "NOT_FOUND")]
+    #[cfg_attr(test, schema(example = "NOT_FOUND"))]
     code: &'static str,
     /// The request id, as in `Nomad-Request-Id`.
-    #[schema(pattern = "^[0-9a-f]{32}$")]
+    #[cfg_attr(test, schema(pattern = "^[0-9a-f]{32}$"))]
     request_id: String,
     /// The offending part of the request, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -51,7 +51,8 @@ pub struct Problem {
 }
 
 /// The operation for which a transaction has failed.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct ProblemOperation {
     /// Its position in the request, from 0.

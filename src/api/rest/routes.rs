@@ -4,7 +4,6 @@
 //! The first row that has a request's path and method serves it, and the most frequent ones come first.
 
 use futures::FutureExt as _;
-use utoipa::OpenApi;
 
 use super::{
     actors, adopt, adoption_report, backup, balance, batch, compat, conflicts, demo, edits, groups,
@@ -55,7 +54,8 @@ macro_rules! routes {
 macro_rules! operations {
     (: $($ignored:tt)+) => {};
     ($document:ident: $($module:ident::$handler:ident)+) => {
-        #[derive(OpenApi)]
+        #[cfg(test)]
+        #[derive(utoipa::OpenApi)]
         #[openapi(paths($($module::$handler),+))]
         pub struct $document;
     };

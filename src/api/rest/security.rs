@@ -2,7 +2,6 @@
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde::Serialize;
-use utoipa::ToSchema;
 
 use super::{
     fields::{members, parameters},
@@ -24,16 +23,17 @@ parameters! {
     /// A page of the revocations.
     pub struct PageQuery in Query {
         /// Maximum entries per page; default 1000.
-        #[param(value_type = Option<u32>, minimum = 1, maximum = 1000)]
+        #[cfg_attr(test, param(value_type = Option<u32>, minimum = 1, maximum = 1000))]
         "limit" => limit: Option<usize> = query_limit(PAGE_MAX),
         /// The `next` of the previous page.
-        #[param(pattern = "^([sn][A-Za-z0-9_-]+)?$")]
+        #[cfg_attr(test, param(pattern = "^([sn][A-Za-z0-9_-]+)?$"))]
         "cursor" => cursor: Option<String> = query_cursor,
     }
 }
 
 /// The caller's credential.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Identity<'a> {
     /// The subject; null without a credential.
@@ -51,19 +51,20 @@ pub struct Identity<'a> {
 
 members! {
     /// The name whose credentials to revoke. Give one member.
-    #[schema(example = json!({ "subject": "player-1" }))]
+    #[cfg_attr(test, schema(example = json!({ "subject": "player-1" })))]
     pub struct NewRevocation {
         /// The subject of tokens and client certificates.
-        #[schema(nullable, min_length = 1, max_length = 256)]
+        #[cfg_attr(test, schema(nullable, min_length = 1, max_length = 256))]
         "subject" => subject: Option<String> = string,
         /// The common name of node certificates.
-        #[schema(nullable, min_length = 1, max_length = 256)]
+        #[cfg_attr(test, schema(nullable, min_length = 1, max_length = 256))]
         "node" => node: Option<String> = string,
     }
 }
 
 /// A stored revocation.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct RevocationReceipt {
     /// Credentials issued until this time are refused; as in RFC 3339.
@@ -75,7 +76,8 @@ pub struct RevocationReceipt {
 }
 
 /// A page of revocations.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct RevocationPage<'a> {
     /// The subjects, then the nodes, each sorted by name.
     items: Vec<RevocationItem<'a>>,
@@ -84,7 +86,8 @@ pub struct RevocationPage<'a> {
 }
 
 /// A revoked subject or node.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct RevocationItem<'a> {
     /// The subject of tokens and client certificates.
@@ -108,10 +111,10 @@ impl<'a> RevocationItem<'a> {
 }
 
 /// Returns the caller's subject and grants.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/whoami", operation_id = "whoami", tag = "security",
     responses((status = 200, description = "The credential", body = Identity))
-)]
+))]
 pub async fn whoami(call: &mut Call, _: &RestRequest) -> RestResult {
     let everything = [Grant::Admin.to_string()];
     Ok(response::ok(&match call.caller().and_then(|caller| caller.credential()) {
@@ -136,14 +139,14 @@ pub async fn whoami(call: &mut Call, _: &RestRequest) -> RestResult {
 ///
 /// Every node refuses them within seconds, and ends their streams. Later ones are valid. A revocation
 /// cannot be undone.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/revocations", operation_id = "revoke", tag = "security",
     request_body = NewRevocation,
     responses(
         (status = 200, description = "A majority of the group has stored it", body = RevocationReceipt),
         (status = 400), (status = 415), (status = 412), (status = 503)
     )
-)]
+))]
 pub async fn revoke(call: &mut Call, request: &RestRequest) -> RestResult {
     let body = request.body()?;
     let NewRevocation { subject, node } = NewRevocation::read(&Members::read(&body)?)?;
@@ -166,11 +169,11 @@ pub async fn revoke(call: &mut Call, request: &RestRequest) -> RestResult {
 }
 
 /// Lists the revocations that this node knows.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/revocations", operation_id = "listRevocations", tag = "security",
     params(PageQuery),
     responses((status = 200, description = "A page", body = RevocationPage), (status = 400))
-)]
+))]
 pub async fn list(_: &mut Call, request: &RestRequest) -> RestResult {
     let PageQuery { limit, cursor } = PageQuery::read(request)?;
     let after = cursor.map(|text| read_cursor(&text)).transpose()?;

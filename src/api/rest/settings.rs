@@ -1,7 +1,6 @@
 //! The four endpoints that change a setting at runtime. Older clients pass the value in the query.
 
 use serde::Serialize;
-use utoipa::ToSchema;
 
 use super::{
     fields::members,
@@ -13,7 +12,8 @@ use crate::{backend::Call, error::ApiError};
 use nomad_core::group::SettingChange;
 
 /// The default write mode.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct StorageModeSet {
     /// `fast` or `safe`.
@@ -21,7 +21,8 @@ pub struct StorageModeSet {
 }
 
 /// The default read mode.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct RetrievalModeSet {
     /// `fast`, `safe` or `parallel`.
@@ -29,18 +30,20 @@ pub struct RetrievalModeSet {
 }
 
 /// Whether nodes migrate to the group of their cell.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Migration {
     /// True if migration is enabled.
     migration: bool,
 }
 
 /// The number of replicas per object.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct ReplicationFactor {
     /// Replicas per object, provided that the group has that many members.
-    #[schema(minimum = 1, maximum = 64)]
+    #[cfg_attr(test, schema(minimum = 1, maximum = 64))]
     replication_factor: u32,
 }
 
@@ -48,7 +51,7 @@ members! {
     /// A write mode.
     pub struct NewStorageMode {
         /// `fast` or `safe`.
-        #[schema(value_type = String, pattern = "^(fast|safe)$", example = "safe")]
+        #[cfg_attr(test, schema(value_type = String, pattern = "^(fast|safe)$", example = "safe"))]
         "mode" => mode: Option<String> = string,
     }
 }
@@ -57,7 +60,7 @@ members! {
     /// A read mode.
     pub struct NewRetrievalMode {
         /// `fast`, `safe` or `parallel`.
-        #[schema(value_type = String, pattern = "^(fast|safe|parallel)$", example = "parallel")]
+        #[cfg_attr(test, schema(value_type = String, pattern = "^(fast|safe|parallel)$", example = "parallel"))]
         "mode" => mode: Option<String> = string,
     }
 }
@@ -65,11 +68,11 @@ members! {
 /// Sets the default write mode.
 ///
 /// Older clients pass `storageMode` in the query instead of a body.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/config/storage", operation_id = "setStorageMode", tag = "config",
     request_body = NewStorageMode,
     responses((status = 200, description = "The new mode", body = StorageModeSet), (status = 400), (status = 415))
-)]
+))]
 pub async fn storage(call: &mut Call, request: &RestRequest) -> RestResult {
     let in_body = |members: &Members<'_>, _| Ok(NewStorageMode::read(members)?.mode);
     let mode = value(request, "mode", "storageMode", in_body, |text| Some(text.to_owned()))?;
@@ -79,11 +82,11 @@ pub async fn storage(call: &mut Call, request: &RestRequest) -> RestResult {
 /// Sets the default read mode.
 ///
 /// Older clients pass `retrievalMode` in the query instead of a body.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/config/retrieval", operation_id = "setRetrievalMode", tag = "config",
     request_body = NewRetrievalMode,
     responses((status = 200, description = "The new mode", body = RetrievalModeSet), (status = 400), (status = 415))
-)]
+))]
 pub async fn retrieval(call: &mut Call, request: &RestRequest) -> RestResult {
     let in_body = |members: &Members<'_>, _| Ok(NewRetrievalMode::read(members)?.mode);
     let mode = value(request, "mode", "retrievalMode", in_body, |text| Some(text.to_owned()))?;
@@ -93,11 +96,11 @@ pub async fn retrieval(call: &mut Call, request: &RestRequest) -> RestResult {
 /// Sets whether nodes migrate to the group of their cell.
 ///
 /// Older clients pass `enabled` in the query instead of a body.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/config/groups/migration", operation_id = "setMigration", tag = "config",
     request_body = Migration,
     responses((status = 200, description = "The new setting", body = Migration), (status = 400), (status = 415))
-)]
+))]
 pub async fn migration(call: &mut Call, request: &RestRequest) -> RestResult {
     let on = value(
         request,
@@ -115,11 +118,11 @@ pub async fn migration(call: &mut Call, request: &RestRequest) -> RestResult {
 /// without a super-peer, the response is 503 and the request should be retried.
 ///
 /// Older clients pass `rf` in the query instead of a body.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/config/groups/replication-factor", operation_id = "setReplicationFactor", tag = "config",
     request_body = ReplicationFactor,
     responses((status = 200, description = "The new setting", body = ReplicationFactor), (status = 400), (status = 415))
-)]
+))]
 pub async fn replication_factor(call: &mut Call, request: &RestRequest) -> RestResult {
     let factor =
         value(request, "replicationFactor", "rf", |members, name| members.number(name), decimal)?;

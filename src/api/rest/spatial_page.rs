@@ -5,7 +5,6 @@ use std::{borrow::Cow, sync::Arc};
 use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use utoipa::ToSchema;
 
 use super::object_json::{AsText, Base64, PointJson};
 use crate::spatial::{SpatialHit, SpatialHits};
@@ -17,7 +16,8 @@ use nomad_core::{
 pub const GEOJSON: &str = "application/geo+json";
 
 /// A page of spatial query results.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct PlacePage<'a> {
     /// The objects: nearest first for `nearby`, else by id, unless `orderBy` is given.
@@ -41,18 +41,19 @@ pub struct PlacePage<'a> {
 }
 
 /// An object and its position.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct PlaceItem<'a> {
     /// The object's id.
     id: &'a str,
     /// The version of its value.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     version: AsText<Version>,
     /// Its position. For `intersects`, the centre of the shape's bounding box.
     position: PointJson,
     /// The version of its last move.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     position_version: AsText<Version>,
     /// When the position was recorded, or else when a node took it, in Unix milliseconds; absent for a shape.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -61,20 +62,21 @@ pub struct PlaceItem<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     distance: Option<f64>,
     /// Its home group.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     home: &'a str,
     /// Its value in standard base64, if values were requested and the object still exists.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = Byte)]
+    #[cfg_attr(test, schema(value_type = Option<String>, format = Byte))]
     value: Option<Base64<'a>>,
     /// With `orderBy`: the number or text by which the object is sorted.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<Value>)]
+    #[cfg_attr(test, schema(value_type = Option<Value>))]
     sort_key: Option<Box<RawValue>>,
 }
 
 /// A group that was queried.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct AskedGroup<'a> {
     /// The group's name.
     name: &'a str,
@@ -84,7 +86,8 @@ pub struct AskedGroup<'a> {
 
 /// A page of spatial query results as GeoJSON. All members but `type` and `features` are those of a
 /// `PlacePage`.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct FeatureCollection<'a> {
     /// `FeatureCollection`.
@@ -111,7 +114,8 @@ pub struct FeatureCollection<'a> {
 }
 
 /// A link to another page. That of a POST takes the same body again.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Link {
     /// `next`.
     rel: &'static str,
@@ -122,14 +126,15 @@ pub struct Link {
 }
 
 /// An object as a GeoJSON Feature.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Feature<'a> {
     /// `Feature`.
     r#type: &'static str,
     /// The object's id.
     id: &'a str,
     /// Its position. For `intersects`, the shape's geometry instead, of any type.
-    #[schema(value_type = PointGeometry)]
+    #[cfg_attr(test, schema(value_type = PointGeometry))]
     geometry: FeatureGeometry<'a>,
     /// Its other attributes.
     properties: FeatureProperties<'a>,
@@ -190,28 +195,30 @@ impl<'a> FeatureGeometry<'a> {
 }
 
 /// A GeoJSON Point.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct PointGeometry {
     /// `Point`.
     r#type: &'static str,
     /// x, y and, if the object has one, the height.
-    #[schema(min_items = 2, max_items = 3)]
+    #[cfg_attr(test, schema(min_items = 2, max_items = 3))]
     coordinates: Vec<f64>,
 }
 
 /// The members of a `PlaceItem`, but for its position. With `value=true`, the members of a value that is
 /// a JSON object follow; one that has the name of another property gets the prefix `value.`. For `intersects`,
 /// the properties of the stored Feature always follow. A member `sortKey` or `positionTime` replaces that property.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct FeatureProperties<'a> {
     /// The object's id again, for tools that show only properties.
     id: &'a str,
     /// The version of its value.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     version: AsText<Version>,
     /// The version of its last move.
-    #[schema(value_type = String)]
+    #[cfg_attr(test, schema(value_type = String))]
     position_version: AsText<Version>,
     /// When the position was recorded, or else when a node took it, in Unix milliseconds; absent for a shape.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -223,14 +230,14 @@ pub struct FeatureProperties<'a> {
     home: &'a str,
     /// Its value in standard base64, if values were requested and the object still exists.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = Byte)]
+    #[cfg_attr(test, schema(value_type = Option<String>, format = Byte))]
     value: Option<Base64<'a>>,
     /// With `orderBy`: the number or text by which the object is sorted.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<Value>)]
+    #[cfg_attr(test, schema(value_type = Option<Value>))]
     sort_key: Option<Box<RawValue>>,
     #[serde(flatten)]
-    #[schema(ignore)]
+    #[cfg_attr(test, schema(ignore))]
     members: IndexMap<String, &'a RawValue>,
 }
 

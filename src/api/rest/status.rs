@@ -2,22 +2,23 @@
 
 use http::{HeaderValue, header};
 use serde::Serialize;
-use utoipa::ToSchema;
 use warp::reply::Response;
 
 use super::{
     request::{RestRequest, RestResult},
     response,
 };
+#[cfg(test)]
+use crate::status::NodeStatus;
 use crate::{
     backend::Call,
     error::{ApiError, ErrorCode},
-    status::NodeStatus,
 };
 use nomad_core::model::node_id::NodeId;
 
 /// The response to a liveness probe.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Health {
     /// `UP`.
@@ -27,26 +28,27 @@ pub struct Health {
 }
 
 /// The response to a readiness probe.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Ready {
     /// Always true; a node that is not ready returns 503.
     ready: bool,
 }
 
 /// Liveness probe for older clients.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/storage/get/health", operation_id = "storageHealth", tag = "storage",
     responses((status = 200, description = "The node is alive", body = Health))
-)]
+))]
 pub async fn storage_health(_: &mut Call, request: &RestRequest) -> RestResult {
     Ok(health(request))
 }
 
 /// Liveness probe: succeeds while the process is running.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/healthz", operation_id = "healthz", tag = "node",
     responses((status = 200, description = "The node is alive", body = Health))
-)]
+))]
 pub async fn healthz(request: &RestRequest) -> RestResult {
     Ok(health(request))
 }
@@ -66,10 +68,10 @@ pub fn alive(node: NodeId) -> Response {
 /// first waits up to ten seconds for the group to have all the voters it can, because until then
 /// one failure could stop the group. A group that is electing or has no majority still serves fast
 /// reads and writes, so its members are ready.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/readyz", operation_id = "readyz", tag = "node",
     responses((status = 200, description = "The node is ready", body = Ready), (status = 503))
-)]
+))]
 pub async fn readyz(request: &RestRequest) -> RestResult {
     match request.backend().unready_reason() {
         None => Ok(response::ok(&Ready { ready: true })),
@@ -78,20 +80,20 @@ pub async fn readyz(request: &RestRequest) -> RestResult {
 }
 
 /// Returns the status of this node.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/status", operation_id = "status", tag = "node",
     responses((status = 200, description = "The node", body = NodeStatus))
-)]
+))]
 pub async fn status(_: &mut Call, request: &RestRequest) -> RestResult {
     Ok(response::ok(&request.backend().status()))
 }
 
 /// Returns the node's metrics for Prometheus.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/metrics", operation_id = "metrics", tag = "node",
     responses((status = 200, description = "The metrics", body = String,
                content_type = "application/openmetrics-text"))
-)]
+))]
 pub async fn metrics(request: &RestRequest) -> RestResult {
     let mut response = Response::new(request.backend().metrics.encode().into());
     let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";

@@ -5,7 +5,6 @@ use std::{borrow::Borrow, convert::Infallible, iter, pin::pin, sync::Arc, time::
 
 use http::{StatusCode, header};
 use serde::Serialize;
-use utoipa::ToSchema;
 use warp::Reply as _;
 
 use super::{
@@ -42,10 +41,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const STEPS_PER_CHUNK: usize = 64;
 
 /// Recorded trace steps.
-#[derive(Debug, ToSchema)]
+#[derive(Debug)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Steps {
     /// Oldest first.
-    #[schema(value_type = Vec<Step>)]
+    #[cfg_attr(test, schema(value_type = Vec<Step>))]
     steps: Vec<TraceRecord>,
     /// The `seq` of the last step, or the given `after` if there is none. Pass it as `after` to
     /// continue.
@@ -53,7 +53,8 @@ pub struct Steps {
 }
 
 /// A trace step (span record): a message that an actor handled, or a request that an edge served.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Step {
     /// Sequence number. Steps are recorded when they end.
@@ -87,7 +88,8 @@ pub struct Step {
 }
 
 /// A capture: trace steps with the content of their messages.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Capture {
     /// Number of steps to capture.
     limit: usize,
@@ -99,22 +101,22 @@ pub struct Capture {
 
 members! {
     /// The limit and filter of a capture.
-    #[schema(example = json!({ "limit": 100 }))]
+    #[cfg_attr(test, schema(example = json!({ "limit": 100 })))]
     pub struct NewCapture {
         /// Number of steps after which the capture ends.
-        #[schema(value_type = u32, minimum = 1, maximum = 10_000, example = 100)]
+        #[cfg_attr(test, schema(value_type = u32, minimum = 1, maximum = 10_000, example = 100))]
         "limit" => limit: Option<i64> = number,
         /// Only steps about this object.
-        #[schema(nullable)]
+        #[cfg_attr(test, schema(nullable))]
         "object" => object: Option<String> = string,
         /// Only steps of this request.
-        #[schema(nullable, pattern = "^[0-9a-f]{32}$")]
+        #[cfg_attr(test, schema(nullable, pattern = "^[0-9a-f]{32}$"))]
         "request" => request: Option<String> = string,
         /// Only steps from or to this actor.
-        #[schema(nullable)]
+        #[cfg_attr(test, schema(nullable))]
         "actor" => actor: Option<String> = string,
         /// Include the node's background activity; default true.
-        #[schema(nullable)]
+        #[cfg_attr(test, schema(nullable))]
         "own" => own: Option<bool> = flag,
     }
 }
@@ -125,20 +127,20 @@ parameters! {
         /// Only requests that concern this object, with all their steps.
         "object" => object: Option<String> = query,
         /// Only this request.
-        #[param(pattern = "^[0-9a-f]{32}$")]
+        #[cfg_attr(test, param(pattern = "^[0-9a-f]{32}$"))]
         "request" => request: Option<String> = query,
         /// Only steps from or to this actor.
         "actor" => actor: Option<String> = query,
         /// Include the node's background activity, such as ticks; default true.
         "own" => own: Option<bool> = query_flag,
         /// Only steps with a greater `seq`.
-        #[param(minimum = 0, maximum = 9_223_372_036_854_775_807_u64)]
+        #[cfg_attr(test, param(minimum = 0, maximum = 9_223_372_036_854_775_807_u64))]
         "after" => after: Option<u64> = query_number(0..=i64::MAX.unsigned_abs()),
         /// Maximum steps to return, keeping the newest; default 200.
-        #[param(value_type = Option<u32>, minimum = 1, maximum = 10_000)]
+        #[cfg_attr(test, param(value_type = Option<u32>, minimum = 1, maximum = 10_000))]
         "limit" => limit: Option<usize> = query_limit(STEPS_MAX),
         /// Long poll: seconds to wait for a step if there is none yet.
-        #[param(value_type = Option<u32>, minimum = 0, maximum = 30)]
+        #[cfg_attr(test, param(value_type = Option<u32>, minimum = 0, maximum = 30))]
         "wait" => wait: Option<u64> = query_number(0..=WAIT_SECS_MAX),
     }
 }
@@ -165,11 +167,11 @@ impl Step {
 }
 
 /// Returns recorded trace steps, optionally waiting for the next one.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/debug/trace", operation_id = "trace", tag = "debug",
     params(TraceQuery),
     responses((status = 200, description = "The steps", body = Steps), (status = 400))
-)]
+))]
 pub async fn find(request: &RestRequest) -> RestResult {
     let recorder = &request.backend().service.system.recorder;
     let TraceQuery { object, request: id, actor, own, after, limit, wait } =
@@ -222,14 +224,14 @@ impl Steps {
 /// capture.
 ///
 /// Only one capture runs at a time. Requires `debug.allowCapture`.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/debug/trace", operation_id = "startCapture", tag = "debug",
     request_body = NewCapture,
     responses(
         (status = 202, description = "The capture has started", body = Capture),
         (status = 400), (status = 415), (status = 403), (status = 412)
     )
-)]
+))]
 pub async fn start(_: &mut Call, request: &RestRequest) -> RestResult {
     if !request.backend().config.debug.allow_capture {
         let detail = "capturing messages is disabled; start the node with debug.allowCapture: true";
@@ -258,20 +260,20 @@ pub async fn start(_: &mut Call, request: &RestRequest) -> RestResult {
 }
 
 /// Stops the capture and discards its steps.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     delete, path = "/nomad/debug/trace", operation_id = "stopCapture", tag = "debug",
     responses((status = 204, description = "The capture was discarded"))
-)]
+))]
 pub async fn stop(_: &mut Call, request: &RestRequest) -> RestResult {
     request.backend().service.system.recorder.stop_capture();
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
 /// Returns the captured steps.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/debug/trace/capture", operation_id = "capture", tag = "debug",
     responses((status = 200, description = "The capture", body = Capture), (status = 404))
-)]
+))]
 pub async fn capture(request: &RestRequest) -> RestResult {
     let recorder = &request.backend().service.system.recorder;
     recorder.captured().map_or_else(

@@ -2,45 +2,49 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use utoipa::ToSchema;
 
+#[cfg(test)]
+use super::operation::TransactionOperation;
 use super::{
     batch::{self, ShownResult},
-    operation::{TransactionOperation, malformed, read_in_transaction},
+    operation::{malformed, read_in_transaction},
     request::{RestRequest, RestResult},
     response,
 };
+#[cfg(test)]
+use crate::request_id::KeyHeaders;
 use crate::{
     backend::Call,
     error::ApiError,
-    request_id::KeyHeaders,
     transaction::{self, TransactionResults},
 };
 use nomad_core::transaction::OPERATIONS_MAX;
 
 /// Up to 64 operations.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
-#[schema(example = json!({ "operations": [
+#[cfg_attr(test, schema(example = json!({ "operations": [
     { "increment": { "id": "gold:ada", "by": -30, "min": 0 } },
     { "put": { "id": "sword:7", "value": "YWRh", "mustNotExist": true } }
-] }))]
+] })))]
 struct NewTransaction<'a> {
     /// The operations to execute.
     #[serde(borrow, deserialize_with = "batch::operations::<_, _, OPERATIONS_MAX>")]
-    #[schema(value_type = Vec<TransactionOperation>, min_items = 1, max_items = 64)]
+    #[cfg_attr(test, schema(value_type = Vec<TransactionOperation>, min_items = 1, max_items = 64))]
     operations: Vec<&'a RawValue>,
 }
 
 /// The results of a committed transaction.
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(example = json!({
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[cfg_attr(test, schema(example = json!({
     "results": [
         { "status": 200, "version": "019b5c3a7e210000-5d1f0c9a44e2b713", "number": 70, "numberText": "70", "durability": "quorum" },
         { "status": 201, "version": "019b5c3a7e210000-5d1f0c9a44e2b713", "durability": "quorum" }
     ],
     "replayed": false
-}))]
+})))]
 pub struct CommittedTransaction<'a> {
     /// One result per operation, in order, as in a batch. A check has the status 204, and the
     /// version if the object exists. A get of an absent object has the status 404.
@@ -55,14 +59,14 @@ pub struct CommittedTransaction<'a> {
 /// All of them take effect or none, and the result is strictly serializable. Operations on the same
 /// object run in order, and each may have a condition. If one of them fails, the problem document
 /// names it in `operation`, and nothing was changed. A transaction is always safe.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/transaction", operation_id = "transaction", tag = "objects",
     params(KeyHeaders), request_body = NewTransaction,
     responses(
         (status = 200, description = "The transaction was committed", body = CommittedTransaction),
         (status = 400), (status = 404), (status = 409), (status = 412), (status = 413), (status = 415), (status = 422)
     )
-)]
+))]
 pub async fn transaction(call: &mut Call, request: &RestRequest) -> RestResult {
     let (mode, body) = (request.storage_mode()?, request.body()?);
     let document: NewTransaction<'_> = serde_json::from_slice(&body).map_err(|error| {

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use http::{Method, StatusCode};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use utoipa::ToSchema;
 
 use super::{
     fields::parameters,
@@ -34,7 +33,7 @@ use nomad_service::{EventPage, EventQuery, SecretChange, TriggerInfo};
 parameters! {
     pub struct NamePath in Path {
         /// The trigger's name.
-        #[param(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9_-]+$", example = "visits")]
+        #[cfg_attr(test, param(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9_-]+$", example = "visits"))]
         "name" => name: String = path_name,
     }
 }
@@ -42,14 +41,14 @@ parameters! {
 parameters! {
     pub struct EventsQuery in Query {
         /// Maximum number of events; default 100.
-        #[param(value_type = Option<u32>, minimum = 1, maximum = 1000)]
+        #[cfg_attr(test, param(value_type = Option<u32>, minimum = 1, maximum = 1000))]
         "limit" => limit: Option<usize> = query_limit(PAGE_EVENTS_MAX),
         /// How long to wait for the first event; default 0. The wait ends after half of the request's time.
-        #[param(maximum = 60_000)]
+        #[cfg_attr(test, param(maximum = 60_000))]
         "waitMs" => wait_ms: Option<u64> = query_number(0..=60_000),
         /// How long no other request gets events of the returned subjects, unless those are acknowledged;
         /// default 30000. With 0, the request only looks.
-        #[param(maximum = 600_000)]
+        #[cfg_attr(test, param(maximum = 600_000))]
         "leaseMs" => lease_ms: Option<u64> = query_number(0..=600_000),
     }
 }
@@ -71,12 +70,13 @@ impl RestRequest {
 }
 
 /// The definition of a trigger.
-#[derive(Serialize, Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[schema(example = json!({ "subjects": "vehicle:", "fences": "site:" }))]
+#[cfg_attr(test, schema(example = json!({ "subjects": "vehicle:", "fences": "site:" })))]
 pub struct NewTrigger {
     /// The prefix of the objects that move. It cannot change.
-    #[schema(min_length = 1)]
+    #[cfg_attr(test, schema(min_length = 1))]
     subjects: String,
     /// The prefix of the objects whose values are the areas, in GeoJSON. It cannot change. With `silentMs`, it may be
     /// omitted or empty.
@@ -216,7 +216,8 @@ impl NewTrigger {
 }
 
 /// A trigger, and its state in the whole network.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Trigger<'a> {
     /// Its name.
@@ -280,7 +281,8 @@ pub struct Trigger<'a> {
 }
 
 /// A subject whose later events wait, because the webhook refuses its oldest.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct StuckSubject<'a> {
     /// Its id.
     subject: &'a str,
@@ -293,7 +295,8 @@ pub struct StuckSubject<'a> {
 }
 
 /// An object that is no valid fence.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct InvalidFence<'a> {
     /// Its id.
     id: &'a str,
@@ -345,14 +348,16 @@ impl<'a> Trigger<'a> {
 }
 
 /// All triggers whose events the caller may have.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct TriggerList<'a> {
     /// Sorted by name.
     items: Vec<Trigger<'a>>,
 }
 
 /// Events of a trigger.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct TriggerEvents<'a> {
     /// Those of each subject are in order.
     events: Vec<TriggerEvent<'a>>,
@@ -366,11 +371,12 @@ pub struct TriggerEvents<'a> {
 }
 
 /// Events that a consumer has taken.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Acknowledgement {
     /// Their ids.
-    #[schema(max_items = 1000)]
+    #[cfg_attr(test, schema(max_items = 1000))]
     ids: Vec<String>,
 }
 
@@ -406,7 +412,7 @@ fn events_response(
 ///
 /// It reports each entry of a subject into a fence and each exit, at least once and in order for each subject.
 /// A subject that is inside a fence already enters it. The response waits up to 3 s until it is `ready`.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     put, path = "/nomad/v1/triggers/{name}", operation_id = "putTrigger", tag = "triggers",
     params(NamePath), request_body = NewTrigger,
     responses(
@@ -414,7 +420,7 @@ fn events_response(
         (status = 201, description = "The trigger was created", body = Trigger),
         (status = 400), (status = 412), (status = 413), (status = 415), (status = 503)
     )
-)]
+))]
 pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
     // The audit line must not have the body, with its secret.
     call.describe(|| request.path_parameter().to_owned());
@@ -432,30 +438,30 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
 }
 
 /// Returns a trigger.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/triggers/{name}", operation_id = "getTrigger", tag = "triggers", params(NamePath),
     responses((status = 200, description = "The trigger", body = Trigger), (status = 400), (status = 404))
-)]
+))]
 pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     let info = call.trigger(&request.name()?).await?;
     Ok(response::ok(&Trigger::new(call, &info)))
 }
 
 /// Deletes a trigger with its unacknowledged events.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     delete, path = "/nomad/v1/triggers/{name}", operation_id = "deleteTrigger", tag = "triggers", params(NamePath),
     responses((status = 204, description = "The trigger was deleted"), (status = 400), (status = 404), (status = 412), (status = 503))
-)]
+))]
 pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
     call.delete_trigger(&request.name()?).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
 /// Lists the triggers for which the caller has the grant `events:NAME`.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/triggers", operation_id = "listTriggers", tag = "triggers",
     responses((status = 200, description = "The triggers", body = TriggerList))
-)]
+))]
 pub async fn list(call: &mut Call, _: &RestRequest) -> RestResult {
     let all = call.triggers().await?;
     Ok(response::ok(&TriggerList {
@@ -467,11 +473,11 @@ pub async fn list(call: &mut Call, _: &RestRequest) -> RestResult {
 ///
 /// Acknowledge them within `leaseMs`, or they are delivered again. Several consumers can share a trigger: a
 /// subject's later events go to none of them until then.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/triggers/{name}/events", operation_id = "takeEvents", tag = "triggers",
     params(NamePath, EventsQuery),
     responses((status = 200, description = "The events, if any", body = TriggerEvents), (status = 400), (status = 404))
-)]
+))]
 pub async fn events(call: &mut Call, request: &RestRequest) -> RestResult {
     let (name, default) = (request.name()?, EventQuery::default());
     let EventsQuery { limit, wait_ms, lease_ms } = EventsQuery::read(request)?;
@@ -492,11 +498,11 @@ pub async fn events(call: &mut Call, request: &RestRequest) -> RestResult {
 /// Returns the latest events, acknowledged or not, and takes none.
 ///
 /// This is for display: each node has only its last 256 events, in memory.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/triggers/{name}/recent", operation_id = "recentEvents", tag = "triggers",
     params(NamePath, RecentQuery),
     responses((status = 200, description = "The events, oldest first", body = TriggerEvents), (status = 400), (status = 404))
-)]
+))]
 pub async fn recent(call: &mut Call, request: &RestRequest) -> RestResult {
     let (name, since) = (request.name()?, RecentQuery::read(request)?.since.unwrap_or_default());
     let clock = &request.backend().service.system.clock;
@@ -507,11 +513,11 @@ pub async fn recent(call: &mut Call, request: &RestRequest) -> RestResult {
 /// Acknowledges events, which removes them.
 ///
 /// Events that are gone already are ignored, so the request can be repeated.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/triggers/{name}/acks", operation_id = "acknowledgeEvents", tag = "triggers",
     params(NamePath), request_body = Acknowledgement,
     responses((status = 204, description = "The events are removed"), (status = 400), (status = 404), (status = 413), (status = 415))
-)]
+))]
 pub async fn acks(call: &mut Call, request: &RestRequest) -> RestResult {
     let Acknowledgement { ids } = read(request, r#"{"ids":[..]} with the ids of events"#)?;
     call.acknowledge(&request.name()?, event_ids(&ids)?).await?;
@@ -522,11 +528,11 @@ pub async fn acks(call: &mut Call, request: &RestRequest) -> RestResult {
 ///
 /// This is for a consumer that stops, or is too slow for its page. It applies to the later events of their subjects
 /// too. Send it only within `leaseMs`: afterwards it would release the events of another consumer.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/triggers/{name}/releases", operation_id = "releaseEvents", tag = "triggers",
     params(NamePath), request_body = Acknowledgement,
     responses((status = 204, description = "The nodes that responded have ended the leases"), (status = 400), (status = 404), (status = 413), (status = 415))
-)]
+))]
 pub async fn releases(call: &mut Call, request: &RestRequest) -> RestResult {
     let Acknowledgement { ids } = read(request, r#"{"ids":[..]} with the ids of events"#)?;
     call.release_events(&request.name()?, event_ids(&ids)?).await?;

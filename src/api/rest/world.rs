@@ -1,7 +1,6 @@
 //! Endpoints for the world: cells, object density and this node's position.
 
 use serde::Serialize;
-use utoipa::ToSchema;
 
 use super::{
     coordinates,
@@ -10,26 +9,24 @@ use super::{
     request::{RestRequest, RestResult},
     response,
 };
-use crate::{
-    backend::Call,
-    error::ApiError,
-    status::PositionStatus,
-    world::{WorldStatus, world_status},
-};
+#[cfg(test)]
+use crate::world::WorldStatus;
+use crate::{backend::Call, error::ApiError, status::PositionStatus, world::world_status};
 use nomad_core::{group::control::ControlRequest, home::GroupName, spatial::Density};
 
 parameters! {
     /// The grid of a density.
     pub struct DensityQuery in Query {
         /// Grid squares along each side of the world: 1, 2, 4, 8, 16, 32 or 64; default 64.
-        #[param(value_type = Option<u16>, minimum = 1, maximum = 64)]
+        #[cfg_attr(test, param(value_type = Option<u16>, minimum = 1, maximum = 64))]
         "cells" => cells: Option<u64> = query_number(1..=64),
     }
 }
 
 /// Object counts on a grid. They are exact at rest, and approximate while objects move or if there
 /// are very many.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct DensityStatus {
     /// Grid squares along each side of the world.
@@ -41,7 +38,8 @@ pub struct DensityStatus {
 }
 
 /// Object counts of one group.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct GroupDensity {
     /// The group's name.
     group: String,
@@ -55,20 +53,20 @@ pub struct GroupDensity {
 ///
 /// Cells are computed from this node's copy of the network table. Other nodes may briefly see
 /// different cells.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/world", operation_id = "world", tag = "node",
     responses((status = 200, description = "The world", body = WorldStatus))
-)]
+))]
 pub async fn world(call: &mut Call, _: &RestRequest) -> RestResult {
     Ok(response::ok(&world_status(call).await))
 }
 
 /// Counts objects by position on a grid, for maps.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/world/density", operation_id = "worldDensity", tag = "node",
     params(DensityQuery),
     responses((status = 200, description = "Object counts per square", body = DensityStatus), (status = 400), (status = 503))
-)]
+))]
 pub async fn density(call: &mut Call, request: &RestRequest) -> RestResult {
     let side = DensityQuery::read(request)?.cells.unwrap_or(64);
     if !side.is_power_of_two() {
@@ -87,10 +85,10 @@ pub async fn density(call: &mut Call, request: &RestRequest) -> RestResult {
 }
 
 /// Returns this node's position.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/position", operation_id = "nodePosition", tag = "node",
     responses((status = 200, description = "The node's position", body = PositionStatus))
-)]
+))]
 pub async fn get_position(call: &mut Call, _: &RestRequest) -> RestResult {
     let here = call.backend().service.view.load().this.position;
     Ok(response::ok(&PositionStatus::of(here)))
@@ -99,14 +97,14 @@ pub async fn get_position(call: &mut Call, _: &RestRequest) -> RestResult {
 /// Sets this node's position. A restart resets it to the configured one.
 ///
 /// With `node.group.migration` on, a node that enters another group's cell migrates to that group.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     put, path = "/nomad/v1/position", operation_id = "setNodePosition", tag = "node",
     request_body = PositionStatus,
     responses(
         (status = 200, description = "The new position", body = PositionStatus),
         (status = 400), (status = 415), (status = 503)
     )
-)]
+))]
 pub async fn set_position(call: &mut Call, request: &RestRequest) -> RestResult {
     let body = request.body()?;
     let members = Members::read(&body)?;

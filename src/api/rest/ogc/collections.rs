@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value, json};
 
-use super::{FormatQuery, JSON, base_url, items, link};
+#[cfg(test)]
+use super::FormatQuery;
+use super::{JSON, base_url, items, link};
 use crate::{
     area,
     backend::Call,
@@ -99,10 +101,10 @@ async fn discover(
 ///
 /// At most 100 prefixes are listed. If some feature may have none of them, the list also has `*`, the collection of all
 /// features.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/ogc/collections", operation_id = "ogcCollections", tag = "maps", params(FormatQuery),
     responses((status = 200, description = "The collections", body = Object), (status = 400), (status = 503))
-)]
+))]
 pub async fn list(call: &mut Call, request: &RestRequest) -> RestResult {
     let base = base_url(request)?;
     let search = FeatureSearch::new(call, request, String::new())?;
@@ -116,21 +118,21 @@ pub async fn list(call: &mut Call, request: &RestRequest) -> RestResult {
 }
 
 /// Describes a collection. Any prefix is one, whether or not it is listed or has features.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/ogc/collections/{collection}", operation_id = "ogcCollection", tag = "maps",
     params(("collection" = String, Path, description = "A prefix of ids, or `*` for all objects", min_length = 1), FormatQuery),
     responses((status = 200, description = "The collection", body = Object), (status = 400))
-)]
+))]
 pub async fn collection(_: &mut Call, request: &RestRequest) -> RestResult {
     Ok(response::ok(&Collection::parse(request.path_parameter())?.describe(&base_url(request)?)))
 }
 
 /// Names the members that the values of a collection's first 100 features have. A filter may also test others.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/ogc/collections/{collection}/queryables", operation_id = "ogcQueryables", tag = "maps",
     params(("collection" = String, Path, description = "A prefix of ids, or `*` for all objects", min_length = 1), FormatQuery),
     responses((status = 200, description = "A JSON Schema", body = Object, content_type = SCHEMA), (status = 400), (status = 503))
-)]
+))]
 pub async fn queryables(call: &mut Call, request: &RestRequest) -> RestResult {
     let collection = Collection::parse(request.path_parameter())?;
     let url = collection.url(&base_url(request)?);

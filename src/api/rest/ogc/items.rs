@@ -31,25 +31,25 @@ parameters! {
     /// What a page of features selects.
     pub struct ItemsQuery in Query {
         /// Maximum features per page. The default is limits.pageSize, at most 1000, and a larger number counts as that.
-        #[param(value_type = Option<u32>, minimum = 1)]
+        #[cfg_attr(test, param(value_type = Option<u32>, minimum = 1))]
         "limit" => limit: Option<usize> = query_limit(u32::MAX as usize),
         /// minX,minY,maxX,maxY, or minX,minY,minZ,maxX,maxY,maxZ. Heights apply only to positions.
-        #[param(value_type = Option<String>, example = "0,0,0.5,0.5")]
+        #[cfg_attr(test, param(value_type = Option<String>, example = "0,0,0.5,0.5"))]
         "bbox" => bbox: Option<BoundingBox> = query_parsed("four or six numbers: minX,minY,maxX,maxY", BoundingBox::parse),
         /// The time of the position: an instant in RFC 3339, or `START/END`, where `..` is an open end. Shapes have no time, and always match.
-        #[param(value_type = Option<String>)]
+        #[cfg_attr(test, param(value_type = Option<String>))]
         "datetime" => period: Option<Period> = query_parsed("a time or a range, such as 2026-05-17T09:30:00Z/..", Period::parse),
         /// A condition on the members of the value, in the subset of CQL2 text that `where` takes.
-        #[param(max_length = 4096)]
+        #[cfg_attr(test, param(max_length = 4096))]
         "filter" => condition: Option<String> = query,
         /// Only `cql2-text`.
-        #[param(value_type = Option<String>, pattern = "^cql2-text$")]
+        #[cfg_attr(test, param(value_type = Option<String>, pattern = "^cql2-text$"))]
         "filter-lang" => _language: Option<()> = query_parsed("cql2-text", |text| (text == "cql2-text").then_some(())),
         /// Only the URI of CRS84.
-        #[param(value_type = Option<String>)]
+        #[cfg_attr(test, param(value_type = Option<String>))]
         "filter-crs" => _crs: Option<()> = query_parsed(CRS84, |text| (text == CRS84).then_some(())),
         /// From the link `next` of the previous page.
-        #[param(value_type = Option<String>)]
+        #[cfg_attr(test, param(value_type = Option<String>))]
         "cursor" => after: Option<ObjectId> = query_parsed("from the link `next` of a page", parse_cursor),
     }
 }
@@ -142,11 +142,11 @@ pub(super) async fn merged_page(
 /// Returns a page of a collection's features, ordered by id.
 ///
 /// The properties include the members of each value. Only the last page lacks the link `next`, and only the last can be empty.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/ogc/collections/{collection}/items", operation_id = "ogcItems", tag = "maps",
     params(("collection" = String, Path, description = "A prefix of ids, or `*` for all objects", min_length = 1), FormatQuery, ItemsQuery),
     responses((status = 200, description = "A FeatureCollection", body = Object, content_type = GEOJSON), (status = 400), (status = 503))
-)]
+))]
 pub async fn items(call: &mut Call, request: &RestRequest) -> RestResult {
     FormatQuery::read(request)?;
     let ItemsQuery { limit, bbox, period, condition, mut after, .. } = ItemsQuery::read(request)?;
@@ -187,11 +187,11 @@ pub async fn items(call: &mut Call, request: &RestRequest) -> RestResult {
 }
 
 /// Returns one feature.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/ogc/collections/{collection}/items/{id}", operation_id = "ogcItem", tag = "maps",
     params(("collection" = String, Path, description = "A prefix of ids, or `*` for all objects", min_length = 1), ("id" = String, Path, description = "The object's whole id", min_length = 1), FormatQuery),
     responses((status = 200, description = "A Feature", body = Object, content_type = GEOJSON), (status = 400), (status = 404), (status = 503))
-)]
+))]
 pub async fn item(call: &mut Call, request: &RestRequest) -> RestResult {
     let (collection, id) = request.path_parameter().split_once("/items/").unwrap_or_default();
     let collection = Collection::parse(collection)?;

@@ -36,7 +36,7 @@ parameters! {
     /// Many clients name the format although there is only one.
     pub struct FormatQuery in Query {
         /// `json` or `geojson`; the response is the same.
-        #[param(value_type = Option<String>, pattern = "^(json|geojson)$")]
+        #[cfg_attr(test, param(value_type = Option<String>, pattern = "^(json|geojson)$"))]
         "f" => _is_json: Option<bool> = query_choice("json", "geojson"),
     }
 }
@@ -52,10 +52,10 @@ fn link(relation: &str, media_type: &str, url: &str) -> Value {
 }
 
 /// Returns the landing page of OGC API Features. Give this URL to a GIS tool.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/ogc", operation_id = "ogcLandingPage", tag = "maps", params(FormatQuery),
     responses((status = 200, description = "Links to the other resources", body = Object), (status = 400))
-)]
+))]
 pub async fn landing_page(_: &mut Call, request: &RestRequest) -> RestResult {
     let base = base_url(request)?;
     let links = [
@@ -70,10 +70,10 @@ pub async fn landing_page(_: &mut Call, request: &RestRequest) -> RestResult {
 }
 
 /// Lists the conformance classes of OGC API Features and CQL2 that the node implements.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/ogc/conformance", operation_id = "ogcConformance", tag = "maps", params(FormatQuery),
     responses((status = 200, description = "The classes", body = Object), (status = 400))
-)]
+))]
 pub async fn conformance(_: &mut Call, request: &RestRequest) -> RestResult {
     FormatQuery::read(request)?;
     let classes = CONFORMANCE_CLASSES.map(|class| format!("http://www.opengis.net/spec/{class}"));
@@ -81,10 +81,10 @@ pub async fn conformance(_: &mut Call, request: &RestRequest) -> RestResult {
 }
 
 /// Describes the paths of OGC API Features in OpenAPI 3.0, from which GIS tools take the page size.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/ogc/api", operation_id = "ogcDefinition", tag = "maps", params(FormatQuery),
     responses((status = 200, description = "The document", body = Object, content_type = OPENAPI), (status = 400))
-)]
+))]
 pub async fn definition(call: &mut Call, request: &RestRequest) -> RestResult {
     let page_size = items::page_size(call);
     let whole = openapi::json(page_size);

@@ -20,8 +20,9 @@ use self::{
     encoder::{POINTS, SHAPES, THINNED, TileContents},
     grid::{Tile, ZOOM_MAX},
 };
+#[cfg(test)]
+use super::common::ReadModeHeader;
 use super::{
-    common::ReadModeHeader,
     feature_search::FeatureSearch,
     fields::parameters,
     json::shorten,
@@ -49,12 +50,12 @@ parameters! {
         /// Only ids with this prefix.
         "prefix" => prefix: Option<String> = query,
         /// Only objects whose JSON value meets this condition, in a subset of CQL2 text.
-        #[param(max_length = 4096)]
+        #[cfg_attr(test, param(max_length = 4096))]
         "where" => condition: Option<String> = query,
         /// Only positions that are at most this old, such as `5m`. It does not apply to shapes.
         "maxAge" => max_age: Option<String> = query,
         /// The members of the values that become attributes, with commas between them; at most 32.
-        #[param(value_type = Option<String>, example = "state,speed")]
+        #[cfg_attr(test, param(value_type = Option<String>, example = "state,speed"))]
         "fields" => fields: Option<Vec<String>> = query_parsed(FIELDS_FORM, parse_fields),
     }
 }
@@ -84,7 +85,7 @@ impl TileQuery {
 ///
 /// With more than 10,000 points or 2,000 shapes, or 16 MiB of values, a layer is a sample. The tile then also has the layer
 /// `thinned`. A tile without objects has no bytes.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/tiles/{z}/{x}/{y}.mvt", operation_id = "tile", tag = "maps",
     params(
         ("z" = u32, Path, description = "The zoom level", maximum = 24),
@@ -96,7 +97,7 @@ impl TileQuery {
         (status = 200, description = "The tile", content_type = MEDIA_TYPE, headers(("Nomad-Thinned" = bool))),
         (status = 400), (status = 503)
     )
-)]
+))]
 pub async fn tile(call: &mut Call, request: &RestRequest) -> RestResult {
     let query = TileQuery::read(request)?;
     let mut search = query.search(call, request)?;
@@ -135,10 +136,10 @@ pub async fn tile(call: &mut Call, request: &RestRequest) -> RestResult {
 }
 
 /// Describes the tiles with these parameters in TileJSON 3.0. Give this URL to a web map.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/tiles.json", operation_id = "tileJson", tag = "maps", params(TileQuery),
     responses((status = 200, description = "The description", body = Object), (status = 400))
-)]
+))]
 pub async fn tile_json(call: &mut Call, request: &RestRequest) -> RestResult {
     let query = TileQuery::read(request)?;
     query.search(call, request)?;

@@ -9,7 +9,6 @@ mod report;
 
 use http::{HeaderMap, HeaderValue, Method, header};
 use serde::Serialize;
-use utoipa::ToSchema;
 
 use self::report::DeviceReport;
 use super::{
@@ -26,7 +25,8 @@ use nomad_core::{
 };
 
 /// The result of a device's report.
-#[derive(Debug, Default, Serialize, ToSchema)]
+#[derive(Debug, Default, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct ReportReceipt {
     /// Whether the object has the report's position.
     stored: bool,
@@ -40,10 +40,10 @@ pub struct ReportReceipt {
 /// Needs `trackers.osmand`, and the grants `move` and `write`. The parameters are `id`, `lat` and `lon`, and optionally
 /// `timestamp`, `speed`, `speedUnit`, `bearing`, `altitude`, `accuracy`, `batt` and `charge`. The token may be the parameter
 /// `token`, or the password of basic authentication. Browsers are refused.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/trackers/osmand", operation_id = "reportOsmAndQuery", tag = "trackers",
     responses((status = 200, description = "The report is stored, or never can be", body = ReportReceipt), (status = 404), (status = 409))
-)]
+))]
 pub async fn osmand_query(call: &mut Call, request: &RestRequest) -> RestResult {
     osmand_body(call, request).await
 }
@@ -51,10 +51,10 @@ pub async fn osmand_query(call: &mut Call, request: &RestRequest) -> RestResult 
 /// Takes a report in the OsmAnd protocol, or of Traccar Client.
 ///
 /// Like GET, with the parameters in the URL or as a form, or with the JSON that Traccar Client sends.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/trackers/osmand", operation_id = "reportOsmAnd", tag = "trackers",
     responses((status = 200, description = "The report is stored, or never can be", body = ReportReceipt), (status = 404), (status = 409))
-)]
+))]
 pub async fn osmand_body(call: &mut Call, request: &RestRequest) -> RestResult {
     admit(request, "osmand", request.backend().config.trackers.osmand)?;
     if request.method() == Method::HEAD {
@@ -69,14 +69,14 @@ pub async fn osmand_body(call: &mut Call, request: &RestRequest) -> RestResult {
 ///
 /// Needs `trackers.owntracks`, and the grants `move` and `write`. Only messages of the type `location` are stored. The token
 /// may be the parameter `token`, or the password of basic authentication. Browsers are refused.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/trackers/owntracks", operation_id = "reportOwnTracks", tag = "trackers",
     responses(
         (status = 200, description = "An empty list. The report is stored, or never can be", body = Vec<String>,
          headers(("Nomad-Warning" = String, description = "Why the report is not stored"))),
         (status = 404), (status = 409)
     )
-)]
+))]
 pub async fn owntracks_message(call: &mut Call, request: &RestRequest) -> RestResult {
     admit(request, "owntracks", request.backend().config.trackers.owntracks)?;
     let receipt =

@@ -4,7 +4,6 @@ use std::borrow::Cow;
 
 use serde::{Serialize, Serializer};
 use serde_json::value::{RawValue, to_raw_value};
-use utoipa::ToSchema;
 
 use crate::{
     rest::object_json::{AsText, Base64, PointJson},
@@ -20,9 +19,10 @@ use nomad_proto::spatial::{
 pub const EVENT_BYTES: usize = 192;
 
 /// An event of a watch.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = WatchEvent)]
+#[cfg_attr(test, schema(as = WatchEvent))]
 pub struct EventJson<'a> {
     /// `put`, `move`, `delete`, `expire`, `enter`, `exit`, `inside`, `snapshotEnd`, `bookmark`,
     /// `gap`, `degraded`, `recovered` or `error`.
@@ -38,7 +38,7 @@ pub struct EventJson<'a> {
     distance: Option<f64>,
     /// For `put`, `enter` and `inside`, the object's state. For `move`, its position.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<ObjectJson>)]
+    #[cfg_attr(test, schema(value_type = Option<ObjectJson>))]
     object: Option<SharedOrOwn<'a>>,
     /// For `exit`: `moved`, `area`, `filter`, `deleted` or `expired`. For `move`: `rewound`, if live moves
     /// were lost in a crash.
@@ -49,7 +49,7 @@ pub struct EventJson<'a> {
     missing: &'a [String],
     /// For `bookmark`: the token with which any node continues after this event.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
+    #[cfg_attr(test, schema(value_type = Option<String>))]
     token: Option<AsText<&'a ResumeToken>>,
     /// For `error`: the error code.
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -66,31 +66,32 @@ pub struct EventJson<'a> {
 }
 
 /// The object of an event.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
-#[schema(as = WatchedObject)]
+#[cfg_attr(test, schema(as = WatchedObject))]
 pub struct ObjectJson<'a> {
     /// The version of its value.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
+    #[cfg_attr(test, schema(value_type = Option<String>))]
     version: Option<AsText<Version>>,
     /// Its position, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     position: Option<PointJson>,
     /// The version of its last move.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
+    #[cfg_attr(test, schema(value_type = Option<String>))]
     position_version: Option<AsText<Version>>,
     /// When the position was recorded, or else when a node took it, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     position_time: Option<u64>,
     /// The payload attached to the position, in standard base64.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = Byte)]
+    #[cfg_attr(test, schema(value_type = Option<String>, format = Byte))]
     position_detail: Option<Base64<'a>>,
     /// Its value in standard base64, if values were requested and it is not empty.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = Byte)]
+    #[cfg_attr(test, schema(value_type = Option<String>, format = Byte))]
     value: Option<Base64<'a>>,
     /// The media type of the value, if one was stored.
     #[serde(skip_serializing_if = "str::is_empty")]

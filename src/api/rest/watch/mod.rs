@@ -8,11 +8,12 @@ mod websocket;
 
 use http::{HeaderMap, Method};
 
+#[cfg(test)]
 use self::json_response::EventJson;
 pub use self::query::{OptionsQuery, SelectorQuery};
+#[cfg(test)]
+use super::{area_json::AskedArea, nearby::FilterQuery};
 use super::{
-    area_json::AskedArea,
-    nearby::FilterQuery,
     request::{RestRequest, RestResult},
     websocket::is_requested as is_websocket_requested,
 };
@@ -42,7 +43,7 @@ pub fn token_fallback(method: &Method, headers: &HeaderMap) -> Fallback {
 ///
 /// A browser that cannot set `Authorization` gives its token in a further subprotocol,
 /// `bearer.TOKEN`, or for server-sent events in the cookie `nomad_token`.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/watch", operation_id = "watch", tag = "objects",
     params(
         SelectorQuery,
@@ -55,7 +56,7 @@ pub fn token_fallback(method: &Method, headers: &HeaderMap) -> Fallback {
         (status = 101, description = "A WebSocket"),
         (status = 400), (status = 403), (status = 404), (status = 503)
     )
-)]
+))]
 pub async fn watch(call: &mut Call, request: &RestRequest) -> RestResult {
     let start = query::start(request)?;
     let shape = start.as_ref().and_then(|start| start.area.as_ref()?.shape.as_ref());
@@ -73,14 +74,14 @@ pub async fn watch(call: &mut Call, request: &RestRequest) -> RestResult {
 /// Watches an area that is too large for a URL, such as a GeoJSON shape.
 ///
 /// The response is the same endless stream of server-sent events as for GET.
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/watch", operation_id = "watchArea", tag = "objects",
     params(FilterQuery, OptionsQuery), request_body = AskedArea,
     responses(
         (status = 200, description = "One message per event", body = EventJson, content_type = "text/event-stream"),
         (status = 400), (status = 403), (status = 404), (status = 413), (status = 415), (status = 503)
     )
-)]
+))]
 pub async fn watch_area(call: &mut Call, request: &RestRequest) -> RestResult {
     watch(call, request).await
 }

@@ -13,17 +13,17 @@ parameters! {
     /// The selector of a watch.
     pub struct SelectorQuery in Query {
         /// The objects with these ids, whether or not they exist yet; at most 1,000.
-        #[param(value_type = Option<Vec<String>>)]
+        #[cfg_attr(test, param(value_type = Option<Vec<String>>))]
         "id" => id: Vec<String> = query_all,
         /// The objects in a rectangle: minX,minY,maxX,maxY. On Earth, it crosses the antimeridian if
         /// minX is above maxX.
-        #[param(value_type = Option<String>)]
+        #[cfg_attr(test, param(value_type = Option<String>))]
         "bbox" => bbox: Option<Shape> = query_parsed("four numbers: minX,minY,maxX,maxY", rectangle),
         /// The objects in a circle: x,y,radius. On Earth: longitude, latitude and metres.
-        #[param(value_type = Option<String>)]
+        #[cfg_attr(test, param(value_type = Option<String>))]
         "circle" => circle: Option<Shape> = query_parsed("three numbers: x,y,radius", circle),
         /// The objects in a polygon: x,y,x,y,...
-        #[param(value_type = Option<String>)]
+        #[cfg_attr(test, param(value_type = Option<String>))]
         "polygon" => polygon: Option<Shape> = query_parsed("pairs of numbers: x,y,x,y,x,y", polygon),
         /// The objects within `radius` of this object, which may move.
         "around" => around: Option<String> = query,
@@ -46,13 +46,13 @@ parameters! {
         /// For `circle` and `around`: an object exits only at the radius times one plus this; 0 to 1.
         "margin" => margin: Option<f64> = query_float,
         /// How long an object must stay inside an area before it enters, and outside before it exits.
-        #[param(value_type = Option<u32>)]
+        #[cfg_attr(test, param(value_type = Option<u32>))]
         "dwellMs" => dwell_ms: Option<u64> = query_number(0..=u32::MAX.into()),
         /// The kinds of object events, separated by commas: put, move, delete, expire, enter, exit,
         /// inside. Default: all but inside.
         "kinds" => kinds: Option<String> = query,
         /// For `circle` and `around`: rates by distance, innermost first, as radius:hz,radius:hz.
-        #[param(value_type = Option<String>)]
+        #[cfg_attr(test, param(value_type = Option<String>))]
         "rings" => rings: Option<Vec<Ring>> = query_parsed("pairs of radius and rate, such as 50:20,200:2", rings),
         /// Include the versions in `move` events; default false.
         "versions" => versions: Option<bool> = query_flag,
