@@ -59,7 +59,8 @@ pub fn run<T>(seed: u64, conditions: Conditions, main: impl AsyncFnOnce(World) -
     result
 }
 
-#[cfg(tokio_unstable)]
+/// In debug builds, `.cargo/rustc` enables this part of tokio.
+#[cfg(any(debug_assertions, tokio_unstable))]
 fn configure(builder: &mut Builder, seed: u64, is_logged: bool) {
     builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()));
     if is_logged {
@@ -74,14 +75,10 @@ fn configure(builder: &mut Builder, seed: u64, is_logged: bool) {
     }
 }
 
-#[cfg(not(tokio_unstable))]
-pub(crate) const NO_SEEDED_SCHEDULER: &str =
-    "the simulation of whole nodes needs RUSTFLAGS=\"--cfg tokio_unstable\"";
-
-#[cfg(not(tokio_unstable))]
+#[cfg(not(any(debug_assertions, tokio_unstable)))]
 fn configure(_: &mut Builder, _: u64, _: bool) {
     HOSTS.take();
-    panic!("{NO_SEEDED_SCHEDULER}");
+    panic!("an optimized build of the simulation needs RUSTFLAGS=\"--cfg tokio_unstable\"");
 }
 
 /// Spawns a task whose log lines name a host.

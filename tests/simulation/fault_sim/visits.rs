@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::clients::Clients;
-use crate::machine::Machine;
+use crate::Machine;
 use nomad_core::{
     group::StorageMode,
     model::{moves::Report, object::ObjectId, position::Spot, time::UnixMs},
