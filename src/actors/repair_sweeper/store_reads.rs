@@ -51,9 +51,9 @@ pub(super) fn scan(
     alive: &BTreeSet<NodeId>,
     now: UnixMs,
 ) -> Result<RegisterScan, NoResponse> {
-    RegisterScan::run(scope, alive, now, |shard, after, limit| {
-        shard_heads(store, shard, after, limit)
-    })
+    let read = |shard, after: Option<&ObjectId>, limit| shard_heads(store, shard, after, limit);
+    let scan = RegisterScan::run(scope, alive, now, read)?;
+    Ok(scan.keeping_tombstones_of(|id| store.live_index().get(id, now).is_some()))
 }
 
 /// Searches the registers after `from` for garbage.
@@ -65,7 +65,8 @@ pub(super) fn resume_scan(
     from: RegisterCursor,
 ) -> Result<RegisterScan, NoResponse> {
     let read = |shard, after: Option<&ObjectId>, limit| shard_heads(store, shard, after, limit);
-    RegisterScan::resume(scope, alive, now, from, read)
+    let scan = RegisterScan::resume(scope, alive, now, from, read)?;
+    Ok(scan.keeping_tombstones_of(|id| store.live_index().get(id, now).is_some()))
 }
 
 pub(super) struct WalkedPage {

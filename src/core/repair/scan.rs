@@ -216,6 +216,14 @@ impl RegisterScan {
         self.add_candidate(scope, alive, now, head);
     }
 
+    /// Keeps the tombstones of objects that still have a live position. Only its tombstone tells the next object with
+    /// that id to ignore the position (rule 12).
+    #[must_use]
+    pub fn keeping_tombstones_of(mut self, has_live_position: impl Fn(&ObjectId) -> bool) -> Self {
+        self.gc_candidates.retain(|candidate| !has_live_position(&candidate.id));
+        self
+    }
+
     fn add_candidate(
         &mut self,
         scope: &RepairScope,
