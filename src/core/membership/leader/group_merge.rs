@@ -30,6 +30,9 @@ const PROMISE_US: u64 = 10_000_000;
 const WINDOW_US: u64 = 2_000_000;
 /// Delay before a provisional super-peer searches again after a merge did not happen.
 const RETRY_US: u64 = 2_000_000;
+/// Delay before the next search after a request for a reservation has had no response. The group makes no change while
+/// a request is in flight, so this is longer than the interval at which a joining node asks.
+const UNANSWERED_RETRY_US: u64 = 3_000_000;
 /// Time after which a group that grants no reservation is skipped until its next advert. In a large
 /// network, the advert of a dead group lives much longer than this.
 const SKIP_AFTER_US: u64 = 60_000_000;
@@ -262,6 +265,9 @@ impl Membership {
         let (slots, is_bound) = (self.slots_needed(&table), self.is_merge_blocked(&table));
         let Some(lead) = &mut self.lead else { return };
         let Some(asked) = lead.group_merge.asking.take() else { return };
+        if response.is_err() {
+            lead.group_merge.next_at = self.clock.now().plus(UNANSWERED_RETRY_US);
+        }
         let Ok(MembershipResponse::Reserved(advert)) = response else {
             return lead.group_merge.record_failure(self.clock.now(), asked, &self.known_adverts);
         };
