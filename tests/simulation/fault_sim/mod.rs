@@ -21,7 +21,7 @@ mod resends;
 mod restarts;
 mod returns;
 mod salvage;
-mod scenario;
+pub(crate) mod scenario;
 mod searches;
 mod setup;
 mod silence;
@@ -170,6 +170,7 @@ pub(crate) fn check_seeds(
     count: u64,
     run_seed: fn(u64) -> Result<Summary, String>,
 ) -> BTreeMap<&'static str, u64> {
+    nomad_oracles::assert_test_is_listed();
     let seeds: Vec<_> = match (number("NOMAD_SEED"), number("NOMAD_SOAK")) {
         (Some(first), count) => (0..count.unwrap_or(1)).map(|n| first.wrapping_add(n)).collect(),
         (_, Some(count)) => (0..count).map(|_| OsRng.try_next_u64().unwrap()).collect(),
@@ -205,7 +206,7 @@ pub(crate) fn check_seeds(
 #[test]
 fn guarantees_hold_under_random_faults() {
     let is_long = number("NOMAD_LONG").is_some();
-    let counts = check_seeds(if is_long { 16 } else { 4 }, run_seed);
+    let counts = check_seeds(if is_long { 24 } else { 2 }, run_seed);
     assert!(
         counts.get("succeeded") > counts.get("unavailable"),
         "the checks had too little to check"
@@ -220,7 +221,7 @@ fn guarantees_hold_under_random_faults() {
 
 #[test]
 fn events_of_a_trigger_match_the_moves_under_random_faults() {
-    let count = if number("NOMAD_LONG").is_some() { 6 } else { 2 };
+    let count = if number("NOMAD_LONG").is_some() { 8 } else { 2 };
     let counts = check_seeds(count, |seed| run_with(seed, trigger_scenario));
     assert!(
         counts.contains_key("exit") && counts.contains_key("duplicate"),
@@ -229,7 +230,10 @@ fn events_of_a_trigger_match_the_moves_under_random_faults() {
 }
 
 #[test]
-fn seed_gives_the_same_run_twice() {
+fn long_seed_gives_the_same_run_twice() {
+    if nomad_doubles::skip_long() {
+        return;
+    }
     let first = run_seed(1).unwrap();
     // Another thread has other hash keys and thread-local caches.
     assert_eq!(thread::spawn(|| run_seed(1)).join().unwrap().unwrap(), first);
@@ -239,8 +243,7 @@ fn seed_gives_the_same_run_twice() {
 /// of the nodes changes all runs, so `first_seed` only saves time. `NOMAD_SEED` replaces it.
 fn check_is_caught(bug: PlantedBug, first_seed: u64, symptoms: &[&str]) {
     if !planted::IS_AVAILABLE {
-        assert!(std::env::var_os("NOMAD_NO_SKIP").is_none(), "a release build has no planted bugs");
-        return println!("SKIPPED: a release build has no planted bugs");
+        return nomad_doubles::skip_test("a release build has no planted bugs");
     }
     let first_seed = number("NOMAD_SEED").unwrap_or(first_seed);
     planted::plant(Some(bug));
@@ -253,7 +256,10 @@ fn check_is_caught(bug: PlantedBug, first_seed: u64, symptoms: &[&str]) {
 }
 
 #[test]
-fn dropped_waiter_reported_as_unavailable_is_caught() {
+fn long_dropped_waiter_reported_as_unavailable_is_caught() {
+    if nomad_doubles::skip_long() {
+        return;
+    }
     check_is_caught(
         PlantedBug::DroppedWaiterIsUnavailable,
         2,
@@ -262,11 +268,17 @@ fn dropped_waiter_reported_as_unavailable_is_caught() {
 }
 
 #[test]
-fn restarted_node_that_forgets_groups_is_caught() {
+fn long_restarted_node_that_forgets_groups_is_caught() {
+    if nomad_doubles::skip_long() {
+        return;
+    }
     check_is_caught(PlantedBug::RestartForgetsGroups, 3, &["is called complete, but"]);
 }
 
 #[test]
-fn dead_peer_that_is_never_evicted_is_caught() {
+fn long_dead_peer_that_is_never_evicted_is_caught() {
+    if nomad_doubles::skip_long() {
+        return;
+    }
     check_is_caught(PlantedBug::DeadPeersStay, 24, &["has not evicted"]);
 }

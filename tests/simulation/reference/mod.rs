@@ -26,11 +26,14 @@ use self::{
 };
 use crate::fault_sim::check_seeds;
 
-const QUICK_SEEDS: u64 = 64;
+/// Any 32 consecutive seeds have every topology.
+fn seed_count() -> u64 {
+    if std::env::var_os("NOMAD_LONG").is_some() { 192 } else { 32 }
+}
 
 #[test]
 fn random_programs_match_the_model() {
-    let counts = check_seeds(QUICK_SEEDS, run_seed);
+    let counts = check_seeds(seed_count(), run_seed);
     if std::env::var_os("NOMAD_SEED").is_none() && std::env::var_os("NOMAD_SOAK").is_none() {
         let steps = ["fast", "safe", "live", "repeat", "query", "fence", "event", "restored event"];
         for kind in Interface::ALL.map(Interface::name).into_iter().chain(steps) {
@@ -41,7 +44,7 @@ fn random_programs_match_the_model() {
 
 #[test]
 fn random_programs_with_history_silence_and_a_speed_limit_match_the_model() {
-    let counts = check_seeds(QUICK_SEEDS / 2, run_fleet_seed);
+    let counts = check_seeds(seed_count() / 2, run_fleet_seed);
     if std::env::var_os("NOMAD_SEED").is_none() && std::env::var_os("NOMAD_SOAK").is_none() {
         for kind in ["sample", "resumed event", "speed limit", "restored event"] {
             assert!(counts.get(kind) > Some(&0), "no program has a {kind}");
@@ -56,40 +59,4 @@ fn seed_gives_the_same_program_and_run_twice() {
         // Another thread has other hash keys and thread-local caches.
         assert_eq!(std::thread::spawn(move || run_seed(seed)).join().unwrap(), first, "{seed}");
     }
-}
-
-/// The transaction responds before the writer's replica has applied the delete.
-#[test]
-fn live_move_right_after_a_delete_in_a_transaction_is_refused() {
-    run_seed(1558).unwrap();
-}
-
-/// A fast put between the moves of one run is replicated before them.
-#[test]
-fn exit_has_the_position_of_the_first_move_outside_although_a_put_overtakes_it() {
-    run_seed(1893).unwrap();
-}
-
-/// The put takes the subject out of the filter, and the node has cached the object without its value.
-#[test]
-fn fast_put_outside_the_home_does_not_overtake_an_entry() {
-    run_seed(3565).unwrap();
-}
-
-/// The second delete finds a published copy from before the first.
-#[test]
-fn fast_delete_after_a_replicated_one_finds_no_object() {
-    run_seed(4290).unwrap();
-}
-
-/// The put carries the second report's position, and is replicated before both reports.
-#[test]
-fn second_of_two_fast_reports_with_one_time_wins_although_a_put_overtakes_them() {
-    run_seed(7809).unwrap();
-}
-
-/// The subject has no open visit, so nothing examines it when it expires.
-#[test]
-fn backup_has_the_waiting_events_of_a_subject_that_has_just_expired() {
-    run_seed(21054).unwrap();
 }

@@ -598,3 +598,30 @@ fn group_with_enough_waiting_joiners_refuses_more_at_once() {
     let response = MembershipResponse::Full { next: None };
     assert!(replies.eq([&MembershipEffect::Reply { request_id: RequestId(7), response }]));
 }
+
+/// Node 1 was removed together with this node, and has not learnt of that either.
+#[test]
+fn confirmation_by_another_removed_member_does_not_clear_a_denial() {
+    let mut harness = Harness::member(2, &[1, 2, 3, 4, 5], false);
+    harness.set_leader(None);
+    [3, 4, 5].into_iter().for_each(|n| harness.step(MembershipEvent::LinkUp(node(n))));
+    let mut denials = 0;
+    for _ in 0..600 {
+        harness.wait(S / 10);
+        for effect in std::mem::take(&mut harness.out) {
+            let MembershipEffect::AskNode { ticket, node: asked, .. } = effect else { continue };
+            let response = match asked == node(1) {
+                true => MembershipResponse::NotLeader { leader: None },
+                false => MembershipResponse::NoMember { epoch: 9 },
+            };
+            denials += usize::from(asked != node(1));
+            harness.step(MembershipEvent::Response {
+                ticket,
+                by: Some(asked),
+                response: Ok(response),
+            });
+        }
+    }
+    assert!(!harness.membership.is_member());
+    assert_eq!(denials, 2);
+}

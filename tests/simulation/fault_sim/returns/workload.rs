@@ -191,7 +191,7 @@ impl Workload {
     }
 
     /// Returns the entries in the lost-and-found of all groups.
-    async fn read_lost_and_found(&self) -> Result<Vec<Loser>, String> {
+    pub async fn read_lost_and_found(&self) -> Result<Vec<Loser>, String> {
         let mut all = Vec::new();
         for members in self.clients.world.groups().into_values() {
             let read = async || members[0].operate(losers).await;

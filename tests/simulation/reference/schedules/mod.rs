@@ -2,6 +2,7 @@
 
 mod absence;
 mod order;
+mod overtaking;
 mod tracks;
 
 use serde_json::{Value, json};
@@ -19,6 +20,7 @@ use nomad_core::world::Position;
 const VAN: &str = "van:1";
 const INSIDE: Position = Position { x: 1.5, y: 1.5 };
 const OUTSIDE: Position = Position { x: 3.5, y: 3.5 };
+const DELETE: Action = Action::Delete { condition: Condition::Any };
 const TWO_GROUPS: Topology = Topology::TwoGroups { home: 3, second: 3 };
 
 /// Runs a schedule with a trigger and a fence around [`INSIDE`].
@@ -54,6 +56,12 @@ fn operation(name: &str, action: Action) -> Operation {
 fn put(at: Position) -> Action {
     let content = Content { value: json!({ "state": "on" }), expiry: Expiry::Never };
     Action::Put { content, position: Some(at), condition: Condition::Any }
+}
+
+/// Returns a put without a position. Only the state `on` meets the trigger's filter.
+fn put_state(state: &str) -> Action {
+    let content = Content { value: json!({ "state": state }), expiry: Expiry::Never };
+    Action::Put { content, position: None, condition: Condition::Any }
 }
 
 fn move_to(at: Position) -> Action {
