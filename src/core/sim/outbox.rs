@@ -17,7 +17,7 @@ use crate::{
         OutboxEvent, OutboxLimits, OutboxRefusal, OutboxStats,
     },
     register::{OpId, Tombstone, Value},
-    sim::seeds::number,
+    sim::seeds::all_seeds,
     state_machine::{Now, StateMachine, Ticket},
 };
 use bytes::Bytes;
@@ -679,7 +679,7 @@ fn future_version_is_replaced_after_clock_correction() {
 /// and the outbox eventually drains.
 #[test]
 fn acknowledged_writes_survive_random_faults() {
-    for seed in number("NOMAD_SEED").map_or(0..2_000, |seed| seed..seed + 1) {
+    for seed in all_seeds(2_000) {
         Run::new(seed).run();
     }
 }

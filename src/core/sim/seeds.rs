@@ -38,7 +38,16 @@ pub fn seed_count(all: u64) -> u64 {
 /// Returns one part of a range of `all` seeds, or of those that the environment asks for. The parts are separate tests, so
 /// that they run in parallel.
 pub fn seeds(all: u64, part: u64, parts: u64) -> Vec<u64> {
-    let count = seed_count(all);
+    select(seed_count(all), part, parts)
+}
+
+/// Like [`seeds`], for a simulation so fast that the quick set runs all its seeds.
+pub fn all_seeds(count: u64) -> Vec<u64> {
+    select(count, 0, 1)
+}
+
+fn select(count: u64, part: u64, parts: u64) -> Vec<u64> {
+    nomad_oracles::assert_test_is_listed();
     match (number("NOMAD_SEED"), number("NOMAD_SOAK")) {
         (Some(seed), _) => Vec::from_iter((part == 0).then_some(seed)),
         (_, Some(count)) => (0..count / parts).map(|_| OsRng.try_next_u64().unwrap()).collect(),

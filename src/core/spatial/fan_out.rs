@@ -380,8 +380,9 @@ mod tests {
     /// groups, some with misplaced objects, compared with a sorted list.
     #[test]
     fn fan_out_query_matches_brute_force() {
-        let (_, skipped) = run(5_000, PlantedBug::None);
-        assert!(skipped > 3_000, "only {skipped} groups were pruned");
+        let seeds = crate::sim::seeds::seed_count(5_000);
+        let (_, skipped) = run(seeds, PlantedBug::None);
+        assert!(skipped as u64 > seeds * 3 / 5, "only {skipped} groups were pruned");
     }
 
     #[test]

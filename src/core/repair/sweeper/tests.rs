@@ -18,7 +18,7 @@ use crate::{
         scan::GC_CANDIDATES_MAX,
         walk,
     },
-    sim::kernel::count_step,
+    sim::{kernel::count_step, seeds::all_seeds},
 };
 
 const S: u64 = 1_000_000;
@@ -822,9 +822,7 @@ fn invalid_responses_only_interrupt_comparison() {
 /// epoch changes and failures.
 #[test]
 fn replicas_converge_under_random_faults() {
-    let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let fixed = 0..number("NOMAD_SOAK").unwrap_or(60);
-    for seed in number("NOMAD_SEED").map_or(fixed, |seed| seed..seed + 1) {
+    for seed in all_seeds(60) {
         let count = 3 + (seed % 4) as u8;
         let mut net = Net::new(seed, count);
         net.injects_failures = seed % 2 == 0;

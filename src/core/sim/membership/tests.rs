@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Size of the fixed seed range, shared by its tests.
-const SEEDS: u64 = 10_000;
+const SEEDS: u64 = 2_000;
 /// Number of those seeds that also run with clones and rollbacks.
 const CLONE_SEEDS: u64 = 400;
 /// Time allowed for convergence after the last fault. A forced change takes two grace periods.

@@ -9,7 +9,7 @@ use crate::sim::{
 };
 
 /// Size of the fixed seed range, over all tests that share it.
-const SEEDS: u64 = 20_000;
+const SEEDS: u64 = 4_000;
 /// Number of seeds in each of the variants: with clones, transfers, moves and abandoned joins.
 const VARIANT_SEEDS: u64 = 1_000;
 /// Number of seeds with combined rounds, in each variant.

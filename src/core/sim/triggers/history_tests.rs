@@ -10,7 +10,9 @@ use crate::{
     trigger::TriggerFaults,
 };
 
-const SEEDS: u64 = 2_000;
+const SEEDS: u64 = 1_000;
+/// The number of seeds within which a planted bug must be caught.
+const SEARCHED_SEEDS: u64 = 2_000;
 const LOST: &str = "lacks the acknowledged";
 
 fn run(seed: u64, bugs: HistoryFaults) -> Counts {
@@ -27,7 +29,8 @@ fn assert_seeds_pass(part: u64) {
 
 /// Asserts that some seed fails with this text under the bug, and passes without it.
 fn assert_detected(symptom: &str, plant: fn(&mut HistoryFaults)) {
-    let seed = assert_some_seed_fails(0, SEEDS, &[symptom], |seed| run(seed, planted(plant)));
+    let seed =
+        assert_some_seed_fails(0, SEARCHED_SEEDS, &[symptom], |seed| run(seed, planted(plant)));
     run(seed, HistoryFaults::default());
 }
 

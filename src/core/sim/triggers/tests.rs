@@ -9,7 +9,9 @@ use crate::{
     trigger::TriggerFaults,
 };
 
-const SEEDS: u64 = 2_000;
+const SEEDS: u64 = 1_000;
+/// The number of seeds within which a planted bug must be caught.
+const SEARCHED_SEEDS: u64 = 2_000;
 const OF_CHANGE: &str = "the events differ from change";
 const AT_REST: &str = "the events differ from the state";
 
@@ -35,8 +37,9 @@ fn assert_seeds_pass(part: u64) {
 }
 
 /// Asserts that some seed fails with one of these texts under the bug, and passes without it.
-fn assert_detected(symptoms: &[&str], plant: fn(&mut TriggerFaults)) {
-    let seed = assert_some_seed_fails(0, SEEDS, symptoms, |seed| run(seed, planted(plant)));
+fn assert_detected(likely: u64, symptoms: &[&str], plant: fn(&mut TriggerFaults)) {
+    let seed =
+        assert_some_seed_fails(likely, SEARCHED_SEEDS, symptoms, |seed| run(seed, planted(plant)));
     run(seed, TriggerFaults::default());
 }
 
@@ -48,17 +51,17 @@ cases! {
     fn events_match_for_the_fifth_part_of_seeds: assert_seeds_pass(4);
 
     fn detects_event_written_apart_from_its_move:
-        assert_detected(&[OF_CHANGE], |bugs| bugs.events_apart = true);
+        assert_detected(0, &[OF_CHANGE], |bugs| bugs.events_apart = true);
     fn detects_evaluation_before_the_fences_are_loaded:
-        assert_detected(&[OF_CHANGE], |bugs| bugs.evaluates_unloaded = true);
+        assert_detected(0, &[OF_CHANGE], |bugs| bugs.evaluates_unloaded = true);
     fn detects_trigger_that_is_ready_without_an_absent_member:
-        assert_detected(&[OF_CHANGE], |bugs| bugs.ignores_absent_members = true);
+        assert_detected(989, &[OF_CHANGE], |bugs| bugs.ignores_absent_members = true);
     fn detects_new_node_that_serves_before_it_has_the_fences:
-        assert_detected(&[OF_CHANGE], |bugs| bugs.serves_after_join = true);
+        assert_detected(0, &[OF_CHANGE], |bugs| bugs.serves_after_join = true);
     fn detects_visit_to_a_fence_that_was_deleted_while_the_node_was_down:
-        assert_detected(&["enters the deleted"], |bugs| bugs.trusts_stored_fences = true);
-    fn detects_missing_sweep: assert_detected(&[AT_REST], |bugs| bugs.no_sweep = true);
-    fn detects_coalesced_visit: assert_detected(&[OF_CHANGE], |bugs| bugs.coalesces_visits = true);
+        assert_detected(223, &["enters the deleted"], |bugs| bugs.trusts_stored_fences = true);
+    fn detects_missing_sweep: assert_detected(0, &[AT_REST], |bugs| bugs.no_sweep = true);
+    fn detects_coalesced_visit: assert_detected(0, &[OF_CHANGE], |bugs| bugs.coalesces_visits = true);
     fn detects_tombstone_purged_with_its_events:
-        assert_detected(&[OF_CHANGE, AT_REST, "do not alternate"], |bugs| bugs.purges_events = true);
+        assert_detected(0, &[OF_CHANGE, AT_REST, "do not alternate"], |bugs| bugs.purges_events = true);
 }

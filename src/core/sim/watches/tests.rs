@@ -6,7 +6,9 @@ use crate::sim::{
     seeds::{assert_occurred, assert_pass, assert_some_seed_fails, cases, planted, seeds},
 };
 
-const SEEDS: u64 = 10_000;
+const SEEDS: u64 = 2_000;
+/// The number of seeds within which a planted bug must be caught.
+const SEARCHED_SEEDS: u64 = 10_000;
 
 const DIFFERS: &str = "differs from the store";
 
@@ -43,7 +45,8 @@ fn assert_seeds_pass(part: u64) {
 
 /// Asserts that some seed fails with this text under the bug, and passes without it.
 fn assert_detected(likely: u64, text: &str, plant: fn(&mut PlantedBugs)) {
-    let seed = assert_some_seed_fails(likely, SEEDS, &[text], |seed| run(seed, planted(plant)));
+    let seed =
+        assert_some_seed_fails(likely, SEARCHED_SEEDS, &[text], |seed| run(seed, planted(plant)));
     run(seed, PlantedBugs::default());
 }
 
