@@ -11,7 +11,6 @@
     reason = "a failed unwrap here is a failed test"
 )]
 
-
 mod actors;
 mod checker;
 mod clients;
@@ -100,7 +99,7 @@ async fn heal_and_check(injector: FaultInjector, workload: &Workload, seed: u64)
 /// Safe operations are linearizable per object under crashes, partitions, clock jumps, joins,
 /// leaves and migrations. Fast writes converge to the newest, and no deleted object is resurrected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn promise_safe_operations_are_linearizable_under_faults() {
+async fn long_promise_safe_operations_are_linearizable_under_faults() {
     if crate::support::skip_long() {
         return;
     }
@@ -115,11 +114,11 @@ async fn promise_safe_operations_are_linearizable_under_faults() {
 /// Linearizability while the network is split in two, or a host is cut off from all others or from
 /// one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn promise_safe_operations_are_linearizable_under_partitions() {
+async fn long_promise_safe_operations_are_linearizable_under_partitions() {
     if crate::support::skip_long() {
         return;
     }
-    let test = "promise_safe_operations_are_linearizable_under_partitions";
+    let test = "long_promise_safe_operations_are_linearizable_under_partitions";
     let Some(lab) = Lab::new(test) else { return };
     let (seed, _guard) = (seed(), ONE_AT_A_TIME.lock().await);
     let (left, right) = (lab.switch("left"), lab.switch("right"));
@@ -166,7 +165,7 @@ async fn promise_safe_operations_are_linearizable_under_partitions() {
 
 /// Linearizability while members are rolled back and cloned.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn promise_safe_operations_are_linearizable_while_disks_are_copied() {
+async fn long_promise_safe_operations_are_linearizable_while_disks_are_copied() {
     if crate::support::skip_long() {
         return;
     }
@@ -183,7 +182,7 @@ async fn promise_safe_operations_are_linearizable_while_disks_are_copied() {
 
 /// Linearizability while every actor of a super-peer and of a peer is killed in turn.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn killing_each_actor_under_load_loses_nothing() {
+async fn long_killing_each_actor_under_load_loses_nothing() {
     if crate::support::skip_long() {
         return;
     }
@@ -207,7 +206,7 @@ async fn killing_each_actor_under_load_loses_nothing() {
 /// order the fast writes of different nodes here, so the fast clients, which do not track versions,
 /// are left out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn promise_safe_operations_are_linearizable_while_clocks_jump() {
+async fn long_promise_safe_operations_are_linearizable_while_clocks_jump() {
     if crate::support::skip_long() {
         return;
     }
@@ -285,7 +284,7 @@ impl SchedulingLag {
 
 /// Goal: losing any one node delays requests by at most two seconds and has no other effect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn killing_one_node_under_load_bounds_latency() {
+async fn long_killing_one_node_under_load_bounds_latency() {
     if crate::support::skip_long() {
         return;
     }
@@ -324,7 +323,7 @@ async fn killing_one_node_under_load_bounds_latency() {
 /// Goal: with any two nodes down, fast operations continue at the others. Once the two are back,
 /// all operations succeed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn fast_operations_continue_with_two_nodes_killed() {
+async fn long_fast_operations_continue_with_two_nodes_killed() {
     if crate::support::skip_long() {
         return;
     }
@@ -376,7 +375,7 @@ async fn fast_operations_continue_with_two_nodes_killed() {
 
 /// A single node is its own quorum. The same rules hold for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn single_node_is_linearizable_under_faults() {
+async fn long_single_node_is_linearizable_under_faults() {
     if crate::support::skip_long() {
         return;
     }

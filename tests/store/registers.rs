@@ -391,7 +391,10 @@ fn jobs_complete_in_order_despite_refusals() {
 /// A reconfiguration deletes all registers that the node no longer replicates in one job, however
 /// many.
 #[test]
-fn one_job_deletes_or_wipes_many_registers() {
+fn long_one_job_deletes_or_wipes_many_registers() {
+    if nomad_doubles::skip_long() {
+        return;
+    }
     let mut test_store = TestStore::fjall(|_| {});
     let later = Some(UnixSecs(NOW.0 + 10));
     let ids = shard_ids(6, "an object with a name of some length:", 100_000);

@@ -75,6 +75,9 @@ fn code_spans(text: &str) -> Vec<&str> {
 /// Returns the rule numbers that a text cites, as in "rules 2, 4 to 6 and 9", across line breaks.
 /// Each protocol numbers its rules separately, and `rule` is its word for one.
 fn cited_rule_numbers(text: &str, rule: &str) -> BTreeSet<u32> {
+    if !text.contains("rule") && !text.contains("Rule") {
+        return BTreeSet::new();
+    }
     let lines = text.lines().map(|line| line.trim_start().trim_start_matches(['/', '!']));
     let text = lines.collect::<Vec<_>>().join(" ");
     let mut words = text.split_whitespace().peekable();

@@ -240,13 +240,13 @@ fn actors_spawn_no_unsupervised_tasks() {
     assert!(wrong.is_empty(), "use `cx.tasks` in place of `tokio::spawn` in {wrong:?}");
 }
 
-/// The filter `long_` selects the long tests of `tests/it`, and would miss one with another name.
+/// The filter `long_` selects the long tests, and would miss one with another name.
 #[test]
 fn skipped_tests_are_named_long() {
     let mut count = 0;
-    for path in sources(&root().join("tests/it")) {
+    for path in ["src", "tests"].into_iter().flat_map(|dir| sources(&root().join(dir))) {
         let text = fs::read_to_string(&path).unwrap();
-        for (at, _) in text.match_indices("skip_long()") {
+        for (at, _) in text.match_indices(concat!("skip_long()", " {")) {
             let (_, test) = text[..at].rsplit_once("fn ").unwrap();
             assert!(test.starts_with("long_"), "{}: {test}", path.display());
             count += 1;

@@ -1,5 +1,5 @@
-//! Tests of tokens and client certificates. `openssl` generates the provider's keys, since ring
-//! cannot generate RSA keys.
+//! Tests of tokens and client certificates. `openssl` generates the provider's keys in the long set, since
+//! ring cannot generate RSA keys.
 
 use std::{fs, path::Path, process::Command, sync::Arc};
 
@@ -281,7 +281,19 @@ fn openssl(dir: &Path, arguments: &str) -> Vec<u8> {
 }
 
 impl ProviderKey {
-    /// Generates a key, and leaves it in the file `key`.
+    fn ed25519() -> Self {
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
+        let public_der = rcgen::PublicKeyData::subject_public_key_info(&pair);
+        let x = URL_SAFE_NO_PAD.encode(pair.public_key_raw());
+        Self {
+            algorithm: Algorithm::EdDSA,
+            private: EncodingKey::from_ed_der(pair.serialized_der()),
+            public_pem: ::pem::encode(&::pem::Pem::new("PUBLIC KEY", public_der)).into(),
+            web_key: json!({"kty": "OKP", "crv": "Ed25519", "x": x, "kid": "EdDSA"}),
+        }
+    }
+
+    /// Generates a key with `openssl`, and leaves it in the file `key`.
     fn generate(dir: &Path, algorithm: Algorithm) -> Self {
         let (kind, curve) = match algorithm {
             Algorithm::ES256 => ("EC -pkeyopt ec_paramgen_curve:P-256", "P-256"),
@@ -326,8 +338,11 @@ impl ProviderKey {
 }
 
 #[test]
-fn provider_keys_of_each_type_verify_from_pem_and_key_set() {
+fn long_provider_keys_of_each_type_verify_from_pem_and_key_set() {
     use Algorithm::{ES256, ES384, EdDSA, PS256, RS256};
+    if nomad_doubles::skip_long() {
+        return;
+    }
     let dir = TempDir::new().unwrap();
     let [pem, set, other] = ["pem", "set", "other"].map(|name| dir.path().join(name));
     let keys = [ES256, ES384, EdDSA, RS256].map(|it| ProviderKey::generate(dir.path(), it));
@@ -359,7 +374,7 @@ fn provider_keys_of_each_type_verify_from_pem_and_key_set() {
 fn reload_adds_and_removes_keys_and_ignores_broken_file() {
     let dir = TempDir::new().unwrap();
     let file = dir.path().join("keys");
-    let [old, new] = [(); 2].map(|()| ProviderKey::generate(dir.path(), Algorithm::ES256));
+    let [old, new] = [(); 2].map(|()| ProviderKey::ed25519());
     fs::write(&file, &old.public_pem).unwrap();
     let fixture = Fixture::new(&[&file]);
     let cached = fixture.accept(&old.sign()).unwrap();
@@ -376,7 +391,10 @@ fn reload_adds_and_removes_keys_and_ignores_broken_file() {
 }
 
 #[test]
-fn unusable_key_file_is_named_with_the_reason() {
+fn long_unusable_key_file_is_named_with_the_reason() {
+    if nomad_doubles::skip_long() {
+        return;
+    }
     let (dir, key) = (TempDir::new().unwrap(), NetworkKey::generate("test").unwrap());
     let file = dir.path().join("keys");
     let error = || check_provider_keys(&config(&key, &[&file]).security).unwrap_err().to_string();
@@ -406,8 +424,7 @@ fn unusable_key_file_is_named_with_the_reason() {
 /// Returns a provider's key, and a node that trusts it.
 fn provider(configure: impl FnOnce(&mut TokensConfig)) -> (ProviderKey, Fixture) {
     let dir = TempDir::new().unwrap();
-    let (file, mut key) =
-        (dir.path().join("set"), ProviderKey::generate(dir.path(), Algorithm::EdDSA));
+    let (file, mut key) = (dir.path().join("set"), ProviderKey::ed25519());
     key.web_key["alg"] = json!("Ed25519");
     fs::write(&file, json!({"keys": [key.web_key]}).to_string()).unwrap();
     (key, Fixture::with(&[&file], configure))

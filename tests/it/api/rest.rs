@@ -304,7 +304,10 @@ async fn curl(args: &[&str]) -> Option<String> {
 /// The three documented curl commands, with and without a content type (curl defaults to
 /// `application/x-www-form-urlencoded`).
 #[tokio::test]
-async fn documented_curl_examples_work() {
+async fn long_documented_curl_examples_work() {
+    if crate::support::skip_long() {
+        return;
+    }
     // Uses its own node, since the id is fixed.
     let node = Node::start();
     let url = format!("http://{}", node.rest);

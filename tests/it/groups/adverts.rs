@@ -45,7 +45,10 @@ fn advert(liar: &HostileOverlay, x: f64) -> GroupAdvert {
 
 /// A newcomer must find the real group among forged ones instead of founding a second group.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn forged_adverts_hide_no_group() {
+async fn long_forged_adverts_hide_no_group() {
+    if crate::support::skip_long() {
+        return;
+    }
     let mut cluster = Cluster::new().env("NODE_POSITION_X", 0);
     let view = cluster.add_group(Role::Peer, 3).await;
     let (http, known) = (cluster.node(0).http(), cluster.node(0).overlay());

@@ -89,7 +89,7 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         TestedBy("tests/it/triggers/mod.rs", "metrics_count_what_waits_is_late_or_is_dropped");
     const BUDGETED: Expectation = TestedBy(
         "tests/simulation/fault_sim/capacity.rs",
-        "repair_publication_and_transfers_end_while_clients_saturate_the_nodes",
+        "long_repair_publication_and_transfers_end_while_clients_saturate_the_nodes",
     );
     const BALANCED: Expectation = TestedBy(
         "tests/it/network/balance.rs",
@@ -216,7 +216,10 @@ fn rows() -> Vec<(&'static str, Expectation)> {
                 "foreign_network_peer_is_refused_and_not_cached",
             ),
         ),
-        ("offers_refused", TestedBy("tests/it/groups/adverts.rs", "forged_adverts_hide_no_group")),
+        (
+            "offers_refused",
+            TestedBy("tests/it/groups/adverts.rs", "long_forged_adverts_hide_no_group"),
+        ),
         // There is only one group.
         ("groups", Exactly(0.0)),
         ("groups_unreachable", Exactly(0.0)),

@@ -77,7 +77,10 @@ async fn dead_member_is_shown_and_its_removal_outlasts_the_request() {
 }
 
 #[tokio::test]
-async fn members_that_hang_do_not_count_as_up_once_the_majority_is_lost() {
+async fn long_members_that_hang_do_not_count_as_up_once_the_majority_is_lost() {
+    if crate::support::skip_long() {
+        return;
+    }
     let mut cluster = Cluster::new();
     cluster.add_group(Role::SuperPeer, 3).await;
     (1..3).for_each(|number| cluster.pause(number));

@@ -410,7 +410,10 @@ async fn long_lost_group_is_adopted_and_return_reverts_nothing() {
 /// Goal: when most of the network fails at once, fast reads of its objects still succeed
 /// immediately. One or two of each object's three holders are left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn fast_reads_survive_loss_of_most_nodes() {
+async fn long_fast_reads_survive_loss_of_most_nodes() {
+    if crate::support::skip_long() {
+        return;
+    }
     const OBJECTS: usize = 40;
     /// Long for a read, but shorter than waiting for the home to time out.
     const LIMIT: Duration = Duration::from_secs(2);

@@ -168,7 +168,10 @@ async fn spawn_updater(cluster: &Cluster, tally: AckCounter) -> tokio::task::Joi
 /// From three replicas to five, two and three: the ledger follows, every object stays readable in
 /// every mode, and writes continue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replication_factor_change_preserves_objects() {
+async fn long_replication_factor_change_preserves_objects() {
+    if crate::support::skip_long() {
+        return;
+    }
     let cluster = start_group(5, Cluster::new()).await;
     let objects = fill(&cluster, "factor", 60, Mode::Safe).await;
     let members = cluster.ids(0..5);

@@ -16,7 +16,10 @@ async fn ogrinfo(args: &[&str]) -> String {
 }
 
 #[tokio::test]
-async fn every_export_has_the_right_geometries() {
+async fn long_every_export_has_the_right_geometries() {
+    if crate::support::skip_long() {
+        return;
+    }
     let node = Node::builder().env("NODE_WORLD_KIND", "earth").started().await;
     let dir = tempfile::tempdir().unwrap();
     let table = "id,lon,lat,z,zip\na,10.75,59.9,,007\nb,-0.12,51.5,3,'56789\nc,,,,x\n";
@@ -50,7 +53,10 @@ async fn every_export_has_the_right_geometries() {
 }
 
 #[tokio::test]
-async fn query_in_geojson_has_attributes_and_links_to_all_pages() {
+async fn long_query_in_geojson_has_attributes_and_links_to_all_pages() {
+    if crate::support::skip_long() {
+        return;
+    }
     let node = Node::builder().env("LIMITS_PAGESIZE", 2).started().await;
     let table = "id,x,y,seats,version\na,1,1,4,v\nb,2,2,5,v\nc,3,3,6,v\nd,4,4,7,v\ne,5,5,8,v\n";
     nomad(["import"]).on(&node).stdin(table).ok().await;
@@ -87,7 +93,10 @@ async fn tile(node: &Node, name: &str, query: &str) -> (String, bool) {
 }
 
 #[tokio::test]
-async fn tile_has_geometries_and_typed_attributes() {
+async fn long_tile_has_geometries_and_typed_attributes() {
+    if crate::support::skip_long() {
+        return;
+    }
     let node = Node::builder().env("NODE_WORLD_KIND", "earth").started().await;
     let square = |it: i32| json!([[-it, -it], [it, -it], [it, it], [-it, it], [-it, -it]]);
     let properties =

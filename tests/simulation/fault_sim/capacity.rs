@@ -76,7 +76,10 @@ fn moves_at_another_group_need_no_lookup_and_survive_wrong_guesses() {
 }
 
 #[test]
-fn transfers_share_requests_and_survive_cuts() {
+fn long_transfers_share_requests_and_survive_cuts() {
+    if nomad_doubles::skip_long() {
+        return;
+    }
     run(
         |config| config.spatial.settle_after = Duration::from_secs(3_600),
         async |world, groups: [Group; 2]| {
@@ -189,7 +192,10 @@ async fn repair_and_grow(world: &World, group: &Group) {
 }
 
 #[test]
-fn repair_publication_and_transfers_end_while_clients_saturate_the_nodes() {
+fn long_repair_publication_and_transfers_end_while_clients_saturate_the_nodes() {
+    if nomad_doubles::skip_long() {
+        return;
+    }
     run(
         |_| {},
         async |world, [group]: [Group; 1]| {

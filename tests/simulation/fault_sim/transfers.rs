@@ -178,7 +178,10 @@ fn objects_survive_the_loss_of_the_group_that_they_have_just_reached() {
 }
 
 #[test]
-fn objects_purged_at_their_next_home_stay_deleted_when_the_former_one_is_lost() {
+fn long_objects_purged_at_their_next_home_stay_deleted_when_the_former_one_is_lost() {
+    if nomad_doubles::skip_long() {
+        return;
+    }
     let configure = |config: &mut Config| config.schedule.repair = Duration::from_secs(60);
     run(configure, async |world: World, [former, next]: [Group; 2]| {
         let ids = ids("van", 20);
