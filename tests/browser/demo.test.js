@@ -81,7 +81,10 @@ test("two tabs of the game see each other and the walkers", async (t) => {
   const map = await openTab(t, browser, `${demo.printed("The map")}?prefix=player:`);
   await shows(map, "#summary", /^2 objects/);
   await Promise.all([first.goto("about:blank"), second.goto("about:blank")]);
-  await shows(map, "#summary", /^0 objects/);
+  await shows(map, "#summary", /^0 objects/).catch(async (cause) => {
+    const { items } = await call("GET", `${demo.origin}/nomad/v1/objects?scope=network&prefix=player:`);
+    throw new Error(`the map shows "${await map.textContent("#summary")}", and the nodes have ${items.length} players`, { cause });
+  });
 });
 
 test("a coin between two players counts once, and a player that is too fast is refused", async (t) => {
