@@ -161,6 +161,12 @@ pub struct Cluster {
     dir: TempDir,
 }
 
+impl Default for Cluster {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl Cluster {
     /// Creates an empty cluster with short timings and a unique network name.
     pub fn new() -> Self {

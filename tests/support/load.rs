@@ -183,6 +183,12 @@ pub struct AckCounter {
     stop: watch::Sender<bool>,
 }
 
+impl Default for AckCounter {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl AckCounter {
     pub fn new() -> Self {
         Self { acks: watch::Sender::new(0), stop: watch::Sender::new(false) }

@@ -427,6 +427,12 @@ impl Drop for Node {
 /// One node for all tests of a file, started on first use.
 pub struct SharedNode(OnceLock<Node>);
 
+impl Default for SharedNode {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl SharedNode {
     pub const fn new() -> Self {
         Self(OnceLock::new())

@@ -78,6 +78,12 @@ pub struct SecureNetwork {
     dir: TempDir,
 }
 
+impl Default for SecureNetwork {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl SecureNetwork {
     pub fn new() -> Self {
         let key = NetworkKey::generate(&unique("test")).unwrap();

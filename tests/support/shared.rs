@@ -11,6 +11,12 @@ use super::cluster::Cluster;
 /// One cluster for all tests of a file, started on first use. It lives as long as the test process.
 pub struct SharedCluster(OnceLock<&'static Cluster>);
 
+impl Default for SharedCluster {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl SharedCluster {
     pub const fn new() -> Self {
         Self(OnceLock::new())
