@@ -30,7 +30,9 @@ test("the map fits itself across the antimeridian, and to one city with many obj
   await batch([{ delete: { id: "suva" } }, { delete: { id: "lakeba" } }]);
   await notDrawn(page, "lakeba");
   await page.click("#fit");
-  await Promise.all(["90°W", "90°E", "180°"].map((label) => drawn(page, label)));
+  const [quarterWest, quarterEast] = [await drawn(page, "90°W"), await drawn(page, "90°E")];
+  const { width } = await page.locator("#map").boundingBox();
+  assert.equal(Math.round(2 * (quarterEast.x - quarterWest.x)), width, "without objects, the whole world is in view");
 
   // At 60°N a degree of longitude is half as long as one of latitude, so these two are equally far from the third.
   await batch([put("centre", 10.75, 60), put("east", 10.77, 60), put("north", 10.75, 60.01)]);
