@@ -18,7 +18,8 @@ async fn import(cluster: &Cluster, count: usize) {
 
 #[tokio::test]
 async fn dead_member_is_shown_and_its_removal_outlasts_the_request() {
-    let mut cluster = Cluster::new();
+    // By default, a count near the end of the import would delay the next count by up to 45 s.
+    let mut cluster = Cluster::new().env("SCHEDULE_LEDGERCLEANUP", "1s");
     for (role, zone) in
         [(Role::SuperPeer, "a"), (Role::Peer, "b"), (Role::Peer, "c"), (Role::Peer, "d")]
     {
