@@ -106,6 +106,24 @@ async fn assert_at_all_members(
     found.flatten()
 }
 
+/// Creates an object whose id has a tombstone. If the purge of the tombstone interrupts the round, the outcome is unknown
+/// (register rule 6), and a second attempt must decide it.
+async fn create_again(client: &mut Client, edge: Edge, mode: Mode, id: &str, value: &'static str) {
+    let mut create =
+        async || client.write(edge, mode, id, value.into(), &Precondition::Absent).await;
+    match create().await {
+        Err(RequestError::Unknown(_)) => {
+            let outcome = create().await.unwrap().outcome;
+            assert!(matches!(outcome, WriteOutcome::Created | WriteOutcome::Exists), "{id}");
+        }
+        response => {
+            let done = response.unwrap();
+            assert_eq!(done.outcome, WriteOutcome::Created, "{id}, after its delete or expiry");
+            assert_eq!(done.durability, mode.durability(), "{id}");
+        }
+    }
+}
+
 /// Creates, updates and deletes one object, each at a different member.
 async fn full_lifecycle(edge: Edge, mode: Mode) {
     let mut clients = clients();
@@ -163,8 +181,7 @@ async fn full_lifecycle(edge: Edge, mode: Mode) {
                 "{id}: {swap:?}"
             );
         }
-        let anew = write(&mut clients[turn(3)], "anew", Precondition::Absent).await;
-        assert_eq!(anew.outcome, WriteOutcome::Created, "{id}, after its delete");
+        create_again(&mut clients[turn(3)], edge, mode, &id, "anew").await;
         let four = assert_at_all_members(&mut clients, mode, &id, Some("anew")).await.unwrap();
         assert!(four > three, "{id}: version {four} after {three} and a delete");
     }
@@ -477,9 +494,7 @@ async fn expired_object_is_absent_at_every_member() {
         let update =
             client.write(Edge::Legacy, Mode::Safe, id, "x".into(), &Precondition::Present).await;
         assert_eq!(update.unwrap().outcome, WriteOutcome::Missing, "{id}");
-        let create =
-            client.write(Edge::Grpc, Mode::Safe, id, "x".into(), &Precondition::Absent).await;
-        assert_eq!(create.unwrap().outcome, WriteOutcome::Created, "{id}");
+        create_again(client, Edge::Grpc, Mode::Safe, id, "x").await;
         assert_at_all_members(&mut clients, Mode::Safe, id, Some("x")).await;
     }
 }
