@@ -30,6 +30,7 @@ use nomad_core::{
     network::table::NetworkTable,
     read::listing::ListingQuery,
     register::intent::Intent,
+    trigger::Tracking,
 };
 use nomad_network::link::Frames;
 use nomad_node::{
@@ -269,6 +270,12 @@ impl Machine {
     pub fn has_object(&self, id: &str) -> bool {
         let register = || self.store()?.register(&ObjectId::parse(id).unwrap()).unwrap();
         register().is_some_and(|register| register.value.object().is_some())
+    }
+
+    /// Returns the events and the pending positions in the node's replica of an object.
+    pub fn tracking(&self, id: &str) -> Option<Tracking> {
+        let register = self.store()?.register(&ObjectId::parse(id).unwrap()).unwrap()?;
+        Some(register.history.tracking().clone())
     }
 
     /// Returns whether one of the node's replicas is locked by a transaction.

@@ -212,3 +212,25 @@ fn long_objects_purged_at_their_next_home_stay_deleted_when_the_former_one_is_lo
         assert_eq!(next.get(&ids).await.iter().flatten().count(), 0);
     });
 }
+
+#[test]
+fn hint_to_a_group_without_a_quorum_hides_no_object_that_has_left_it() {
+    run(
+        |config| config.network.balance = "off".parse().unwrap(),
+        async |_, [own, hinted]: [Group; 2]| {
+            let notes = ids("note", 8);
+            hinted.put(&notes, "", None).await;
+            own.get(&notes).await;
+            for id in &notes {
+                assert!(hinted.transfer(id, &own).await);
+            }
+            hinted.members[1..].iter().for_each(|machine| machine.power_off());
+            seconds(5).await;
+            for id in &notes {
+                let read =
+                    own.members[0].call(async |node| node.get(id, ReadOptions::safe()).await);
+                assert!(read.await.unwrap().unwrap().is_some(), "{id}");
+            }
+        },
+    );
+}

@@ -13,6 +13,7 @@ mod planted;
 mod program;
 mod record;
 mod request;
+mod rotation;
 mod schedules;
 mod silence;
 mod speed;
@@ -50,6 +51,12 @@ fn random_programs_with_history_silence_and_a_speed_limit_match_the_model() {
             assert!(counts.get(kind) > Some(&0), "no program has a {kind}");
         }
     }
+}
+
+#[test]
+fn random_programs_behind_a_load_balancer_match_the_model() {
+    let counts = check_seeds(seed_count() / 2, rotation::run_seed);
+    assert!(counts.get("step") > Some(&0), "no program has a step");
 }
 
 #[test]

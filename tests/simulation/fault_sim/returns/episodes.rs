@@ -11,16 +11,20 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     fixture::{
-        CUT_SIDE, MAIN_SIDE, REPAIR_INTERVAL, Shape, found_group, has_left, has_outbox_entries,
-        is_member, replicas_among, set_sides, settle, start, start_new_nodes, wait_until,
+        CUT_SIDE, MAIN_SIDE, REPAIR_INTERVAL, Shape, found_apart, found_group, has_left,
+        has_outbox_entries, is_member, replicas_among, set_sides, settle, start, start_new_nodes,
+        wait_until,
     },
+    fleet::put_rules,
     workload::{Absence, Workload},
 };
 use crate::{Machine, Random, World, fault_sim::Summary};
 use nomad_core::group::{control::ControlRequest, table::GroupTable};
 
 /// The faults that the seeds of the long set must include.
-pub const KINDS: [&str; 9] = [
+pub const KINDS: [&str; 11] = [
+    "erasure",
+    "rules created again",
     "standalone",
     "federated",
     "partition",
@@ -31,6 +35,7 @@ pub const KINDS: [&str; 9] = [
     "power failure",
     "restart",
 ];
+const RETENTION: Duration = Duration::from_secs(86_400);
 /// The size from which a group can lose two members and retain a majority of its voters.
 const FORCIBLE_SIZE: usize = 5;
 /// Time for which a power failure waits for its node to change groups.
@@ -85,6 +90,7 @@ pub async fn run(
         record(&world, schedule, &format!("{} is founded: {shape:?}", group.name), &group.members);
     }
     settle(&world).await?;
+    put_rules(&world.machines()[0], RETENTION).await;
     let workload = Workload::new(&world);
     // Most objects live in the first group.
     workload.write(&world.machines()[..3], 16, 500).await;
@@ -274,7 +280,12 @@ impl<'a> Episode<'a> {
         let is_permanent = count > 2 || self.random.chance(0.5);
         let size = if is_permanent { 1 } else { count + 1 };
         let capacity = size + count + self.random.below(3);
-        let target = found_group(self.world, Shape { size, capacity, is_permanent }).await?;
+        let target = found_apart(self.world, Shape { size, capacity, is_permanent }).await?;
+        if self.random.chance(0.5) {
+            self.report("rules created again", &target.members[..1]);
+            put_rules(&target.members[0], RETENTION).await;
+        }
+        set_sides(self.world, &target.members, MAIN_SIDE);
         self.report("merge", &target.members);
         let is_federated = table.configuration().is_federated();
         let is_busy = self.random.chance(0.3);

@@ -76,6 +76,13 @@ pub async fn wait_until(failure: &str, is_true: impl Fn() -> bool) -> Result<(),
 
 /// Starts a standalone group out of reach of all other nodes, and then connects it to them.
 pub async fn found_group(world: &World, shape: Shape) -> Result<Group, String> {
+    let group = found_apart(world, shape).await?;
+    set_sides(world, &group.members, MAIN_SIDE);
+    Ok(group)
+}
+
+/// Starts a standalone group out of reach of all other nodes.
+pub async fn found_apart(world: &World, shape: Shape) -> Result<Group, String> {
     let founder = HostId(world.machines().len() as u32);
     let members: Vec<_> = (0..shape.size)
         .map(|index| add(world, shape.capacity, shape.is_permanent && index == 0, founder))
@@ -85,7 +92,6 @@ pub async fn found_group(world: &World, shape: Shape) -> Result<Group, String> {
     wait_until("no group is founded", || members[0].is_ready()).await?;
     start(&members).await;
     wait_until("the new group is incomplete", || form_a_group(&members)).await?;
-    set_sides(world, &members, MAIN_SIDE);
     let name = members[0].group().unwrap().name.clone();
     Ok(Group { name, site: members[0].config.node.position, members })
 }

@@ -2,11 +2,13 @@
 
 mod episodes;
 mod fixture;
+mod fleet;
 mod lone_commits;
 mod merges;
 mod oracle;
 mod schedules;
 mod splits;
+mod tracks;
 mod workload;
 
 use std::sync::Mutex;
@@ -24,7 +26,10 @@ fn run_seed(seed: u64) -> Result<Summary, String> {
 fn safe_writes_survive_the_return_of_former_members() {
     let is_long = number("NOMAD_LONG").is_some();
     let counts = check_seeds(if is_long { 36 } else { 2 }, run_seed);
-    assert!(counts.contains_key("succeeded"), "the checks had nothing to check");
+    assert!(
+        counts.contains_key("succeeded") && counts.contains_key("event"),
+        "the checks had nothing to check"
+    );
     if is_long && number("NOMAD_SEED").is_none() {
         let missing: Vec<_> =
             episodes::KINDS.iter().filter(|kind| !counts.contains_key(*kind)).collect();

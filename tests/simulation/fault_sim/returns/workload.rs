@@ -1,4 +1,4 @@
-//! Safe increments, creates, deletes and transactions at chosen nodes, and the check of their results.
+//! Safe increments, creates, deletes, transactions, reports and erasures at chosen nodes, and the check of their results.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,6 +11,7 @@ use tokio::time::sleep;
 
 use super::{
     fixture::replicas_among,
+    fleet::{Fleet, INSIDE, OUTSIDE},
     oracle::{Found, Oracle, Write, Writes},
 };
 use crate::{
@@ -26,6 +27,7 @@ use nomad_node::{Node, Transaction};
 use nomad_service::{ReadOptions, ServiceCall, ServiceError, WriteOptions};
 
 const COUNTERS: usize = 5;
+const VANS: usize = 3;
 const PAIRS: usize = 2;
 const NOTE_PREFIX: &str = "note:";
 /// How often a read is tried in a settled network, once a second.
@@ -55,13 +57,20 @@ impl Exposure {
 
 pub struct Workload {
     pub clients: Arc<Clients>,
+    fleet: Fleet,
     pub oracle: Mutex<Oracle>,
     pub exposure: Mutex<Exposure>,
 }
 
 impl Workload {
     pub fn new(world: &World) -> Self {
-        Self { clients: Clients::new(world), oracle: Mutex::default(), exposure: Mutex::default() }
+        let clients = Clients::new(world);
+        Self {
+            fleet: Fleet::new(&clients),
+            clients,
+            oracle: Mutex::default(),
+            exposure: Mutex::default(),
+        }
     }
 
     /// Sends `count` random requests to some of the machines, at random times within `spread_ms`.
@@ -77,7 +86,21 @@ impl Workload {
                 _ => self.pay(at, random.below(PAIRS)).await,
             }
         };
-        join_all((0..count).map(write)).await;
+        let drive = async |_: usize| {
+            sleep(random.millis(0..spread_ms)).await;
+            self.drive(random.pick(machines).unwrap(), &format!("van:{}", random.below(VANS)))
+                .await;
+        };
+        tokio::join!(join_all((0..count).map(write)), join_all((0..count / 2).map(drive)));
+    }
+
+    /// Reports a position, or erases one. An erasure also stores the pending positions in their segment.
+    async fn drive(&self, at: &Machine, van: &str) {
+        let random = &self.clients.world.random;
+        match random.pick(&self.fleet.past_times(van)).filter(|_| random.chance(0.3)) {
+            Some(&time) => self.fleet.erase(at, van, time, time).await,
+            None => self.fleet.report(at, van, *random.pick(&[INSIDE, OUTSIDE]).unwrap()).await,
+        }
     }
 
     pub fn new_note(&self) -> String {
@@ -148,8 +171,14 @@ impl Workload {
         self.end_write(at, &ids[1], second, &response);
     }
 
-    /// Reads every object and the lost-and-found of a settled network, and checks them.
+    /// Reads every object, track and event and the lost-and-found of a settled network, and checks them.
     pub async fn check(&self) -> Result<(), String> {
+        self.check_objects().await?;
+        self.fleet.check().await?;
+        self.clients.result()
+    }
+
+    async fn check_objects(&self) -> Result<(), String> {
         self.clients.result()?;
         let ids = self.oracle.lock().ids();
         let served = try_join_all(ids.iter().map(|id| self.read(id))).await?;
@@ -178,7 +207,7 @@ impl Workload {
         }
         let losers = oracle.check(&found)?;
         (0..losers).for_each(|_| self.clients.count("in the lost-and-found"));
-        self.clients.result()
+        Ok(())
     }
 
     async fn read(&self, id: &str) -> Result<Option<Writes>, String> {
@@ -217,7 +246,9 @@ pub struct Loser {
 pub async fn losers(mut call: ServiceCall) -> Result<Vec<Loser>, ServiceError> {
     let mut losers = Vec::new();
     for (key, _) in call.conflicts(None, CONFLICTS_MAX).await?.items {
-        if let Some((conflict, object)) = call.conflict(&key).await? {
+        if let Some((conflict, object)) = call.conflict(&key).await?
+            && !["van:", "site:", "history:"].iter().any(|it| conflict.id.as_str().starts_with(it))
+        {
             tracing::debug!(?conflict, "in the lost-and-found");
             let value = object.map(|object| number_in(&object.value));
             losers.push(Loser { id: conflict.id.to_string(), value });
@@ -226,7 +257,7 @@ pub async fn losers(mut call: ServiceCall) -> Result<Vec<Loser>, ServiceError> {
     Ok(losers)
 }
 
-async fn retry<T>(
+pub async fn retry<T>(
     what: &str,
     read: impl AsyncFn() -> Option<Result<T, ServiceError>>,
 ) -> Result<T, String> {
