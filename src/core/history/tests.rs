@@ -24,6 +24,7 @@ use crate::{
 /// 2027-01-15T08:00:00Z.
 const NOW: u64 = 1_800_000_000_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
+const START_OF_1973_MS: u64 = (3 * 365 + 1) * DAY_MS;
 
 fn spec() -> HistorySpec {
     HistorySpec::new("van:", 40 * DAY_MS)
@@ -110,6 +111,13 @@ impl Home {
 
     fn erase(&mut self, from: Option<UnixMs>, to: Option<UnixMs>) -> Result<Updated, JobError> {
         self.run(Update::erase(self.subject(), from, to)?)
+    }
+
+    fn set_retention(&mut self, retention_ms: u64) {
+        let mut rules = RuleSet::default();
+        rules.merge([Arc::new(self.rule.clone())]);
+        let changed = HistorySpec::new("van:", retention_ms);
+        self.rule = rules.put_history("fleet", changed, version(2)).unwrap();
     }
 }
 
@@ -324,4 +332,58 @@ fn erasure_covers_a_former_retention_and_recent_moves_that_are_still_on_their_wa
     assert_eq!(first.erased, 1);
     home.erase(first.next, None).unwrap();
     assert!(home.record(NOW - HOUR_MS) && home.times(10).is_empty());
+}
+
+#[test]
+fn erasure_with_a_time_before_1973_is_refused_unless_that_is_0() {
+    let mut home = Home::with([NOW - 5_000]);
+    for time in [1, 30, 20_270_102, NOW / 1_000, START_OF_1973_MS - 1] {
+        let given = Some(UnixMs(time));
+        let error = home.erase(given, None).unwrap_err().to_string();
+        assert!(error.starts_with(&format!("from is {time},")), "{error}");
+        let error = home.erase(None, given).unwrap_err().to_string();
+        assert!(error.starts_with(&format!("to is {time},")), "{error}");
+    }
+    assert_eq!(home.times(10), [NOW - 5_000]);
+    for time in [0, START_OF_1973_MS] {
+        assert!(home.erase(Some(UnixMs(time)), None).is_ok(), "{time}");
+    }
+}
+
+#[test]
+fn update_after_a_shortened_retention_does_not_lower_the_expiry_of_a_segment() {
+    let time = NOW - 30 * DAY_MS;
+    for job in ["erasure", "flush", "restore"] {
+        let mut home = Home::with([time, time + 1_000]);
+        home.run(Update::flush(home.subject())).unwrap();
+        let before = home.segments.values().next().unwrap().clone();
+        assert!(home.record(time + 2_000));
+        home.set_retention(DAY_MS);
+        let update = match job {
+            "erasure" => {
+                Update::erase(home.subject(), Some(UnixMs(time)), Some(UnixMs(time))).unwrap()
+            }
+            "flush" => Update::flush(home.subject()),
+            _ => {
+                let saved =
+                    Segment { erased: Vec::new(), samples: vec![sample(time + 3_000, 1.0)] };
+                Update::restore(home.subject(), Hour::of(UnixMs(time)), saved)
+            }
+        };
+        home.run(update).unwrap();
+        let after = &home.segments[&before.id];
+        assert_ne!(after.value, before.value, "{job}");
+        assert_eq!(after.expires_at, before.expires_at, "{job}");
+    }
+}
+
+#[test]
+fn flush_after_a_lengthened_retention_raises_the_expiry_of_a_segment() {
+    let mut home = Home::with([NOW - 2_000]);
+    home.run(Update::flush(home.subject())).unwrap();
+    let before = home.segments.values().next().unwrap().clone();
+    home.set_retention(50 * DAY_MS);
+    assert!(home.record(NOW - 1_000));
+    home.run(Update::flush(home.subject())).unwrap();
+    assert!(home.segments[&before.id].expires_at > before.expires_at);
 }

@@ -77,6 +77,35 @@ async fn track_is_printed_exported_and_erased() {
 }
 
 #[tokio::test]
+async fn time_in_another_unit_fails_an_erasure_and_gives_a_read_a_warning() {
+    let node = Node::builder().started().await;
+    nomad(RECORD).on(&node).ok().await;
+    drive(&node, "van:1", days_ago_ms(1), 2).await;
+    let seconds = unix_now().to_string();
+    for time in [seconds.as_str(), "20270102", "30"] {
+        let refusal = nomad(["history", "erase", "van:1", "--from", time]).on(&node).fails(1).await;
+        assert_mentions(&refusal, &format!("from is {time},"));
+        for field in ["from", "to", "at"] {
+            let flag = format!("--{field}");
+            let read = nomad(["history", "show", "van:1", &flag, time]).on(&node).ok().await;
+            assert_mentions(&read.combined_output(), &format!("warning: {field} is {time},"));
+        }
+    }
+    assert_eq!(show(&node, "van:1", "json").await.lines().count(), 2);
+}
+
+#[tokio::test]
+async fn partial_read_of_a_healthy_node_has_the_whole_track() {
+    let node = Node::builder().started().await;
+    nomad(RECORD).on(&node).ok().await;
+    drive(&node, "van:1", days_ago_ms(1), 2).await;
+    let command = ["history", "show", "van:1", "--from", "2d", "--partial", "allow"];
+    let read = nomad(command).on(&node).ok().await;
+    assert_eq!(read.text().lines().count(), 2);
+    assert!(!read.combined_output().contains("warning"), "{}", read.combined_output());
+}
+
+#[tokio::test]
 async fn restore_has_the_rule_the_segments_and_the_pending_positions() {
     let from = Node::builder().started().await;
     nomad(RECORD).on(&from).ok().await;
