@@ -5,5 +5,6 @@ mod creation_time;
 mod gzip;
 mod options;
 mod progress;
+mod revocations;
 mod round_trip;
 mod snapshots;

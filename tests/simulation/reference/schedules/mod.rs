@@ -25,7 +25,16 @@ const TWO_GROUPS: Topology = Topology::TwoGroups { home: 3, second: 3 };
 
 /// Runs a schedule with a trigger and a fence around [`INSIDE`].
 fn check(settings: Settings, schedule: impl AsyncFnOnce(&mut Writer) -> Result<(), String>) {
-    let result = simulate(1, settings, async |cluster| {
+    run(1, settings, schedule).unwrap_or_else(|error| panic!("{error}"));
+}
+
+/// Like [`check`], with a seed, and returns the failure.
+fn run(
+    seed: u64,
+    settings: Settings,
+    schedule: impl AsyncFnOnce(&mut Writer) -> Result<(), String>,
+) -> Result<(), String> {
+    simulate(seed, settings, async |cluster| {
         let mut writer = Writer::new(cluster);
         writer.write_fence(&id("site:1"), Some(Fence::square(1.0, 1.0, 1.0))).await?;
         writer.create_trigger(Rule { has_filter: true, exit_buffer: 0.0 }).await?;
@@ -35,8 +44,7 @@ fn check(settings: Settings, schedule: impl AsyncFnOnce(&mut Writer) -> Result<(
         };
         writer.log.iter().for_each(|step| println!("{step:.600}"));
         result
-    });
-    result.unwrap_or_else(|error| panic!("{error}"));
+    })
 }
 
 fn id(name: &str) -> Id {
