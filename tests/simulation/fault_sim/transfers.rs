@@ -215,22 +215,28 @@ fn long_objects_purged_at_their_next_home_stay_deleted_when_the_former_one_is_lo
 
 #[test]
 fn hint_to_a_group_without_a_quorum_hides_no_object_that_has_left_it() {
-    run(
-        |config| config.network.balance = "off".parse().unwrap(),
-        async |_, [own, hinted]: [Group; 2]| {
-            let notes = ids("note", 8);
-            hinted.put(&notes, "", None).await;
-            own.get(&notes).await;
-            for id in &notes {
+    for survivor in 0..3 {
+        run(without_settling, async |_, [own, hinted]: [Group; 2]| {
+            let vans = ids("van", 8);
+            let read_all = async || {
+                for (member, id) in
+                    own.members.iter().flat_map(|it| vans.iter().map(move |id| (it, id)))
+                {
+                    let read = member.call(async |node| node.get(id, ReadOptions::safe()).await);
+                    assert!(read.await.unwrap().unwrap().is_some(), "{id}");
+                }
+            };
+            hinted.put(&vans, "", Some(hinted.site)).await;
+            read_all().await;
+            for id in &vans {
                 assert!(hinted.transfer(id, &own).await);
             }
-            hinted.members[1..].iter().for_each(|machine| machine.power_off());
-            seconds(5).await;
-            for id in &notes {
-                let read =
-                    own.members[0].call(async |node| node.get(id, ReadOptions::safe()).await);
-                assert!(read.await.unwrap().unwrap().is_some(), "{id}");
+            for (_, machine) in hinted.members.iter().enumerate().filter(|(at, _)| *at != survivor)
+            {
+                machine.power_off();
             }
-        },
-    );
+            seconds(5).await;
+            read_all().await;
+        });
+    }
 }

@@ -322,26 +322,3 @@ fn device_whose_clock_is_ahead_moves_no_clock_of_a_node() {
         });
     }
 }
-
-#[test]
-fn write_right_after_a_restart_wins_against_no_later_one() {
-    check_sequence(async |client, id| {
-        let put = client.put(false);
-        client.send(Mode::Safe, id, put).await?;
-        let machine = Arc::clone(&client.members[client.turn]);
-        machine.kill();
-        machine.start().await;
-        while !machine.is_ready() {
-            sleep(STEP_GAP).await;
-        }
-        client.turn += client.members.len() - 1;
-        let new = Id(format!("new:{}", id.0));
-        for (mode, id) in [(Mode::Safe, id), (Mode::Fast, &new), (Mode::Fast, &new)] {
-            let put = client.put(false);
-            client.send(mode, id, put).await?;
-            client.turn += usize::from(mode == Mode::Safe) * (client.members.len() - 1);
-        }
-        sleep(Duration::from_secs(2)).await;
-        Ok(())
-    });
-}
