@@ -214,8 +214,13 @@ impl Update {
             Some(object) => Condition::Version(object.version),
             None => Condition::Absent,
         };
+        // The retention may be lengthened again, so a shorter one must not end the stored samples (history rule 2).
+        let expires_at = match found {
+            Some(object) => object.expires_at.map(|stored| stored.max(expiry)),
+            None => Some(expiry),
+        };
         let content = Content {
-            expires_at: Some(expiry),
+            expires_at,
             content_type: Some(SEGMENT_MEDIA_TYPE.into()),
             ..Content::of(value)
         };
