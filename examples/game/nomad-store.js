@@ -214,7 +214,8 @@ function encodeHistoryRule({ subjects, retentionMs, minIntervalMs, into }) {
   const minInterval = minIntervalMs === void 0 ? void 0 : `${checkInteger("minIntervalMs", minIntervalMs, 1)}ms`;
   return { subjects, retention: `${checkInteger("retentionMs", retentionMs, 1)}ms`, minInterval, into };
 }
-function samplesOf(id, { items, next, dropped }) {
+function samplesOf(id, { items, next, dropped, warnings = [] }) {
+  for (const warning of warnings) warn(`the history of ${JSON.stringify(id)}: ${warning}`);
   if (dropped > 0 && !next) warn(`the history of ${JSON.stringify(id)} lacks ${dropped} dropped positions`);
   return items.map((item) => ({ time: item.time, position: decodePoint(item), ...decodeDetail(item.detail) }));
 }

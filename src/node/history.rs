@@ -111,7 +111,11 @@ impl Node {
         id: &str,
         time: UnixMs,
     ) -> Result<Option<Sample>, ServiceError> {
-        Ok(self.read_history(id, TrackQuery::At(time)).await?.samples.pop())
+        let mut page = self.read_history(id, TrackQuery::At(time)).await?;
+        for warning in &page.warnings {
+            tracing::warn!(id, %warning, "a read of history has an implausible time");
+        }
+        Ok(page.samples.pop())
     }
 
     async fn read_history(&self, id: &str, query: TrackQuery) -> Result<TrackPage, ServiceError> {
@@ -124,7 +128,8 @@ impl Node {
     /// Erases an object's positions between two times, by default all, and returns their number.
     ///
     /// # Errors
-    /// After any error, a part of the range may be erased. The call can be repeated.
+    /// [`ServiceError::Trigger`] if a time is before 1973, other than 0: it is probably not in milliseconds.
+    /// After any other error, a part of the range may be erased. The call can be repeated.
     pub async fn erase_history(
         &self,
         id: &str,

@@ -85,6 +85,9 @@ fn request<const N: usize>(method: Method, id: &str, times: [(&str, Option<u64>)
 
 async fn read_page(target: &Target, id: &str, request: Request) -> Result<HistoryPage, Error> {
     let page: HistoryPage = target.client.read(request, target.deadline(), |it| it.json()).await?;
+    for warning in &page.warnings {
+        tracing::warn!(id, %warning, "a read of history has an implausible time");
+    }
     if page.dropped > 0 && page.next.is_none() {
         tracing::warn!(
             id,

@@ -337,6 +337,10 @@ pub struct HistoryPage {
     /// The `from` of the next page; null on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<u64>,
+    /// The times of the request that are probably not in milliseconds: those before 1973, other
+    /// than 0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A position in an object's history.

@@ -46,7 +46,8 @@ export function encodeHistoryRule({ subjects, retentionMs, minIntervalMs, into }
   return { subjects, retention: `${checkInteger("retentionMs", retentionMs, 1)}ms`, minInterval, into };
 }
 
-export function samplesOf(id: string, { items, next, dropped }: Schemas["HistoryPage"]): Sample[] {
+export function samplesOf(id: string, { items, next, dropped, warnings = [] }: Schemas["HistoryPage"]): Sample[] {
+  for (const warning of warnings) warn(`the history of ${JSON.stringify(id)}: ${warning}`);
   if (dropped > 0 && !next) warn(`the history of ${JSON.stringify(id)} lacks ${dropped} dropped positions`);
   return items.map((item) => ({ time: item.time, position: decodePoint(item), ...decodeDetail(item.detail) }));
 }

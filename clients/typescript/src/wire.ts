@@ -361,6 +361,8 @@ export interface components {
              * @description The `from` of the next page; null on the last page.
              */
             next?: number | null;
+            /** @description The times of the request that are probably not in milliseconds: those before 1973, other than 0. */
+            warnings?: string[];
         };
         /** @description A position in an object's history. */
         HistoryPosition: {

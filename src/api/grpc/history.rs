@@ -20,7 +20,7 @@ pub(super) async fn get(
     let limit = (limit > 0).then_some(limit as usize);
     let query = TrackQuery::new(from_time.map(UnixMs), to_time.map(UnixMs), limit, at.map(UnixMs))
         .map_err(ServiceError::from)?;
-    let TrackPage { samples, next, dropped, .. } =
+    let TrackPage { samples, next, dropped, warnings, .. } =
         ctx.call.history(&area::id("id", &id)?, query).await?;
     let item = |Sample { time, spot }| HistoryPosition {
         time: time.0,
@@ -31,6 +31,7 @@ pub(super) async fn get(
         items: samples.into_iter().map(item).collect(),
         next: next.map(|time| time.0),
         dropped,
+        warnings,
     })
 }
 

@@ -87,6 +87,9 @@ pub struct HistoryPage<'a> {
     next: Option<u64>,
     /// The number of the object's positions, of any time, that were dropped at a limit.
     dropped: u64,
+    /// The times of the request that are probably not in milliseconds: those before 1973, other than 0.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 /// The result of an erasure.
@@ -138,19 +141,23 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     let RangeQuery { id, from, to } = RangeQuery::read(request)?;
     let PageQuery { at, limit, is_geojson } = PageQuery::read(request)?;
     let query = TrackQuery::new(from, to, limit, at).map_err(ServiceError::from)?;
-    let TrackPage { samples, next, dropped, .. } = call.history(&id, query).await?;
+    let TrackPage { samples, next, dropped, warnings, .. } = call.history(&id, query).await?;
     let next = next.map(|time| time.0);
     if is_geojson != Some(true) {
         return Ok(response::ok(&HistoryPage {
             items: samples.iter().map(HistoryPosition::of).collect(),
             next,
             dropped,
+            warnings,
         }));
     }
     let mut feature = track_feature(id.as_str(), &samples);
     if let Some(Value::Object(properties)) = feature.get_mut("properties") {
         properties
             .extend([("next".to_owned(), json!(next)), ("dropped".to_owned(), json!(dropped))]);
+        if !warnings.is_empty() {
+            properties.insert("warnings".to_owned(), json!(warnings));
+        }
     }
     let mut response = response::ok(&feature);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/geo+json"));
@@ -160,7 +167,7 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
 /// Erases an object's positions between two times.
 ///
 /// Without `from`, the range begins with the oldest retained position. A request covers at most 32 days, and can be repeated. It also
-/// needs the grant `delete` on the object. The object's present position stays.
+/// needs the grant `delete` on the object. The object's present position stays. A time before 1973, other than 0, is refused.
 #[cfg_attr(test, utoipa::path(
     delete, path = "/nomad/v1/history", operation_id = "eraseHistory", tag = "history", params(RangeQuery),
     responses((status = 200, description = "The result", body = HistoryErasure), (status = 400), (status = 404), (status = 503))

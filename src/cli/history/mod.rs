@@ -38,6 +38,7 @@ Examples:
   nomad history stop fleet
 
 A TIME is one with an offset as above, Unix milliseconds, or how long ago it was, such as 90m.
+erase refuses a time before 1973 other than 0, such as one in seconds, and show warns of it.
 With security, show needs the grant history:ID, and erase also delete:ID. record and stop need admin.";
 
 const PATH: &str = "/nomad/v1/history";
@@ -257,6 +258,9 @@ async fn show(client: &ApiClient, args: &TrackArgs) -> Result<(), CliError> {
     loop {
         let page: HistoryPage =
             send_with_retry(client, || request.clone().query([("from", from)])).await?.json()?;
+        for warning in &page.warnings {
+            print_status(&format!("warning: {}", one_line(warning)));
+        }
         is_empty &= page.items.is_empty();
         progress.add(page.items.len());
         output::write(writer.add(&page.items).as_bytes())?;

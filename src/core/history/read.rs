@@ -42,6 +42,17 @@ impl TrackQuery {
             )),
         }
     }
+
+    /// Describes each time that an erasure would refuse (history rule 5).
+    fn warnings(self) -> Vec<String> {
+        let checks = match self {
+            Self::Range { from, to, .. } => {
+                vec![TimeRange::check_unit("from", from), TimeRange::check_unit("to", to)]
+            }
+            Self::At(at) => vec![TimeRange::check_unit("at", Some(at))],
+        };
+        checks.into_iter().filter_map(Result::err).map(|error| error.to_string()).collect()
+    }
 }
 
 /// A part of an object's history.
@@ -54,6 +65,8 @@ pub struct TrackPage {
     pub next: Option<UnixMs>,
     /// The number of the object's positions, of any time, that could not be recorded.
     pub dropped: u64,
+    /// The times of the request that are probably not in milliseconds.
+    pub warnings: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -103,8 +116,11 @@ impl Read {
             TrackQuery::Range { .. } => all.by_ref().take(subject.step_hours()).collect(),
             TrackQuery::At(_) => all.by_ref().rev().collect(),
         };
-        let page =
-            TrackPage { next: all.next().map(|hour| hour.range().from), ..TrackPage::default() };
+        let page = TrackPage {
+            next: all.next().map(|hour| hour.range().from),
+            warnings: query.warnings(),
+            ..TrackPage::default()
+        };
         Ok(Self {
             subject,
             query,

@@ -387,3 +387,20 @@ fn flush_after_a_lengthened_retention_raises_the_expiry_of_a_segment() {
     home.run(Update::flush(home.subject())).unwrap();
     assert!(home.segments[&before.id].expires_at > before.expires_at);
 }
+
+#[test]
+fn read_with_a_time_before_1973_has_a_warning_unless_that_is_0() {
+    let mut home = Home::with([]);
+    for (time, count) in [(0, 0), (30, 1), (START_OF_1973_MS - 1, 1), (START_OF_1973_MS, 0)] {
+        let given = Some(UnixMs(time));
+        for (field, query) in [
+            ("from", TrackQuery::Range { from: given, to: None, limit: 1 }),
+            ("to", TrackQuery::Range { from: None, to: given, limit: 1 }),
+            ("at", TrackQuery::At(UnixMs(time))),
+        ] {
+            let warnings = home.read(query).warnings;
+            assert_eq!(warnings.len(), count, "{field} {time}");
+            assert!(warnings.iter().all(|it| it.starts_with(&format!("{field} is {time},"))));
+        }
+    }
+}

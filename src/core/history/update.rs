@@ -90,6 +90,8 @@ impl Update {
         to: Option<UnixMs>,
     ) -> Result<Self, TriggerError> {
         TimeRange::check(from, to)?;
+        TimeRange::check_unit("from", from)?;
+        TimeRange::check_unit("to", to)?;
         let oldest =
             Hour::of(UnixMs(subject.now.0.saturating_sub(subject.spec.longest_retention_ms)))
                 .range()

@@ -25,6 +25,8 @@ def rule_path(name: str) -> str:
 
 
 def decode_samples(id: str, page: _wire.HistoryPage) -> list[Sample]:
+    for warning in page.get("warnings", []):
+        LOGGER.warning("the history of %r: %s", id, warning)
     if page["dropped"] and page.get("next") is None:
         LOGGER.warning("the history of %r lacks %d dropped positions", id, page["dropped"])
     return [

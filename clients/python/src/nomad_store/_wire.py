@@ -899,6 +899,7 @@ class HistoryPage(TypedDict):
     dropped: int
     items: list[HistoryPosition]
     next: NotRequired[int | None]
+    warnings: NotRequired[list[str]]
 
 
 class HolderItem(TypedDict):

@@ -8,6 +8,9 @@ use crate::{
     trigger::TriggerError,
 };
 
+/// 1973-01-01T00:00:00Z. Unix seconds, a date such as 20270102 and an age without a unit are all lower.
+const PLAUSIBLE_TIME_MIN: UnixMs = UnixMs(94_694_400_000);
+
 /// A recorded position.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sample {
@@ -57,5 +60,21 @@ impl TimeRange {
             )),
             _ => Ok(()),
         }
+    }
+
+    /// Fails if a client's time is probably not in milliseconds. 0 is the same in every unit.
+    pub(crate) fn check_unit(
+        field: &'static str,
+        time: Option<UnixMs>,
+    ) -> Result<(), TriggerError> {
+        let Some(time) = time.filter(|time| time.0 != 0 && *time < PLAUSIBLE_TIME_MIN) else {
+            return Ok(());
+        };
+        let reason = format!(
+            "is {}, which as Unix milliseconds is {time}; give a time from 1973 on, in milliseconds and \
+             not in seconds, or 0 for the earliest time",
+            time.0
+        );
+        Err(TriggerError::invalid(field, reason))
     }
 }
