@@ -207,8 +207,8 @@ function historyRulePath(name) {
   if (typeof name !== "string" || !/^[\w-]+$/.test(name)) throw new Invalid("the name of a history rule must have only ASCII letters, digits, - and _");
   return `/nomad/v1/history/rules/${name}`;
 }
-function historyPath(id, times) {
-  return withQuery("/nomad/v1/history", { id: checkId(id), ...times });
+function historyPath(id, query) {
+  return withQuery("/nomad/v1/history", { id: checkId(id), ...query });
 }
 function encodeHistoryRule({ subjects, retentionMs, minIntervalMs, into }) {
   const minInterval = minIntervalMs === void 0 ? void 0 : `${checkInteger("minIntervalMs", minIntervalMs, 1)}ms`;
@@ -218,6 +218,9 @@ function samplesOf(id, { items, next, dropped, warnings = [] }) {
   for (const warning of warnings) warn(`the history of ${JSON.stringify(id)}: ${warning}`);
   if (dropped > 0 && !next) warn(`the history of ${JSON.stringify(id)} lacks ${dropped} dropped positions`);
   return items.map((item) => ({ time: item.time, position: decodePoint(item), ...decodeDetail(item.detail) }));
+}
+function partialTrackOf(id, pages) {
+  return { samples: pages.flatMap((page) => samplesOf(id, page)), missingHours: pages.flatMap((page) => page.missingHours ?? []) };
 }
 
 // src/objects.ts
@@ -439,6 +442,8 @@ var OPTIONS = {
   deleteHistoryRule: [],
   history: ["start", "end"],
   positionAt: [],
+  partialHistory: ["start", "end"],
+  partialPositionAt: [],
   eraseHistory: ["start", "end"],
   events: ["pageSize", "leaseMs"]
 };
@@ -2000,6 +2005,25 @@ var BaseClient = class {
     checkOptions("positionAt", options);
     const path = historyPath(id, { at: checkInteger("time", time, 0) });
     return samplesOf(id, await this.#call({ method: "GET", path }, options, parseJson))[0];
+  }
+  /** Like `history`, but leaves out the hours that cannot be read, and names them. */
+  async partialHistory(id, options = {}) {
+    checkOptions("partialHistory", options);
+    const pages = [];
+    let from = options.start;
+    do {
+      const path = historyPath(id, { from, to: options.end, partial: "allow" });
+      const page = await this.#call({ method: "GET", path }, options, parseJson);
+      pages.push(page);
+      from = page.next ?? void 0;
+    } while (from !== void 0);
+    return partialTrackOf(id, pages);
+  }
+  /** Like `positionAt`, but skips the hours that cannot be read. The track has at most one sample, and its missing hours may have a later one. */
+  async partialPositionAt(id, time, options = {}) {
+    checkOptions("partialPositionAt", options);
+    const path = historyPath(id, { at: checkInteger("time", time, 0), partial: "allow" });
+    return partialTrackOf(id, [await this.#call({ method: "GET", path }, options, parseJson)]);
   }
   /** Erases an object's positions between two times, by default all, and returns their number. After any error, a part may be erased. */
   async eraseHistory(id, options = {}) {

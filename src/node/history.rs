@@ -102,7 +102,19 @@ impl Node {
         from: UnixMs,
         to: Option<UnixMs>,
     ) -> Result<TrackPage, ServiceError> {
-        self.read_history(id, TrackQuery::Range { from: Some(from), to, limit: PAGE_LEN_MAX }).await
+        let query = TrackQuery::Range { from: Some(from), to, limit: PAGE_LEN_MAX };
+        self.read_history(id, query, false).await
+    }
+
+    /// Like [`history`](Self::history), but leaves out the hours that cannot be read, and names them in `missing_hours`.
+    pub async fn partial_history(
+        &self,
+        id: &str,
+        from: UnixMs,
+        to: Option<UnixMs>,
+    ) -> Result<TrackPage, ServiceError> {
+        let query = TrackQuery::Range { from: Some(from), to, limit: PAGE_LEN_MAX };
+        self.read_history(id, query, true).await
     }
 
     /// Returns an object's last position at or before a time, if it is at most 48 hours older.
@@ -111,17 +123,32 @@ impl Node {
         id: &str,
         time: UnixMs,
     ) -> Result<Option<Sample>, ServiceError> {
-        let mut page = self.read_history(id, TrackQuery::At(time)).await?;
+        let mut page = self.read_history(id, TrackQuery::At(time), false).await?;
         for warning in &page.warnings {
             tracing::warn!(id, %warning, "a read of history has an implausible time");
         }
         Ok(page.samples.pop())
     }
 
-    async fn read_history(&self, id: &str, query: TrackQuery) -> Result<TrackPage, ServiceError> {
+    /// Like [`position_at`](Self::position_at), but skips the hours that cannot be read. The page has at most one
+    /// sample, and its `missing_hours` may have a later one.
+    pub async fn partial_position_at(
+        &self,
+        id: &str,
+        time: UnixMs,
+    ) -> Result<TrackPage, ServiceError> {
+        self.read_history(id, TrackQuery::At(time), true).await
+    }
+
+    async fn read_history(
+        &self,
+        id: &str,
+        query: TrackQuery,
+        allows_partial: bool,
+    ) -> Result<TrackPage, ServiceError> {
         let id = ObjectId::parse(id)?;
         let mut call = self.begin("getHistory", None);
-        let result = call.history(&id, query).await;
+        let result = call.history(&id, query, allows_partial).await;
         end(call, result)
     }
 

@@ -190,12 +190,14 @@ impl ServiceCall {
         replicated.await.map_err(ServiceError::Outbox)
     }
 
+    /// With `allows_partial`, the page names the hours that cannot be read, instead of failing.
     pub async fn history(
         &mut self,
         id: &ObjectId,
         query: TrackQuery,
+        allows_partial: bool,
     ) -> Result<TrackPage, ServiceError> {
-        let mut read = Read::new(self.subject(id).await?, query)?;
+        let mut read = Read::new(self.subject(id).await?, query)?.allow_partial(allows_partial);
         self.run_job(&mut read).await
     }
 

@@ -39,6 +39,24 @@ pub struct Sample {
     pub detail: Option<Bytes>,
 }
 
+/// The result of a read that leaves out the hours that cannot be read.
+#[derive(Debug, Clone, Default, PartialEq)]
+#[non_exhaustive]
+pub struct PartialTrack {
+    /// In order of time.
+    pub samples: Vec<Sample>,
+    /// The starts of the hours that were left out, in order. They may have positions.
+    pub missing_hours: Vec<SystemTime>,
+}
+
+impl PartialTrack {
+    fn add(&mut self, page: HistoryPage) {
+        self.samples.extend(page.items.into_iter().map(Sample::of));
+        let starts = page.missing_hours.into_iter();
+        self.missing_hours.extend(starts.map(|start| from_unix_ms(start).unwrap_or(UNIX_EPOCH)));
+    }
+}
+
 impl HistoryRule {
     /// Records the positions of the objects with this prefix.
     pub fn new(subjects: impl Into<String>, retention: Duration) -> Self {
@@ -81,6 +99,10 @@ fn rule_request(method: Method, name: &str) -> Result<Request, Error> {
 fn request<const N: usize>(method: Method, id: &str, times: [(&str, Option<u64>); N]) -> Request {
     let times = times.map(|(name, time)| (name, time.map(|it| it.to_string())));
     Request::new(method, PATH).query([("id", Some(id.to_owned()))]).query(times)
+}
+
+fn allow_partial(request: Request) -> Request {
+    request.query([("partial", Some("allow".to_owned()))])
 }
 
 async fn read_page(target: &Target, id: &str, request: Request) -> Result<HistoryPage, Error> {
@@ -154,6 +176,46 @@ impl Client {
         Call::new(self, move |target| async move {
             let request = request(Method::GET, &id, [("at", Some(unix_ms(time)))]);
             Ok(read_page(&target, &id, request).await?.items.pop().map(Sample::of))
+        })
+    }
+
+    /// Like [`history`](Self::history), but leaves out the hours that cannot be read, and names them.
+    pub fn partial_history(
+        &self,
+        id: impl Into<String>,
+        start: Option<SystemTime>,
+        end: Option<SystemTime>,
+    ) -> Call<'static, PartialTrack> {
+        let id = id.into();
+        Call::new(self, move |target| async move {
+            let mut from = start.map(unix_ms);
+            let mut track = PartialTrack::default();
+            loop {
+                let request = request(Method::GET, &id, [("from", from), ("to", end.map(unix_ms))]);
+                let page = read_page(&target, &id, allow_partial(request)).await?;
+                from = page.next;
+                track.add(page);
+                if from.is_none() {
+                    return Ok(track);
+                }
+            }
+        })
+    }
+
+    /// Like [`position_at`](Self::position_at), but skips the hours that cannot be read. The track has at most one
+    /// sample, and its missing hours may have a later one.
+    pub fn partial_position_at(
+        &self,
+        id: impl Into<String>,
+        time: SystemTime,
+    ) -> Call<'static, PartialTrack> {
+        let id = id.into();
+        Call::new(self, move |target| async move {
+            let request = request(Method::GET, &id, [("at", Some(unix_ms(time)))]);
+            let page = read_page(&target, &id, allow_partial(request)).await?;
+            let mut track = PartialTrack::default();
+            track.add(page);
+            Ok(track)
         })
     }
 

@@ -77,7 +77,7 @@ pub use self::{
     error::{Error, ErrorDetail},
     event::{Event, EventKind},
     filter::bind,
-    history::{HistoryRule, Sample},
+    history::{HistoryRule, PartialTrack, Sample},
     moves::{Move, MoveResult},
     object::{Entry, Object, Position, Value},
     positions::{Positions, RefusedMove},

@@ -334,6 +334,10 @@ pub struct HistoryPage {
     pub dropped: u64,
     /// The positions, in order of time. There may be none although another page follows.
     pub items: Vec<HistoryPosition>,
+    /// The starts of the hours that `partial=allow` has left out of this page, in Unix
+    /// milliseconds. They may have positions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_hours: Vec<u64>,
     /// The `from` of the next page; null on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<u64>,

@@ -2,7 +2,7 @@
 
 import { Invalid, NotFound, PreconditionFailed, Unavailable, warn } from "./errors.js";
 import { type Area, type Position, asArea, queryArea, toPoint } from "./geometry.js";
-import { type HistoryOptions, type HistoryRuleOptions, type Sample, encodeHistoryRule, historyPath, historyRulePath, samplesOf } from "./history.js";
+import { type HistoryOptions, type HistoryRuleOptions, type PartialTrack, type Sample, encodeHistoryRule, historyPath, historyRulePath, partialTrackOf, samplesOf } from "./history.js";
 import { type Hit, type StoredObject, decodeSortKey, hitOf, objectOfResponse, versionOf } from "./objects.js";
 import {
   type BatchOperation, type Condition, type IncrementOptions, type MoveChanges, type MoveOperation, type Operation, type OperationResult, type PutOptions,
@@ -257,6 +257,27 @@ export class BaseClient {
     checkOptions("positionAt", options);
     const path = historyPath(id, { at: checkInteger("time", time, 0) });
     return samplesOf(id, await this.#call({ method: "GET", path }, options, parseJson<Schemas["HistoryPage"]>))[0];
+  }
+
+  /** Like `history`, but leaves out the hours that cannot be read, and names them. */
+  async partialHistory(id: string, options: HistoryOptions = {}): Promise<PartialTrack> {
+    checkOptions("partialHistory", options);
+    const pages: Schemas["HistoryPage"][] = [];
+    let from = options.start;
+    do {
+      const path = historyPath(id, { from, to: options.end, partial: "allow" });
+      const page = await this.#call({ method: "GET", path }, options, parseJson<Schemas["HistoryPage"]>);
+      pages.push(page);
+      from = page.next ?? undefined;
+    } while (from !== undefined);
+    return partialTrackOf(id, pages);
+  }
+
+  /** Like `positionAt`, but skips the hours that cannot be read. The track has at most one sample, and its missing hours may have a later one. */
+  async partialPositionAt(id: string, time: number, options: CallOptions = {}): Promise<PartialTrack> {
+    checkOptions("partialPositionAt", options);
+    const path = historyPath(id, { at: checkInteger("time", time, 0), partial: "allow" });
+    return partialTrackOf(id, [await this.#call({ method: "GET", path }, options, parseJson<Schemas["HistoryPage"]>)]);
   }
 
   /** Erases an object's positions between two times, by default all, and returns their number. After any error, a part may be erased. */

@@ -6,7 +6,7 @@ export {
 } from "./errors.js";
 export { type FilterValue, bind } from "./filter.js";
 export { type Area, type Around, Point, type Position } from "./geometry.js";
-export type { HistoryOptions, HistoryRuleOptions, Sample } from "./history.js";
+export type { HistoryOptions, HistoryRuleOptions, PartialTrack, Sample } from "./history.js";
 export type { Entry, Hit, StoredObject } from "./objects.js";
 export type { BatchOperation, Condition, IncrementOptions, MoveOperation, Operation, OperationResult, PutOptions } from "./operations.js";
 export type { PositionStream, PositionStreamOptions, RefusedMove } from "./positions.js";

@@ -32,13 +32,20 @@ export interface Sample {
   detail?: Uint8Array;
 }
 
+/** The result of a read that leaves out the hours that cannot be read. */
+export interface PartialTrack {
+  samples: Sample[];
+  /** The starts of the hours that were left out, in Unix milliseconds. They may have positions. */
+  missingHours: number[];
+}
+
 export function historyRulePath(name: string): string {
   if (typeof name !== "string" || !/^[\w-]+$/.test(name)) throw new Invalid("the name of a history rule must have only ASCII letters, digits, - and _");
   return `/nomad/v1/history/rules/${name}`;
 }
 
-export function historyPath(id: string, times: { from?: number; to?: number; at?: number }): string {
-  return withQuery("/nomad/v1/history", { id: checkId(id), ...times });
+export function historyPath(id: string, query: { from?: number; to?: number; at?: number; partial?: "allow" }): string {
+  return withQuery("/nomad/v1/history", { id: checkId(id), ...query });
 }
 
 export function encodeHistoryRule({ subjects, retentionMs, minIntervalMs, into }: HistoryRuleOptions): Schemas["NewHistoryRule"] {
@@ -50,4 +57,8 @@ export function samplesOf(id: string, { items, next, dropped, warnings = [] }: S
   for (const warning of warnings) warn(`the history of ${JSON.stringify(id)}: ${warning}`);
   if (dropped > 0 && !next) warn(`the history of ${JSON.stringify(id)} lacks ${dropped} dropped positions`);
   return items.map((item) => ({ time: item.time, position: decodePoint(item), ...decodeDetail(item.detail) }));
+}
+
+export function partialTrackOf(id: string, pages: Schemas["HistoryPage"][]): PartialTrack {
+  return { samples: pages.flatMap((page) => samplesOf(id, page)), missingHours: pages.flatMap((page) => page.missingHours ?? []) };
 }

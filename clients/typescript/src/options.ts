@@ -43,6 +43,8 @@ const OPTIONS = {
   deleteHistoryRule: [],
   history: ["start", "end"],
   positionAt: [],
+  partialHistory: ["start", "end"],
+  partialPositionAt: [],
   eraseHistory: ["start", "end"],
   events: ["pageSize", "leaseMs"],
 } satisfies Record<string, string[]>;

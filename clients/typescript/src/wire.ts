@@ -356,6 +356,8 @@ export interface components {
             dropped: number;
             /** @description The positions, in order of time. There may be none although another page follows. */
             items: components["schemas"]["HistoryPosition"][];
+            /** @description The starts of the hours that `partial=allow` has left out of this page, in Unix milliseconds. They may have positions. */
+            missingHours?: number[];
             /**
              * Format: int64
              * @description The `from` of the next page; null on the last page.

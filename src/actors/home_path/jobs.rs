@@ -43,8 +43,10 @@ impl HomePath {
                     return Err(JobFailure::Path(cause.unwrap_or(error.into())));
                 }
             };
-            let run =
-                |Request { id, operation }| async move { self.run(from, cx, &id, operation).await };
+            let step_cx = if job.tolerates_failure() { self.with_half_the_time(cx) } else { cx };
+            let run = |Request { id, operation }| async move {
+                self.run(from, step_cx, &id, operation).await
+            };
             let results = join_all(requests.into_iter().map(run)).await;
             first_error =
                 first_error.or_else(|| results.iter().find_map(|it| it.as_ref().err().cloned()));
@@ -53,5 +55,11 @@ impl HomePath {
                 .map(|it| it.map_or(RegisterOutcome::Unknown, |(outcome, _)| outcome))
                 .collect();
         }
+    }
+
+    /// A request to a silent group waits until its deadline. The other half is for the later steps and the response.
+    fn with_half_the_time(&self, cx: RequestContext) -> RequestContext {
+        let now = self.router.clock().monotonic();
+        RequestContext { deadline: cx.deadline.map(|at| now.plus_us(at.since(now) / 2)), ..cx }
     }
 }

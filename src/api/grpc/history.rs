@@ -16,12 +16,12 @@ pub(super) async fn get(
     ctx: &mut GrpcCall,
     request: GetHistoryRequest,
 ) -> Result<HistoryPage, ApiError> {
-    let GetHistoryRequest { id, from_time, to_time, limit, at } = request;
+    let GetHistoryRequest { id, from_time, to_time, limit, at, allow_partial } = request;
     let limit = (limit > 0).then_some(limit as usize);
     let query = TrackQuery::new(from_time.map(UnixMs), to_time.map(UnixMs), limit, at.map(UnixMs))
         .map_err(ServiceError::from)?;
-    let TrackPage { samples, next, dropped, warnings, .. } =
-        ctx.call.history(&area::id("id", &id)?, query).await?;
+    let TrackPage { samples, next, dropped, warnings, missing_hours, .. } =
+        ctx.call.history(&area::id("id", &id)?, query, allow_partial).await?;
     let item = |Sample { time, spot }| HistoryPosition {
         time: time.0,
         position: Some(object::point(spot.at, spot.z)),
@@ -32,6 +32,7 @@ pub(super) async fn get(
         next: next.map(|time| time.0),
         dropped,
         warnings,
+        missing_hours: missing_hours.iter().map(|start| start.0).collect(),
     })
 }
 

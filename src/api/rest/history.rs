@@ -42,6 +42,9 @@ parameters! {
         /// With `geojson`, the page is a Feature with a LineString, or a Point if it has one position.
         #[cfg_attr(test, param(value_type = Option<String>, pattern = "^(json|geojson)$"))]
         "format" => is_geojson: Option<bool> = query_choice("geojson", "json"),
+        /// If an hour cannot be read: allow = leave it out and name it in `missingHours`, refuse = 503. Default: refuse.
+        #[cfg_attr(test, param(value_type = Option<String>, pattern = "^(allow|refuse)$"))]
+        "partial" => partial: Option<bool> = query_choice("allow", "refuse"),
     }
 }
 
@@ -90,6 +93,9 @@ pub struct HistoryPage<'a> {
     /// The times of the request that are probably not in milliseconds: those before 1973, other than 0.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
+    /// The starts of the hours that `partial=allow` has left out of this page, in Unix milliseconds. They may have positions.
+    #[serde(rename = "missingHours", skip_serializing_if = "Vec::is_empty")]
+    missing_hours: Vec<u64>,
 }
 
 /// The result of an erasure.
@@ -139,16 +145,19 @@ pub fn track_feature(id: &str, samples: &[Sample]) -> Value {
 ))]
 pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     let RangeQuery { id, from, to } = RangeQuery::read(request)?;
-    let PageQuery { at, limit, is_geojson } = PageQuery::read(request)?;
+    let PageQuery { at, limit, is_geojson, partial } = PageQuery::read(request)?;
     let query = TrackQuery::new(from, to, limit, at).map_err(ServiceError::from)?;
-    let TrackPage { samples, next, dropped, warnings, .. } = call.history(&id, query).await?;
+    let TrackPage { samples, next, dropped, warnings, missing_hours, .. } =
+        call.history(&id, query, partial == Some(true)).await?;
     let next = next.map(|time| time.0);
+    let missing_hours = Vec::from_iter(missing_hours.iter().map(|start| start.0));
     if is_geojson != Some(true) {
         return Ok(response::ok(&HistoryPage {
             items: samples.iter().map(HistoryPosition::of).collect(),
             next,
             dropped,
             warnings,
+            missing_hours,
         }));
     }
     let mut feature = track_feature(id.as_str(), &samples);
@@ -157,6 +166,9 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
             .extend([("next".to_owned(), json!(next)), ("dropped".to_owned(), json!(dropped))]);
         if !warnings.is_empty() {
             properties.insert("warnings".to_owned(), json!(warnings));
+        }
+        if !missing_hours.is_empty() {
+            properties.insert("missingHours".to_owned(), json!(missing_hours));
         }
     }
     let mut response = response::ok(&feature);

@@ -96,6 +96,9 @@ pub(super) struct TrackArgs {
     /// Print only the last position at or before this time, if it is at most 48 hours older
     #[arg(long, value_name = "TIME", value_parser = Time::parse, conflicts_with_all = ["from", "to"])]
     at: Option<Time>,
+    /// Whether to leave out the hours that cannot be read, with a warning for each [default: refuse]
+    #[arg(long, value_parser = ["allow", "refuse"])]
+    partial: Option<String>,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     output: TrackFormat,
@@ -251,6 +254,7 @@ async fn show(client: &ApiClient, args: &TrackArgs) -> Result<(), CliError> {
         ("id", Some(args.id.clone())),
         ("to", args.to.map(Time::unix_ms)),
         ("at", args.at.map(Time::unix_ms)),
+        ("partial", args.partial.clone()),
     ]);
     let mut from = args.from.map(Time::unix_ms);
     let mut progress = Progress::new("read", None);
@@ -260,6 +264,12 @@ async fn show(client: &ApiClient, args: &TrackArgs) -> Result<(), CliError> {
             send_with_retry(client, || request.clone().query([("from", from)])).await?.json()?;
         for warning in &page.warnings {
             print_status(&format!("warning: {}", one_line(warning)));
+        }
+        for start in &page.missing_hours {
+            print_status(&format!(
+                "warning: the hour from {} could not be read, and may have positions",
+                format::time(&json!(start))
+            ));
         }
         is_empty &= page.items.is_empty();
         progress.add(page.items.len());

@@ -50,6 +50,11 @@ pub trait Job {
         &mut self,
         outcomes: Vec<RegisterOutcome>,
     ) -> Result<Progress<Self::Output>, JobError>;
+
+    /// Returns whether the job continues if its last requests fail. They must then not use all of its time.
+    fn tolerates_failure(&self) -> bool {
+        false
+    }
 }
 
 /// The subject of a job, with its rule.

@@ -67,6 +67,8 @@ pub struct TrackPage {
     pub dropped: u64,
     /// The times of the request that are probably not in milliseconds.
     pub warnings: Vec<String>,
+    /// The starts of the hours that a partial read has left out, in order. They may have samples.
+    pub missing_hours: Vec<UnixMs>,
 }
 
 #[derive(Debug)]
@@ -83,6 +85,7 @@ enum Phase {
 pub struct Read {
     subject: Subject,
     query: TrackQuery,
+    allows_partial: bool,
     range: TimeRange,
     /// The segments that are still to be examined, in that order.
     hours: VecDeque<Hour>,
@@ -124,12 +127,19 @@ impl Read {
         Ok(Self {
             subject,
             query,
+            allows_partial: false,
             range: range.unwrap_or(asked),
             hours,
             phase: Phase::Start,
             pending: None,
             page,
         })
+    }
+
+    /// Sets whether the read leaves out an hour whose segment cannot be read, instead of failing.
+    #[must_use]
+    pub fn allow_partial(self, allows_partial: bool) -> Self {
+        Self { allows_partial, ..self }
     }
 
     fn read_pending(&mut self, segments: Option<Vec<RegisterOutcome>>) -> Progress<TrackPage> {
@@ -139,6 +149,7 @@ impl Read {
 
     fn read_segments(&mut self, is_first: bool) -> Progress<TrackPage> {
         if self.hours.is_empty() {
+            self.page.missing_hours.sort_unstable();
             return Progress::Done(std::mem::take(&mut self.page));
         }
         let count = match self.query {
@@ -158,7 +169,16 @@ impl Read {
         let Some(pending) = &self.pending else { return Ok(self.read_pending(Some(outcomes))) };
         for outcome in outcomes {
             let Some(hour) = self.hours.pop_front() else { break };
-            let mut samples = self.subject.merged(hour, outcome.read()?.as_ref(), pending)?.samples;
+            let stored = match outcome.read() {
+                Ok(stored) => stored,
+                // The hour's pending samples are left out too, since the segment may have a marker that erases them.
+                Err(_) if self.allows_partial => {
+                    self.page.missing_hours.push(hour.range().from);
+                    continue;
+                }
+                Err(error) => return Err(error.into()),
+            };
+            let mut samples = self.subject.merged(hour, stored.as_ref(), pending)?.samples;
             samples.retain(|sample| self.range.contains(sample.time));
             match self.query {
                 TrackQuery::Range { limit, .. } => {
@@ -201,6 +221,10 @@ impl Job for Read {
             }
             Phase::Segments => self.on_segments(outcomes),
         }
+    }
+
+    fn tolerates_failure(&self) -> bool {
+        self.allows_partial && matches!(self.phase, Phase::Segments)
     }
 }
 

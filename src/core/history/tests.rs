@@ -38,17 +38,24 @@ fn sample(time: u64, x: f64) -> Sample {
     Sample { time: UnixMs(time), spot: Spot::of(Position { x, y: 2.0 }) }
 }
 
-/// A subject's register and its segments, without failures.
+/// A subject's register and its segments.
 struct Home {
     rule: Rule,
     tracking: Tracking,
     segments: BTreeMap<ObjectId, Object>,
+    /// The ids whose requests fail.
+    unreachable: Vec<ObjectId>,
 }
 
 impl Home {
     fn with(times: impl IntoIterator<Item = u64>) -> Self {
         let rule = RuleSet::default().put_history("fleet", spec(), version(1)).unwrap();
-        let mut home = Self { rule, tracking: Tracking::default(), segments: BTreeMap::new() };
+        let mut home = Self {
+            rule,
+            tracking: Tracking::default(),
+            segments: BTreeMap::new(),
+            unreachable: Vec::new(),
+        };
         times.into_iter().for_each(|time| assert!(home.record(time)));
         home
     }
@@ -62,6 +69,9 @@ impl Home {
     }
 
     fn serve(&mut self, Request { id, operation }: Request) -> RegisterOutcome {
+        if self.unreachable.contains(&id) {
+            return RegisterOutcome::Unknown;
+        }
         match operation {
             ObjectOp::Read => return RegisterOutcome::Read(self.segments.get(&id).cloned()),
             ObjectOp::Change(change) => {
@@ -403,4 +413,35 @@ fn read_with_a_time_before_1973_has_a_warning_unless_that_is_0() {
             assert!(warnings.iter().all(|it| it.starts_with(&format!("{field} is {time},"))));
         }
     }
+}
+
+#[test]
+fn partial_read_leaves_out_and_names_the_hours_that_cannot_be_read() {
+    let [first, second, third, empty] = [4, 3, 2, 1].map(|hours| UnixMs(NOW - hours * HOUR_MS));
+    let mut home = Home::with([first.0, second.0, third.0]);
+    let subject = home.subject();
+    home.unreachable =
+        vec![subject.segment_id(Hour::of(second)), subject.segment_id(Hour::of(empty))];
+    let range = |from, limit| TrackQuery::Range { from: Some(from), to: None, limit };
+    for (query, times, missing_hours) in [
+        (range(first, 9), vec![first, third], vec![second, empty]),
+        (range(first, 1), vec![first], vec![second]),
+        (range(third, 1), vec![third], vec![empty]),
+        (TrackQuery::At(UnixMs(NOW)), vec![third], vec![empty]),
+        (TrackQuery::At(second), vec![first], vec![second]),
+    ] {
+        let read = || Read::new(subject.clone(), query).unwrap();
+        assert!(home.run(read()).is_err(), "{query:?}");
+        let page = home.run(read().allow_partial(true)).unwrap();
+        assert_eq!(Vec::from_iter(page.samples.iter().map(|it| it.time)), times, "{query:?}");
+        assert_eq!(page.missing_hours, missing_hours, "{query:?}");
+    }
+}
+
+#[test]
+fn partial_read_fails_without_the_pending_list() {
+    let mut home = Home::with([NOW]);
+    home.unreachable = vec![id("van:1")];
+    let read = Read::new(home.subject(), TrackQuery::At(UnixMs(NOW))).unwrap();
+    assert!(home.run(read.allow_partial(true)).is_err());
 }

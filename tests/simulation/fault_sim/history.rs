@@ -175,3 +175,47 @@ fn track_has_the_position_of_a_transaction_as_soon_as_that_is_acknowledged() {
         },
     );
 }
+
+#[test]
+fn partial_track_names_the_hours_in_the_directory_slots_of_a_group_that_is_down() {
+    run(
+        |config| config.network.balance = "off".parse().unwrap(),
+        async |world, [home, other]: [Group; 2]| {
+            let sender = &home.members[0];
+            let rule = HistoryRule::new("van:", Duration::from_millis(40 * HOUR_MS));
+            let create = async |node: Arc<Node>| node.put_history_rule("fleet", rule.clone()).await;
+            while !retry(sender, &create).await.is_ready {}
+            let start = (world.wall().0 / HOUR_MS - 1) * HOUR_MS;
+            let samples = Vec::from_iter((0..32).map(|n| sample(start + 1_000 * n, home.site)));
+            for sample in &samples {
+                retry(sender, async |node| report(node, "van:1", sample, WriteMode::Safe).await)
+                    .await;
+            }
+            seconds(5).await;
+            assert_eq!(waiting(sender).await, 0);
+
+            other.isolate(&world);
+            // The first read precedes the detection of the outage.
+            for pause_secs in [0, 30] {
+                seconds(pause_secs).await;
+                let partial =
+                    sender.call(async |node| node.partial_history("van:1", UnixMs(0), None).await);
+                let page = partial.await.unwrap().unwrap();
+                assert_eq!(page.samples, samples);
+                assert!(
+                    !page.missing_hours.is_empty() && !page.missing_hours.contains(&UnixMs(start))
+                );
+            }
+            let whole = sender.call(async |node| node.history("van:1", UnixMs(0), None).await);
+            assert_eq!(whole.await.unwrap().unwrap_err().kind(), ErrorKind::Unavailable);
+
+            heal(&world);
+            seconds(60).await;
+            let page =
+                retry(sender, async |node| node.partial_history("van:1", UnixMs(0), None).await)
+                    .await;
+            assert_eq!(page.samples, samples);
+            assert!(page.missing_hours.is_empty(), "{:?}", page.missing_hours);
+        },
+    );
+}

@@ -16,7 +16,7 @@ from ._errors import (
     Unavailable,
 )
 from ._filter import bind
-from ._history import Sample
+from ._history import PartialTrack, Sample
 from ._model import (
     Entry,
     Event,
@@ -80,6 +80,7 @@ __all__ = [
     "ObjectInfo",
     "Operation",
     "OutcomeUnknown",
+    "PartialTrack",
     "Patch",
     "PermissionDenied",
     "Point",

@@ -335,6 +335,8 @@ class Client:
     put_history_rule = _call(AsyncClient.put_history_rule)
     delete_history_rule = _call(AsyncClient.delete_history_rule)
     position_at = _call(AsyncClient.position_at)
+    partial_history = _call(AsyncClient.partial_history)
+    partial_position_at = _call(AsyncClient.partial_position_at)
     erase_history = _call(AsyncClient.erase_history)
     history = _iterator(AsyncClient.history)
     events = _stream(AsyncClient.events, Events)

@@ -16,7 +16,7 @@ from ._areas import Area, Circle, point_of, query_area
 from ._arguments import checked
 from ._credentials import Authority, TokenSource
 from ._errors import LOGGER, Invalid, NotFound, PreconditionFailed, Unavailable
-from ._history import Sample, decode_samples, rule_path
+from ._history import PartialTrack, Sample, decode_partial_track, decode_samples, rule_path
 from ._hub import Hubs
 from ._model import (
     Entry,
@@ -687,6 +687,37 @@ class AsyncClient:
         target = with_query("/history", {"id": id, "at": to_unix_ms(at, "at")})
         samples = decode_samples(id, (await self._read(target, "safe", timeout)).json())
         return samples[0] if samples else None
+
+    @checked
+    async def partial_history(
+        self,
+        id: str,
+        start: Time | None = None,
+        end: Time | None = None,
+        *,
+        timeout: float | None = None,
+    ) -> PartialTrack:
+        """Like `history`, but leaves out the hours that cannot be read, and names them."""
+        query = {"id": id, "from": to_unix_ms(start, "start"), "to": to_unix_ms(end, "end")}
+        pages = []
+        while True:
+            target = with_query("/history", {**query, "partial": "allow"})
+            page = (await self._read(target, "safe", timeout)).json()
+            pages.append(page)
+            if page.get("next") is None:
+                return decode_partial_track(id, pages)
+            query["from"] = page["next"]
+
+    @checked
+    async def partial_position_at(
+        self, id: str, at: Time, *, timeout: float | None = None
+    ) -> PartialTrack:
+        """Like `position_at`, but skips the hours that cannot be read.
+
+        The track has at most one sample, and its missing hours may have a later one.
+        """
+        target = with_query("/history", {"id": id, "at": to_unix_ms(at, "at"), "partial": "allow"})
+        return decode_partial_track(id, [(await self._read(target, "safe", timeout)).json()])
 
     @checked
     async def erase_history(

@@ -18,6 +18,15 @@ class Sample:
     detail: bytes | None = None
 
 
+@dataclass(frozen=True)
+class PartialTrack:
+    """The result of a read that leaves out the hours that cannot be read."""
+
+    samples: list[Sample]
+    missing_hours: list[float]
+    """The starts of the hours that were left out, in Unix seconds. They may have positions."""
+
+
 def rule_path(name: str) -> str:
     if name in ("", ".", ".."):
         raise Invalid(f"{name!r} is not the name of a history rule")
@@ -37,3 +46,10 @@ def decode_samples(id: str, page: _wire.HistoryPage) -> list[Sample]:
         )
         for item in page["items"]
     ]
+
+
+def decode_partial_track(id: str, pages: list[_wire.HistoryPage]) -> PartialTrack:
+    return PartialTrack(
+        [sample for page in pages for sample in decode_samples(id, page)],
+        [start / 1000 for page in pages for start in page.get("missingHours", [])],
+    )

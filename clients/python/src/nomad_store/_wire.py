@@ -898,6 +898,7 @@ class Groups(TypedDict):
 class HistoryPage(TypedDict):
     dropped: int
     items: list[HistoryPosition]
+    missingHours: NotRequired[list[int]]
     next: NotRequired[int | None]
     warnings: NotRequired[list[str]]
 
