@@ -17,6 +17,7 @@ pub mod edit;
 mod epoch;
 pub(crate) mod hex;
 pub mod hlc;
+pub mod json;
 pub mod log_limiter;
 pub mod moves;
 pub mod node_id;
