@@ -10,28 +10,40 @@ use serde_json::value::RawValue;
 
 /// Returns the named members of an object. Of several with one name, the last counts, as in an edit.
 pub fn members<'a, const N: usize>(json: &'a str, names: [&str; N]) -> [Option<&'a str>; N] {
-    let read = || serde_json::Deserializer::from_str(json).deserialize_map(Members(names)).ok();
-    json.starts_with('{').then(read).flatten().unwrap_or([None; N])
+    let mut found = [None; N];
+    find_members(json, &names, &mut found);
+    found
 }
 
-struct Members<'n, const N: usize>([&'n str; N]);
+/// Like [`members`], for any number of names. `found` has an element for each name.
+pub fn find_members<'a>(json: &'a str, names: &[&str], found: &mut [Option<&'a str>]) {
+    let mut deserializer = serde_json::Deserializer::from_str(json);
+    if !json.starts_with('{') || deserializer.deserialize_map(Members { names, found }).is_err() {
+        found.fill(None);
+    }
+}
 
-impl<'de, const N: usize> Visitor<'de> for Members<'_, N> {
-    type Value = [Option<&'de str>; N];
+struct Members<'s, 'de> {
+    names: &'s [&'s str],
+    found: &'s mut [Option<&'de str>],
+}
+
+impl<'de> Visitor<'de> for Members<'_, 'de> {
+    type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let mut found = [None; N];
-        while let Some(index) = map.next_key_seed(NameIndex(&self.0))? {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        let Self { names, found } = self;
+        while let Some(index) = map.next_key_seed(NameIndex(names))? {
             match index.and_then(|index| found.get_mut(index)) {
                 Some(member) => *member = Some(map.next_value::<&RawValue>()?.get()),
                 None => map.next_value().map(|IgnoredAny| ())?,
             }
         }
-        Ok(found)
+        Ok(())
     }
 }
 

@@ -7,11 +7,40 @@ use nomad_core::{model::position::Spot, world::Position};
 /// In metres a second.
 const KNOT: f64 = 1.852 * KILOMETRE_PER_HOUR;
 const NAME_FORM: &str = "the name of the device";
+const PARAMETERS: &[&str] = &[
+    "id",
+    "deviceid",
+    "valid",
+    "location",
+    "lon",
+    "lat",
+    "timestamp",
+    "altitude",
+    "speed",
+    "speedUnit",
+    "bearing",
+    "heading",
+    "accuracy",
+    "batt",
+    "charge",
+];
+const MEMBERS: &[&str] = &[
+    "device_id",
+    "location.timestamp",
+    "location.coords.longitude",
+    "location.coords.latitude",
+    "location.coords.altitude",
+    "location.coords.speed",
+    "location.coords.heading",
+    "location.coords.accuracy",
+    "location.battery.level",
+    "location.battery.is_charging",
+];
 
 pub fn parse(query: &str, body: &[u8]) -> Result<DeviceReport, ApiError> {
     match body.trim_ascii_start().starts_with(b"{") {
-        true => of_json(&Fields::of_json(body)?),
-        false => of_parameters(&Fields::of_forms(&[body, query.as_bytes()])),
+        true => of_json(&Fields::of_json(body, MEMBERS)?),
+        false => of_parameters(&Fields::of_forms(&[body, query.as_bytes()], PARAMETERS)),
     }
 }
 

@@ -5,6 +5,10 @@ use http::HeaderMap;
 use super::report::{DeviceReport, Fields, KILOMETRE_PER_HOUR};
 use crate::error::ApiError;
 
+const PARAMETERS: &[&str] = &["id", "u", "d"];
+const MEMBERS: &[&str] =
+    &["_type", "topic", "lon", "lat", "tst", "alt", "vel", "cog", "acc", "batt", "bs"];
+
 /// Returns `None` for a message that is no location.
 pub fn parse(
     query: &str,
@@ -14,7 +18,7 @@ pub fn parse(
     if body.trim_ascii().is_empty() {
         return Ok(None);
     }
-    let message = Fields::of_json(body)?;
+    let message = Fields::of_json(body, MEMBERS)?;
     match message.text("_type").as_deref() {
         Some("location") => {}
         Some("encrypted") | None => {
@@ -22,7 +26,7 @@ pub fn parse(
         }
         Some(_) => return Ok(None),
     }
-    let parameters = Fields::of_forms(&[query.as_bytes()]);
+    let parameters = Fields::of_forms(&[query.as_bytes()], PARAMETERS);
     let unnamed = || parameters.invalid("id", "it in the URL, or a user and a device in the app");
     Ok(Some(DeviceReport {
         device: device(&parameters, headers, &message).ok_or_else(unnamed)?,

@@ -2,13 +2,13 @@
 //!
 //! Only a bad name, position or time makes a report invalid. Any other field that cannot be read counts as unknown.
 
-use std::fmt::Display;
+use std::{collections::BTreeMap, fmt::Display};
 
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value, json, value::RawValue};
 
 use crate::{error::ApiError, rest::json::shorten};
 use nomad_core::{
-    model::{date_time::DateTime, moves::Report, position::Spot, time::UnixMs},
+    model::{date_time::DateTime, json::find_members, moves::Report, position::Spot, time::UnixMs},
     world::Position,
     write::{ExpiryChange, Write},
 };
@@ -64,25 +64,57 @@ pub fn malformed(error: impl Display) -> ApiError {
 }
 
 /// The parameters of a form, or the members of a JSON document. Dots in a name separate nested members.
-pub struct Fields(Value);
+///
+/// Only the fields with the given names are kept, so the others take no memory.
+pub struct Fields(BTreeMap<&'static str, Option<String>>);
 
 impl Fields {
-    /// Of several parameters with one name, the last counts.
-    pub fn of_forms(forms: &[&[u8]]) -> Self {
-        Self(forms.iter().flat_map(|form| form_urlencoded::parse(form)).collect())
+    fn absent(names: &[&'static str]) -> Self {
+        Self(names.iter().map(|name| (*name, None)).collect())
     }
 
-    pub fn of_json(body: &[u8]) -> Result<Self, ApiError> {
-        serde_json::from_slice(body).map(Self).map_err(malformed)
+    /// Of several parameters with one name, the last counts.
+    pub fn of_forms(forms: &[&[u8]], names: &[&'static str]) -> Self {
+        let mut fields = Self::absent(names);
+        for (name, text) in forms.iter().flat_map(|form| form_urlencoded::parse(form)) {
+            if let Some(field) = fields.0.get_mut(&*name) {
+                *field = Some(text.into_owned());
+            }
+        }
+        fields
+    }
+
+    pub fn of_json(body: &[u8], names: &[&'static str]) -> Result<Self, ApiError> {
+        let document: &RawValue = serde_json::from_slice(body).map_err(malformed)?;
+        let mut fields = Self::absent(names);
+        fields.read_object(document.get(), "").map_err(malformed)?;
+        Ok(fields)
+    }
+
+    /// Reads the fields whose names start with `prefix`, which is the path of `object`.
+    fn read_object(&mut self, object: &str, prefix: &str) -> serde_json::Result<()> {
+        let paths = self.0.keys().copied().filter_map(|name| name.strip_prefix(prefix));
+        let mut members: Vec<&'static str> =
+            paths.filter_map(|path| path.split('.').next()).collect();
+        members.dedup();
+        let mut found = vec![None; members.len()];
+        find_members(object, &members, &mut found);
+        for (member, json) in members.into_iter().zip(found) {
+            let Some(json) = json else { continue };
+            let name = format!("{prefix}{member}");
+            match self.0.get_mut(name.as_str()) {
+                Some(field) => *field = text_of(json)?,
+                None => self.read_object(json, &format!("{name}."))?,
+            }
+        }
+        Ok(())
     }
 
     /// Returns `None` for a field that is absent, null or blank.
     pub fn text(&self, name: &str) -> Option<String> {
-        match name.split('.').try_fold(&self.0, |value, member| value.get(member))? {
-            Value::Null => None,
-            Value::String(text) => Some(text.trim().to_owned()).filter(|text| !text.is_empty()),
-            other => Some(other.to_string()),
-        }
+        debug_assert!(self.0.contains_key(name), "{name} is not among the names that were read");
+        let text = self.0.get(name)?.as_deref()?.trim();
+        (!text.is_empty()).then(|| text.to_owned())
     }
 
     pub fn number(&self, name: &str) -> Option<f64> {
@@ -132,4 +164,16 @@ impl Fields {
             self.text(name).map_or("missing".to_owned(), |text| format!("{:?}", shorten(&text)));
         ApiError::invalid(name, format!("{name} is {given}; give {form}"))
     }
+}
+
+/// Returns the contents of a string, and the JSON text of any other value but null.
+fn text_of(json: &str) -> serde_json::Result<Option<String>> {
+    if json.starts_with(['[', '{']) {
+        return Ok(Some(json.to_owned()));
+    }
+    Ok(match serde_json::from_str::<Value>(json)? {
+        Value::Null => None,
+        Value::String(text) => Some(text),
+        other => Some(other.to_string()),
+    })
 }
