@@ -1,10 +1,100 @@
 //! Reads the polygons, lines and points of a GeoJSON text.
+//!
+//! Properties and foreign members are never parsed into a tree, which can take a hundred times the size of their text.
 
-use geojson::{Feature, GeoJson, Geometry, GeometryValue, JsonObject};
+use serde::Deserialize;
+use serde_json::value::RawValue;
 use strum::EnumString;
 
-use super::{Position, corridors::Corridor, polygons::Rings};
-use crate::model::truncate::truncate;
+use super::{
+    Position,
+    corridors::Corridor,
+    polygons::{Rings, VERTICES_MAX},
+};
+use crate::model::{json::members, truncate::truncate};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+enum ObjectType {
+    Feature,
+    FeatureCollection,
+    Point,
+    LineString,
+    Polygon,
+    MultiPoint,
+    MultiLineString,
+    MultiPolygon,
+    GeometryCollection,
+}
+
+/// The outermost object, which may have any type.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", expecting = "a GeoJSON object")]
+struct Document<'a> {
+    r#type: ObjectType,
+    #[serde(rename = "bbox")]
+    _bbox: Option<Vec<f64>>,
+    #[serde(borrow)]
+    coordinates: Option<&'a RawValue>,
+    #[serde(borrow)]
+    geometries: Option<Vec<Geometry<'a>>>,
+    #[serde(borrow)]
+    features: Option<Vec<Feature<'a>>>,
+    #[serde(borrow)]
+    id: Option<&'a RawValue>,
+    #[serde(borrow)]
+    geometry: Option<Geometry<'a>>,
+    #[serde(borrow)]
+    properties: Option<&'a RawValue>,
+    #[serde(borrow)]
+    long_sides: Option<&'a RawValue>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", expecting = "a Feature")]
+struct Feature<'a> {
+    r#type: ObjectType,
+    #[serde(rename = "bbox")]
+    _bbox: Option<Vec<f64>>,
+    #[serde(borrow)]
+    id: Option<&'a RawValue>,
+    #[serde(borrow)]
+    geometry: Option<Geometry<'a>>,
+    #[serde(borrow)]
+    properties: Option<&'a RawValue>,
+    #[serde(borrow)]
+    long_sides: Option<&'a RawValue>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", expecting = "a geometry")]
+struct Geometry<'a> {
+    r#type: ObjectType,
+    #[serde(rename = "bbox")]
+    _bbox: Option<Vec<f64>>,
+    /// Their form depends on the type, which may follow them.
+    #[serde(borrow)]
+    coordinates: Option<&'a RawValue>,
+    #[serde(borrow)]
+    geometries: Option<Vec<Geometry<'a>>>,
+    #[serde(borrow)]
+    long_sides: Option<&'a RawValue>,
+}
+
+/// Only x and y of a GeoJSON position.
+#[derive(Deserialize)]
+#[serde(try_from = "geojson::Position")]
+struct Vertex(Position);
+
+impl TryFrom<geojson::Position> for Vertex {
+    type Error = &'static str;
+
+    fn try_from(given: geojson::Position) -> Result<Self, Self::Error> {
+        match *given.as_slice() {
+            [x, y, ..] => Ok(Self(Position { x, y })),
+            _ => Err("a position has fewer than two numbers"),
+        }
+    }
+}
 
 /// The foreign member `longSides`: how a side runs whose ends are more than 180 degrees apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, EnumString)]
@@ -18,15 +108,13 @@ pub(super) enum LongSides {
 
 /// Returns an object's choice, or else that of the object around it.
 fn long_sides(
-    members: Option<&JsonObject>,
+    given: Option<&RawValue>,
     outer: Option<LongSides>,
 ) -> Result<Option<LongSides>, String> {
-    let Some(given) = members.and_then(|members| members.get("longSides")) else {
-        return Ok(outer);
-    };
-    given.as_str().and_then(|name| name.parse().ok()).map(Some).ok_or_else(|| {
-        let given = given.to_string();
-        format!(r#"longSides is {}, but must be "direct" or "across""#, truncate(&given, 40))
+    let Some(given) = given.map(RawValue::get) else { return Ok(outer) };
+    let name = serde_json::from_str::<String>(given).ok();
+    name.and_then(|name| name.parse().ok()).map(Some).ok_or_else(|| {
+        format!(r#"longSides is {}, but must be "direct" or "across""#, truncate(given, 40))
     })
 }
 
@@ -52,77 +140,139 @@ pub(super) fn read_parts(
         return Err("it is UTF-16; save it as UTF-8".into());
     }
     let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
-    let parsed = serde_json::from_slice(text);
-    let (features, outer) =
-        match parsed.map_err(|error| truncate(&error.to_string(), 200).into_owned())? {
-            GeoJson::Geometry(geometry) => (vec![Feature::from(geometry)], None),
-            GeoJson::Feature(feature) => (vec![feature], None),
-            GeoJson::FeatureCollection(all) => {
-                (all.features, long_sides(all.foreign_members.as_ref(), None)?)
+    let text = str::from_utf8(text).map_err(|error| format!("{error}; save it as UTF-8"))?;
+    let Document {
+        r#type,
+        coordinates,
+        geometries,
+        features,
+        id,
+        geometry,
+        properties,
+        long_sides: sides,
+        ..
+    } = parse(text)?;
+    let mut reader = PartReader { default_radius, parts: Vec::new() };
+    match r#type {
+        ObjectType::FeatureCollection => {
+            let outer = long_sides(sides, None)?;
+            for feature in features.ok_or("it has a FeatureCollection without features")? {
+                reader.read_feature(feature, outer)?;
             }
-        };
-    let mut parts = Vec::new();
-    for feature in features {
-        let radius = feature.property("radius").filter(|it| !it.is_null()).cloned();
-        let sides = long_sides(feature.foreign_members.as_ref(), outer)?;
-        let mut left: Vec<(Geometry, _)> = Vec::from_iter(feature.geometry.map(|it| (it, sides)));
-        while let Some((geometry, outer)) = left.pop() {
-            let sides = long_sides(geometry.foreign_members.as_ref(), outer)?;
-            if let GeometryValue::GeometryCollection { geometries } = geometry.value {
-                left.extend(geometries.into_iter().rev().map(|geometry| (geometry, sides)));
-                continue;
-            }
-            let radius = match &radius {
-                Some(given) => given.as_f64().ok_or_else(|| {
-                    format!(
-                        "its radius is {}, but must be a number",
-                        truncate(&given.to_string(), 40)
-                    )
-                }),
-                None => default_radius.ok_or_else(|| {
-                    format!("it has a {} without a radius", geometry.value.type_name())
-                }),
-            };
-            parts.extend(
-                read_geometry(geometry.value, radius)?.into_iter().map(|part| (part, sides)),
-            );
+        }
+        ObjectType::Feature => {
+            let feature =
+                Feature { r#type, _bbox: None, id, geometry, properties, long_sides: sides };
+            reader.read_feature(feature, None)?;
+        }
+        _ => {
+            let geometry =
+                Geometry { r#type, _bbox: None, coordinates, geometries, long_sides: sides };
+            reader.read_geometry(geometry, None, None)?;
         }
     }
-    Ok(parts)
+    Ok(reader.parts)
 }
 
-/// `radius` matters only for points and lines.
-fn read_geometry(
-    geometry: GeometryValue,
-    radius: Result<f64, String>,
-) -> Result<Vec<Part>, String> {
-    let (polygons, lines) = match geometry {
-        GeometryValue::Polygon { coordinates } => (vec![coordinates], Vec::new()),
-        GeometryValue::MultiPolygon { coordinates } => (coordinates, Vec::new()),
-        GeometryValue::LineString { coordinates } => (Vec::new(), vec![coordinates]),
-        GeometryValue::MultiLineString { coordinates } => (Vec::new(), coordinates),
-        GeometryValue::Point { coordinates } => (Vec::new(), vec![vec![coordinates]]),
-        GeometryValue::MultiPoint { coordinates } => {
-            (Vec::new(), coordinates.into_iter().map(|point| vec![point]).collect())
+fn parse<'a, T: Deserialize<'a>>(json: &'a str) -> Result<T, String> {
+    serde_json::from_str(json).map_err(|error| truncate(&error.to_string(), 200).into_owned())
+}
+
+struct PartReader {
+    default_radius: Option<f64>,
+    parts: Vec<(Part, Option<LongSides>)>, // invariant: at most VERTICES_MAX
+}
+
+impl PartReader {
+    fn read_feature(
+        &mut self,
+        feature: Feature<'_>,
+        outer: Option<LongSides>,
+    ) -> Result<(), String> {
+        if feature.r#type != ObjectType::Feature {
+            return Err(format!("it has a {:?} where a Feature must be", feature.r#type));
         }
-        GeometryValue::GeometryCollection { .. } => Default::default(),
-    };
-    let polygons = polygons.iter().filter(|rings| !rings.is_empty()).map(|rings| {
-        rings.iter().map(|ring| read_path(ring)).collect::<Result<_, _>>().map(Part::Polygon)
-    });
-    let lines = lines.iter().filter(|line| !line.is_empty());
-    let corridors = lines.map(|line| {
-        Ok(Part::Corridor(Corridor { line: read_path(line)?, radius: radius.clone()? }))
-    });
-    polygons.chain(corridors).collect()
+        let id = feature.id.map_or("0", RawValue::get);
+        if !id.starts_with(|first: char| matches!(first, '"' | '-' | '0'..='9')) {
+            let id = truncate(id, 40);
+            return Err(format!("the id of a Feature is {id}, but must be a string or a number"));
+        }
+        let properties = feature.properties.map_or("{}", RawValue::get);
+        if !properties.starts_with('{') {
+            let properties = truncate(properties, 40);
+            return Err(format!("its properties are {properties}, but must be an object or null"));
+        }
+        let [radius] = members(properties, ["radius"]);
+        let radius = radius.filter(|json| *json != "null").map(|json| {
+            serde_json::from_str::<f64>(json)
+                .map_err(|_| format!("its radius is {}, but must be a number", truncate(json, 40)))
+        });
+        let sides = long_sides(feature.long_sides, outer)?;
+        feature.geometry.map_or(Ok(()), |it| self.read_geometry(it, radius.as_ref(), sides))
+    }
+
+    /// `radius` matters only for points and lines. The parser has bounded the depth of collections.
+    fn read_geometry(
+        &mut self,
+        geometry: Geometry<'_>,
+        radius: Option<&Result<f64, String>>,
+        outer: Option<LongSides>,
+    ) -> Result<(), String> {
+        let kind = geometry.r#type;
+        let sides = long_sides(geometry.long_sides, outer)?;
+        let missing = |what: &str| format!("it has a {kind:?} without {what}");
+        let coordinates = geometry.coordinates.ok_or_else(|| missing("coordinates"));
+        let invalid = |reason: String| format!("in the coordinates of a {kind:?}: {reason}");
+        let elements: Vec<&RawValue> = match kind {
+            ObjectType::Feature | ObjectType::FeatureCollection => {
+                return Err(format!("it has a {kind:?} where a geometry must be"));
+            }
+            ObjectType::GeometryCollection => {
+                let geometries = geometry.geometries.ok_or_else(|| missing("geometries"))?;
+                return geometries
+                    .into_iter()
+                    .try_for_each(|it| self.read_geometry(it, radius, sides));
+            }
+            ObjectType::Point | ObjectType::LineString | ObjectType::Polygon => vec![coordinates?],
+            ObjectType::MultiPoint | ObjectType::MultiLineString | ObjectType::MultiPolygon => {
+                parse(coordinates?.get()).map_err(invalid)?
+            }
+        };
+        let radius = match radius {
+            Some(given) => given.clone(),
+            None => self.default_radius.ok_or_else(|| missing("a radius")),
+        };
+        for element in elements {
+            let paths = read_paths(kind, element.get()).map_err(invalid)?;
+            if !matches!(kind, ObjectType::Polygon | ObjectType::MultiPolygon) {
+                for line in paths.into_iter().filter(|line| !line.is_empty()) {
+                    self.add(Part::Corridor(Corridor { line, radius: radius.clone()? }), sides)?;
+                }
+            } else if !paths.is_empty() {
+                self.add(Part::Polygon(paths), sides)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Each part has a vertex, so a shape with too many parts is refused before they take memory.
+    fn add(&mut self, part: Part, sides: Option<LongSides>) -> Result<(), String> {
+        if self.parts.len() == VERTICES_MAX {
+            return Err(format!("it has more than {VERTICES_MAX} vertices; simplify it"));
+        }
+        self.parts.push((part, sides));
+        Ok(())
+    }
 }
 
-fn read_path(path: &[geojson::Position]) -> Result<Vec<Position>, String> {
-    let read = |vertex: &geojson::Position| match *vertex.as_slice() {
-        [x, y, ..] => Ok(Position { x, y }),
-        _ => Err("a position has fewer than two numbers".to_owned()),
+/// Returns the rings of one polygon, or else one point or line as the only path.
+fn read_paths(kind: ObjectType, json: &str) -> Result<Vec<Vec<Position>>, String> {
+    let paths: Vec<Vec<Vertex>> = match kind {
+        ObjectType::Point | ObjectType::MultiPoint => vec![vec![parse(json)?]],
+        ObjectType::LineString | ObjectType::MultiLineString => vec![parse(json)?],
+        _ => parse(json)?,
     };
-    path.iter().map(read).collect()
+    Ok(paths.into_iter().map(|path| path.into_iter().map(|Vertex(at)| at).collect()).collect())
 }
 
 #[cfg(test)]
@@ -192,6 +342,17 @@ mod tests {
         );
         let error = read_polygons(format!(r#"{{{ring},"longSides":1}}"#).as_bytes()).unwrap_err();
         assert!(error.starts_with("longSides is 1"), "{error}");
+    }
+
+    #[test]
+    fn number_of_points_is_limited_to_that_of_vertices() {
+        let read = |count| {
+            let points = vec!["[1,2]"; count].join(",");
+            let text = format!(r#"{{"coordinates":[{points}],"type":"MultiPoint"}}"#);
+            read_parts(text.as_bytes(), Some(0.0)).map(|parts| parts.len())
+        };
+        assert_eq!(read(VERTICES_MAX), Ok(VERTICES_MAX));
+        assert!(read(VERTICES_MAX + 1).unwrap_err().contains("100000"));
     }
 
     #[test]
