@@ -19,8 +19,8 @@ const ERROR_CHARS_MAX: usize = 400;
 pub struct AskedArea {
     /// The 3 to 1,000 vertices of a polygon that does not intersect itself, each as x and y. A height
     /// is ignored.
-    #[cfg_attr(test, schema(min_items = 3, max_items = 1000))]
-    polygon: Option<Vec<Vec<f64>>>,
+    #[cfg_attr(test, schema(value_type = Option<Vec<Vec<f64>>>, min_items = 3, max_items = 1000))]
+    polygon: Option<Vec<AskedCorner>>,
     /// All points within a radius of a centre.
     circle: Option<AskedCircle>,
     /// A rectangle: minX, minY, maxX, maxY. On Earth, it crosses the antimeridian if minX is above
@@ -32,6 +32,22 @@ pub struct AskedArea {
     geojson: Option<Box<RawValue>>,
     /// The id of an object whose value is such GeoJSON.
     geofence: Option<String>,
+}
+
+/// A vertex is converted as it is read, because an allocation for each would take ten times the size of the body.
+#[derive(Debug, Deserialize)]
+#[serde(try_from = "Vec<f64>")]
+struct AskedCorner(Corner);
+
+impl TryFrom<Vec<f64>> for AskedCorner {
+    type Error = String;
+
+    fn try_from(numbers: Vec<f64>) -> Result<Self, String> {
+        match numbers[..] {
+            [x, y] | [x, y, _] => Ok(Self(Corner { x, y })),
+            _ => Err(format!("a corner has {} numbers, not 2 or 3", numbers.len())),
+        }
+    }
 }
 
 /// A circle.
@@ -107,11 +123,7 @@ fn refuse(reason: &str) -> ApiError {
 impl AskedArea {
     fn into_shape(self) -> Result<Shape, ApiError> {
         let Self { polygon, circle, bbox, geojson, geofence } = self;
-        let corner = |numbers: &Vec<f64>| match numbers[..] {
-            [x, y] | [x, y, _] => Ok(Corner { x, y }),
-            _ => Err(refuse(&format!("a corner has {} numbers, not 2 or 3", numbers.len()))),
-        };
-        let corners = polygon.map(|all| all.iter().map(corner).collect()).transpose()?;
+        let corners = polygon.map(|all| all.into_iter().map(|AskedCorner(at)| at).collect());
         let shapes = [
             corners.map(|corners| Shape::Polygon(Polygon { corners })),
             circle.map(|AskedCircle { x, y, radius }| Shape::Circle(Circle { x, y, radius })),

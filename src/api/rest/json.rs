@@ -1,13 +1,16 @@
 //! Parser for untrusted JSON request bodies, which are mostly objects of scalars.
 //!
 //! Members retain their original form, so that an error can name the member and its value. Nested
-//! arrays are skipped; `serde_json` bounds the depth of nested objects.
+//! arrays and objects are skipped, except a position, so that memory stays in proportion to the body.
 
 use std::{borrow::Cow, fmt};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use serde::de::{Deserialize, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::de::{
+    Deserialize, DeserializeSeed, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess,
+    Visitor,
+};
 use serde_json::value::RawValue;
 
 use crate::error::ApiError;
@@ -29,6 +32,9 @@ const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;
 /// The member whose text is retained, so that a merge patch keeps its exact numbers and its arrays.
 const RAW_MEMBER: &str = "patch";
 
+/// The only member whose own members are retained.
+const OBJECT_MEMBER: &str = "position";
+
 /// A JSON value in its original form.
 #[derive(Debug, Clone, PartialEq)]
 enum JsonValue<'a> {
@@ -39,6 +45,8 @@ enum JsonValue<'a> {
     Float(f64),
     Text(Cow<'a, str>),
     Array,
+    SkippedObject,
+    /// A top-level member [`OBJECT_MEMBER`].
     Object(Members<'a>),
     /// The text of a top-level member [`RAW_MEMBER`].
     Raw(&'a str),
@@ -188,6 +196,7 @@ impl<'a> Members<'a> {
 
     /// Returns a nested object, if present.
     pub fn object(&self, name: &'static str) -> Result<Option<&Self>, ApiError> {
+        debug_assert_eq!(name, OBJECT_MEMBER, "other objects are skipped");
         match self.get(name) {
             None => Ok(None),
             Some(JsonValue::Object(members)) => Ok(Some(members)),
@@ -310,7 +319,7 @@ impl fmt::Display for JsonValue<'_> {
             Self::Text(text) => write!(f, "{:?}", shorten(text)),
             Self::Array => f.write_str("an array"),
             Self::Raw(text) => f.write_str(&shorten(text)),
-            Self::Object(_) => f.write_str("an object"),
+            Self::SkippedObject | Self::Object(_) => f.write_str("an object"),
         }
     }
 }
@@ -343,7 +352,9 @@ impl<'de> Visitor<'de> for MembersVisitor {
             }
             let value = match key == RAW_MEMBER {
                 true => JsonValue::Raw(map.next_value::<&RawValue>()?.get()),
-                false => map.next_value()?,
+                false => {
+                    map.next_value_seed(JsonValueVisitor { retains_members: key == OBJECT_MEMBER })?
+                }
             };
             members.push((key, value));
         }
@@ -353,11 +364,21 @@ impl<'de> Visitor<'de> for MembersVisitor {
 
 impl<'de> Deserialize<'de> for JsonValue<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(JsonValueVisitor)
+        deserializer.deserialize_any(JsonValueVisitor { retains_members: false })
     }
 }
 
-struct JsonValueVisitor;
+struct JsonValueVisitor {
+    retains_members: bool,
+}
+
+impl<'de> DeserializeSeed<'de> for JsonValueVisitor {
+    type Value = JsonValue<'de>;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
 
 impl<'de> Visitor<'de> for JsonValueVisitor {
     type Value = JsonValue<'de>;
@@ -401,16 +422,27 @@ impl<'de> Visitor<'de> for JsonValueVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<JsonValue<'de>, A::Error> {
         let mut members = Vec::new();
-        while members.len() < MEMBERS_MAX {
-            let Some(member) = map.next_entry()? else {
-                return Ok(JsonValue::Object(Members(members)));
+        let mut count = 0;
+        loop {
+            if count == MEMBERS_MAX {
+                while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
+                break;
+            }
+            // Unlike `IgnoredAny`, this has `serde_json` bound the depth.
+            let Some((key, given)) = map.next_entry::<JsonValue<'de>, JsonValue<'de>>()? else {
+                break;
             };
-            if let (JsonValue::Text(key), given) = member {
+            count += 1;
+            if self.retains_members
+                && let JsonValue::Text(key) = key
+            {
                 members.push((key, given));
             }
         }
-        while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
-        Ok(JsonValue::Object(Members(members)))
+        Ok(match self.retains_members {
+            true => JsonValue::Object(Members(members)),
+            false => JsonValue::SkippedObject,
+        })
     }
 }
 

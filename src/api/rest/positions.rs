@@ -342,6 +342,8 @@ pub async fn positions(call: &mut Call, request: &RestRequest) -> RestResult {
         moves::check_mode("mode", &write, mode)?;
         Ok(((id, write.into()), warnings))
     }));
+    // The members can take ten times the size of the body, and the moves may have to wait.
+    drop(members);
     let moves::MoveResults { items, is_live } =
         moves::run_all(call, items.into_iter(), mode).await?;
     let shown = items.iter().zip(warnings).map(|(item, warnings)| {
