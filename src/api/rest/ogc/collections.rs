@@ -1,9 +1,9 @@
 //! The collections. Nothing stores them: the list has the prefixes that the ids of features have.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value, json, value::RawValue};
 
 #[cfg(test)]
 use super::FormatQuery;
@@ -140,14 +140,14 @@ pub async fn queryables(call: &mut Call, request: &RestRequest) -> RestResult {
     let page = items::merged_page(call, &search, None, SAMPLE_LEN).await?;
     let documents = page.hits.iter().filter_map(|hit| filter::document(hit.value.as_ref()?));
     let mut properties = Map::new();
-    for (name, value) in
-        documents.filter_map(|it| serde_json::from_str::<Map<_, _>>(it).ok()).flatten()
-    {
-        let kind = match value {
-            Value::String(_) => "string",
-            Value::Number(_) => "number",
-            Value::Bool(_) => "boolean",
-            Value::Null | Value::Array(_) | Value::Object(_) => continue,
+    let members =
+        documents.filter_map(|it| serde_json::from_str::<BTreeMap<String, &RawValue>>(it).ok());
+    for (name, value) in members.flatten() {
+        let kind = match value.get().bytes().next() {
+            Some(b'"') => "string",
+            Some(b'-' | b'0'..=b'9') => "number",
+            Some(b't' | b'f') => "boolean",
+            _ => continue,
         };
         // A feature shows such a member under another name, so a filter on it would surprise.
         if properties.len() < QUERYABLES_MAX && !is_reserved(&name) {

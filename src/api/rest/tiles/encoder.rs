@@ -1,9 +1,6 @@
 //! Encodes the layers of a Mapbox Vector Tile, version 2.1.
 
-use std::collections::BTreeMap;
-
 use fast_mvt::{MvtCoord, MvtFeatureBuilder, MvtGeomType, MvtLayerBuilder, MvtResult, MvtValueRef};
-use serde_json::value::RawValue;
 
 use super::{
     contents::LayerContents,
@@ -13,6 +10,7 @@ use super::{
 use crate::spatial::SpatialHit;
 use nomad_core::{
     filter,
+    model::json::find_members,
     world::{Area, Outline, Position},
 };
 
@@ -106,10 +104,14 @@ impl TileContents {
         }
         let document =
             hit.value.as_deref().filter(|_| !self.fields.is_empty()).and_then(filter::document);
-        let members: BTreeMap<String, &RawValue> =
-            document.and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default();
-        for (name, json) in self.fields.iter().filter_map(|name| members.get_key_value(name)) {
-            add_attribute(feature, name, json.get())?;
+        let Some(document) = document else { return Ok(()) };
+        let names = Vec::from_iter(self.fields.iter().map(String::as_str));
+        let mut found = vec![None; names.len()];
+        find_members(document, &names, &mut found);
+        for (name, json) in names.into_iter().zip(found) {
+            if let Some(json) = json {
+                add_attribute(feature, name, json)?;
+            }
         }
         Ok(())
     }
