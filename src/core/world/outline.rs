@@ -27,16 +27,46 @@ pub struct Outline {
 }
 
 impl Outline {
-    /// Returns the outline of an area that was read from GeoJSON.
-    pub fn of(area: &Area) -> Self {
-        let mut outline = Self::default();
-        if let Shape::Circle(circle) = area.shape() {
-            outline.add_circle(area.geometry(), *circle);
-        }
+    /// Returns an outline for each part of an area that was read from GeoJSON, except for the circles outside `view`.
+    ///
+    /// Each is computed on demand, because the outline of a circle has 64 times its vertices.
+    pub fn of_parts(area: &Area, view: Bounds) -> impl Iterator<Item = Self> {
+        let geometry = area.geometry();
+        let only_circle = match area.shape() {
+            Shape::Circle(circle) => Some(Self::of_circle(geometry, *circle, view)),
+            _ => None,
+        };
         let (polygons, corridors) = area.parts().unwrap_or_default();
-        polygons.iter().for_each(|rings| outline.add_polygon(area.geometry(), rings));
-        corridors.iter().for_each(|corridor| outline.add_corridor(area.geometry(), corridor));
-        outline
+        let of_polygons = (0..polygons.len()).filter_map(move |index| {
+            let mut outline = Self::default();
+            outline.add_polygon(geometry, polygons.get(index)?);
+            Some(outline)
+        });
+        let of_corridors = (0..corridors.len()).filter_map(move |index| {
+            let corridor = corridors.get(index)?;
+            if let [centre] = *corridor.line {
+                return Self::of_circle(geometry, Circle { centre, radius: corridor.radius }, view);
+            }
+            let mut outline = Self::default();
+            outline.add_line(geometry, corridor);
+            Some(outline)
+        });
+        only_circle.flatten().into_iter().chain(of_polygons).chain(of_corridors)
+    }
+
+    /// Returns the number of vertices in all rings, lines and points.
+    pub fn vertex_count(&self) -> usize {
+        let paths = self.polygons.iter().flatten().chain(&self.lines);
+        paths.map(Vec::len).sum::<usize>() + self.points.len()
+    }
+
+    fn of_circle(geometry: Geometry, circle: Circle, view: Bounds) -> Option<Self> {
+        let rectangles = geometry.rectangles(geometry.circle_bounds(circle));
+        rectangles.iter().any(|rectangle| rectangle.touches(&view)).then(|| {
+            let mut outline = Self::default();
+            outline.add_circle(geometry, circle);
+            outline
+        })
     }
 
     fn add_polygon(&mut self, geometry: Geometry, rings: &[Vec<Position>]) {
@@ -50,10 +80,7 @@ impl Outline {
         }
     }
 
-    fn add_corridor(&mut self, geometry: Geometry, corridor: &Corridor) {
-        if let [centre] = *corridor.line {
-            return self.add_circle(geometry, Circle { centre, radius: corridor.radius });
-        }
+    fn add_line(&mut self, geometry: Geometry, corridor: &Corridor) {
         let mut line = Vec::from_iter(corridor.line.first().copied());
         for side in corridor.sides(geometry) {
             if side.turn != 0 {

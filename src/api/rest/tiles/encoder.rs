@@ -3,6 +3,7 @@
 use fast_mvt::{MvtCoord, MvtFeatureBuilder, MvtGeomType, MvtLayerBuilder, MvtResult, MvtValueRef};
 
 use super::{
+    budget::DrawingBudget,
     contents::LayerContents,
     grid::{EXTENT, Tile},
     shapes::{TileShape, signed_area},
@@ -11,7 +12,7 @@ use crate::spatial::SpatialHit;
 use nomad_core::{
     filter,
     model::json::find_members,
-    world::{Area, Outline, Position},
+    world::{Area, Position},
 };
 
 pub const POINTS: &str = "points";
@@ -29,16 +30,26 @@ pub struct TileContents {
     pub fields: Vec<String>,
 }
 
-impl TileContents {
-    pub fn is_thinned(&self) -> bool {
-        self.points.is_thinned || self.shapes.is_thinned
-    }
+pub struct EncodedTile {
+    pub bytes: Vec<u8>,
+    pub is_thinned: bool,
+}
 
-    pub fn encode(&self) -> MvtResult<Vec<u8>> {
+struct DrawnShape<'a> {
+    hit: &'a SpatialHit,
+    shape: TileShape,
+}
+
+impl TileContents {
+    /// Leaves out the remaining shapes once `has_time` returns false.
+    pub fn encode(&self, has_time: &dyn Fn() -> bool) -> MvtResult<EncodedTile> {
+        let mut budget = DrawingBudget::new(has_time);
         let mut shapes = MvtLayerBuilder::new(SHAPES)?;
-        for hit in &self.shapes.hits {
-            shapes = self.add_shape(shapes, hit)?;
+        for drawn in self.draw_shapes(&mut budget) {
+            shapes = self.add_shape(shapes, drawn)?;
         }
+        let are_shapes_thinned = self.shapes.is_thinned || budget.has_refused();
+        let is_thinned = self.points.is_thinned || are_shapes_thinned;
         let mut points = MvtLayerBuilder::new(POINTS)?;
         for hit in &self.points.hits {
             let mut feature = points.feature_of(MvtGeomType::Point);
@@ -47,32 +58,46 @@ impl TileContents {
             points = feature.end();
         }
         let mut thinned = MvtLayerBuilder::new(THINNED)?;
-        if self.is_thinned() {
+        if is_thinned {
             let corners = [[0.0, 0.0], [EXTENT, 0.0], [EXTENT, EXTENT], [0.0, EXTENT]];
             let mut feature = thinned.feature_of(MvtGeomType::Polygon);
             feature.ring(corners.map(|[x, y]| coordinate(&Position { x, y })), true)?;
             feature.tag_bool(POINTS, self.points.is_thinned)?;
-            feature.tag_bool(SHAPES, self.shapes.is_thinned)?;
+            feature.tag_bool(SHAPES, are_shapes_thinned)?;
             thinned = feature.end();
         }
         let layers = [shapes, points, thinned].into_iter().filter(|layer| layer.num_features() > 0);
-        Ok(Vec::from_iter(layers.map(MvtLayerBuilder::encode)).concat())
+        let bytes = Vec::from_iter(layers.map(MvtLayerBuilder::encode)).concat();
+        Ok(EncodedTile { bytes, is_thinned })
+    }
+
+    /// Returns the shapes in the order of their ids. The smallest values are drawn first, so that one large
+    /// shape does not displace all others.
+    fn draw_shapes(&self, budget: &mut DrawingBudget<'_>) -> Vec<DrawnShape<'_>> {
+        let mut hits = Vec::from_iter(&self.shapes.hits);
+        hits.sort_by_key(|hit| hit.value.as_deref().unwrap_or_default().len());
+        let mut drawn = Vec::new();
+        for hit in hits {
+            if !budget.admit() {
+                break;
+            }
+            let value = hit.value.as_deref().unwrap_or_default();
+            // The value may have been replaced since the search.
+            if let Ok(area) = Area::from_any_geojson(self.tile.world.geometry, value) {
+                drawn.push(DrawnShape { hit, shape: TileShape::new(&area, &self.tile, budget) });
+            }
+        }
+        drawn.sort_by(|a, b| a.hit.object.id.cmp(&b.hit.object.id));
+        drawn
     }
 
     /// Adds a feature for each type of geometry that a shape has.
     fn add_shape(
         &self,
         mut layer: MvtLayerBuilder,
-        hit: &SpatialHit,
+        drawn: DrawnShape<'_>,
     ) -> MvtResult<MvtLayerBuilder> {
-        // The value may have been replaced since the search.
-        let Ok(area) = Area::from_any_geojson(
-            self.tile.world.geometry,
-            hit.value.as_deref().unwrap_or_default(),
-        ) else {
-            return Ok(layer);
-        };
-        let TileShape { rings, lines, points } = TileShape::new(Outline::of(&area), &self.tile);
+        let DrawnShape { hit, shape: TileShape { rings, lines, points } } = drawn;
         for (kind, parts) in [
             (MvtGeomType::Polygon, rings),
             (MvtGeomType::LineString, lines),

@@ -1,5 +1,6 @@
 //! Vector tiles of the positions and the shapes, and their TileJSON.
 
+mod budget;
 mod clip;
 mod contents;
 mod encoder;
@@ -17,7 +18,7 @@ use warp::reply::Response;
 
 use self::{
     contents::{LayerContents, POINTS_MAX, SHAPES_MAX},
-    encoder::{POINTS, SHAPES, THINNED, TileContents},
+    encoder::{EncodedTile, POINTS, SHAPES, THINNED, TileContents},
     grid::{Tile, ZOOM_MAX},
 };
 #[cfg(test)]
@@ -84,7 +85,7 @@ impl TileQuery {
 /// Returns a vector tile with the layers `points` and `shapes`.
 ///
 /// With more than 10,000 points or 2,000 shapes, or 16 MiB of values, a layer is a sample. The tile then also has the layer
-/// `thinned`. A tile without objects has no bytes.
+/// `thinned`. So does a tile whose shapes need more than 1,000,000 vertices, or too much time. A tile without objects has no bytes.
 #[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/tiles/{z}/{x}/{y}.mvt", operation_id = "tile", tag = "maps",
     params(
@@ -118,15 +119,18 @@ pub async fn tile(call: &mut Call, request: &RestRequest) -> RestResult {
     let shapes = LayerContents::collect(call, &of_shapes, &tile, SHAPES_MAX).await?;
     let points = LayerContents::collect(call, &search, &tile, POINTS_MAX).await?;
     let contents = TileContents { tile, points, shapes, fields: query.fields.unwrap_or_default() };
-    let thinned = if contents.is_thinned() { "true" } else { "false" };
+    // A blocking thread is not cancelled with its request, so the drawing watches the time itself.
+    let clock = call.backend().service.system.clock.clone();
+    let end = call.scan_end();
     let encoded = spawn_blocking(move || {
         let _permit = permit;
-        contents.encode().map_err(|error| error.to_string())
+        contents.encode(&|| clock.monotonic() < end).map_err(|error| error.to_string())
     });
-    let bytes = encoded.await.unwrap_or_else(|error| Err(error.to_string()));
-    let bytes = bytes.map_err(|error| {
+    let encoded = encoded.await.unwrap_or_else(|error| Err(error.to_string()));
+    let EncodedTile { bytes, is_thinned } = encoded.map_err(|error| {
         ApiError::new(ErrorCode::Internal, format!("the tile cannot be encoded: {error}"))
     })?;
+    let thinned = if is_thinned { "true" } else { "false" };
     let mut response = Response::new(bytes.into());
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));

@@ -1,7 +1,7 @@
 //! Converts the outline of a shape to a tile's coordinates, in the form that the specification of vector tiles demands.
 
-use super::{clip, grid::Tile};
-use nomad_core::world::{Geometry, Outline, Position};
+use super::{budget::DrawingBudget, clip, grid::Tile};
+use nomad_core::world::{Area, Bounds, Geometry, Outline, Position};
 
 /// A side is straight in longitude and latitude, and so curved in Web Mercator. It is halved up to this many times.
 const HALVINGS_MAX: u32 = 4;
@@ -16,29 +16,48 @@ pub struct TileShape {
 }
 
 impl TileShape {
-    /// A shape that is too small for the tile's resolution becomes a point.
-    pub fn new(outline: Outline, tile: &Tile) -> Self {
+    /// Draws the parts that the budget admits. A shape that is too small for the tile's resolution becomes a point.
+    pub fn new(area: &Area, tile: &Tile, budget: &mut DrawingBudget<'_>) -> Self {
         let bounds = tile.bounds();
-        let mut vertices = outline.polygons.iter().flatten().chain(&outline.lines).flatten();
-        let any_vertex = vertices.find(|at| bounds.contains(**at)).copied();
         let mut shape = Self::default();
+        let mut any_vertex = None;
+        for outline in Outline::of_parts(area, bounds) {
+            if !budget.admit() {
+                break;
+            }
+            if any_vertex.is_none() {
+                let mut vertices =
+                    outline.polygons.iter().flatten().chain(&outline.lines).flatten();
+                any_vertex = vertices.find(|at| bounds.contains(**at)).copied();
+            }
+            // Clipping removes vertices that have cost work, and curved sides add vertices.
+            let given = outline.vertex_count();
+            budget.charge(given.max(shape.add_part(outline, tile, bounds)));
+        }
+        let substitute = any_vertex.filter(|_| shape.rings.is_empty() && shape.lines.is_empty());
+        shape.points.extend(substitute.map(|at| rounded(tile.project(at))));
+        shape
+    }
+
+    /// Returns the number of vertices that were added to rings and lines.
+    fn add_part(&mut self, outline: Outline, tile: &Tile, bounds: Bounds) -> usize {
+        let first_ring = self.rings.len();
+        let first_line = self.lines.len();
         for polygon in outline.polygons {
             let mut rings =
                 polygon.into_iter().map(|ring| project(&clip::ring(ring, bounds), tile));
-            if rings.next().is_some_and(|outer| shape.add_ring(outer, true)) {
+            if rings.next().is_some_and(|outer| self.add_ring(outer, true)) {
                 for hole in rings {
-                    shape.add_ring(hole, false);
+                    self.add_ring(hole, false);
                 }
             }
         }
-        for line in outline.lines.into_iter().flat_map(|line| clip::line(line, bounds)) {
-            shape.lines.push(project(&line, tile));
-        }
-        shape.lines.retain(|line| line.len() > 1);
-        let substitute = any_vertex.filter(|_| shape.rings.is_empty() && shape.lines.is_empty());
-        let points = outline.points.into_iter().filter(|at| bounds.contains(*at)).chain(substitute);
-        shape.points = points.map(|at| rounded(tile.project(at))).collect();
-        shape
+        let lines = outline.lines.into_iter().flat_map(|line| clip::line(line, bounds));
+        self.lines.extend(lines.map(|line| project(&line, tile)).filter(|line| line.len() > 1));
+        let points = outline.points.into_iter().filter(|at| bounds.contains(*at));
+        self.points.extend(points.map(|at| rounded(tile.project(at))));
+        let added = self.rings.iter().skip(first_ring).chain(self.lines.iter().skip(first_line));
+        added.map(Vec::len).sum()
     }
 
     /// Takes a closed ring, and returns whether it has an area.

@@ -4,17 +4,19 @@ use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use serde_json::{Value, json};
 
 use super::{
+    budget::{DrawingBudget, TILE_VERTICES_MAX},
     grid::{EXTENT, Tile},
     shapes::{TileShape, signed_area},
 };
-use nomad_core::world::{Area, Geometry, Outline, Position, World};
+use nomad_core::world::{Area, Geometry, Position, World};
 
 fn on_earth(shape: &Value) -> Area {
     Area::from_any_geojson(Geometry::Earth, shape.to_string().as_bytes()).unwrap()
 }
 
 fn drawn(shape: &Value, tile: &str) -> TileShape {
-    TileShape::new(Outline::of(&on_earth(shape)), &Tile::parse(World::EARTH, tile).unwrap())
+    let tile = Tile::parse(World::EARTH, tile).unwrap();
+    TileShape::new(&on_earth(shape), &tile, &mut DrawingBudget::new(&|| true))
 }
 
 fn circle(x: f64, y: f64, radius: f64) -> Value {
@@ -104,4 +106,21 @@ fn line_across_the_antimeridian_has_a_part_at_each_edge() {
     let columns =
         Vec::from_iter(shape.lines.iter().map(|line| Vec::from_iter(line.iter().map(|at| at.x))));
     assert_eq!(columns, [[3584.0, 4096.0], [0.0, 512.0]]);
+}
+
+#[test]
+fn drawing_ends_and_says_so_when_vertices_or_time_run_out() {
+    let geometry = json!({"type": "MultiPoint", "coordinates": [[0, 0], [20, 0], [40, 0]]});
+    let area =
+        on_earth(&json!({"type": "Feature", "geometry": geometry, "properties": {"radius": 5e5}}));
+    let tile = Tile::parse(World::EARTH, "0/0/0").unwrap();
+    for (vertices_left, has_time, circles) in
+        [(3 * 64, true, 3), (2 * 64, true, 2), (3 * 64, false, 0)]
+    {
+        let has_time = || has_time;
+        let mut budget = DrawingBudget::new(&has_time);
+        budget.charge(TILE_VERTICES_MAX - vertices_left);
+        assert_eq!(TileShape::new(&area, &tile, &mut budget).rings.len(), circles);
+        assert_eq!(budget.has_refused(), circles < 3);
+    }
 }
