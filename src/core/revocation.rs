@@ -22,6 +22,10 @@ pub const REVOCATIONS_MAX: usize = 50_000;
 pub const BUCKETS: usize = 256;
 /// A node accepts more than it creates, because two full lists may have to merge.
 const MERGED_MAX: usize = 4 * REVOCATIONS_MAX;
+/// Maximum number of revocations that one request restores. They fit into one message between nodes.
+pub const RESTORED_MAX: usize = 1_000;
+/// How far a restored revocation may lie in the future, since the saved network had other clocks.
+const AHEAD_MAX_MS: u64 = 300_000;
 
 /// Links need the list, so a node that cannot catch up goes by its own.
 pub const REVOCATION_OPTIONS: SetOptions =
@@ -55,6 +59,16 @@ pub enum RevocationError {
          group's {members} members have stored it; repeat it when a majority is reachable"
     )]
     Unconfirmed { nodes: u32, members: u32 },
+    #[error(
+        "the revocation of {name:?} is {ahead_secs} s ahead of this node's clock, and would refuse \
+         new credentials until then; correct the clock, or restore with --no-revocations"
+    )]
+    Future { name: String, ahead_secs: u64 },
+    #[error(
+        "the restore would make {count} names revoked, but a node stores {MERGED_MAX}; rotate the \
+         key that signed the credentials, and restore with --no-revocations"
+    )]
+    TooMany { count: usize },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -131,6 +145,27 @@ impl Revocations {
         check_subject(revoked.name())?;
         let is_full = self.len() >= REVOCATIONS_MAX && !self.entries.contains_key(revoked);
         if is_full { Err(RevocationError::Full) } else { Ok(()) }
+    }
+
+    /// Checks that a snapshot's revocations may be added with their own times. The limit is that of a merged
+    /// list, which the saved one may have been.
+    pub fn check_restored(
+        &self,
+        entries: &[Revocation],
+        now: UnixMs,
+    ) -> Result<(), RevocationError> {
+        for (revoked, at) in entries {
+            check_subject(revoked.name())?;
+            let ahead_ms = at.0.saturating_sub(now.0);
+            // A revocation cannot be undone, so a wrong time would lock its name out.
+            if ahead_ms > AHEAD_MAX_MS && !self.includes(revoked, *at) {
+                let name = revoked.name().to_owned();
+                return Err(RevocationError::Future { name, ahead_secs: ahead_ms / 1_000 });
+            }
+        }
+        let added = entries.iter().filter(|(revoked, _)| !self.entries.contains_key(revoked));
+        let count = self.len() + added.count();
+        if count > MERGED_MAX { Err(RevocationError::TooMany { count }) } else { Ok(()) }
     }
 
     /// Adds entries, and returns those that have changed the list.
@@ -255,6 +290,20 @@ mod tests {
         assert!(matches!(empty, Err(RevocationError::Invalid(_))));
         assert_eq!(list.check_new(&Revoked::Node("0".into())), Err(RevocationError::Full));
         assert_eq!(list.merge(vec![subject(REVOCATIONS_MAX, 1)]).len(), 1);
+    }
+
+    #[test]
+    fn restore_is_refused_beyond_the_merged_limit_or_far_in_the_future() {
+        let now = UnixMs(0);
+        let mut list = Revocations::default();
+        assert_eq!(list.check_restored(&[subject(0, AHEAD_MAX_MS)], now), Ok(()));
+        let future = list.check_restored(&[subject(0, AHEAD_MAX_MS + 1)], now);
+        assert_eq!(future, Err(RevocationError::Future { name: "0".into(), ahead_secs: 300 }));
+
+        list.merge((1..MERGED_MAX).map(|number| subject(number, 1)).collect());
+        assert_eq!(list.check_restored(&[subject(0, 1), subject(1, 2)], now), Ok(()));
+        let beyond = list.check_restored(&[subject(0, 1), subject(MERGED_MAX, 1)], now);
+        assert_eq!(beyond, Err(RevocationError::TooMany { count: MERGED_MAX + 1 }));
     }
 
     #[test]

@@ -316,7 +316,9 @@ impl ServiceError {
                 _ => Kind::OutcomeUnknown,
             },
             Self::Revocation(error) => match error {
-                RevocationError::Invalid(_) => Kind::Invalid,
+                RevocationError::Invalid(_)
+                | RevocationError::Future { .. }
+                | RevocationError::TooMany { .. } => Kind::Invalid,
                 RevocationError::Full => Kind::Unmet,
                 RevocationError::Unconfirmed { .. } => Kind::OutcomeUnknown,
             },

@@ -1,4 +1,4 @@
-//! Revocations: the handle of their actor, and the request that adds one.
+//! Revocations: the handle of their actor, and the requests that add some.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,7 +13,7 @@ use nomad_actors::{
 use nomad_core::{
     model::time::UnixMs,
     replicated_set::Receipt,
-    revocation::{RevocationError, Revoked},
+    revocation::{Revocation, RevocationError, Revoked},
 };
 use nomad_ports::RevocationList;
 use nomad_runtime::{Address, supervisor::ChildSpec, worker};
@@ -81,13 +81,36 @@ impl ServiceCall {
     pub async fn revoke(&mut self, revoked: Revoked) -> Result<RevocationReceipt, ServiceError> {
         self.authorize(|access| access.check_admin())?;
         self.service.await_group(self.cx).await?;
-        let (handle, at) = (&self.service.revocations, self.service.system.clock.wall());
-        handle.list.borrow().check_new(&revoked)?;
-        let make = |reply| RevocationsMsg::Synchronize { entries: vec![(revoked, at)], reply };
-        let asked = handle.actor.ask(self.from, self.cx, make).await;
+        let at = self.service.system.clock.wall();
+        self.service.revocations.list.borrow().check_new(&revoked)?;
+        let Receipt { nodes, members } = self.store_revocations(vec![(revoked, at)]).await?;
+        Ok(RevocationReceipt { at, nodes, members })
+    }
+
+    /// Adds a snapshot's revocations with their own times, so that credentials issued since stay valid.
+    ///
+    /// # Errors
+    /// Fails unless a majority of this node's group has stored them.
+    pub async fn restore_revocations(
+        &mut self,
+        entries: Vec<Revocation>,
+    ) -> Result<(), ServiceError> {
+        self.authorize(|access| access.check_admin())?;
+        self.service.await_group(self.cx).await?;
+        let now = self.service.system.clock.wall();
+        self.service.revocations.list.borrow().check_restored(&entries, now)?;
+        self.store_revocations(entries).await.map(drop)
+    }
+
+    async fn store_revocations(
+        &mut self,
+        entries: Vec<Revocation>,
+    ) -> Result<Receipt, ServiceError> {
+        let make = |reply| RevocationsMsg::Synchronize { entries, reply };
+        let asked = self.service.revocations.actor.ask(self.from, self.cx, make).await;
         let receipt @ Receipt { nodes, members } = asked.map_err(ServiceError::of_change)?;
         match receipt.is_majority() {
-            true => Ok(RevocationReceipt { at, nodes, members }),
+            true => Ok(receipt),
             false => Err(RevocationError::Unconfirmed { nodes, members }.into()),
         }
     }

@@ -175,6 +175,7 @@ routes! {
     "/nomad/v1/backup/history/{name}/deleted".query(&[backup::DeletedQuery::NAMES]) { GET: History => history_backup::deleted }
     "/nomad/v1/backup/pending/{id}" { GET: History => history_backup::pending }
     "/nomad/v1/backup/segments".body(Saved) { POST: Admin => history_backup::restore }
+    "/nomad/v1/backup/revocations".body(Saved) { POST: AdminChange => security::restore }
     "/nomad/v1/conflicts".query(&[conflicts::PageQuery::NAMES]) { GET: READ => conflicts::conflicts }
     "/nomad/v1/conflicts/{key}" {
         GET: READ => conflicts::get_conflict,

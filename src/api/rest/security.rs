@@ -1,19 +1,25 @@
 //! Endpoints for credentials: the caller's own, and revocations.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use serde::Serialize;
+use http::StatusCode;
+use serde::{Deserialize, Serialize};
 
 use super::{
     fields::{members, parameters},
     json::{Members, shorten},
     request::{RestRequest, RestResult},
     response,
+    triggers::read,
 };
 use crate::{
     backend::Call,
     error::{ApiError, ErrorCode},
 };
-use nomad_core::{access::Grant, model::time::UnixMs, revocation::Revoked};
+use nomad_core::{
+    access::Grant,
+    model::{date_time::parse_unix_ms, time::UnixMs},
+    revocation::{RESTORED_MAX, Revocation, Revoked},
+};
 use nomad_security::token::rfc3339;
 
 /// Default and maximum page size.
@@ -100,6 +106,42 @@ pub struct RevocationItem<'a> {
     revoked_at: String,
 }
 
+/// Revocations from a snapshot.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, schema(example = json!({ "items": [{ "subject": "player-1", "revokedAt": "2025-05-17T09:00:00.000Z" }] })))]
+pub struct SavedRevocations {
+    /// 1 to 1000 revocations, as they were listed.
+    items: Vec<SavedRevocation>,
+}
+
+/// A revocation from a snapshot. Give either `subject` or `node`.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct SavedRevocation {
+    /// The subject of tokens and client certificates.
+    subject: Option<String>,
+    /// The common name of node certificates.
+    node: Option<String>,
+    /// Credentials issued until this time are refused; as in RFC 3339.
+    revoked_at: String,
+}
+
+impl SavedRevocation {
+    fn parse(self) -> Result<Revocation, ApiError> {
+        let at = parse_unix_ms(&self.revoked_at).ok_or_else(|| {
+            let detail = format!(
+                "revokedAt is {:?}; give a time as in RFC 3339, such as 2025-05-17T09:00:00Z",
+                shorten(&self.revoked_at)
+            );
+            ApiError::invalid("revokedAt", detail)
+        })?;
+        Ok((read_name(self.subject, self.node)?, at))
+    }
+}
+
 impl<'a> RevocationItem<'a> {
     fn of(&(revoked, at): &(&'a Revoked, UnixMs)) -> Self {
         let (subject, node) = match revoked {
@@ -150,22 +192,54 @@ pub async fn whoami(call: &mut Call, _: &RestRequest) -> RestResult {
 pub async fn revoke(call: &mut Call, request: &RestRequest) -> RestResult {
     let body = request.body()?;
     let NewRevocation { subject, node } = NewRevocation::read(&Members::read(&body)?)?;
-    let revoked = match (subject, node) {
-        (Some(subject), None) => Revoked::Subject(subject),
-        (None, Some(node)) => Revoked::Node(node),
+    let revoked = read_name(subject, node)?;
+    check_secure(request)?;
+    let receipt = call.revoke(revoked).await?;
+    let (revoked_at, nodes, members) = (rfc3339(receipt.at), receipt.nodes, receipt.members);
+    Ok(response::ok(&RevocationReceipt { revoked_at, nodes, members }))
+}
+
+/// Adds saved revocations with their times.
+///
+/// Credentials that were issued after those times stay valid. A later revocation of the same name stays in force.
+#[cfg_attr(test, utoipa::path(
+    post, path = "/nomad/v1/backup/revocations", operation_id = "restoreRevocations", tag = "backup",
+    request_body = SavedRevocations,
+    responses(
+        (status = 204, description = "A majority of the group has stored them"),
+        (status = 400), (status = 412), (status = 413), (status = 415), (status = 503)
+    )
+))]
+pub async fn restore(call: &mut Call, request: &RestRequest) -> RestResult {
+    let SavedRevocations { items } = read(request, "the items of a page of revocations")?;
+    if !(1..=RESTORED_MAX).contains(&items.len()) {
+        let detail = format!("items has {} revocations; give 1 to {RESTORED_MAX}", items.len());
+        return Err(ApiError::invalid("items", detail));
+    }
+    let entries = items.into_iter().map(SavedRevocation::parse).collect::<Result<Vec<_>, _>>()?;
+    check_secure(request)?;
+    call.restore_revocations(entries).await?;
+    Ok(response::empty(StatusCode::NO_CONTENT))
+}
+
+fn read_name(subject: Option<String>, node: Option<String>) -> Result<Revoked, ApiError> {
+    match (subject, node) {
+        (Some(subject), None) => Ok(Revoked::Subject(subject)),
+        (None, Some(node)) => Ok(Revoked::Node(node)),
         _ => {
             let detail = r#"give either {"subject": "NAME"} or {"node": "NAME"}"#;
-            return Err(ApiError::invalid("subject", detail));
+            Err(ApiError::invalid("subject", detail))
         }
-    };
+    }
+}
+
+fn check_secure(request: &RestRequest) -> Result<(), ApiError> {
     if request.backend().guard.is_none() {
         let detail = "security.mode is open, so this node checks no credentials; set \
                       security.networkKey first";
         return Err(ApiError::new(ErrorCode::FailedPrecondition, detail));
     }
-    let receipt = call.revoke(revoked).await?;
-    let (revoked_at, nodes, members) = (rfc3339(receipt.at), receipt.nodes, receipt.members);
-    Ok(response::ok(&RevocationReceipt { revoked_at, nodes, members }))
+    Ok(())
 }
 
 /// Lists the revocations that this node knows.

@@ -3,11 +3,13 @@
 //!
 //! The format is JSON lines: a header, one line per object, and a trailer with the object count,
 //! which reveals truncation. With triggers, the fences come first, then the triggers, the other objects,
-//! and the deleted subjects whose events wait. History rules and their waiting positions precede all of these.
+//! and the deleted subjects whose events wait. History rules and their waiting positions precede all of these,
+//! and the revocations come directly after the header.
 
 mod history;
 mod reader;
 mod restore;
+mod revocations;
 mod triggers;
 
 use std::{collections::BTreeSet, io::stdout, time::Duration};
@@ -21,6 +23,7 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::restore::{RESTORE_HELP, RestoreArgs, restore};
 use self::{
     history::{SavedHistory, SavedHistoryRule, SavedSegment},
+    revocations::SavedRevocation,
     triggers::{SavedState, SavedTrigger, SavedTriggers},
 };
 use super::{
@@ -39,6 +42,7 @@ use nomad_client::{operator::Status, transport::Retry};
 use nomad_core::{
     access::{Access, Grant},
     model::{hlc, object::Version},
+    revocation::RESTORED_MAX,
 };
 
 pub(crate) const SNAPSHOT_HELP: &str = "\
@@ -48,8 +52,9 @@ Examples:
   nomad snapshot --group group-5kAXWHr5 > group.snapshot
   nomad snapshot | sed 1d | jq -r '.object.id // empty'
 
-A snapshot has the objects, the times of their positions, their history, and the triggers with their visits
-and waiting events. With security, history needs the grant history:*, triggers events:*, and webhooks admin.
+A snapshot has the objects, the times of their positions, their history, the triggers with their visits
+and waiting events, and the revocations. With security, history needs the grant history:*, triggers events:*,
+and webhooks and revocations admin.
 Each object is saved as it was at some moment while the command ran, so the snapshot includes writes that
 were acknowledged before. Only a very recent fast write accepted by another node may be missing.
 If a group does not answer, the command fails, and removes what it wrote if the output is a file. Progress
@@ -65,8 +70,10 @@ pub(crate) struct SnapshotArgs {
     pub connection: ConnectionArgs,
 }
 
-/// The format of a snapshot with triggers or history, which older releases must refuse, and that of any other.
-const FORMAT: u32 = 2;
+/// A snapshot has the lowest format that holds its content, so older releases refuse only what they would
+/// restore in part. The newest format has revocations, and the one before it triggers or history.
+const FORMAT: u32 = 3;
+const FORMAT_OF_RULES: u32 = 2;
 const FORMAT_OF_OBJECTS: u32 = 1;
 /// The first byte of gzip data, which starts no text.
 pub(super) const GZIP_MAGIC: u8 = 0x1f;
@@ -103,6 +110,9 @@ enum SnapshotLine {
         /// What the snapshot lacks of the triggers, as warnings.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         omitted: Vec<String>,
+        /// Whether the snapshot has all revocations, which may be none. Release 0.4.0 neither writes nor reads it.
+        #[serde(default, rename = "hasRevocations")]
+        has_revocations: bool,
     },
     Object(SavedObject),
     Trigger(SavedTrigger),
@@ -113,6 +123,7 @@ enum SnapshotLine {
     },
     History(SavedHistoryRule),
     Segment(SavedSegment),
+    Revocations(Vec<SavedRevocation>),
 }
 
 /// An object with all client-settable attributes.
@@ -185,10 +196,32 @@ async fn write_all(client: &ApiClient, only: Option<&str>) -> Result<(), CliErro
     let history = SavedHistory::fetch(client).await?;
     omitted.extend(history.omitted(only.is_some()));
     omitted.iter().for_each(|it| print_status(&format!("warning: {it}")));
-    let format =
-        if triggers.is_empty() && history.prefixes.is_empty() { FORMAT_OF_OBJECTS } else { FORMAT };
+    let revoked = revocations::fetch(client).await?;
+    let has_revocations = revoked.is_some();
+    if !has_revocations {
+        revocations::warn_of_absence("they need the grant admin");
+    }
+    let revoked = revoked.unwrap_or_default();
+    let format = if !revoked.is_empty() {
+        FORMAT
+    } else if !triggers.is_empty() || !history.prefixes.is_empty() {
+        FORMAT_OF_RULES
+    } else {
+        FORMAT_OF_OBJECTS
+    };
     let group = only.map(Into::into).or(group);
-    write(&SnapshotLine::Snapshot { format, group, at, world: Some(world), limited_to, omitted })?;
+    write(&SnapshotLine::Snapshot {
+        format,
+        group,
+        at,
+        world: Some(world),
+        limited_to,
+        omitted,
+        has_revocations,
+    })?;
+    for part in revoked.chunks(RESTORED_MAX) {
+        write(&SnapshotLine::Revocations(part.to_vec()))?;
+    }
     history.write_rules(client, scope).await?;
 
     let progress = Progress::new("saved", None);
@@ -228,6 +261,9 @@ async fn write_all(client: &ApiClient, only: Option<&str>) -> Result<(), CliErro
             "with the history of {}",
             pluralize(history.rules.len() as u64, "rule")
         ));
+    }
+    if !revoked.is_empty() {
+        print_status(&format!("with {}", pluralize(revoked.len() as u64, "revocation")));
     }
     Ok(())
 }
@@ -328,18 +364,32 @@ impl<'a> Writer<'a> {
     }
 }
 
+/// The client's credential.
+#[derive(Deserialize)]
+struct Identity {
+    subject: Option<String>,
+    grants: Vec<String>,
+}
+
+impl Identity {
+    /// Returns `None` if the node's release has no security.
+    async fn fetch(client: &ApiClient) -> Result<Option<Self>, CliError> {
+        let request = || CliRequest::get("/nomad/v1/whoami", "get the grants");
+        match send_with_retry(client, request).await {
+            Err(error) if error.is_not_found() => Ok(None),
+            response => response?.json().map(Some),
+        }
+    }
+
+    fn is_admin(&self) -> bool {
+        self.grants.iter().any(|grant| matches!(grant.parse::<Grant>(), Ok(Grant::Admin)))
+    }
+}
+
 /// Returns the client's subject if it may not see every object and position.
 pub(super) async fn limited_subject(client: &ApiClient) -> Result<Option<String>, CliError> {
-    #[derive(Deserialize)]
-    struct Identity {
-        subject: Option<String>,
-        grants: Vec<String>,
-    }
-    let request = || CliRequest::get("/nomad/v1/whoami", "get the grants");
-    let Identity { subject, grants } = match send_with_retry(client, request).await {
-        // A node without this path has no security.
-        Err(error) if error.is_not_found() => return Ok(None),
-        response => response?.json()?,
+    let Some(Identity { subject, grants }) = Identity::fetch(client).await? else {
+        return Ok(None);
     };
     let grants: Vec<Grant> = grants.iter().filter_map(|grant| grant.parse().ok()).collect();
     Ok(subject.filter(|it| !Access::new(it, &grants).is_ok_and(|access| access.sees_everything())))

@@ -6,7 +6,7 @@ use flate2::bufread::MultiGzDecoder;
 
 use super::{
     DeletedSubject, FORMAT, FORMAT_OF_OBJECTS, GZIP_MAGIC, SavedHistoryRule, SavedObject,
-    SavedSegment, SavedTrigger, SnapshotLine,
+    SavedRevocation, SavedSegment, SavedTrigger, SnapshotLine,
 };
 use crate::{error::CliError, world::WorldJson};
 use nomad_core::model::byte_order_mark;
@@ -20,12 +20,14 @@ pub(super) enum SnapshotItem {
         world: Option<WorldJson>,
         limited_to: Option<String>,
         omitted: Vec<String>,
+        has_revocations: bool,
     },
     Object(SavedObject),
     Trigger(SavedTrigger),
     Deleted(DeletedSubject),
     History(SavedHistoryRule),
     Segment(SavedSegment),
+    Revocations(Vec<SavedRevocation>),
     /// The end of one snapshot.
     End,
 }
@@ -62,12 +64,18 @@ impl<'a> SnapshotReader<'a> {
                     world,
                     limited_to,
                     omitted,
+                    has_revocations,
                     ..
                 }),
                 None,
             ) => {
                 (self.objects, self.has_snapshot) = (Some(0), true);
-                return Ok(Some(SnapshotItem::Start { world, limited_to, omitted }));
+                return Ok(Some(SnapshotItem::Start {
+                    world,
+                    limited_to,
+                    omitted,
+                    has_revocations,
+                }));
             }
             (Some(SnapshotLine::Snapshot { format, .. }), None) => {
                 format!("its format is {format}, this version reads up to {FORMAT}")
@@ -88,6 +96,9 @@ impl<'a> SnapshotReader<'a> {
             }
             (Some(SnapshotLine::Segment(segment)), Some(_)) => {
                 return Ok(Some(SnapshotItem::Segment(segment)));
+            }
+            (Some(SnapshotLine::Revocations(saved)), Some(_)) => {
+                return Ok(Some(SnapshotItem::Revocations(saved)));
             }
             (Some(SnapshotLine::End { objects }), Some(count)) if objects == count => {
                 self.objects = None;
@@ -155,7 +166,7 @@ mod tests {
         for (text, line) in [
             ("", "line 1"),
             (cut, "line 3"),
-            (&*WHOLE.replace("\"format\":1", "\"format\":3"), "line 1"),
+            (&*WHOLE.replace("\"format\":1", "\"format\":4"), "line 1"),
             (&*WHOLE.replace("\"objects\":1", "\"objects\":2"), "line 3"),
             (&*WHOLE.replace("\"value\"", "\"valu"), "line 2"),
         ] {

@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 use super::{
     DeletedSubject, EXPIRES, SavedObject,
     reader::{SnapshotItem, SnapshotReader},
+    revocations::{TargetRevocations, warn_of_absence},
     send_with_retry,
     triggers::{TargetTriggers, object_request},
     warn_of_limit,
@@ -42,12 +43,13 @@ majority of their replicas when the command returns. The network may have other 
 was saved, but its world must contain that one's. Progress goes to standard error.
 Triggers are restored with their visits and waiting events, which needs the grant admin. Existing triggers
 and subjects retain theirs. A restored webhook gets the waiting events at once; see --no-triggers.
-History needs admin too. It is merged with the present history, and what was erased there stays erased.";
+History needs admin too. It is merged with the present history, and what was erased there stays erased.
+Revocations need admin as well. They are restored first, with their times, and cannot be undone.";
 
 /// `nomad restore`.
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// Restore only the objects whose ids begin with this, with their history, and create no triggers or rules
+    /// Restore only the objects whose ids begin with this, with their history, and create no triggers, rules or revocations
     #[arg(long)]
     pub prefix: Option<String>,
     /// Replace existing objects too; of several snapshots with one id, the last then wins
@@ -56,6 +58,9 @@ pub(crate) struct RestoreArgs {
     /// Create no triggers
     #[arg(long)]
     pub no_triggers: bool,
+    /// Revoke no tokens or certificates
+    #[arg(long)]
+    pub no_revocations: bool,
     /// Restore although the snapshot is of another world
     #[arg(long)]
     pub ignore_world: bool,
@@ -120,6 +125,7 @@ struct Restore<'a> {
     client: &'a ApiClient,
     args: &'a RestoreArgs,
     triggers: TargetTriggers,
+    revocations: TargetRevocations,
     /// Each gives the size of its value too.
     writes: FuturesUnordered<LocalBoxFuture<'a, (usize, Result<RestoreOutcome, CliError>)>>,
     size_bytes: usize,
@@ -136,11 +142,14 @@ pub(crate) async fn restore(client: &ApiClient, args: &RestoreArgs) -> Result<Ve
     let obstacle = args.prefix.as_ref().map(|_| "--prefix creates no triggers");
     let obstacle = obstacle.or(args.no_triggers.then_some("--no-triggers is given"));
     let (mut input, triggers) = (read_input()?, TargetTriggers::fetch(client, obstacle).await?);
+    let excluded = args.prefix.as_ref().map(|_| "--prefix restores only objects");
+    let excluded = excluded.or(args.no_revocations.then_some("--no-revocations is given"));
     let writes = FuturesUnordered::new();
     let mut restore = Restore {
         client,
         args,
         triggers,
+        revocations: TargetRevocations::new(excluded),
         writes,
         size_bytes: 0,
         is_limited: false,
@@ -178,6 +187,7 @@ pub(crate) async fn restore(client: &ApiClient, args: &RestoreArgs) -> Result<Ve
         }
     }
     restore.triggers.finish();
+    restore.revocations.finish();
     if counts.skipped_segments > 0 {
         print_status(&format!(
             "warning: left out {} of history; they need a history rule for their objects, and the grant admin",
@@ -193,11 +203,15 @@ pub(crate) async fn restore(client: &ApiClient, args: &RestoreArgs) -> Result<Ve
         print_status(&format!("stopped: {counts}; the same input can be restored again"));
         return Err(error);
     }
-    Ok(match restore.triggers.created {
-        0 => format!("{counts}\n"),
-        created => format!("{counts}\n{} restored\n", pluralize(created, "trigger")),
+    let mut lines = vec![counts.to_string()];
+    for (count, thing) in
+        [(restore.triggers.created, "trigger"), (restore.revocations.restored, "revocation")]
+    {
+        if count > 0 {
+            lines.push(format!("{} restored", pluralize(count, thing)));
+        }
     }
-    .into_bytes())
+    Ok((lines.join("\n") + "\n").into_bytes())
 }
 
 impl Restore<'_> {
@@ -205,13 +219,19 @@ impl Restore<'_> {
         let Self { client, args, .. } = *self;
         let is_selected = |id: &str| id.starts_with(args.prefix.as_deref().unwrap_or_default());
         match item {
-            SnapshotItem::Start { world, limited_to, omitted } => {
+            SnapshotItem::Start { world, limited_to, omitted, has_revocations } => {
                 self.is_limited = limited_to.is_some();
                 self.triggers.begin_snapshot();
                 limited_to.iter().for_each(|subject| warn_of_limit(subject));
                 omitted.iter().for_each(|it| print_status(&one_line(&format!("warning: {it}"))));
+                if !has_revocations {
+                    warn_of_absence(
+                        "it was taken without the grant admin, or before release 0.5.0",
+                    );
+                }
                 check_world(client, world.filter(|_| !args.ignore_world)).await?;
             }
+            SnapshotItem::Revocations(saved) => self.revocations.restore(client, &saved).await?,
             SnapshotItem::Trigger(trigger) => self.triggers.restore(client, trigger).await?,
             SnapshotItem::Object(mut object) if is_selected(&object.id) => {
                 self.triggers.retain(&mut object.triggers);
