@@ -170,10 +170,13 @@ impl Fleet {
         let at = self.clients.world.random.sample(self.clients.world.running(), 1).remove(0);
         let vans = BTreeSet::from_iter(self.state.lock().reports.iter().map(|it| it.van.clone()));
         for van in &vans {
-            let read =
-                async || at.call(async |node| node.history(van, UnixMs(0), None).await).await;
-            let track =
-                BTreeSet::from_iter(retry(van, read).await?.samples.into_iter().map(|it| it.time));
+            let (mut track, mut next) = (BTreeSet::new(), Some(UnixMs(0)));
+            while let Some(from) = next {
+                let read = async || at.call(async |node| node.history(van, from, None).await).await;
+                let page = retry(van, read).await?;
+                track.extend(page.samples.iter().map(|it| it.time));
+                next = page.next;
+            }
             for Report { time, demand, .. } in
                 self.state.lock().reports.iter().filter(|it| it.van == *van)
             {
