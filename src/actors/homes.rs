@@ -45,6 +45,7 @@ use nomad_core::{
     network::{TableVersion, status::NetworkStatus, table::NetworkTable},
     register::{OpId, RegisterOutcome, Value},
     state_machine::{NoResponse, Ticket},
+    trigger::Tracking,
     world::Position,
 };
 use nomad_ports::{Holders, ObjectStore, Overlay, object_store::ListingQuery};
@@ -134,6 +135,8 @@ pub struct ForkedObject {
     pub id: ObjectId,
     /// The losing value.
     pub value: Value,
+    /// Its events and pending positions.
+    pub tracking: Tracking,
     /// The value that is retained.
     pub winner: Value,
     /// The group that has the winner.
@@ -454,9 +457,9 @@ impl HomesActor {
                 };
                 self.driver.spawn(cx, ran, event);
             }
-            HomeEffect::PersistLoser { ticket, id, value, winner, home } => {
+            HomeEffect::PersistLoser { ticket, id, value, tracking, winner, home } => {
                 let conflicts = self.args.conflicts.clone();
-                let fork = ForkedObject { id, value, winner, home };
+                let fork = ForkedObject { id, value, tracking, winner, home };
                 let saved = async move { conflicts.record_fork_loser(fork).await };
                 self.await_persisted(cx, ticket, saved);
             }
@@ -625,7 +628,9 @@ impl HomesRpcHandler {
             GroupRequest::Batch(batch) if batch.kind == BatchKind::Installs => {
                 pacer.spend(Work::Transfer, batch.count());
             }
-            GroupRequest::Install(_) | GroupRequest::InstallWithVector(..) => {
+            GroupRequest::Install(_)
+            | GroupRequest::InstallWithVector(..)
+            | GroupRequest::InstallWithLog(..) => {
                 pacer.spend(Work::Transfer, 1);
             }
             GroupRequest::Directory(_) if request.directory_entries() > 0 => {

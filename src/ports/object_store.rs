@@ -23,7 +23,10 @@ use nomad_core::{
         position::{ObjectPosition, Spot},
         time::{UnixMs, UnixSecs},
     },
-    register::{Ballot, GroupVersionVector, Register, RegisterWrites, ShardState, Value, shard_of},
+    register::{
+        Ballot, CarriedState, GroupVersionVector, Register, RegisterWrites, ShardState, Value,
+        shard_of,
+    },
     spatial::{Density, Effort, Positions, SpatialQuery, SpatialResponse, SpatialSearch},
     world::{Extent, Geometry, Position, World},
 };
@@ -157,6 +160,8 @@ pub struct OutboxChange {
     /// Version vectors of entries salvaged from former groups, applied after `put`. Each stays with
     /// its entry until that is removed.
     pub version_vectors: Vec<(ObjectId, GroupVersionVector)>,
+    /// What the registers of those entries have held besides. It is applied last, and stays in the same way.
+    pub carried: Vec<(ObjectId, CarriedState)>,
     /// Entries to remove, if they still have this version after `put`.
     pub remove: Vec<(ObjectId, Version)>,
     /// Advances the store's clock to at least this version.
@@ -506,6 +511,12 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// Fails if the read fails or the entry is corrupt.
     fn outbox_version_vector(&self, id: &ObjectId) -> Result<GroupVersionVector, StoreError>;
 
+    /// Returns what the register of a salvaged outbox entry has held besides its value.
+    ///
+    /// # Errors
+    /// Fails if the read fails or the entry is corrupt.
+    fn outbox_carried(&self, id: &ObjectId) -> Result<Option<CarriedState>, StoreError>;
+
     /// Returns up to `limit` outbox entries after `after`, sorted by id; fewer if they are large,
     /// and none at the end. Corrupt entries are skipped and logged.
     fn outbox(
@@ -563,8 +574,8 @@ pub trait ObjectStore: Send + Sync + 'static {
     fn density(&self, world: World) -> Density;
 
     /// Returns an upper bound on all versions that this store has issued or received in a register,
-    /// in the outbox or as a watermark. The versions of completed jobs are covered after a restart
-    /// too.
+    /// in the outbox or as a watermark, other than a device's time that is ahead. The versions of
+    /// completed jobs are covered after a restart too.
     fn latest_version(&self) -> Version;
 
     /// Returns the store's current health.

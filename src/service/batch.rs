@@ -16,9 +16,7 @@ use futures::{
     stream::{self, FuturesUnordered},
 };
 
-use super::{
-    DurabilityScope, ErrorKind, Outcome, ServiceCall, ServiceError, execute::PreparedWrite,
-};
+use super::{DurabilityScope, Outcome, ServiceCall, ServiceError, execute::PreparedWrite};
 use nomad_core::{
     access::Verb,
     group::{RetrievalMode, StorageMode},
@@ -26,7 +24,7 @@ use nomad_core::{
         change::Change,
         object::{Object, ObjectId, Tier},
     },
-    write::{Op, TrackRound, Write, WriteMode, track_rounds},
+    write::{MoveSequence, Op, TrackRound, Write, WriteMode, track_rounds},
 };
 use nomad_runtime::RequestContext;
 
@@ -75,14 +73,6 @@ impl ResponseBudget {
 fn part_context(mut cx: RequestContext, index: usize) -> RequestContext {
     cx.trace.idempotency_key = cx.trace.idempotency_key.map(|key| key.part(index));
     cx
-}
-
-/// Returns the first outcome of an error after which a client repeats its move.
-fn transient_failure<'a>(mut outcomes: impl Iterator<Item = &'a Outcome>) -> Option<Outcome> {
-    use ErrorKind::{Busy, OutcomeUnknown, Unavailable};
-    let is_transient =
-        |error: &ServiceError| matches!(error.kind(), Busy | Unavailable | OutcomeUnknown);
-    outcomes.find(|outcome| outcome.output.as_ref().is_err_and(is_transient)).cloned()
 }
 
 impl ServiceCall {
@@ -158,12 +148,12 @@ impl ServiceCall {
         let (mut done, mut track) = (Vec::with_capacity(queue.len()), Vec::new());
         let mut queue = queue.into_iter().peekable();
         let is_timed = |op: &Op| op.as_write().is_some_and(|write| write.recorded_at().is_some());
-        let mut failed_move = None;
+        let mut sequence = MoveSequence::default();
         while let Some((index, op)) = queue.next() {
             let (is_move, start) = (op.as_write().is_some_and(Write::is_move), done.len());
             match op {
-                _ if is_move && let Some(failed) = &failed_move => {
-                    done.push((index, Outcome::clone(failed)));
+                _ if is_move && let Some(failure) = sequence.failure() => {
+                    done.push((index, failure))
                 }
                 Op::Write(write) if write.recorded_at().is_some() => track.push((index, write)),
                 op => {
@@ -175,8 +165,8 @@ impl ServiceCall {
                 let track = std::mem::take(&mut track);
                 done.extend(Box::pin(self.run_track(self.cx, &id, track, mode)).await);
             }
-            if is_move && failed_move.is_none() {
-                failed_move = transient_failure(done.iter().skip(start).map(|(_, it)| it));
+            if is_move {
+                done.iter().skip(start).for_each(|(_, outcome)| sequence.record(outcome));
             }
         }
         done
@@ -210,18 +200,19 @@ impl ServiceCall {
                 Err(error) => done.push((index, self.local_outcome(Err(error)))),
             }
         }
-        let mut failed = transient_failure(done.iter().map(|(_, outcome)| outcome));
+        let mut sequence = MoveSequence::default();
+        done.iter().for_each(|(_, outcome)| sequence.record(outcome));
         for TrackRound { labels, moves } in track_rounds(valid) {
             let Some(&TrackItem { index, mode, is_creation_denied }) = labels.first() else {
                 continue;
             };
             let write =
                 PreparedWrite { change: Change::Moves(moves.into()), mode, is_creation_denied };
-            let outcomes = match &failed {
-                Some(failed) => vec![failed.clone(); labels.len()],
+            let outcomes = match sequence.failure() {
+                Some(failure) => vec![failure; labels.len()],
                 None => self.run_write(part_context(cx, index), id, write).await,
             };
-            failed = transient_failure(outcomes.iter());
+            outcomes.iter().for_each(|outcome| sequence.record(outcome));
             done.extend(labels.iter().map(|item| item.index).zip(outcomes));
         }
         done

@@ -3,8 +3,8 @@
 use futures::FutureExt as _;
 
 use crate::{
-    DurabilityGuarantee, DurabilityScope, NodeService, Provenance, ServiceCall, ServiceError,
-    batch::ResponseBudget, writes::ChangeEnd,
+    DurabilityGuarantee, DurabilityScope, ErrorKind, NodeService, Provenance, ServiceCall,
+    ServiceError, batch::ResponseBudget, writes::ChangeEnd,
 };
 use nomad_core::{
     access::Verb,
@@ -16,7 +16,7 @@ use nomad_core::{
         position::Spot,
     },
     register::error::ReplicationError,
-    write::{DeviceClock, Op, Write, WriteDefaults, WriteMode},
+    write::{DeviceClock, MoveOutcome, Op, Plan, Write, WriteDefaults, WriteMode},
 };
 use nomad_runtime::RequestContext;
 
@@ -60,6 +60,15 @@ impl Outcome {
             }
             written => written.map(Ok),
         }
+    }
+}
+
+impl MoveOutcome for Outcome {
+    fn is_transient_failure(&self) -> bool {
+        use ErrorKind::{Busy, OutcomeUnknown, Unavailable};
+        self.output
+            .as_ref()
+            .is_err_and(|error| matches!(error.kind(), Busy | Unavailable | OutcomeUnknown))
     }
 }
 
@@ -145,15 +154,13 @@ impl ServiceCall {
         Ok(Outcome { durability: self.service.durability(scope), ..outcome })
     }
 
-    /// Checks a write's grants and content, independently of the stored object.
-    pub(crate) async fn prepare(
+    /// Returns the plan of a write in any mode, if the caller may make it.
+    pub(crate) fn plan(
         &self,
         id: &ObjectId,
-        write: Write,
+        write: &Write,
         requested: Option<WriteMode>,
-    ) -> Result<PreparedWrite, ServiceError> {
-        // The group has the default mode.
-        let joined = self.service.await_group(self.cx).await;
+    ) -> Result<Plan, ServiceError> {
         let defaults = WriteDefaults {
             mode: self.service.view.load().settings.storage_mode,
             has_safe_conditions: self.service.limits.has_safe_conditions,
@@ -163,14 +170,23 @@ impl ServiceCall {
         if let Some(access) = &self.access {
             plan = write.restrict(plan, id, access)?;
         }
-        if let Some(at) = write.recorded_at() {
-            let clock = &self.service.system.clock;
-            let tolerance_ms = self.service.limits.device_skew.as_millis() as u64;
-            plan = plan.with_time(
-                at,
-                DeviceClock { now: clock.wall(), skew: clock.skew(), tolerance_ms },
-            )?;
-        }
+        let Some(at) = write.recorded_at() else { return Ok(plan) };
+        let clock = &self.service.system.clock;
+        let tolerance_ms = self.service.limits.device_skew.as_millis() as u64;
+        Ok(plan
+            .with_time(at, DeviceClock { now: clock.wall(), skew: clock.skew(), tolerance_ms })?)
+    }
+
+    /// Checks a write's grants and content, independently of the stored object.
+    pub(crate) async fn prepare(
+        &self,
+        id: &ObjectId,
+        write: Write,
+        requested: Option<WriteMode>,
+    ) -> Result<PreparedWrite, ServiceError> {
+        // The group has the default mode.
+        let joined = self.service.await_group(self.cx).await;
+        let plan = self.plan(id, &write, requested)?;
         joined?;
         plan.feature.map_or(Ok(()), |feature| self.ensure_supported(feature))?;
         let is_creation_denied =
@@ -275,7 +291,7 @@ impl ServiceCall {
         }
     }
 
-    fn check_spot(&self, spot: &Spot) -> Result<(), ServiceError> {
+    pub(crate) fn check_spot(&self, spot: &Spot) -> Result<(), ServiceError> {
         spot.check()?;
         self.service.view.load().world.position(spot.at.x, spot.at.y)?;
         Ok(())

@@ -51,7 +51,7 @@ impl ServiceCall {
         let (mut replicas, mut dependency) = (None, Dependency::Value);
         for (id, change) in changes {
             if change.is_delete() {
-                dependency = Dependency::of(change, false);
+                dependency = Dependency::of(change, None);
             }
             service.writes.check_store(change)?;
             service.writes.homes.location_cache.forget_object(id);

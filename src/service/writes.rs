@@ -18,11 +18,14 @@ use nomad_actors::{
 };
 use nomad_core::{
     group::{StorageMode, view::RoleState},
-    history::FULL_REASON,
+    history::{Subject, Update},
     home::group_message::ObjectOp,
     model::{
         change::{Applied, Change, Condition, WriteRefusal, Written},
+        hlc,
         object::ObjectId,
+        position::is_from_clock,
+        wire::Feature,
     },
     order::{Dependency, OrderStep, Writer},
     outbox::{FastWrite, OutboxRefusal},
@@ -30,14 +33,13 @@ use nomad_core::{
         RegisterOutcome, Value,
         error::{self, ReplicationError},
     },
+    write::{Fallback, FastCircumstances, FastEnd},
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
 use nomad_runtime::RequestContext;
 
 /// The time that a fast write which may create its object waits for other groups.
 const REMOTE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
-/// The interval at which a write is repeated while the pending list of its history is full.
-const FULL_LIST_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The results of a change, or its refusal, which has changed nothing.
 pub(crate) struct ChangeEnd {
@@ -60,10 +62,6 @@ pub struct WritePath {
     pub(super) idempotency: IdempotencyCache,
 }
 
-fn creates_by_moving(change: &Change) -> bool {
-    matches!(change, Change::Moves(moves) if moves.creates())
-}
-
 impl WritePath {
     /// Applies a change. After an error, the outcome may be unknown.
     pub(crate) async fn write(
@@ -75,25 +73,41 @@ impl WritePath {
         mode: StorageMode,
     ) -> Result<ChangeEnd, ServiceError> {
         self.check_store(&change)?;
-        // A standalone single node is its own quorum, so both modes cost one fsync.
-        let is_standalone = {
+        let circumstances = {
             let view = self.view.load();
-            view.is_single_member() && !view.is_federated()
+            FastCircumstances {
+                is_sole_member: view.is_single_member() && !view.is_federated(),
+                is_leaving: view.state == RoleState::Leaving,
+            }
         };
-        // A device's time says nothing about the nodes' clocks.
-        let is_timed = change.is_timed();
+        let is_standalone = circumstances.is_sole_member;
+        let moved_to = change.is_move().then(|| change.spot().cloned());
         // Boxed, because the futures take kilobytes, which every enclosing future would copy.
-        let end = match mode == StorageMode::Safe || is_standalone {
-            true => Box::pin(self.write_safe(from, cx, id, change, false)).await?,
-            false => Box::pin(self.write_fast(from, cx, id, change)).await?,
+        let end = match mode {
+            StorageMode::Safe => Box::pin(self.write_safe(from, cx, id, change, None)).await?,
+            StorageMode::Fast => {
+                Box::pin(self.write_fast(from, cx, id, change, circumstances)).await?
+            }
         };
         match &end.result {
             Ok(applied) => {
-                let last = applied.results.last().filter(|_| !is_timed).or(applied.value.as_ref());
-                last.and_then(|it| it.version()).inspect(|it| self.earlier.order.observe(*it));
+                // A device's time says nothing about the nodes' clocks.
+                let is_clock =
+                    |it: &_| moved_to.as_ref().is_none_or(|to| is_from_clock(to.as_ref(), *it));
+                let last =
+                    applied.results.last().filter(|it| !it.is_late()).and_then(|it| it.version());
+                let last = last.filter(is_clock).or(applied.value.and_then(|it| it.version()));
+                last.inspect(|it| self.earlier.order.observe(*it));
                 if let Some(written) = applied.value.filter(|_| !is_standalone) {
                     let now = self.reads.system.clock.monotonic();
                     self.reads.own_writes.record(id.clone(), written, now);
+                    // Another member may create the object again, in its outbox.
+                    if written == Written::Removed {
+                        let present = hlc::last_version_at(self.reads.system.clock.wall());
+                        self.reads
+                            .own_writes
+                            .bound_delete(id, self.store.latest_version().max(present));
+                    }
                 }
             }
             // A single node's reads already show a salvaged object, which its register lacks until the
@@ -120,35 +134,38 @@ impl WritePath {
         Ok(())
     }
 
-    /// Runs a round, after the earlier writes on which it depends.
+    /// Runs a round, after the earlier writes on which it depends. `fallback` is set for a write in mode fast.
     async fn write_safe(
         &self,
         from: &Arc<str>,
         cx: RequestContext,
         id: &ObjectId,
         change: Change,
-        was_fast: bool,
+        fallback: Option<Fallback>,
     ) -> Result<ChangeEnd, ServiceError> {
-        let earlier = self.earlier.replicate(from, cx, id, Dependency::of(&change, was_fast));
+        let earlier = self.earlier.replicate(from, cx, id, Dependency::of(&change, fallback));
         earlier.await.map_err(ServiceError::Outbox)?;
-        let is_recorded = self.catalog.read().is_some_and(|it| it.history_of(id).is_some());
-        let clock = &self.reads.system.clock;
-        let until = cx.deadline.filter(|_| is_recorded).map(|end| {
-            let now = clock.monotonic();
-            now.plus_us(end.since(now) / 2)
-        });
-        let mut operation = ObjectOp::Change(change);
-        loop {
-            let again = until.filter(|until| clock.monotonic() < *until).map(|_| operation.clone());
-            let (ended, provenance) = self.homes.run(from, cx, id, operation).await?;
-            let is_full =
-                matches!(&ended, RegisterOutcome::Declined { reason } if reason == FULL_REASON);
-            let Some(again) = again.filter(|_| is_full) else {
-                return Ok(ChangeEnd { result: ended.applied()?, provenance });
-            };
-            operation = again;
-            tokio::time::sleep(FULL_LIST_INTERVAL).await;
+        let operation = ObjectOp::Change(change);
+        let (mut ended, mut provenance) = self.homes.run(from, cx, id, operation.clone()).await?;
+        if ended == RegisterOutcome::HistoryFull && Box::pin(self.flush_history(from, cx, id)).await
+        {
+            (ended, provenance) = self.homes.run(from, cx, id, operation).await?;
         }
+        Ok(ChangeEnd { result: ended.applied()?, provenance })
+    }
+
+    /// Makes room in a subject's pending list, within half of the remaining time (history rule 4). Returns whether that
+    /// has succeeded.
+    async fn flush_history(&self, from: &Arc<str>, cx: RequestContext, id: &ObjectId) -> bool {
+        let clock = &self.reads.system.clock;
+        let rule = self.catalog.with(|catalog| catalog.history_of(id).cloned());
+        let Ok(subject) = Subject::new(id, rule.as_deref(), clock.wall()) else { return false };
+        let now = clock.monotonic();
+        let cx = RequestContext {
+            deadline: cx.deadline.map(|end| now.plus_us(end.since(now) / 2)),
+            ..cx
+        };
+        self.homes.run_job(from, cx, &mut Update::flush(subject)).await.is_ok()
     }
 
     async fn write_fast(
@@ -157,8 +174,11 @@ impl WritePath {
         cx: RequestContext,
         id: &ObjectId,
         change: Change,
+        circumstances: FastCircumstances,
     ) -> Result<ChangeEnd, ServiceError> {
-        let guard = match cx.trace.idempotency_key.map(|key| self.idempotency.begin(key)) {
+        // A sole member's registers have the records of all its writes.
+        let key = cx.trace.idempotency_key.filter(|_| !circumstances.is_sole_member);
+        let guard = match key.map(|key| self.idempotency.begin(key)) {
             Some(IdempotencyState::Done(written)) => {
                 let applied = Applied { results: vec![written], value: None };
                 return Ok(ChangeEnd { result: Ok(applied), provenance: None });
@@ -167,16 +187,21 @@ impl WritePath {
             Some(IdempotencyState::First(guard)) => Some(guard),
             None => None,
         };
-        let end = match self.try_fast(from, cx, id, &change).await? {
-            Some(result) => {
+        let tried = match circumstances.check() {
+            Ok(()) => self.try_fast(from, cx, id, &change).await?,
+            Err(fallback) => Err(fallback),
+        };
+        let end = match tried {
+            Ok(result) => {
                 // The write is on the local disk. Its home is determined later, so a client gets only a hint.
                 let is_federated = self.view.load().is_federated();
                 let provenance = is_federated
                     .then(|| Provenance::new(self.homes.remote_hint(id), Source::Local));
                 ChangeEnd { result, provenance }
             }
-            None => {
-                let end = Box::pin(self.write_safe(from, cx, id, change, true)).await?;
+            Err(fallback) => {
+                tracing::trace!(%id, ?fallback, "a fast write runs as a safe one");
+                let end = Box::pin(self.write_safe(from, cx, id, change, Some(fallback))).await?;
                 // The replicas that lag lack this write, too.
                 if let Ok(Applied { value: Some(written), .. }) = end.result {
                     self.reads.commits.supersede(id, written);
@@ -191,26 +216,23 @@ impl WritePath {
         Ok(end)
     }
 
-    /// Puts a write into the outbox, after the subject's live moves. Returns `None` if it must run as a
-    /// safe one.
+    /// Puts a write into the outbox, after the subject's live moves.
     async fn try_fast(
         &self,
         from: &Arc<str>,
         cx: RequestContext,
         id: &ObjectId,
         change: &Change,
-    ) -> Result<Option<Result<Applied, WriteRefusal>>, ServiceError> {
+    ) -> Result<FastEnd, ServiceError> {
         let current = match self.current_value(from, cx, id, change).await {
-            // The local copy is corrupt. A round reads the other replicas and repairs it. Only a
-            // round can replace a value that is lost, too.
             Err(
                 ServiceError::Store(StoreError::Damaged { .. })
                 | ServiceError::NotDone(ReplicationError::Unrecoverable),
-            ) => return Ok(None),
+            ) => return Ok(Err(Fallback::Unreadable)),
             current => current?,
         };
-        if self.needs_quorum(from, cx, id, (change, &current)).await {
-            return Ok(None);
+        if self.is_stale(from, cx, id, change, &current).await {
+            return Ok(Err(Fallback::StaleValue));
         }
         for step in self.earlier.begin(id, Writer::Fast).unwrap_or_default() {
             let OrderStep::Enqueue(moves) = step else {
@@ -218,71 +240,60 @@ impl WritePath {
             };
             let (mut cx, live) = (cx, Change::Moves(moves.clone()));
             cx.trace.idempotency_key = None;
-            match Box::pin(self.enqueue(from, cx, id, live, current.clone())).await? {
-                Some(Ok(_)) => self.earlier.order.lock().on_stored(id, &moves),
-                Some(Err(_)) | None => return Ok(None),
+            match Box::pin(self.enqueue(from, cx, id, &live, current.clone())).await? {
+                Ok(Ok(_)) => self.earlier.order.lock().on_stored(id, &moves),
+                Ok(Err(_)) | Err(_) => return Ok(Err(Fallback::Unordered)),
             }
         }
         let seen = current.version();
-        match self.enqueue(from, cx, id, change.clone(), current).await? {
-            // A fast create would replace, with its empty value, one that this node has not received yet.
-            Some(Err(WriteRefusal::Missing)) if creates_by_moving(change) => Ok(None),
-            queued => {
-                if let Some(Ok(Applied { value: Some(written), .. })) = queued {
-                    self.reads.record_own_write(id, written, seen);
-                }
-                Ok(queued)
-            }
+        let end = self.enqueue(from, cx, id, change, current).await?;
+        if let Ok(Ok(Applied { value: Some(written), .. })) = end {
+            self.reads.record_own_write(id, written, seen);
         }
+        Ok(end)
     }
 
-    /// Asks the outbox. Returns `None` if the node is leaving, or if the write would hide a visit.
     async fn enqueue(
         &self,
         from: &Arc<str>,
         cx: RequestContext,
         id: &ObjectId,
-        change: Change,
+        change: &Change,
         seen: Value,
-    ) -> Result<Option<Result<Applied, WriteRefusal>>, ServiceError> {
-        if self.view.load().state == RoleState::Leaving {
-            return Ok(None);
-        }
-        let unreachable_home = self.homes.unreachable_home(id, &seen);
-        let count = if let Change::Moves(moves) = &change { moves.list.len() } else { 1 };
-        let write = Box::new(FastWrite { change, seen, unreachable_home });
+    ) -> Result<FastEnd, ServiceError> {
+        let write = Box::new(FastWrite {
+            change: change.clone(),
+            unreachable_home: self.homes.unreachable_home(id, &seen),
+            seen,
+            has_write_logs: self.homes.supports(Feature::WriteLogs),
+        });
         let make = |reply| OutboxMsg::Put { id: id.clone(), write, reply };
-        match self.earlier.outbox.ask(from, cx, make).await? {
-            Err(OutboxError::Refused(OutboxRefusal::Closed | OutboxRefusal::Unordered)) => Ok(None),
-            Err(OutboxError::Refused(OutboxRefusal::Late(version))) => {
-                Ok(Some(Ok(Applied { results: vec![Written::Late(version); count], value: None })))
-            }
-            ended => Ok(Some(ended?)),
-        }
+        let refusal = match self.earlier.outbox.ask(from, cx, make).await? {
+            Ok(Ok(applied)) => return Ok(Ok(Ok(applied))),
+            Ok(Err(refusal)) => OutboxRefusal::Condition(refusal),
+            Err(OutboxError::Refused(refusal)) => refusal,
+            Err(error) => return Err(error.into()),
+        };
+        Ok(refusal.end_of(change).map_err(OutboxError::Refused)?)
     }
 
-    /// Returns whether a fast write must run as a safe one: it would be evaluated against the value from
-    /// before this node's transaction, or depends on the value from before another of its writes.
-    /// A quorum has to confirm the latter, because fast writes continue without one.
-    pub(crate) async fn needs_quorum(
+    /// Returns whether a fast write would be evaluated against the value from before this node's transaction, or depends on
+    /// the value from before another of its writes. A quorum has to confirm the latter, because fast writes continue
+    /// without one.
+    pub(crate) async fn is_stale(
         &self,
         from: &Arc<str>,
         cx: RequestContext,
         id: &ObjectId,
-        (change, current): (&Change, &Value),
+        change: &Change,
+        current: &Value,
     ) -> bool {
-        let (version, object) = (current.version(), current.object());
+        let (version, is_live) = (current.version(), current.object().is_some());
         let now = self.reads.system.clock.monotonic();
-        // The outbox orders a put by what the filters say of the current value, unless that is empty.
-        let is_filtered = || {
-            object.is_some_and(|object| !object.value.is_empty())
-                && self.catalog.read().is_some_and(|catalog| catalog.has_filter(id))
-        };
-        let depends_on_value = change.check(object).is_err()
-            || !change.is_move() && (change.check(None).is_err() || is_filtered());
-        self.reads.commits.is_missed_by(id, version, object.is_some(), now)
-            || depends_on_value
-                && self.reads.own_writes.is_missed_by(id, version, object.is_some(), now)
+        let has_filter = || self.catalog.read().is_some_and(|catalog| catalog.has_filter(id));
+        self.reads.commits.is_missed_by(id, version, is_live, now)
+            || change.depends_on(current, has_filter)
+                && self.reads.own_writes.is_missed_by(id, version, is_live, now)
                 && Box::pin(self.reads.read_own_write(from, cx, id, version)).await.is_some()
     }
 
@@ -305,6 +316,7 @@ impl WritePath {
         // Repeated moves of an object skip the lookup.
         if change.is_move()
             && let Some(object) = self.homes.location_cache.recent(id)
+            && !matches!(self.store.outbox_entry(id)?, Some(Value::Tombstone(_)))
         {
             return Ok(Value::Live(object));
         }
@@ -329,24 +341,33 @@ impl WritePath {
             {
                 Ok(Value::Absent)
             }
-            // The round that creates the object confirms its absence.
-            Ok(current) if creates_by_moving(change) => Ok(current),
-            Ok(current) if requires_existing && current.object().is_none() => {
-                Box::pin(self.confirm_absent(from, cx, id, current)).await
+            // A replica that has been away may lack the object that forbids a create.
+            Ok(Value::Absent) if must_confirm && !requires_existing && !may_be_remote => {
+                let exists = |value: &Value| value.object().is_some();
+                Ok(Box::pin(self.reads.read_members(cx, id, Value::Absent, exists)).await)
+            }
+            Ok(current) if change.needs_confirmation(&current) => {
+                Box::pin(self.confirm(from, cx, id, change, current)).await
             }
             current => current,
         }
     }
 
-    /// Confirms with the home that an object is absent. With several groups, a lookup can miss an
-    /// object while it is transferred or while nodes switch groups.
-    async fn confirm_absent(
+    /// Looks for a value that lets a write pass which `current` would refuse (rule 29). A fast write is in its member's
+    /// outbox until a quorum has it, so the members are asked first, and the replicas or the home after them.
+    async fn confirm(
         &self,
         from: &Arc<str>,
         cx: RequestContext,
         id: &ObjectId,
+        change: &Change,
         current: Value,
     ) -> Result<Value, ServiceError> {
+        let current =
+            self.reads.read_members(cx, id, current, |it| !change.needs_confirmation(it)).await;
+        if !change.needs_confirmation(&current) || current.object().is_some() {
+            return Ok(current);
+        }
         let is_federated = {
             let view = self.view.load();
             error::ensure_serving(&view)?;
@@ -355,8 +376,9 @@ impl WritePath {
         if !is_federated || id.is_hidden() {
             return Ok(current);
         }
+        // A lookup can miss an object while it is transferred, or while nodes switch groups.
         match self.homes.run(from, cx, id, ObjectOp::Read).await {
-            Ok((ended, _)) => Ok(ended.read()?.map_or(current, Value::Live)),
+            Ok((ended, _)) => Ok(ended.read()?.map_or(Value::Absent, Value::Live).merged(current)),
             // The home is unreachable, but a tombstone was found.
             Err(_) if current != Value::Absent => Ok(current),
             Err(error) => Err(error.into()),

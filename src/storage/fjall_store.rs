@@ -45,7 +45,7 @@ use nomad_core::{
         position::ObjectPosition,
         time::{MonotonicUs, UnixMs, UnixSecs},
     },
-    register::{GroupVersionVector, Register, ShardState, Value},
+    register::{CarriedState, GroupVersionVector, Register, ShardState, Value},
     spatial::{Density, Effort, Positions, SpatialQuery, SpatialResponse, SpatialSearch},
     world::{Extent, Geometry, World},
 };
@@ -342,7 +342,13 @@ impl ObjectStore for FjallStore {
         if !self.shared.metadata.lock().has_salvaged {
             return Ok(GroupVersionVector::default());
         }
-        self.shared.with_engine(|engine| reader::outbox_version_vector(engine, id))
+        self.shared
+            .with_engine(|engine| reader::outbox_salvaged(engine, id))
+            .map(|it| it.version_vector)
+    }
+
+    fn outbox_carried(&self, id: &ObjectId) -> Result<Option<CarriedState>, StoreError> {
+        self.shared.with_engine(|engine| reader::outbox_salvaged(engine, id)).map(|it| it.carried)
     }
 
     fn local_records(

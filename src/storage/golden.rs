@@ -6,7 +6,7 @@ use crate::{
     boots,
     format::{self, FORMAT},
     location_records,
-    records::{self, RegisterRecord},
+    records::{self, RegisterRecord, SalvagedParts},
     table::Map,
 };
 use nomad_core::{
@@ -17,7 +17,7 @@ use nomad_core::{
         object::{Object, ObjectId, Tier, Version},
         time::{UnixMs, UnixSecs},
     },
-    register::{Ballot, GroupVersionVector, History, Register, ShardState, Value},
+    register::{Ballot, CarriedState, GroupVersionVector, History, Register, ShardState, Value},
 };
 use nomad_doubles::golden::{all_versions, check_bytes, check_type, samples};
 use nomad_ports::{holders::LocationUsage, object_store::BootChangeSource};
@@ -125,13 +125,18 @@ fn shard_states_match_and_decode() {
 #[test]
 fn outbox_entries_match_and_decode() {
     let mut entries = Vec::new();
-    for vector in [GroupVersionVector::default(), samples::<GroupVersionVector>().remove(0)] {
+    let vector = samples::<GroupVersionVector>().remove(0);
+    let carried = samples::<CarriedState>().pop();
+    for (version_vector, carried) in
+        [(GroupVersionVector::default(), None), (vector.clone(), None), (vector, carried)]
+    {
+        let parts = SalvagedParts { version_vector, carried };
         for value in samples::<Value>() {
             let value = match value {
                 Value::Live(object) => Value::Live(intact(object)),
                 other => other,
             };
-            entries.extend(records::encode_outbox(&value, &vector).unwrap());
+            entries.extend(records::encode_outbox(&value, &parts).unwrap());
         }
     }
     check_bytes("store-outbox", FORMAT, entries);

@@ -34,7 +34,7 @@ use nomad_core::{
         position::ObjectPosition,
         time::{UnixMs, UnixSecs},
     },
-    register::{GroupVersionVector, Register, ShardState, Value},
+    register::{CarriedState, GroupVersionVector, Register, ShardState, Value},
     spatial::{Density, Effort, Positions, SpatialQuery, SpatialResponse, SpatialSearch},
     world::{Extent, Geometry, World},
 };
@@ -346,7 +346,11 @@ impl ObjectStore for MemoryStore {
     }
 
     fn outbox_version_vector(&self, id: &ObjectId) -> Result<GroupVersionVector, StoreError> {
-        reader::outbox_version_vector(&self.state().records, id)
+        reader::outbox_salvaged(&self.state().records, id).map(|it| it.version_vector)
+    }
+
+    fn outbox_carried(&self, id: &ObjectId) -> Result<Option<CarriedState>, StoreError> {
+        reader::outbox_salvaged(&self.state().records, id).map(|it| it.carried)
     }
 
     fn local_records(

@@ -20,7 +20,7 @@ use nomad_core::{
         position::ObjectPosition,
         time::UnixSecs,
     },
-    register::{GroupVersionVector, Register, ShardState, Value, shard_of},
+    register::{Register, ShardState, Value, shard_of},
 };
 use nomad_ports::{
     holders::LocationUsage,
@@ -291,14 +291,13 @@ pub fn outbox_move(
     Ok(moved.map(|moved| ObjectPosition::new(id, moved.spot.clone(), moved.version)))
 }
 
-pub fn outbox_version_vector(
+pub fn outbox_salvaged(
     table: &impl RecordTable,
     id: &ObjectId,
-) -> Result<GroupVersionVector, StoreError> {
+) -> Result<records::SalvagedParts, StoreError> {
     let record = table.get(&records::outbox_key(id))?;
-    let version_vector =
-        record.map(|record| records::decode_version_vector(id, &record)).transpose()?;
-    Ok(version_vector.unwrap_or_default())
+    let parts = record.map(|record| records::decode_salvaged(id, &record)).transpose()?;
+    Ok(parts.unwrap_or_default())
 }
 
 pub fn outbox(

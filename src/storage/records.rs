@@ -40,7 +40,8 @@ use nomad_core::{
         time::{Expiry, UnixSecs},
     },
     register::{
-        Ballot, GroupVersionVector, History, Register, ShardState, Tombstone, Value, shard_of,
+        Ballot, CarriedState, GroupVersionVector, History, Register, ShardState, Tombstone, Value,
+        shard_of,
     },
     spatial::PlacedObject,
 };
@@ -70,6 +71,8 @@ const KIND_DAMAGED: u8 = 4;
 const HAS_HISTORY: u8 = 0x80;
 /// Kind flag: the register or outbox entry has cross-group data.
 const HAS_VERSION_VECTOR: u8 = 0x40;
+/// Kind flag: the outbox entry has a carried state after its version vector.
+const HAS_CARRIED_STATE: u8 = 0x20;
 const VERSION_BYTES: usize = 16;
 /// The ballot at which an object stored without a register counts as accepted.
 const LOOSE: Ballot = Ballot { epoch: 0, counter: 1, node: 0 };
@@ -547,11 +550,18 @@ fn decode_exactly<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, Str
     }
 }
 
+/// What an outbox entry has from former groups.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SalvagedParts {
+    pub version_vector: GroupVersionVector,
+    pub carried: Option<CarriedState>,
+}
+
 /// Encodes an outbox entry; `None` unless the value is an object or a tombstone. An error indicates
 /// a bug in its types.
 pub fn encode_outbox(
     value: &Value,
-    version_vector: &GroupVersionVector,
+    SalvagedParts { version_vector, carried }: &SalvagedParts,
 ) -> Result<Option<Vec<u8>>, StoreError> {
     let (kind, rest) = match value {
         Value::Absent | Value::Unrecoverable(_) | Value::Damaged(_) => return Ok(None),
@@ -560,28 +570,37 @@ pub fn encode_outbox(
             (KIND_TOMBSTONE, encode_version(*version).to_vec())
         }
     };
-    if version_vector.is_empty() {
-        return Ok(Some([&[RECORD_FORMAT, kind][..], &rest].concat()));
-    }
-    let head = postcard::to_extend(version_vector, vec![RECORD_FORMAT, kind | HAS_VERSION_VECTOR]);
+    let start = |flags| vec![RECORD_FORMAT, kind | flags];
+    let head = match carried {
+        None if version_vector.is_empty() => Ok(start(0)),
+        None => postcard::to_extend(version_vector, start(HAS_VERSION_VECTOR)),
+        Some(carried) => postcard::to_extend(
+            &(version_vector, carried),
+            start(HAS_VERSION_VECTOR | HAS_CARRIED_STATE),
+        ),
+    };
     let head = head.map_err(|error| {
-        StoreError::Engine(format!("cannot encode an outbox entry's version vector: {error}"))
+        StoreError::Engine(format!("cannot encode a salvaged outbox entry: {error}"))
     })?;
     Ok(Some([head, rest].concat()))
 }
 
-/// Splits an outbox entry into kind, version vector and remaining bytes.
+/// Splits an outbox entry into kind, salvaged parts and remaining bytes.
 fn parse_outbox<'a>(
     id: &ObjectId,
     record: &'a [u8],
-) -> Result<(u8, GroupVersionVector, &'a [u8]), StoreError> {
-    let (kind, rest) = split_kind(id, record)?;
-    if kind & HAS_VERSION_VECTOR == 0 {
-        return Ok((kind, GroupVersionVector::default(), rest));
+) -> Result<(u8, SalvagedParts, &'a [u8]), StoreError> {
+    let (kind, mut rest) = split_kind(id, record)?;
+    let malformed = |error: postcard::Error| damaged(id, &error.to_string());
+    let mut parts = SalvagedParts::default();
+    if kind & HAS_VERSION_VECTOR != 0 {
+        (parts.version_vector, rest) = postcard::take_from_bytes(rest).map_err(malformed)?;
     }
-    let (version_vector, rest) =
-        postcard::take_from_bytes(rest).map_err(|error| damaged(id, &error.to_string()))?;
-    Ok((kind & !HAS_VERSION_VECTOR, version_vector, rest))
+    if kind & HAS_CARRIED_STATE != 0 {
+        let (carried, after) = postcard::take_from_bytes(rest).map_err(malformed)?;
+        (parts.carried, rest) = (Some(carried), after);
+    }
+    Ok((kind & !(HAS_VERSION_VECTOR | HAS_CARRIED_STATE), parts, rest))
 }
 
 /// Whether an outbox entry has a version vector from former groups.
@@ -589,12 +608,9 @@ pub fn is_salvaged(record: &[u8]) -> bool {
     matches!(record, [_, kind, ..] if kind & HAS_VERSION_VECTOR != 0)
 }
 
-/// Decodes the version vector of an outbox entry.
-pub fn decode_version_vector(
-    id: &ObjectId,
-    record: &[u8],
-) -> Result<GroupVersionVector, StoreError> {
-    parse_outbox(id, record).map(|(_, version_vector, _)| version_vector)
+/// Decodes what an outbox entry has from former groups.
+pub fn decode_salvaged(id: &ObjectId, record: &[u8]) -> Result<SalvagedParts, StoreError> {
+    parse_outbox(id, record).map(|(_, parts, _)| parts)
 }
 
 /// Decodes an outbox entry. An object's bytes share the memory of `record`.
@@ -762,18 +778,19 @@ mod tests {
         assert_eq!(register_key(&id), [5, shard_of(&id), b'a']);
         assert_eq!(outbox_key(&id), b"\x07a");
         assert_eq!(expiring_key(UnixSecs(258), &id), b"\x08\0\0\0\0\0\0\x01\x02a");
-        let (gone, none) = (Value::Tombstone(Tombstone { version }), GroupVersionVector::default());
+        let (gone, none) = (Value::Tombstone(Tombstone { version }), SalvagedParts::default());
         let entry = encode_outbox(&gone, &none).unwrap().unwrap();
         assert_eq!(entry, [&[1, 2][..], &numbers(&[7, 8])].concat());
         assert_eq!(encode_outbox(&Value::Absent, &none), Ok(None));
-        let mut version_vector = none;
+        let mut version_vector = none.version_vector;
         version_vector.observe("g", Version { time: 5, node: 6 });
-        let entry = encode_outbox(&gone, &version_vector).unwrap().unwrap();
+        let parts = SalvagedParts { version_vector: version_vector.clone(), carried: None };
+        let entry = encode_outbox(&gone, &parts).unwrap().unwrap();
         assert_eq!(
             (entry[..3].to_vec(), &entry[entry.len() - 16..]),
             (vec![1, 0x42, 1], &numbers(&[7, 8])[..])
         );
-        assert_eq!(decode_version_vector(&id, &entry), Ok(version_vector.clone()));
+        assert_eq!(decode_salvaged(&id, &entry), Ok(parts));
         assert_eq!(decode_outbox(&id, &entry.into()), Ok(gone));
         let (promised, accepted) = (ballot((1, 2, 3)), ballot((4, 5, 6)));
         let (value, mut history) = (RecordedValue::Absent, History::default());

@@ -503,7 +503,8 @@ impl Writer {
 fn can_linger(job: &StoreJob) -> bool {
     match job {
         StoreJob::Outbox(job) => {
-            let OutboxChange { put, version_vectors: salvaged, remove: _, watermark } = &job.change;
+            let OutboxChange { put, version_vectors: salvaged, carried: _, remove: _, watermark } =
+                &job.change;
             put.is_empty() && salvaged.is_empty() && watermark.is_none()
         }
         StoreJob::Registers(job) => {

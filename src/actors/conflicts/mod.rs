@@ -34,16 +34,19 @@ use crate::{
     },
 };
 use nomad_core::{
+    history::Segment,
     model::{
         object::{Object, ObjectId, Tier, Version},
         time::{Expiry, MonotonicUs, UnixMs},
+        wire::Feature,
     },
     read::{
         adoption_report::ReportItem,
         conflict::{Conflict, ConflictCause, ConflictKey, ConflictSide, RETENTION_SECS},
         listing::ListingQuery,
     },
-    register::{GroupVersionVector, Value},
+    register::{CarriedState, GroupVersionVector, Tombstone, Value},
+    salvage::OutboxItem,
     transaction::{LockedObject, TransactionId},
 };
 use nomad_ports::ObjectStore;
@@ -176,11 +179,34 @@ impl ConflictResolver {
             .is_ok()
     }
 
-    /// Retains the losing value of a fork (home rule 18). Returns whether that is durable.
+    /// Retains the losing value of a fork (home rule 18). Its logs, or a segment, also go to the other home through the
+    /// outbox. Returns whether that is durable.
     pub(crate) async fn record_fork_loser(&self, fork: ForkedObject) -> bool {
-        let ForkedObject { id, value, winner, home } = fork;
-        let sides = ((self.group(), &value), (home, &winner));
-        self.record_conflict(RequestContext::default(), &id, sides, ConflictCause::Forked)
+        let ForkedObject { id, value, tracking, winner, home } = fork;
+        let cx = RequestContext::default();
+        let version = value.version().unwrap_or_default();
+        let mut version_vector = GroupVersionVector::default();
+        version_vector.observe(&self.group(), version);
+        let recorded = async {
+            if value.object().and_then(Segment::of).is_some() && winner.object().is_some() {
+                let (key, value, version_vector) =
+                    (id.clone(), value.clone(), version_vector.clone());
+                self.enqueue(cx, OutboxItem { key, value, version_vector, carried: None }).await?;
+            }
+            if tracking.has_backlog() && self.homes.supports(Feature::CarriedState) {
+                let carried =
+                    Some(CarriedState { tracking, is_complete: true, ..CarriedState::default() });
+                let value = Value::Tombstone(Tombstone { version });
+                self.enqueue(cx, OutboxItem { key: id.of_logs(), value, version_vector, carried })
+                    .await?;
+            }
+            if value.object().or(winner.object()).is_none() {
+                return Ok(());
+            }
+            let sides = ((self.group(), &value), (home, &winner));
+            self.record_conflict(cx, &id, sides, ConflictCause::Forked).await
+        };
+        recorded
             .await
             .inspect_err(|reason| tracing::debug!(%id, reason, "cannot record the loser of a fork"))
             .is_ok()
@@ -255,14 +281,14 @@ impl ConflictResolver {
     /// later.
     async fn retain(&self, cx: RequestContext, object: Object, now: UnixMs) -> Result<(), String> {
         let expires_at = Some(Expiry::after(now, RETENTION_SECS));
-        let (id, value) =
-            (object.id.clone(), Value::Live(Object { expires_at, ..object }.with_checksum()));
-        let make = |reply| OutboxMsg::Salvage {
-            id,
-            value,
-            version_vector: GroupVersionVector::default(),
-            reply,
-        };
+        let key = object.id.clone();
+        let value = Value::Live(Object { expires_at, ..object }.with_checksum());
+        let version_vector = GroupVersionVector::default();
+        self.enqueue(cx, OutboxItem { key, value, version_vector, carried: None }).await
+    }
+
+    async fn enqueue(&self, cx: RequestContext, item: OutboxItem) -> Result<(), String> {
+        let make = |reply| OutboxMsg::salvage(item, reply);
         match self.outbox.ask(&self.from, cx, make).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(error.to_string()),

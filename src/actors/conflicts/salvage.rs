@@ -21,6 +21,7 @@ use nomad_core::{
         group_message::{HomeError, ObjectOp},
     },
     model::{
+        hlc,
         object::{ObjectId, Version},
         time::MonotonicUs,
         wire::Feature,
@@ -31,7 +32,8 @@ use nomad_core::{
         group_read::{GroupReadRequest, GroupReadResponse},
     },
     register::{
-        GroupVersionVector, RegisterOutcome, SHARDS, SalvagedValue, Tombstone, Value, shard_of,
+        CarriedState, GroupVersionVector, RegisterOutcome, ReplacedWrites, SHARDS, SalvagedValue,
+        Tombstone, Value, shard_of,
     },
     salvage::{
         CopyStatus, Decision, Evidence, Fact, FormerCopy, GroupState, HomeValue, Lineage, Origin,
@@ -79,9 +81,14 @@ struct Found {
     home: GroupName,
 }
 
+/// The time after which a fork's loser has yielded, or its resolution has been abandoned.
+const YIELD_WAIT_MS: u64 = 60_000;
+
 /// A decision that needs no further evidence.
 enum Verdict {
     Merge(Lineage),
+    /// The copy is in the lost-and-found.
+    Reported,
     End(MergeOutcome),
 }
 
@@ -91,6 +98,7 @@ impl MergeSink for ConflictResolver {
         cx: RequestContext,
         id: ObjectId,
         value: Value,
+        replaced: ReplacedWrites,
         ended: PendingMerge,
     ) -> BoxFuture<'static, ()> {
         let resolver = self.clone();
@@ -99,7 +107,9 @@ impl MergeSink for ConflictResolver {
                 return MergeOutcome::NotReady;
             }
             match resolver.store.outbox_version_vector(&id) {
-                Ok(stored) if stored.is_empty() => resolver.merge_write(cx, &id, value, true).await,
+                Ok(stored) if stored.is_empty() => {
+                    resolver.merge_write(cx, &id, value, replaced, true).await
+                }
                 // The rare path is boxed, because its future takes kilobytes.
                 Ok(stored) => Box::pin(resolver.merge_former(cx, &id, value, stored)).await,
                 Err(_) => MergeOutcome::NoQuorum,
@@ -142,11 +152,12 @@ impl ConflictResolver {
         cx: RequestContext,
         key: &ObjectId,
         value: Value,
+        replaced: ReplacedWrites,
         may_create: bool,
     ) -> MergeOutcome {
         let merged = match as_moves(key, &value) {
             Some((id, moves)) => self.homes.merge_moves(cx, &id, moves, may_create).await,
-            None => self.homes.merge_value(cx, key, value).await,
+            None => self.homes.merge_value(cx, key, value, replaced).await,
         };
         match merged {
             Ok(end) => end,
@@ -166,36 +177,56 @@ impl ConflictResolver {
         stored: GroupVersionVector,
     ) -> MergeOutcome {
         let node = self.view.load().this.node;
+        let Ok(carried) = self.store.outbox_carried(key) else { return MergeOutcome::NoQuorum };
+        if let Some(id) = key.logged() {
+            let queued_at = hlc::to_wall(value.version().unwrap_or_default());
+            let may_yield = self.system.clock.wall().0 < queued_at.0 + YIELD_WAIT_MS;
+            return self.merge_logs(cx, &id, carried, may_yield).await;
+        }
+        let replaced = ReplacedWrites::unknown(value.version().unwrap_or_default());
         if let Some(queued) = QueuedCopy::parse(node, &self.group(), key, &value, &stored) {
             let lineage = match self.settle(cx, queued.as_copy(), Some(&queued.origin)).await {
                 Verdict::Merge(lineage) => lineage,
+                Verdict::Reported => return self.merge_logs(cx, &queued.id, carried, false).await,
                 Verdict::End(end) => return end,
             };
             let QueuedCopy { id, value, origin, .. } = queued;
             let version_vector = origin.lineage(lineage, &value, &stored);
             let from_lost_group = lineage == Lineage::Lost;
-            let salvaged =
-                SalvagedValue { value, version_vector, recorded_conflict: None, from_lost_group };
+            let salvaged = SalvagedValue {
+                value,
+                version_vector,
+                recorded_conflict: None,
+                from_lost_group,
+                carried,
+            };
             return self.merge_salvaged(cx, &id, salvaged).await;
         }
         if key.is_hidden() {
             let may_create = !stored.is_from_removed_member(&value);
-            return self.merge_write(cx, key, value, may_create).await;
+            return self.merge_write(cx, key, value, ReplacedWrites::default(), may_create).await;
         }
         if stored.is_from_removed_member(&value) {
             let status = CopyStatus::RemovedWrite;
             let copy = FormerCopy { id: key, value: &value, status, commit: None };
-            if let Verdict::End(end) = self.settle(cx, copy, None).await {
-                return end;
+            match self.settle(cx, copy, None).await {
+                Verdict::Merge(_) => {}
+                Verdict::Reported => return self.merge_logs(cx, key, carried, false).await,
+                Verdict::End(end) => return end,
             }
         }
         let version_vector = stored.without_removal();
         let Some(group) = version_vector.last() else {
-            return self.merge_write(cx, key, value, true).await;
+            return self.merge_write(cx, key, value, replaced, true).await;
         };
         let from_lost_group = self.homes.is_lost(group);
-        let salvaged =
-            SalvagedValue { value, version_vector, recorded_conflict: None, from_lost_group };
+        let salvaged = SalvagedValue {
+            value,
+            version_vector,
+            recorded_conflict: None,
+            from_lost_group,
+            carried,
+        };
         self.merge_salvaged(cx, key, salvaged).await
     }
 
@@ -224,7 +255,10 @@ impl ConflictResolver {
                     let winner =
                         if found.value == Value::Absent { no_value() } else { found.value };
                     let sides = ((source, copy.value), (found.home, &winner));
-                    return Verdict::End(self.record_loser(cx, copy.id, sides, cause).await);
+                    return match self.record_loser(cx, copy.id, sides, cause).await {
+                        MergeOutcome::Done => Verdict::Reported,
+                        end => Verdict::End(end),
+                    };
                 }
                 Decision::Need(Fact::Group) => {
                     evidence.group = Some(match origin {
@@ -337,7 +371,12 @@ impl ConflictResolver {
                     return MergeOutcome::Done;
                 }
                 Err(HomePathError::Home(HomeError::Outdated)) => {
-                    return self.record_outdated(cx, id, &salvaged.value).await;
+                    return match self.record_outdated(cx, id, &salvaged.value).await {
+                        MergeOutcome::Done => {
+                            self.merge_logs(cx, id, salvaged.carried, false).await
+                        }
+                        end => end,
+                    };
                 }
                 Err(error) => {
                     tracing::debug!(%id, %error, "salvage postponed: the request to the object's home failed");
@@ -362,6 +401,26 @@ impl ConflictResolver {
             salvaged.recorded_conflict = found.version();
         }
         MergeOutcome::NoQuorum
+    }
+
+    /// Delivers the events and positions of a value that is not merged (trigger rule 15). While this group `may_yield` in
+    /// a fork, its own register does not count as the home.
+    async fn merge_logs(
+        &self,
+        cx: RequestContext,
+        id: &ObjectId,
+        carried: Option<CarriedState>,
+        may_yield: bool,
+    ) -> MergeOutcome {
+        let logs = carried.filter(|_| self.homes.supports(Feature::CarriedState));
+        let Some(logs) = logs.and_then(SalvagedValue::of_logs) else { return MergeOutcome::Done };
+        match self.homes.run(&self.from, cx, id, ObjectOp::Salvage(Box::new(logs))).await {
+            Ok((_, provenance)) if may_yield && remote_home(provenance.clone()).is_none() => {
+                MergeOutcome::NoQuorum
+            }
+            Ok((ended, provenance)) => merge_outcome(ended, remote_home(provenance)),
+            Err(error) => failed_merge(&error),
+        }
     }
 
     /// Moves a write that is too old to be ordered to the lost-and-found, because the object may

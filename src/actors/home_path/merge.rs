@@ -1,22 +1,14 @@
 //! Delivers the outbox's fast writes to their homes (home rule 17).
 
-use bytes::Bytes;
-
 use super::{HomePath, HomePathError, Provenance, Source};
 use nomad_core::{
     home::{
         GroupName,
         group_message::{HomeError, ObjectOp},
     },
-    model::{
-        change::Change,
-        hlc,
-        moves::Moves,
-        object::{Object, ObjectId},
-        position::ObjectPosition,
-    },
+    model::{change::Change, moves::Moves, object::ObjectId, wire::Feature},
     outbox::MergeOutcome,
-    register::{RegisterOutcome, Value},
+    register::{RegisterOutcome, ReplacedWrites, Value},
 };
 use nomad_runtime::RequestContext;
 
@@ -30,9 +22,15 @@ impl HomePath {
         cx: RequestContext,
         id: &ObjectId,
         value: Value,
+        replaced: ReplacedWrites,
     ) -> Result<MergeOutcome, Outdated> {
         let retained = self.federated_group(id).map(|_| value.clone());
-        match (self.run(&"outbox".into(), cx, id, ObjectOp::Merge(value)).await, retained) {
+        let operation =
+            match replaced != ReplacedWrites::default() && self.supports(Feature::WriteLogs) {
+                true => ObjectOp::MergeAfter(value, Box::new(replaced)),
+                false => ObjectOp::Merge(value),
+            };
+        match (self.run(&"outbox".into(), cx, id, operation).await, retained) {
             (Ok((ended, provenance)), retained) => {
                 let home = remote_home(provenance);
                 let end = merge_outcome(ended, home.clone());
@@ -56,7 +54,7 @@ impl HomePath {
         mut moves: Moves,
         may_create: bool,
     ) -> Result<MergeOutcome, Outdated> {
-        let creation = moves.accepted_creation().cloned();
+        let creation = moves.created_object(id);
         moves.list.iter_mut().for_each(|moved| moved.creates &= may_create);
         let ended =
             self.run(&"outbox".into(), cx, id, ObjectOp::Change(Change::Moves(moves))).await;
@@ -66,11 +64,8 @@ impl HomePath {
             Err(error) => postponed(id, &error),
         };
         let is_withheld = end == MergeOutcome::Missing && !may_create;
-        let Some(moved) = creation.filter(|_| is_outdated || is_withheld) else { return Ok(end) };
-        let version = moved.accepted.unwrap_or_default();
-        let object = Object::plain(id.clone(), Bytes::new(), version, hlc::to_wall(version).secs());
-        let position = Some(Box::new(ObjectPosition::new(id, moved.spot().cloned(), version)));
-        Err(Outdated(Value::Live(Object { position, ..object })))
+        let outdated = creation.filter(|_| is_outdated || is_withheld);
+        outdated.map_or(Ok(end), |object| Err(Outdated(Value::Live(object))))
     }
 }
 

@@ -304,7 +304,7 @@ impl HomePath {
         let Some(remote) = self.remote() else { return Err(HomeError::NotReady.into()) };
         let object_remains = match &operation {
             ObjectOp::Change(change) => !change.is_delete(),
-            ObjectOp::Merge(value) => value.object().is_some(),
+            ObjectOp::Merge(value) | ObjectOp::MergeAfter(value, _) => value.object().is_some(),
             ObjectOp::Salvage(_)
             | ObjectOp::Read
             | ObjectOp::Transfer { .. }

@@ -11,7 +11,7 @@ use super::{OutboxCompletion, OutboxMsg};
 use nomad_core::{
     model::object::ObjectId,
     outbox::{MergeOutcome, OutboxEvent},
-    register::Value,
+    register::{ReplacedWrites, Value},
 };
 use nomad_runtime::{RequestContext, driver::CompletionGuard};
 
@@ -25,6 +25,7 @@ pub trait MergeSink: Send + Sync + 'static {
         cx: RequestContext,
         id: ObjectId,
         value: Value,
+        replaced: ReplacedWrites,
         pending_merge: PendingMerge,
     ) -> BoxFuture<'static, ()>;
 }

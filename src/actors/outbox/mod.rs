@@ -36,7 +36,8 @@ use nomad_core::{
         self, FastWrite, LoadedEntry, MergeOutcome, OutboxEffect, OutboxEnv, OutboxEvent,
         OutboxLimits, OutboxRefusal, OutboxStats, Undrained,
     },
-    register::{GroupVersionVector, OpId, Value},
+    register::{CarriedState, GroupVersionVector, OpId, ReplacedWrites, Value},
+    salvage::OutboxItem,
     state_machine::{NoResponse, Ticket},
 };
 use nomad_ports::{
@@ -80,6 +81,7 @@ pub enum OutboxMsg {
         value: Value,
         /// The writes that the value includes, from that group and earlier ones.
         version_vector: GroupVersionVector,
+        carried: Option<Box<CarriedState>>,
         reply: Reply<PutResult>,
     },
     /// Ask: replicates an object's entries at once: see [`OutboxEvent::Flush`]. Replies whether that has
@@ -98,6 +100,13 @@ pub enum OutboxMsg {
     RetryNow,
     /// Tell: a completion or tick.
     Driver(DriverMessage<OutboxCompletion>),
+}
+
+impl OutboxMsg {
+    pub(crate) fn salvage(item: OutboxItem, reply: Reply<PutResult>) -> Self {
+        let OutboxItem { key: id, value, version_vector, carried } = item;
+        Self::Salvage { id, value, version_vector, carried: carried.map(Box::new), reply }
+    }
 }
 
 /// The result of an effect.
@@ -278,9 +287,9 @@ impl Worker for OutboxActor {
                 let op = self.register_caller(Caller::Put(reply, cx.request));
                 OutboxEvent::Put { op, id, write, trace: cx.request.trace }
             }
-            OutboxMsg::Salvage { id, value, version_vector, reply } => {
+            OutboxMsg::Salvage { id, value, version_vector, carried, reply } => {
                 let op = self.register_caller(Caller::Put(reply, cx.request));
-                OutboxEvent::Salvage { op, id, value: Box::new(value), version_vector }
+                OutboxEvent::Salvage { op, id, value: Box::new(value), version_vector, carried }
             }
             OutboxMsg::Flush { id, with_moves, until, reply } => {
                 let op = self.register_caller(Caller::Flush(reply));
@@ -343,7 +352,15 @@ impl OutboxActor {
 
     fn execute(&mut self, cx: &OutboxCx<'_>, effect: OutboxEffect) {
         match effect {
-            OutboxEffect::Persist { ticket, reply, id, value, version_vector, replaces } => {
+            OutboxEffect::Persist {
+                ticket,
+                reply,
+                id,
+                value,
+                version_vector,
+                carried,
+                replaces,
+            } => {
                 // A full disk refuses a whole job, and the parts of a job are not applied in order.
                 let is_alone =
                     value.object().is_none() || replaces.is_some() || !version_vector.is_empty();
@@ -365,6 +382,7 @@ impl OutboxActor {
                 if !version_vector.is_empty() {
                     self.change.version_vectors.push((id.clone(), version_vector));
                 }
+                self.change.carried.extend(carried.map(|carried| (id.clone(), *carried)));
                 self.change.remove.extend(replaces.map(|version| (id.clone(), version)));
                 let position = value.object().and_then(|entry| entry.position.as_deref());
                 if let Some((id, position)) = id.moved().zip(position) {
@@ -391,9 +409,9 @@ impl OutboxActor {
                 );
             }
             OutboxEffect::Load { after } => self.load(cx, after),
-            OutboxEffect::Merge { id, value, trace } => {
+            OutboxEffect::Merge { id, value, replaced, trace } => {
                 let trace = trace.unwrap_or_else(|| cx.system.recorder.new_trace());
-                self.merge(cx, trace, id, value);
+                self.merge(cx, trace, id, value, replaced);
             }
             OutboxEffect::MovesGone(id) => {
                 self.positions.push(QueuedPosition { id, position: None })
@@ -480,10 +498,7 @@ impl OutboxActor {
         let store = Arc::clone(&self.args.store);
         let read = move || {
             let entries = store.outbox(after.as_ref(), PAGE_SIZE).map_err(|_| NoResponse)?;
-            let page = entries.into_iter().filter_map(|(id, value)| {
-                let bytes = value.len_bytes();
-                value.version().map(|version| LoadedEntry { id, version, bytes })
-            });
+            let page = entries.into_iter().filter_map(|(id, value)| LoadedEntry::of(id, &value));
             Ok::<Vec<_>, NoResponse>(page.collect())
         };
         let completion = |page: Result<_, NoResponse>| {
@@ -492,7 +507,14 @@ impl OutboxActor {
         self.driver.spawn_blocking(cx, read, completion);
     }
 
-    fn merge(&mut self, cx: &OutboxCx<'_>, trace: TraceContext, id: ObjectId, value: Value) {
+    fn merge(
+        &mut self,
+        cx: &OutboxCx<'_>,
+        trace: TraceContext,
+        id: ObjectId,
+        value: Value,
+        replaced: ReplacedWrites,
+    ) {
         let deadline = Some(cx.system.clock.monotonic().plus_us(MERGE_TIMEOUT_US));
         let context = RequestContext { trace, deadline };
         let guard = self.driver.completion_guard(
@@ -502,7 +524,13 @@ impl OutboxActor {
         if let Some(pending_merge) =
             PendingMerge::begin(&self.args.active_merges, guard, id.clone())
         {
-            self.merges.push(self.args.merge_sink.merge(context, id, value, pending_merge));
+            self.merges.push(self.args.merge_sink.merge(
+                context,
+                id,
+                value,
+                replaced,
+                pending_merge,
+            ));
         }
     }
 }

@@ -47,6 +47,7 @@ impl MergeSink for FakeRegisters {
         cx: RequestContext,
         id: ObjectId,
         value: Value,
+        _: ReplacedWrites,
         ended: PendingMerge,
     ) -> BoxFuture<'static, ()> {
         assert!(cx.deadline.is_some());
@@ -112,7 +113,12 @@ impl Harness {
     async fn change(&self, id: &str, change: Change) -> Result<PutResult, AskError> {
         let id = object(id);
         let make = |reply| {
-            let write = Box::new(FastWrite { change, seen: Value::Absent, unreachable_home: None });
+            let write = Box::new(FastWrite {
+                change,
+                seen: Value::Absent,
+                unreachable_home: None,
+                has_write_logs: true,
+            });
             OutboxMsg::Put { id, write, reply }
         };
         self.outbox.ask(&self.from, self.context(), make).await

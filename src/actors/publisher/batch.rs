@@ -212,12 +212,8 @@ fn read_local(store: &dyn LocationStore, PublishTask { id, cause }: &PublishTask
         let is_decided = value.is_readable()
             && value.version() == Some(*version)
             && (moved.is_none() || moved == position.map(|position| position.version));
-        (is_decided && ownership.is_home(&value)).then(|| OwnershipState {
-            value,
-            ownership,
-            tracking: history.tracking().clone(),
-            ..OwnershipState::default()
-        })
+        (is_decided && ownership.is_home(&value))
+            .then(|| OwnershipState::of(value, ownership, &history))
     };
     let other_home = || Some(store.location_record(id).ok()??.record?.payload.claim);
     LocalState { committed: committed(), other_home: other_home() }

@@ -145,7 +145,7 @@ impl Traceable for ReplicaWriterMsg {
                 RegisterOp::Change(Change::Edit(_)) => "Edit",
                 RegisterOp::Change(_) => "Write",
                 RegisterOp::Read => "Read",
-                RegisterOp::Merge(_) => "Merge",
+                RegisterOp::Merge(_) | RegisterOp::MergeAfter(..) => "Merge",
                 RegisterOp::Salvage(_) => "Salvage",
                 RegisterOp::Expire => "Expire",
                 RegisterOp::PurgeTombstone(_) => "PurgeTombstone",

@@ -101,9 +101,8 @@ async fn enqueue(
     items: Vec<OutboxItem>,
 ) -> Result<(), StoreError> {
     let cx = RequestContext { trace, deadline: None };
-    let asks = items.into_iter().map(|OutboxItem { key: id, value, version_vector }| {
-        outbox.ask(from, cx, |reply| OutboxMsg::Salvage { id, value, version_vector, reply })
-    });
+    let asks =
+        items.into_iter().map(|item| outbox.ask(from, cx, |reply| OutboxMsg::salvage(item, reply)));
     for response in join_all(asks).await {
         let failed = |error: String| StoreError::ReadOnly { reason: error };
         match response {

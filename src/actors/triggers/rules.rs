@@ -12,17 +12,38 @@ use crate::{
     rpc::{group_client::LINK, peer_client::PeerClient},
 };
 use nomad_core::{
-    model::{hlc::HybridClock, object::Version, wire::Feature},
+    model::{object::Version, wire::Feature},
     replicated_set::{Peer, Receipt, ReplicatedSet, SetStatus},
     state_machine::NoResponse,
     trigger::{
-        DispatcherEvent, RULE_OPTIONS, Rule, RuleExchange, RuleSet, TriggerError, TriggerRequest,
-        TriggerResponse,
+        Catalog, DispatcherEvent, RULE_OPTIONS, Rule, RuleExchange, RuleSet, TriggerError,
+        TriggerRequest, TriggerResponse,
     },
 };
 use nomad_runtime::RequestContext;
 
 pub type RulesMsg = SetMsg<RuleSet>;
+
+/// Logs the changed rules that contradict an earlier one (trigger rule 14).
+fn report_conflicts(catalog: &Catalog, changed: &[Arc<Rule>]) {
+    for rule in catalog.active_rules().filter(|rule| changed.contains(rule)) {
+        let (name, subjects) = (rule.short_name(), &rule.spec.subjects);
+        if rule.is_renamed() {
+            warn!(
+                name,
+                subjects,
+                "two rules with one name and other prefixes have met, so the later one is renamed; take its events or positions, and delete it"
+            );
+        } else if let Some(earlier) = catalog.overlapping_history(rule) {
+            warn!(
+                name,
+                subjects,
+                earlier = earlier.short_name(),
+                "two history rules with common subjects have met, and the earlier one records those; delete one"
+            );
+        }
+    }
+}
 
 impl SetHost for TriggerPeers {
     type Content = RuleSet;
@@ -42,6 +63,7 @@ impl SetHost for TriggerPeers {
         let changed = self.catalog.update(|catalog| catalog.update(&rules, status));
         self.changes.send_replace(());
         if !changed.is_empty() {
+            self.catalog.with(|catalog| report_conflicts(catalog, &changed));
             self.catalog.notify(DispatcherEvent::Rules(changed));
         }
     }
@@ -58,9 +80,7 @@ impl SetHost for TriggerPeers {
         peer: Peer,
         mut request: RuleExchange,
     ) -> Result<TriggerResponse, NoResponse> {
-        if self.may_be_older(peer.is_member()) {
-            Rule::downgrade(&mut request.rules);
-        }
+        Rule::downgrade(&mut request.rules, |feature| self.is_supported(feature, peer.is_member()));
         self.send(&peer, &TriggerRequest::Exchange(request)).await
     }
 }
@@ -74,19 +94,17 @@ impl TriggerPeers {
         let make = |reply| RulesMsg::PeerRequest { request, is_member, reply };
         let asked = self.rules.ask(&LINK, RequestContext::default(), make).await;
         let mut response = asked.map_err(|error| error.to_string())??;
-        response
-            .rules
-            .iter_mut()
-            .filter(|_| self.may_be_older(is_member))
-            .for_each(Rule::downgrade);
+        if let Some(rules) = &mut response.rules {
+            Rule::downgrade(rules, |feature| self.is_supported(feature, is_member));
+        }
         Ok(response)
     }
 
-    /// Returns whether a peer may have a release before wire version 10. Without a table, any other group may.
-    fn may_be_older(&self, is_member: bool) -> bool {
-        let (view, feature) = (self.client.view.load(), Feature::TriggerDelivery);
+    /// Returns whether a peer is known to have a feature. Without a table, no other group is.
+    fn is_supported(&self, feature: Feature, is_member: bool) -> bool {
+        let view = self.client.view.load();
         let table = || self.client.remote.as_ref()?.network.status().table.clone();
-        !match is_member {
+        match is_member {
             true => view.group().is_some_and(|own| own.wire_version().supports(feature)),
             false => table().is_some_and(|table| table.supports(feature)),
         }
@@ -110,7 +128,10 @@ impl TriggerPeers {
         }
         let rules = self.catalog.with(|catalog| catalog.rules().clone());
         let tag = self.client.view.load().this.node.tag();
-        let mut clock = HybridClock::new(tag, rules.all().map(|rule| rule.version).max());
+        let is_federated = self.client.view.load().is_federated();
+        let has_lineage = self.is_supported(Feature::RuleLineage, true)
+            && (!is_federated || self.is_supported(Feature::RuleLineage, false));
+        let mut clock = Rule::clock(tag, rules.all().map(|rule| rule.version).max(), has_lineage);
         let rule = Arc::new(make(&rules, clock.tick(self.client.system.clock.wall()))?);
         let is_confirmed = self.synchronize(vec![Arc::clone(&rule)]).await;
         is_confirmed.then_some(rule).ok_or(TriggerError::Unconfirmed)

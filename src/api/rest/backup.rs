@@ -198,7 +198,8 @@ impl SavedState {
 pub async fn triggers(call: &mut Call, _: &RestRequest) -> RestResult {
     let SavedRules { rules, hidden_count, is_admin, is_supported } = call.saved_rules().await?;
     let items = rules.iter().map(|rule| {
-        let Rule { name, spec, .. } = &**rule;
+        // A restore creates the rule anew (rule 30).
+        let Rule { name, spec, created: _, version: _, state: _, lineage: _ } = &**rule;
         SavedTrigger {
             name,
             definition: NewTrigger::of(spec, is_admin),

@@ -20,8 +20,8 @@ pub use self::{
     update::{Update, Updated},
 };
 pub use crate::trigger::samples::{
-    Backlog, FULL_REASON, HistorySpec, Hour, PENDING_MAX, Pending, SEGMENT_MEDIA_TYPE, Sample,
-    Segment, TimeRange,
+    Backlog, HistorySpec, Hour, PENDING_MAX, Pending, SEGMENT_MEDIA_TYPE, Sample, Segment,
+    TimeRange,
 };
 use crate::trigger::samples::{segment, spec};
 

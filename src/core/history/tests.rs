@@ -322,7 +322,7 @@ fn rule_that_overlaps_another_is_refused() {
     rules.merge([Arc::new(rules.delete_history("fleet", version(4)).unwrap())]);
     assert!(rules.put("other", TriggerSpec::new("history:", "site:"), version(5)).is_err());
     let mut sent = Vec::from_iter(rules.all().cloned());
-    Rule::downgrade(&mut sent);
+    Rule::downgrade(&mut sent, |_| false);
     assert_eq!(sent.len(), 1);
 }
 

@@ -21,6 +21,7 @@ use crate::{
         ownership_state::{Ownership, OwnershipState},
     },
     state_machine::Ticket,
+    trigger::Tracking,
     world::Position,
 };
 
@@ -152,6 +153,8 @@ pub enum HomeEffect {
         id: ObjectId,
         /// The losing value.
         value: Value,
+        /// Its events and pending positions, which are to reach the winner's home.
+        tracking: Tracking,
         winner: Value,
         /// The group that has the winner.
         home: GroupName,

@@ -23,7 +23,8 @@ use crate::{
     },
     register::{
         GroupVersionVector, History, IDEMPOTENCY_RECORDS_MAX, IdempotencyRecord, RecordedEffect,
-        RegisterOp, RegisterOutcome, SalvagedValue, Value, intent::TransactionStep,
+        RegisterOp, RegisterOutcome, ReplacedWrites, SalvagedValue, Value, WriteLog,
+        intent::TransactionStep,
     },
     trigger::{EVENTS_MAX, Tracking, TriggerStep, samples::PENDING_MAX},
     world::Position,
@@ -47,6 +48,8 @@ pub enum ObjectOp {
     Transaction(Box<TransactionStep>),
     /// A step on a subject's events or pending list. Since wire version 9.
     Trigger(TriggerStep),
+    /// Like `Merge`, for a put that has replaced other writes (rule 29). Since wire version 11.
+    MergeAfter(Value, Box<ReplacedWrites>),
 }
 
 /// A request from one group to another.
@@ -91,6 +94,9 @@ pub enum GroupRequest {
     Pin { id: ObjectId },
     /// Several of the above (home rule 22). Response: [`GroupResponse::Batch`]. Since wire version 10.
     Batch(RequestBatch),
+    /// Like `InstallWithVector`, with the write log (rule 29). Since wire version 11.
+    #[strum(serialize = "Install")]
+    InstallWithLog(Box<TransferPayload>, GroupVersionVector, Tracking, Box<WriteLog>),
 }
 
 /// An object in transfer between groups. Its source register is sealed.
@@ -111,6 +117,8 @@ pub struct TransferPayload {
     /// So does this.
     #[serde(skip)]
     pub tracking: Tracking,
+    #[serde(skip)]
+    pub writes: Box<WriteLog>,
 }
 
 /// The response to a [`GroupRequest`].
@@ -213,7 +221,7 @@ impl ObjectOp {
         match self {
             Self::Read => Some(RegisterOutcome::Read(None)),
             Self::Change(change) => change.check(None).err().map(RegisterOutcome::Refused),
-            Self::Merge(_) | Self::Salvage(_) => None,
+            Self::Merge(_) | Self::MergeAfter(..) | Self::Salvage(_) => None,
             Self::Trigger(_) => Some(RegisterOutcome::Tracked(Tracking::default())),
             Self::Transaction(step) => {
                 step.outcome_if_absent(id).map(|it| RegisterOutcome::Step(Box::new(it)))
@@ -239,14 +247,14 @@ impl ObjectOp {
         match self {
             Self::Change(Change::Moves(moves)) => moves.are_accepted(),
             Self::Change(Change::Move { version, .. }) => version.is_some(),
-            _ => matches!(self, Self::Merge(_) | Self::Salvage(_)),
+            _ => matches!(self, Self::Merge(_) | Self::MergeAfter(..) | Self::Salvage(_)),
         }
     }
 
     /// Returns the value that the operation delivers to the home.
     fn incoming_value(&self) -> Option<&Value> {
         match self {
-            Self::Merge(value) => Some(value),
+            Self::Merge(value) | Self::MergeAfter(value, _) => Some(value),
             Self::Salvage(salvaged) => Some(&salvaged.value),
             _ => None,
         }
@@ -265,7 +273,9 @@ impl ObjectOp {
         let spot = match self {
             Self::Change(change) => change.spot(),
             Self::Transaction(step) => step.changes().filter_map(Change::spot).last(),
-            Self::Merge(value) => value.object()?.position.as_ref()?.spot.as_ref(),
+            Self::Merge(value) | Self::MergeAfter(value, _) => {
+                value.object()?.position.as_ref()?.spot.as_ref()
+            }
             Self::Read | Self::Salvage(_) | Self::Transfer { .. } | Self::Trigger(_) => None,
         };
         spot.map(|spot| spot.at)
@@ -286,6 +296,9 @@ impl ObjectOp {
             Self::Change(change) => Some(RegisterOp::Change(change.clone())),
             Self::Read => Some(RegisterOp::Read),
             Self::Merge(value) => Some(RegisterOp::Merge(value.clone())),
+            Self::MergeAfter(value, replaced) => {
+                Some(RegisterOp::MergeAfter(value.clone(), replaced.clone()))
+            }
             Self::Salvage(salvaged) => Some(RegisterOp::Salvage(salvaged.clone())),
             Self::Transaction(step) => Some(RegisterOp::Transaction(step.clone())),
             Self::Trigger(step) => Some(RegisterOp::Trigger(step.clone())),
@@ -317,6 +330,11 @@ impl GroupRequest {
     ) -> Self {
         let version_vector = std::mem::take(&mut payload.version_vector);
         let mut tracking = std::mem::take(&mut payload.tracking);
+        let writes = std::mem::take(&mut payload.writes);
+        if supports(Feature::WriteLogs) {
+            return Self::InstallWithLog(payload, version_vector, tracking, writes);
+        }
+        payload.idempotency_records.retain(|it| it.effect != RecordedEffect::Arrived);
         if !supports(Feature::Silence) {
             tracking = tracking.downgraded();
         }
@@ -338,6 +356,15 @@ impl GroupRequest {
         Self::Install(payload)
     }
 
+    /// Leaves out what a network before wire version 11 cannot read of a salvage.
+    pub(super) fn drop_carried_state(&mut self) {
+        if let Self::Execute { operation: ObjectOp::Salvage(salvaged), .. }
+        | Self::ExecuteOrCreate { operation: ObjectOp::Salvage(salvaged), .. } = self
+        {
+            salvaged.carried = None;
+        }
+    }
+
     /// Returns whether the request may be retried after its response was lost.
     pub fn is_repeatable(&self) -> bool {
         match self {
@@ -350,6 +377,7 @@ impl GroupRequest {
             | Self::Batch(_) => true,
             Self::Install(_)
             | Self::InstallWithVector(..)
+            | Self::InstallWithLog(..)
             | Self::Release { .. }
             | Self::ResolveFork { .. } => false,
         }
@@ -365,7 +393,9 @@ impl GroupRequest {
             | Self::ResolveFork { id, .. }
             | Self::Pin { id }
             | Self::Directory(DirectoryRequest { op: DirectoryOp::Entry(id, _), .. }) => Some(id),
-            Self::Install(payload) | Self::InstallWithVector(payload, ..) => Some(&payload.id),
+            Self::Install(payload)
+            | Self::InstallWithVector(payload, ..)
+            | Self::InstallWithLog(payload, ..) => Some(&payload.id),
             Self::Directory(_) | Self::Batch(_) => None,
         }
     }
@@ -379,7 +409,7 @@ impl GroupRequest {
         let is_consistent = match self {
             Self::Execute { id, operation, .. } | Self::ExecuteOrCreate { id, operation, .. } => {
                 match operation {
-                    ObjectOp::Merge(value) => is_valid(id, value),
+                    ObjectOp::Merge(value) | ObjectOp::MergeAfter(value, _) => is_valid(id, value),
                     ObjectOp::Salvage(salvaged) => {
                         is_valid(id, &salvaged.value) && salvaged.is_valid()
                     }
@@ -394,12 +424,16 @@ impl GroupRequest {
             }
             // Refusing a future epoch could block the object's creation for good.
             Self::QueryOwnership { refuse, .. } => is_plausible_version(now, refuse.0),
+            Self::InstallWithLog(.., writes) if !writes.is_valid() => false,
             Self::InstallWithVector(_, vector, tracking)
+            | Self::InstallWithLog(_, vector, tracking, _)
                 if !vector.is_valid() || !tracking.is_valid() =>
             {
                 false
             }
-            Self::Install(payload) | Self::InstallWithVector(payload, ..) => {
+            Self::Install(payload)
+            | Self::InstallWithVector(payload, ..)
+            | Self::InstallWithLog(payload, ..) => {
                 payload.idempotency_records.len() <= IDEMPOTENCY_RECORDS_MAX
                     && *payload.from.group == *from
                     && payload.from.epoch < payload.next

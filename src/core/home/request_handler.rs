@@ -20,6 +20,7 @@ pub(super) fn register_op(request: &GroupRequest, faults: HomeFaults) -> Option<
         GroupRequest::Pin { .. } => Some(RegisterOp::ChangeOwnership(OwnershipChange::Pin)),
         GroupRequest::Install(_)
         | GroupRequest::InstallWithVector(..)
+        | GroupRequest::InstallWithLog(..)
         | GroupRequest::ExecuteOrCreate { .. }
         | GroupRequest::Directory(_)
         | GroupRequest::Batch(_)

@@ -122,6 +122,12 @@ pub(crate) fn from_wall(now: UnixMs) -> u64 {
     now.0.min(u64::MAX >> COUNTER_BITS) << COUNTER_BITS
 }
 
+/// Returns an upper bound of the versions that a clock without a lead issues at `now`.
+#[doc(hidden)]
+pub fn last_version_at(now: UnixMs) -> Version {
+    Version { time: from_wall(now) | ((1 << COUNTER_BITS) - 1), node: u64::MAX }
+}
+
 /// Returns the approximate wall-clock time at which a version was issued.
 pub fn to_wall(version: Version) -> UnixMs {
     UnixMs(version.time >> COUNTER_BITS)

@@ -1,13 +1,14 @@
 //! Moves as a round applies them: positions, each with an optional edit of the value (trigger rule 8).
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
     change::{Applied, Written},
     edit::{Edit, ValueEdit},
     hlc,
-    object::Version,
-    position::Spot,
+    object::{Object, ObjectId, Version},
+    position::{ObjectPosition, Spot},
     speed::SpeedCheck,
     time::UnixMs,
 };
@@ -48,6 +49,9 @@ pub struct Moves {
     pub passed_lock: Option<Version>,
     /// Set if the caller has a speed limit (watch rule 10).
     pub speed: Option<Box<SpeedCheck>>,
+    /// The object's last delete in the directory. The group that creates the object sets it for its own round.
+    #[serde(skip)]
+    pub last_delete: Option<Version>,
 }
 
 /// How a move that has a time compares with its object's position. Each variant has the version of
@@ -129,7 +133,7 @@ impl Move {
 
 impl From<Vec<Move>> for Moves {
     fn from(list: Vec<Move>) -> Self {
-        Self { list, passed_lock: None, speed: None }
+        Self { list, passed_lock: None, speed: None, last_delete: None }
     }
 }
 
@@ -150,6 +154,16 @@ impl Moves {
     /// Returns whether a node has acknowledged the moves already.
     pub fn are_accepted(&self) -> bool {
         self.list.iter().all(|moved| moved.accepted.is_some())
+    }
+
+    /// Returns the object that the [`accepted_creation`](Self::accepted_creation) gives.
+    #[doc(hidden)]
+    pub fn created_object(&self, id: &ObjectId) -> Option<Object> {
+        let moved = self.accepted_creation()?;
+        let version = moved.accepted?;
+        let object = Object::plain(id.clone(), Bytes::new(), version, hlc::to_wall(version).secs());
+        let position = Some(Box::new(ObjectPosition::new(id, moved.spot().cloned(), version)));
+        Some(Object { position, ..object })
     }
 
     /// Returns the last acknowledged move that creates an absent object.

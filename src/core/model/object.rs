@@ -72,6 +72,8 @@ impl ObjectId {
     const COPY: &str = "\u{1}?";
     /// Prefix of the outbox key of an unconfirmed commit.
     const COMMIT: &str = "\u{1}=";
+    /// Prefix of the outbox key of events and positions whose value stays behind.
+    const LOGS: &str = "\u{1}!";
     /// Prefix of the network table and of directory entries. A network's id follows it.
     const NETWORK: &str = "\u{1}#";
 
@@ -189,6 +191,20 @@ impl ObjectId {
         self.0.strip_prefix(Self::COMMIT).map(|id| Self(id.into()))
     }
 
+    /// Returns the outbox key of this object's events and pending positions, if they travel without a value (trigger
+    /// rule 15).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_logs(&self) -> Self {
+        Self([Self::LOGS, &self.0].concat().into())
+    }
+
+    /// Returns the id of the object, if this is the outbox key of such logs.
+    #[doc(hidden)]
+    pub fn logged(&self) -> Option<Self> {
+        self.0.strip_prefix(Self::LOGS).map(|id| Self(id.into()))
+    }
+
     /// Parses an id read from disk or received from another node. Hidden ids are accepted.
     ///
     /// # Errors
@@ -209,6 +225,9 @@ impl ObjectId {
         }
         if let Some(committed) = text.strip_prefix(Self::COMMIT) {
             return Self::parse(committed).map(|id| id.of_commit());
+        }
+        if let Some(logged) = text.strip_prefix(Self::LOGS) {
+            return Self::parse(logged).map(|id| id.of_logs());
         }
         // A directory entry's id is longer than its object's.
         let entry = text.strip_prefix(Self::NETWORK).and_then(|rest| rest.split_once('/'));
@@ -328,6 +347,11 @@ pub struct Version {
     pub time: u64,
     /// The tag of the node that made the write.
     pub node: u64,
+}
+
+impl Version {
+    /// The default, which is below every version that is issued.
+    pub(crate) const NONE: Self = Self { time: 0, node: 0 };
 }
 
 /// A string that is not a valid [`Version`].

@@ -2,7 +2,7 @@
 //! the position, so it does not break conditional writes on the value's version.
 //!
 //! Invariant: of two positions of an object, the one with the higher version wins, on every member
-//! and in any order of delivery.
+//! and in any order of delivery. A round gives the winner the higher version (rule 29).
 
 use std::{fmt, str::FromStr};
 
@@ -151,6 +151,17 @@ pub struct ObjectPosition {
     checksum: Checksum,
 }
 
+fn hash_of(spot: Option<&Spot>) -> u64 {
+    spot.map_or(0, |spot| spot.recorded_version(UnixMs(0)).node)
+}
+
+/// Returns whether a node's clock has issued a position's version. Any other version comes from a device's time, and has
+/// a hash of the position in place of the node.
+#[doc(hidden)]
+pub fn is_from_clock(spot: Option<&Spot>, version: Version) -> bool {
+    version.node != hash_of(spot)
+}
+
 impl ObjectPosition {
     /// Creates the position that an object has from `version` on.
     pub fn new(id: &ObjectId, spot: Option<Spot>, version: Version) -> Self {
@@ -183,6 +194,35 @@ impl ObjectPosition {
         let Self { spot, version, checksum } = self;
         *checksum == Self::sum(id, spot.as_ref(), *version)
             && spot.as_ref().is_none_or(Spot::is_valid)
+    }
+
+    /// Returns a position that follows `held`, although its own version may be lower. It then gets the next version
+    /// after `held`, as a report with the same time does.
+    #[doc(hidden)]
+    pub fn following(
+        id: &ObjectId,
+        spot: Option<Spot>,
+        version: Version,
+        held: Option<Version>,
+    ) -> Self {
+        let version = match held.filter(|held| *held >= version) {
+            Some(held) => {
+                Version { time: held.time.saturating_add(1) | 1, node: hash_of(spot.as_ref()) }
+            }
+            None => version,
+        };
+        Self::new(id, spot, version)
+    }
+
+    /// Returns the version, if a node's clock has issued it.
+    #[doc(hidden)]
+    pub fn clock_version(&self) -> Option<Version> {
+        is_from_clock(self.spot.as_ref(), self.version).then_some(self.version)
+    }
+
+    /// Returns whether the version is exactly a device's time.
+    pub(crate) fn is_timed(&self) -> bool {
+        self.clock_version().is_none() && !hlc::HybridClock::is_fast(self.version)
     }
 
     /// Returns the newer of two positions of one object; `None` if it never had one.

@@ -99,6 +99,14 @@ pub enum Feature {
     History,
     /// A node reports its health and its counters.
     NodeSummaries,
+    /// Only a delete ends a rule. A rule records its name's last deletion, and the rules that are united with it.
+    RuleLineage,
+    /// A salvaged value carries its tracking and its idempotency records.
+    CarriedState,
+    /// A register logs the order of its writes, and a merge names the writes that it has replaced.
+    WriteLogs,
+    /// A round reports a full pending list as an outcome of its own.
+    HistoryRefusals,
 }
 
 impl Feature {
@@ -131,6 +139,7 @@ impl Feature {
             | Self::SpeedLimits
             | Self::TriggerDelivery
             | Self::VersionedEnlisting => 10,
+            Self::CarriedState | Self::HistoryRefusals | Self::RuleLineage | Self::WriteLogs => 11,
         })
     }
 }

@@ -21,6 +21,7 @@ use crate::{
         position::{Position, Spot},
     },
     trigger::Catalog,
+    write::Fallback,
 };
 
 /// Maximum number of one subject's live moves that wait to be stored: those of 1,024 runs.
@@ -73,8 +74,9 @@ pub enum Dependency {
 }
 
 impl Dependency {
-    /// A write that `was_fast` follows the node's fast ones even if it does not read the value.
-    pub fn of(change: &Change, was_fast: bool) -> Self {
+    /// A write with a `fallback` follows the node's fast ones even if it does not read the value.
+    pub fn of(change: &Change, fallback: Option<Fallback>) -> Self {
+        let was_fast = fallback.is_some_and(|it| it != Fallback::SoleMember);
         match change {
             Change::Moves(moves) if moves.has_edit() => Self::Required,
             Change::Moves(moves) if moves.speed.is_some() => Self::ValueAndMoves,

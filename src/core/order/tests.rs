@@ -90,7 +90,7 @@ fn crossing_beyond_the_limit_is_refused_and_the_last_run_continues() {
 fn delete_follows_queued_moves_and_an_edit_of_a_move_requires_the_queued_value() {
     let moved = |expiry| Write::move_to(None, None, expiry, false).into_change();
     let delete = Change::Delete { condition: Condition::Any };
-    assert_eq!(Dependency::of(&delete, false), Dependency::ValueAndMoves);
-    assert_eq!(Dependency::of(&moved(ExpiryChange::Keep), false), Dependency::Value);
-    assert_eq!(Dependency::of(&moved(ExpiryChange::to(None)), false), Dependency::Required);
+    assert_eq!(Dependency::of(&delete, None), Dependency::ValueAndMoves);
+    assert_eq!(Dependency::of(&moved(ExpiryChange::Keep), None), Dependency::Value);
+    assert_eq!(Dependency::of(&moved(ExpiryChange::to(None)), None), Dependency::Required);
 }

@@ -6,7 +6,7 @@ use super::subjects::ValueOrder;
 use crate::{
     home::GroupName,
     model::{object::Version, time::MonotonicUs, trace::TraceContext},
-    register::Value,
+    register::{ReplacedWrites, Value},
 };
 
 #[derive(Debug, Default)]
@@ -40,6 +40,12 @@ pub struct OutboxEntry {
     pub is_waiting: bool,
     /// Values only.
     pub(super) order: ValueOrder,
+    /// Puts only: the writes that the newest one has replaced. `None` after a restart.
+    pub replaced: Option<ReplacedWrites>,
+    /// Moves only: the version of the last upsert, which later moves may follow.
+    pub upsert: Option<Version>,
+    /// Whether the newest write is a delete.
+    pub is_delete: bool,
     /// Moves only: whether a write of the object's value was also in the outbox when the current
     /// merge began.
     pub is_behind: bool,
@@ -74,9 +80,22 @@ impl OutboxEntry {
         newest.filter(|newest| Some(*newest) != self.merged)
     }
 
+    /// Returns the writes that a further put would replace.
+    pub fn writes(&self) -> ReplacedWrites {
+        let Some(newest) = self.pending.back().and_then(Value::version).or(self.persisted) else {
+            return ReplacedWrites::default();
+        };
+        match self.replaced {
+            _ if self.is_outcome_unknown => ReplacedWrites::unknown(newest).with_put(newest),
+            _ if self.is_delete => ReplacedWrites { deleted: Some(newest), puts: None },
+            replaced => replaced.unwrap_or(ReplacedWrites::unknown(newest)).with_put(newest),
+        }
+    }
+
     /// Returns the oldest version that could still be submitted.
     pub fn oldest(&self) -> Option<Version> {
         let pending = self.pending.front().and_then(Value::version);
-        [self.persisted, self.merging, pending].into_iter().flatten().min()
+        let oldest = [self.persisted, self.merging, pending].into_iter().flatten().min()?;
+        Some(self.upsert.map_or(oldest, |upsert| upsert.min(oldest)))
     }
 }

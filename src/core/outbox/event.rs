@@ -3,6 +3,7 @@
 use thiserror::Error;
 
 use super::OutboxLimits;
+use super::position_update::{decode, last_upsert};
 use crate::{
     home::GroupName,
     model::{
@@ -11,7 +12,7 @@ use crate::{
         time::{MonotonicUs, UnixMs},
         trace::TraceContext,
     },
-    register::{GroupVersionVector, OpId, RegisterOutcome, Value},
+    register::{CarriedState, GroupVersionVector, OpId, RegisterOutcome, ReplacedWrites, Value},
     state_machine::Ticket,
     trigger::Catalog,
 };
@@ -35,6 +36,7 @@ pub enum OutboxEvent {
         value: Box<Value>,
         /// The value's version vector, covering the former group and earlier ones.
         version_vector: GroupVersionVector,
+        carried: Option<Box<CarriedState>>,
     },
     /// Requests a response once the object's present entries are replicated, which are merged without delay.
     Flush {
@@ -87,6 +89,8 @@ pub struct FastWrite {
     pub seen: Value,
     /// The group that its merge is likely to wait for.
     pub unreachable_home: Option<GroupName>,
+    /// Whether every home orders writes by rule 29. Otherwise the write's version must exceed a device's time.
+    pub has_write_logs: bool,
 }
 
 /// The entries of an outbox that is to become empty.
@@ -109,6 +113,15 @@ pub struct LoadedEntry {
     pub version: Version,
     /// Size of the value.
     pub bytes: usize,
+    /// The version of the last upsert among its moves.
+    pub upsert: Option<Version>,
+}
+
+impl LoadedEntry {
+    pub fn of(id: ObjectId, value: &Value) -> Option<Self> {
+        let upsert = id.moved().and_then(|_| last_upsert(&decode(value)));
+        Some(Self { id, version: value.version()?, bytes: value.len_bytes(), upsert })
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -213,6 +226,8 @@ pub enum OutboxEffect {
         /// The version vector of a salvaged value. It stays with the entry when a newer value
         /// replaces this one.
         version_vector: GroupVersionVector,
+        /// So does this.
+        carried: Option<Box<CarriedState>>,
         /// A higher version that this value replaces nonetheless.
         replaces: Option<Version>,
     },
@@ -233,6 +248,7 @@ pub enum OutboxEffect {
     Merge {
         id: ObjectId,
         value: Value,
+        replaced: ReplacedWrites,
         /// The originating request; `None` for a retry or a recovered entry.
         trace: Option<TraceContext>,
     },

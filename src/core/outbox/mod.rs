@@ -37,7 +37,7 @@ use crate::{
         object::{ObjectId, Version},
         time::MonotonicUs,
     },
-    register::{GroupVersionVector, OpId, Value},
+    register::{GroupVersionVector, OpId, ReplacedWrites, Value},
     state_machine::{Now, StateMachine, Ticket},
 };
 
@@ -257,9 +257,14 @@ impl Outbox {
                 }
                 Err(refused) => self.out.push(OutboxEffect::Refuse { op, refused }),
             },
-            OutboxEvent::Salvage { op, id, value, version_vector } => {
-                match self.salvage(op, id, (*value, version_vector), env) {
-                    Ok(effect) => self.out.push(effect),
+            OutboxEvent::Salvage { op, id, value, version_vector, carried } => {
+                match self.salvage(now, op, id, (*value, version_vector), env) {
+                    Ok(mut effect) => {
+                        if let OutboxEffect::Persist { carried: slot, .. } = &mut effect {
+                            *slot = carried;
+                        }
+                        self.out.push(effect);
+                    }
                     Err(refused) => self.out.push(OutboxEffect::Refuse { op, refused }),
                 }
             }
@@ -303,6 +308,8 @@ impl Outbox {
         entry.missing_since = None;
         entry.is_empty = value.len_bytes() == 0;
         entry.order = Default::default();
+        entry.replaced = None;
+        entry.is_delete = value.object().is_none();
         entry.pending.push_back(value.clone());
         let replaces = entry.stale;
         self.set_bytes(&id, bytes);
@@ -310,7 +317,7 @@ impl Outbox {
         self.fresh.remove(&id);
         self.reindex(&id);
         let ticket = self.ticket(OutboxTask::Put(id.clone(), version));
-        OutboxEffect::Persist { ticket, reply, id, value, version_vector, replaces }
+        OutboxEffect::Persist { ticket, reply, id, value, version_vector, carried: None, replaces }
     }
 
     /// Returns the newest value of an object: `seen` merged with the outbox's entry.
@@ -365,6 +372,8 @@ impl Outbox {
             entry.stale = None;
         } else {
             // The outcome is unknown; the next read of the entry resolves it.
+            entry.replaced = None;
+            entry.is_delete = false;
             entry.persisted =
                 Some(entry.persisted.map_or(version, |persisted| persisted.min(version)));
             entry.is_outcome_unknown = true;
@@ -423,6 +432,9 @@ impl Outbox {
                 return None;
             }
         };
+        // A write that is not durable yet may still be refused.
+        let replaced =
+            entry.replaced.filter(|_| entry.pending.is_empty() && !entry.is_outcome_unknown);
         entry.is_outcome_unknown = false;
         entry.persisted = value.as_ref().and_then(Value::version);
         if let Some((early, here)) = entry.future_version.take()
@@ -444,7 +456,9 @@ impl Outbox {
             Some(backlog) => backlog.in_flight += 1,
             None => self.in_flight += 1,
         }
-        Some(OutboxEffect::Merge { id, value, trace })
+        let put = value.object().filter(|_| !id.is_hidden());
+        let replaced = put.map(|put| replaced.unwrap_or(ReplacedWrites::unknown(put.version)));
+        Some(OutboxEffect::Merge { id, value, replaced: replaced.unwrap_or_default(), trace })
     }
 
     /// Gives an entry a new version above the register's. The old version came from a wrong clock,

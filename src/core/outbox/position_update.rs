@@ -69,6 +69,10 @@ pub(super) fn decode(entry: &Value) -> Runs {
     runs
 }
 
+pub(super) fn last_upsert(runs: &Runs) -> Option<Version> {
+    runs.moves().rfind(|moved| moved.creates)?.accepted
+}
+
 /// Decodes an entry as the moves of an object; `None` = it is a write of a value.
 pub fn as_moves(key: &ObjectId, entry: &Value) -> Option<(ObjectId, Moves)> {
     Some((key.moved()?, decode(entry).into_moves().into()))
@@ -82,6 +86,7 @@ impl Outbox {
         id: &ObjectId,
         base: &Value,
         moves: Moves,
+        has_write_logs: bool,
         env: &dyn OutboxEnv,
     ) -> Result<NewEntry, OutboxRefusal> {
         let (key, catalog) = (id.of_move(), env.catalog().filter(|it| it.is_subject(id)));
@@ -101,7 +106,9 @@ impl Outbox {
         let (mut results, mut newest) = (Vec::with_capacity(moves.list.len()), None);
         for mut moved in moves.list {
             let held = position.as_ref().map(|position| position.version);
-            let queued = self.clock.tick_above(now.wall, base.version().max(held), now.skew);
+            let last_move = position.as_ref().and_then(|it| it.clock_version());
+            let last_write = base.version().max(if has_write_logs { last_move } else { held });
+            let queued = self.clock.tick_above(now.wall, last_write, now.skew);
             let is_known =
                 moved.recorded_at().is_some() && runs.moves().any(|it| it.report == moved.report);
             let version = match moved.place(held, |_| is_known).unwrap_or(Placement::Newer(queued))
@@ -118,7 +125,9 @@ impl Outbox {
                 }
                 Placement::Repeat(version) => version,
                 Placement::Newer(version) | Placement::Tie(version) => {
-                    let newer = ObjectPosition::new(&key, moved.spot().cloned(), version);
+                    let newer =
+                        ObjectPosition::following(&key, moved.spot().cloned(), version, held);
+                    let version = newer.version;
                     position = Some(Box::new(newer));
                     version
                 }
@@ -151,6 +160,7 @@ impl Outbox {
             version,
             applied: Applied { results, value: None },
             order: Default::default(),
+            upsert: last_upsert(&runs),
         })
     }
 

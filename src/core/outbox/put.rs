@@ -20,6 +20,8 @@ pub(super) struct NewEntry {
     pub version: Version,
     pub applied: Applied,
     pub order: ValueOrder,
+    /// See [`OutboxEntry::upsert`].
+    pub upsert: Option<Version>,
 }
 
 impl Outbox {
@@ -31,7 +33,7 @@ impl Outbox {
         write: FastWrite,
         env: &dyn OutboxEnv,
     ) -> Result<OutboxEffect, OutboxRefusal> {
-        let FastWrite { change, seen, unreachable_home } = write;
+        let FastWrite { change, seen, unreachable_home, has_write_logs } = write;
         if now.monotonic < self.closed_until {
             return Err(OutboxRefusal::Closed);
         }
@@ -50,9 +52,15 @@ impl Outbox {
 
         self.clock.observe(env.latest_version());
         self.correct_clock(now);
-        let NewEntry { value, version, applied, order } = match change {
-            Change::Moves(moves) => self.entry_of_moves(now, &id, &base, moves, env)?,
-            change => self.entry_of_value(now, &id, &base, change, env)?,
+        let mut replaced = self.entries.get(&key).map(OutboxEntry::writes).unwrap_or_default();
+        replaced.deleted =
+            replaced.deleted.max(base.version().filter(|_| base.live(now.wall).is_none()));
+        let last_write = if has_write_logs { base.clock_version() } else { base.latest_version() };
+        let NewEntry { value, version, applied, order, upsert } = match change {
+            Change::Moves(moves) => {
+                self.entry_of_moves(now, &id, &base, moves, has_write_logs, env)?
+            }
+            change => self.entry_of_value(now, &id, &base, change, last_write, env)?,
         };
         if new_backlog.is_some() {
             self.entries.insert(key.clone(), OutboxEntry::default());
@@ -61,7 +69,12 @@ impl Outbox {
         let bytes = entry_bytes(&id, value.len_bytes());
         let entry = (value, GroupVersionVector::default());
         let effect = self.persist(Some((op, applied)), key.clone(), entry, (version, bytes));
-        self.entries.entry(key).and_modify(|entry| entry.order = order);
+        self.entries.entry(key.clone()).and_modify(|entry| {
+            entry.upsert = upsert;
+            entry.order = order;
+            entry.replaced = Some(replaced);
+        });
+        self.reindex(&key);
         Ok(effect)
     }
 
@@ -72,10 +85,11 @@ impl Outbox {
         id: &ObjectId,
         base: &Value,
         change: Change,
+        last_write: Option<Version>,
         env: &dyn OutboxEnv,
     ) -> Result<NewEntry, OutboxRefusal> {
         debug_assert!(matches!(change, Change::Write { .. } | Change::Delete { .. }), "{change:?}");
-        let version = self.clock.tick_above(now.wall, base.latest_version(), now.skew);
+        let version = self.clock.tick_above(now.wall, last_write, now.skew);
         let (current, has_spot) = (base.live(now.wall), change.spot().is_some());
         let (value, written) = match change.apply(id, current, now.wall.secs(), version) {
             WriteDecision::Store { object, created } => {
@@ -86,7 +100,7 @@ impl Outbox {
             WriteDecision::Remove => (Value::Tombstone(Tombstone { version }), Written::Removed),
         };
         let order = self.check_value_order(id, current, value.object(), has_spot, env)?;
-        Ok(NewEntry { value, version, applied: written.into(), order })
+        Ok(NewEntry { value, version, applied: written.into(), order, upsert: None })
     }
 
     /// Checks the limits for an entry of `bytes`, which may be the first in a backlog.

@@ -48,14 +48,16 @@ impl Outbox {
             }
             return;
         };
-        for LoadedEntry { id, version, bytes } in page {
+        for LoadedEntry { id, version, bytes, upsert } in page {
             self.clock.observe(version);
             let bytes = entry_bytes(&id, bytes);
-            let is_new =
-                self.entries.insert(id.clone(), OutboxEntry::persisted(version, bytes)).is_none();
+            let mut entry = OutboxEntry::persisted(version, bytes);
+            entry.upsert = upsert;
+            let is_new = self.entries.insert(id.clone(), entry).is_none();
             debug_assert!(is_new, "{id} was loaded twice");
             self.bytes += bytes;
             self.oldest.insert((version, id.clone()));
+            self.reindex(&id);
             self.schedule(&id, now.monotonic);
         }
         self.out.push(OutboxEffect::Load { after: Some(last) });

@@ -8,20 +8,39 @@ use crate::{
         object::ObjectId,
     },
     register::{GroupVersionVector, OpId, Value},
+    state_machine::Now,
+    trigger::samples::Segment,
 };
 
 impl Outbox {
     /// Queues a salvaged value. It is already on this disk, so the outbox limits do not apply.
     pub(super) fn salvage(
         &mut self,
+        now: Now,
         op: OpId,
         id: ObjectId,
         (value, version_vector): (Value, GroupVersionVector),
         env: &dyn OutboxEnv,
     ) -> Result<OutboxEffect, OutboxRefusal> {
         let held = self.newest(&id, Value::Absent, env)?;
-        // A newer entry was written in the same group, and supersedes the value.
-        let value = held.merged(value);
+        let value = match held
+            .object()
+            .zip(value.object())
+            .and_then(|(own, other)| Segment::unite(own, other, None))
+        {
+            // A segment from an earlier group still waits here (history rule 8).
+            Some(union) if held != value => {
+                let last = held.version().max(value.version());
+                let version = self.clock.tick_above(now.wall, last, now.skew);
+                Value::Live(union).with_version(version)
+            }
+            // The version tells when the logs were queued, and differs from that of a merge in flight.
+            _ if id.logged().is_some() => {
+                value.with_version(self.clock.tick_above(now.wall, held.version(), now.skew))
+            }
+            // A newer entry was written in the same group, and supersedes the value.
+            _ => held.merged(value),
+        };
         let version = value.version().ok_or(WriteRefusal::Missing)?;
         self.clock.observe(version);
         let written = match value {

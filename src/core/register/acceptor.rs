@@ -7,6 +7,7 @@ use super::{
     Ballot, History, PaxosMessage, Register, Registers, StepContext, Ticket, Value,
     message::{COUNTER_MAX, VERSION_TIME_MAX},
     pending_writes::OnDurable,
+    position_delta::DeltaExtension,
     promises, refused_values,
     round::ReadResponse,
 };
@@ -98,10 +99,16 @@ impl Registers {
                 self.serve_accept(step, id, ballot, (value, history))
             }
             PaxosMessage::Move { id, ballot, base, step: moved } => {
-                self.serve_move(step, (id, ballot), (base, moved), None)
+                self.serve_move(step, (id, ballot), (base, moved), DeltaExtension::default())
             }
             PaxosMessage::RecordedMove { id, ballot, base, step: moved, appended } => {
-                self.serve_move(step, (id, ballot), (base, moved), Some(&appended))
+                let extension = DeltaExtension { appended: Some(&appended), writes: None };
+                self.serve_move(step, (id, ballot), (base, moved), extension)
+            }
+            PaxosMessage::LoggedMove { id, ballot, base, step: moved, appended, writes } => {
+                let extension =
+                    DeltaExtension { appended: appended.as_ref(), writes: Some(&writes) };
+                self.serve_move(step, (id, ballot), (base, moved), extension)
             }
             PaxosMessage::PrepareAccept { .. } => self.serve_combined(step, (from, trace), body),
             PaxosMessage::Query { id, query } => self.serve_query(step, id, query),
@@ -308,6 +315,7 @@ impl Registers {
             | PaxosMessage::PrepareAccept { id, .. }
             | PaxosMessage::Move { id, .. }
             | PaxosMessage::RecordedMove { id, .. }
+            | PaxosMessage::LoggedMove { id, .. }
             | PaxosMessage::Query { id, .. }
             | PaxosMessage::Drop { id, .. } => id,
             _ => return true,
@@ -331,7 +339,16 @@ impl Registers {
             {
                 *ballot
             }
-            PaxosMessage::Move { .. } | PaxosMessage::RecordedMove { .. } => return false,
+            PaxosMessage::LoggedMove { id, ballot, step, appended, writes, .. }
+                if step.is_valid_for(id)
+                    && appended.iter().all(|it| it.is_valid())
+                    && writes.is_valid() =>
+            {
+                *ballot
+            }
+            PaxosMessage::Move { .. }
+            | PaxosMessage::RecordedMove { .. }
+            | PaxosMessage::LoggedMove { .. } => return false,
             _ => return true,
         };
         let faults = self.options.faults();

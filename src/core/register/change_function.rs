@@ -2,7 +2,7 @@
 
 use super::{
     GroupVersionVector, History, IdempotencyRecord, OpId, Ownership, RecordedEffect,
-    RegisterOutcome, Registers, SalvageOutcome, SalvagedValue, StepContext, Tombstone, Value,
+    RegisterOutcome, Registers, StepContext, Tombstone, Value, WriteLog,
     intent::Intent,
     moves::MoveTarget,
     round::{Outcomes, PendingOp, RoundTask},
@@ -17,7 +17,7 @@ use crate::{
         trace::IdempotencyKey,
         wire::Feature,
     },
-    trigger::{Cause, Tracking},
+    trigger::Tracking,
 };
 
 /// The clocks used to evaluate a task.
@@ -54,6 +54,8 @@ pub(super) struct Evaluation {
     pub intent: Option<Option<Intent>>,
     /// The new tracking, if it changes.
     pub tracking: Option<Tracking>,
+    /// The new write log, if it may have changed.
+    pub writes: Option<WriteLog>,
 }
 
 impl Evaluation {
@@ -73,6 +75,14 @@ impl Evaluation {
         if let Some(tracking) = self.tracking {
             history.set_tracking(tracking);
         }
+        if let Some(writes) = self.writes {
+            history.set_writes(writes);
+        }
+    }
+
+    /// Returns the write log after the changes so far.
+    pub fn writes_mut(&mut self, history: &History) -> &mut WriteLog {
+        self.writes.get_or_insert_with(|| history.writes().clone())
     }
 
     /// Returns the outcome of a change whose idempotency key was seen before: the original outcome,
@@ -117,13 +127,15 @@ impl Registers {
     ) -> Evaluation {
         let mut tracker = Tracker::new((step, time), id, (found, history));
         let mut evaluation = self.apply_task((time, &mut tracker), id, task, (found, history));
+        if let (RoundTask::Step(..) | RoundTask::Salvage(..), Some(mut value)) =
+            (task, evaluation.value.clone())
+        {
+            evaluation.writes_mut(history).record(found, &mut value);
+            evaluation.value = Some(value);
+        }
         match (task, &evaluation.value) {
             (RoundTask::Changes(_), _) if !self.options.faults().triggers.coalesces_visits => {}
-            (RoundTask::ChangeOwnership(..), _) | (_, None) => {}
-            (RoundTask::Salvage(..), Some(value)) if value.differs_from(found) => {
-                tracker.add_gap(value, Cause::Merged);
-                tracker.record_change(found, value);
-            }
+            (RoundTask::ChangeOwnership(..) | RoundTask::Salvage(..), _) | (_, None) => {}
             (_, Some(value)) => {
                 tracker.observe(found, value);
                 tracker.record_change(found, value);
@@ -142,7 +154,20 @@ impl Registers {
         self.counts.dropped_events += tracker.dropped;
         self.counts.dropped_samples += tracker.dropped_samples;
         evaluation.tracking = Some(tracker.tracking).filter(|it| it != history.tracking());
+        evaluation.writes.take_if(|writes| writes == history.writes() || !self.has_write_logs());
         evaluation
+    }
+
+    pub(super) fn has_write_logs(&self) -> bool {
+        self.options.wire_version.supports(Feature::WriteLogs)
+    }
+
+    /// Returns the version that a round's write must exceed. Without a write log, that is also a device's time.
+    pub(super) fn last_write(&self, value: &Value, writes: &WriteLog) -> Option<Version> {
+        match self.has_write_logs() {
+            true => value.clock_version().max(value.object().and_then(|it| writes.clock_rank(it))),
+            false => value.latest_version(),
+        }
     }
 
     /// Marks the value that a forced change takes over, or else the first one written afterwards (rule 28).
@@ -173,7 +198,7 @@ impl Registers {
         (found, history): (&Value, &History),
     ) -> Evaluation {
         // Reads can keep a round running after its operation was reported as not done.
-        if let RoundTask::Merge(op, _)
+        if let RoundTask::Merge(op, ..)
         | RoundTask::Salvage(op, _)
         | RoundTask::Step(op, _)
         | RoundTask::ChangeOwnership(op, _) = task
@@ -181,7 +206,7 @@ impl Registers {
         {
             return Evaluation::default();
         }
-        if let RoundTask::Merge(op, _)
+        if let RoundTask::Merge(op, ..)
         | RoundTask::Salvage(op, _)
         | RoundTask::Step(op, _)
         | RoundTask::Trigger(op, _) = task
@@ -198,25 +223,28 @@ impl Registers {
             RoundTask::Step(op, step) => {
                 self.evaluate_step(time, (*op, id), step, (found, history))
             }
-            RoundTask::Merge(op, _) | RoundTask::Salvage(op, _)
+            RoundTask::Merge(op, ..) | RoundTask::Salvage(op, _)
                 if self.blocking_intent(history).is_some() =>
             {
                 Evaluation::no_change(*op, RegisterOutcome::Blocked)
             }
-            RoundTask::Merge(op, value) => {
+            RoundTask::Merge(op, value, replaced) => {
                 // The unrecoverable value itself may still be in an outbox.
                 let is_unrecoverable_one =
                     matches!(found, Value::Unrecoverable(_)) && value.version() == found.version();
-                let merged = match is_unrecoverable_one {
-                    true => value.clone(),
-                    false => found.clone().merged(value.clone()),
+                let mut writes = history.writes().clone();
+                let merged = match value.clone() {
+                    value if is_unrecoverable_one => value,
+                    value if self.has_write_logs() => writes.merge(found, value, *replaced),
+                    value => found.clone().merged(value),
                 };
                 let ownership = self.ownership_on_create((found, history), self.create_epoch(*op));
-                let value = merged.differs_from(found).then_some(merged);
-                Evaluation { value, ownership, ..Evaluation::default() }
+                let value =
+                    (merged.differs_from(found) || writes != *history.writes()).then_some(merged);
+                Evaluation { value, ownership, writes: Some(writes), ..Evaluation::default() }
             }
             RoundTask::Salvage(op, salvaged) => {
-                self.evaluate_salvage(time.earliest, *op, salvaged, (found, history))
+                self.evaluate_salvage(time, tracker, *op, salvaged, (found, history))
             }
             RoundTask::ChangeOwnership(op, step) => {
                 self.evaluate_ownership_change((*op, tracker), step, (found, history))
@@ -286,6 +314,7 @@ impl Registers {
                     exists,
                     history,
                     speed: moves.speed.as_deref(),
+                    last_delete: moves.last_delete,
                 };
                 let ended = self.evaluate_moves(time, tracker, target, moves, &mut evaluation);
                 evaluation.results.push((*op, ended));
@@ -319,22 +348,25 @@ impl Registers {
             // A new home's versions must be above those of the previous home, and above its own
             // home epoch.
             let new_ownership = self.ownership_on_create((value, history), create_epoch);
-            let least = value
-                .latest_version()
+            let writes = evaluation.writes.get_or_insert_with(|| history.writes().clone());
+            let least = self
+                .last_write(value, writes)
                 .max(new_ownership.as_ref().map(|ownership| ownership.epoch.0));
             let version = match change {
                 Change::Move { version: Some(given), .. } => *given,
                 _ => self.counters.next_version(now, least, skew),
             };
             evaluation.ownership = evaluation.ownership.or(new_ownership);
-            let (next, written, created) = match resolved.apply(id, current, now.secs(), version) {
-                WriteDecision::Store { object, created } => {
-                    let is_recreated = created && *value != Value::Absent;
-                    let object = if is_recreated { object.begun_anew() } else { object };
-                    (Value::Live(object), Some(version), created && !is_unrecoverable)
-                }
-                WriteDecision::Remove => (Value::Tombstone(Tombstone { version }), None, false),
-            };
+            let (mut next, written, created) =
+                match resolved.apply(id, current, now.secs(), version) {
+                    WriteDecision::Store { object, created } => {
+                        let is_recreated = created && *value != Value::Absent;
+                        let object = if is_recreated { object.begun_anew() } else { object };
+                        (Value::Live(object), Some(version), created && !is_unrecoverable)
+                    }
+                    WriteDecision::Remove => (Value::Tombstone(Tombstone { version }), None, false),
+                };
+            writes.record(value, &mut next);
             match change {
                 Change::Restore(restored) => tracker.restore(&restored.tracking, &next),
                 _ => {
@@ -391,32 +423,6 @@ impl Registers {
         let held = value.position_version().filter(|held| *held >= given)?;
         self.counts.late_moves += u64::from(held > given);
         Some(RegisterOutcome::Written { version: Some(held), created: false })
-    }
-
-    /// Merges a former group's value (last writer wins). Concurrent changes are reported first;
-    /// once the conflict is recorded, the winner's version vector covers both sides.
-    fn evaluate_salvage(
-        &self,
-        now: UnixMs,
-        op: OpId,
-        salvaged: &SalvagedValue,
-        (found, history): (&Value, &History),
-    ) -> Evaluation {
-        let mut here = history.version_vector().clone();
-        if let Some(version) = found.version() {
-            here.observe(&self.owner.group, version);
-        }
-        let adopted = history.ownership().and_then(|ownership| ownership.adopted.as_ref());
-        let value = match salvaged.reconcile(found, &here, adopted, now) {
-            SalvageOutcome::Concurrent => {
-                return Evaluation::no_change(op, RegisterOutcome::Concurrent(found.clone()));
-            }
-            SalvageOutcome::Merged(value) => Some(value),
-            SalvageOutcome::Unchanged => None,
-        };
-        let ownership = self.ownership_on_create((found, history), self.create_epoch(op));
-        let version_vector = salvaged.version_vector.clone();
-        Evaluation { value, version_vector, ownership, ..Evaluation::default() }
     }
 
     /// Returns the tombstone for an object that has expired by `clock`. It has the object's own

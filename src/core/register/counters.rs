@@ -10,8 +10,8 @@ use crate::model::{
 
 /// Counters reserved at a time.
 const COUNTER_BLOCK: u64 = 1 << 20;
-/// Versions reserved at a time: about half a second's worth. After a restart, versions lead the
-/// clock by at most this much.
+/// Versions reserved at a time: about half a second's worth. After a restart, a shard waits at most
+/// this long for its clock.
 const VERSION_TIME_BLOCK: u64 = 512 << 16;
 
 #[derive(Debug)]

@@ -100,6 +100,13 @@ pub enum ReplicationError {
     Locked,
 }
 
+/// The reason that a client gets for [`RegisterOutcome::HistoryFull`].
+#[derive(Debug, Clone, Copy, Error)]
+#[error(
+    "too many of its positions wait to be stored in its history; try again in a moment, and see `nomad history rules` if this lasts"
+)]
+pub struct HistoryFull;
+
 /// Conversions into the result that each kind of caller expects.
 impl RegisterOutcome {
     /// Returns the result of a change.
@@ -150,6 +157,7 @@ impl RegisterOutcome {
                 ReplicationError::NoQuorum { responded, needed }
             }
             Self::Declined { reason } => ReplicationError::Declined { reason },
+            Self::HistoryFull => ReplicationError::Declined { reason: HistoryFull.to_string() },
             Self::Unrecoverable => ReplicationError::Unrecoverable,
             Self::NotReady => ReplicationError::NotReady,
             Self::Busy => ReplicationError::Busy,

@@ -7,7 +7,8 @@ use smallvec::SmallVec;
 
 use super::{
     Declined, Ownership, OwnershipChange, OwnershipState, Register, RegisterChange,
-    RegisterMessage, SalvagedValue, ShardState, Value,
+    RegisterMessage, ReplacedWrites, SalvagedValue, ShardState, Value,
+    error::HistoryFull,
     intent::{LockedObject, StepOutcome, TransactionStep},
 };
 use crate::{
@@ -112,6 +113,8 @@ pub enum RegisterOp {
     Read,
     /// Merges a value, last writer wins (rule 12): a fast write, or a copy from elsewhere.
     Merge(Value),
+    /// Like `Merge`, for a fast put that has replaced other writes (rule 29).
+    MergeAfter(Value, Box<ReplacedWrites>),
     /// Merges a value from a former group of this node. If that would silently lose one side's
     /// change, nothing changes and the outcome is [`RegisterOutcome::Concurrent`] (rule 12).
     Salvage(Box<SalvagedValue>),
@@ -197,6 +200,8 @@ pub enum RegisterOutcome {
     Tracked(Tracking),
     /// The results of [`Change::Moves`]. Since wire version 10.
     Moved(Applied),
+    /// Not applied: the subject's pending list has no room for further positions (history rule 4). Since wire version 11.
+    HistoryFull,
 }
 
 /// Effects, to be executed in order.
@@ -287,6 +292,7 @@ impl RegisterOp {
         match self {
             Self::Change(_)
             | Self::Merge(_)
+            | Self::MergeAfter(..)
             | Self::Salvage(_)
             | Self::Expire
             | Self::Create { .. } => true,
@@ -299,6 +305,23 @@ impl RegisterOp {
 }
 
 impl RegisterOutcome {
+    /// Returns the outcome in a form that nodes before wire version 11 read.
+    #[must_use]
+    pub fn downgraded(self) -> Self {
+        match self {
+            Self::HistoryFull => Self::Declined { reason: HistoryFull.to_string() },
+            outcome => outcome,
+        }
+    }
+
+    /// The inverse of [`downgraded`](Self::downgraded).
+    #[must_use]
+    pub fn upgraded(self) -> Self {
+        let is_full =
+            matches!(self, Self::Declined { .. }) && self == Self::HistoryFull.downgraded();
+        if is_full { Self::HistoryFull } else { self }
+    }
+
     /// Returns the result of a trigger's step, which has a tracking, or of a repair.
     pub fn into_tracking(self) -> Result<Option<Tracking>, NoResponse> {
         match self {

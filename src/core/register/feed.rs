@@ -118,7 +118,7 @@ impl RoundTask {
             (Self::Changes(_) | Self::Merge(..) | Self::Step(..), Value::Live(object)) => {
                 Some(object.version)
             }
-            (Self::Merge(_, merged), _) if merged == value => merged.version(),
+            (Self::Merge(_, merged, _), _) if merged == value => merged.version(),
             _ => None,
         };
         let (id, chosen) = (id.clone(), Some(value.clone()));

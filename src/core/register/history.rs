@@ -7,7 +7,7 @@
 //! all, it is that proposer's last. `since` bounds the record: nothing can be concluded about older
 //! rounds.
 //!
-//! The history also holds the register's cross-group state, its intent and its tracking, which therefore travel
+//! The history also holds the register's cross-group state, its intent, its tracking and its write log, which therefore travel
 //! with every promise and accept.
 
 use std::{fmt, sync::Arc};
@@ -15,14 +15,17 @@ use std::{fmt, sync::Arc};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smallvec::SmallVec;
 
-use super::{Ballot, GroupVersionVector, Ownership, RegisterOutcome, Value, intent::Intent};
+use super::{
+    Ballot, GroupVersionVector, Ownership, RegisterOutcome, Value, WriteLog, intent::Intent,
+};
 use crate::{
     model::{
         HomeEpoch, hlc,
         object::Version,
+        time::UnixMs,
         trace::{IdempotencyKey, KeyDigest},
     },
-    trigger::Tracking,
+    trigger::{TRIGGERS_MAX, Tracking},
 };
 
 /// Maximum number of proposers whose last effect is recorded.
@@ -37,7 +40,10 @@ const TRANSACTION_RECORDS_MAX: usize = 256;
 const RESENT_RECORDS_MAX: usize = 128;
 /// The same for reports that have the time of another (trigger rule 8).
 const REPORT_RECORDS_MAX: usize = 16;
+/// The same for the logs that have arrived from other registers (trigger rule 15): one for each trigger.
+const ARRIVAL_RECORDS_MAX: usize = TRIGGERS_MAX;
 pub(crate) const IDEMPOTENCY_RECORDS_MAX: usize = REPORT_RECORDS_MAX
+    + ARRIVAL_RECORDS_MAX
     + INCREMENT_RECORDS_MAX
     + OTHER_RECORDS_MAX
     + TRANSACTION_RECORDS_MAX
@@ -58,10 +64,11 @@ enum RecordClass {
     Report,
     DeviceTime,
     Speed,
+    Arrival,
 }
 
 impl RecordClass {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Other,
         Self::Increment,
         Self::Transaction,
@@ -70,6 +77,7 @@ impl RecordClass {
         Self::Report,
         Self::DeviceTime,
         Self::Speed,
+        Self::Arrival,
     ];
 
     fn limit(self) -> usize {
@@ -79,6 +87,7 @@ impl RecordClass {
             Self::Transaction => TRANSACTION_RECORDS_MAX,
             Self::Resent => RESENT_RECORDS_MAX,
             Self::Adoption | Self::DeviceTime | Self::Speed => 1,
+            Self::Arrival => ARRIVAL_RECORDS_MAX,
             Self::Report => REPORT_RECORDS_MAX,
         }
     }
@@ -182,6 +191,19 @@ enum Extension {
     Locked(Box<(GroupVersionVector, Option<Ownership>, Intent)>),
     /// Any of these, and the state for triggers. Since wire version 9.
     Tracked(Box<ExtensionParts>),
+    /// Any of these, and the write log. Since wire version 11.
+    Logged(Box<(ExtensionParts, WriteLog)>),
+}
+
+/// All that a register holds besides its value and its ballots. Each way in which a register travels names every field
+/// without `..`, so that the compiler asks for a decision about a new one (rule 30).
+pub struct Contents<'a> {
+    pub idempotency_records: &'a [IdempotencyRecord],
+    pub version_vector: &'a GroupVersionVector,
+    pub ownership: Option<&'a Ownership>,
+    pub intent: Option<&'a Intent>,
+    pub tracking: &'a Tracking,
+    pub writes: &'a WriteLog,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -252,6 +274,8 @@ pub enum RecordedEffect {
     Reached {
         at_ns: u64,
     },
+    /// No request: a log that ended with this event has arrived from another register. Since wire version 11.
+    Arrived,
 }
 
 impl IdempotencyRecord {
@@ -269,6 +293,15 @@ impl IdempotencyRecord {
     /// Returns the record of a report whose position could not get this version, because that was in the future.
     pub(super) fn of_report_ahead(version: Version) -> Self {
         Self { key: KeyDigest::NONE, version: Some(version), effect: RecordedEffect::ReportedAhead }
+    }
+
+    /// Returns the record of a log whose last event has this key.
+    pub(super) fn of_arrival(event_key: u64) -> Self {
+        Self {
+            key: KeyDigest::of_report(UnixMs(0), event_key),
+            version: None,
+            effect: RecordedEffect::Arrived,
+        }
     }
 
     /// Returns the record of a move under a speed limit.
@@ -328,6 +361,7 @@ impl RecordedEffect {
             Self::Reported => RecordClass::Report,
             Self::ReportedAhead => RecordClass::DeviceTime,
             Self::Reached { .. } => RecordClass::Speed,
+            Self::Arrived => RecordClass::Arrival,
         }
     }
 }
@@ -454,15 +488,42 @@ impl History {
             || is_change && is_full(RecordClass::Resent)
     }
 
+    pub fn contents(&self) -> Contents<'_> {
+        let Lineage { since: _, last: _, idempotency_records, extension } = self.lineage();
+        let none = Contents {
+            idempotency_records,
+            version_vector: GroupVersionVector::NONE,
+            ownership: None,
+            intent: None,
+            tracking: Tracking::NONE,
+            writes: WriteLog::NONE,
+        };
+        let (parts, writes) = match extension {
+            Extension::Nothing => return none,
+            Extension::FormerGroups(version_vector) => return Contents { version_vector, ..none },
+            Extension::Ownership(both) => {
+                return Contents { version_vector: &both.0, ownership: Some(&both.1), ..none };
+            }
+            Extension::Locked(all) => {
+                let (version_vector, ownership, intent) = &**all;
+                return Contents {
+                    version_vector,
+                    ownership: ownership.as_ref(),
+                    intent: Some(intent),
+                    ..none
+                };
+            }
+            Extension::Tracked(parts) => (&**parts, WriteLog::NONE),
+            Extension::Logged(both) => (&both.0, &both.1),
+        };
+        let ExtensionParts { version_vector, ownership, intent, tracking } = parts;
+        let (ownership, intent) = (ownership.as_ref(), intent.as_deref());
+        Contents { idempotency_records, version_vector, ownership, intent, tracking, writes }
+    }
+
     /// Returns the versions merged from former groups.
     pub fn version_vector(&self) -> &GroupVersionVector {
-        match &self.lineage().extension {
-            Extension::Nothing => GroupVersionVector::NONE,
-            Extension::FormerGroups(version_vector) => version_vector,
-            Extension::Ownership(both) => &both.0,
-            Extension::Locked(all) => &all.0,
-            Extension::Tracked(parts) => &parts.version_vector,
-        }
+        self.contents().version_vector
     }
 
     /// Merges another lineage's version vector.
@@ -473,22 +534,39 @@ impl History {
     }
 
     fn extend(&mut self, change: impl FnOnce(&mut ExtensionParts)) {
-        let mut parts = ExtensionParts {
-            version_vector: self.version_vector().clone(),
-            ownership: self.ownership().cloned(),
-            intent: self.intent().cloned().map(Box::new),
-            tracking: self.tracking().clone(),
-        };
+        if let Extension::Logged(both) = &mut self.lineage_mut().extension {
+            return change(&mut both.0);
+        }
+        let mut parts = self.parts();
         change(&mut parts);
         self.lineage_mut().extension = parts.into();
     }
 
+    fn parts(&self) -> ExtensionParts {
+        let Contents { version_vector, ownership, intent, tracking, .. } = self.contents();
+        ExtensionParts {
+            version_vector: version_vector.clone(),
+            ownership: ownership.cloned(),
+            intent: intent.cloned().map(Box::new),
+            tracking: tracking.clone(),
+        }
+    }
+
+    pub fn writes(&self) -> &WriteLog {
+        self.contents().writes
+    }
+
+    pub(super) fn set_writes(&mut self, writes: WriteLog) {
+        match &mut self.lineage_mut().extension {
+            _ if writes.is_empty() => self.lineage_mut().extension = self.parts().into(),
+            Extension::Logged(both) => both.1 = writes,
+            _ => self.lineage_mut().extension = Extension::Logged(Box::new((self.parts(), writes))),
+        }
+    }
+
     /// Returns the visits and the events of a subject of triggers.
     pub fn tracking(&self) -> &Tracking {
-        match &self.lineage().extension {
-            Extension::Tracked(parts) => &parts.tracking,
-            _ => Tracking::NONE,
-        }
+        self.contents().tracking
     }
 
     pub fn set_tracking(&mut self, tracking: Tracking) {
@@ -497,21 +575,12 @@ impl History {
 
     /// Returns the explicit ownership; `None` = [`Ownership::implicit`] of the value applies.
     pub fn ownership(&self) -> Option<&Ownership> {
-        match &self.lineage().extension {
-            Extension::Ownership(both) => Some(&both.1),
-            Extension::Locked(all) => all.1.as_ref(),
-            Extension::Tracked(parts) => parts.ownership.as_ref(),
-            Extension::Nothing | Extension::FormerGroups(_) => None,
-        }
+        self.contents().ownership
     }
 
     /// Returns the intent of the transaction that has locked the object, if any.
     pub fn intent(&self) -> Option<&Intent> {
-        match &self.lineage().extension {
-            Extension::Locked(all) => Some(&all.2),
-            Extension::Tracked(parts) => parts.intent.as_deref(),
-            _ => None,
-        }
+        self.contents().intent
     }
 
     /// Returns the size of the intent's value.
@@ -558,9 +627,10 @@ impl History {
             && self.ownership().is_none_or(Ownership::is_valid)
             && self.intent().is_none_or(Intent::is_valid)
             && self.tracking().is_valid()
+            && self.writes().is_valid()
     }
 
-    /// Returns whether the history has a version vector, an ownership, an intent or a tracking.
+    /// Returns whether the history has a version vector, an ownership, an intent, a tracking or a write log.
     pub fn is_extended(&self) -> bool {
         self.lineage().extension != Extension::Nothing
     }

@@ -13,6 +13,11 @@ impl Value {
         self.version().max(self.position_version())
     }
 
+    /// Like [`latest_version`](Self::latest_version), without one that comes from a device's time (trigger rule 8).
+    pub fn clock_version(&self) -> Option<Version> {
+        self.version().max(self.object().and_then(|it| it.position.as_ref()?.clock_version()))
+    }
+
     /// Returns the version of the last move; `None` = there was none.
     pub(crate) fn position_version(&self) -> Option<Version> {
         self.object().and_then(|object| object.position.as_ref()).map(|position| position.version)

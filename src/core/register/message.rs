@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
 use super::{
-    Ballot, BulkEntry, BulkState, History, Ownership, PositionDelta, Value, intent::LockedObject,
+    Ballot, BulkEntry, BulkState, History, Ownership, PositionDelta, Value, WriteLog,
+    intent::LockedObject,
 };
 use crate::{
     model::{GroupName, object::ObjectId, time::UnixMs},
@@ -149,6 +150,15 @@ pub enum PaxosMessage {
         step: PositionDelta,
         appended: Pending,
     },
+    /// Either of these moves, with the new write log (rule 29). Since wire version 11.
+    LoggedMove {
+        id: ObjectId,
+        ballot: Ballot,
+        base: Ballot,
+        step: PositionDelta,
+        appended: Option<Pending>,
+        writes: Box<WriteLog>,
+    },
 }
 
 /// The kind of write that a replica refuses because its store is full or failing.
@@ -181,6 +191,7 @@ impl PaxosMessage {
             | Self::Locked { id, .. }
             | Self::Move { id, .. }
             | Self::RecordedMove { id, .. }
+            | Self::LoggedMove { id, .. }
             | Self::MissingBase { id, .. }
             | Self::Bulk { id, .. }
             | Self::BulkResponse { id, .. }
@@ -218,9 +229,9 @@ impl PaxosMessage {
     /// Returns whether the payload matches its checksum.
     pub(super) fn is_intact(&self) -> bool {
         match self {
-            Self::Move { id, step, .. } | Self::RecordedMove { id, step, .. } => {
-                step.is_valid_for(id)
-            }
+            Self::Move { id, step, .. }
+            | Self::RecordedMove { id, step, .. }
+            | Self::LoggedMove { id, step, .. } => step.is_valid_for(id),
             _ => self.values().all(|it| !matches!(it, Value::Live(object) if !object.is_intact())),
         }
     }
@@ -235,6 +246,9 @@ impl PaxosMessage {
                 Some(value.len_bytes() + history.payload_bytes())
             }
             Self::RecordedMove { appended, .. } => Some(appended.size_bytes()),
+            Self::LoggedMove { appended, .. } => {
+                Some(appended.as_ref().map_or(0, Pending::size_bytes))
+            }
             Self::Bulk { .. } => Some(self.value_bytes()),
             _ => None,
         }

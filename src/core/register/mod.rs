@@ -19,6 +19,8 @@
 //! | `history` | tells a preempted write whether it was decided |
 //! | `version_vector` | detects concurrent changes in two groups |
 //! | `merge` | last-writer-wins merge of two copies |
+//! | `write_log` | applies fast writes in the order of their acknowledgement |
+//! | `salvage` | merges what a register of another group has held |
 //! | `promises` | promises without a disk write |
 //! | `pending_writes` | holds back responses until their state is durable |
 //! | `refused_values` | detects writes that were chosen without this replica |
@@ -68,6 +70,7 @@ mod reconfiguration;
 mod refused_values;
 mod rescan;
 mod round;
+mod salvage;
 mod shard;
 mod sole_replica;
 pub mod state;
@@ -79,6 +82,7 @@ mod thrifty;
 mod tracker;
 mod transaction_step;
 pub mod version_vector;
+mod write_log;
 
 pub use ballot::Ballot;
 pub use bulk_copy::{BulkEntry, BulkState};
@@ -88,7 +92,7 @@ pub use event::{
 };
 pub use feed::{PriorState, RegisterChange};
 pub(crate) use history::IDEMPOTENCY_RECORDS_MAX;
-pub use history::{History, IdempotencyRecord, RecordedEffect};
+pub use history::{Contents, History, IdempotencyRecord, RecordedEffect};
 pub use message::{Declined, PaxosMessage, RegisterMessage};
 pub use options::{RegisterFaults, RegisterOptions, ShardOwner};
 pub use ownership_state::{
@@ -99,10 +103,12 @@ pub use placement::{
     rescan_order,
 };
 pub use position_delta::PositionDelta;
+pub use salvage::CarriedState;
 pub use state::{Register, ShardState, Tombstone, Value};
 pub use status::ShardStats;
 pub(crate) use version_vector::SalvageOutcome;
 pub use version_vector::{GroupVersionVector, SalvagedValue};
+pub use write_log::{PutRange, ReplacedWrites, WriteLog};
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{
-    History, IdempotencyRecord, OpId, RecordedEffect, RegisterOutcome, Registers, Value,
+    History, IdempotencyRecord, OpId, RecordedEffect, RegisterOutcome, Registers, Value, WriteLog,
     change_function::{Evaluation, TaskTime},
     tracker::Tracker,
 };
@@ -17,6 +17,7 @@ use crate::model::{
     time::UnixMs,
     trace::IdempotencyKey,
 };
+use crate::salvage::Origin;
 
 /// The register that moves are applied to.
 pub(super) struct MoveTarget<'a> {
@@ -29,6 +30,8 @@ pub(super) struct MoveTarget<'a> {
     pub exists: bool,
     pub history: &'a History,
     pub speed: Option<&'a SpeedCheck>,
+    /// See [`Moves::last_delete`].
+    pub last_delete: Option<Version>,
 }
 
 /// The effects of the moves so far. They count only if no move is refused.
@@ -39,6 +42,7 @@ struct Progress {
     results: Vec<Written>,
     written_value: Option<Written>,
     records: Vec<IdempotencyRecord>,
+    writes: WriteLog,
     /// Whether a move has found neither its object nor a later delete.
     has_missing: bool,
 }
@@ -69,21 +73,30 @@ impl Registers {
         // A new home's versions must be above its home epoch.
         let floor = ownership.as_ref().map(|ownership| ownership.epoch.0);
         // A live position from which a move starts must not replace that move later.
-        let floor = floor.max(target.speed.and_then(|check| Some(check.known.as_ref()?.version)));
-        let mut progress = Progress::default();
+        let known = target.speed.and_then(|check| check.known.as_ref());
+        let is_stored = |version: &Version| Some(*version) <= target.value.position_version();
+        let floor = floor.max(known.map(|known| known.version).filter(|it| !is_stored(it)));
+        let mut progress = Progress {
+            writes: evaluation.writes_mut(target.history).clone(),
+            ..Progress::default()
+        };
         for moved in &moves.list {
             match self.apply_move(time, &target, floor, moved, evaluation, &mut progress) {
                 Ok(result) => progress.results.push(result),
                 Err(refusal) => return RegisterOutcome::Refused(refusal),
             }
         }
-        let Progress { states, results, written_value, records, has_missing } = progress;
+        let Progress { states, results, written_value, records, writes, has_missing } = progress;
         let Some(last) = states.last() else {
             if has_missing {
                 return RegisterOutcome::Refused(WriteRefusal::Missing);
             }
             record_moves(tracker, moves, &results);
-            if tracker.tracking != *target.history.tracking() {
+            let is_logged = self.has_write_logs() && writes != *target.history.writes();
+            evaluation.writes = Some(writes);
+            if tracker.tracking != *target.history.tracking() || is_logged {
+                let stored = target.history.version_vector();
+                Origin::mark_as_moved(&target.value, stored, &mut evaluation.version_vector);
                 evaluation.value = Some(target.value);
             }
             return RegisterOutcome::Moved(Applied { results, value: None });
@@ -98,6 +111,7 @@ impl Registers {
             evaluation.idempotency_records.push(record);
         }
         evaluation.idempotency_records.extend(records);
+        evaluation.writes = Some(writes);
         evaluation.ownership = evaluation.ownership.take().or(ownership);
         record_moves(tracker, moves, &results);
         let mut before = target.value;
@@ -128,6 +142,13 @@ impl Registers {
             }
         }
         let held = current.and_then(|object| object.position.as_ref()).map(|it| it.version);
+        if let Some((object, accepted)) =
+            current.zip(moved.accepted).filter(|_| self.has_write_logs())
+            && is_ordered_by_rank(&progress.writes, object, moved, accepted)
+        {
+            let object = object.clone();
+            return Ok(self.merge_by_rank(object, moved, accepted, progress));
+        }
         let records = || {
             let earlier = target.history.idempotency_records().iter();
             earlier.chain(&evaluation.idempotency_records).chain(&progress.records)
@@ -150,6 +171,12 @@ impl Registers {
         match placement {
             Some(Placement::Late(newer)) => {
                 self.counts.late_moves += 1;
+                // It still keeps an earlier delete from ending the object.
+                if let Some((object, accepted)) =
+                    current.zip(moved.accepted).filter(|_| moved.creates)
+                {
+                    progress.writes.record_late_upsert(object, accepted);
+                }
                 return Ok(Written::Late(shown(newer)));
             }
             Some(Placement::Repeat(version)) if moved.edit.is_none() => {
@@ -177,7 +204,8 @@ impl Registers {
         let issued = match moved.accepted.filter(|_| created) {
             Some(accepted) => accepted,
             None if writes_value || placement.is_none() => {
-                self.counters.next_version(time.now, value.latest_version().max(floor), time.skew)
+                let last = self.last_write(value, &progress.writes);
+                self.counters.next_version(time.now, last.max(floor), time.skew)
             }
             None => Version::default(),
         };
@@ -194,9 +222,25 @@ impl Registers {
                 | Placement::Late(it),
             ) => it,
         };
+        let writes = &mut progress.writes;
+        if writes_value {
+            // Only the value is new so far.
+            writes.record_value(value, issued);
+        }
+        if created && moved.patch_bytes().is_none() {
+            writes.record_empty_value(issued, value.version().max(target.last_delete));
+        }
+        let mut version = version;
         if !matches!(placement, Some(Placement::Repeat(_))) {
-            let position = ObjectPosition::new(target.id, moved.spot().cloned(), version);
-            object.position = Some(Box::new(position));
+            let now = Version { time: hlc::from_wall(time.now), node: 0 }.max(issued);
+            let acknowledged = moved
+                .accepted
+                .unwrap_or(now.max(self.last_write(value, writes).unwrap_or_default()));
+            writes.place(&mut object, moved.spot().cloned(), version, acknowledged.min(version));
+            if moved.creates {
+                writes.record_upsert(&mut object, acknowledged);
+            }
+            version = object.position.as_ref().map_or(version, |position| position.version);
         }
         if writes_value {
             progress.written_value = Some(Written::Stored { version: issued, created });
@@ -208,6 +252,46 @@ impl Registers {
         progress.states.push(Value::Live(object));
         Ok(Written::Stored { version, created })
     }
+
+    /// Applies an acknowledged move in the order of acknowledgement (rule 29).
+    fn merge_by_rank(
+        &mut self,
+        mut object: Object,
+        moved: &Move,
+        accepted: Version,
+        progress: &mut Progress,
+    ) -> Written {
+        let (before, writes) = (object.position.clone(), &mut progress.writes);
+        if moved.creates && !writes.is_deleted_after(accepted) {
+            writes.record_upsert(&mut object, accepted);
+        }
+        writes.merge_move(
+            &mut object,
+            moved.spot().cloned(),
+            moved.given_version().unwrap_or(accepted),
+            accepted,
+        );
+        let version = object.position.as_ref().map_or(accepted, |position| position.version);
+        let is_placed =
+            writes.position_rank(&object) == Some(accepted) || object.position != before;
+        if object.position != before {
+            progress.states.push(Value::Live(object));
+        }
+        self.counts.late_moves += u64::from(!is_placed);
+        if is_placed { Written::Stored { version, created: false } } else { Written::Late(version) }
+    }
+}
+
+/// Returns whether an acknowledged move is ordered by when that happened. A report with a time is so only if it precedes a
+/// delete, the object's creation, or a position without a time.
+fn is_ordered_by_rank(writes: &WriteLog, object: &Object, moved: &Move, accepted: Version) -> bool {
+    let precedes_untimed =
+        object.position.as_ref().is_some_and(|it| match writes.is_unplaced(object) {
+            true => accepted < it.version,
+            false => !it.is_timed() && Some(accepted) < writes.position_rank(object),
+        });
+    moved.edit.is_none()
+        && (moved.recorded_at().is_none() || precedes_untimed || writes.is_deleted_after(accepted))
 }
 
 /// Adds moves to the history, the late ones too (history rule 1).

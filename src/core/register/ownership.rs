@@ -6,7 +6,7 @@
 
 use super::{
     History, IdempotencyRecord, OpId, Ownership, OwnershipChange, OwnershipPhase, OwnershipState,
-    RegisterOutcome, Registers, Value,
+    RegisterOutcome, Registers, Value, WriteLog,
     change_function::Evaluation,
     intent::LockedObject,
     round::{PendingOp, ReadResponse},
@@ -126,13 +126,7 @@ impl Registers {
         (found, history): (&Value, &History),
     ) -> Evaluation {
         let ownership = self.effective_ownership((found, history));
-        let mut state = OwnershipState {
-            value: found.clone(),
-            ownership,
-            idempotency_records: history.idempotency_records().to_vec(),
-            version_vector: history.version_vector().clone(),
-            tracking: tracker.tracking.clone(),
-        };
+        let mut state = OwnershipState::of(found.clone(), ownership, history);
         let mut taken = Evaluation::default();
         let faults = self.options.faults();
         let top = if faults.arrives_any_time { HomeEpoch::NONE } else { state.ownership.top };
@@ -146,10 +140,14 @@ impl Registers {
             taken.intent = Some(None);
         }
         let is_locked = is_leaving && history.intent().is_some() && taken.intent.is_none();
-        let applied = before.apply(found, step).filter(|_| !self.has_void_grant(op) && !is_locked);
+        let has_new_logs = matches!(step, OwnershipChange::Yield { tracking, .. } if tracking != history.tracking());
+        let applied = before
+            .apply(found, step)
+            .filter(|_| !self.has_void_grant(op) && !is_locked && !has_new_logs);
         if let Some((value, ownership)) = applied.or(unrecorded) {
             match step {
-                OwnershipChange::Arrive { idempotency_records, version_vector, .. } => {
+                OwnershipChange::Arrive { idempotency_records, version_vector, writes, .. } => {
+                    taken.writes = Some(WriteLog::clone(writes));
                     taken.idempotency_records.clone_from(idempotency_records);
                     taken.version_vector.clone_from(version_vector);
                 }
@@ -161,7 +159,10 @@ impl Registers {
                 _ => {}
             }
             match step {
-                _ if value == Value::Absent => tracker.tracking = Tracking::default(),
+                _ if value == Value::Absent => {
+                    tracker.tracking = Tracking::default();
+                    taken.writes = Some(WriteLog::default());
+                }
                 OwnershipChange::Arrive { tracking, .. } => tracker.tracking = tracking.clone(),
                 OwnershipChange::Adopt { tracking, .. } => {
                     tracker.tracking = tracking.clone();
@@ -179,11 +180,8 @@ impl Registers {
             let mut after = history.clone();
             taken.clone().record_in(&mut after, &value);
             state = OwnershipState {
-                value,
-                ownership,
-                idempotency_records: after.idempotency_records().to_vec(),
-                version_vector: after.version_vector().clone(),
                 tracking: tracker.tracking.clone(),
+                ..OwnershipState::of(value, ownership, &after)
             };
         }
         taken.results.push((op, RegisterOutcome::Ownership(Box::new(state))));

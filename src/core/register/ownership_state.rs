@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{GroupVersionVector, IdempotencyRecord, Value};
+use super::{Contents, GroupVersionVector, History, IdempotencyRecord, Value, WriteLog};
 use crate::{
     model::{GroupName, HomeEpoch, object::Version, time::UnixMs},
     trigger::Tracking,
@@ -142,6 +142,8 @@ pub enum OwnershipChange {
         version_vector: GroupVersionVector,
         #[serde(skip)]
         tracking: Tracking,
+        #[serde(skip)]
+        writes: Box<WriteLog>,
     },
     /// Promise never to become the home at this epoch (home rule 6). With [`HomeEpoch::NONE`] it is
     /// a read-only query.
@@ -164,6 +166,11 @@ pub enum OwnershipChange {
         /// The winning home.
         to: GroupName,
         next: HomeEpoch,
+        /// The version of the position, and the logs, that went with the value.
+        #[serde(skip)]
+        position: Option<Version>,
+        #[serde(skip)]
+        tracking: Tracking,
     },
     /// Abort a transfer and stay the home under a newly granted claim (home rule 7).
     Unseal {
@@ -204,6 +211,32 @@ pub struct OwnershipState {
     /// The state for triggers. Only this node reads it.
     #[serde(skip)]
     pub tracking: Tracking,
+    /// Only this node reads it.
+    #[serde(skip)]
+    pub writes: WriteLog,
+}
+
+impl OwnershipState {
+    /// Returns what leaves a register in a transfer, a fork or a published copy.
+    pub fn of(value: Value, ownership: Ownership, history: &History) -> Self {
+        // An object leaves only without an intent (transaction rule 12).
+        let Contents {
+            idempotency_records,
+            version_vector,
+            ownership: _,
+            intent: _,
+            tracking,
+            writes,
+        } = history.contents();
+        Self {
+            value,
+            ownership,
+            idempotency_records: idempotency_records.to_vec(),
+            version_vector: version_vector.clone(),
+            tracking: tracking.clone(),
+            writes: writes.clone(),
+        }
+    }
 }
 
 impl OwnershipChange {
@@ -312,8 +345,9 @@ impl Ownership {
             OwnershipChange::Leave { of, to, next } if sealed_as == Some(*of) => {
                 Some((Value::Absent, self.transferred_to(to, *next)))
             }
-            OwnershipChange::Yield { of, version, to, next }
+            OwnershipChange::Yield { of, version, to, next, position, .. }
                 if self.is_home(value)
+                    && value.position_version() == *position
                     && self.epoch == *of
                     && value.version() == Some(*version) =>
             {
@@ -396,6 +430,7 @@ mod tests {
     fn arrive(time: u64) -> OwnershipChange {
         let idempotency_records = Vec::new();
         OwnershipChange::Arrive {
+            writes: Box::default(),
             tracking: Default::default(),
             version_vector: GroupVersionVector::default(),
             from: "a".into(),
@@ -482,6 +517,8 @@ mod tests {
     #[test]
     fn yield_requires_persisted_version() {
         let end = |version| OwnershipChange::Yield {
+            position: None,
+            tracking: Tracking::default(),
             of: HomeEpoch::FIRST,
             version: Version { time: version, node: 1 },
             to: "b".into(),

@@ -22,7 +22,9 @@ impl Registers {
         match &ended {
             RegisterOutcome::Unknown => self.counts.unknown += 1,
             RegisterOutcome::NoQuorum { .. } => self.counts.no_quorum += 1,
-            RegisterOutcome::Declined { .. } => self.counts.declined += 1,
+            RegisterOutcome::Declined { .. } | RegisterOutcome::HistoryFull => {
+                self.counts.declined += 1
+            }
             RegisterOutcome::Busy => self.counts.busy += 1,
             _ => {}
         }

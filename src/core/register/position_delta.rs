@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Ballot, History, IdempotencyRecord, PaxosMessage, Register, Registers, StepContext, Value,
+    WriteLog,
     acceptor::ReplicaResponse,
     history::IDEMPOTENCY_RECORDS_MAX,
     pending_writes::OnDurable,
@@ -29,6 +30,14 @@ pub struct PositionDelta {
     idempotency_records: Vec<IdempotencyRecord>,
 }
 
+/// The changes of a move that only later wire versions have.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct DeltaExtension<'a> {
+    /// The samples that follow the pending list.
+    pub appended: Option<&'a Pending>,
+    pub writes: Option<&'a WriteLog>,
+}
+
 /// An accepted value, with its ballot and history.
 #[derive(Debug, Clone)]
 pub(super) struct Base {
@@ -44,7 +53,7 @@ impl PositionDelta {
         base: &Base,
         (value, history): (&Value, &History),
         ballot: Ballot,
-        appended: Option<&Pending>,
+        extension: DeltaExtension<'_>,
     ) -> Option<Self> {
         let (Value::Live(before), Value::Live(after)) = (&base.value, value) else { return None };
         let position = after.position.clone().filter(|_| before.position != after.position)?;
@@ -56,7 +65,7 @@ impl PositionDelta {
         // Compare by pointer: a move shares the base's buffer.
         let is_same = before.value.as_ptr_range() == after.value.as_ptr_range();
         let (Value::Live(moved), next_history) =
-            step.apply((&base.value, &base.history), ballot, appended)
+            step.apply((&base.value, &base.history), ballot, extension)
         else {
             return None;
         };
@@ -69,7 +78,7 @@ impl PositionDelta {
         &self,
         (value, history): (&Value, &History),
         ballot: Ballot,
-        appended: Option<&Pending>,
+        extension: DeltaExtension<'_>,
     ) -> (Value, History) {
         let (mut value, mut history) = (value.clone(), history.clone());
         if let Value::Live(object) = &mut value {
@@ -78,8 +87,11 @@ impl PositionDelta {
         history.add(ballot);
         history.add_idempotency_records(self.idempotency_records.iter().copied());
         history.record_change(&value, None);
-        if let Some(tail) = appended {
+        if let Some(tail) = extension.appended {
             history.set_tracking(history.tracking().with_appended(tail));
+        }
+        if let Some(writes) = extension.writes {
+            history.set_writes(writes.clone());
         }
         (value, history)
     }
@@ -153,16 +165,18 @@ impl Registers {
         let base = round.base.as_ref().filter(|base| base.ballot.epoch > 0)?;
         let appended = history.tracking().appended_to(base.history.tracking());
         let ballot = round.ballot;
-        let step = PositionDelta::between(base, (value, history), ballot, appended.as_ref())?;
-        Some(match appended {
-            Some(appended) => PaxosMessage::RecordedMove {
-                id: id.clone(),
-                ballot,
-                base: base.ballot,
-                step,
-                appended,
-            },
-            None => PaxosMessage::Move { id: id.clone(), ballot, base: base.ballot, step },
+        let writes = Some(history.writes()).filter(|writes| *writes != base.history.writes());
+        let extension = DeltaExtension { appended: appended.as_ref(), writes };
+        let step = PositionDelta::between(base, (value, history), ballot, extension)?;
+        let (id, base) = (id.clone(), base.ballot);
+        Some(match (writes.cloned().map(Box::new), appended) {
+            (Some(writes), appended) => {
+                PaxosMessage::LoggedMove { id, ballot, base, step, appended, writes }
+            }
+            (None, Some(appended)) => {
+                PaxosMessage::RecordedMove { id, ballot, base, step, appended }
+            }
+            (None, None) => PaxosMessage::Move { id, ballot, base, step },
         })
     }
 
@@ -172,12 +186,12 @@ impl Registers {
         step: StepContext<'_>,
         (id, ballot): (ObjectId, Ballot),
         (base, moved): (Ballot, PositionDelta),
-        appended: Option<&Pending>,
+        extension: DeltaExtension<'_>,
     ) -> Option<ReplicaResponse> {
         let held = self.register(step, &id).ok()?.unwrap_or_default();
         let is_base = held.accepted == base || self.options.faults().moves_any_base;
         if is_base && matches!(held.value, Value::Live(_)) {
-            let next = moved.apply((&held.value, &held.history), ballot, appended);
+            let next = moved.apply((&held.value, &held.history), ballot, extension);
             return self.serve_accept(step, id, ballot, next);
         }
         if held.accepted == ballot && held.value.is_readable() {

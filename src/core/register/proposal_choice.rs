@@ -191,7 +191,7 @@ impl Registers {
         time: TaskTime,
         (value, history): (&Value, &History),
     ) -> Option<RegisterOutcome> {
-        let RoundTask::Merge(op, merged) = &round.task else { return None };
+        let RoundTask::Merge(op, merged, _) = &round.task else { return None };
         let here = value.latest_version();
         if !self.is_future_version(time.earliest, time.skew, merged.latest_version(), here)
             || self.ownership_if_not_home(id, (value, history), self.create_epoch(*op)).is_some()

@@ -211,7 +211,7 @@ impl Registers {
         task: &RoundTask,
         value: &Value,
     ) -> bool {
-        let RoundTask::Merge(_, merged) = task else { return false };
+        let RoundTask::Merge(_, merged, _) = task else { return false };
         self.is_future_version(
             step.now.wall,
             step.now.skew,

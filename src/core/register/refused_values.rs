@@ -25,7 +25,9 @@ pub(super) fn proposed_bytes(request: &PaxosMessage) -> Option<usize> {
         PaxosMessage::Accept { value, .. } | PaxosMessage::PrepareAccept { value, .. } => {
             Some(value.len_bytes())
         }
-        PaxosMessage::Move { .. } | PaxosMessage::RecordedMove { .. } => Some(0),
+        PaxosMessage::Move { .. }
+        | PaxosMessage::RecordedMove { .. }
+        | PaxosMessage::LoggedMove { .. } => Some(0),
         _ => None,
     }
 }

@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use super::{
     Ballot, History, OpId, Ownership, OwnershipChange, PaxosMessage, PriorState, RegisterOutcome,
-    SalvagedValue, Value,
+    ReplacedWrites, SalvagedValue, Value,
     combined_round::CombinedAttempt,
     intent::{LockedObject, TransactionStep},
     placement::{ReplicaMask, ReplicaSet},
@@ -50,7 +50,7 @@ pub(super) enum RoundTask {
     #[default]
     Identity,
     /// A last-writer-wins merge.
-    Merge(OpId, Value),
+    Merge(OpId, Value, ReplacedWrites),
     /// A merge of a former group's value, unless both sides changed it.
     Salvage(OpId, Box<SalvagedValue>),
     /// A step of a cross-group operation.

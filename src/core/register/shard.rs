@@ -7,8 +7,8 @@ use smallvec::smallvec;
 
 use super::{
     Ballot, Now, OpId, OwnershipChange, PaxosMessage, RegisterEffect, RegisterEnv, RegisterEvent,
-    RegisterMessage, RegisterOp, RegisterOptions, RegisterOutcome, Registers, ReplicaMask,
-    ShardOwner, ShardState, ShardStats, StepContext, Ticket, Timer, Value,
+    RegisterMessage, RegisterOp, RegisterOptions, RegisterOutcome, Registers, ReplacedWrites,
+    ReplicaMask, ShardOwner, ShardState, ShardStats, StepContext, Ticket, Timer, Value,
     counters::ReservedCounters,
     eligibility::{BootAcks, Lease},
     last_written::LastWritten,
@@ -203,7 +203,8 @@ impl Registers {
                 return;
             }
             RegisterOp::Change(change) => RoundTask::Changes(smallvec![(op, change)]),
-            RegisterOp::Merge(value) => RoundTask::Merge(op, value),
+            RegisterOp::Merge(value) => RoundTask::Merge(op, value, ReplacedWrites::default()),
+            RegisterOp::MergeAfter(value, replaced) => RoundTask::Merge(op, value, *replaced),
             RegisterOp::Salvage(salvaged) => RoundTask::Salvage(op, salvaged),
             RegisterOp::Transaction(step) => RoundTask::Step(op, step),
             RegisterOp::Trigger(step) => RoundTask::Trigger(op, step),
@@ -230,7 +231,9 @@ impl Registers {
             RegisterOp::Change(_) | RegisterOp::Transaction(_) => &mut counts.changes,
             RegisterOp::Trigger(_) => &mut counts.trigger_steps,
             RegisterOp::Read => &mut counts.reads,
-            RegisterOp::Merge(_) | RegisterOp::Salvage(_) => &mut counts.merges,
+            RegisterOp::Merge(_) | RegisterOp::MergeAfter(..) | RegisterOp::Salvage(_) => {
+                &mut counts.merges
+            }
             RegisterOp::Expire => &mut counts.expiries,
             RegisterOp::PurgeTombstone(_) => &mut counts.purges,
             RegisterOp::Repair => &mut counts.repairs,
@@ -511,7 +514,7 @@ fn is_valid_for(operation: &RegisterOp, id: &ObjectId) -> bool {
     let is_its_own = |value: &Value| value.is_valid_for(id) && value.is_readable();
     match operation {
         RegisterOp::Change(Change::Moves(moves)) => moves.is_valid(),
-        RegisterOp::Merge(value) => is_its_own(value),
+        RegisterOp::Merge(value) | RegisterOp::MergeAfter(value, _) => is_its_own(value),
         RegisterOp::Transaction(step) => !id.is_hidden() && step.is_valid(),
         // An object that was published only as a pointer is adopted without its value.
         RegisterOp::ChangeOwnership(OwnershipChange::Adopt { value, .. }) => {

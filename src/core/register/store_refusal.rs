@@ -151,7 +151,8 @@ impl Registers {
             PaxosMessage::Accept { id, ballot, .. }
             | PaxosMessage::PrepareAccept { id, ballot, .. }
             | PaxosMessage::Move { id, ballot, .. }
-            | PaxosMessage::RecordedMove { id, ballot, .. } => {
+            | PaxosMessage::RecordedMove { id, ballot, .. }
+            | PaxosMessage::LoggedMove { id, ballot, .. } => {
                 let round = self.queues.get(&id).and_then(|queue| queue.round.as_ref());
                 // After a resend, or once a combined round is confirmed, an earlier copy may have gone out.
                 let is_first = |round: &Round| {

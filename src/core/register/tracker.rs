@@ -2,15 +2,15 @@
 //! history rule 1).
 
 use super::{
-    History, OpId, RegisterOp, RegisterOutcome, Registers, StepContext, Value,
+    Contents, History, OpId, RegisterOp, RegisterOutcome, Registers, StepContext, Value,
     change_function::{Evaluation, TaskTime},
     intent::{Intent, LockedObject},
 };
 use crate::{
     model::{change::Change, hlc, object::ObjectId, position::Spot, time::UnixMs},
     trigger::{
-        Advance, Catalog, CatalogWait, Cause, Observation, Tracking, TriggerStep,
-        samples::{FULL_REASON, Pending, Sample},
+        Advance, Arrival, Catalog, CatalogWait, Cause, Observation, Tracking, TriggerStep, Union,
+        samples::{HistorySpec, Pending, Sample},
     },
 };
 
@@ -36,10 +36,43 @@ impl<'a> Tracker<'a> {
         let (now, entropy) = (time.earliest, step.now.entropy);
         let mut tracker =
             Self { catalog, id, tracking, now, entropy, dropped: 0, dropped_samples: 0 };
+        if let Some(union) = catalog.and_then(|it| it.take_over(id, &tracker.tracking)) {
+            tracker.take(union, found);
+        }
         if matches!(found, Value::Tombstone(_)) && tracker.tracking.has_subject_state() {
             tracker.apply(found, (Cause::Expired, now), Catalog::advance);
         }
         tracker
+    }
+
+    /// Adds the logs of another register (trigger rule 15). Returns `false` if the pending list has no room.
+    pub fn unite(&mut self, brought: &Tracking, arrival: Arrival<'_>, value: &Value) -> bool {
+        self.tracking.united(brought, arrival).map(|union| self.take(union, value)).is_some()
+    }
+
+    fn take(&mut self, union: Union, value: &Value) {
+        let Self { id, now, entropy, .. } = *self;
+        let seen = Observation {
+            id,
+            object: value.object(),
+            cause: Cause::Merged,
+            time: now,
+            now,
+            entropy,
+        };
+        let (tracking, dropped) = union.announced(&seen);
+        self.tracking = tracking;
+        self.dropped += dropped;
+    }
+
+    /// Returns the history rule of which the object is a segment, if this node knows it.
+    pub fn spec_of_segment(&self) -> Option<&HistorySpec> {
+        let (subject, _) = self
+            .catalog?
+            .histories()
+            .iter()
+            .find_map(|rule| rule.spec.history.as_ref()?.parse_segment_id(self.id))?;
+        self.catalog?.history_of(&subject)?.spec.history.as_ref()
     }
 
     /// Adds the events of a change.
@@ -81,8 +114,7 @@ impl<'a> Tracker<'a> {
             Change::Moves(moves) => moves.list.iter().any(|moved| moved.spot().is_some()),
             _ => change.spot().is_some(),
         };
-        (is_full && has_position)
-            .then(|| RegisterOutcome::Declined { reason: FULL_REASON.to_owned() })
+        (is_full && has_position).then_some(RegisterOutcome::HistoryFull)
     }
 
     /// Returns the outcome of a change that cannot pass an intent. Moves pass it if it leaves them their
@@ -122,7 +154,7 @@ impl<'a> Tracker<'a> {
         self.evaluate(value);
     }
 
-    fn evaluate(&mut self, value: &Value) {
+    pub fn evaluate(&mut self, value: &Value) {
         let cause = if value.object().is_some() { Cause::Area } else { Cause::Deleted };
         // This node's clock may be behind the one that has dated the position.
         let time = value.position_version().map_or(self.now, hlc::to_wall).max(self.now);
@@ -153,13 +185,22 @@ impl<'a> Tracker<'a> {
         step: &TriggerStep,
         (found, history): (&Value, &History),
     ) -> Evaluation {
+        // A snapshot has the value and what this step returns (rule 30).
+        let Contents {
+            idempotency_records: _,
+            version_vector: _,
+            ownership: _,
+            intent,
+            tracking: stored,
+            writes: _,
+        } = history.contents();
+        let sets_position = |intent: &Intent| {
+            intent.next.as_ref().is_some_and(|next| next.position_version() == Some(intent.lock))
+        };
         match step {
             TriggerStep::Evaluate => self.evaluate(found),
             // A transaction that was acknowledged has its sample only once its intent is resolved (history rule 3).
-            TriggerStep::Read
-                if history.intent().and_then(|it| it.next.as_ref()?.position_version())
-                    > found.position_version() =>
-            {
+            TriggerStep::Read if intent.is_some_and(sets_position) => {
                 return Evaluation::no_change(op, RegisterOutcome::Blocked);
             }
             TriggerStep::Read => {}
@@ -172,7 +213,7 @@ impl<'a> Tracker<'a> {
                 }
             }
         }
-        let is_changed = self.tracking != *history.tracking() && found.is_readable();
+        let is_changed = self.tracking != *stored && found.is_readable();
         let outcome = RegisterOutcome::Tracked(self.tracking.clone());
         Evaluation {
             value: is_changed.then(|| found.clone()),
@@ -185,7 +226,9 @@ impl RegisterOp {
     /// Returns why the operation must wait for this node's catalog (trigger rule 2).
     pub fn wait(&self, catalog: &Catalog, id: &ObjectId) -> Option<CatalogWait> {
         match self {
-            Self::Change(_) | Self::Merge(_) | Self::Salvage(_) => catalog.wait(id),
+            Self::Change(_) | Self::Merge(_) | Self::MergeAfter(..) | Self::Salvage(_) => {
+                catalog.wait(id)
+            }
             Self::Transaction(step) if step.may_write() => catalog.wait(id),
             Self::Create { operation, .. } | Self::Granted { operation, .. } => {
                 operation.wait(catalog, id)

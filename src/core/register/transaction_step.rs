@@ -135,7 +135,8 @@ impl Registers {
             return Evaluation::no_change(op, RegisterOutcome::Unrecoverable);
         }
         let ownership = self.ownership_on_create((found, history), self.create_epoch(op));
-        let least = found.latest_version().max(ownership.as_ref().map(|it| it.epoch.0));
+        let least =
+            self.last_write(found, history.writes()).max(ownership.as_ref().map(|it| it.epoch.0));
         let lock = self.counters.next_version(time.now, least, time.skew);
         let evaluated =
             evaluate_operations(id, &request.operations, found, (time.now.secs(), lock));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Adopted, Value};
+use super::{Adopted, CarriedState, Value};
 use crate::model::{HomeEpoch, object::Version, time::UnixMs};
 
 /// Maximum number of groups recorded. A late value from an evicted group may be reported as a false
@@ -170,6 +170,7 @@ impl GroupVersionVector {
 
 /// A value from a former group of this node, to be merged at the object's current home.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "EncodedSalvage", into = "EncodedSalvage")]
 pub struct SalvagedValue {
     pub value: Value,
     /// Includes the group that the value comes from.
@@ -179,6 +180,53 @@ pub struct SalvagedValue {
     /// Whether the former group was declared lost. If so, changes made by others since then win,
     /// regardless of version (home rule 14).
     pub from_lost_group: bool,
+    /// `None` for a fast write, and if an older release has queued the value or must read it.
+    pub carried: Option<CarriedState>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "SalvagedValue")]
+struct EncodedSalvage {
+    value: Value,
+    version_vector: GroupVersionVector,
+    recorded_conflict: Option<Version>,
+    source: EncodedSource,
+}
+
+// The first two variants have the bytes of `from_lost_group`. The last exists since wire version 11.
+#[derive(Serialize, Deserialize)]
+enum EncodedSource {
+    Former,
+    Lost,
+    Carrying { from_lost_group: bool, carried: CarriedState },
+}
+
+impl From<SalvagedValue> for EncodedSalvage {
+    fn from(salvaged: SalvagedValue) -> Self {
+        let SalvagedValue { value, version_vector, recorded_conflict, from_lost_group, carried } =
+            salvaged;
+        let source = match carried {
+            Some(carried) => EncodedSource::Carrying { from_lost_group, carried },
+            None if from_lost_group => EncodedSource::Lost,
+            None => EncodedSource::Former,
+        };
+        Self { value, version_vector, recorded_conflict, source }
+    }
+}
+
+impl From<EncodedSalvage> for SalvagedValue {
+    fn from(
+        EncodedSalvage { value, version_vector, recorded_conflict, source }: EncodedSalvage,
+    ) -> Self {
+        let (from_lost_group, carried) = match source {
+            EncodedSource::Former => (false, None),
+            EncodedSource::Lost => (true, None),
+            EncodedSource::Carrying { from_lost_group, carried } => {
+                (from_lost_group, Some(carried))
+            }
+        };
+        Self { value, version_vector, recorded_conflict, from_lost_group, carried }
+    }
 }
 
 /// The result of merging a salvaged value into a register.
@@ -236,7 +284,7 @@ impl SalvagedValue {
 
     /// Validates a value received from a peer.
     pub(crate) fn is_valid(&self) -> bool {
-        self.version_vector.is_valid()
+        self.version_vector.is_valid() && self.carried.as_ref().is_none_or(CarriedState::is_valid)
     }
 
     /// Returns whether last writer wins would lose a change: this value and `found`, with version
@@ -307,6 +355,7 @@ mod tests {
             let mut version_vector = from.version_vector.clone();
             version_vector.observe(&from.group, version(from.version));
             let salvaged = SalvagedValue {
+                carried: None,
                 value: value(from.version),
                 version_vector,
                 recorded_conflict: None,
@@ -399,6 +448,7 @@ mod tests {
             let mut here = GroupVersionVector::default();
             here.observe("g", version(now));
             let salvaged = SalvagedValue {
+                carried: None,
                 value: value(had),
                 version_vector,
                 recorded_conflict: None,
@@ -425,6 +475,7 @@ mod tests {
             version_vector
         };
         let salvaged = SalvagedValue {
+            carried: None,
             value: value(12),
             version_vector: lineage("minority", 12, Some(9)),
             recorded_conflict: None,
@@ -442,6 +493,7 @@ mod tests {
         copy.add_mark("g", GroupVersionVector::COPY, version(5));
         copy.observe("g", version(5));
         let salvaged = SalvagedValue {
+            carried: None,
             value: value(5),
             version_vector: copy.clone(),
             recorded_conflict: None,
@@ -466,6 +518,7 @@ mod tests {
         here.observe("here", version(9));
         let is_concurrent = |value: Value, found: &Value| {
             SalvagedValue {
+                carried: None,
                 value,
                 version_vector: other.clone(),
                 recorded_conflict: None,

@@ -11,19 +11,21 @@ use crate::{
         exclusion::Exclusion,
         table::{Configuration, GroupTable},
     },
-    model::{GroupName, node_id::NodeId, object::ObjectId, time::UnixMs},
+    model::{GroupName, node_id::NodeId, object::ObjectId, time::UnixMs, wire::Feature},
     outbox,
     register::{
-        Ballot, GroupVersionVector, OwnershipPhase, Register, ShardState, Value, is_forced,
+        Ballot, CarriedState, Contents, GroupVersionVector, History, OwnershipPhase, Register,
+        ShardState, Value, is_forced,
     },
 };
 
-/// An entry for the outbox. Its version vector is merged with that of an existing entry.
+/// An entry for the outbox. Its version vector and its carried state are merged with those of an existing entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutboxItem {
     pub key: ObjectId,
     pub value: Value,
     pub version_vector: GroupVersionVector,
+    pub carried: Option<CarriedState>,
 }
 
 /// A shard's former membership, as the node sees it from its present group.
@@ -95,7 +97,7 @@ impl FormerMembership {
         let has_value = matches!(value, Value::Live(_) | Value::Tombstone(_));
         // The network's state has moved to other groups, or is rebuilt.
         if is_home && has_value && *accepted != Ballot::NONE && !id.is_network_state() {
-            items.extend(self.item(id, value, history.version_vector(), None));
+            items.extend(self.item(id, value, history, None));
         }
         Ok(items)
     }
@@ -133,7 +135,12 @@ impl FormerMembership {
         if is_first_write && !has_continued {
             version_vector.observe(&self.group, version);
         }
-        (!version_vector.is_empty()).then_some(OutboxItem { key, value, version_vector })
+        (!version_vector.is_empty()).then_some(OutboxItem {
+            key,
+            value,
+            version_vector,
+            carried: None,
+        })
     }
 
     fn status(&self, id: &ObjectId) -> CopyStatus {
@@ -211,15 +218,30 @@ impl FormerMembership {
         &self,
         id: &ObjectId,
         value: &Value,
-        stored: &GroupVersionVector,
+        history: &History,
         commit: Option<&Commit>,
     ) -> Option<OutboxItem> {
+        // The callers have decided about the ownership and the intent. Fast writes of the former group arrive as salvaged
+        // values, which need no write log.
+        let Contents {
+            idempotency_records,
+            version_vector: stored,
+            ownership: _,
+            intent: _,
+            tracking,
+            writes: _,
+        } = history.contents();
         let (mut origin, mut version_vector) = (self.own_origin(id), stored.clone());
         if id.is_hidden() {
             // The lost-and-found and the like are the group's own, and no delete of them matters.
             let is_kept_by_others =
                 matches!(origin.status, CopyStatus::HandedOff | CopyStatus::Removed);
-            let item = || OutboxItem { key: id.clone(), value: value.clone(), version_vector };
+            let item = || OutboxItem {
+                key: id.clone(),
+                value: value.clone(),
+                version_vector,
+                carried: None,
+            };
             return (!is_kept_by_others || self.was_forced(id)).then(item);
         }
         // A standalone group that has only stored another group's copy does not vouch for it.
@@ -231,6 +253,13 @@ impl FormerMembership {
             version_vector.observe(&self.group, value.version()?);
             origin = Origin { status: CopyStatus::First, ..earlier.origin };
         }
+        // Until all members are upgraded, the node may return to a release that cannot read it.
+        let carried =
+            self.present.wire_version().supports(Feature::CarriedState).then(|| CarriedState {
+                tracking: tracking.clone(),
+                idempotency_records: idempotency_records.to_vec(),
+                is_complete: origin.status == CopyStatus::Dissolved,
+            });
         let copy = FormerCopy { id, value, status: origin.status, commit };
         let evidence =
             Evidence { group: self.group_state(&origin), now: self.now, ..Evidence::default() };
@@ -239,13 +268,18 @@ impl FormerMembership {
             // Under the object's own key, this node's fast reads and writes see it at once.
             Decision::Merge(lineage @ (Lineage::Confirmed | Lineage::Unconfirmed)) => {
                 let version_vector = origin.lineage(lineage, value, &version_vector);
-                Some(OutboxItem { key: id.clone(), value: value.clone(), version_vector })
+                Some(OutboxItem { key: id.clone(), value: value.clone(), version_vector, carried })
             }
             _ => {
                 commit.inspect(|commit| commit.mark(&origin.group, &mut version_vector));
                 origin.mark(value, &mut version_vector);
                 let key = if commit.is_some() { id.of_commit() } else { id.of_copy() };
-                Some(OutboxItem { value: value.clone().renamed(key.clone()), key, version_vector })
+                Some(OutboxItem {
+                    value: value.clone().renamed(key.clone()),
+                    key,
+                    version_vector,
+                    carried,
+                })
             }
         }
     }
@@ -269,8 +303,8 @@ impl FormerMembership {
             let (lock, kind) = (transaction.lock, WitnessKind::Primary);
             let commit =
                 Commit { witnesses: vec![Witness { id: transaction.primary.clone(), lock, kind }] };
-            let (value, stored) = (own.applied_to(&locked.value), locked.history.version_vector());
-            return Ok(Vec::from_iter(self.item(id, &value, stored, Some(&commit))));
+            let value = own.applied_to(&locked.value);
+            return Ok(Vec::from_iter(self.item(id, &value, &locked.history, Some(&commit))));
         };
         let mut registers = vec![(transaction.primary.clone(), transaction.lock, primary)];
         let (mut commit, mut is_applied) = (Commit::default(), false);
@@ -290,7 +324,7 @@ impl FormerMembership {
         commit.witnesses.truncate(if is_applied { 0 } else { Commit::WITNESSES_MAX });
         let items = registers.iter().filter_map(|(id, lock, Register { value, history, .. })| {
             let intent = history.intent().filter(|it| it.lock == *lock && it.next.is_some())?;
-            self.item(id, &intent.applied_to(value), history.version_vector(), Some(&commit))
+            self.item(id, &intent.applied_to(value), history, Some(&commit))
         });
         Ok(items.collect())
     }

@@ -140,11 +140,7 @@ impl Node {
                 OutboxEffect::Load { after } => {
                     let behind = |id: &ObjectId| after.as_ref().is_none_or(|after| id > after);
                     let entries = self.disk.entries.iter().filter(|(id, _)| behind(id)).take(3);
-                    let page = entries.map(|(id, value)| LoadedEntry {
-                        id: id.clone(),
-                        version: value.version().unwrap(),
-                        bytes: value.len_bytes(),
-                    });
+                    let page = entries.filter_map(|(id, value)| LoadedEntry::of(id.clone(), value));
                     self.pages.push_back(page.collect());
                 }
                 OutboxEffect::Merge { id, value, .. } => {
@@ -172,8 +168,10 @@ impl Node {
     fn begin(&mut self, id: &str, change: Change, seen: Value) -> OpId {
         let op = self.op();
         let id = object(id);
-        let (write, trace) =
-            (Box::new(FastWrite { change, seen, unreachable_home: None }), TraceContext::default());
+        let (write, trace) = (
+            Box::new(FastWrite { change, seen, unreachable_home: None, has_write_logs: true }),
+            TraceContext::default(),
+        );
         self.step(OutboxEvent::Put { op, id, write, trace });
         op
     }

@@ -2,9 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{
-    Cause, EventKind, Observation, Rule, Tracking, TriggerLog, evaluation::enforce_limits,
-};
+use super::{Cause, Observation, Rule, Tracking, TriggerLog, evaluation::enforce_limits};
 use crate::model::{
     object::{ObjectId, Version},
     time::UnixMs,
@@ -35,17 +33,17 @@ impl TriggerLog {
         now: UnixMs,
         version_of: impl Fn(&ObjectId) -> Option<Version>,
     ) -> Self {
-        for visit in &mut self.visits {
+        let Self { name: _, created, sequence: _, visits, exits, state: _, events } = &mut self;
+        for visit in visits {
             (visit.version, visit.stored_at) = (version_of(&visit.fence).unwrap_or_default(), now);
         }
-        self.exits.clear();
-        self.events.iter_mut().for_each(|event| event.stored_at = now);
+        exits.clear();
+        events.iter_mut().for_each(|event| event.stored_at = now);
         // The trigger that was saved has gone on since, and may have reported more of this subject.
-        if std::mem::replace(&mut self.created, rule.created) == rule.created {
+        if rule.has_identity(std::mem::replace(created, rule.created)) {
             let (id, cause) = (subject, Cause::Adopted);
             let seen = Observation { id, object: None, cause, time: now, now, entropy: now.0 };
-            self.sequence += 1;
-            self.events.push(self.new_event(self.sequence, (EventKind::Gap, cause), &seen));
+            self.push_gap(cause, &seen);
         }
         self
     }

@@ -109,7 +109,8 @@ impl Catalog {
         let before = self.rules.clone();
         let mut changed = self.merge(rules.all().cloned().collect());
         // A mark of readiness changes no event.
-        let version = |set: &RuleSet, name: &str| set.trigger(name).ok().map(|it| it.version);
+        let version =
+            |set: &RuleSet, name: &str| set.trigger(name).ok().map(|it| [it.version, it.created]);
         changed.retain(|rule| version(&before, &rule.name) != version(&self.rules, &rule.name));
         if status.joined != self.status.joined {
             self.inherited = self.triggers.iter().map(|rule| rule.created).collect();

@@ -56,17 +56,25 @@ pub struct Advance {
 impl Catalog {
     /// Evaluates a subject for all triggers. The logs of unknown triggers stay as they are.
     pub fn advance(&self, tracking: &Tracking, seen: Observation<'_>) -> Advance {
-        self.edit_logs(tracking, seen, |editor| {
+        let taken_over = self.take_over(seen.id, tracking).map(|union| union.announced(&seen));
+        let (taken_over, dropped) = taken_over.unzip();
+        let advance = self.edit_logs(taken_over.as_ref().unwrap_or(tracking), seen, |editor| {
             editor.expire_events();
             editor.compare_silence();
             editor.compare(self.loaded_fences(editor.rule));
-        })
+        });
+        let dropped = advance.dropped + dropped.unwrap_or(0);
+        Advance { tracking: advance.tracking.or(taken_over), dropped, ..advance }
     }
 
     /// Announces that events may be missing or repeated (trigger rule 7).
     pub fn add_gap(&self, tracking: &Tracking, seen: Observation<'_>) -> Advance {
         self.edit_logs(tracking, seen, |editor| {
-            editor.push(EventKind::Gap, seen.cause, None, seen.now);
+            let last = editor.log.as_ref().and_then(|log| log.events.last());
+            // A union has just appended one.
+            if last.is_none_or(|last| last.kind != EventKind::Gap || last.stored_at != seen.now) {
+                editor.push(EventKind::Gap, seen.cause, None, seen.now);
+            }
         })
     }
 

@@ -3,13 +3,15 @@
 //! | module | job |
 //! |---|---|
 //! | `rule` | a trigger's definition, and the set of them that nodes exchange |
-//! | `spec_format` | the encoding of a definition |
+//! | `lineage` | what two rules of one name amount to |
+//! | `spec_format` | the encoding of a rule |
 //! | `webhook` | the options of a trigger's webhook |
 //! | `fences` | the areas under one prefix, with an index |
 //! | `follower` | keeps them equal to their objects |
 //! | `catalog` | the rules and their fences, as an input of rounds |
 //! | `event`, `tracking` | what a subject's register stores |
 //! | `evaluation` | the events that follow from a subject's state |
+//! | `union` | unites the logs that a subject has had in two places |
 //! | `silence` | when a subject is silent |
 //! | `recording` | history rules, and their pending lists |
 //! | `samples` | the data of history |
@@ -28,6 +30,7 @@ mod evaluation;
 mod event;
 mod fences;
 mod follower;
+mod lineage;
 mod message;
 mod recording;
 mod rule;
@@ -37,6 +40,7 @@ mod spec_format;
 #[cfg(test)]
 mod tests;
 mod tracking;
+mod union;
 mod webhook;
 
 pub use self::{
@@ -50,12 +54,14 @@ pub use self::{
     event::{Cause, Event, EventId, EventKind, SubjectEvent},
     fences::{Fence, FenceIndex, FenceRecord, FenceSet},
     follower::{FenceChange, FenceRead, Follower, FollowerEffect, FollowerEvent},
+    lineage::RuleLineage,
     message::{PAGE_EVENTS_MAX, RuleExchange, TriggerReport, TriggerRequest, TriggerResponse},
     rule::{
         RETENTION_DEFAULT_MS, RULE_OPTIONS, RULES_MAX, Rule, RuleSet, RuleState, TRIGGERS_MAX,
         TriggerError, TriggerSpec, check_name,
     },
     tracking::{EVENTS_MAX, Tracking, TriggerLog, TriggerStep},
+    union::{Arrival, Union},
     webhook::{PostFailure, SECRET_OVERLAP_DEFAULT_MS, Webhook, WebhookOptions},
 };
 

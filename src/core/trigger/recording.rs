@@ -82,8 +82,8 @@ impl RuleSet {
         version: Version,
     ) -> Result<Rule, TriggerError> {
         check_name(name).and(history.check())?;
-        let key: Arc<str> = format!("{NAME_PREFIX}{name}").into();
-        self.all().try_for_each(|other| check_beside(&history, other, other.name == key))?;
+        let key = format!("{NAME_PREFIX}{name}");
+        self.all().try_for_each(|other| check_beside(&history, other, *other.name == key))?;
         for former in self.all().filter_map(|rule| rule.spec.history.as_ref()) {
             if former.into == history.into && overlap(&former.subjects, &history.subjects) {
                 history.longest_retention_ms =
@@ -98,9 +98,7 @@ impl RuleSet {
             Err(_) if self.histories().count() >= HISTORIES_MAX => conflict(format!(
                 "the network has {HISTORIES_MAX} history rules, which is the limit; delete one first"
             )),
-            Err(_) => {
-                Ok(Rule { name: key, created: version, version, state: RuleState::Created, spec })
-            }
+            Err(_) => Ok(self.create(&key, spec, version)),
         }
     }
 
@@ -149,9 +147,17 @@ fn check_beside(new: &HistorySpec, other: &Rule, replaces: bool) -> Result<(), T
 }
 
 impl Catalog {
-    /// Returns the rule that records an object. Only concurrent creations can give it several.
+    /// Returns the rule that records an object. Only concurrent creations can give it several, and the earliest then applies.
     pub fn history_of(&self, id: &ObjectId) -> Option<&Arc<Rule>> {
-        self.histories().iter().find(|rule| rule.spec.covers(id))
+        self.histories().iter().filter(|rule| rule.spec.covers(id)).min_by_key(|rule| rule.created)
+    }
+
+    /// Returns the earlier history rule that records some of this rule's subjects in its place.
+    pub fn overlapping_history(&self, rule: &Rule) -> Option<&Arc<Rule>> {
+        let precedes = |other: &&Arc<Rule>| {
+            other.created < rule.created && overlap(&other.spec.subjects, &rule.spec.subjects)
+        };
+        self.histories().iter().filter(|_| rule.spec.history.is_some()).find(precedes)
     }
 
     /// Returns the prefix of segments under which an id lies.

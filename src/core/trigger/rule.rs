@@ -6,12 +6,17 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{EventKind, RuleExchange, TriggerResponse, Webhook, spec_format::EncodedSpec};
+use super::{
+    EventKind, RuleExchange, RuleLineage, TriggerResponse, Webhook,
+    lineage::MergedRules,
+    spec_format::{EncodedRule, EncodedSpec},
+};
 use crate::{
     filter::Filter,
     model::{
         object::{ObjectId, Version},
         truncate::truncate,
+        wire::Feature,
     },
     replicated_set::{Difference, SetContent, SetOptions},
     trigger::samples::HistorySpec,
@@ -21,7 +26,7 @@ use crate::{
 pub const TRIGGERS_MAX: usize = 32;
 /// Maximum number of rules, including deleted ones. The oldest deletions are forgotten.
 pub const RULES_MAX: usize = 512;
-const NAME_BYTES_MAX: usize = 64;
+pub(super) const NAME_BYTES_MAX: usize = 64;
 const DAY_MS: u64 = 86_400_000;
 pub const RETENTION_DEFAULT_MS: u64 = 7 * DAY_MS;
 const RETENTION_MIN_MS: u64 = 1_000;
@@ -70,13 +75,15 @@ pub enum RuleState {
 
 /// The last change of a trigger.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(from = "EncodedRule", into = "EncodedRule")]
 pub struct Rule {
     pub name: Arc<str>,
-    /// Identifies the trigger. One that is created again under its name is another.
+    /// Identifies the trigger. One that is created after its deletion is another.
     pub created: Version,
     pub version: Version,
     pub state: RuleState,
     pub spec: TriggerSpec,
+    pub lineage: RuleLineage,
 }
 
 impl Rule {
@@ -93,15 +100,28 @@ impl Rule {
         Self { state: RuleState::Ready, ..self.clone() }
     }
 
-    /// Leaves what releases before wire version 10 can read of these rules. A group that joins their network may have
-    /// more. Once they are upgraded, its mark of readiness makes the whole rule replace this one.
-    pub fn downgrade(rules: &mut Vec<Arc<Self>>) {
-        rules.retain(|rule| !rule.spec.filter.as_ref().is_some_and(Filter::has_functions));
-        rules.retain(|rule| rule.spec.silent_ms == 0 && rule.spec.history.is_none());
-        for rule in rules.iter_mut().filter(|rule| !rule.is_deleted()).map(Arc::make_mut) {
-            rule.state = RuleState::Created;
-            rule.spec.webhook.iter_mut().for_each(|it| it.options = Default::default());
+    /// Leaves what a peer can read of these rules. A group that joins its network may have more. Once the peer is upgraded,
+    /// the whole rule replaces this one, by its mark of readiness or by its lineage.
+    pub fn downgrade(rules: &mut Vec<Arc<Self>>, supports: impl Fn(Feature) -> bool) {
+        let has_all_options = supports(Feature::TriggerDelivery);
+        if supports(Feature::RuleLineage) {
+            return;
         }
+        rules.retain_mut(|rule| {
+            let Self { name: _, created: _, version: _, state, spec, lineage } =
+                Arc::make_mut(rule);
+            // Without its deletion, a rule would be taken for the one that was deleted.
+            let follows_deletion = std::mem::take(lineage).deleted != Version::default();
+            if !has_all_options && *state != RuleState::Deleted {
+                *state = RuleState::Created;
+                spec.webhook.iter_mut().for_each(|it| it.options = Default::default());
+            }
+            let has_newer_options = spec.filter.as_ref().is_some_and(Filter::has_functions)
+                || spec.silent_ms > 0
+                || spec.history.is_some();
+            (!follows_deletion || *state == RuleState::Deleted)
+                && (has_all_options || !has_newer_options)
+        });
     }
 }
 
@@ -275,7 +295,7 @@ impl TriggerSpec {
     }
 }
 
-/// The newest rule of each name. Merging is commutative, associative and idempotent.
+/// The rule of each name. Nodes that exchange their rules end with equal sets.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct RuleSet(BTreeMap<Arc<str>, Arc<Rule>>);
 
@@ -298,22 +318,53 @@ impl RuleSet {
     pub fn digest(&self) -> u64 {
         self.all().fold(0, |sum, rule| {
             let numbers = [rule.version.time, rule.version.node].map(u64::to_le_bytes);
-            xxh3_64_with_seed(numbers.as_flattened(), sum ^ u64::from(rule.is_ready()))
+            let sum = xxh3_64_with_seed(numbers.as_flattened(), sum ^ u64::from(rule.is_ready()));
+            // Uniting two rules changes no version.
+            match rule.lineage == RuleLineage::default() {
+                true => sum,
+                false => xxh3_64_with_seed(&postcard::to_allocvec(rule).unwrap_or_default(), sum),
+            }
         })
     }
 
-    /// Returns whether a trigger is known to be deleted or replaced.
-    pub(super) fn has_ended(&self, name: &str, created: Version) -> bool {
-        let rule = self.0.get(name).filter(|rule| rule.version > created);
-        rule.is_some_and(|rule| rule.is_deleted() || rule.created != created)
+    /// Returns the rule that a log belongs to. It may be deleted, or have another name by now.
+    pub(super) fn owner(&self, name: &str, created: Version) -> Option<&Arc<Rule>> {
+        let is_owner = |rule: &&Arc<Rule>| rule.has_identity(created);
+        self.0.get(name).filter(is_owner).or_else(|| self.all().find(is_owner))
     }
 
-    /// Takes the valid rules that are newer. Returns those, and the ones that they replace.
+    /// Returns whether a log's rule is known to be deleted.
+    pub(super) fn has_ended(&self, name: &str, created: Version) -> bool {
+        match self.owner(name, created) {
+            Some(rule) => rule.is_deleted(),
+            None => self.0.get(name).is_some_and(|rule| created < rule.ended_before()),
+        }
+    }
+
+    /// Returns a rule that follows the name's last deletion.
+    pub(super) fn create(&self, name: &str, spec: TriggerSpec, version: Version) -> Rule {
+        Rule::create(name, spec, version, self.0.get(name).map(|rule| &**rule))
+    }
+
+    /// Returns the rules that replace this set's if it takes `rule`.
+    fn changes_by(&self, rule: &Arc<Rule>) -> Vec<Arc<Rule>> {
+        let Some(own) = self.0.get(&rule.name) else { return vec![Arc::clone(rule)] };
+        let MergedRules { rule, renamed } = own.merged(rule);
+        let renamed = renamed.and_then(|renamed| match self.0.get(&renamed.name) {
+            Some(known) => Some(known.merged(&renamed).rule).filter(|it| *it != **known),
+            None => Some(renamed),
+        });
+        Some(rule).filter(|rule| *rule != **own).into_iter().chain(renamed).map(Arc::new).collect()
+    }
+
+    /// Takes what is new in the valid rules. Returns the changed rules, and the ones that they replace.
     pub fn merge(&mut self, rules: impl IntoIterator<Item = Arc<Rule>>) -> Vec<Arc<Rule>> {
+        let is_valid = |rule: &Arc<Rule>| {
+            check_name(rule.short_name()).and(rule.spec.check()).is_ok() && rule.lineage.is_valid()
+        };
         let mut changed = Vec::new();
-        for rule in rules {
-            let is_valid = check_name(rule.short_name()).and(rule.spec.check()).is_ok();
-            if is_valid && !self.includes(&rule) {
+        for rule in rules.into_iter().filter(is_valid) {
+            for rule in self.changes_by(&rule) {
                 changed.extend(self.0.insert(Arc::clone(&rule.name), Arc::clone(&rule)));
                 changed.push(rule);
             }
@@ -340,10 +391,8 @@ impl RuleSet {
         check_name(name).and(spec.check())?;
         self.check_apart_from_segments(&spec)?;
         let Ok(rule) = self.trigger(name) else {
-            let state = RuleState::Created;
-            let new = Rule { name: name.into(), created: version, version, state, spec };
             return (self.triggers().count() < TRIGGERS_MAX)
-                .then_some(new)
+                .then(|| self.create(name, spec, version))
                 .ok_or(TriggerError::Full);
         };
         let TriggerSpec { subjects, fences, .. } = rule.spec.clone();
@@ -376,9 +425,7 @@ impl SetContent for RuleSet {
     }
 
     fn includes(&self, rule: &Arc<Rule>) -> bool {
-        self.0
-            .get(&rule.name)
-            .is_some_and(|own| (own.version, own.state) >= (rule.version, rule.state))
+        self.changes_by(rule).is_empty()
     }
 
     fn add(&mut self, rules: Vec<Arc<Rule>>) -> bool {

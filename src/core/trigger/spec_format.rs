@@ -1,8 +1,11 @@
 //! The encoding of a trigger's definition. One without newer options has the bytes of wire version 9.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
-use super::{EventKind, TriggerSpec, Webhook, WebhookOptions};
+use super::{EventKind, Rule, RuleLineage, RuleState, TriggerSpec, Webhook, WebhookOptions};
+use crate::model::object::Version;
 use crate::{filter::Filter, trigger::samples::HistorySpec};
 
 #[derive(Serialize, Deserialize)]
@@ -85,5 +88,48 @@ impl From<EncodedSpec> for TriggerSpec {
             webhook,
             history: None,
         }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "Rule")]
+pub(super) struct EncodedRule {
+    name: Arc<str>,
+    created: Version,
+    version: Version,
+    state: EncodedState,
+    spec: TriggerSpec,
+}
+
+// The first three variants have the bytes of a `RuleState`. The last exists since wire version 11.
+#[derive(Serialize, Deserialize)]
+enum EncodedState {
+    Created,
+    Deleted,
+    Ready,
+    WithLineage(RuleState, RuleLineage),
+}
+
+impl From<Rule> for EncodedRule {
+    fn from(Rule { name, created, version, state, spec, lineage }: Rule) -> Self {
+        let state = match state {
+            _ if lineage != RuleLineage::default() => EncodedState::WithLineage(state, lineage),
+            RuleState::Created => EncodedState::Created,
+            RuleState::Deleted => EncodedState::Deleted,
+            RuleState::Ready => EncodedState::Ready,
+        };
+        Self { name, created, version, state, spec }
+    }
+}
+
+impl From<EncodedRule> for Rule {
+    fn from(EncodedRule { name, created, version, state, spec }: EncodedRule) -> Self {
+        let (state, lineage) = match state {
+            EncodedState::Created => (RuleState::Created, RuleLineage::default()),
+            EncodedState::Deleted => (RuleState::Deleted, RuleLineage::default()),
+            EncodedState::Ready => (RuleState::Ready, RuleLineage::default()),
+            EncodedState::WithLineage(state, lineage) => (state, lineage),
+        };
+        Self { name, created, version, state, spec, lineage }
     }
 }

@@ -393,7 +393,7 @@ fn rules_for_an_older_release_lack_what_it_cannot_read_and_lose_against_the_whol
         Arc::new(rule("t", TriggerSpec { webhook: Some(webhook), ..spec() }).marked_ready());
     let filter = Some("CASEI(a) = 'a'".parse().unwrap());
     let mut sent = vec![Arc::clone(&whole), Arc::new(rule("u", TriggerSpec { filter, ..spec() }))];
-    Rule::downgrade(&mut sent);
+    Rule::downgrade(&mut sent, |_| false);
     assert_eq!(sent, [Arc::new(plain)]);
     let mut set = RuleSet::default();
     set.merge(sent.into_iter().chain([Arc::clone(&whole)]));

@@ -1,6 +1,8 @@
 //! The one model of a request on an object. Every interface translates to an [`Op`].
 
 mod device_time;
+mod fallback;
+mod move_sequence;
 mod older_nodes;
 mod plan;
 mod track;
@@ -11,6 +13,8 @@ use bytes::Bytes;
 
 pub use self::{
     device_time::DeviceClock,
+    fallback::{Fallback, FastCircumstances, FastEnd},
+    move_sequence::{MoveOutcome, MoveSequence},
     older_nodes::{SplitMove, known_result, split},
     plan::{Plan, WriteDefaults, WriteMode},
     track::{TrackRound, track_rounds},

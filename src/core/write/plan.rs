@@ -99,12 +99,10 @@ impl Write {
                 "delete an object that it may move, or set its expiry"
             }
             PositionChange::Keep => return Ok(plan),
+            // The outbox cannot check the limit.
             PositionChange::Report(_) => {
-                return Ok(Plan {
-                    feature: Some(Feature::SpeedLimits),
-                    mode: WriteMode::Safe,
-                    ..plan
-                });
+                let mode = if plan.mode == WriteMode::Fast { WriteMode::Safe } else { plan.mode };
+                return Ok(Plan { feature: Some(Feature::SpeedLimits), mode, ..plan });
             }
         };
         access.check_unlimited(evasion).map(|()| plan)

@@ -27,7 +27,8 @@ use nomad_core::{
         time::MonotonicUs,
         trace::TraceContext,
     },
-    register::{error::ReplicationError, placement::ReplicaSet},
+    outbox,
+    register::{Value, error::ReplicationError, placement::ReplicaSet},
 };
 use nomad_ports::peer_transport::{LinkError, Service};
 use nomad_runtime::RequestContext;
@@ -36,6 +37,8 @@ use nomad_runtime::RequestContext;
 const INITIAL_LATENCY_US: u64 = 10_000;
 const HEDGE_US_MIN: u64 = 1_000;
 const HEDGE_US_MAX: u64 = 500_000;
+/// The time that a fast write waits for the members before it is refused, in each of two passes.
+const MEMBERS_TIMEOUT_US: u64 = 250_000;
 
 /// The delay before a hedged request: the estimated p95 latency of the replicas.
 #[derive(Debug)]
@@ -154,6 +157,61 @@ impl ReadPath {
                 }
             }
         }
+    }
+
+    /// Merges into `current` what the reachable members have of an object, their outboxes included, until that `suffices`.
+    /// The replicas are asked once more at the end, since a write may have left an outbox for them meanwhile.
+    pub(crate) async fn read_members(
+        &self,
+        cx: RequestContext,
+        id: &ObjectId,
+        mut current: Value,
+        suffices: impl Fn(&Value) -> bool,
+    ) -> Value {
+        let view = self.view.load_full();
+        let is_reachable = |node: &NodeId| {
+            *node != view.this.node && view.observation(node).liveness == Liveness::Alive
+        };
+        let mut members =
+            Vec::from_iter(view.members().map(|member| member.node).filter(is_reachable));
+        let (mut replicas, _) = self.other_replicas(id, &view);
+        let moves_key = id.of_move();
+        let mut keys = vec![id];
+        keys.extend(current.object().is_none().then_some(&moves_key));
+        let shown =
+            |current: &Value, key: &ObjectId, found: Value| match outbox::as_moves(key, &found) {
+                // A queued upsert creates an object that was deleted before it.
+                Some((_, moves)) if current.object().is_none() => {
+                    moves.created_object(id).map_or(Value::Absent, Value::Live)
+                }
+                Some(_) => Value::Absent,
+                None => found,
+            };
+        let own_moves = self.store.outbox_entry(&moves_key).ok().flatten().unwrap_or_default();
+        current = shown(&current, &moves_key, own_moves).merged(current);
+        while !members.is_empty() && !suffices(&current) {
+            let deadline = self.system.clock.monotonic().plus_us(MEMBERS_TIMEOUT_US);
+            let deadline = cx.deadline.map_or(deadline, |end| end.min(deadline));
+            let mut asks = FuturesUnordered::new();
+            for node in std::mem::take(&mut members) {
+                asks.extend(keys.iter().map(|&key| async move {
+                    (node, key, self.fetch(cx.trace, node, key, deadline).await)
+                }));
+            }
+            while let Some((node, key, response)) = asks.next().await {
+                let Ok(found) = response else { continue };
+                current = shown(&current, key, found.into_value()).merged(current);
+                if suffices(&current) {
+                    return current;
+                }
+                members.extend(replicas.extract_if(.., |replica| *replica == node));
+            }
+            keys.truncate(1);
+        }
+        let own = local_read::find(&*self.store, id, self.system.clock.wall());
+        current.merged(
+            own.map_or(Value::Absent, |own| self.unless_awaiting_purge(id, own).into_value()),
+        )
     }
 
     /// Returns each replica of an object with its liveness and version.

@@ -15,10 +15,7 @@ mod recent_writes;
 mod remote_read;
 pub(crate) mod session;
 
-use std::{
-    sync::{Arc, atomic::AtomicU64},
-    time::Duration,
-};
+use std::sync::{Arc, atomic::AtomicU64};
 
 use self::{
     group_read::{AbsenceQuorum, Hedge},
@@ -51,10 +48,6 @@ use nomad_core::{
 };
 use nomad_ports::{ObjectStore, PeerTransport, object_store::StoreError};
 use nomad_runtime::{ActorSystem, Address, AskError, RequestContext};
-
-/// The time that a replica which lacks an object waits for the others before it treats the object
-/// as absent.
-const CONFIRM_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Reads objects. Cheap to clone.
 #[derive(Clone)]
@@ -272,8 +265,7 @@ impl ReadPath {
 
     /// Returns the newest value visible without a quorum: the local one, or else another replica's.
     ///
-    /// Set `must_confirm` if the object's existence matters. A replica that lacks the object may be
-    /// lagging, so it then queries enough others to include one that is not.
+    /// Set `needs_value` if the write has a condition, which a cached object of another group does not decide.
     /// `moved_to` is the position that the write gives the object, which suggests its home.
     ///
     /// # Errors
@@ -283,7 +275,7 @@ impl ReadPath {
         from: &Arc<str>,
         cx: RequestContext,
         id: &ObjectId,
-        must_confirm: bool,
+        needs_value: bool,
         moved_to: Option<Position>,
     ) -> Result<Value, ServiceError> {
         let fetched = local_read::find(&*self.store, id, self.system.clock.wall())?;
@@ -294,7 +286,7 @@ impl ReadPath {
                 return Ok(fetched.into_value());
             }
             // Repeated writes to a remote object skip the lookup.
-            if !must_confirm && let Some(object) = self.homes.cached_remote_object(id) {
+            if !needs_value && let Some(object) = self.homes.cached_remote_object(id) {
                 return Ok(Value::Live(self.with_local_position(object)?));
             }
             let found =
@@ -313,17 +305,13 @@ impl ReadPath {
         let is_replica = self.is_replica(id, &view);
         // This node has already returned a version that its own replica lacks.
         let lags = is_replica && self.session.bound(id).is_some();
-        if is_replica && !lags && !must_confirm {
+        if is_replica && !lags {
             return Ok(Value::Absent);
         }
         let enough = if lags { AbsenceQuorum::All } else { AbsenceQuorum::Majority };
-        let read = Box::pin(self.read_hedged(cx, id, &view, (RetrievalMode::Fast, enough)));
-        if !is_replica || lags {
-            return Ok(read.await?.into_value());
-        }
-        // If the other replicas are slow, a replica may decide on its own.
-        let read = tokio::time::timeout(CONFIRM_TIMEOUT, read).await;
-        Ok(read.unwrap_or(Ok(Fetched::Nothing))?.into_value())
+        Ok(Box::pin(self.read_hedged(cx, id, &view, (RetrievalMode::Fast, enough)))
+            .await?
+            .into_value())
     }
 
     /// Applies this node's own moves to a remote object, whose fetched position may be older.

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 
 /// The maximum number of objects tracked.
 const CAPACITY: usize = 16_384;
-/// How long a write is tracked. A delete has no version, so the object's next creation looks stale too.
+/// How long a write is tracked. After a transaction's delete, the object's next creation looks stale too.
 const RETENTION_US: u64 = 10_000_000;
 
 #[derive(Debug)]
@@ -30,19 +30,28 @@ pub(crate) struct RecentWrites {
     writes: Mutex<LruCache<ObjectId, (LastWrite, MonotonicUs)>>,
 }
 
-/// The version that this node has written; `None` = it has deleted the object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct LastWrite(Option<Version>);
+enum LastWrite {
+    Stored(Version),
+    /// A delete, with an upper bound of its version if one is known.
+    Removed(Option<Version>),
+}
 
 impl LastWrite {
     /// The version never decreases, because a replay reports an old one.
     fn followed_by(self, written: Written) -> Self {
-        Self(written.version().and_then(|version| Some(version).max(self.0)))
+        match (self, written.version()) {
+            (Self::Stored(earlier), Some(version)) => Self::Stored(earlier.max(version)),
+            (_, version) => version.map_or(Self::Removed(None), Self::Stored),
+        }
     }
 
     /// Returns whether a replica's value, or its tombstone, shows this write or a later one.
     fn is_visible(self, found: Option<Version>, is_live: bool) -> bool {
-        if self.0.is_some() { found >= self.0 } else { !is_live }
+        match self {
+            Self::Stored(version) => found >= Some(version),
+            Self::Removed(bound) => !is_live || bound.is_some() && found > bound,
+        }
     }
 }
 
@@ -55,9 +64,16 @@ impl Default for RecentWrites {
 impl RecentWrites {
     pub fn record(&self, id: ObjectId, written: Written, now: MonotonicUs) {
         let (mut writes, until) = (self.writes.lock(), now.plus_us(RETENTION_US));
-        let before = writes.peek(&id).map_or(LastWrite(None), |(write, _)| *write);
+        let before = writes.peek(&id).map_or(LastWrite::Removed(None), |(write, _)| *write);
         writes.insert(id, (before.followed_by(written), until));
         self.until_us.fetch_max(until.0, SeqCst);
+    }
+
+    /// Records that the object's last write, if it is a delete, precedes every version above `bound`.
+    pub fn bound_delete(&self, id: &ObjectId, bound: Version) {
+        if let Some((LastWrite::Removed(known), _)) = self.writes.lock().peek_mut(id) {
+            *known = Some(bound);
+        }
     }
 
     /// Replaces an entry's write by a later one that a quorum has. The entry keeps its expiry.
@@ -89,7 +105,9 @@ impl RecentWrites {
         }
         let writes = self.writes.lock();
         let is_deleted = |id: &&ObjectId| {
-            writes.peek(*id).is_some_and(|(write, until)| write.0.is_none() && now < *until)
+            writes.peek(*id).is_some_and(|(write, until)| {
+                matches!(write, LastWrite::Removed(_)) && now < *until
+            })
         };
         ids.filter(is_deleted).cloned().collect()
     }
@@ -131,6 +149,9 @@ mod tests {
         commits.supersede(&id, Written::Removed);
         let delete = commits.get(&id, now).unwrap();
         assert!(delete.is_visible(None, false) && !delete.is_visible(Some(new), true));
+        commits.bound_delete(&id, old);
+        let delete = commits.get(&id, now).unwrap();
+        assert!(delete.is_visible(Some(new), true) && !delete.is_visible(Some(old), true));
         assert_eq!(commits.get(&id, now.plus_us(RETENTION_US)), None);
         commits.forget(&id, now);
         assert_eq!(commits.get(&id, now), None);

@@ -7,14 +7,12 @@ use futures::{StreamExt as _, stream};
 use crate::{Outcome, Output, ServiceCall, ServiceError};
 use nomad_actors::live_positions::{LivePositionsMsg, MoveRequest, MoveResults};
 use nomad_core::{
-    access::Verb,
     live::{KnownObject, LiveRefusal},
     model::{
         change::{WriteRefusal, Written},
         moves::{Move, Report},
         object::{ObjectId, Version},
         position::Spot,
-        wire::Feature,
     },
     outbox::OutboxRefusal,
     register::Value,
@@ -32,19 +30,29 @@ impl ServiceCall {
         &self,
         items: Vec<(ObjectId, Op)>,
     ) -> Result<Vec<Outcome>, ServiceError> {
+        self.service.await_group(self.cx).await?;
+        if let Some(fault) = self.service.system.clock.fault() {
+            return Err(ServiceError::LiveClock(fault));
+        }
+        let mut results = Vec::with_capacity(items.len());
         let (mut moves, mut upserts) = (Vec::with_capacity(items.len()), Vec::new());
         for (index, (id, op)) in items.into_iter().enumerate() {
             let Op::Write(write) = op else { unreachable!("a read is not live") };
             let creates = write.creates();
+            let plan = self.plan(&id, &write, Some(WriteMode::Live));
+            if let Some(feature) = plan.as_ref().ok().and_then(|plan| plan.feature) {
+                self.ensure_supported(feature)?;
+            }
             let Some(Report { spot, .. }) = write.into_report() else {
                 unreachable!("a live move has a position")
             };
+            results.push(plan.and_then(|_| self.check_spot(&spot)).map(|()| Version::default()));
             if creates {
                 upserts.push((index, (id.clone(), spot.clone())));
             }
             moves.push((id, spot));
         }
-        let mut results = self.move_live(moves).await?;
+        self.move_live(moves, &mut results).await?;
         let missing = Err(WriteRefusal::Missing.into());
         upserts.retain(|(index, _)| results.get(*index) == Some(&missing));
         if !upserts.is_empty() {
@@ -91,25 +99,12 @@ impl ServiceCall {
         }
     }
 
+    /// Takes the moves whose results are no errors yet.
     async fn move_live(
         &self,
         moves: Vec<(ObjectId, Spot)>,
-    ) -> Result<Vec<MoveResult>, ServiceError> {
-        self.service.await_group(self.cx).await?;
-        if let Some(fault) = self.service.system.clock.fault() {
-            return Err(ServiceError::LiveClock(fault));
-        }
-        if self.speed_limit().is_some() {
-            self.ensure_supported(Feature::SpeedLimits)?;
-        }
-        let world = self.service.view.load().world;
-        let check = |(id, spot): &(ObjectId, Spot)| {
-            self.check(Verb::Move, id)?;
-            spot.check()?;
-            world.position(spot.at.x, spot.at.y)?;
-            Ok(Version::default())
-        };
-        let mut results: Vec<MoveResult> = moves.iter().map(check).collect();
+        results: &mut [MoveResult],
+    ) -> Result<(), ServiceError> {
         // The local replica may still have an object that a transaction has deleted.
         let now = self.service.system.clock.monotonic();
         let deleted = self.service.reads.commits.deleted_among(moves.iter().map(|(id, _)| id), now);
@@ -130,7 +125,7 @@ impl ServiceCall {
             Some(_) => Box::pin(self.move_in_rounds(unknown)).await,
             None => Box::pin(self.look_up_and_take(unknown)).await,
         }
-        Ok(results)
+        Ok(())
     }
 
     fn live_error(&self, refusal: LiveRefusal) -> ServiceError {
@@ -182,7 +177,7 @@ impl ServiceCall {
         let current = writes.current_value(self.from, self.cx, &id, &change).await?;
         // A cached object may have a delete in the outbox.
         let mut current = current.merged(writes.store.outbox_entry(&id)?.unwrap_or_default());
-        if writes.needs_quorum(self.from, self.cx, &id, (&change, &current)).await {
+        if writes.is_stale(self.from, self.cx, &id, &change, &current).await {
             let (object, _) = Box::pin(writes.reads.read_safe(self.from, self.cx, &id)).await?;
             // The object was created again, so its next moves need no quorum.
             if let Some(object) = &object {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use futures::{StreamExt as _, stream};
 
 use super::live_moves::{LOOKUPS_MAX, MoveResult};
-use crate::{ServiceCall, ServiceError};
+use crate::{ServiceCall, ServiceError, batch::ResponseBudget};
 use nomad_actors::live_positions::{LivePositionsMsg, MoveRequest};
 use nomad_core::{
     model::{
@@ -15,7 +15,7 @@ use nomad_core::{
         speed::{SpeedCheck, SpeedLimit},
     },
     register::error::ReplicationError,
-    write::{ExpiryChange, Write, WriteMode},
+    write::{ExpiryChange, MoveSequence, Write, WriteMode},
 };
 
 impl ServiceCall {
@@ -46,25 +46,27 @@ impl ServiceCall {
     }
 
     async fn move_in_order(&self, id: ObjectId, moves: Vec<(&mut MoveResult, Spot)>) {
-        // A client repeats a move that has failed transiently, so no later move may overtake it.
-        let mut failure = None;
-        for (result, spot) in moves {
-            *result = match failure {
-                Some(error) => Err(error),
-                None => self.move_in_round(&id, spot).await,
-            };
-            failure =
-                result.clone().err().filter(|error| !matches!(error, ServiceError::Refused(_)));
-        }
-    }
-
-    async fn move_in_round(&self, id: &ObjectId, spot: Spot) -> MoveResult {
         // A live move has no idempotency key.
         let mut cx = self.cx;
         cx.trace.idempotency_key = None;
-        let write = Write::move_to(Some(Report::now(spot)), None, ExpiryChange::Keep, false);
-        let prepared = self.prepare(id, write, Some(WriteMode::Safe)).await?;
-        let written = self.run_write(cx, id, prepared).await.swap_remove(0).written()?;
-        Ok(written.version().unwrap_or_default())
+        let mut sequence = MoveSequence::default();
+        for (result, spot) in moves {
+            let write = Write::move_to(Some(Report::now(spot)), None, ExpiryChange::Keep, false);
+            let outcome = match sequence.failure() {
+                Some(failure) => failure,
+                None => {
+                    self.run_op(
+                        cx,
+                        &id,
+                        write.into(),
+                        Some(WriteMode::Safe),
+                        &ResponseBudget::new(0),
+                    )
+                    .await
+                }
+            };
+            sequence.record(&outcome);
+            *result = outcome.written().map(|written| written.version().unwrap_or_default());
+        }
     }
 }

@@ -6,12 +6,14 @@ use bytes::Bytes;
 
 use super::BatchBuilder;
 use crate::{
-    records::{decode_outbox, decode_version_vector, encode_outbox, outbox_bytes, outbox_key},
+    records::{
+        SalvagedParts, decode_outbox, decode_salvaged, encode_outbox, outbox_bytes, outbox_key,
+    },
     table::RecordTable,
 };
 use nomad_core::{
     model::object::{ObjectId, Version},
-    register::{GroupVersionVector, Value},
+    register::Value,
 };
 use nomad_ports::object_store::{OutboxChange, StoreError};
 
@@ -23,7 +25,7 @@ struct Slot {
 
 impl<T: RecordTable> BatchBuilder<'_, T> {
     pub(super) fn outbox(&mut self, change: OutboxChange) -> Result<(), StoreError> {
-        let OutboxChange { put, version_vectors: salvaged, remove, watermark } = change;
+        let OutboxChange { put, version_vectors: salvaged, carried, remove, watermark } = change;
         if put.iter().any(|(_, value)| matches!(value, Value::Live(_))) {
             self.ensure_space()?;
         }
@@ -37,18 +39,27 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             let slot = self.slot(&mut slots, &id)?;
             let held = entry_version(&id, slot.after.as_ref());
             if value.version() > held || is_removed(&id, held) {
-                let version_vector = entry_version_vector(&id, slot.after.as_ref());
-                slot.after = encode_outbox(&value, &version_vector)?.map(Bytes::from);
+                let parts = salvaged_parts(&id, slot.after.as_ref());
+                slot.after = encode_outbox(&value, &parts)?.map(Bytes::from);
             }
         }
         let has_salvaged = !salvaged.is_empty();
         for (id, more) in salvaged {
             let slot = self.slot(&mut slots, &id)?;
             let Some(record) = &slot.after else { continue };
-            let mut version_vector = entry_version_vector(&id, Some(record));
-            version_vector.merge(&more);
-            slot.after =
-                encode_outbox(&decode_outbox(&id, record)?, &version_vector)?.map(Bytes::from);
+            let mut parts = salvaged_parts(&id, Some(record));
+            parts.version_vector.merge(&more);
+            slot.after = encode_outbox(&decode_outbox(&id, record)?, &parts)?.map(Bytes::from);
+        }
+        for (id, later) in carried {
+            let slot = self.slot(&mut slots, &id)?;
+            let Some(record) = &slot.after else { continue };
+            let mut parts = salvaged_parts(&id, Some(record));
+            parts.carried = Some(match parts.carried {
+                Some(earlier) => earlier.followed_by(later),
+                None => later,
+            });
+            slot.after = encode_outbox(&decode_outbox(&id, record)?, &parts)?.map(Bytes::from);
         }
         for (id, version) in remove {
             let slot = self.slot(&mut slots, &id)?;
@@ -101,9 +112,9 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
     }
 }
 
-/// An entry's version vector; empty if the entry is corrupt.
-fn entry_version_vector(id: &ObjectId, record: Option<&Bytes>) -> GroupVersionVector {
-    record.and_then(|record| decode_version_vector(id, record).ok()).unwrap_or_default()
+/// Empty if the entry is corrupt.
+fn salvaged_parts(id: &ObjectId, record: Option<&Bytes>) -> SalvagedParts {
+    record.and_then(|record| decode_salvaged(id, record).ok()).unwrap_or_default()
 }
 
 /// An entry's version. A corrupt entry has none, so any write replaces it.

@@ -20,7 +20,11 @@ use crate::{
 };
 use nomad_core::{
     home::OwnershipPhase,
-    model::object::{Object, ObjectId, Tier},
+    model::{
+        hlc,
+        object::{Object, ObjectId, Tier},
+        position::ObjectPosition,
+    },
     register::{History, Register, Value, shard_of},
     world::is_geojson_type,
 };
@@ -375,7 +379,13 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         }
         self.index_locks(id, before, Some(&record.history));
         let latest = |record: &RegisterRecord| record.version().max(record.position_version());
-        self.observe(latest(record));
+        // A device's time that is ahead advances no clock (rule 29).
+        let is_plausible = |it: &&ObjectPosition| {
+            it.clock_version().is_some() || hlc::to_wall(it.version) < self.now
+        };
+        self.observe(
+            record.version().max(record.position().filter(is_plausible).map(|it| it.version)),
+        );
         // Rewriting the same version does not count as a write of the object.
         let was = before.record.as_ref().and_then(latest);
         let is_written = latest(record).is_some_and(|latest| Some(latest) != was);

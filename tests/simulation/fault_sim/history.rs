@@ -11,8 +11,9 @@ use super::{
 };
 use crate::{Machine, until};
 use nomad_core::{
-    history::{FULL_REASON, Sample},
+    history::Sample,
     model::{change::Written, moves::Report, position::Spot, time::UnixMs},
+    register::error::HistoryFull,
     world::Position,
     write::{ExpiryChange, Write, WriteMode},
 };
@@ -133,7 +134,7 @@ fn full_list_refuses_reports_until_it_is_flushed() {
             let refusal = send(last, WriteMode::Safe).await.unwrap_err();
             assert!(
                 refusal.kind() == ErrorKind::Unavailable
-                    && refusal.to_string().contains(FULL_REASON),
+                    && refusal.to_string().contains(&HistoryFull.to_string()),
                 "{refusal}"
             );
             let read = sender

@@ -58,8 +58,6 @@ impl Writer {
             // A snapshot does not tell when a position was removed.
             record.position_ms.take_if(|_| record.position.is_none());
         }
-        // After a start, a node's versions lead its clock by up to half a second.
-        self.pause(1_000).await;
         self.rest().await.map(|()| waiting)
     }
 

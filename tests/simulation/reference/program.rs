@@ -101,8 +101,6 @@ impl Program {
 
     async fn run_fleet(&mut self) -> Result<(), String> {
         self.writer.create_history_rule().await?;
-        // After a start, a node's versions lead its clock by up to half a second.
-        self.writer.pause(1_000).await;
         self.run().await?;
         for id in Vec::from_iter(self.writer.model.subjects().cloned()) {
             if self.writer.check_speed_limit(&id, &self.random).await? {

@@ -122,7 +122,11 @@ impl Balancer {
             Response::Refused { status, .. } => Reply::of(status),
         };
         let expected = self.objects.entry(id.clone()).or_default();
-        expected.steps.push(format!("{mode:?} {action:?}: {}", reply.status));
+        expected.steps.push(format!(
+            "{mode:?} {action:?} at member {} until {}: {reply:?}",
+            self.turn,
+            self.writer.now_ms()
+        ));
         match reply.status {
             _ if reply.is_ignored => {}
             200..300 => expected.apply(&action),
@@ -288,6 +292,18 @@ fn move_after_a_delete_does_not_position_the_next_object() {
             Ok(())
         });
     }
+}
+
+#[test]
+fn tombstone_outlasts_an_earlier_upsert_that_waits_with_a_later_move() {
+    check_sequence(async |client, id| {
+        client.cut_next();
+        for action in [client.report(true, None), DELETE, DELETE, client.report(false, None)] {
+            client.send(Mode::Fast, id, action).await?;
+        }
+        client.reconnect().await;
+        Ok(())
+    });
 }
 
 #[test]

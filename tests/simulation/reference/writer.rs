@@ -182,8 +182,6 @@ impl Writer {
         self.note("all nodes restart".to_owned());
         self.cluster.restart().await?;
         self.switch_to(&self.cluster.writer());
-        // After a start, a node's versions lead its clock by up to half a second.
-        self.pause(1_000).await;
         match self.model.trigger.rule {
             Some(_) => self.await_ready().await,
             None => Ok(()),

@@ -63,7 +63,9 @@ impl BatchKind {
                 Some(Self::Entries)
             }
             GroupRequest::QueryOwnership { refuse: HomeEpoch::NONE, .. } => Some(Self::Probes),
-            GroupRequest::Install(_) | GroupRequest::InstallWithVector(..) => Some(Self::Installs),
+            GroupRequest::Install(_)
+            | GroupRequest::InstallWithVector(..)
+            | GroupRequest::InstallWithLog(..) => Some(Self::Installs),
             GroupRequest::Release { .. } => Some(Self::Releases),
             // Its response may have a value.
             GroupRequest::Execute { operation: ObjectOp::Salvage(_), .. } => None,

@@ -11,6 +11,7 @@ use crate::{
         request_handler,
     },
     model::time::MonotonicUs,
+    model::wire::Feature,
     register::{OpId, RegisterOutcome},
 };
 
@@ -72,6 +73,14 @@ impl CoordinatorStep<'_> {
                     ..*payload
                 }))
             }
+            GroupRequest::InstallWithLog(payload, version_vector, tracking, writes) => {
+                HomeOpKind::TransferIn(Box::new(TransferPayload {
+                    version_vector,
+                    tracking,
+                    writes,
+                    ..*payload
+                }))
+            }
             GroupRequest::Execute { operation: ObjectOp::Transfer { to }, .. } => {
                 HomeOpKind::TransferOut(Transfer::from_local(to))
             }
@@ -117,6 +126,14 @@ impl CoordinatorStep<'_> {
     }
 
     pub(super) fn respond(&mut self, requester: Requester, response: GroupResponse) {
+        let is_upgraded =
+            || self.env.table().is_some_and(|it| it.supports(Feature::HistoryRefusals));
+        let response = match response {
+            GroupResponse::Executed(outcome) if !is_upgraded() => {
+                GroupResponse::Executed(Box::new(outcome.downgraded()))
+            }
+            response => response,
+        };
         self.out.extend(match requester {
             Requester::Single(op) => Some(HomeEffect::Respond { op, response }),
             Requester::Part(part) => self.coordinator.received_batches.respond(part, &response),

@@ -12,7 +12,7 @@ use crate::{
         group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp, OwnershipStatus},
         holder_message::HomeClaim,
     },
-    model::object::ObjectId,
+    model::{change::Change, object::ObjectId},
     register::{RegisterOp, RegisterOutcome, Value, intent::TransactionStep},
 };
 
@@ -219,6 +219,9 @@ impl HomeOp {
                     && let TransactionStep::Lock(request) = &mut **step
                 {
                     request.last_delete = self.lookup_state.deleted;
+                }
+                if let RegisterOp::Change(Change::Moves(moves)) = &mut operation {
+                    moves.last_delete = self.lookup_state.deleted;
                 }
                 self.may_have_applied = operation.is_at_most_once();
                 RegisterOp::Create { epoch, operation: Box::new(operation) }

@@ -16,7 +16,11 @@ use crate::{
         group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp, OwnershipStatus},
         holder_message::HomeClaim,
     },
-    register::{GroupVersionVector, RegisterOp, RegisterOutcome, SalvagedValue, Tombstone, Value},
+    register::{
+        CarriedState, GroupVersionVector, RegisterOp, RegisterOutcome, SalvagedValue, Tombstone,
+        Value,
+    },
+    trigger::Tracking,
 };
 
 /// The step that fork resolution waits for. Each [`HomeClaim`] is that of the winning home.
@@ -158,10 +162,14 @@ impl HomeOp {
     ) -> Option<HomeOpResult> {
         let Some((_, value)) = self.local_value() else { return self.restart(cx) };
         let is_deleted = matches!(value, Value::Tombstone(_)) && remote == RivalState::Forgotten;
-        if !value.is_readable() || is_deleted || cx.faults().drops_fork_loser {
+        let has_backlog = self.local_tracking().has_backlog();
+        if !value.is_readable() && !has_backlog
+            || is_deleted && !has_backlog
+            || cx.faults().drops_fork_loser
+        {
             return self.end_local_home(cx, home);
         }
-        if remote == RivalState::Forgotten {
+        if remote == RivalState::Forgotten || !value.is_readable() {
             let version = home.epoch.0;
             return self.persist_loser(cx, home, Value::Tombstone(Tombstone { version }));
         }
@@ -178,6 +186,12 @@ impl HomeOp {
                 version_vector,
                 recorded_conflict: None,
                 from_lost_group: true,
+                // The other home has idempotency records of its own.
+                carried: Some(CarriedState {
+                    tracking: self.local_tracking(),
+                    is_complete: true,
+                    ..CarriedState::default()
+                }),
             };
             GroupRequest::Execute {
                 id,
@@ -249,6 +263,11 @@ impl HomeOp {
         sealed.map(|payload| (&payload.from, &payload.value)).or(here)
     }
 
+    fn local_tracking(&self) -> Tracking {
+        let HomeOpKind::TransferOut(transfer) = &self.kind else { return Tracking::default() };
+        transfer.sealed.as_ref().map_or(&transfer.local_tracking, |it| &it.payload.tracking).clone()
+    }
+
     /// Returns whether the register is unchanged since before the other home was found.
     fn is_unchanged(&self, OwnershipState { value, ownership, .. }: &OwnershipState) -> bool {
         let HomeOpKind::TransferOut(transfer) = &self.kind else { return false };
@@ -272,8 +291,8 @@ impl HomeOp {
         self.transition(HomeOpState::TransferOut(TransferStage::Fork(ForkStage::PersistLoser(
             home,
         ))));
-        let ticket = self.ticket(cx);
-        cx.out.push(HomeEffect::PersistLoser { ticket, id, value, winner, home: group });
+        let (ticket, tracking) = (self.ticket(cx), self.local_tracking());
+        cx.out.push(HomeEffect::PersistLoser { ticket, id, value, tracking, winner, home: group });
         None
     }
 
@@ -288,7 +307,9 @@ impl HomeOp {
             (Some(sealed), _) => OwnershipChange::Leave { of: sealed.payload.next, to, next },
             (None, Some((here, value))) => {
                 let version = value.version().unwrap_or_default();
-                OwnershipChange::Yield { of: here.epoch, version, to, next }
+                let (position, tracking) =
+                    (value.position_version(), transfer.local_tracking.clone());
+                OwnershipChange::Yield { of: here.epoch, version, to, next, position, tracking }
             }
             (None, None) => return self.restart(cx),
         };

@@ -35,7 +35,9 @@ type QueryCursor = Option<(usize, bool)>;
 fn lacks_quorum(response: &GroupResponse) -> bool {
     match response {
         GroupResponse::Failed(refusal) => matches!(refusal, HomeError::Busy),
-        GroupResponse::Executed(outcome) => matches!(**outcome, RegisterOutcome::NoQuorum { .. }),
+        GroupResponse::Executed(outcome) => {
+            matches!(**outcome, RegisterOutcome::NoQuorum { .. } | RegisterOutcome::NotReady)
+        }
         _ => false,
     }
 }
@@ -115,8 +117,14 @@ impl HomeOp {
     ) -> Option<HomeOpResult> {
         // An unlisted group without a quorum is skipped, like one that does not respond.
         let is_optional = cursor.is_some_and(|(at, _)| self.is_optional(at));
+        // So is the group of a hint or a pointer: the object may have left it (home rule 1).
+        let is_presumed = cursor.is_none()
+            && *group != cx.options.group
+            && !self.lookup_state.saw_unreachable
+            && matches!(self.kind, HomeOpKind::Object(_))
+            && matches!(&response, Ok(GroupResponse::Executed(_)));
         let response = match response {
-            Ok(response) if is_optional && lacks_quorum(&response) => {
+            Ok(response) if (is_optional || is_presumed) && lacks_quorum(&response) => {
                 Err(GroupRpcError::NotDelivered)
             }
             response => response,
@@ -135,7 +143,7 @@ impl HomeOp {
                 }
                 // A round on the local register failed.
                 _ if matches!(self.kind, HomeOpKind::TransferOut(_)) => self.restart(cx),
-                outcome => Some(self.end(Some(group.clone()), Ok(outcome))),
+                outcome => Some(self.end(Some(group.clone()), Ok(outcome.upgraded()))),
             },
             Ok(GroupResponse::Ownership(state)) if state.is_home => {
                 self.on_home_found(cx, group, &state.ownership)
@@ -454,6 +462,14 @@ impl HomeOp {
                 // The object was deleted after this write. A salvaged value may be concurrent with
                 // that delete.
                 let is_concurrent = matches!(operation, ObjectOp::Salvage(salvaged) if salvaged.may_conflict(newer, cx.now.wall));
+                if let HomeOpKind::Object(ObjectOp::Salvage(salvaged)) = &mut self.kind
+                    && salvaged.has_backlog()
+                    && !is_concurrent
+                {
+                    // Its events and positions wait in a tombstone (trigger rule 15).
+                    salvaged.value = Value::Tombstone(Tombstone { version: newer });
+                    return self.claim(cx);
+                }
                 let ended = match is_concurrent {
                     true => {
                         RegisterOutcome::Concurrent(Value::Tombstone(Tombstone { version: newer }))
@@ -463,7 +479,9 @@ impl HomeOp {
                 return Some(self.end(None, Ok(ended)));
             }
             let oldest = cx.now.wall.0.saturating_sub(RECORD_TTL_MS);
-            if hlc::to_wall(version).0 <= oldest && !cx.faults().merges_of_any_age {
+            let has_only_logs = matches!(operation, ObjectOp::Salvage(it) if it.value.object().is_none() && it.has_backlog());
+            if hlc::to_wall(version).0 <= oldest && !has_only_logs && !cx.faults().merges_of_any_age
+            {
                 return Some(self.end(None, Err(HomeError::Outdated)));
             }
         }

@@ -497,8 +497,11 @@ impl HomeOp {
         cx: &mut HomeOpContext<'_>,
         state: HomeOpState,
         group: GroupName,
-        request: GroupRequest,
+        mut request: GroupRequest,
     ) -> Option<HomeOpResult> {
+        if !cx.table().is_some_and(|table| table.supports(Feature::CarriedState)) {
+            request.drop_carried_state();
+        }
         self.transition_remote(state);
         let ticket = self.ticket(cx);
         // A transfer may take the operation's whole deadline.

@@ -5,7 +5,7 @@ use crate::{
     home::{
         HomeEpoch, OwnershipChange, OwnershipPhase, OwnershipState, TransferReceipt,
         event::{GroupRpcError, HomeEffect},
-        group_message::{GroupRequest, GroupResponse, HomeError},
+        group_message::{GroupRequest, GroupResponse, HomeError, TransferPayload},
         holder_message::HomeClaim,
     },
     register::{RegisterOp, RegisterOutcome, Value},
@@ -25,13 +25,24 @@ impl HomeOp {
     /// Installs the object once the claim is granted.
     pub(super) fn arrive(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         let HomeOpKind::TransferIn(payload) = &self.kind else { return None };
+        let TransferPayload {
+            id: _,
+            from,
+            next,
+            value,
+            idempotency_records,
+            version_vector,
+            tracking,
+            writes,
+        } = TransferPayload::clone(payload);
         let arrive = OwnershipChange::Arrive {
-            from: payload.from.group.clone(),
-            epoch: payload.next,
-            value: payload.value.clone(),
-            idempotency_records: payload.idempotency_records.clone(),
-            version_vector: payload.version_vector.clone(),
-            tracking: payload.tracking.clone(),
+            from: from.group,
+            epoch: next,
+            value,
+            idempotency_records,
+            version_vector,
+            tracking,
+            writes,
         };
         self.execute_local(
             cx,

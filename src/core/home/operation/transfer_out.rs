@@ -16,6 +16,7 @@ use crate::{
     },
     model::time::UnixMs,
     register::{GroupVersionVector, RegisterOp, RegisterOutcome, Value},
+    trigger::Tracking,
 };
 
 /// Number of refusals by the target after which a transfer is abandoned.
@@ -36,6 +37,8 @@ pub(in crate::home) struct Transfer {
     pub(super) local_copy: Option<Box<(HomeClaim, Value)>>,
     /// The writes of other groups that this value includes.
     pub(super) local_lineage: GroupVersionVector,
+    /// Its events and pending positions.
+    pub(super) local_tracking: Tracking,
     /// Set for a fork check instead of a transfer: another group's claim, which may or may not be
     /// that of a home (home rule 18).
     pub(super) rival: Option<HomeClaim>,
@@ -233,8 +236,14 @@ impl HomeOp {
         state: OwnershipState,
     ) -> Option<HomeOpResult> {
         let own = cx.options.group.clone();
-        let OwnershipState { value, ownership, idempotency_records, version_vector, tracking } =
-            state;
+        let OwnershipState {
+            value,
+            ownership,
+            idempotency_records,
+            version_vector,
+            tracking,
+            writes,
+        } = state;
         self.lookup_state.observe_local_top(ownership.top);
         let HomeOpKind::TransferOut(transfer) = &mut self.kind else { return None };
         let is_in_transfer = matches!(ownership.phase, OwnershipPhase::Sealed { .. });
@@ -256,6 +265,7 @@ impl HomeOp {
                 {
                     // The ended rival's object was deleted or transferred since, and the holders
                     // follow that outcome.
+                    transfer.local_tracking = tracking;
                     transfer.local_copy = Some(Box::new((claim, value)));
                     return self.confirm_fork(cx, rival, RivalState::Forgotten);
                 }
@@ -266,6 +276,7 @@ impl HomeOp {
                 }
                 if !transfer.is_target_reachable {
                     transfer.local_lineage = version_vector;
+                    transfer.local_tracking = tracking;
                     transfer.local_copy = Some(Box::new((claim, value)));
                     let query = GroupRequest::QueryOwnership {
                         id: self.id.clone(),
@@ -306,6 +317,7 @@ impl HomeOp {
             idempotency_records,
             version_vector,
             tracking,
+            writes: Box::new(writes),
         };
         transfer.sealed = Some(SealedTransfer { to, at, payload });
         self.install(cx)

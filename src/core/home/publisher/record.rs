@@ -24,7 +24,15 @@ pub fn build_record(
     at: UnixMs,
     mode: OverlayMode,
 ) -> Option<PublishedObject> {
-    let OwnershipState { value, ownership, tracking, .. } = state;
+    // An adoption records that the others are lost (rule 30).
+    let OwnershipState {
+        value,
+        ownership,
+        tracking,
+        idempotency_records: _,
+        version_vector: _,
+        writes: _,
+    } = state;
     if !ownership.is_home(&value) {
         return None;
     }

@@ -327,6 +327,7 @@ impl World {
             let (value, mut version_vector) = (register.value, register.version_vector);
             version_vector.observe(&from, version);
             let salvaged = SalvagedValue {
+                carried: None,
                 value,
                 version_vector,
                 recorded_conflict: None,

@@ -216,6 +216,7 @@ impl AtomicRegister {
         let (value, ownership) = (self.value.clone(), self.ownership(floor));
         let Self { idempotency_records, version_vector, .. } = self.clone();
         OwnershipState {
+            writes: Default::default(),
             value,
             ownership,
             idempotency_records,

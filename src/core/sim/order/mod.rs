@@ -4,6 +4,7 @@
 //!
 //! At rest, the register must have exactly the entries and exits of the acknowledged writes.
 
+mod arrival;
 mod home;
 mod node;
 
@@ -11,7 +12,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IteratorRandom};
 
-use self::{home::Home, node::Job};
+use self::{
+    home::Home,
+    node::{Job, Merge},
+};
 use super::{
     kernel::{Counts, MS, S},
     seeds::{assert_occurred, assert_pass, assert_some_seed_fails, cases, seeds},
@@ -86,7 +90,7 @@ struct World {
     order: WriteOrder,
     disk: BTreeMap<ObjectId, Value>,
     disk_jobs: VecDeque<OutboxEffect>,
-    merges: Vec<(ObjectId, Value)>,
+    merges: Vec<Merge>,
     jobs: BTreeMap<OpId, Job>,
     last_op: OpId,
     /// The highest version that the node has acknowledged.

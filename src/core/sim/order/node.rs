@@ -16,11 +16,18 @@ use crate::{
     },
     order::{OrderStep, Writer},
     outbox::{self, FastWrite, MergeOutcome, OutboxEffect, OutboxEnv, OutboxEvent, OutboxRefusal},
-    register::{OpId, RegisterOp, RegisterOutcome, Value},
+    register::{OpId, RegisterOp, RegisterOutcome, ReplacedWrites, Value},
     sim::kernel::S,
     state_machine::StateMachine,
     trigger::Catalog,
 };
+
+/// An outbox entry that is being replicated.
+pub(super) struct Merge {
+    id: ObjectId,
+    value: Value,
+    replaced: ReplacedWrites,
+}
 
 /// A write that is on its way.
 pub struct Job {
@@ -150,7 +157,8 @@ impl World {
         let is_bare = self.rng.random_bool(0.3);
         let value = if is_bare { Default::default() } else { self.cached.value.clone() };
         let seen = Value::Live(Object { position, value, ..self.cached.clone() });
-        let write = Box::new(FastWrite { change, seen, unreachable_home: None });
+        let write =
+            Box::new(FastWrite { change, seen, unreachable_home: None, has_write_logs: true });
         let (id, trace) = (self.id.clone(), TraceContext::default());
         self.step_outbox(OutboxEvent::Put { op, id, write, trace });
     }
@@ -203,7 +211,9 @@ impl World {
         let env = Env { disk: &self.disk, catalog: &self.catalog, latest: self.latest };
         for effect in self.outbox.step(self.now(), event, &env) {
             match effect {
-                OutboxEffect::Merge { id, value, .. } => self.merges.push((id, value)),
+                OutboxEffect::Merge { id, value, replaced, .. } => {
+                    self.merges.push(Merge { id, value, replaced })
+                }
                 OutboxEffect::Flushed { op } => self.end_step(op, true),
                 OutboxEffect::Refuse { op, refused } => {
                     assert!(
@@ -239,10 +249,10 @@ impl World {
     }
 
     pub(super) fn complete_merge(&mut self, index: usize) {
-        let (id, value) = self.merges.swap_remove(index);
+        let Merge { id, value, replaced } = self.merges.swap_remove(index);
         let end = match outbox::as_moves(&id, &value) {
             Some((_, moves)) => self.deliver(RegisterOp::Change(Change::Moves(moves))),
-            None => self.deliver(RegisterOp::Merge(value)),
+            None => self.deliver(RegisterOp::MergeAfter(value, Box::new(replaced))),
         };
         if end == MergeOutcome::Done && id == self.id {
             self.refresh_cache();

@@ -929,6 +929,7 @@ fn salvage_reports_concurrent_changes_once() {
             version_vector.observe(group, value.version().unwrap());
             let recorded_conflict = recorded_conflict.map(|time| Version { time, node: 7 });
             let salvaged = SalvagedValue {
+                carried: None,
                 value: value.clone(),
                 version_vector,
                 recorded_conflict,

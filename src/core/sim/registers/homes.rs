@@ -96,6 +96,7 @@ fn sealed_object_is_frozen_and_transfers_idempotency_records() {
 
     let mut there = federated(HomeEpoch::NONE);
     let arrive = OwnershipChange::Arrive {
+        writes: Box::default(),
         tracking: Default::default(),
         version_vector: Default::default(),
         from: "a".into(),
@@ -166,6 +167,7 @@ fn grant_below_table_floor_makes_no_home() {
     for void in [version(1, 4), version(2, 9)] {
         scenario.expect_not_home(1, granted(void, create_op(600, create())));
         let arrive = RegisterOp::ChangeOwnership(OwnershipChange::Arrive {
+            writes: Box::default(),
             tracking: Default::default(),
             version_vector: Default::default(),
             from: "other".into(),

@@ -143,7 +143,9 @@ impl Oracle {
                 panic!("{id}: no client sent an edit")
             }
             RegisterOutcome::Moved(_) => panic!("{id}: no client sent a list of moves"),
-            RegisterOutcome::Tracked(_) => panic!("{id}: there is no trigger"),
+            RegisterOutcome::Tracked(_) | RegisterOutcome::HistoryFull => {
+                panic!("{id}: there is no trigger")
+            }
             RegisterOutcome::Step(_) | RegisterOutcome::Blocked | RegisterOutcome::Locked(_) => {
                 panic!("{id}: no client sent a transaction")
             }

@@ -60,7 +60,9 @@ fn message_kind(body: &PaxosMessage) -> Kind {
         | PaxosMessage::Locked { .. } => Kind::Reading,
         PaxosMessage::Drop { .. } => Kind::Drop,
         PaxosMessage::Declined { .. } => Kind::Declined,
-        PaxosMessage::Move { .. } | PaxosMessage::RecordedMove { .. } => Kind::Move,
+        PaxosMessage::Move { .. }
+        | PaxosMessage::RecordedMove { .. }
+        | PaxosMessage::LoggedMove { .. } => Kind::Move,
         PaxosMessage::MissingBase { .. } => Kind::MissingBase,
         PaxosMessage::Bulk { .. } => Kind::Bulk,
         PaxosMessage::BulkResponse { .. } => Kind::BulkResponse,

@@ -154,6 +154,7 @@ impl World {
                     return;
                 }
                 Location::Remote(value, idempotency_records) => OwnershipChange::Arrive {
+                    writes: Box::default(),
                     tracking: Default::default(),
                     version_vector: Default::default(),
                     from: OTHER.into(),

@@ -211,13 +211,15 @@ impl World {
 
     fn on_transfer_step(&mut self, transfer: Transfer, state: OwnershipState) {
         let Transfer { from, to, epoch, .. } = transfer;
-        let OwnershipState { value, ownership, idempotency_records, version_vector, tracking } =
-            state;
+        let OwnershipState {
+            value, ownership, idempotency_records, version_vector, tracking, ..
+        } = state;
         let is_sealed = matches!(ownership.phase, OwnershipPhase::Sealed { .. });
         let step = match transfer.step {
             OwnershipChange::Seal { .. } if is_sealed => {
                 let from = group_name(from);
                 OwnershipChange::Arrive {
+                    writes: Box::default(),
                     from,
                     epoch,
                     value,

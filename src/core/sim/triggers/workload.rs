@@ -193,6 +193,7 @@ impl World {
         transfer.step = match (step, state.ownership.phase) {
             (OwnershipChange::Seal { .. }, OwnershipPhase::Sealed { next, .. }) => {
                 OwnershipChange::Arrive {
+                    writes: Box::default(),
                     from: format!("g{}", self.homes[id]).into(),
                     epoch: next,
                     value: state.value,

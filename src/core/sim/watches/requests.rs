@@ -214,6 +214,7 @@ impl World {
                     {
                         let from = self.groups[from].name.clone();
                         OwnershipChange::Arrive {
+                            writes: Box::default(),
                             tracking: Default::default(),
                             version_vector: Default::default(),
                             from,

@@ -15,7 +15,7 @@ pub(crate) mod segment;
 pub(crate) mod spec;
 
 pub use self::{
-    pending::{FLUSH_LEN, FULL_REASON, PENDING_MAX, Pending},
+    pending::{FLUSH_LEN, PENDING_MAX, Pending},
     sample::{Sample, TimeRange},
     schedule::{Backlog, FlushSchedule, WaitingList},
     segment::{Hour, SEGMENT_MEDIA_TYPE, Segment},

@@ -24,10 +24,6 @@ const FULL_LEN: usize = 4 * ROUND_MOVES_MAX;
 pub const PENDING_MAX: usize = 2 * FULL_LEN;
 const SAMPLE_BYTES_MAX: usize = 36 + DETAIL_BYTES_MAX;
 
-/// The reason with which a round declines a position.
-pub const FULL_REASON: &str = "too many of its positions wait to be stored in its history; try again in a \
-    moment, and see `nomad history rules` if this lasts";
-
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pending {
     /// The samples in postcard, in order of arrival. Each move copies and stores the list, which is cheap in this form.
@@ -87,6 +83,22 @@ impl Pending {
         self.encoded = [&*self.encoded, &encode(sample)].concat().into();
         self.len += 1;
         self.last = sample.time;
+    }
+
+    /// Returns the list with the samples of another. Those for which it has no room count as dropped.
+    #[must_use]
+    pub fn united(&self, other: &Self) -> Self {
+        let keys = BTreeSet::from_iter(self.samples().map(|sample| sample.key()));
+        let mut added =
+            Vec::from_iter(other.samples().filter(|sample| !keys.contains(&sample.key())));
+        let excess = added.split_off(added.len().min(PENDING_MAX.saturating_sub(self.len())));
+        Self {
+            encoded: self.encoded.iter().copied().chain(added.iter().flat_map(encode)).collect(),
+            len: self.len + added.len() as u16,
+            last: added.last().map_or(self.last, |sample| sample.time),
+            since: if self.is_empty() && !added.is_empty() { other.since } else { self.since },
+            dropped: self.dropped.max(other.dropped).saturating_add(excess.len() as u64),
+        }
     }
 
     /// Returns the list without these samples; `None` if it has none of them.

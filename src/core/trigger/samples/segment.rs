@@ -9,6 +9,7 @@ use time::OffsetDateTime;
 use super::{HistorySpec, Sample, TimeRange, sample::thin};
 use crate::model::{
     date_time::parse_unix_ms,
+    object::Object,
     position::{DETAIL_BYTES_MAX, Spot},
     time::UnixMs,
 };
@@ -93,7 +94,54 @@ struct EncodedSample<S> {
 
 impl Segment {
     /// Adds another segment's samples and markers. Repeating that changes nothing.
-    pub(crate) fn merge(&mut self, mut other: Self, spec: &HistorySpec) {
+    pub(crate) fn merge(&mut self, other: Self, spec: &HistorySpec) {
+        self.add(other);
+        thin(&mut self.samples, spec);
+    }
+
+    /// Returns the union of two objects, if both are segments (history rule 8). It has the version of `own`.
+    pub(crate) fn unite(
+        own: &Object,
+        other: &Object,
+        spec: Option<&HistorySpec>,
+    ) -> Option<Object> {
+        let (mut segment, added) = Self::of(own).zip(Self::of(other))?;
+        segment.add(added);
+        segment.join_closest_markers();
+        match spec {
+            Some(spec) => thin(&mut segment.samples, spec),
+            // Reads and flushes thin it.
+            None => {
+                segment.samples.sort_by_cached_key(Sample::key);
+                segment.samples.dedup();
+            }
+        }
+        let expires_at = own.expires_at.zip(other.expires_at).map(|(own, other)| own.max(other));
+        Some(Object { value: segment.encode(), expires_at, ..own.clone() }.with_checksum())
+    }
+
+    /// Returns `None` unless the object is a segment.
+    pub fn of(object: &Object) -> Option<Self> {
+        object.content_type.as_deref().filter(|it| *it == SEGMENT_MEDIA_TYPE)?;
+        Self::decode(&object.value, Hour::split(object.id.as_str())?.1)
+    }
+
+    /// Brings the markers within their limit. That erases the times between some, and undoes no erasure.
+    fn join_closest_markers(&mut self) {
+        while self.erased.len() > MARKERS_MAX {
+            let between = self.erased.iter().zip(self.erased.iter().skip(1));
+            let between =
+                between.map(|(earlier, later)| TimeRange { from: earlier.to, to: later.from });
+            let has_samples =
+                |range: &TimeRange| self.samples.iter().any(|it| range.contains(it.time));
+            let closest =
+                between.min_by_key(|range| (has_samples(range), range.to.0 - range.from.0));
+            self.add(Self { erased: Vec::from_iter(closest), samples: Vec::new() });
+        }
+    }
+
+    /// Leaves the samples unsorted.
+    fn add(&mut self, mut other: Self) {
         self.erased.append(&mut other.erased);
         self.erased.sort_unstable();
         self.erased.dedup_by(|later, earlier| {
@@ -105,7 +153,6 @@ impl Segment {
         });
         self.samples.append(&mut other.samples);
         self.samples.retain(|sample| !self.erased.iter().any(|range| range.contains(sample.time)));
-        thin(&mut self.samples, spec);
     }
 
     pub fn encode(&self) -> Bytes {
