@@ -40,6 +40,8 @@ use nomad_runtime::RequestContext;
 
 /// The time that a fast write which may create its object waits for other groups.
 const REMOTE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time that a fast write waits for the node's earlier delete before it is refused.
+const OWN_DELETE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The results of a change, or its refusal, which has changed nothing.
 pub(crate) struct ChangeEnd {
@@ -363,6 +365,11 @@ impl WritePath {
         change: &Change,
         current: Value,
     ) -> Result<Value, ServiceError> {
+        // This node's delete hides the object until the home has compared it with the later upserts.
+        if matches!(self.store.outbox_entry(id)?, Some(Value::Tombstone(_))) {
+            let flush = self.earlier.replicate(from, cx, id, Dependency::Value);
+            let _ = timeout(OWN_DELETE_TIMEOUT, flush).await;
+        }
         let current =
             self.reads.read_members(cx, id, current, |it| !change.needs_confirmation(it)).await;
         if !change.needs_confirmation(&current) || current.object().is_some() {
