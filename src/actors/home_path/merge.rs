@@ -64,8 +64,10 @@ impl HomePath {
             Err(error) => postponed(id, &error),
         };
         let is_withheld = end == MergeOutcome::Missing && !may_create;
-        let outdated = creation.filter(|_| is_outdated || is_withheld);
-        outdated.map_or(Ok(end), |object| Err(Outdated(Value::Live(object))))
+        match creation.filter(|_| is_outdated || is_withheld) {
+            Some(object) => Err(Outdated(Value::Live(object))),
+            None => Ok(end),
+        }
     }
 }
 

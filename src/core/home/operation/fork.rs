@@ -163,10 +163,7 @@ impl HomeOp {
         let Some((_, value)) = self.local_value() else { return self.restart(cx) };
         let is_deleted = matches!(value, Value::Tombstone(_)) && remote == RivalState::Forgotten;
         let has_backlog = self.local_tracking().has_backlog();
-        if !value.is_readable() && !has_backlog
-            || is_deleted && !has_backlog
-            || cx.faults().drops_fork_loser
-        {
+        if (!value.is_readable() || is_deleted) && !has_backlog || cx.faults().drops_fork_loser {
             return self.end_local_home(cx, home);
         }
         if remote == RivalState::Forgotten || !value.is_readable() {

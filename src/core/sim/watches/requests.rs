@@ -24,6 +24,7 @@ pub type Origin = (usize, u64);
 
 /// Why an operation runs.
 #[derive(Debug, Clone)]
+#[expect(clippy::large_enum_variant, reason = "a simulation has few operations at a time")]
 pub enum Purpose {
     Client,
     Read(Ticket),
