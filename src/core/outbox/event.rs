@@ -7,7 +7,7 @@ use super::position_update::{decode, last_upsert};
 use crate::{
     home::GroupName,
     model::{
-        change::{Applied, Change, WriteRefusal},
+        change::{Applied, Change, WriteRefusal, Written},
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},
         trace::TraceContext,
@@ -15,6 +15,7 @@ use crate::{
     register::{CarriedState, GroupVersionVector, OpId, RegisterOutcome, ReplacedWrites, Value},
     state_machine::Ticket,
     trigger::Catalog,
+    write::{Fallback, FastEnd},
 };
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -295,5 +296,22 @@ pub trait OutboxEnv {
     /// Returns the triggers and their fences; `None` = there are none.
     fn catalog(&self) -> Option<&Catalog> {
         None
+    }
+}
+
+impl OutboxRefusal {
+    /// Returns what becomes of a write that the outbox has refused; `Err` if it fails.
+    pub fn end_of(self, change: &Change) -> Result<FastEnd, Self> {
+        Ok(match self {
+            Self::Closed => Err(Fallback::Leaving),
+            Self::Unordered => Err(Fallback::Unordered),
+            Self::Condition(WriteRefusal::Missing) if change.is_upsert() => Err(Fallback::Creation),
+            Self::Condition(refusal) => Ok(Err(refusal)),
+            Self::Late(version) => {
+                let count = if let Change::Moves(moves) = change { moves.list.len() } else { 1 };
+                Ok(Ok(Applied { results: vec![Written::Late(version); count], value: None }))
+            }
+            failure => return Err(failure),
+        })
     }
 }

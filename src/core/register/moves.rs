@@ -17,7 +17,6 @@ use crate::model::{
     time::UnixMs,
     trace::IdempotencyKey,
 };
-use crate::salvage::Origin;
 
 /// The register that moves are applied to.
 pub(super) struct MoveTarget<'a> {
@@ -96,7 +95,7 @@ impl Registers {
             evaluation.writes = Some(writes);
             if tracker.tracking != *target.history.tracking() || is_logged {
                 let stored = target.history.version_vector();
-                Origin::mark_as_moved(&target.value, stored, &mut evaluation.version_vector);
+                stored.mark_as_moved(&target.value, &mut evaluation.version_vector);
                 evaluation.value = Some(target.value);
             }
             return RegisterOutcome::Moved(Applied { results, value: None });

@@ -100,6 +100,21 @@ impl GroupVersionVector {
         })
     }
 
+    /// Records in `changes` that a group has taken a report for a copy, although the position has not changed. The group then
+    /// vouches for the copy, as after any move. A copy's mark ends with the time of its last change.
+    pub(super) fn mark_as_moved(&self, value: &Value, changes: &mut Self) {
+        let is_copy = |mark: &Mark<'_>| {
+            Some(mark.version) == value.version() && mark.text.starts_with(Self::COPY)
+        };
+        let Some(Mark { group, text, version }) = self.marks().filter(is_copy).last() else {
+            return;
+        };
+        let Some((origin, changed_at)) = text.rsplit_once(' ') else { return };
+        if changed_at.parse().ok() >= value.latest_version().map(|latest| latest.time) {
+            changes.add_mark(group, &format!("{origin} 0"), version);
+        }
+    }
+
     /// Returns the vector without the origin and the witnesses of a copy from `group`.
     pub(crate) fn without_marks_of(&self, group: &str) -> Self {
         let is_mark = |name: &str| {

@@ -126,26 +126,11 @@ impl Origin {
 
     /// Records this origin for `value`, with the time of its last change or move.
     pub(super) fn mark(&self, value: &Value, version_vector: &mut GroupVersionVector) {
-        self.mark_at(value, value.latest_version().unwrap_or_default().time, version_vector);
-    }
-
-    fn mark_at(&self, value: &Value, changed_at: u64, version_vector: &mut GroupVersionVector) {
+        let changed_at = value.latest_version().unwrap_or_default().time;
         let Self { group, epoch, node, status } = self;
         let Some((_, status)) = STATUS_NAMES.iter().find(|(it, _)| it == status) else { return };
         let text = format!("{} {epoch} {node} {status} {changed_at}", GroupVersionVector::COPY);
         version_vector.add_mark(group, &text, value.version().unwrap_or_default());
-    }
-
-    /// Records in `changes` that a group has taken a report for a copy, although the position has not changed. The group then
-    /// vouches for the copy, as after any move.
-    pub(crate) fn mark_as_moved(
-        value: &Value,
-        stored: &GroupVersionVector,
-        changes: &mut GroupVersionVector,
-    ) {
-        if let Some(marked) = Self::find(value, stored).filter(|marked| !marked.has_moved) {
-            marked.origin.mark_at(value, 0, changes);
-        }
     }
 
     /// Returns the origin of a value that has not changed since it was marked.

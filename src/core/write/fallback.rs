@@ -1,8 +1,7 @@
 //! Decides when a fast write runs as a safe one, because the outbox cannot take it (rule 12, trigger rule 4).
 
 use crate::{
-    model::change::{Applied, Change, WriteRefusal, Written},
-    outbox::OutboxRefusal,
+    model::change::{Applied, Change, WriteRefusal},
     register::Value,
 };
 
@@ -62,22 +61,5 @@ impl Change {
         let is_filtered = || current.len_bytes() > 0 && has_filter();
         self.needs_confirmation(current)
             || !self.is_move() && (self.check(None).is_err() || is_filtered())
-    }
-}
-
-impl OutboxRefusal {
-    /// Returns what becomes of a write that the outbox has refused; `Err` if it fails.
-    pub fn end_of(self, change: &Change) -> Result<FastEnd, Self> {
-        Ok(match self {
-            Self::Closed => Err(Fallback::Leaving),
-            Self::Unordered => Err(Fallback::Unordered),
-            Self::Condition(WriteRefusal::Missing) if change.is_upsert() => Err(Fallback::Creation),
-            Self::Condition(refusal) => Ok(Err(refusal)),
-            Self::Late(version) => {
-                let count = if let Change::Moves(moves) = change { moves.list.len() } else { 1 };
-                Ok(Ok(Applied { results: vec![Written::Late(version); count], value: None }))
-            }
-            failure => return Err(failure),
-        })
     }
 }
