@@ -543,6 +543,16 @@ class SavedHistoryRule(TypedDict):
     name: str
 
 
+class SavedRevocation(TypedDict):
+    node: NotRequired[str | None]
+    revokedAt: str
+    subject: NotRequired[str | None]
+
+
+class SavedRevocations(TypedDict):
+    items: list[SavedRevocation]
+
+
 class SavedSegment(TypedDict):
     id: str
     value: str
