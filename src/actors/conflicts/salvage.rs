@@ -16,6 +16,7 @@ use crate::{
 };
 use nomad_core::{
     group::exclusion::Exclusion,
+    history::Segment,
     home::{
         GroupName,
         group_message::{HomeError, ObjectOp},
@@ -87,8 +88,8 @@ const YIELD_WAIT_MS: u64 = 60_000;
 /// A decision that needs no further evidence.
 enum Verdict {
     Merge(Lineage),
-    /// The copy is in the lost-and-found.
-    Reported,
+    /// The value is in the lost-and-found, or the home has it.
+    MergeLogs,
     End(MergeOutcome),
 }
 
@@ -187,7 +188,7 @@ impl ConflictResolver {
         if let Some(queued) = QueuedCopy::parse(node, &self.group(), key, &value, &stored) {
             let lineage = match self.settle(cx, queued.as_copy(), Some(&queued.origin)).await {
                 Verdict::Merge(lineage) => lineage,
-                Verdict::Reported => return self.merge_logs(cx, &queued.id, carried, false).await,
+                Verdict::MergeLogs => return self.merge_logs(cx, &queued.id, carried, false).await,
                 Verdict::End(end) => return end,
             };
             let QueuedCopy { id, value, origin, .. } = queued;
@@ -211,7 +212,7 @@ impl ConflictResolver {
             let copy = FormerCopy { id: key, value: &value, status, commit: None };
             match self.settle(cx, copy, None).await {
                 Verdict::Merge(_) => {}
-                Verdict::Reported => return self.merge_logs(cx, key, carried, false).await,
+                Verdict::MergeLogs => return self.merge_logs(cx, key, carried, false).await,
                 Verdict::End(end) => return end,
             }
         }
@@ -242,21 +243,28 @@ impl ConflictResolver {
         let mut evidence = Evidence { is_overdue, now, ..Evidence::default() };
         let source = origin.map_or_else(|| self.group(), |origin| Arc::clone(&origin.group));
         let mut found = Found { value: Value::Absent, home: self.group() };
+        let is_segment = |value: &Value| value.object().and_then(Segment::of).is_some();
         // Each fact is needed at most once.
         loop {
             match decide(copy, &evidence) {
+                // The home has the value, but a forced change may have dropped events or positions of the copy.
+                Decision::Discard if evidence.home.is_some() => return Verdict::MergeLogs,
                 Decision::Discard => return Verdict::End(MergeOutcome::Done),
                 Decision::Merge(lineage) => return Verdict::Merge(lineage),
                 Decision::Wait if evidence.group == Some(GroupState::Unreachable) => {
                     return Verdict::End(MergeOutcome::Stalled(source));
                 }
                 Decision::Wait => return Verdict::End(MergeOutcome::NoQuorum),
+                // A union loses nothing of either segment (history rule 8).
+                Decision::Report(_) if is_segment(copy.value) && is_segment(&found.value) => {
+                    return Verdict::Merge(Lineage::Unconfirmed);
+                }
                 Decision::Report(cause) => {
                     let winner =
                         if found.value == Value::Absent { no_value() } else { found.value };
                     let sides = ((source, copy.value), (found.home, &winner));
                     return match self.record_loser(cx, copy.id, sides, cause).await {
-                        MergeOutcome::Done => Verdict::Reported,
+                        MergeOutcome::Done => Verdict::MergeLogs,
                         end => Verdict::End(end),
                     };
                 }
