@@ -22,10 +22,6 @@ use nomad_simulation::{
     network::{Conditions, Traffic},
 };
 
-/// As in the binary.
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
 /// The time from the last join until idle traffic is measured, and for how long.
 const IDLE_DELAY: Duration = Duration::from_secs(50);
 const IDLE_DURATION: Duration = Duration::from_secs(60);

@@ -16,3 +16,7 @@ pub use machine::Machine;
 pub use random::Random;
 pub use runtime::run;
 pub use world::{World, base_config, until};
+
+/// As in the binary.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

@@ -51,10 +51,6 @@ use nomad_ports::{
 };
 use nomad_runtime::trace_recorder::{TraceFilter, TraceRecord};
 
-/// As in the binary.
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
 /// Time for which faults are injected.
 const FAULTS_DURATION: Duration = Duration::from_secs(25);
 /// Time that a network without faults has to settle.
