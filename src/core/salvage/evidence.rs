@@ -2,6 +2,7 @@
 
 use crate::{
     group::exclusion::Exclusion,
+    history::Segment,
     model::{object::Version, time::UnixMs, wire::Feature},
     network::table::NetworkTable,
     register::Value,
@@ -13,6 +14,8 @@ pub struct Evidence {
     pub group: Option<GroupState>,
     /// The result of a safe read.
     pub home: Option<HomeValue>,
+    /// Whether that read has returned a segment of a history.
+    pub is_home_segment: bool,
     /// Whether another object of the copy's transaction has the value that the commit gave it.
     pub is_commit_witnessed: Option<bool>,
     /// Whether the node has been in its present group for [`PATIENCE_US`](super::PATIENCE_US).
@@ -44,6 +47,23 @@ pub enum GroupState {
     Lost,
     /// It is in no network with this node, and does not respond.
     Unlisted,
+}
+
+impl Evidence {
+    pub fn set_home(&mut self, value: &Value) {
+        self.home = Some(HomeValue::of(value));
+        self.is_home_segment = is_segment(value);
+    }
+
+    /// Returns whether the events and positions of a copy that is discarded are still merged (trigger rule 15). A discard
+    /// without a read of the home means that no forced change can have dropped them.
+    pub fn needs_logs_of_discarded_copy(&self) -> bool {
+        self.home.is_some()
+    }
+}
+
+pub(super) fn is_segment(value: &Value) -> bool {
+    value.object().and_then(Segment::of).is_some()
 }
 
 impl HomeValue {

@@ -95,6 +95,17 @@ pub enum Fact {
 
 /// Decides the fate of a copy. The table in rule 28 lists the cases.
 pub fn decide(copy: FormerCopy<'_>, evidence: &Evidence) -> Decision {
+    match decide_with_commit(copy, evidence) {
+        // A union loses nothing of either segment (history rule 8).
+        Decision::Report(_) if evidence.is_home_segment && evidence::is_segment(copy.value) => {
+            Decision::Merge(Lineage::Unconfirmed)
+        }
+        decision => decision,
+    }
+}
+
+/// Decides as if the copy were no segment.
+fn decide_with_commit(copy: FormerCopy<'_>, evidence: &Evidence) -> Decision {
     let decision = decide_value(copy, evidence);
     let Some(commit) = copy.commit else { return decision };
     match decision {

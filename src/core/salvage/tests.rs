@@ -13,6 +13,7 @@ use crate::{
         table::{GroupTable, MemberEntry, OldConfiguration},
         view::Founder,
     },
+    history::{SEGMENT_MEDIA_TYPE, Segment},
     model::{
         HomeEpoch,
         object::{Object, Version},
@@ -134,6 +135,21 @@ fn doubtful_copy_asks_for_evidence_and_waits_before_it_is_reported() {
     assert_eq!(decide_value(&value, Removed, &known), Discard);
     known.home = Some(Unrecoverable);
     assert_eq!(decide_value(&value, Removed, &known), Merge(Lineage::Excluded));
+}
+
+#[test]
+fn doubtful_segment_is_united_with_a_segment_and_reported_beside_another_object() {
+    let segment = |age_ms| {
+        let value = Segment::default().encode();
+        let plain = Object::plain(id("history:a/2027011508"), value, version(age_ms), UnixSecs(1));
+        Value::Live(Object { content_type: Some(SEGMENT_MEDIA_TYPE.into()), ..plain })
+    };
+    let mut known = evidence(GroupState::Unlisted, Absent);
+    known.set_home(&segment(9));
+    assert_eq!(decide_value(&segment(5), Removed, &known), Merge(Lineage::Unconfirmed));
+    assert_eq!(decide_value(&object("a", version(5)), Removed, &known), Report(Merged));
+    known.set_home(&object("a", version(9)));
+    assert_eq!(decide_value(&segment(5), Removed, &known), Report(Merged));
 }
 
 #[test]
