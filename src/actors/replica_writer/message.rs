@@ -149,7 +149,7 @@ impl Traceable for ReplicaWriterMsg {
                 RegisterOp::Salvage(_) => "Salvage",
                 RegisterOp::Expire => "Expire",
                 RegisterOp::PurgeTombstone(_) => "PurgeTombstone",
-                RegisterOp::Repair => "Repair",
+                RegisterOp::Repair | RegisterOp::RepairReplica(_) => "Repair",
                 RegisterOp::ChangeOwnership(_) => "ChangeOwnership",
                 RegisterOp::Transaction(step) => (&**step).into(),
                 RegisterOp::Trigger(step) => step.into(),

@@ -31,9 +31,9 @@ use nomad_core::{
     replicated_set::Peer,
     state_machine::NoResponse,
     trigger::{
-        Dispatcher, DispatcherEffect, DispatcherEvent, Doubt, Event, PAGE_EVENTS_MAX, PostFailure,
-        RULES_MAX, Rule, ScanCursor, SubjectEvent, Sweep, TriggerReport, TriggerRequest,
-        TriggerResponse, TriggerStep,
+        Coverage, Dispatcher, DispatcherEffect, DispatcherEvent, Doubt, Event, PAGE_EVENTS_MAX,
+        PostFailure, RULES_MAX, Rule, ScanCursor, SubjectEvent, Sweep, TriggerReport,
+        TriggerRequest, TriggerResponse, TriggerStep,
     },
     watch::WatchEvent,
 };
@@ -263,6 +263,10 @@ impl TriggersActor {
                 let Some(events) = found else { return reply.send(None) };
                 response.events = events;
             }
+            TriggerRequest::Unreachable(members) => {
+                let roster = self.args.peers.client.roster();
+                response.missing = Coverage::not_replaced(&roster, &members);
+            }
             TriggerRequest::Recent { trigger, since } => {
                 response.events = self.driver.machine().recent(trigger, since)
             }
@@ -289,9 +293,12 @@ impl TriggersActor {
         let is_over = |it: &mut Waiter| {
             it.until <= now || it.reply.is_closed() || machine.has_ready(it.trigger)
         };
+        let client = &self.args.peers.client;
+        let own_name = || client.roster().name(&Peer::Member(client.view.load().this.node));
         for Waiter { trigger, reply, .. } in self.waiters.extract_if(.., is_over) {
             reply.send(Some(TriggerResponse {
                 is_ready: machine.has_ready(trigger),
+                missing: Vec::from_iter(machine.has_handovers().then(own_name)),
                 ..TriggerResponse::default()
             }));
         }
@@ -340,7 +347,9 @@ impl TriggersActor {
             match effect {
                 DispatcherEffect::Scan(sweep, cursor) => self.scan(cx, sweep, cursor),
                 DispatcherEffect::Run(id, step) => self.run(cx, id, RegisterOp::Trigger(step)),
-                DispatcherEffect::Repair(id) => self.run(cx, id, RegisterOp::Repair),
+                DispatcherEffect::Repair { id, responsible } => {
+                    self.run(cx, id, RegisterOp::RepairReplica(responsible))
+                }
                 DispatcherEffect::Confirm(id, doubt) => self.confirm(cx, id, doubt),
                 DispatcherEffect::CatchUp(id) => self.catch_up(cx, id),
                 DispatcherEffect::Flush { rule, id } => self.flush_list(cx, &rule, id),

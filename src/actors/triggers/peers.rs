@@ -13,7 +13,7 @@ use crate::rpc::{
 };
 use nomad_core::{
     home::GroupName,
-    model::object::Version,
+    model::{object::Version, wire::Feature},
     replicated_set::Peer,
     state_machine::NoResponse,
     trigger::{Coverage, TriggerRequest, TriggerResponse},
@@ -99,7 +99,7 @@ impl TriggerPeers {
     /// Sends a request to all, and combines their responses.
     pub async fn gather(
         &self,
-        Coverage { peers, missing }: Coverage,
+        Coverage { peers, missing, .. }: Coverage,
         request: TriggerRequest,
     ) -> TriggerResponse {
         let mut whole = TriggerResponse { missing, ..TriggerResponse::default() };
@@ -109,6 +109,17 @@ impl TriggerPeers {
         }
         whole.finish(&request);
         whole
+    }
+
+    /// Counts a replaced member as missing if another member reaches it (trigger rule 5).
+    async fn confirm(&self, mut coverage: Coverage) -> Coverage {
+        if !coverage.replaced.is_empty() && self.client.supports(Feature::Reachability) {
+            let peers = coverage.peers.iter().filter(|peer| peer.is_member()).cloned().collect();
+            let request = TriggerRequest::Unreachable(std::mem::take(&mut coverage.replaced));
+            let response = self.gather(Coverage { peers, ..Coverage::default() }, request).await;
+            coverage.missing.extend(response.missing);
+        }
+        coverage
     }
 
     /// Waits up to a second until a node has events. Returns whether one has.
@@ -122,11 +133,12 @@ impl TriggerPeers {
     /// Takes up to `limit` events. It begins at a random one of the peers that have some, so that none starves.
     pub async fn take(
         &self,
-        Coverage { peers, missing }: Coverage,
+        coverage: Coverage,
         trigger: Version,
         limit: u32,
         lease_ms: u64,
     ) -> TriggerResponse {
+        let Coverage { peers, missing, .. } = self.confirm(coverage).await;
         let (mut whole, mut ready) =
             (TriggerResponse { missing, ..TriggerResponse::default() }, Vec::new());
         let mut responses = self.ask_all(peers, TriggerRequest::Wait { trigger, wait_ms: 0 });
@@ -174,6 +186,7 @@ impl GroupService for TriggerPeers {
                 is_ready: self.wait(members, trigger, wait_ms).await,
                 ..TriggerResponse::default()
             },
+            TriggerRequest::Wait { .. } => self.gather(self.confirm(members).await, request).await,
             TriggerRequest::Take { trigger, limit, lease_ms } => {
                 self.take(members, trigger, limit, lease_ms).await
             }

@@ -46,15 +46,19 @@ impl DispatcherEnv for StoreEnv<'_> {
         self.store.live_index().get(id, now)
     }
 
-    fn is_responsible(&self, id: &ObjectId) -> bool {
-        let Some(table) = self.view.group() else { return false };
+    fn this(&self) -> NodeId {
+        self.view.this.node
+    }
+
+    fn responsible(&self, id: &ObjectId) -> Option<NodeId> {
+        let table = self.view.group()?;
         let is_alive = |node: &NodeId| self.view.observation(node).liveness == Liveness::Alive;
         // The old replicas come first, since the new ones may not have the subject yet.
         let first = table
             .configuration()
             .layouts()
             .filter_map(|it| it.replicas(id).into_iter().find(is_alive));
-        first.last() == Some(self.view.this.node)
+        first.last()
     }
 }
 

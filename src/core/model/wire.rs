@@ -107,6 +107,8 @@ pub enum Feature {
     WriteLogs,
     /// A round reports a full pending list as an outcome of its own.
     HistoryRefusals,
+    /// A member can be asked which members it reaches.
+    Reachability,
 }
 
 impl Feature {
@@ -139,7 +141,11 @@ impl Feature {
             | Self::SpeedLimits
             | Self::TriggerDelivery
             | Self::VersionedEnlisting => 10,
-            Self::CarriedState | Self::HistoryRefusals | Self::RuleLineage | Self::WriteLogs => 11,
+            Self::CarriedState
+            | Self::HistoryRefusals
+            | Self::Reachability
+            | Self::RuleLineage
+            | Self::WriteLogs => 11,
         })
     }
 }

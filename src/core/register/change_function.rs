@@ -252,7 +252,7 @@ impl Registers {
             RoundTask::Expire
             | RoundTask::Identity
             | RoundTask::PurgeTombstone(_)
-            | RoundTask::Repair
+            | RoundTask::Repair { .. }
             | RoundTask::Rescan => Evaluation::default(),
         }
     }

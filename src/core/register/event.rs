@@ -127,6 +127,9 @@ pub enum RegisterOp {
     PurgeTombstone(Version),
     /// Writes the quorum's value back to every reachable replica, so that lagging ones catch up.
     Repair,
+    /// Like `Repair`, but it waits only for this replica, and ends with [`RegisterOutcome::NoQuorum`] unless the replica has
+    /// the value.
+    RepairReplica(NodeId),
     /// A step of a cross-group operation. Ends with [`RegisterOutcome::Ownership`], whether or not
     /// it was applied.
     ChangeOwnership(OwnershipChange),
@@ -299,7 +302,11 @@ impl RegisterOp {
             Self::ChangeOwnership(step) => step.makes_home(),
             Self::Transaction(_) => true,
             Self::Granted { operation, .. } => operation.may_change(),
-            Self::Read | Self::Trigger(_) | Self::PurgeTombstone(_) | Self::Repair => false,
+            Self::Read
+            | Self::Trigger(_)
+            | Self::PurgeTombstone(_)
+            | Self::Repair
+            | Self::RepairReplica(_) => false,
         }
     }
 }

@@ -87,7 +87,7 @@ impl RoundTask {
             Self::Identity
             | Self::Trigger(..)
             | Self::PurgeTombstone(_)
-            | Self::Repair
+            | Self::Repair { .. }
             | Self::Rescan => false,
         };
         may_write && (results.is_empty() || results.iter().any(|(_, it)| it.may_have_changed()))

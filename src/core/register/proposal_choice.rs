@@ -61,7 +61,7 @@ impl Registers {
         }
         let may_end = !matches!(
             round.task,
-            RoundTask::Rescan | RoundTask::Repair | RoundTask::PurgeTombstone(_)
+            RoundTask::Rescan | RoundTask::Repair { .. } | RoundTask::PurgeTombstone(_)
         );
         let may_expire = may_end && self.may_expire(id, (&value, &history));
         let tombstone = self.expiry_tombstone(step, &value, time.earliest).filter(|_| may_expire);
@@ -227,7 +227,7 @@ impl Registers {
             _ if is_unrecoverable => matches!(round.task, RoundTask::Rescan),
             _ if found.is_mixed || self.has_open_proposals(round) => true,
             RoundTask::PurgeTombstone(_) => true,
-            RoundTask::Repair => !round.set.has_all(found.promised),
+            RoundTask::Repair { .. } => !round.set.has_all(found.promised),
             _ => false,
         }
     }

@@ -412,11 +412,14 @@ impl Registers {
         round: &mut Round,
         those: ReplicaMask,
     ) -> bool {
-        if !round.needs_all_replicas() || round.set.has_all(those) {
+        if !round.needs_all_replicas()
+            || round.set.has_all(those)
+            || round.has_target_in(those) == Some(true)
+        {
             return false;
         }
         round.quorum_since.get_or_insert(step.now.monotonic);
-        !(matches!(round.task, RoundTask::Repair) && self.has_waiting_ops(id))
+        !(matches!(round.task, RoundTask::Repair { .. }) && self.has_waiting_ops(id))
     }
 
     /// Returns whether a rescan with a quorum briefly waits for reachable replicas, so that a new
@@ -553,6 +556,10 @@ impl Registers {
         } else if here.is_none() || self.options.faults().piggyback_across_epochs {
             self.last_written.put(&self.options, id, round.ballot, (&value, &history));
         }
+        if round.has_target_in(accepted) == Some(false) {
+            let ended = round.incomplete(accepted);
+            self.end_each(std::mem::take(&mut round.ops), &ended);
+        }
         self.complete(step, id, round, (&value, &history), results);
     }
 
@@ -668,7 +675,7 @@ impl Registers {
         // round. Repairs and reads can wait that long, and reads then need no round any more. A
         // proposed change has to finish before its deadline.
         let waits =
-            round.tries > 1 && matches!(round.task, RoundTask::Identity | RoundTask::Repair);
+            round.tries > 1 && matches!(round.task, RoundTask::Identity | RoundTask::Repair { .. });
         let took = step.now.monotonic.since(round.started_at).min(options.backoff_max_us);
         let took = if waits { took } else { 0 };
         let first = options.backoff_us.max(took);
@@ -727,7 +734,7 @@ impl Registers {
                 round.prepare_request(id)
             }
             RoundPhase::Prepare(found)
-                if (matches!(round.task, RoundTask::Repair | RoundTask::Rescan)
+                if (matches!(round.task, RoundTask::Repair { .. } | RoundTask::Rescan)
                     || found.has_unwritable())
                     && self.has_quorum(found, &round.set, round.ballot) =>
             {
@@ -755,12 +762,12 @@ impl Registers {
     /// Ends a round that targets all replicas, after a quorum has responded and the stragglers have
     /// timed out.
     fn end_without_stragglers(&mut self, id: &ObjectId, round: Box<Round>) {
-        let ended = if matches!(round.task, RoundTask::PurgeTombstone(_)) {
+        let ended = match round.task {
             // Some replica lacks the tombstone, so it stays. Nothing changed.
-            let (responded, needed) = (round.responses().0.count(), round.set.all().count());
-            RegisterOutcome::NoQuorum { responded, needed }
-        } else {
-            RegisterOutcome::Done
+            RoundTask::PurgeTombstone(_) => round.incomplete(round.responses().0),
+            // The round would have ended with the target's acceptance.
+            RoundTask::Repair { target: Some(_) } => round.incomplete(round.responses().0),
+            _ => RegisterOutcome::Done,
         };
         self.yield_round(id, round, &ended);
     }

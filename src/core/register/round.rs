@@ -16,6 +16,7 @@ use crate::{
     model::{
         HomeEpoch, TableVersion,
         change::Change,
+        node_id::NodeId,
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},
         trace::{IdempotencyKey, TraceContext},
@@ -64,7 +65,10 @@ pub(super) enum RoundTask {
     /// An identity round at all replicas, after which the tombstone is dropped.
     PurgeTombstone(Version),
     /// An identity round at all replicas that respond.
-    Repair,
+    Repair {
+        /// The replica without which the repair fails.
+        target: Option<NodeId>,
+    },
     /// An identity round at a quorum of both sets.
     Rescan,
 }
@@ -78,7 +82,7 @@ impl RoundTask {
     /// Returns the outcome for this task's operations, given the round's final value.
     pub fn outcome(&self, value: &Value) -> RegisterOutcome {
         match (self, value) {
-            (Self::Repair, Value::Unrecoverable(_)) => RegisterOutcome::Unrecoverable,
+            (Self::Repair { .. }, Value::Unrecoverable(_)) => RegisterOutcome::Unrecoverable,
             _ => RegisterOutcome::Done,
         }
     }
@@ -349,7 +353,18 @@ impl Round {
 
     /// Returns whether the round targets all replicas rather than a quorum.
     pub fn needs_all_replicas(&self) -> bool {
-        matches!(self.task, RoundTask::PurgeTombstone(_) | RoundTask::Repair)
+        matches!(self.task, RoundTask::PurgeTombstone(_) | RoundTask::Repair { .. })
+    }
+
+    /// Returns whether the target of a repair is among `replicas`; `None` if the round has no target.
+    pub fn has_target_in(&self, replicas: ReplicaMask) -> Option<bool> {
+        let RoundTask::Repair { target: Some(target) } = self.task else { return None };
+        Some(self.set.index_of(target).is_some_and(|index| replicas.contains(index)))
+    }
+
+    /// Returns the outcome of a round that has a quorum, but lacks a replica that it needs.
+    pub fn incomplete(&self, responded: ReplicaMask) -> RegisterOutcome {
+        RegisterOutcome::NoQuorum { responded: responded.count(), needed: self.set.all().count() }
     }
 
     /// Returns whether anything still waits for the round.

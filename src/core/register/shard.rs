@@ -210,7 +210,8 @@ impl Registers {
             RegisterOp::Trigger(step) => RoundTask::Trigger(op, step),
             RegisterOp::Expire => RoundTask::Expire,
             RegisterOp::PurgeTombstone(version) => RoundTask::PurgeTombstone(version),
-            RegisterOp::Repair => RoundTask::Repair,
+            RegisterOp::Repair => RoundTask::Repair { target: None },
+            RegisterOp::RepairReplica(node) => RoundTask::Repair { target: Some(node) },
             // Older members could not read a pin.
             RegisterOp::ChangeOwnership(OwnershipChange::Pin)
                 if !self.options.wire_version.supports(Feature::Balancing) =>
@@ -236,7 +237,7 @@ impl Registers {
             }
             RegisterOp::Expire => &mut counts.expiries,
             RegisterOp::PurgeTombstone(_) => &mut counts.purges,
-            RegisterOp::Repair => &mut counts.repairs,
+            RegisterOp::Repair | RegisterOp::RepairReplica(_) => &mut counts.repairs,
             RegisterOp::ChangeOwnership(_)
             | RegisterOp::Create { .. }
             | RegisterOp::Granted { .. } => &mut counts.ownership_changes,

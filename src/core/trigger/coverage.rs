@@ -2,7 +2,7 @@
 
 use super::{Catalog, Rule, TriggerReport};
 use crate::{
-    model::object::Version,
+    model::{node_id::NodeId, object::Version},
     replicated_set::{Peer, Roster, RosterDigest},
 };
 
@@ -15,6 +15,8 @@ pub const READY_REPORTS: usize = 2;
 pub struct Coverage {
     pub peers: Vec<Peer>,
     pub missing: Vec<String>,
+    /// The unreachable members whose subjects the other members serve, unless one of them reaches such a member.
+    pub replaced: Vec<NodeId>,
 }
 
 impl Coverage {
@@ -25,6 +27,11 @@ impl Coverage {
         let replicas = (roster.members().count() + 1).min(roster.replication_factor as usize);
         if 2 * coverage.missing.len() < replicas {
             coverage.missing.clear();
+            let replaced = roster.members().filter_map(|peer| match peer {
+                Peer::Member(node) if !roster.is_reachable(peer) => Some(*node),
+                _ => None,
+            });
+            coverage.replaced = replaced.collect();
         }
         coverage
     }
@@ -43,7 +50,14 @@ impl Coverage {
     fn of_members(roster: &Roster) -> Self {
         let (peers, absent): (Vec<_>, Vec<_>) =
             roster.members().cloned().partition(|peer| roster.is_reachable(peer));
-        Self { peers, missing: absent.iter().map(|peer| roster.name(peer)).collect() }
+        let missing = absent.iter().map(|peer| roster.name(peer)).collect();
+        Self { peers, missing, replaced: Vec::new() }
+    }
+
+    /// Returns the names of the members that another member takes for replaced, although this node leaves subjects to them.
+    pub fn not_replaced(roster: &Roster, replaced: &[NodeId]) -> Vec<String> {
+        let peers = replaced.iter().copied().map(Peer::Member);
+        peers.filter(|peer| roster.is_reachable(peer)).map(|peer| roster.name(&peer)).collect()
     }
 
     /// Adds the other groups, each of which covers its own members.

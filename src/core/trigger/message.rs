@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Catalog, EventId, QueueStatus, Rule, SubjectEvent};
 use crate::{
     model::{
+        node_id::NodeId,
         object::{ObjectId, Version},
         time::UnixMs,
     },
@@ -56,6 +57,9 @@ pub enum TriggerRequest {
         trigger: Version,
         after: Option<ObjectId>,
     },
+    /// Names members that the asker does not reach. The response has those as missing that the receiver reaches, since it
+    /// leaves subjects to them. Since wire version 11.
+    Unreachable(Vec<NodeId>),
 }
 
 /// Stores these rules. The response has all of the receiver's, unless they have this digest.
@@ -73,7 +77,7 @@ pub struct TriggerResponse {
     pub rules: Option<Vec<Arc<Rule>>>,
     pub reports: Vec<TriggerReport>,
     pub events: Vec<SubjectEvent>,
-    /// The groups, or members as `group/node`, that have not responded.
+    /// The groups, or members as `group/node`, that have not responded, or whose events are not available yet.
     pub missing: Vec<String>,
 }
 

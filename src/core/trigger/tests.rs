@@ -283,7 +283,12 @@ fn unreachable_members_are_missing_once_a_subject_may_lack_its_quorum() {
     ] {
         let peers = (1..members).map(|n| (Peer::Member(node(n)), n > absent)).collect();
         let roster = Roster { peers, replication_factor, ..Roster::default() };
-        assert_eq!(Coverage::of_events(&roster).missing.len(), missing, "{absent} of {members}");
+        let coverage = Coverage::of_events(&roster);
+        assert_eq!(coverage.missing.len(), missing, "{absent} of {members}");
+        assert_eq!(coverage.replaced.len(), usize::from(absent) - missing);
+        assert!(Coverage::not_replaced(&roster, &coverage.replaced).is_empty());
+        let all = Vec::from_iter((1..members).map(node));
+        assert_eq!(Coverage::not_replaced(&roster, &all).len(), coverage.peers.len());
         let report = Coverage::of_report(&roster, &catalog(spec()), &[version(1)]);
         assert_eq!(report.missing.len(), usize::from(absent));
     }

@@ -1,22 +1,23 @@
 //! Fast moves with idempotency keys, as the clients send them, across the border of a fence.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
+use tokio::time::{sleep, timeout};
 
 use super::{
     SETTLE_TIMEOUT,
-    scenario::{Group, ids, keyed_call, move_to, retry, run, seconds},
+    scenario::{Group, heal, ids, isolate, keyed_call, move_to, retry, run, seconds},
 };
-use crate::{Machine, until};
+use crate::{Machine, World, network::ALL_SIDES, until};
 use nomad_core::{
-    model::{object::ObjectId, position::Spot},
+    model::{change::Condition, object::ObjectId, position::Spot},
     trigger::{EventKind, SubjectEvent, TriggerSpec},
     world::Position,
     write::WriteMode,
 };
 use nomad_node::Node;
-use nomad_service::{EventQuery, Frontend, ServiceCall};
+use nomad_service::{EventQuery, Frontend, ServiceCall, WriteOptions};
 
 pub const TRIGGER: &str = "visits";
 const FENCE: &str = r#"{"type":"Polygon","coordinates":[[[2,0],[3,0],[3,3],[2,3],[2,0]]]}"#;
@@ -98,4 +99,80 @@ fn keyed_fast_moves_through_a_fence_keep_every_event_and_the_last_position() {
             assert_eq!(join_all(vans.iter().map(outcome)).await, vec![expected; vans.len()]);
         },
     );
+}
+
+/// Acknowledges events until a page is empty. Returns whether that page is complete.
+async fn take_available(machine: &Machine, events: &mut BTreeSet<(ObjectId, u64)>) -> bool {
+    loop {
+        let query = EventQuery { limit: 1_000, wait_ms: 200, ..EventQuery::default() };
+        let page = retry(machine, async |node| call(&node).take_events(TRIGGER, query).await).await;
+        if page.events.is_empty() {
+            return page.missing.is_empty();
+        }
+        let taken: Vec<_> = page.events.iter().map(SubjectEvent::id).collect();
+        retry(machine, async |node| call(&node).acknowledge(TRIGGER, taken.clone()).await).await;
+        events.extend(page.events.into_iter().map(|it| (it.subject, it.event.key)));
+    }
+}
+
+/// A partition that ends in two steps. The members are numbered from the super-peer.
+#[derive(Debug, Clone, Copy)]
+struct Partition {
+    cut_off: usize,
+    reached_first: usize,
+    /// The time until the node reaches all.
+    partial_ms: u64,
+}
+
+/// Makes visits at the node that is cut off, and then a safe write of each subject. Returns the number of subjects that lack
+/// events when a poll first finds a page empty and complete.
+async fn subjects_without_events(world: &World, group: &Group, partition: Partition) -> usize {
+    let vans = ids("van", 24);
+    group.put(&vans, "", Some(group.site)).await;
+    create_trigger(group).await;
+    seconds(1).await;
+    let cut_off = &group.members[partition.cut_off];
+    isolate(world, std::slice::from_ref(cut_off));
+    let tracks = vans.iter().zip((1..).step_by(TRACK.len()));
+    join_all(tracks.map(|(id, first_key)| drive(cut_off, id, first_key))).await;
+    seconds(6).await;
+
+    let reconnect = async {
+        world.network.set_sides(group.members[partition.reached_first].host, ALL_SIDES);
+        sleep(Duration::from_millis(partition.partial_ms)).await;
+        heal(world);
+    };
+    let last = WriteOptions { spot: Some(Spot::of(group.site)), ..WriteOptions::safe() };
+    let last = last.when(Condition::Any);
+    let put = async |id: &String| {
+        retry(cut_off, async |node| node.put(id, "last", last.clone()).await).await
+    };
+    let mut events = BTreeSet::new();
+    let drain = async {
+        join_all(vans.iter().map(put)).await;
+        while !take_available(cut_off, &mut events).await {}
+    };
+    timeout(SETTLE_TIMEOUT, join(reconnect, drain)).await.unwrap();
+    let count = |van: &String| events.iter().filter(|(id, _)| id.as_str() == van).count();
+    vans.iter().filter(|van| count(van) < EVENTS.len()).count()
+}
+
+/// The rounds after the first step miss the third member, which is responsible for some of the subjects.
+#[test]
+fn no_page_is_complete_while_events_wait_behind_a_partition() {
+    let mut failures = Vec::new();
+    for (cut_off, reached_first) in [(2, 0), (2, 1), (0, 1)] {
+        for partial_ms in [0, 300, 600, 1_000, 2_000, 10_000] {
+            let partition = Partition { cut_off, reached_first, partial_ms };
+            run(
+                |_| {},
+                async |world, [group]: [Group; 1]| {
+                    let count = subjects_without_events(&world, &group, partition).await;
+                    failures
+                        .extend((count > 0).then(|| format!("{partition:?}: {count} subjects")));
+                },
+            );
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

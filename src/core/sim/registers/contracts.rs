@@ -1028,6 +1028,34 @@ fn repair_reaches_lagging_replicas() {
     assert_eq!(*scenario.outcome(1, op), RegisterOutcome::Done);
 }
 
+#[test]
+fn repair_of_one_replica_succeeds_only_if_that_replica_has_the_value() {
+    let mut scenario = scenario();
+    scenario.client(0, put(1));
+    scenario.deliver_only_among(&[0, 1]);
+    let repair = RegisterOp::RepairReplica(node(2));
+    let incomplete = RegisterOutcome::NoQuorum { responded: 2, needed: 3 };
+
+    let timed_out = scenario.submit(1, repair.clone());
+    for _ in 0..10 {
+        scenario.deliver_only_among(&[0, 1]);
+        scenario.advance(1, 500 * MS);
+    }
+    assert_eq!(*scenario.outcome(1, timed_out), incomplete);
+
+    let preempted = scenario.submit(1, repair.clone());
+    scenario.deliver_only_among(&[0, 1]);
+    scenario.client(1, put(2));
+    scenario.deliver_only_among(&[0, 1]);
+    assert_eq!(*scenario.outcome(1, preempted), incomplete);
+    assert_eq!(scenario.held(2), None);
+
+    let without_third = scenario.submit(1, repair);
+    scenario.deliver_only_among(&[1, 2]);
+    assert_eq!(*scenario.outcome(1, without_third), RegisterOutcome::Done);
+    assert_eq!(scenario.held(2), scenario.held(1));
+}
+
 /// A tombstone is purged only when all replicas have it.
 #[test]
 fn tombstone_stays_while_replica_is_unreachable() {

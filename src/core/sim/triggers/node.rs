@@ -89,9 +89,12 @@ impl DispatcherEnv for Env<'_> {
         Ok(stored.cloned().and_then(Register::into_subject))
     }
 
-    fn is_responsible(&self, id: &ObjectId) -> bool {
+    fn this(&self) -> NodeId {
+        self.this
+    }
+
+    fn responsible(&self, id: &ObjectId) -> Option<NodeId> {
         self.group.layout().replicas(id).into_iter().find(|it| self.alive.contains(it))
-            == Some(self.this)
     }
 }
 
@@ -344,8 +347,8 @@ impl World {
                     let purpose = if is_task { Purpose::Task } else { Purpose::Acknowledgement };
                     self.begin(n, &id, RegisterOp::Trigger(step), purpose);
                 }
-                DispatcherEffect::Repair(id) => {
-                    self.begin(n, &id, RegisterOp::Repair, Purpose::Task)
+                DispatcherEffect::Repair { id, responsible } => {
+                    self.begin(n, &id, RegisterOp::RepairReplica(responsible), Purpose::Task)
                 }
                 DispatcherEffect::Confirm(id, doubt) => {
                     self.post(20 * MS, n, SimEvent::Confirm(id, doubt))

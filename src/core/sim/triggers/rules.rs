@@ -286,7 +286,7 @@ impl World {
     fn ask_for_reports(
         &mut self,
         n: usize,
-        Coverage { peers, missing }: Coverage,
+        Coverage { peers, missing, .. }: Coverage,
         digest: RosterDigest,
     ) {
         let check = self.check.as_mut().unwrap();

@@ -53,9 +53,9 @@ impl World {
         self.is_faulty = false;
         (0..REST_US / (250 * MS)).for_each(|_| self.run_background(250 * MS));
         assert!(self.transfers.is_empty(), "transfers have not ended");
-        // A read may complete a minority's proposal, which must then be delivered.
+        // A read may complete a minority's proposal, which must then be delivered. Only the dispatchers repair.
         let ids: Vec<_> = self.homes.keys().cloned().collect();
-        ids.iter().for_each(|id| self.at_home(id, RegisterOp::Repair, Purpose::Nobody));
+        ids.iter().for_each(|id| self.at_home(id, RegisterOp::Read, Purpose::Nobody));
         (0..40).for_each(|_| self.run_background(250 * MS));
         self.check_rules_at_rest();
         ids.iter().for_each(|id| self.check(id));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::{
     model::{
+        node_id::NodeId,
         object::{Object, ObjectId, Version},
         position::Spot,
         time::UnixMs,
@@ -27,8 +28,14 @@ pub trait DispatcherEnv {
     /// Reads a subject; `None` unless this node is its replica and this group is its home.
     fn replica(&self, id: &ObjectId) -> Result<Option<Replica>, NoResponse>;
 
-    /// Returns whether this node is the subject's first live replica.
-    fn is_responsible(&self, id: &ObjectId) -> bool;
+    fn this(&self) -> NodeId;
+
+    /// Returns the subject's first live replica.
+    fn responsible(&self, id: &ObjectId) -> Option<NodeId>;
+
+    fn is_responsible(&self, id: &ObjectId) -> bool {
+        self.responsible(id) == Some(self.this())
+    }
 
     /// Returns the subject's live position with its version, if this node knows one.
     fn live_position(&self, _: &ObjectId, _: UnixMs) -> Option<(Spot, Version)> {
@@ -91,14 +98,14 @@ pub enum DispatcherEffect {
     Scan(Sweep, ScanCursor),
     /// Run a round in this group.
     Run(ObjectId, TriggerStep),
-    /// Write a subject back to all its replicas.
-    Repair(ObjectId),
+    /// Write a subject back to its replicas. The task fails unless the `responsible` one has the subject.
+    Repair { id: ObjectId, responsible: NodeId },
     /// Read a fence at its home, and pass the result to [`FenceSet::confirm`](crate::trigger::FenceSet::confirm).
     Confirm(ObjectId, Doubt),
     /// Send a subject's events to a webhook, in order, until one fails.
     Post { rule: Arc<Rule>, id: ObjectId, events: Vec<Event> },
     /// Run [`Update::flush`](crate::history::Update::flush).
     Flush { rule: Arc<Rule>, id: ObjectId },
-    /// Like `Repair`, without a completion.
+    /// Write a subject back to its replicas, without a completion.
     CatchUp(ObjectId),
 }

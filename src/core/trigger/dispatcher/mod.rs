@@ -32,6 +32,7 @@ use super::{
 use crate::{
     model::{
         backoff,
+        node_id::NodeId,
         object::{Object, ObjectId, Version},
         time::{Expiry, MonotonicUs, UnixMs},
     },
@@ -64,7 +65,10 @@ enum Task {
     Fetch(usize, u64),
     Evaluate,
     /// Makes sure that the responsible replica has the event with this key.
-    Repair(u64),
+    Repair {
+        key: u64,
+        responsible: NodeId,
+    },
     Confirm(Doubt),
 }
 
@@ -91,6 +95,8 @@ pub struct Dispatcher {
     subjects: BTreeMap<ObjectId, Subject>,
     timers: BTreeSet<(MonotonicUs, ObjectId)>,
     running: usize,
+    /// The subjects whose responsible replica may have changed, until that replica is known to have their events.
+    handovers: BTreeSet<ObjectId>,
     /// The subjects that wait for [`CHECK_DELAY_US`], the end of that wait, and those for which it has ended.
     unchecked: IndexSet<ObjectId, FxBuildHasher>,
     check_at: Option<MonotonicUs>,
@@ -182,6 +188,11 @@ impl Dispatcher {
         self.queues.get(&trigger).is_some_and(Queue::has_ready)
     }
 
+    /// Returns whether this node may have events that no replica hands out yet, after a change of the reachable members.
+    pub fn has_handovers(&self) -> bool {
+        !self.handovers.is_empty()
+    }
+
     /// Returns the last events that this node has found, whether or not they are acknowledged.
     pub fn recent(&self, trigger: Version, since: UnixMs) -> Vec<SubjectEvent> {
         let recent = self.queues.get(&trigger).into_iter().flat_map(Queue::recent);
@@ -260,6 +271,8 @@ impl Dispatcher {
             DispatcherEvent::Members => {
                 self.flushes.reassign(now, |id| env.is_responsible(id));
                 self.subjects.values_mut().for_each(|subject| subject.repaired = None);
+                let active = self.subjects.iter().filter(|(_, subject)| !subject.is_idle);
+                self.handovers = active.map(|(id, _)| id.clone()).collect();
                 let ids: Vec<_> = self.subjects.keys().cloned().collect();
                 ids.iter().for_each(|id| self.set_timer(id, Some(now.monotonic)));
             }
@@ -331,7 +344,7 @@ impl Dispatcher {
         self.running -= 1;
         let Some(subject) = self.subjects.get_mut(id) else { return };
         let finished = subject.running.take();
-        if let Some(Task::Repair(key)) = finished.as_ref().filter(|_| is_done) {
+        if let Some(Task::Repair { key, .. }) = finished.as_ref().filter(|_| is_done) {
             subject.repaired = Some(*key);
         }
         // If it is still needed, it has failed or the local replica lags.
@@ -377,6 +390,9 @@ impl Dispatcher {
             }
             Err(NoResponse) => (None, Some(now.monotonic.plus_us(RETRY_US.1))),
         };
+        if !matches!(task, Some((Task::Fetch(..) | Task::Repair { .. }, _))) {
+            self.handovers.remove(id);
+        }
         if task.is_none()
             && deadline.is_none()
             && self.subjects.get(id).is_none_or(|it| it.running.is_none())
@@ -398,7 +414,9 @@ impl Dispatcher {
                 Task::Fetch(..) | Task::Evaluate => {
                     DispatcherEffect::Run(id.clone(), TriggerStep::Evaluate)
                 }
-                Task::Repair(_) => DispatcherEffect::Repair(id.clone()),
+                Task::Repair { responsible, .. } => {
+                    DispatcherEffect::Repair { id: id.clone(), responsible: *responsible }
+                }
                 Task::Confirm(doubt) => DispatcherEffect::Confirm(id.clone(), doubt.clone()),
             });
         }
@@ -437,7 +455,9 @@ impl Dispatcher {
         if is_stale && object.is_some_and(|object| has_moved_on(object, time, env)) {
             return (None, Some(now.monotonic.plus_us(LIVE_DELAY_US)));
         }
-        let (is_responsible, mut is_current) = (env.is_responsible(id), true);
+        let responsible = env.responsible(id);
+        let is_responsible = responsible == Some(env.this());
+        let mut is_current = true;
         for queue in self.queues.values_mut() {
             match is_responsible {
                 true => is_current &= queue.reconcile(id, tracking),
@@ -449,9 +469,8 @@ impl Dispatcher {
                 Some((Task::Fetch(count, newest), FIRST_DELAY_US))
             }
             _ if is_stale => Some((Task::Evaluate, OTHERS_DELAY_US)),
-            _ if !is_responsible && count > 0 && known.flatten() != Some(oldest) => {
-                Some((Task::Repair(oldest), OTHERS_DELAY_US))
-            }
+            _ if !is_responsible && count > 0 && known.flatten() != Some(oldest) => responsible
+                .map(|responsible| (Task::Repair { key: oldest, responsible }, OTHERS_DELAY_US)),
             doubt => doubt.map(|doubt| (Task::Confirm(doubt), DOUBT_DELAY_US)),
         };
         (task.map(|(task, delay_us)| (task, now.monotonic.plus_us(delay_us))), deadline)
