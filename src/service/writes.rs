@@ -194,26 +194,44 @@ impl WritePath {
             Err(fallback) => Err(fallback),
         };
         let end = match tried {
-            Ok(result) => {
-                // The write is on the local disk. Its home is determined later, so a client gets only a hint.
-                let is_federated = self.view.load().is_federated();
-                let provenance = is_federated
-                    .then(|| Provenance::new(self.homes.remote_hint(id), Source::Local));
-                ChangeEnd { result, provenance }
-            }
-            Err(fallback) => {
-                tracing::trace!(%id, ?fallback, "a fast write runs as a safe one");
-                let end = Box::pin(self.write_safe(from, cx, id, change, Some(fallback))).await?;
-                // The replicas that lag lack this write, too.
-                if let Ok(Applied { value: Some(written), .. }) = end.result {
-                    self.reads.commits.supersede(id, written);
-                }
-                end
-            }
+            Ok(result) => self.end_in_outbox(id, result),
+            Err(fallback) => Box::pin(self.fall_back(from, cx, id, change, fallback)).await?,
         };
         let last = end.result.as_ref().ok().and_then(|applied| applied.results.last());
         if let Some((guard, written)) = guard.zip(last) {
             guard.complete(*written);
+        }
+        Ok(end)
+    }
+
+    /// The write is on the local disk. Its home is determined later, so a client gets only a hint.
+    fn end_in_outbox(&self, id: &ObjectId, result: Result<Applied, WriteRefusal>) -> ChangeEnd {
+        let is_federated = self.view.load().is_federated();
+        let provenance =
+            is_federated.then(|| Provenance::new(self.homes.remote_hint(id), Source::Local));
+        ChangeEnd { result, provenance }
+    }
+
+    /// Runs a fast write as a safe one.
+    async fn fall_back(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        id: &ObjectId,
+        change: Change,
+        fallback: Fallback,
+    ) -> Result<ChangeEnd, ServiceError> {
+        tracing::trace!(%id, ?fallback, "a fast write runs as a safe one");
+        let end = self.write_safe(from, cx, id, change.clone(), Some(fallback)).await?;
+        match &end.result {
+            // The replicas that lag lack this write, too.
+            Ok(Applied { value: Some(written), .. }) => self.reads.commits.supersede(id, *written),
+            Err(refusal) if fallback.needs_second_try(refusal) => {
+                if let Ok(Ok(applied)) = self.try_fast(from, cx, id, &change).await? {
+                    return Ok(self.end_in_outbox(id, Ok(applied)));
+                }
+            }
+            _ => {}
         }
         Ok(end)
     }

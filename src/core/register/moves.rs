@@ -164,7 +164,8 @@ impl Registers {
             let own = records().skip(of_former_object);
             own.filter(|it| it.effect == RecordedEffect::ReportedAhead).last()?.version
         });
-        let compared = held.map(|held| held.max(ahead.unwrap_or_default()));
+        let position_time = current.and_then(|object| progress.writes.position_time(object));
+        let compared = position_time.map(|held| held.max(ahead.unwrap_or_default()));
         let shown = |version| held.filter(|_| compared != held).unwrap_or(version);
         let (mut placement, mut added) = (moved.place(compared, is_known), Vec::new());
         match placement {

@@ -30,6 +30,10 @@ pub struct WriteLog {
     position: Option<Ranked>,
     /// The last void move. A put that is still on its way may have preceded it.
     void_move: Option<Box<ObjectPosition>>,
+    /// The version of the empty position that an object gets when it is created again, once that has been replaced.
+    replaced_empty_position: Version,
+    /// As the rank, the version that the position would have had if no later put had overtaken its move.
+    overtaken: Option<Ranked>,
 }
 
 /// A value or a position whose version is above its rank.
@@ -93,6 +97,8 @@ impl WriteLog {
         value: None,
         position: None,
         void_move: None,
+        replaced_empty_position: Version::NONE,
+        overtaken: None,
     };
 
     pub fn is_empty(&self) -> bool {
@@ -112,6 +118,11 @@ impl WriteLog {
     pub(super) fn clock_rank(&self, object: &Object) -> Option<Version> {
         let version = object.position.as_ref()?.version;
         self.position.filter(|it| it.version == version).map(|it| it.rank)
+    }
+
+    /// Returns the version with which a report's time is compared (trigger rule 8).
+    pub(super) fn position_time(&self, object: &Object) -> Option<Version> {
+        object.position.as_ref().map(|it| Ranked::rank_of(self.overtaken, it.version))
     }
 
     /// Returns whether a later delete has overtaken a write.
@@ -179,6 +190,14 @@ impl WriteLog {
     ) {
         let held = object.position.as_ref().map(|it| it.version);
         let position = ObjectPosition::following(&object.id, spot, version, held);
+        let mut earlier = self.position_time(object);
+        if self.is_unplaced(object) {
+            self.replaced_empty_position = held.unwrap_or_default();
+            earlier = None;
+        }
+        self.overtaken = (earlier != held)
+            .then(|| ObjectPosition::following(&object.id, position.spot.clone(), version, earlier))
+            .and_then(|in_order| Ranked::new(position.version, in_order.version));
         self.position = Ranked::new(position.version, rank);
         self.void_move.take_if(|void| void.version < rank);
         object.position = Some(Box::new(position));
@@ -296,6 +315,9 @@ impl WriteLog {
         let may_win = |it: &ObjectPosition| {
             Some(it.version) > held || it.clock_version().is_some() && Some(it.version) != held
         };
+        // The put has only copied this from a replica.
+        let position =
+            position.filter(|it| it.spot.is_some() || it.version != self.replaced_empty_position);
         if let Some(position) = position.filter(|it| may_win(it) || self.is_unplaced(&object)) {
             self.merge_move(
                 &mut object,

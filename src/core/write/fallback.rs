@@ -32,6 +32,14 @@ pub struct FastCircumstances {
 /// The end of a fast write that has not failed.
 pub type FastEnd = Result<Result<Applied, WriteRefusal>, Fallback>;
 
+impl Fallback {
+    /// Returns whether a write whose round has been refused is offered to the outbox once more. Another member's outbox
+    /// may have the object, which the round does not see (rule 29).
+    pub fn needs_second_try(self, refusal: &WriteRefusal) -> bool {
+        matches!(self, Self::StaleValue | Self::Unordered) && *refusal == WriteRefusal::Missing
+    }
+}
+
 impl FastCircumstances {
     pub fn check(self) -> Result<(), Fallback> {
         match self {

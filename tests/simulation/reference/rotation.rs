@@ -111,6 +111,11 @@ impl Balancer {
         Action::Move(Move { to: Some(self.position()), is_upsert, recorded_ms, ..Move::default() })
     }
 
+    async fn create_trigger(&mut self) -> Result<(), String> {
+        self.writer.write_fence(&Id("site:1".into()), Some(Fence::square(0.0, 1.0, 1.0))).await?;
+        self.writer.create_trigger(Rule::default()).await
+    }
+
     /// Sends a write to the next member.
     async fn send(&mut self, mode: Mode, id: &Id, action: Action) -> Result<(), String> {
         self.turn = (self.turn + 1) % self.members.len();
@@ -206,8 +211,7 @@ pub fn run_seed(seed: u64) -> Result<Summary, String> {
     simulate(seed, Settings { delay_ms, ..Settings::of(topology) }, async |cluster| {
         let members = cluster.home_members();
         let mut client = Balancer::new(Writer::new(cluster), members);
-        client.writer.write_fence(&Id("site:1".into()), Some(Fence::square(0.0, 1.0, 1.0))).await?;
-        client.writer.create_trigger(Rule::default()).await?;
+        client.create_trigger().await?;
         let all = ids(if random.chance(0.3) { "van" } else { "item" }, SEQUENCES);
         client.park(&all[..SEQUENCES * 2 / 3], || random.chance(0.7)).await?;
         for id in &random.sample(all, SEQUENCES) {
@@ -337,4 +341,64 @@ fn device_whose_clock_is_ahead_moves_no_clock_of_a_node() {
             Ok(())
         });
     }
+}
+
+/// Runs a sequence on subjects of a trigger, with several delays of the network and pauses before the last step.
+fn check_races(sequence: impl AsyncFn(&mut Balancer, &Id, Duration) -> Result<(), String>) {
+    for topology in [Topology::Group, Topology::TwoGroups { home: 3, second: 1 }] {
+        for delay_ms in [1.0, 5.0] {
+            let result =
+                simulate(1, Settings { delay_ms, ..Settings::of(topology) }, async |cluster| {
+                    let members = cluster.home_members();
+                    let mut client = Balancer::new(Writer::new(cluster), members);
+                    client.create_trigger().await?;
+                    let all = ids("van", 24);
+                    client.park(&all, || true).await?;
+                    for (pause_ms, id) in (0..8).cycle().zip(&all) {
+                        sequence(&mut client, id, Duration::from_millis(2 * pause_ms)).await?;
+                    }
+                    client.check().await
+                });
+            result.unwrap_or_else(|error| panic!("{topology:?}, {delay_ms} ms: {error}"));
+        }
+    }
+}
+
+/// The last delete runs as a round, after its member's own put.
+#[test]
+fn delete_that_falls_back_to_a_round_finds_an_upsert_in_the_outbox_of_another_member() {
+    check_races(async |client, id, pause| {
+        for action in [client.put(true), DELETE, client.report(true, None)] {
+            client.send(Mode::Fast, id, action).await?;
+        }
+        sleep(pause).await;
+        client.send(Mode::Fast, id, DELETE).await
+    });
+}
+
+#[test]
+fn report_with_a_time_follows_an_upsert_that_a_later_put_has_overtaken() {
+    check_races(async |client, id, pause| {
+        for action in [DELETE, client.report(true, None)] {
+            client.send(Mode::Fast, id, action).await?;
+        }
+        let timed = client.report(true, Some(client.writer.now_ms()));
+        client.send(Mode::Fast, id, timed).await?;
+        sleep(pause).await;
+        let put = client.put(false);
+        client.send(Mode::Fast, id, put).await
+    });
+}
+
+/// The last put is made while its member sees the new object without a position.
+#[test]
+fn put_does_not_remove_the_position_of_an_earlier_put_that_arrives_before_it() {
+    check_races(async |client, id, pause| {
+        for action in [DELETE, client.report(false, None), client.put(true), client.put(false)] {
+            client.send(Mode::Fast, id, action).await?;
+        }
+        sleep(pause).await;
+        let put = client.put(false);
+        client.send(Mode::Fast, id, put).await
+    });
 }

@@ -8,7 +8,7 @@ use crate::{
     model::{
         change::{Change, WriteRefusal},
         hlc,
-        moves::Move,
+        moves::{Move, Report},
         object::{Object, Version},
         position::{ObjectPosition, Position, Spot},
         time::{MonotonicUs, UnixMs},
@@ -28,6 +28,8 @@ enum Kind {
     Delete,
     Move,
     Upsert,
+    /// An upsert with the time of its acknowledgement.
+    Report,
 }
 
 /// A write that a member of its own has acknowledged. Its number is its value and its position.
@@ -51,7 +53,7 @@ impl Write {
             Kind::PlacedPut => Some(State { value: number, position: number }),
             Kind::Delete => None,
             Kind::Move => state.map(|state| State { position: number, ..state }),
-            Kind::Upsert => Some(State { position: number, ..present }),
+            Kind::Upsert | Kind::Report => Some(State { position: number, ..present }),
         }
     }
 
@@ -67,9 +69,14 @@ impl Write {
                 RegisterOp::Merge(Value::Live(Object { position, ..object }))
             }
             Kind::Delete => RegisterOp::Merge(Value::Tombstone(Tombstone { version })),
-            Kind::Move | Kind::Upsert => {
-                let moved =
-                    Move { creates: self.kind == Kind::Upsert, ..Move::accepted(spot, version) };
+            Kind::Move | Kind::Upsert | Kind::Report => {
+                let recorded_at = (self.kind == Kind::Report).then_some(time);
+                let moved = Move {
+                    report: spot.map(|spot| Report { spot, recorded_at }),
+                    edit: None,
+                    creates: self.kind != Kind::Move,
+                    accepted: Some(version),
+                };
                 RegisterOp::Change(Change::Moves(vec![moved].into()))
             }
         }
@@ -113,7 +120,8 @@ fn permutations(writes: &[Write]) -> Vec<Vec<Write>> {
 
 #[test]
 fn any_order_of_arrival_gives_the_object_of_the_acknowledged_order() {
-    const KINDS: [Kind; 5] = [Kind::Put, Kind::PlacedPut, Kind::Delete, Kind::Move, Kind::Upsert];
+    const KINDS: [Kind; 6] =
+        [Kind::Put, Kind::PlacedPut, Kind::Delete, Kind::Move, Kind::Upsert, Kind::Report];
     let (mut sequences, mut failures) = (vec![Vec::new()], Vec::new());
     for number in (1..).take(LENGTH_MAX) {
         let extend =
