@@ -193,7 +193,10 @@ impl ConflictResolver {
                     (id.clone(), value.clone(), version_vector.clone());
                 self.enqueue(cx, OutboxItem { key, value, version_vector, carried: None }).await?;
             }
-            if tracking.has_backlog() && self.homes.supports(Feature::CarriedState) {
+            if tracking.has_backlog() {
+                if !self.homes.supports(Feature::CarriedState) {
+                    return Err("the network cannot carry the object's logs yet".to_owned());
+                }
                 let carried =
                     Some(CarriedState { tracking, is_complete: true, ..CarriedState::default() });
                 let value = Value::Tombstone(Tombstone { version });

@@ -16,7 +16,6 @@ use crate::{
 };
 use nomad_core::{
     group::exclusion::Exclusion,
-    history::Segment,
     home::{
         GroupName,
         group_message::{HomeError, ObjectOp},
@@ -37,8 +36,8 @@ use nomad_core::{
         Tombstone, Value, shard_of,
     },
     salvage::{
-        CopyStatus, Decision, Evidence, Fact, FormerCopy, GroupState, HomeValue, Lineage, Origin,
-        PATIENCE_US, QueuedCopy, decide,
+        CopyStatus, Decision, Evidence, Fact, FormerCopy, GroupState, Lineage, Origin, PATIENCE_US,
+        QueuedCopy, decide,
     },
     transaction::TransactionEnv as _,
 };
@@ -243,22 +242,18 @@ impl ConflictResolver {
         let mut evidence = Evidence { is_overdue, now, ..Evidence::default() };
         let source = origin.map_or_else(|| self.group(), |origin| Arc::clone(&origin.group));
         let mut found = Found { value: Value::Absent, home: self.group() };
-        let is_segment = |value: &Value| value.object().and_then(Segment::of).is_some();
         // Each fact is needed at most once.
         loop {
             match decide(copy, &evidence) {
-                // The home has the value, but a forced change may have dropped events or positions of the copy.
-                Decision::Discard if evidence.home.is_some() => return Verdict::MergeLogs,
+                Decision::Discard if evidence.needs_logs_of_discarded_copy() => {
+                    return Verdict::MergeLogs;
+                }
                 Decision::Discard => return Verdict::End(MergeOutcome::Done),
                 Decision::Merge(lineage) => return Verdict::Merge(lineage),
                 Decision::Wait if evidence.group == Some(GroupState::Unreachable) => {
                     return Verdict::End(MergeOutcome::Stalled(source));
                 }
                 Decision::Wait => return Verdict::End(MergeOutcome::NoQuorum),
-                // A union loses nothing of either segment (history rule 8).
-                Decision::Report(_) if is_segment(copy.value) && is_segment(&found.value) => {
-                    return Verdict::Merge(Lineage::Unconfirmed);
-                }
                 Decision::Report(cause) => {
                     let winner =
                         if found.value == Value::Absent { no_value() } else { found.value };
@@ -276,7 +271,7 @@ impl ConflictResolver {
                 }
                 Decision::Need(Fact::Home) => match self.read_home(cx, copy.id).await {
                     Ok(read) => {
-                        evidence.home = Some(HomeValue::of(&read.value));
+                        evidence.set_home(&read.value);
                         found = read;
                     }
                     Err(end) => return Verdict::End(end),
@@ -420,8 +415,9 @@ impl ConflictResolver {
         carried: Option<CarriedState>,
         may_yield: bool,
     ) -> MergeOutcome {
-        let logs = carried.filter(|_| self.homes.supports(Feature::CarriedState));
-        let Some(logs) = logs.and_then(SalvagedValue::of_logs) else { return MergeOutcome::Done };
+        let Some(logs) = carried.and_then(SalvagedValue::of_logs) else {
+            return MergeOutcome::Done;
+        };
         match self.homes.run(&self.from, cx, id, ObjectOp::Salvage(Box::new(logs))).await {
             Ok((_, provenance)) if may_yield && remote_home(provenance.clone()).is_none() => {
                 MergeOutcome::NoQuorum

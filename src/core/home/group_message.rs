@@ -356,6 +356,16 @@ impl GroupRequest {
         Self::Install(payload)
     }
 
+    /// Returns whether the request is a salvage with events or positions.
+    pub(super) fn has_backlog(&self) -> bool {
+        matches!(
+            self,
+            Self::Execute { operation: ObjectOp::Salvage(salvaged), .. }
+            | Self::ExecuteOrCreate { operation: ObjectOp::Salvage(salvaged), .. }
+                if salvaged.has_backlog()
+        )
+    }
+
     /// Leaves out what a network before wire version 11 cannot read of a salvage.
     pub(super) fn drop_carried_state(&mut self) {
         if let Self::Execute { operation: ObjectOp::Salvage(salvaged), .. }

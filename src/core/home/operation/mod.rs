@@ -500,6 +500,10 @@ impl HomeOp {
         mut request: GroupRequest,
     ) -> Option<HomeOpResult> {
         if !cx.table().is_some_and(|table| table.supports(Feature::CarriedState)) {
+            // The logs wait until the other group is known to read them (rule 30).
+            if request.has_backlog() {
+                return self.restart(cx);
+            }
             request.drop_carried_state();
         }
         self.transition_remote(state);

@@ -14,7 +14,7 @@ use crate::{
         group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp, TransferPayload},
         holder_message::HomeClaim,
     },
-    model::time::UnixMs,
+    model::{time::UnixMs, wire::Feature},
     register::{GroupVersionVector, RegisterOp, RegisterOutcome, Value},
     trigger::Tracking,
 };
@@ -332,9 +332,12 @@ impl HomeOp {
         if cx.is_gone(&to) {
             return self.unseal(cx);
         }
-        let request = GroupRequest::install(payload, |feature| {
-            cx.table().is_some_and(|it| it.supports(feature))
-        });
+        let supports = |feature| cx.table().is_some_and(|it| it.supports(feature));
+        // An older form of the request would drop the logs (rule 30).
+        if payload.tracking.has_backlog() && !supports(Feature::History) {
+            return self.restart(cx);
+        }
+        let request = GroupRequest::install(payload, supports);
         self.ask_group(cx, HomeOpState::TransferOut(TransferStage::Install), to, request)
     }
 
