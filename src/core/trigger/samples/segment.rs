@@ -126,6 +126,11 @@ impl Segment {
         Self::decode(&object.value, Hour::split(object.id.as_str())?.1)
     }
 
+    #[doc(hidden)]
+    pub fn samples(&self) -> &[Sample] {
+        &self.samples
+    }
+
     /// Brings the markers within their limit. That erases the times between some, and undoes no erasure.
     fn join_closest_markers(&mut self) {
         while self.erased.len() > MARKERS_MAX {

@@ -13,7 +13,8 @@ use crate::{
     },
 };
 use nomad_core::{
-    model::{change::Condition, position::Spot, time::UnixMs},
+    history::Segment,
+    model::{change::Condition, object::Object, position::Spot, time::UnixMs},
     trigger::EventKind,
     world::Position,
 };
@@ -158,6 +159,20 @@ impl Fleet {
             }
         }
         self.clients.count("erasure");
+    }
+
+    /// Lets the tracks lack the positions of a segment that is in the lost-and-found.
+    pub fn admit_reported(&self, segment: &Object) {
+        let samples = Segment::of(segment).expect("a reported segment is readable");
+        for report in &mut self.state.lock().reports {
+            if report.demand == Demand::Required
+                && segment.id.as_str().starts_with(&format!("history:{}/", report.van))
+                && samples.samples().iter().any(|sample| sample.time == report.time)
+            {
+                report.demand = Demand::Optional;
+                self.clients.count("position in the lost-and-found");
+            }
+        }
     }
 
     /// Returns the number of `gap`s so far.

@@ -22,7 +22,11 @@ use crate::{
     },
     network::HostId,
 };
-use nomad_core::{group::table::GroupTable, model::edit::Increment};
+use nomad_core::{
+    group::table::GroupTable,
+    model::{edit::Increment, object::Object},
+    read::conflict::ConflictCause,
+};
 use nomad_node::{Node, Transaction};
 use nomad_service::{ReadOptions, ServiceCall, ServiceError, WriteOptions};
 
@@ -174,6 +178,12 @@ impl Workload {
     /// Reads every object, track and event and the lost-and-found of a settled network, and checks them.
     pub async fn check(&self) -> Result<(), String> {
         self.check_objects().await?;
+        for members in self.clients.world.groups().into_values() {
+            let read = async || members[0].operate(outdated_segments).await;
+            for segment in retry("the lost-and-found", read).await? {
+                self.fleet.admit_reported(&segment);
+            }
+        }
         self.fleet.check().await?;
         self.clients.result()
     }
@@ -255,6 +265,20 @@ pub async fn losers(mut call: ServiceCall) -> Result<Vec<Loser>, ServiceError> {
         }
     }
     Ok(losers)
+}
+
+/// Returns the segments that rule 28 has reported, because their home had none and may have erased them.
+async fn outdated_segments(mut call: ServiceCall) -> Result<Vec<Object>, ServiceError> {
+    let mut segments = Vec::new();
+    for (key, _) in call.conflicts(None, CONFLICTS_MAX).await?.items {
+        if let Some((conflict, Some(object))) = call.conflict(&key).await?
+            && conflict.cause == ConflictCause::Outdated
+            && conflict.id.as_str().starts_with("history:")
+        {
+            segments.push(Object { id: conflict.id, ..object });
+        }
+    }
+    Ok(segments)
 }
 
 pub async fn retry<T>(
