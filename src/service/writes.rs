@@ -75,13 +75,7 @@ impl WritePath {
         mode: StorageMode,
     ) -> Result<ChangeEnd, ServiceError> {
         self.check_store(&change)?;
-        let circumstances = {
-            let view = self.view.load();
-            FastCircumstances {
-                is_sole_member: view.is_single_member() && !view.is_federated(),
-                is_leaving: view.state == RoleState::Leaving,
-            }
-        };
+        let circumstances = self.circumstances();
         let is_standalone = circumstances.is_sole_member;
         let moved_to = change.is_move().then(|| change.spot().cloned());
         // Boxed, because the futures take kilobytes, which every enclosing future would copy.
@@ -123,6 +117,14 @@ impl WritePath {
             Err(_) => {}
         }
         Ok(end)
+    }
+
+    fn circumstances(&self) -> FastCircumstances {
+        let view = self.view.load();
+        FastCircumstances {
+            is_sole_member: view.is_single_member() && !view.is_federated(),
+            is_leaving: view.state == RoleState::Leaving,
+        }
     }
 
     /// Fails if this node's store would refuse a change.
@@ -281,6 +283,10 @@ impl WritePath {
         change: &Change,
         seen: Value,
     ) -> Result<FastEnd, ServiceError> {
+        // The leave may have begun during the lookup, and a restarted outbox has forgotten that it was closed.
+        if self.circumstances().is_leaving {
+            return Ok(Err(Fallback::Leaving));
+        }
         let write = Box::new(FastWrite {
             change: change.clone(),
             unreachable_home: self.homes.unreachable_home(id, &seen),
