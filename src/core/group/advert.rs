@@ -248,7 +248,9 @@ impl Whereabouts {
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct FoundGroups {
     pub adverts: Vec<GroupAdvert>,
-    /// Other nodes that are searching for a group.
+    /// The first advert that the search has seen of each group.
+    pub first_adverts: Vec<GroupAdvert>,
+    /// Other nodes that were searching for a group when they responded.
     pub seekers: Vec<Seeker>,
     /// Current addresses and groups of the responders.
     pub whereabouts: Vec<Whereabouts>,
@@ -264,6 +266,20 @@ impl FoundGroups {
     /// vouch for many forged ones.
     pub fn has_live_member(&self, group: &str) -> bool {
         self.whereabouts.iter().any(|member| member.group == group)
+    }
+
+    /// Returns the adverts without the members that have joined during the search. A node is asked
+    /// only once, so `seekers` may still have those.
+    pub fn adverts_before_joins(&self) -> impl Iterator<Item = &GroupAdvert> {
+        self.adverts.iter().map(|last| {
+            let is_earlier = |first: &&GroupAdvert| {
+                first.group == last.group
+                    && first.super_peer == last.super_peer
+                    && first.capacity == last.capacity
+                    && first.members < last.members
+            };
+            self.first_adverts.iter().find(is_earlier).unwrap_or(last)
+        })
     }
 }
 

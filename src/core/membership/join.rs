@@ -313,7 +313,8 @@ impl Membership {
         let (this, world, capacity) = (self.seeker(), self.config.world, self.config.capacity);
         let replication_factor = self.config.settings.replication_factor;
         let shape = GroupShape { world, capacity, replication_factor };
-        let adverts = found.adverts.iter().filter(|it| self.has_slot(it) && it.world == world);
+        let adverts =
+            found.adverts_before_joins().filter(|it| self.has_slot(it) && it.world == world);
         start_plan::super_peer_for(
             this.node,
             found.seekers.iter().chain([&this]).collect(),

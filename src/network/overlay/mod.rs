@@ -240,10 +240,12 @@ impl Overlay for SwarmOverlay {
             if shared.start_search(near, responses).is_none() {
                 tracing::debug!("too many searches in flight; this one queries no peers");
             }
-            let mut search = GroupSearch { shared, near, responses: BTreeMap::new() };
+            let (responses, first_adverts) = Default::default();
+            let mut search = GroupSearch { shared, near, responses, first_adverts };
             // The results are in `search`, whether it ended early or timed out.
             let _ = tokio::time::timeout(window, search.until(received, enough)).await;
-            search.found()
+            let found = search.found();
+            FoundGroups { first_adverts: search.first_adverts.into_values().collect(), ..found }
         })
     }
 
@@ -283,6 +285,8 @@ struct GroupSearch {
     near: Position,
     /// The latest response of each node. Relayed adverts are valid for this search only.
     responses: BTreeMap<NodeId, OverlayResponse>,
+    /// By super-peer, for at most `GROUPS_MAX` of them.
+    first_adverts: BTreeMap<NodeId, GroupAdvert>,
 }
 
 impl GroupSearch {
@@ -293,8 +297,14 @@ impl GroupSearch {
     ) {
         let mut changes = self.shared.advert_changes.subscribe();
         loop {
-            if enough(&self.found()) {
+            let found = self.found();
+            if enough(&found) {
                 return;
+            }
+            for advert in found.adverts {
+                if self.first_adverts.len() < GROUPS_MAX {
+                    self.first_adverts.entry(advert.super_peer).or_insert(advert);
+                }
             }
             tokio::select! {
                 response = received.recv() => match response {
@@ -319,6 +329,7 @@ impl GroupSearch {
     fn found(&self) -> FoundGroups {
         let mut found = FoundGroups {
             adverts: Vec::new(),
+            first_adverts: Vec::new(),
             seekers: self.responses.values().filter_map(|it| it.seeker.clone()).collect(),
             whereabouts: self.responses.values().filter_map(|a| a.whereabouts.clone()).collect(),
             responders: self.responses.len(),

@@ -2,10 +2,12 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use tokio::time::sleep;
+
 use super::{
     SETTLE_TIMEOUT,
     scenario::{seconds, simulate},
-    setup::start_all,
+    setup::{start_all, start_at_sites},
 };
 use crate::{World, base_config, until};
 use nomad_config::Config;
@@ -82,6 +84,26 @@ fn peers_alone_form_a_group_in_each_region() {
         config.node.max_peers = 3;
         by_position(region, config)
     });
+}
+
+#[test]
+fn node_that_joins_during_a_search_takes_only_one_slot_in_its_plan() {
+    let sites = [(2.5, 2.8), (7.5, 2.8), (5.0, 7.5)].map(|(x, y)| Position { x, y });
+    for seed in 0..4 {
+        simulate(seed, async |world| {
+            let mut config = base_config();
+            config.node.max_peers = 3;
+            start_at_sites(&world, &config, &sites, 1).await.unwrap();
+            let founders = world.machines();
+            for site in sites.iter().cycle().take(6) {
+                world.add(&config, *site, false, &founders).start().await;
+                sleep(config.bootstrap.discovery_window / 6).await;
+            }
+            wait_for_groups(&world, &[&[0, 3, 6], &[1, 4, 7], &[2, 5, 8]])
+                .await
+                .unwrap_or_else(|it| panic!("seed {seed}: {it}"));
+        });
+    }
 }
 
 #[test]
