@@ -284,8 +284,8 @@ impl WritePath {
         seen: Value,
     ) -> Result<FastEnd, ServiceError> {
         // The leave may have begun during the lookup, and a restarted outbox has forgotten that it was closed.
-        if self.circumstances().is_leaving {
-            return Ok(Err(Fallback::Leaving));
+        if let Err(fallback) = self.circumstances().check() {
+            return Ok(Err(fallback));
         }
         let write = Box::new(FastWrite {
             change: change.clone(),

@@ -99,6 +99,27 @@ fn leave_keeps_no_acknowledged_fast_write_behind() {
 }
 
 #[test]
+fn restarted_outbox_takes_no_write_that_began_before_the_leave() {
+    run(
+        |_| {},
+        async |world: World, [own, other]: [Group; 2]| {
+            let (leaver, ids) = (&own.members[2], ids("note", 3));
+            other.put(&ids, "old", None).await;
+            // The lookups of the writes wait for this group.
+            other.isolate(&world);
+            let leave = async {
+                sleep(Duration::from_millis(100)).await;
+                assert!(leaver.control(ControlRequest::Leave).await);
+                let kill = |node: &Node| node.backend().service.system.registry.kill("outbox");
+                assert_eq!(leaver.read(kill), Some(true));
+            };
+            tokio::join!(join_all(ids.iter().map(|id| put_fast(leaver, id, "new"))), leave);
+            assert!(!ids.iter().any(|id| leaver.has_fast_write(id)));
+        },
+    );
+}
+
+#[test]
 fn leave_is_refused_while_fast_writes_cannot_be_replicated() {
     run(
         |_| {},
