@@ -77,6 +77,23 @@ fn rules_that_a_new_node_has_created_again_end_no_events_or_positions() {
 }
 
 #[test]
+fn events_and_positions_survive_forks_in_a_network_that_has_no_table_yet() {
+    // In these seeds, a fork is found before the table has a version that carries logs.
+    for seed in [10, 13] {
+        simulate(seed, async |world: World| {
+            let home = found_group(&world, Shape::full(3)).await.unwrap();
+            let fleet = start_fleet(&world, &home).await;
+            let other = found_apart(&world, Shape::full(2)).await.unwrap();
+            put_rules(&other.members[0], DAY).await;
+            drive(&fleet, &other.members[0], 1).await;
+            drive(&fleet, &home.members[0], seed as usize % 2).await;
+            reunite(&world).await;
+            fleet.check().await.unwrap();
+        });
+    }
+}
+
+#[test]
 fn trigger_with_other_prefixes_gets_another_name_and_replaces_none() {
     simulate(1, async |world: World| {
         let home = found_group(&world, OPEN).await.unwrap();
