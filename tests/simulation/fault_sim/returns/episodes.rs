@@ -168,6 +168,13 @@ impl<'a> Episode<'a> {
             self.workload.delete(&self.staying[0], 2).await;
             sleep(2 * REPAIR_INTERVAL).await;
         }
+        if self.is_cut && self.random.chance(0.5) {
+            // Each side then has its own version of the same segments.
+            for side in self.random.sample([&self.staying, &self.away], 2) {
+                self.report("erasures", &side[..1]);
+                self.workload.erase(&side[0]).await;
+            }
+        }
         if self.has(Theme::Merge) {
             self.merge().await?;
         }

@@ -107,6 +107,17 @@ impl Workload {
         }
     }
 
+    /// Erases one position of each vehicle.
+    pub async fn erase(&self, at: &Machine) {
+        let erase = async |number: usize| {
+            let van = format!("van:{number}");
+            if let Some(&time) = self.clients.world.random.pick(&self.fleet.past_times(&van)) {
+                self.fleet.erase(at, &van, time, time).await;
+            }
+        };
+        join_all((0..VANS).map(erase)).await;
+    }
+
     pub fn new_note(&self) -> String {
         format!("{NOTE_PREFIX}{}", self.clients.next_number())
     }
