@@ -30,7 +30,7 @@ use crate::{
         change::WriteRefusal,
         hlc,
         object::{ObjectId, Version},
-        position::{ObjectPosition, Spot},
+        position::{ObjectPosition, Spot, is_from_clock},
         speed::{SAVED_MS_MAX, Waypoint},
         time::{MonotonicUs, UnixMs},
     },
@@ -82,6 +82,22 @@ pub struct KnownObject {
     pub persisted: Option<Position>,
     /// The highest version of its value and position.
     pub version: Version,
+    /// Whether that version is known to come from a device's time.
+    pub is_from_device: bool,
+}
+
+impl KnownObject {
+    /// Returns whether the version is that of a device whose clock is ahead. A live move's version would have to exceed
+    /// it, and would then advance the clock of the next writer (register rule 29).
+    fn is_ahead_by_device(&self, id: &ObjectId, now: UnixMs, env: &dyn LiveEnv) -> bool {
+        let is_device =
+            |spot: Option<&Spot>, version| version == self.version && !is_from_clock(spot, version);
+        hlc::to_wall(self.version) > now
+            && !is_live(self.version)
+            && (self.is_from_device
+                || env.queued_move(id).is_some_and(|it| is_device(it.spot.as_ref(), it.version))
+                || env.read_waypoint(id).is_some_and(|it| is_device(Some(&it.spot), it.version)))
+    }
 }
 
 /// The local replicas.
@@ -120,6 +136,8 @@ pub trait LiveEnv {
 pub enum LiveRefusal {
     /// The caller must look the object up, and repeat the move with the result. Under a speed limit, the move needs a round.
     Unknown,
+    /// The position has the time of a device whose clock is ahead. The move must run as a durable one.
+    DeviceAhead,
     /// The node is at its limit of moving objects.
     Full,
     /// Too many crossings of the subject wait to be persisted.
@@ -326,15 +344,19 @@ impl LivePositions {
             (None, Some(own)) if !own.needs_lookup && own.missing_since.is_none() => {
                 let LiveMove { spot, persisted, version, .. } = &own.newest;
                 let (home, at) = (own.home.clone(), Some(spot.at));
-                KnownObject { home, at, persisted: *persisted, version: *version }
+                let (persisted, version) = (*persisted, *version);
+                KnownObject { home, at, persisted, version, is_from_device: false }
             }
             (None, _) => return Err(LiveRefusal::Unknown),
         };
         if let Some(queued) = env.queued_move(id).filter(|queued| queued.version > known.version) {
-            known.version = queued.version;
+            (known.version, known.is_from_device) = (queued.version, false);
             known.persisted.take_if(|_| queued.spot.is_none());
         }
         let own = own.map(|own| &own.newest).filter(|own| own.version >= known.version);
+        if own.is_none() && known.is_ahead_by_device(id, now.wall, env) {
+            return Err(LiveRefusal::DeviceAhead);
+        }
         let previous = own.map(|own| own.spot.at).or(known.at);
         let mut base = own.map_or(known.version, |own| own.version);
         if slot.is_none() && self.slots.len() >= self.options.objects_max {

@@ -120,7 +120,12 @@ mod tests {
     impl LiveEnv for Stored {
         fn replica(&self, _: &ObjectId) -> Option<KnownObject> {
             let at = Some(self.0.spot.at);
-            Some(KnownObject { home: None, at, persisted: at, version: self.0.version })
+            Some(KnownObject {
+                at,
+                persisted: at,
+                version: self.0.version,
+                ..KnownObject::default()
+            })
         }
 
         fn positions(&self, _: &ObjectId) -> Option<ReplicaPositions> {

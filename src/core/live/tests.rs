@@ -115,6 +115,20 @@ fn version_is_above_the_stored_one_and_below_the_next_durable_one() {
 }
 
 #[test]
+fn move_is_not_live_until_the_clock_has_reached_the_time_of_a_device() {
+    let mut harness = Harness::new();
+    let version = Spot::of(Position::default()).recorded_version(UnixMs(harness.now().wall.0 + 9));
+    let reported = KnownObject { version, is_from_device: true, ..KnownObject::default() };
+    harness.replica.0 = Some(reported.clone());
+    assert_eq!(harness.take("a", 1.0, None), Err(LiveRefusal::DeviceAhead));
+    harness.replica.0 = Some(KnownObject { is_from_device: false, ..reported.clone() });
+    assert!(harness.take("b", 1.0, None).unwrap() > version, "another node's clock may be ahead");
+    harness.replica.0 = Some(reported);
+    harness.wait(9);
+    assert!(harness.take("a", 1.0, None).unwrap() > version);
+}
+
+#[test]
 fn object_needs_a_lookup_once_its_replica_is_gone() {
     let mut harness = Harness::new();
     harness.take("a", 1.0, None).unwrap();

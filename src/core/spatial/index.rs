@@ -256,7 +256,7 @@ impl PositionIndex {
         let (at, moved) =
             held.live(now).map_or((held.at, held.moved), |it| (it.spot.at, it.version));
         let version = extra.map_or(moved, |extra| extra.version.max(moved));
-        Some(KnownObject { home: None, at: Some(at), persisted: Some(held.at), version })
+        Some(KnownObject { at: Some(at), persisted: Some(held.at), version, ..Default::default() })
     }
 
     /// Returns the positions of an object that is [known](Self::known), without their details.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures::{StreamExt as _, stream};
 
-use crate::{Outcome, Output, ServiceCall, ServiceError};
+use crate::{Outcome, Output, ServiceCall, ServiceError, batch::ResponseBudget};
 use nomad_actors::live_positions::{LivePositionsMsg, MoveRequest, MoveResults};
 use nomad_core::{
     live::{KnownObject, LiveRefusal},
@@ -16,13 +16,15 @@ use nomad_core::{
     },
     outbox::OutboxRefusal,
     register::Value,
-    write::{ExpiryChange, Op, Write, WriteMode},
+    write::{ExpiryChange, MoveSequence, Op, Write, WriteMode},
 };
 
 /// The number of objects that one request looks up, or creates, concurrently.
-pub(super) const LOOKUPS_MAX: usize = 64;
+const LOOKUPS_MAX: usize = 64;
 
-pub(super) type MoveResult = Result<Version, ServiceError>;
+type MoveResult = Result<Version, ServiceError>;
+/// A move, and the place for its result.
+type PendingMove<'a> = (&'a mut MoveResult, MoveRequest);
 
 impl ServiceCall {
     /// Executes moves that can all be live, in order. A move that succeeds is in this node's memory.
@@ -113,17 +115,22 @@ impl ServiceCall {
             .map(|(result, (id, spot))| (result, (id, spot, None)))
             .partition(|(_, (id, ..))| deleted.contains(id));
         let (pending, requests): (Vec<_>, Vec<_>) = known.into_iter().unzip();
+        let mut durable = Vec::new();
         for (result, taken) in pending.into_iter().zip(self.take(requests).await?) {
             match taken.map_err(|refused| *refused) {
                 Ok(version) => *result = Ok(version),
                 Err((request, LiveRefusal::Unknown)) => unknown.push((result, request)),
+                Err((request, LiveRefusal::DeviceAhead)) => durable.push((result, request)),
                 Err((_, refusal)) => *result = Err(self.live_error(refusal)),
             }
         }
         match self.speed_limit() {
             _ if unknown.is_empty() => {}
-            Some(_) => Box::pin(self.move_in_rounds(unknown)).await,
-            None => Box::pin(self.look_up_and_take(unknown)).await,
+            Some(_) => durable.append(&mut unknown),
+            None => durable.extend(Box::pin(self.look_up_and_take(unknown)).await),
+        }
+        if !durable.is_empty() {
+            Box::pin(self.move_durably(durable)).await;
         }
         Ok(())
     }
@@ -132,7 +139,7 @@ impl ServiceCall {
         match refusal {
             LiveRefusal::Speed(refusal) => refusal.into(),
             LiveRefusal::Behind => ServiceError::Outbox(OutboxRefusal::Unordered),
-            LiveRefusal::Full | LiveRefusal::Unknown => {
+            LiveRefusal::Full | LiveRefusal::Unknown | LiveRefusal::DeviceAhead => {
                 ServiceError::LiveFull { max: self.service.realtime.live_options.objects_max }
             }
         }
@@ -148,8 +155,8 @@ impl ServiceCall {
             .map_err(ServiceError::of_change)
     }
 
-    /// Takes the moves of objects of which the actor knows nothing.
-    async fn look_up_and_take(&self, moves: Vec<(&mut MoveResult, MoveRequest)>) {
+    /// Takes the moves of objects of which the actor knows nothing. Returns those that must run as durable ones.
+    async fn look_up_and_take<'a>(&self, moves: Vec<PendingMove<'a>>) -> Vec<PendingMove<'a>> {
         let ids: Vec<_> = moves.iter().map(|(_, (id, ..))| id.clone()).collect();
         let found: Vec<_> =
             stream::iter(ids).map(|id| self.look_up(id)).buffered(LOOKUPS_MAX).collect().await;
@@ -163,11 +170,49 @@ impl ServiceCall {
                 Err(error) => *result = Err(error),
             }
         }
+        let mut durable = Vec::new();
         match self.take(requests).await {
-            Ok(taken) => results.into_iter().zip(taken).for_each(|(result, taken)| {
-                *result = taken.map_err(|refused| self.live_error(refused.1));
-            }),
+            Ok(taken) => {
+                for (result, taken) in results.into_iter().zip(taken) {
+                    match taken.map_err(|refused| *refused) {
+                        Ok(version) => *result = Ok(version),
+                        Err((request, LiveRefusal::DeviceAhead)) => durable.push((result, request)),
+                        Err((_, refusal)) => *result = Err(self.live_error(refusal)),
+                    }
+                }
+            }
             Err(error) => results.into_iter().for_each(|result| *result = Err(error.clone())),
+        }
+        durable
+    }
+
+    /// Runs live moves as fast ones, or as safe ones under a speed limit.
+    async fn move_durably(&self, moves: Vec<PendingMove<'_>>) {
+        let mut by_object = BTreeMap::<_, Vec<_>>::new();
+        for (result, (id, spot, _)) in moves {
+            by_object.entry(id).or_default().push((result, spot));
+        }
+        let sequences =
+            Vec::from_iter(by_object.into_iter().map(|(id, moves)| self.move_in_order(id, moves)));
+        stream::iter(sequences).buffer_unordered(LOOKUPS_MAX).collect::<()>().await;
+    }
+
+    async fn move_in_order(&self, id: ObjectId, moves: Vec<(&mut MoveResult, Spot)>) {
+        // A live move has no idempotency key.
+        let mut cx = self.cx;
+        cx.trace.idempotency_key = None;
+        let mode = if self.speed_limit().is_some() { WriteMode::Safe } else { WriteMode::Fast };
+        let mut sequence = MoveSequence::default();
+        for (result, spot) in moves {
+            let write = Write::move_to(Some(Report::now(spot)), None, ExpiryChange::Keep, false);
+            let outcome = match sequence.failure() {
+                Some(failure) => failure,
+                None => {
+                    self.run_op(cx, &id, write.into(), Some(mode), &ResponseBudget::new(0)).await
+                }
+            };
+            sequence.record(&outcome);
+            *result = outcome.written().map(|written| written.version().unwrap_or_default());
         }
     }
 
@@ -189,11 +234,8 @@ impl ServiceCall {
         let object = current.live(self.service.system.clock.wall()).ok_or(WriteRefusal::Missing)?;
         let at = object.position.as_ref().and_then(|it| it.spot.as_ref()).map(|spot| spot.at);
         let home = writes.homes.remote_hint(&id);
-        Ok(KnownObject {
-            home,
-            at,
-            persisted: at,
-            version: current.latest_version().unwrap_or_default(),
-        })
+        let version = current.latest_version().unwrap_or_default();
+        let is_from_device = current.clock_version() != Some(version);
+        Ok(KnownObject { home, at, persisted: at, version, is_from_device })
     }
 }

@@ -343,6 +343,31 @@ fn device_whose_clock_is_ahead_moves_no_clock_of_a_node() {
     }
 }
 
+#[test]
+fn live_move_after_a_device_whose_clock_is_ahead_moves_no_clock_of_a_node() {
+    for mode in [Mode::Fast, Mode::Safe] {
+        check_sequence(async |client, id| {
+            let other = Id(format!("other:{}", id.0));
+            let report = client.report(false, Some(client.writer.now_ms() + 1_800));
+            let steps = [
+                (mode, id, report),
+                (Mode::Live, id, client.report(false, None)),
+                (Mode::Fast, id, client.put(false)),
+                (Mode::Fast, &other, client.put(false)),
+            ];
+            for (mode, target, action) in steps {
+                sleep(Duration::from_millis(100)).await;
+                client.turn += client.members.len() - 1;
+                client.send(mode, target, action).await?;
+            }
+            let put = client.put(false);
+            client.send(Mode::Fast, &other, put).await?;
+            sleep(Duration::from_secs(2)).await;
+            Ok(())
+        });
+    }
+}
+
 /// Runs a sequence on subjects of a trigger, with several delays of the network and pauses before the last step.
 fn check_races(sequence: impl AsyncFn(&mut Balancer, &Id, Duration) -> Result<(), String>) {
     for topology in [Topology::Group, Topology::TwoGroups { home: 3, second: 1 }] {

@@ -124,7 +124,8 @@ impl World {
         let found = value.object().map(|object| {
             let at = object.position.as_ref().and_then(|it| it.spot.as_ref()).map(|spot| spot.at);
             let home = (home != self.nodes[n].group).then(|| self.groups[home].name.clone());
-            KnownObject { home, at, persisted: at, version: value.latest_version().unwrap() }
+            let version = value.latest_version().unwrap();
+            KnownObject { home, at, persisted: at, version, is_from_device: false }
         });
         let now = self.time();
         let live = &mut self.process(n).live;
