@@ -212,6 +212,7 @@ fn guarantees_hold_under_random_faults() {
             injector::KINDS.iter().filter(|kind| !counts.contains_key(*kind)).collect();
         assert!(missing.is_empty(), "no seed has injected {missing:?}");
         assert!(counts.contains_key("balanced"), "no seed has made a plan");
+        assert!(counts.contains_key("write beside a backlog"), "no seed has checked a backlog");
     }
 }
 

@@ -218,25 +218,26 @@ impl Injector<'_> {
         };
         let ids = |prefix: &'static str, count| (0..count).map(move |n| format!("{prefix}:{n}"));
         join_all(ids("waiting", 100).map(|id| put(&down[0], id, WriteOptions::safe()))).await;
-        let is_home = up[0]
-            .network_table()
-            .zip(up[0].group())
-            .is_some_and(|(table, group)| table.can_host(&group.name));
-        if !is_home || put(&up[0], "healthy".into(), WriteOptions::safe()).await.is_none() {
-            return Ok(());
-        }
+        join_all(ids("healthy", 8).map(|id| put(&up[0], id, WriteOptions::safe()))).await;
         self.report("backlog", &down);
         down.iter().for_each(|machine| machine.power_off());
         join_all(ids("waiting", 100).map(|id| put(&up[0], id, WriteOptions::fast()))).await;
         sleep(self.random.millis(12_000..20_000)).await;
-        put(&up[0], "healthy".into(), WriteOptions::fast())
-            .await
-            .ok_or("a fast write is refused")?;
-        let is_replicated = || match up[0].has_fast_write("healthy") {
-            true => Err("a fast write waits behind the backlog of another home".to_owned()),
-            false => Ok(()),
+        // The balancer may have given an object to any group, and an undersized group forwards its creates.
+        let sealed: Vec<_> = up.iter().flat_map(|machine| machine.seals("healthy")).collect();
+        let is_at_home = |id: &String| {
+            up.iter().any(|machine| machine.has_object(id))
+                && !sealed.iter().any(|it| it.as_str() == id)
         };
-        until(Duration::from_secs(2), is_replicated).await?;
+        if let Some(id) = ids("healthy", 8).find(is_at_home) {
+            put(&up[0], id.clone(), WriteOptions::fast()).await.ok_or("a fast write is refused")?;
+            let is_replicated = || match up[0].has_fast_write(&id) {
+                true => Err("a fast write waits behind the backlog of another home".to_owned()),
+                false => Ok(()),
+            };
+            until(Duration::from_secs(2), is_replicated).await?;
+            self.clients.count("write beside a backlog");
+        }
         join_all(down.iter().map(|machine| machine.start())).await;
         Ok(())
     }
