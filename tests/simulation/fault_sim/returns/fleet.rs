@@ -124,10 +124,13 @@ impl Fleet {
     fn stored_events(&self, at: &Machine, van: &str) -> impl Iterator<Item = Crossing> {
         let group = at.group().map(|table| table.name.clone()).unwrap_or_default();
         let members = self.clients.world.groups().remove(&group).unwrap_or_default();
-        let mut events = Vec::new();
-        for tracking in members.iter().filter_map(|machine| machine.tracking(van)) {
-            events.extend(tracking.logs().iter().flat_map(|log| log.events.clone()));
-        }
+        let replicas = Vec::from_iter(members.iter().filter_map(|machine| machine.tracking(van)));
+        let logs = replicas.iter().flat_map(|tracking| tracking.logs());
+        let all = Vec::from_iter(logs.flat_map(|log| &log.events));
+        // One replica alone may have the event of a round that another report has overtaken.
+        let quorum = replicas.len().min(2);
+        let is_chosen = |event: &&_| all.iter().filter(|it| **it == *event).count() >= quorum;
+        let mut events = Vec::from_iter(all.iter().copied().filter(is_chosen).cloned());
         events.retain(|event| event.spot.as_ref().and_then(|it| it.z) == Some(event.time.0 as f64));
         events.into_iter().filter_map(|event| Crossing::new(van, event.kind, event.spot.as_ref()))
     }
