@@ -135,9 +135,8 @@ impl RegisterJob {
 #[derive(Debug, Default)]
 pub struct ShardWrites {
     pub shard: u8,
-    /// Whether to delete, before `writes`, all registers and objects of the shard, including
-    /// objects without a register. Also deletes the shard's state if `state` is `None`.
-    pub wipe: bool,
+    /// Whether to delete the shard's state, unless `state` replaces it. The registers must be deleted first.
+    pub removes_state: bool,
     /// The shard's own state; `None` leaves it unchanged.
     pub state: Option<Box<ShardState>>,
     /// `None` deletes a register with its object. Of several writes to one object, the last wins.

@@ -13,7 +13,7 @@
 //! 0a id                      -> a location record (see `location_records`)
 //! 0b id                      -> a lock number: index of the registers with an intent
 //! 0c id                      -> a home epoch: index of the sealed registers
-//! 0d name                    -> a rule or a fence of triggers (see `local_records`)
+//! 0d name                    -> a rule, a fence or the end of a salvage (see `local_records`)
 //! ```
 //!
 //! Older directory formats are still read:

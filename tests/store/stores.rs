@@ -101,6 +101,12 @@ impl TestStore {
     }
 
     pub fn persist(&self, job: Registers) -> Result<(), StoreError> {
+        if job.wipe {
+            for page in self.heads(job.shard, 1_000).chunks(1_000) {
+                let writes = page.iter().map(|head| (head.id.clone(), None)).collect();
+                self.persist(Registers { shard: job.shard, writes, ..Registers::default() })?;
+            }
+        }
         let (done, reply) = channel();
         self.store.submit(StoreJob::Registers(job.with(done)));
         reply.recv().unwrap()
@@ -185,6 +191,7 @@ impl Completion for ChannelCompletion {
 #[derive(Default)]
 pub struct Registers {
     pub shard: u8,
+    /// Deletes the shard's state. [`TestStore::persist`] first deletes the registers in pages, as a node does.
     pub wipe: bool,
     /// Gives every object a record of its own, as in a group that is being upgraded.
     pub is_separate: bool,
@@ -195,7 +202,12 @@ pub struct Registers {
 impl Registers {
     pub fn with(self, done: nomad_ports::object_store::JobDone) -> RegisterJob {
         let Self { shard, wipe, is_separate, state, writes } = self;
-        let commit = ShardWrites { shard, wipe, state: state.map(Box::new), writes: writes.into() };
+        let commit = ShardWrites {
+            shard,
+            removes_state: wipe,
+            state: state.map(Box::new),
+            writes: writes.into(),
+        };
         RegisterJob { may_inline: !is_separate, ..RegisterJob::single(commit, done) }
     }
 }

@@ -23,8 +23,10 @@ pub enum CommitKind {
     Reconfiguration(Box<Configuration>),
     /// The removal of some registers of which this node is no longer a replica.
     Purge,
-    /// The removal of all registers of a former membership.
+    /// The removal of some registers of a former membership.
     Wipe,
+    /// The removal of its last registers, and of the shard's state.
+    LastWipe,
     /// Writes nothing. Once it has ended, so have the commits of the actor's earlier generations.
     Barrier,
 }

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use super::commits::CommittedJob;
+use super::{commits::CommittedJob, pages::IdPage};
 use crate::starts::BootEvent;
 use nomad_core::{
     model::{
@@ -83,8 +83,10 @@ pub enum WriterCompletion {
     Planned(Box<ReconfigurationPlan>),
     /// The objects to rescan in this epoch.
     Listed(u64, Vec<ObjectId>),
-    /// The registers of which this node is no longer a replica.
-    ListedToPurge(Vec<ObjectId>),
+    /// Registers of which this node is no longer a replica.
+    ListedToPurge(IdPage),
+    /// Registers of a former membership.
+    ListedToWipe(IdPage),
     /// This many objects of a former group were put into the outbox.
     Salvaged(usize),
     /// One of the above has failed.
@@ -111,6 +113,7 @@ impl Traceable for WriterCompletion {
             Self::Planned(_) => "Planned",
             Self::Listed(..) => "Listed",
             Self::ListedToPurge(_) => "ListedToPurge",
+            Self::ListedToWipe(_) => "ListedToWipe",
             Self::Salvaged(_) => "Salvaged",
             Self::Failed { kind, .. } => kind,
         }
@@ -119,7 +122,8 @@ impl Traceable for WriterCompletion {
     fn detail(&self) -> String {
         match self {
             Self::Planned(plan) => format!("epoch {}", plan.state.configuration.epoch),
-            Self::ListedToPurge(ids) => format!("{} to purge", ids.len()),
+            Self::ListedToPurge(page) => format!("{} to purge", page.ids.len()),
+            Self::ListedToWipe(page) => format!("{} to wipe", page.ids.len()),
             Self::Listed(_, ids) => format!("{} to rescan", ids.len()),
             Self::Salvaged(count) => format!("{count} objects"),
             Self::Failed { error, .. } => error.to_string(),

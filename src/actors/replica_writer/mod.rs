@@ -11,6 +11,7 @@ pub(crate) mod codec;
 mod commits;
 mod frames;
 mod message;
+mod pages;
 mod purge;
 mod reconfiguration;
 mod rescan_progress;
@@ -21,6 +22,7 @@ mod shard;
 mod stats;
 #[cfg(test)]
 mod tests;
+mod wipe;
 
 use std::sync::{Arc, atomic::AtomicU64};
 

@@ -2,18 +2,17 @@
 //!
 //! Invariant: no configuration follows a stable one until its purge is complete.
 
-use std::sync::Arc;
-
 use super::{
-    WriterCx, commits::CommitKind, message::WriterCompletion, reconfiguration::ids_with,
+    WriterCx,
+    commits::CommitKind,
+    message::WriterCompletion,
+    pages::{IdPage, with_fate},
     shard::Shard,
 };
 use nomad_core::{group::table::Configuration, model::object::ObjectId, register::RegisterFate};
 
 /// Registers deleted by one commit. Clients' writes wait for at most one of those.
 const COMMIT_LEN: usize = 128;
-/// The same while the next configuration waits, since the rounds of members that have it wait too.
-const URGENT_COMMIT_LEN: usize = 16_384;
 
 #[derive(Debug, Default)]
 pub(super) enum Purge {
@@ -21,7 +20,7 @@ pub(super) enum Purge {
     #[default]
     None,
     /// That of this stable configuration is running, with the registers that are listed and left.
-    Running(Box<Configuration>, Vec<ObjectId>),
+    Running(Box<Configuration>, IdPage),
     Done(Box<Configuration>),
 }
 
@@ -41,31 +40,37 @@ impl Shard {
             self.purge = Purge::Done(Box::new(configuration));
             return;
         }
-        self.purge = Purge::Running(Box::new(configuration.clone()), Vec::new());
-        let (store, shard) = (Arc::clone(&self.args.store), self.number);
-        let guard = self.completion_guard(cx, "ListedToPurge");
-        cx.tasks.spawn_blocking(move || {
-            let ids = ids_with(RegisterFate::Gone, &*store, shard, this, &configuration);
-            guard.complete(WriterCompletion::from_result(
-                "ListedToPurge",
-                ids,
-                WriterCompletion::ListedToPurge,
-            ));
-        });
+        self.purge = Purge::Running(Box::new(configuration), IdPage::default());
+        self.list_to_purge(cx, None);
     }
 
-    /// Deletes the next registers, with those that are `listed` just now, or ends the purge.
-    pub(super) fn continue_purge(&mut self, cx: &WriterCx<'_>, mut listed: Vec<ObjectId>) {
-        let Purge::Running(configuration, left) = &mut self.purge else { return };
-        left.append(&mut listed);
-        if left.is_empty() {
-            self.purge = Purge::Done(configuration.clone());
-            return self.on_view_changed(cx);
-        }
+    fn list_to_purge(&self, cx: &WriterCx<'_>, after: Option<ObjectId>) {
+        let Purge::Running(configuration, _) = &self.purge else { return };
+        let this = self.args.view.load().this.node;
+        let is_gone = with_fate(RegisterFate::Gone, this, Configuration::clone(configuration));
+        self.list_page(cx, "ListedToPurge", after, is_gone, WriterCompletion::ListedToPurge);
+    }
+
+    pub(super) fn on_listed_to_purge(&mut self, cx: &WriterCx<'_>, listed: IdPage) {
+        let Purge::Running(_, page) = &mut self.purge else { return };
+        *page = listed;
+        self.continue_purge(cx);
+    }
+
+    /// Deletes the next registers, lists more, or ends the purge.
+    pub(super) fn continue_purge(&mut self, cx: &WriterCx<'_>) {
+        let Purge::Running(configuration, page) = &mut self.purge else { return };
+        // While the next configuration waits, so do the rounds of the members that have it.
         let is_urgent = self.args.view.load().epoch() > configuration.epoch;
-        let len = if is_urgent { URGENT_COMMIT_LEN } else { COMMIT_LEN };
-        let writes = left.drain(left.len().saturating_sub(len)..).map(|id| (id, None)).collect();
-        self.persist(cx, CommitKind::Purge, None, writes);
+        let deletions = page.take_deletions(if is_urgent { usize::MAX } else { COMMIT_LEN });
+        if !deletions.is_empty() {
+            self.persist(cx, CommitKind::Purge, None, deletions);
+        } else if let Some(after) = page.next.take() {
+            self.list_to_purge(cx, Some(after));
+        } else {
+            self.purge = Purge::Done(configuration.clone());
+            self.on_view_changed(cx);
+        }
     }
 
     /// Cuts the configurations after the installed one to those that the state machine may have now.

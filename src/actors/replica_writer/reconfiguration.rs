@@ -1,15 +1,13 @@
-//! Reconfiguration of a shard: opens its registers, installs the group's configurations, and clears
-//! the state of a former membership.
+//! Reconfiguration of a shard: opens its registers, and installs the group's configurations.
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-use tracing::{info, warn};
+use tracing::warn;
 
 use super::{
     WriterCx,
     commits::CommitKind,
     message::{ReconfigurationPlan, WriterCompletion},
-    salvage::Salvage,
     shard::{STORE_RETRY_DELAY_US, Shard, WriterState},
 };
 use nomad_core::{
@@ -26,7 +24,6 @@ use nomad_core::{
         Ballot, RegisterEvent, RegisterFate, RegisterOptions, RegisterOutcome, RegisterWrites,
         Registers, ShardOwner, ShardState, fate, is_forced, rescan_order,
     },
-    salvage::FormerMembership,
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
 
@@ -66,7 +63,7 @@ impl Shard {
                     self.begin_deferred(cx);
                 }
             }
-            WriterState::Clearing => {}
+            WriterState::Clearing(_) => {}
             _ => {
                 self.reset(cx, &RegisterOutcome::NotReady);
                 self.open_shard(cx, this, table, membership);
@@ -137,7 +134,7 @@ impl Shard {
                 if (&state.group, state.incarnation)
                     != (&membership.group, membership.incarnation) =>
             {
-                self.clear_former_membership(cx, this, &state, table);
+                self.clear_former_membership(cx, this, &state, table, &membership);
             }
             Ok(state) => match self.clock_wait_us(cx, state.as_ref()) {
                 Some(ahead_us) => self.driver.wake_after(cx, ahead_us),
@@ -155,43 +152,6 @@ impl Shard {
         let is_unknown = self.last_version_time().load(Relaxed) == 0;
         // Do not wait for a clock that was set back.
         (is_unknown && (1..=CLOCK_WAIT_US_MAX).contains(&ahead_us)).then_some(ahead_us)
-    }
-
-    /// Salvages the registers of a former membership into the outbox, and then removes them (rule 28).
-    fn clear_former_membership(
-        &mut self,
-        cx: &WriterCx<'_>,
-        this: NodeId,
-        state: &ShardState,
-        table: &GroupTable,
-    ) {
-        self.state = WriterState::Clearing;
-        let group = &state.group;
-        let cause = self.args.hard_state.read().departure(group, state.incarnation);
-        let former = FormerMembership::new(this, state, cause, table, cx.system.clock.wall());
-        if !former.needs_registers() && self.args.store.stats().outbox_entries == 0 {
-            info!(shard = self.number, group, "removing the registers of a former membership");
-            return self.persist(cx, CommitKind::Wipe, None, RegisterWrites::new());
-        }
-        let salvage = Salvage { store: Arc::clone(&self.args.store), shard: self.number, former };
-        let (from, trace) = (Arc::clone(cx.me.name()), cx.request.trace);
-        let (outbox, guard) = (self.args.outbox.clone(), self.completion_guard(cx, "Salvaged"));
-        cx.tasks.spawn_to_completion(async move {
-            let result = salvage.run(&outbox, &from, trace).await;
-            guard.complete(WriterCompletion::from_result(
-                "Salvaged",
-                result,
-                WriterCompletion::Salvaged,
-            ));
-        });
-    }
-
-    pub(super) fn on_salvaged(&mut self, cx: &WriterCx<'_>, count: usize) {
-        info!(
-            shard = self.number,
-            count, "salvaged objects of a former membership; they will be merged into the group"
-        );
-        self.persist(cx, CommitKind::Wipe, None, RegisterWrites::new());
     }
 
     pub(super) fn retry_later(&mut self, cx: &WriterCx<'_>) {
@@ -295,11 +255,6 @@ impl Shard {
             self.begin_purge(cx, configuration);
         }
         // Further configurations may have been committed in the meantime.
-        self.on_view_changed(cx);
-    }
-
-    pub(super) fn on_wiped(&mut self, cx: &WriterCx<'_>) {
-        self.state = WriterState::Idle;
         self.on_view_changed(cx);
     }
 }

@@ -15,6 +15,7 @@ use super::{
     ReplicaWriterArgs, ReplicaWriterMsg, WriterCx,
     commits::{CommitKind, PendingCommit},
     message::WriterCompletion,
+    pages::IdPage,
     purge::Purge,
 };
 use crate::{membership::MembershipMsg, repair_sweeper::RepairSweeperMsg};
@@ -91,8 +92,8 @@ impl RegisterEnv for StoreEnv<'_> {
 pub(super) enum WriterState {
     /// The node has no group, or the store has failed.
     Idle,
-    /// The registers of a former membership are being salvaged or removed.
-    Clearing,
+    /// The registers of a former membership are being salvaged or removed. Holds the listed registers that are left.
+    Clearing(IdPage),
     /// The shard takes part in rounds.
     Active(GroupIncarnation),
 }
@@ -187,8 +188,11 @@ impl Shard {
             Ok(DriverEvent::Completed(WriterCompletion::Listed(epoch, ids))) => {
                 self.step(cx, RegisterEvent::RescanListed { epoch, ids })
             }
-            Ok(DriverEvent::Completed(WriterCompletion::ListedToPurge(ids))) => {
-                self.continue_purge(cx, ids)
+            Ok(DriverEvent::Completed(WriterCompletion::ListedToPurge(page))) => {
+                self.on_listed_to_purge(cx, page)
+            }
+            Ok(DriverEvent::Completed(WriterCompletion::ListedToWipe(page))) => {
+                self.on_listed_to_wipe(cx, page)
             }
             Ok(DriverEvent::Completed(WriterCompletion::Salvaged(count))) => {
                 self.on_salvaged(cx, count)
@@ -375,10 +379,11 @@ impl Shard {
         writes: RegisterWrites,
     ) {
         self.writes_in_flight += 1;
-        let (shard, wipe) = (self.number, kind == CommitKind::Wipe);
+        let shard = self.number;
+        let removes_state = kind == CommitKind::LastWipe;
         let span = CommitSpan::begin(cx, writes.first().map(|(id, _)| id.clone()));
         let commit = PendingCommit { shard, generation: self.driver.generation(), kind, span };
-        let writes = ShardWrites { shard, wipe, state: state.map(Box::new), writes };
+        let writes = ShardWrites { shard, removes_state, state: state.map(Box::new), writes };
         self.output.push(ShardOutput::Commit(writes, commit));
     }
 
@@ -417,8 +422,9 @@ impl Shard {
             (CommitKind::Reconfiguration(configuration), Ok(())) => {
                 self.on_configuration_installed(cx, *configuration);
             }
-            (CommitKind::Purge, Ok(())) => self.continue_purge(cx, Vec::new()),
-            (CommitKind::Wipe, Ok(())) => self.on_wiped(cx),
+            (CommitKind::Purge, Ok(())) => self.continue_purge(cx),
+            (CommitKind::Wipe, Ok(())) => self.continue_wipe(cx),
+            (CommitKind::LastWipe, Ok(())) => self.on_wiped(cx),
             (_, Err(error)) => self.on_store_failed(cx, &error),
         }
         self.plan_when_idle(cx);

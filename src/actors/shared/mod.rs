@@ -7,3 +7,4 @@ pub mod group_view;
 pub mod local_read;
 pub(crate) mod primary_replica;
 pub mod published_copies;
+pub(crate) mod store_job;

@@ -19,7 +19,10 @@ use futures::{FutureExt, future::BoxFuture, stream::BoxStream};
 pub use self::{
     catalog::SharedCatalog, peers::TriggerPeers, records::load_catalog, rules::RulesMsg,
 };
-use crate::{home_path::HomePath, replica_writer::ShardRouter, rpc::handler::PeerMessage};
+use crate::{
+    home_path::HomePath, replica_writer::ShardRouter, rpc::handler::PeerMessage,
+    shared::store_job::submit,
+};
 use nomad_core::{
     history::{Subject, Update},
     model::{
@@ -362,7 +365,7 @@ impl TriggersActor {
         let (store, now) = (Arc::clone(&self.args.peers.store), cx.system.clock.wall());
         // Writes that were submitted before the rule was known are not reported, so they must end first.
         let is_first = sweep.within.is_none() && cursor == (0, None);
-        let barrier = is_first.then(|| records::submit(&*store, StoreJob::Flush));
+        let barrier = is_first.then(|| submit(&*store, StoreJob::Flush));
         let page = async move {
             if let Some(barrier) = barrier {
                 let _ = barrier.await;

@@ -13,17 +13,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::sync::oneshot;
 use tracing::warn;
 
-use crate::rpc::codec;
+use crate::{rpc::codec, shared::store_job::submit};
 use nomad_core::{
     replicated_set::Tenure,
     trigger::{Catalog, JoinRecord, Rule},
 };
 use nomad_ports::{
     ObjectStore,
-    object_store::{JobDone, StoreError, StoreJob},
+    object_store::{StoreError, StoreJob},
     spawn_blocking,
 };
 
@@ -80,16 +79,6 @@ pub fn load_catalog(store: &dyn ObjectStore) -> Catalog {
 pub(super) fn of_catalog(catalog: &Catalog) -> Vec<RecordChange> {
     let rules: Vec<_> = catalog.rules().all().collect();
     vec![put(RULES.into(), &rules), put(JOINED.into(), &catalog.join_record())]
-}
-
-/// Submits a job at once, and returns the future of its result.
-pub(super) fn submit<F: FnOnce(JobDone) -> StoreJob>(
-    store: &dyn ObjectStore,
-    job: F,
-) -> impl Future<Output = Result<(), StoreError>> + use<F> {
-    let (done, result) = oneshot::channel();
-    store.submit(job(Box::new(move |result| drop(done.send(result)))));
-    async { result.await.unwrap_or(Err(StoreError::Closed)) }
 }
 
 /// Like [`submit`], for changes of records.

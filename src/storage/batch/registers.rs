@@ -3,19 +3,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use fjall::Slice;
 use smallvec::SmallVec;
 
 use super::BatchBuilder;
 use crate::{
     cache::CacheUpdate,
-    format::{self, encode_object, encode_version, expiry_key, object_key, tier_tag},
+    format::{self, encode_object, encode_version, expiry_key, object_key},
     locks::LockKind,
     reader::StoredRegister,
-    records::{
-        self, INLINE_BYTES_MAX, RecordedValue, RegisterRecord, expiring_key, register_key,
-        register_keys,
-    },
+    records::{self, INLINE_BYTES_MAX, RecordedValue, RegisterRecord, expiring_key, register_key},
     table::RecordTable,
 };
 use nomad_core::{
@@ -87,9 +83,8 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         commit: ShardWrites,
         may_inline: bool,
     ) -> Result<(), StoreError> {
-        let ShardWrites { shard, wipe, state, mut writes } = commit;
+        let ShardWrites { shard, removes_state, state, mut writes } = commit;
         let state = state.map(|state| records::encode_shard(&state)).transpose()?;
-        let wiped = if wipe { self.shard_footprints(shard)? } else { BTreeMap::new() };
         // The last write of an object wins.
         if writes.len() > 1 {
             writes = writes.into_iter().collect::<BTreeMap<_, _>>().into_iter().collect();
@@ -97,15 +92,12 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         let mut planned = SmallVec::<[_; 1]>::with_capacity(writes.len());
         for (id, register) in writes {
             debug_assert_eq!(shard_of(&id), shard, "{id} belongs to another shard");
-            planned.push(self.plan(id, register, wipe)?);
+            planned.push(self.plan(id, register)?);
         }
         if planned.iter().any(|planned| planned.is_new) {
             self.ensure_space()?;
         }
         // From here on nothing fails.
-        for (id, before) in wiped {
-            self.remove_register(&id, before);
-        }
         for PlannedWrite { id, register, before, is_new } in planned {
             match register {
                 Some(register) => self.put_register(id, register, before, is_new, may_inline)?,
@@ -114,19 +106,14 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         }
         match state {
             Some(state) => self.put(records::shard_key(shard), state),
-            None if wipe => self.remove(records::shard_key(shard)),
+            None if removes_state => self.remove(records::shard_key(shard)),
             None => {}
         }
         Ok(())
     }
 
-    fn plan(
-        &self,
-        id: ObjectId,
-        register: Option<Register>,
-        wiped: bool,
-    ) -> Result<PlannedWrite, StoreError> {
-        let before = if wiped { Footprint::default() } else { self.footprint(&id)? };
+    fn plan(&self, id: ObjectId, register: Option<Register>) -> Result<PlannedWrite, StoreError> {
+        let before = self.footprint(&id)?;
         let is_new = match &register {
             Some(register) => self.has_new_object(&id, register, &before)?,
             None => false,
@@ -230,55 +217,6 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
 
     fn inline_object(&self, id: &ObjectId) -> Result<Option<Bytes>, StoreError> {
         Ok(self.record(&register_key(id))?.as_ref().and_then(records::inline_object))
-    }
-
-    /// Collects the footprints of all objects of a shard.
-    fn shard_footprints(&self, shard: u8) -> Result<BTreeMap<ObjectId, Footprint>, StoreError> {
-        let mut found = BTreeMap::new();
-        let (start, end) = register_keys(shard);
-        self.for_each_record(start, end, |key, record| {
-            if let Ok(id) = ObjectId::read(key.get(2..).unwrap_or_default()) {
-                let footprint = self.record_footprint(&id, record)?;
-                found.insert(id, footprint);
-            }
-            Ok(())
-        })?;
-        if self.staged.metadata.is_loose {
-            let tag = tier_tag(Tier::Group);
-            self.for_each_record(vec![tag], vec![tag + 1], |key, _| {
-                if let Ok(id) = ObjectId::read(key.get(1..).unwrap_or_default())
-                    && shard_of(&id) == shard
-                    && !found.contains_key(&id)
-                {
-                    let footprint = self.loose_footprint(&id)?;
-                    found.insert(id, footprint);
-                }
-                Ok(())
-            })?;
-        }
-        Ok(found)
-    }
-
-    /// Visits the records of a range, including staged changes, in no particular order.
-    fn for_each_record(
-        &self,
-        start: Vec<u8>,
-        end: Vec<u8>,
-        mut visit: impl FnMut(&[u8], &Bytes) -> Result<(), StoreError>,
-    ) -> Result<(), StoreError> {
-        let staged = &self.staged.ops;
-        for (key, op) in staged.range::<Slice, _>(Slice::new(&start)..Slice::new(&end)) {
-            if let Some(record) = op {
-                visit(key, &Bytes::from_owner(record.clone()))?;
-            }
-        }
-        for entry in self.table.range(start, end) {
-            let (key, record) = entry?;
-            if !staged.contains_key(&key[..]) {
-                visit(&key, &record)?;
-            }
-        }
-        Ok(())
     }
 
     fn put_register(

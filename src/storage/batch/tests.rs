@@ -15,7 +15,7 @@ use nomad_core::{
         change::{Condition, Content},
         time::UnixSecs,
     },
-    register::{Ballot, Register, ShardState, Tombstone, Value, shard_of},
+    register::{Ballot, Register, ShardState, Tombstone, Value},
 };
 use nomad_ports::object_store::{ListingQuery, OutboxChange, RegisterJob, ShardWrites};
 
@@ -114,10 +114,6 @@ fn persist(id: &ObjectId, register: Option<Register>) -> StoreJob {
     job(ShardWrites::of(id.clone(), register), false)
 }
 
-fn wipe(shard: u8) -> StoreJob {
-    job(ShardWrites { shard, wipe: true, ..ShardWrites::default() }, false)
-}
-
 struct Done(mpsc::Sender<WriteResult>);
 
 impl Completion for Done {
@@ -189,37 +185,7 @@ fn later_jobs_see_earlier_jobs_in_batch() {
 }
 
 #[test]
-fn wipe_removes_writes_from_same_batch() {
-    let mut fixture = Fixture::new();
-    let shard = 3;
-    let ids: Vec<_> = (0..)
-        .map(|index| id(&format!("k{index}")))
-        .filter(|id| shard_of(id) == shard)
-        .take(5)
-        .collect();
-    let (on_disk, loose_on_disk) = (put(&ids[1]), persist(&ids[0], Some(live(&ids[0], 1))));
-    fixture.run(vec![on_disk.0, loose_on_disk]);
-    let (loose, _response) = put(&ids[3]);
-    let (after, _response) = put(&ids[4]);
-    fixture.run(vec![
-        persist(&ids[2], Some(live(&ids[2], 1))),
-        loose,
-        persist(&ids[0], None),
-        wipe(shard),
-        persist(&ids[2], Some(tombstone(7))),
-        after,
-    ]);
-    for id in [&ids[0], &ids[1], &ids[3]] {
-        assert_eq!(fixture.register(id), None, "{id}");
-    }
-    assert_eq!(fixture.register(&ids[2]), Some(tombstone(7)));
-    assert!(fixture.register(&ids[4]).is_some());
-    let index = fixture.records.keys().filter(|key| matches!(key[0], TAG_EXPIRING | TAG_EXPIRY));
-    assert_eq!(index.count(), 1);
-}
-
-#[test]
-fn wipe_removes_shard_state() {
+fn commit_removes_shard_state() {
     let (mut fixture, shard) = (Fixture::new(), 3);
     let state = ShardState {
         group: "group-a".into(),
@@ -241,7 +207,8 @@ fn wipe_removes_shard_state() {
     let commit = ShardWrites { shard, state: Some(state.clone().into()), ..ShardWrites::default() };
     fixture.run(vec![job(commit, false)]);
     assert_eq!(reader::shard_state(&fixture.records, shard).unwrap(), Some(state));
-    fixture.run(vec![wipe(shard)]);
+    let removal = ShardWrites { shard, removes_state: true, ..ShardWrites::default() };
+    fixture.run(vec![job(removal, false)]);
     assert_eq!(reader::shard_state(&fixture.records, shard).unwrap(), None);
 }
 
