@@ -438,6 +438,10 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// even its ballots are unreadable, it has accepted nothing.
     fn register(&self, id: &ObjectId) -> Result<Option<Register>, StoreError>;
 
+    /// Returns a register's head, without reading or verifying its object. An object that is stored without a register has
+    /// none.
+    fn register_head(&self, id: &ObjectId) -> Result<Option<RegisterHead>, StoreError>;
+
     /// Returns up to `limit` registers of a shard after `after`, sorted by id; none at the end.
     /// Includes corrupt objects and those stored without a register.
     fn registers(

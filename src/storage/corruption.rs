@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use parking_lot::Mutex;
 use tracing::warn;
 
-use super::{reader, table::RecordTable};
+use super::{reader, records::register_key, table::RecordTable};
 use nomad_core::{
     model::object::{Object, ObjectId, Tier},
     register::Register,
 };
-use nomad_ports::object_store::StoreError;
+use nomad_ports::object_store::{RegisterHead, StoreError};
 
 /// Maximum number of tracked objects. Others are tracked when they are read again after these are
 /// repaired.
@@ -62,6 +62,18 @@ impl CorruptionTracker {
             }
             register => register,
         }
+    }
+
+    /// Reads a register's head. It counts as damaged while the object is tracked.
+    pub fn head(
+        &self,
+        table: &impl RecordTable,
+        id: &ObjectId,
+    ) -> Result<Option<RegisterHead>, StoreError> {
+        let head =
+            table.get(&register_key(id))?.map(|record| reader::register_head(id.clone(), &record));
+        let is_tracked = self.0.lock().ids.contains(id);
+        Ok(head.map(|head| RegisterHead { is_damaged: head.is_damaged || is_tracked, ..head }))
     }
 
     fn record(&self, id: &ObjectId, reason: &str) {

@@ -276,6 +276,10 @@ impl ObjectStore for FjallStore {
         })
     }
 
+    fn register_head(&self, id: &ObjectId) -> Result<Option<RegisterHead>, StoreError> {
+        self.shared.with_engine(|engine| self.shared.corruption.head(engine, id))
+    }
+
     fn damaged(&self) -> Result<Vec<ObjectId>, StoreError> {
         if self.shared.corruption.counts().1 == 0 {
             return Ok(Vec::new());

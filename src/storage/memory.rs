@@ -295,6 +295,10 @@ impl ObjectStore for MemoryStore {
         self.corrupt.register(&state.records, id, state.metadata.is_loose)
     }
 
+    fn register_head(&self, id: &ObjectId) -> Result<Option<RegisterHead>, StoreError> {
+        self.corrupt.head(&self.state().records, id)
+    }
+
     fn damaged(&self) -> Result<Vec<ObjectId>, StoreError> {
         let state = self.state();
         Ok(self.corrupt.remaining(&state.records, state.metadata.is_loose))

@@ -223,7 +223,7 @@ fn peek_id(
     }
 }
 
-fn register_head(id: ObjectId, record: &[u8]) -> RegisterHead {
+pub fn register_head(id: ObjectId, record: &[u8]) -> RegisterHead {
     match RegisterRecord::decode(&id, record) {
         Ok(record) => record.head(id),
         Err(_) => damaged_head(id),

@@ -81,8 +81,8 @@ impl Drop for MailboxShare {
 pub enum WriterCompletion {
     /// The reconfiguration plan for this shard is ready.
     Planned(Box<ReconfigurationPlan>),
-    /// The objects to rescan in this epoch.
-    Listed(u64, Vec<ObjectId>),
+    /// Objects to rescan in this epoch.
+    Listed(u64, IdPage),
     /// Registers of which this node is no longer a replica.
     ListedToPurge(IdPage),
     /// Registers of a former membership.
@@ -124,7 +124,7 @@ impl Traceable for WriterCompletion {
             Self::Planned(plan) => format!("epoch {}", plan.state.configuration.epoch),
             Self::ListedToPurge(page) => format!("{} to purge", page.ids.len()),
             Self::ListedToWipe(page) => format!("{} to wipe", page.ids.len()),
-            Self::Listed(_, ids) => format!("{} to rescan", ids.len()),
+            Self::Listed(_, page) => format!("{} to rescan", page.ids.len()),
             Self::Salvaged(count) => format!("{count} objects"),
             Self::Failed { error, .. } => error.to_string(),
         }

@@ -14,6 +14,7 @@ mod message;
 mod pages;
 mod purge;
 mod reconfiguration;
+mod rescan;
 mod rescan_progress;
 mod router;
 mod rpc;

@@ -8,6 +8,7 @@ use super::{
     WriterCx,
     commits::CommitKind,
     message::{ReconfigurationPlan, WriterCompletion},
+    pages::{IdPage, with_fate},
     shard::{STORE_RETRY_DELAY_US, Shard, WriterState},
 };
 use nomad_core::{
@@ -21,14 +22,15 @@ use nomad_core::{
         object::{ObjectId, Version},
     },
     register::{
-        Ballot, RegisterEvent, RegisterFate, RegisterOptions, RegisterOutcome, RegisterWrites,
-        Registers, ShardOwner, ShardState, fate, is_forced, rescan_order,
+        RegisterEvent, RegisterFate, RegisterOptions, RegisterOutcome, RegisterWrites, Registers,
+        ShardOwner, ShardState, is_forced,
     },
 };
-use nomad_ports::{ObjectStore, object_store::StoreError};
+use nomad_ports::{
+    ObjectStore,
+    object_store::{RegisterHead, StoreError},
+};
 
-/// Registers read per page.
-const PAGE_SIZE: usize = 1_000;
 /// Maximum ids logged per shard of the objects that lost their majority.
 const LOGGED_IDS_MAX: usize = 100;
 /// Maximum wait for the clock to pass the versions that an earlier process may have assigned.
@@ -204,7 +206,7 @@ impl Shard {
         let this = self.args.view.load().this.node;
         let (store, shard) = (Arc::clone(&self.args.store), self.number);
         let guard = self.completion_guard(cx, "Planned");
-        // May read 100,000 records, so it must not run in a handler.
+        // May read all heads, so it must not run in a handler.
         cx.tasks.spawn_blocking(move || {
             let planned = plan_reconfiguration(&*store, shard, this, state);
             guard.complete(WriterCompletion::from_result("Planned", planned, |plan| {
@@ -239,18 +241,7 @@ impl Shard {
         self.step(cx, RegisterEvent::ConfigurationInstalled { epoch });
         let is_current = self.driver.machine().as_ref().and_then(Registers::epoch) == Some(epoch);
         if is_current && configuration.is_joint() {
-            let this = self.args.view.load().this.node;
-            let (store, shard) = (Arc::clone(&self.args.store), self.number);
-            let guard = self.completion_guard(cx, "Listed");
-            cx.tasks.spawn_blocking(move || {
-                let ids = match configuration.moves_replicas() {
-                    true => ids_with(RegisterFate::Rescanned, &*store, shard, this, &configuration),
-                    false => Ok(Vec::new()),
-                };
-                guard.complete(WriterCompletion::from_result("Listed", ids, |ids| {
-                    WriterCompletion::Listed(epoch, rescan_order(this, ids, &configuration))
-                }));
-            });
+            self.list_to_rescan(cx, epoch, None);
         } else if is_current {
             self.begin_purge(cx, configuration);
         }
@@ -276,38 +267,20 @@ fn plan_reconfiguration(
     state: ShardState,
 ) -> Result<ReconfigurationPlan, StoreError> {
     let configuration = &state.configuration;
-    let mut forced = Vec::new();
-    if configuration.is_forced() {
-        forced = ids_with(RegisterFate::Rescanned, store, shard, this, configuration)?;
-        forced.retain(|id| is_forced(id, configuration));
-    }
-    let count = forced.len() as u64;
-    forced.truncate(LOGGED_IDS_MAX);
-    Ok(ReconfigurationPlan { state, forced: (count, forced) })
-}
-
-/// Lists the registers of a shard on which a configuration has this effect.
-pub(super) fn ids_with(
-    wanted: RegisterFate,
-    store: &dyn ObjectStore,
-    shard: u8,
-    this: NodeId,
-    configuration: &Configuration,
-) -> Result<Vec<ObjectId>, StoreError> {
-    let (mut ids, mut after) = (Vec::new(), None);
-    loop {
-        let page = store.registers(shard, after.as_ref(), PAGE_SIZE)?;
-        let is_last = page.len() < PAGE_SIZE;
-        after = page.last().map(|head| head.id.clone());
-        for head in page {
-            // A corrupt register may have held an accepted value.
-            let is_accepted = head.accepted != Ballot::NONE || head.is_damaged;
-            if fate(&head.id, is_accepted, configuration, this) == wanted {
-                ids.push(head.id);
-            }
-        }
-        if is_last {
-            return Ok(ids);
+    let is_rescanned = with_fate(RegisterFate::Rescanned, this, configuration.clone());
+    let is_selected =
+        |head: &RegisterHead| is_rescanned(head) && is_forced(&head.id, configuration);
+    let mut count = 0;
+    let mut first = Vec::new();
+    let mut after = None;
+    while configuration.is_forced() {
+        let IdPage { ids, next } = IdPage::read(store, shard, after.as_ref(), is_selected)?;
+        count += ids.len() as u64;
+        first.extend(ids.into_iter().take(LOGGED_IDS_MAX - first.len()));
+        after = next;
+        if after.is_none() {
+            break;
         }
     }
+    Ok(ReconfigurationPlan { state, forced: (count, first) })
 }

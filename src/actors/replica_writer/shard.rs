@@ -26,8 +26,8 @@ use nomad_core::{
         work_budget::Work,
     },
     register::{
-        Declined, OpId, Register, RegisterEffect, RegisterEnv, RegisterEvent, RegisterMessage,
-        RegisterOp, RegisterOutcome, RegisterWrites, Registers, ShardState,
+        Ballot, Declined, OpId, Register, RegisterEffect, RegisterEnv, RegisterEvent,
+        RegisterMessage, RegisterOp, RegisterOutcome, RegisterWrites, Registers, ShardState,
     },
     trigger::Catalog,
     trigger::CatalogWait,
@@ -64,6 +64,10 @@ struct StoreEnv<'a> {
 impl RegisterEnv for StoreEnv<'_> {
     fn register(&self, id: &ObjectId) -> Result<Option<Register>, String> {
         self.store.register(id).map_err(|error| error.to_string())
+    }
+
+    fn accepted_ballot(&self, id: &ObjectId) -> Option<Ballot> {
+        self.store.register_head(id).ok()?.filter(|head| !head.is_damaged).map(|head| head.accepted)
     }
 
     fn store_refusal(&self) -> Option<(Declined, String)> {
@@ -185,8 +189,8 @@ impl Shard {
             Ok(DriverEvent::Completed(WriterCompletion::Planned(plan))) => {
                 self.on_planned(cx, plan)
             }
-            Ok(DriverEvent::Completed(WriterCompletion::Listed(epoch, ids))) => {
-                self.step(cx, RegisterEvent::RescanListed { epoch, ids })
+            Ok(DriverEvent::Completed(WriterCompletion::Listed(epoch, IdPage { ids, next }))) => {
+                self.step(cx, RegisterEvent::RescanListed { epoch, ids, next })
             }
             Ok(DriverEvent::Completed(WriterCompletion::ListedToPurge(page))) => {
                 self.on_listed_to_purge(cx, page)
@@ -349,6 +353,9 @@ impl Shard {
                 self.args.sweeper.tell(cx.me.name(), RequestContext::default(), missed);
             }
             RegisterEffect::LeftBehind { epoch, oldest } => self.on_left_behind(epoch, oldest),
+            RegisterEffect::ListRescan { epoch, after } => {
+                self.list_to_rescan(cx, epoch, Some(after))
+            }
             RegisterEffect::Rescanned { epoch } => {
                 if let WriterState::Active(membership) = &self.state {
                     self.args.rescans.done(self.number, &membership.group, epoch);

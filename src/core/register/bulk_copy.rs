@@ -4,13 +4,16 @@
 //! Invariant: a value is sent only if its ballot is of an earlier epoch, and a majority of the old
 //! replicas has reported that ballot in this one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+};
 
 use serde::{Deserialize, Serialize};
 
 use super::{
     Ballot, History, PaxosMessage, Register, Registers, ReplicaMask, ReplicaSet, StepContext,
-    Timer, Value, acceptor::ReplicaResponse, message::VERSION_TIME_MAX,
+    Timer, Value, acceptor::ReplicaResponse, message::VERSION_TIME_MAX, rescan::ShardRescan,
 };
 use crate::model::{node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::TraceContext};
 
@@ -18,6 +21,9 @@ use crate::model::{node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::
 const BATCH_BYTES_MAX: usize = 512 << 10;
 /// Members begin with different objects. A short first batch keeps them apart in a small shard too.
 const FIRST_BATCH_MAX: usize = 32;
+/// The work budget is charged for this many comparisons as for one copy. So a rescan also passes new objects faster than
+/// clients create them.
+const COMPARISONS_PER_COPY: usize = 4;
 /// Number of resends after which a batch stops waiting for a replica that it does not need.
 const RESENDS_MAX: u32 = 2;
 
@@ -52,6 +58,10 @@ pub(super) struct BulkCopy {
     /// Replicas that have not responded to the resends. No batch waits for them until they do.
     silent: BTreeSet<NodeId>,
     next_batch_at: MonotonicUs,
+    /// The values that were sent since the work budget was last charged.
+    unpaid: usize,
+    /// The length of the next batch. It doubles, until the values of a batch do not fit.
+    batch_len: usize,
 }
 
 #[derive(Debug)]
@@ -68,7 +78,9 @@ struct Batch {
 #[derive(Debug)]
 struct Item {
     id: ObjectId,
-    register: Register,
+    ballot: Ballot,
+    /// Read only for a replica that is behind.
+    value: Option<(Value, History)>,
     set: ReplicaSet,
     /// The replicas by their last response.
     same: ReplicaMask,
@@ -79,7 +91,14 @@ struct Item {
 impl BulkCopy {
     pub fn new(random: u64) -> Self {
         let (silent, next_batch_at) = Default::default();
-        Self { batch: None, number: random, silent, next_batch_at }
+        Self {
+            batch: None,
+            number: random,
+            silent,
+            next_batch_at,
+            unpaid: 0,
+            batch_len: FIRST_BATCH_MAX,
+        }
     }
 
     pub fn is_ready(&self, now: MonotonicUs) -> bool {
@@ -105,10 +124,10 @@ impl Batch {
     }
 
     fn request(&self, number: u64, indices: &[usize]) -> Option<PaxosMessage> {
-        let entry = |Item { id, register, .. }: &Item| BulkEntry {
+        let entry = |Item { id, ballot, value, .. }: &Item| BulkEntry {
             id: id.clone(),
-            ballot: register.accepted,
-            value: self.has_values.then(|| (register.value.clone(), register.history.clone())),
+            ballot: *ballot,
+            value: value.clone(),
         };
         let entries: Vec<_> =
             indices.iter().filter_map(|at| self.items.get(*at)).map(entry).collect();
@@ -131,27 +150,26 @@ impl Registers {
         if !is_due || !self.reconfiguration.is_open() || !self.is_eligible_for_all() {
             return false;
         }
-        let (mut items, mut bytes) = (Vec::new(), 0);
-        let is_first =
-            self.rescan.as_ref().is_some_and(|it| it.bulk.next_batch_at == MonotonicUs(0));
-        for _ in 0..self.options.bulk_max.min(if is_first { FIRST_BATCH_MAX } else { usize::MAX }) {
+        let mut items = Vec::new();
+        let Some(ShardRescan { bulk, .. }) = &mut self.rescan else { return false };
+        let len = bulk.batch_len.min(self.options.bulk_max);
+        bulk.batch_len = 2 * len;
+        for _ in 0..len {
             let Some(id) = self.rescan.as_mut().and_then(|it| it.unstarted.pop()) else { break };
             let item = self.bulk_item(step, &id);
             let Some(rescan) = &mut self.rescan else { break };
-            let Some(item) = item else {
-                rescan.for_rounds.push(id);
-                continue;
-            };
-            bytes += item.register.value.len_bytes() + item.register.history.payload_bytes();
-            if bytes > BATCH_BYTES_MAX && !items.is_empty() {
-                rescan.unstarted.push(id);
-                break;
+            match item {
+                Some(item) => items.push(item),
+                None => rescan.for_rounds.push(id),
             }
-            items.push(item);
         }
-        if let Some(rescan) = self.rescan.as_mut().filter(|it| !it.unstarted.is_empty()) {
+        if let Some(rescan) =
+            self.rescan.as_mut().filter(|it| !it.unstarted.is_empty() || !it.is_listed())
+        {
+            let copies =
+                mem::take(&mut rescan.bulk.unpaid).max(items.len().div_ceil(COMPARISONS_PER_COPY));
             // Never at once: a batch reads the store in a step that also serves clients.
-            let at = step.now.monotonic.plus_us(step.env.spend_on_bulk_copy(items.len()).max(1));
+            let at = step.now.monotonic.plus_us(step.env.spend_on_bulk_copy(copies).max(1));
             rescan.bulk.next_batch_at = at;
             self.timers.insert((at, Timer::NextBatch));
         }
@@ -163,13 +181,58 @@ impl Registers {
     fn bulk_item(&mut self, step: StepContext<'_>, id: &ObjectId) -> Option<Item> {
         let (set, none) = (self.replica_set(id), ReplicaMask::default());
         let same = none.with(set.index_of(self.owner.node)?);
-        let register = self.register(step, id).ok()??;
+        if self.pending_writes.pending(id).is_some() || set.is_forced() {
+            return None;
+        }
+        let ballot = match self.unverified_ballot(step, id) {
+            Some(ballot) => ballot,
+            None => self.register(step, id).ok()?.filter(|it| it.value.is_readable())?.accepted,
+        };
         // Objects stored without a register all share one ballot, which identifies no value.
-        let is_usable = register.accepted.epoch > 0
-            && register.value.is_readable()
-            && self.pending_writes.pending(id).is_none()
-            && !set.is_forced();
-        is_usable.then(|| Item { id: id.clone(), register, set, same, behind: none, other: none })
+        (ballot.epoch > 0).then(|| Item {
+            id: id.clone(),
+            ballot,
+            value: None,
+            set,
+            same,
+            behind: none,
+            other: none,
+        })
+    }
+
+    /// Returns the accepted ballot without reading the value. A sole replica must verify its values, since nothing can repair
+    /// them after the change.
+    fn unverified_ballot(&self, step: StepContext<'_>, id: &ObjectId) -> Option<Ballot> {
+        self.installed().filter(|it| it.layout().replica_count() > 1)?;
+        step.env.accepted_ballot(id)
+    }
+
+    /// Reads the values of as many decided objects as fit, and sends them to the replicas that are behind. The other objects
+    /// are compared again, since another member may send them first.
+    fn send_values(&mut self, step: StepContext<'_>, decided: Vec<Item>) {
+        let mut decided = decided.into_iter();
+        let mut items = Vec::new();
+        let mut size_bytes = 0;
+        while let Some(item) = decided.next() {
+            let is_unchanged = |it: &Register| it.accepted == item.ballot && it.value.is_readable();
+            let register = self.register(step, &item.id).ok().flatten().filter(is_unchanged);
+            let Some(rescan) = &mut self.rescan else { return };
+            let Some(Register { value, history, .. }) = register else {
+                rescan.for_rounds.push(item.id);
+                continue;
+            };
+            size_bytes += value.len_bytes() + history.payload_bytes();
+            if size_bytes > BATCH_BYTES_MAX && !items.is_empty() {
+                rescan.bulk.batch_len = items.len();
+                rescan.unstarted.extend(decided.rev().chain([item]).map(|item| item.id));
+                break;
+            }
+            rescan.bulk.unpaid += 1;
+            items.push(Item { value: Some((value, history)), ..item });
+        }
+        let mut batch = Batch::new(items, true, |item| item.behind);
+        batch.items.iter_mut().for_each(|item| item.behind = ReplicaMask::default());
+        self.send_batch(step, batch);
     }
 
     /// Starts one step of a batch.
@@ -285,16 +348,14 @@ impl Registers {
             } else if is_decided
                 && item.other.is_empty()
                 && !item.behind.is_empty()
-                && item.register.accepted.epoch < epoch
+                && item.ballot.epoch < epoch
             {
                 to_send.push(item);
             } else {
                 rescan.for_rounds.push(item.id);
             }
         }
-        let mut next = Batch::new(to_send, true, |item| item.behind);
-        next.items.iter_mut().for_each(|item| item.behind = ReplicaMask::default());
-        self.send_batch(step, next);
+        self.send_values(step, to_send);
         true
     }
 
@@ -340,6 +401,9 @@ impl Registers {
         // The response waits only for the writes of this step.
         if self.pending_writes.pending(&id).is_some() {
             return None;
+        }
+        if self.unverified_ballot(step, &id) == Some(ballot) {
+            return Some(BulkState::Same);
         }
         let (held, epoch) = (self.register(step, &id).ok()?, self.epoch()?);
         match &held {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use super::{
-    Declined, Ownership, OwnershipChange, OwnershipState, Register, RegisterChange,
+    Ballot, Declined, Ownership, OwnershipChange, OwnershipState, Register, RegisterChange,
     RegisterMessage, ReplacedWrites, SalvagedValue, ShardState, Value,
     error::HistoryFull,
     intent::{LockedObject, StepOutcome, TransactionStep},
@@ -75,13 +75,16 @@ pub enum RegisterEvent {
     ConfigurationInstalled {
         epoch: u64,
     },
-    /// Follows the installation of a joint configuration. Rounds run meanwhile.
+    /// A page of a rescan. The first follows the installation of a joint configuration, and each other one a
+    /// [`RegisterEffect::ListRescan`]. Rounds run meanwhile.
     RescanListed {
         epoch: u64,
         /// Read after the installation: the objects that have an accepted ballot and satisfy
         /// [`is_rescanned`](super::is_rescanned), preferably in
         /// [`rescan_order`](super::rescan_order).
         ids: Vec<ObjectId>,
+        /// The id after which the next page begins; `None` on the last page.
+        next: Option<ObjectId>,
     },
     /// The members that have acknowledged this node's boot. Sent only for a boot that could have
     /// lost state and so needs acknowledgements to take part (rule 18): before any other event, and
@@ -246,6 +249,8 @@ pub enum RegisterEffect {
         /// The oldest epoch still available.
         oldest: u64,
     },
+    /// List the next page of a rescan. Completes with [`RegisterEvent::RescanListed`].
+    ListRescan { epoch: u64, after: ObjectId },
     /// This node has finished the rescan of a joint epoch (rule 9).
     Rescanned { epoch: u64 },
 }
@@ -257,6 +262,12 @@ pub trait RegisterEnv {
     /// # Errors
     /// If the store is currently unreadable. The node then takes no part in the object's rounds.
     fn register(&self, id: &ObjectId) -> Result<Option<Register>, String>;
+
+    /// Returns the accepted ballot of the last persisted register, without reading its value. `None` if the value is known
+    /// to be unreadable, or if only [`register`](Self::register) can tell.
+    fn accepted_ballot(&self, _: &ObjectId) -> Option<Ballot> {
+        None
+    }
 
     /// Returns what the local store currently refuses ([`Declined::Objects`] or
     /// [`Declined::Writes`]) and why; `None` = nothing. This is only a hint: the store decides on

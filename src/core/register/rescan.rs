@@ -14,9 +14,19 @@ use crate::model::{object::ObjectId, time::MonotonicUs};
 /// Maximum number of resends to a reachable replica that does not respond.
 const JOINER_RESENDS_MAX: u32 = 2;
 
+/// How far the shard's registers are listed.
+#[derive(Debug, PartialEq, Eq)]
+enum Listing {
+    /// The page after this id is requested once the listed objects run out.
+    Paused(ObjectId),
+    Requested,
+    Complete,
+}
+
 #[derive(Debug)]
 pub(super) struct ShardRescan {
     epoch: u64,
+    listing: Listing,
     /// Objects that wait for the bulk copy, and for a round, in reverse order.
     pub unstarted: Vec<ObjectId>,
     pub for_rounds: Vec<ObjectId>,
@@ -29,9 +39,13 @@ pub(super) struct ShardRescan {
 }
 
 impl ShardRescan {
-    /// Returns the number of unfinished objects.
+    /// Returns the number of listed objects that are unfinished.
     pub fn remaining(&self) -> usize {
         self.unstarted.len() + self.bulk.running() + self.for_rounds.len() + self.running.len()
+    }
+
+    pub fn is_listed(&self) -> bool {
+        self.listing == Listing::Complete
     }
 
     /// Returns whether the bulk copy can take more objects.
@@ -41,31 +55,42 @@ impl ShardRescan {
 }
 
 impl Registers {
-    pub(super) fn begin_rescan(&mut self, epoch: u64, ids: Vec<ObjectId>) {
+    pub(super) fn on_rescan_listed(
+        &mut self,
+        epoch: u64,
+        ids: Vec<ObjectId>,
+        next: Option<ObjectId>,
+    ) {
         // A later configuration makes the list obsolete.
         if self.epoch() != Some(epoch) || !self.is_joint() || !self.reconfiguration.is_open() {
             return;
         }
-        let faults = self.options.faults();
-        let mut remaining = if faults.no_rescan { Vec::new() } else { ids };
-        remaining.reverse();
-        if faults.rescanned_at_once {
+        let mut rescan = self.rescan.take().unwrap_or_else(|| self.begin_rescan(epoch));
+        debug_assert_eq!((rescan.epoch, &rescan.listing), (epoch, &Listing::Requested));
+        rescan.listing = next.map_or(Listing::Complete, Listing::Paused);
+        let queue =
+            if self.options.bulk_max == 0 { &mut rescan.for_rounds } else { &mut rescan.unstarted };
+        if !self.options.faults().no_rescan {
+            queue.splice(0..0, ids.into_iter().rev());
+        }
+        self.rescan = Some(rescan);
+        self.advance_rescan();
+    }
+
+    fn begin_rescan(&mut self, epoch: u64) -> ShardRescan {
+        if self.options.faults().rescanned_at_once {
             self.out.push(RegisterEffect::Rescanned { epoch });
         }
-        let (unstarted, for_rounds) = match self.options.bulk_max {
-            0 => (Vec::new(), remaining),
-            _ => (remaining, Vec::new()),
-        };
-        self.rescan = Some(ShardRescan {
+        ShardRescan {
             epoch,
-            unstarted,
-            for_rounds,
+            listing: Listing::Requested,
+            unstarted: Vec::new(),
+            for_rounds: Vec::new(),
             bulk: BulkCopy::new(self.next_random()),
             running: BTreeSet::new(),
             is_done: false,
             waits_for_joiners: true,
-        });
-        self.advance_rescan();
+        }
     }
 
     pub(super) fn advance_rescan(&mut self) {
@@ -82,7 +107,14 @@ impl Registers {
             queue.tasks.push_front(QueuedTask { op: None, task: RoundTask::Rescan });
             self.runnable.insert(id);
         }
-        if is_eligible && rescan.remaining() == 0 && !rescan.is_done {
+        if let Listing::Paused(after) = &rescan.listing
+            && rescan.unstarted.is_empty()
+            && rescan.for_rounds.is_empty()
+        {
+            self.out.push(RegisterEffect::ListRescan { epoch: rescan.epoch, after: after.clone() });
+            rescan.listing = Listing::Requested;
+        }
+        if is_eligible && rescan.is_listed() && rescan.remaining() == 0 && !rescan.is_done {
             rescan.is_done = true;
             let epoch = rescan.epoch;
             self.out.push(RegisterEffect::Rescanned { epoch });

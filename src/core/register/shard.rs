@@ -149,7 +149,9 @@ impl Registers {
             }
             RegisterEvent::Configured { chain } => self.on_configured(chain),
             RegisterEvent::ConfigurationInstalled { epoch } => self.on_installed(step, epoch),
-            RegisterEvent::RescanListed { epoch, ids } => self.begin_rescan(epoch, ids),
+            RegisterEvent::RescanListed { epoch, ids, next } => {
+                self.on_rescan_listed(epoch, ids, next)
+            }
             RegisterEvent::BootAcknowledged { nodes } => self.on_boot_acknowledged(step, nodes),
             RegisterEvent::ResponsesInvalidated { node } => {
                 self.on_responses_invalidated(step, node)

@@ -108,6 +108,14 @@ impl RegisterEnv for DiskEnv<'_> {
         Ok(self.disk.registers.get(id).cloned())
     }
 
+    /// Like the store, it does not notice a corrupt value.
+    fn accepted_ballot(&self, id: &ObjectId) -> Option<Ballot> {
+        let register = self.register(id).ok()??;
+        let is_known =
+            register.accepted != Ballot::NONE && !matches!(register.value, Value::Unrecoverable(_));
+        is_known.then_some(register.accepted)
+    }
+
     fn store_refusal(&self) -> Option<(Declined, String)> {
         self.declines.map(|what| (what, "the disk is full".into()))
     }
@@ -283,14 +291,25 @@ impl World {
         match job {
             Job::Persist(ticket, ..) => self.step(n, RegisterEvent::Persisted { ticket }),
             Job::InstallConfiguration(state) => {
-                let (epoch, ids) =
-                    (state.configuration.epoch, machine.to_rescan(&state.configuration));
+                let epoch = state.configuration.epoch;
                 self.step(n, RegisterEvent::ConfigurationInstalled { epoch });
                 if state.configuration.is_joint() {
-                    self.step(n, RegisterEvent::RescanListed { epoch, ids });
+                    self.list_rescan(n, epoch, None);
                 }
             }
         }
+    }
+
+    /// Delivers a page of one or two objects, as they are on the disk now.
+    pub fn list_rescan(&mut self, n: usize, epoch: u64, after: Option<&ObjectId>) {
+        let machine = &self.machines[n];
+        let Some(state) = &machine.disk.state else { return };
+        let mut ids = machine.to_rescan(&state.configuration);
+        ids.retain(|id| Some(id) > after);
+        let len = 1 + n % 2;
+        let next = (ids.len() > len).then(|| ids[len - 1].clone());
+        ids.truncate(len);
+        self.step(n, RegisterEvent::RescanListed { epoch, ids, next });
     }
 
     fn enqueue_job(&mut self, n: usize, job: Job) {
@@ -339,6 +358,11 @@ impl World {
             RegisterEffect::End { op, ended } => self.end(n, op, ended),
             // `sweep` repairs any object at any time.
             RegisterEffect::Changed(_) | RegisterEffect::Missed { .. } => {}
+            RegisterEffect::ListRescan { epoch, after } => {
+                let wait = self.rng.random_range(0..30 * MS);
+                let generation = Some(self.machines[n].generation);
+                self.schedule(wait, n, generation, SimEvent::ListRescan { epoch, after });
+            }
             RegisterEffect::Rescanned { epoch } => {
                 self.print_trace(n, || format!("has rescanned {epoch}"));
                 if self.is_unrecognized_clone(n) {

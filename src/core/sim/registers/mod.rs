@@ -203,9 +203,17 @@ impl Plan {
 
 pub enum SimEvent {
     /// A message arrives.
-    Deliver { from: usize, bytes: Vec<u8>, stamp: Option<Box<Stamp>> },
+    Deliver {
+        from: usize,
+        bytes: Vec<u8>,
+        stamp: Option<Box<Stamp>>,
+    },
     /// The oldest job of a process is durable.
     Stored,
+    ListRescan {
+        epoch: u64,
+        after: ObjectId,
+    },
     /// The store has refused a write.
     Refused(Ticket),
     /// A process's timer fires.
@@ -213,7 +221,10 @@ pub enum SimEvent {
     /// A member receives the group table's configurations.
     Learn,
     /// The group table receives a member's rescan report.
-    Acknowledge { incarnation: u64, epoch: u64 },
+    Acknowledge {
+        incarnation: u64,
+        epoch: u64,
+    },
     /// A crashed process starts again.
     Start,
     /// A process sends its durable sequence numbers to the others.
@@ -395,6 +406,7 @@ impl World {
                     self.step(n, RegisterEvent::Tick);
                 }
             }
+            SimEvent::ListRescan { epoch, after } => self.list_rescan(n, epoch, Some(&after)),
             SimEvent::Learn => self.learn(n),
             SimEvent::Acknowledge { incarnation, epoch } => self.acknowledge(n, incarnation, epoch),
             SimEvent::Start => self.start(n),

@@ -256,7 +256,7 @@ impl Scenario {
         let held = self.actors[n].disk.iter().filter(|(_, held)| held.accepted > Ballot::NONE);
         let ids =
             held.map(|(id, _)| id.clone()).filter(|id| is_rescanned(id, configuration)).collect();
-        self.step(n, RegisterEvent::RescanListed { epoch: configuration.epoch, ids });
+        self.step(n, RegisterEvent::RescanListed { epoch: configuration.epoch, ids, next: None });
     }
 
     pub fn step(&mut self, n: usize, event: RegisterEvent) {
@@ -322,6 +322,7 @@ impl Scenario {
             RegisterEffect::End { op, ended } => self.end(n, op, ended),
             RegisterEffect::Changed(_) => {}
             RegisterEffect::Missed { .. } => self.missed.push(n),
+            RegisterEffect::ListRescan { .. } => unreachable!("the rescan has one page"),
             RegisterEffect::Rescanned { epoch } => {
                 self.rescanned.insert((n, epoch));
             }
