@@ -34,7 +34,7 @@ use nomad_core::{
     },
     outbox::{
         self, FastWrite, LoadedEntry, MergeOutcome, OutboxEffect, OutboxEnv, OutboxEvent,
-        OutboxLimits, OutboxRefusal, OutboxStats, Undrained,
+        OutboxLimits, OutboxRefusal, OutboxStats, SALVAGE_WINDOW_LEN, Undrained,
     },
     register::{CarriedState, GroupVersionVector, OpId, ReplacedWrites, Value},
     salvage::OutboxItem,
@@ -43,6 +43,7 @@ use nomad_core::{
 use nomad_ports::{
     ObjectStore,
     object_store::{OutboxChange, OutboxJob, QueuedPosition, StoreError, StoreJob},
+    page_len,
 };
 use nomad_runtime::{
     ActorContext, HandlerResult, Outcome, Reply, RequestContext, StatusCell, Traceable, Worker,
@@ -57,7 +58,7 @@ const MERGE_TIMEOUT_US: u64 = 10_000_000;
 const BATCH_DELAY_US: u64 = 5_000;
 /// A job is submitted once its values have this size.
 const JOB_BYTES_MAX: usize = 1 << 20;
-/// Entries loaded per page after a restart.
+/// Entries loaded per page.
 const PAGE_SIZE: usize = 256;
 
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -243,6 +244,10 @@ impl OutboxEnv for StoreEnv<'_> {
         })
     }
 
+    fn is_corrupt(&self, id: &ObjectId) -> bool {
+        matches!(self.args.store.outbox_entry(id), Err(StoreError::Damaged { .. }))
+    }
+
     fn latest_version(&self) -> Version {
         self.args.store.latest_version().max(self.args.order.latest_write())
     }
@@ -263,8 +268,9 @@ impl Worker for OutboxActor {
     type Args = OutboxArgs;
 
     fn start(args: &OutboxArgs, cx: &OutboxCx<'_>) -> Result<Self, String> {
-        let machine =
-            outbox::Outbox::new(args.node_tag, args.limits).with_batch_window(BATCH_DELAY_US);
+        let machine = outbox::Outbox::new(args.node_tag, args.limits)
+            .with_batch_window(BATCH_DELAY_US)
+            .with_salvage_window(page_len(SALVAGE_WINDOW_LEN));
         let mut actor = Self {
             driver: Driver::new(cx, machine),
             args: args.clone(),
@@ -497,8 +503,13 @@ impl OutboxActor {
     fn load(&self, cx: &OutboxCx<'_>, after: Option<ObjectId>) {
         let store = Arc::clone(&self.args.store);
         let read = move || {
-            let entries = store.outbox(after.as_ref(), PAGE_SIZE).map_err(|_| NoResponse)?;
+            let entries =
+                store.outbox(after.as_ref(), page_len(PAGE_SIZE)).map_err(|_| NoResponse)?;
             let page = entries.into_iter().filter_map(|(id, value)| LoadedEntry::of(id, &value));
+            let page = page.map(|entry| LoadedEntry {
+                is_salvaged: store.outbox_version_vector(&entry.id).is_ok_and(|it| !it.is_empty()),
+                ..entry
+            });
             Ok::<Vec<_>, NoResponse>(page.collect())
         };
         let completion = |page: Result<_, NoResponse>| {

@@ -9,6 +9,7 @@ use parking_lot::{RwLock, RwLockReadGuard};
 
 use super::TriggersMsg;
 use nomad_core::{
+    history::SegmentPrefixes,
     model::object::ObjectId,
     register::Register,
     trigger::{Catalog, DispatcherEvent},
@@ -64,6 +65,10 @@ impl SharedCatalog {
         let result = change(&mut catalog);
         self.0.is_used.store(!catalog.is_empty(), SeqCst);
         result
+    }
+
+    pub fn segment_prefixes(&self) -> SegmentPrefixes {
+        self.with(|catalog| catalog.segment_prefixes().clone())
     }
 
     pub fn is_subject(&self, id: &ObjectId) -> bool {

@@ -21,7 +21,7 @@ pub use self::{
 };
 pub use crate::trigger::samples::{
     Backlog, HistorySpec, Hour, PENDING_MAX, Pending, SEGMENT_MEDIA_TYPE, Sample, Segment,
-    TimeRange,
+    SegmentPrefixes, TimeRange,
 };
 use crate::trigger::samples::{segment, spec};
 

@@ -74,6 +74,16 @@ impl OutboxEntry {
         self.merging.is_some() || self.is_removing
     }
 
+    /// Returns whether the entry is not queued, and the disk has all that is known of it.
+    pub fn is_idle(&self) -> bool {
+        !self.is_busy()
+            && !self.is_outcome_unknown
+            && self.pending.is_empty()
+            && self.due.is_none()
+            && self.stale.is_none()
+            && self.future_version.is_none()
+    }
+
     /// Returns the newest version, unless a quorum has it.
     pub fn unmerged(&self) -> Option<Version> {
         let newest = self.pending.back().and_then(Value::version).or(self.persisted);

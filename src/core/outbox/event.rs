@@ -116,12 +116,20 @@ pub struct LoadedEntry {
     pub bytes: usize,
     /// The version of the last upsert among its moves.
     pub upsert: Option<Version>,
+    /// Whether it has a version vector, and so dates from a former membership.
+    pub is_salvaged: bool,
 }
 
 impl LoadedEntry {
     pub fn of(id: ObjectId, value: &Value) -> Option<Self> {
         let upsert = id.moved().and_then(|_| last_upsert(&decode(value)));
-        Some(Self { id, version: value.version()?, bytes: value.len_bytes(), upsert })
+        Some(Self {
+            id,
+            version: value.version()?,
+            bytes: value.len_bytes(),
+            upsert,
+            is_salvaged: false,
+        })
     }
 }
 
@@ -284,6 +292,11 @@ pub struct OutboxStats {
 pub trait OutboxEnv {
     /// Reads the entry of an object.
     fn entry(&self, id: &ObjectId) -> Result<Option<Value>, String>;
+
+    /// Returns whether an entry cannot be read because its record is corrupt.
+    fn is_corrupt(&self, _: &ObjectId) -> bool {
+        false
+    }
 
     /// Returns the highest version that this node has stored, or acknowledged to a client.
     fn latest_version(&self) -> Version;

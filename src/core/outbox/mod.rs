@@ -13,6 +13,7 @@ mod backlog;
 mod entry;
 mod event;
 mod flush;
+mod overflow;
 mod position_update;
 mod put;
 mod recovery;
@@ -26,8 +27,13 @@ pub use self::event::{
     FastWrite, LoadedEntry, MergeOutcome, OutboxEffect, OutboxEnv, OutboxEvent, OutboxRefusal,
     OutboxStats, Undrained,
 };
-pub use self::position_update::as_moves;
-use self::{backlog::Backlog, entry::OutboxEntry, flush::Flushes};
+use self::{
+    backlog::Backlog,
+    entry::OutboxEntry,
+    flush::Flushes,
+    overflow::{Overflow, SalvageWindow},
+};
+pub use self::{overflow::SALVAGE_WINDOW_LEN, position_update::as_moves};
 use crate::{
     home::GroupName,
     model::{
@@ -108,6 +114,9 @@ pub struct Outbox {
     /// The entries that wait for space in the lost-and-found. The limits do not count them.
     retained: BTreeSet<ObjectId>,
     flushes: Flushes,
+    window: SalvageWindow,
+    window_len: usize,
+    overflow: Option<Overflow>,
     /// No write is accepted before this time, because the node is about to leave.
     closed_until: MonotonicUs,
     /// All entries, by the oldest version that each could still submit.
@@ -153,6 +162,9 @@ impl StateMachine for Outbox {
         self.expire_flushes(now.monotonic);
         self.begin_merges(now, env);
         self.begin_removal();
+        if matches!(self.phase, LoadPhase::Ready) {
+            self.read_overflow(now);
+        }
         std::mem::take(&mut self.out)
     }
 
@@ -165,7 +177,7 @@ impl StateMachine for Outbox {
                 let backlogs = self.backlogs.values().filter_map(Backlog::next_due);
                 let merge = backlogs.chain(first.map(|(at, _)| *at)).min();
                 let merge = merge.map(|at| at.max(self.next_merge_at()));
-                merge.into_iter().chain(self.flushes.next_due()).min()
+                merge.into_iter().chain(self.flushes.next_due()).chain(self.overflow_due()).min()
             }
             LoadPhase::Loading => None,
         }
@@ -186,6 +198,9 @@ impl Outbox {
             backlogs: BTreeMap::new(),
             retained: BTreeSet::new(),
             flushes: Flushes::default(),
+            window: SalvageWindow::default(),
+            window_len: SALVAGE_WINDOW_LEN,
+            overflow: None,
             closed_until: MonotonicUs(0),
             oldest: BTreeSet::new(),
             bytes: 0,
@@ -214,11 +229,17 @@ impl Outbox {
         Self { batch_window_us, ..self }
     }
 
+    /// Replaces [`SALVAGE_WINDOW_LEN`].
+    #[must_use]
+    pub fn with_salvage_window(self, window_len: usize) -> Self {
+        Self { window_len, ..self }
+    }
+
     pub fn stats(&self) -> OutboxStats {
         OutboxStats {
-            entries: self.entries.len() as u64,
-            bytes: self.bytes,
-            oldest: self.oldest.first().map(|(version, _)| *version),
+            entries: self.entries.len() as u64 + self.overflow_entries(),
+            bytes: self.bytes + self.overflow.as_ref().map_or(0, |overflow| overflow.bytes),
+            oldest: self.oldest_version(),
             in_flight: self.backlogs.values().fold(self.in_flight, |sum, it| sum + it.in_flight)
                 as u64,
             retained: self.retained.len() as u64,
@@ -231,7 +252,8 @@ impl Outbox {
     /// found missing does not count: it waits a minute only to be dropped.
     pub fn undrained(&self) -> Option<Undrained> {
         let entries = self.entries.values().filter(|entry| entry.missing_since.is_none());
-        let (entries, groups) = (entries.count() as u64, self.backlogs.keys().cloned());
+        let entries = entries.count() as u64 + self.overflow_entries();
+        let groups = self.backlogs.keys().cloned();
         matches!(self.phase, LoadPhase::Ready)
             .then(|| Undrained { entries, groups: groups.collect() })
     }
@@ -258,7 +280,7 @@ impl Outbox {
                 Err(refused) => self.out.push(OutboxEffect::Refuse { op, refused }),
             },
             OutboxEvent::Salvage { op, id, value, version_vector, carried } => {
-                match self.salvage(now, op, id, (*value, version_vector), env) {
+                match self.salvage(now, op, id, *value, version_vector, env) {
                     Ok(mut effect) => {
                         if let OutboxEffect::Persist { carried: slot, .. } = &mut effect {
                             *slot = carried;
@@ -269,11 +291,20 @@ impl Outbox {
                 }
             }
             OutboxEvent::Flush { op, id, with_moves, until } => {
-                self.flush(op, &id, with_moves, until)
+                match self.queue_from_overflow(now, &id, env) {
+                    Ok(()) => self.flush(op, &id, with_moves, until),
+                    Err(refused) => self.out.push(OutboxEffect::Refuse { op, refused }),
+                }
             }
             OutboxEvent::Watermark { op } => self.raise_watermark(now, op, env),
             OutboxEvent::Stored { ticket, is_durable } => {
                 self.on_stored(now, ticket, is_durable, env);
+            }
+            OutboxEvent::Loaded { page } if matches!(self.phase, LoadPhase::Ready) => {
+                self.on_overflow_page(now, page, env)
+            }
+            OutboxEvent::LoadFailed if matches!(self.phase, LoadPhase::Ready) => {
+                self.pause_overflow(now)
             }
             OutboxEvent::Loaded { page } => self.on_loaded(now, page, env),
             OutboxEvent::LoadFailed => self.on_load_failed(now),
@@ -378,6 +409,9 @@ impl Outbox {
                 Some(entry.persisted.map_or(version, |persisted| persisted.min(version)));
             entry.is_outcome_unknown = true;
         }
+        if self.window.untried.contains(id) {
+            self.admit_salvaged(id);
+        }
         self.schedule_if_idle(id, self.earliest_merge_at(id, now.monotonic));
     }
 
@@ -428,6 +462,7 @@ impl Outbox {
             Err(_) => {
                 entry.attempts += 1;
                 let at = now.monotonic.plus_us(backoff_us(entry.attempts, now.entropy));
+                self.on_merge_failed(now, &id);
                 self.schedule_if_idle(&id, at);
                 return None;
             }
@@ -511,6 +546,7 @@ impl Outbox {
             }
             end => end,
         };
+        let has_failed = !matches!(end, MergeOutcome::Done | MergeOutcome::Busy);
         match end {
             MergeOutcome::Done | MergeOutcome::Missing => {
                 self.drained += 1;
@@ -559,10 +595,14 @@ impl Outbox {
         if is_settled {
             self.on_settled(id, Some(version));
         }
+        if has_failed {
+            self.on_merge_failed(now, id);
+        }
         self.schedule_if_idle(id, at);
     }
 
     fn on_retry_now(&mut self, now: Now) {
+        self.restart_overflow();
         self.backoff_until = now.monotonic;
         self.backoffs = 0;
         let mut waiting = std::mem::take(&mut self.due);
@@ -651,6 +691,7 @@ impl Outbox {
                 self.bytes -= entry.bytes;
                 self.set_backlog(id, None);
                 self.entries.remove(id);
+                self.window.remove(id);
                 self.retained.remove(id);
                 self.fresh.remove(id);
                 self.out.extend(id.moved().map(OutboxEffect::MovesGone));

@@ -40,6 +40,7 @@ impl Outbox {
         if change.expires_at().is_some() && !now.clock.is_confirmed() {
             return Err(OutboxRefusal::Clock);
         }
+        self.queue_from_overflow(now, &id, env)?;
         let base = self.newest(&id, seen, env)?;
         change.check(base.live(now.wall))?;
         // Only a round may create an object with an empty value.
@@ -74,6 +75,7 @@ impl Outbox {
             entry.order = order;
             entry.replaced = Some(replaced);
         });
+        self.window.remove(&key);
         self.reindex(&key);
         Ok(effect)
     }

@@ -48,19 +48,28 @@ impl Outbox {
             }
             return;
         };
-        for LoadedEntry { id, version, bytes, upsert } in page {
-            self.clock.observe(version);
-            let bytes = entry_bytes(&id, bytes);
-            let mut entry = OutboxEntry::persisted(version, bytes);
-            entry.upsert = upsert;
-            let is_new = self.entries.insert(id.clone(), entry).is_none();
-            debug_assert!(is_new, "{id} was loaded twice");
-            self.bytes += bytes;
-            self.oldest.insert((version, id.clone()));
-            self.reindex(&id);
-            self.schedule(&id, now.monotonic);
+        for loaded in page {
+            self.insert_loaded(&loaded);
+            // The keys of moves sort first, so an object that has some stays in memory.
+            if loaded.is_salvaged {
+                self.admit_salvaged(&loaded.id);
+            }
+            self.schedule(&loaded.id, now.monotonic);
         }
         self.out.push(OutboxEffect::Load { after: Some(last) });
+    }
+
+    pub(super) fn insert_loaded(&mut self, loaded: &LoadedEntry) {
+        let LoadedEntry { ref id, version, bytes, upsert, .. } = *loaded;
+        self.clock.observe(version);
+        let bytes = entry_bytes(id, bytes);
+        let mut entry = OutboxEntry::persisted(version, bytes);
+        entry.upsert = upsert;
+        let is_new = self.entries.insert(id.clone(), entry).is_none();
+        debug_assert!(is_new, "{id} was loaded twice");
+        self.bytes += bytes;
+        self.oldest.insert((version, id.clone()));
+        self.reindex(id);
     }
 
     pub(super) fn on_load_failed(&mut self, now: Now) {
@@ -71,6 +80,8 @@ impl Outbox {
         self.entries.clear();
         self.due.clear();
         self.oldest.clear();
+        self.window = Default::default();
+        self.overflow = None;
         self.bytes = 0;
         self.failed_loads += 1;
         self.phase =

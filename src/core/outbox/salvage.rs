@@ -19,7 +19,29 @@ impl Outbox {
         now: Now,
         op: OpId,
         id: ObjectId,
-        (value, version_vector): (Value, GroupVersionVector),
+        value: Value,
+        version_vector: GroupVersionVector,
+        env: &dyn OutboxEnv,
+    ) -> Result<OutboxEffect, OutboxRefusal> {
+        let is_new = !self.entries.contains_key(&id);
+        // Not queued, so that it can return to the overflow.
+        self.take_from_overflow(&id, env)?;
+        let effect = self.persist_salvaged(now, op, id.clone(), value, version_vector, env);
+        if effect.is_err() {
+            self.schedule_if_idle(&id, now.monotonic);
+        } else if is_new {
+            self.window.untried.insert(id);
+        }
+        effect
+    }
+
+    fn persist_salvaged(
+        &mut self,
+        now: Now,
+        op: OpId,
+        id: ObjectId,
+        value: Value,
+        version_vector: GroupVersionVector,
         env: &dyn OutboxEnv,
     ) -> Result<OutboxEffect, OutboxRefusal> {
         let held = self.newest(&id, Value::Absent, env)?;

@@ -9,7 +9,7 @@ impl Outbox {
         self.correct_clock(now);
         let clock = Version { time: self.clock.tick(now.wall).time, node: u64::MAX };
         // Cap at the clock: an entry with a future version may later get a lower one (rule 23).
-        let watermark = self.oldest.first().map_or(clock, |(oldest, _)| clock.min(below(*oldest)));
+        let watermark = self.oldest_version().map_or(clock, |oldest| clock.min(below(oldest)));
         // The other members of the dissolved group merge their copies without asking for deletes (rule 28).
         if env.is_merging(now.wall) {
             self.out.push(OutboxEffect::Promised { op, watermark: self.watermark });

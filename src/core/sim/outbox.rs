@@ -28,6 +28,9 @@ const BACKOFF_US: u64 = 100_000;
 const BACKOFF_MAX_US: u64 = 30_000_000;
 const LIMITS: OutboxLimits = OutboxLimits { entries: 100, bytes: 100_000 };
 const TAG: u64 = 7;
+const WINDOW_LEN: usize = 2;
+/// The tag in the versions of salvaged values.
+const FORMER_TAG: u64 = 99;
 
 /// A store: its durable state, and the jobs that are not durable yet.
 #[derive(Default)]
@@ -99,7 +102,7 @@ impl Node {
     fn new() -> Self {
         let now = Now { wall: UnixMs(1_700_000_000_000), ..Now::at(MonotonicUs(1_000_000)) };
         Self {
-            outbox: Outbox::new(TAG, LIMITS),
+            outbox: Outbox::new(TAG, LIMITS).with_salvage_window(WINDOW_LEN),
             disk: Disk::default(),
             now,
             merges: BTreeMap::new(),
@@ -141,6 +144,8 @@ impl Node {
                     let behind = |id: &ObjectId| after.as_ref().is_none_or(|after| id > after);
                     let entries = self.disk.entries.iter().filter(|(id, _)| behind(id)).take(3);
                     let page = entries.filter_map(|(id, value)| LoadedEntry::of(id.clone(), value));
+                    let page = page
+                        .map(|it| LoadedEntry { is_salvaged: it.version.node == FORMER_TAG, ..it });
                     self.pages.push_back(page.collect());
                 }
                 OutboxEffect::Merge { id, value, .. } => {
@@ -173,6 +178,19 @@ impl Node {
             TraceContext::default(),
         );
         self.step(OutboxEvent::Put { op, id, write, trace });
+        op
+    }
+
+    fn salvage(&mut self, id: &str, time: u64) -> OpId {
+        let op = self.op();
+        let value = Box::new(live(id, Version { time, node: FORMER_TAG }, None));
+        self.step(OutboxEvent::Salvage {
+            op,
+            id: object(id),
+            value,
+            version_vector: Default::default(),
+            carried: None,
+        });
         op
     }
 
@@ -244,7 +262,7 @@ impl Node {
         self.pending_replies.clear();
         self.merges.clear();
         self.pages.clear();
-        self.outbox = Outbox::new(TAG, LIMITS);
+        self.outbox = Outbox::new(TAG, LIMITS).with_salvage_window(WINDOW_LEN);
         self.step(OutboxEvent::Tick);
     }
 }
@@ -263,6 +281,64 @@ fn live(id: &str, version: Version, expires_at: Option<Expiry>) -> Value {
         expires_at,
         ..Object::plain(object(id), Bytes::from_static(b"x"), version, UnixSecs(1))
     })
+}
+
+/// Returns a node with 300 salvaged entries, of which the last is the oldest.
+fn node_with_overflow() -> Node {
+    let mut node = Node::ready();
+    for n in 0..300 {
+        node.salvage(&format!("s{n:03}"), 1_000 - n);
+        node.store_all();
+    }
+    node
+}
+
+#[test]
+fn overflow_counts_for_the_watermark_and_the_leave_but_not_for_the_limits() {
+    let mut node = node_with_overflow();
+    for _ in 0..2 {
+        assert_eq!(node.merges.len(), WINDOW_LEN);
+        assert_eq!(node.outbox.undrained().unwrap().entries, 300);
+        let op = node.op();
+        node.step(OutboxEvent::Watermark { op });
+        node.store_all();
+        assert_eq!(node.promised.pop().unwrap().1.time, 700);
+        node.crash(0);
+        node.store_all();
+        node.load_all();
+    }
+    let create = node.begin("s200", write("1", Condition::Absent), Value::Absent);
+    assert!(matches!(node.responses[&create], Err(OutboxRefusal::Condition(_))));
+    node.put("fast", "1");
+    assert!(node.merges.contains_key(&object("fast")));
+}
+
+#[test]
+fn salvaged_entries_that_keep_failing_hold_up_no_others() {
+    for failure in [
+        MergeOutcome::NoQuorum,
+        MergeOutcome::NotReady,
+        MergeOutcome::NoSpace,
+        MergeOutcome::Stalled("other".into()),
+    ] {
+        let mut node = node_with_overflow();
+        for (failing_below, left) in [("s200", 200), ("s", 0)] {
+            for _ in 0..400 {
+                for id in Vec::from_iter(node.merges.keys().map(ObjectId::to_string)) {
+                    node.end(
+                        &id,
+                        if *id < *failing_below { failure.clone() } else { MergeOutcome::Done },
+                    );
+                }
+                node.store_all();
+                node.load_all();
+                node.advance(BACKOFF_MAX_US);
+                assert!(node.merges.len() <= 3 * WINDOW_LEN, "{failure:?}");
+            }
+            assert_eq!((node.disk.entries.len() as u64, node.outbox.stats().entries), (left, left));
+        }
+        assert_eq!(node.outbox.stats().oldest, None);
+    }
 }
 
 #[test]
@@ -707,6 +783,15 @@ impl Run {
     }
 
     fn run(mut self) {
+        if self.seed % 2 == 1 {
+            self.node = Node::ready();
+            for n in 0..20 {
+                let version = Version { time: self.rng.random_range(2..1_000), node: FORMER_TAG };
+                self.node.salvage(&format!("k{n}"), version.time);
+                self.acknowledged.insert(object(&format!("k{n}")), version);
+            }
+            self.node.store_all();
+        }
         for _ in 0..400 {
             self.act();
             self.check();

@@ -9,7 +9,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{FenceSet, Rule, RuleSet, TriggerFaults};
+use super::{FenceSet, Rule, RuleSet, TriggerFaults, samples::SegmentPrefixes};
 use crate::{
     model::{
         object::{Object, ObjectId, Version},
@@ -24,7 +24,7 @@ pub struct Catalog {
     /// The triggers and the history rules that are not deleted.
     triggers: Vec<Arc<Rule>>,
     histories: Vec<Arc<Rule>>,
-    segment_prefixes: BTreeSet<String>,
+    segment_prefixes: SegmentPrefixes,
     /// By prefix. Each trigger with fences has one.
     fences: BTreeMap<String, FenceSet>,
     status: SetStatus,
@@ -82,7 +82,7 @@ impl Catalog {
     }
 
     /// Returns the prefixes of segments, those of deleted rules included.
-    pub fn segment_prefixes(&self) -> &BTreeSet<String> {
+    pub fn segment_prefixes(&self) -> &SegmentPrefixes {
         &self.segment_prefixes
     }
 
@@ -124,7 +124,7 @@ impl Catalog {
         let changed = self.rules.merge(rules);
         self.triggers = self.rules.triggers().cloned().collect();
         self.histories = self.rules.histories().cloned().collect();
-        self.segment_prefixes = self.rules.segment_prefixes().map(str::to_owned).collect();
+        self.segment_prefixes = self.rules.segment_prefixes().collect();
         let (mut unused, is_awaited) = (std::mem::take(&mut self.fences), self.lacks_rules());
         let with_fences = self.triggers.iter().filter(|rule| rule.spec.has_fences());
         for Rule { spec, created, .. } in with_fences.map(|rule| &**rule) {

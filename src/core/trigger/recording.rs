@@ -162,7 +162,7 @@ impl Catalog {
 
     /// Returns the prefix of segments under which an id lies.
     pub fn segment_prefix(&self, id: &str) -> Option<&str> {
-        self.segment_prefixes().iter().map(String::as_str).find(|prefix| id.starts_with(prefix))
+        self.segment_prefixes().find(id)
     }
 
     /// Returns whether an id may be a segment of a rule that this node has yet to learn.
