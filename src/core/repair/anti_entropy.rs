@@ -2,129 +2,27 @@
 //! root sums, then bucket sums, then the registers of the differing buckets, page by page. A
 //! differing register is rechecked before its repair, because a write may just have been in flight.
 
-use std::collections::{BTreeSet, VecDeque};
-
-use xxhash_rust::xxh3::xxh3_64_with_seed;
-
 use super::{
-    HEADS_MAX, NoResponse, Now, RegisterCursor, RegisterScan, RepairEffect, RepairRequest,
-    RepairResponse, RepairScope, ReplicaHead, SharedPart, SharedRegister, Sweeper, Ticket,
+    HEADS_MAX, NoResponse, Now, RegisterScan, RepairEffect, RepairRequest, RepairResponse,
+    RepairScope, ReplicaHead, SharedPart, Sweeper, Ticket,
+    merge_join::{Recheck, Walk},
     scheduler::{Reason, RepairTask},
     sweeper::PeerSchedule,
 };
 use crate::{
     model::{backoff, node_id::NodeId, object::ObjectId, time::MonotonicUs},
     register::RegisterOp,
-    repair::digest::{BucketSet, Digest},
+    repair::digest::Digest,
 };
 
-/// Maximum number of differing registers that await a recheck.
-const CANDIDATES_MAX: usize = 1_024;
 /// Initial backoff after an interrupted comparison.
 const RETRY_US: u64 = 5_000_000;
-
-/// One member's side of a walk through the differing buckets.
-#[derive(Debug, Default)]
-struct Side {
-    registers: VecDeque<SharedRegister>,
-    /// Cursor of the next page; `None` = no more pages.
-    next: Option<RegisterCursor>,
-    asked: Option<Ticket>,
-}
-
-impl Side {
-    fn begin() -> Self {
-        Self { next: Some(RegisterCursor::default()), ..Self::default() }
-    }
-
-    /// Validates and appends the requested page.
-    fn take(&mut self, part: SharedPart) -> Result<(), NoResponse> {
-        let from = self.next.take().unwrap_or_default();
-        if !part.is_in_order(&from) {
-            return Err(NoResponse);
-        }
-        self.registers.extend(part.registers);
-        self.next = part.next;
-        Ok(())
-    }
-
-    /// Returns the cursor to request, if the next page is needed now.
-    fn next_request(&self) -> Option<RegisterCursor> {
-        self.next.clone().filter(|_| self.registers.is_empty() && self.asked.is_none())
-    }
-
-    /// Returns whether this side's next register, or its end, is known.
-    fn is_known(&self) -> bool {
-        !self.registers.is_empty() || self.next.is_none()
-    }
-}
-
-/// A second comparison of registers that differed.
-#[derive(Debug)]
-struct Recheck {
-    ids: Vec<ObjectId>,
-    own_ticket: Ticket,
-    other_ticket: Ticket,
-    own: Option<Vec<Option<ReplicaHead>>>,
-    other: Option<Vec<Option<ReplicaHead>>>,
-}
 
 #[derive(Debug)]
 enum Stage {
     Scanning(Ticket),
     Comparing(Ticket, Box<Digest>),
     Walking(Box<Walk>),
-}
-
-#[derive(Debug)]
-struct Walk {
-    buckets: BucketSet,
-    own: Side,
-    other: Side,
-    /// Ordered by a per-node hash. When several members see the same differences, each starts with
-    /// different objects and finds many of the rest already repaired.
-    candidates: BTreeSet<(u64, ObjectId)>,
-    seed: u64,
-    recheck: Option<Recheck>,
-}
-
-impl Walk {
-    fn new(buckets: BucketSet, seed: u64) -> Self {
-        let (own, other) = (Side::begin(), Side::begin());
-        Self { buckets, own, other, candidates: BTreeSet::new(), seed, recheck: None }
-    }
-
-    /// Merge-joins both sides as far as both are known, collecting the differences.
-    fn merge(&mut self) {
-        while self.own.is_known() && self.other.is_known() && self.candidates.len() < CANDIDATES_MAX
-        {
-            let (own, other) = (&mut self.own.registers, &mut self.other.registers);
-            let sort_key = |side: &VecDeque<SharedRegister>| {
-                side.front().map(|shared| RegisterCursor::of(&shared.id))
-            };
-            let differs = match (sort_key(own), sort_key(other)) {
-                (None, None) => return,
-                (Some(_), None) => own.pop_front(),
-                (None, Some(_)) => other.pop_front(),
-                (Some(here), Some(there)) if here < there => own.pop_front(),
-                (Some(here), Some(there)) if here > there => other.pop_front(),
-                (Some(_), Some(_)) => {
-                    let (one, another) = (own.pop_front(), other.pop_front());
-                    if one == another { None } else { one }
-                }
-            };
-            let sort_key = |id: &ObjectId| xxh3_64_with_seed(id.as_str().as_bytes(), self.seed);
-            self.candidates.extend(differs.map(|shared| (sort_key(&shared.id), shared.id)));
-        }
-    }
-
-    fn is_over(&self) -> bool {
-        let at_end = |side: &Side| side.registers.is_empty() && side.next.is_none();
-        at_end(&self.own)
-            && at_end(&self.other)
-            && self.candidates.is_empty()
-            && self.recheck.is_none()
-    }
 }
 
 /// A comparison in flight.

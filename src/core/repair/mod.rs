@@ -14,6 +14,7 @@ mod anti_entropy;
 mod corruption;
 pub mod digest;
 mod gc;
+mod merge_join;
 mod message;
 pub mod scan;
 mod scheduler;
