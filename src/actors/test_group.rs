@@ -376,6 +376,7 @@ async fn member(
     let (ledger, ledger_spec) = worker::<LedgerActor>(&system, "ledger", "storage", args);
     let repair_status_cell = Arc::new(RepairStatusCell::default());
     let args = repair_sweeper::RepairSweeperArgs {
+        catalog: Default::default(),
         store: store.clone(),
         transport: links.clone(),
         view: Arc::clone(&view),

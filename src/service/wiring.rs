@@ -227,6 +227,7 @@ impl Storage {
             from: "repair_sweeper".into(),
         });
         let sweeper_args = RepairSweeperArgs {
+            catalog: catalog.clone(),
             store: Arc::clone(store),
             transport: Arc::clone(transport),
             view: Arc::clone(view),

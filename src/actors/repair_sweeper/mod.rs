@@ -20,6 +20,7 @@ use self::{scan_cache::ScanCache, store_reads::WalkedPage};
 use super::{
     rpc::handler::{self, PeerMessage},
     shared::{blocking_reads::BlockingReads, group_view::GroupView},
+    triggers::SharedCatalog,
 };
 use nomad_core::{
     model::{
@@ -42,7 +43,7 @@ use nomad_runtime::{
 
 /// Timeout of a repair round.
 const ROUND_TIMEOUT_US: u64 = 10_000_000;
-/// Timeout of a request between members. It must allow for a scan of all registers.
+/// Timeout of a request between members. It exceeds the wait for a scan.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum concurrent store reads for other members.
 const READS_RUNNING_MAX: usize = 2;
@@ -141,6 +142,7 @@ pub struct RepairSweeperArgs {
     pub store: Arc<dyn ObjectStore>,
     pub transport: Arc<dyn PeerTransport>,
     pub view: GroupView,
+    pub catalog: SharedCatalog,
     pub registers: Arc<dyn RegisterClient>,
     pub options: RepairOptions,
     pub status_cell: Arc<RepairStatusCell>,
@@ -237,6 +239,8 @@ impl RepairSweeper {
 
     fn step(&mut self, cx: &SweeperCx<'_>, event: RepairEvent) {
         let lease = self.args.view.load().lease;
+        let prefixes = self.args.catalog.segment_prefixes();
+        self.driver.with_machine(cx, |machine, _| machine.set_segment_prefixes(prefixes));
         for effect in self.driver.step(cx, event, &lease) {
             self.execute(cx, effect);
         }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{RepairCompletion, RepairSweeper, SweeperCx, store_reads};
 use nomad_core::{
-    model::{node_id::NodeId, time::MonotonicUs, work_budget::Work},
+    model::{node_id::NodeId, time::MonotonicUs},
     repair::{
         RegisterScan, RepairEvent, RepairResponse, RepairScope, SCAN_AGE_US_MAX, digest::Sum,
     },
@@ -99,31 +99,17 @@ impl RepairSweeper {
         let (scope, alive) = (scope.clone(), alive.clone());
         let store = Arc::clone(&self.args.store);
         let (started_at, writes) = (cx.system.clock.monotonic(), writes(&*store));
-        let now = cx.system.clock.wall();
-        let of = (scope.clone(), alive.clone());
-        let completion = move |scan| {
-            let (scope, alive) = of.clone();
-            RepairCompletion::Scanned(Box::new(CompletedScan {
-                scope,
-                alive,
-                writes,
-                started_at,
-                scan,
-            }))
-        };
-        self.driver.spawn_blocking(
-            cx,
-            move || store_reads::scan(&*store, &scope, &alive, now),
-            completion,
-        );
+        let scan = store_reads::scan(store, cx.system.clone(), scope.clone(), alive.clone());
+        let guard = self.driver.optional_guard(cx);
+        // It may take minutes, so it ends with the actor.
+        cx.tasks.spawn(async move {
+            let completed = CompletedScan { scan: scan.await, scope, alive, writes, started_at };
+            guard.complete(RepairCompletion::Scanned(Box::new(completed)));
+        });
     }
 
     pub(super) fn on_scanned(&mut self, cx: &SweeperCx<'_>, completed: CompletedScan) {
         self.scans.is_running = false;
-        // Other members wait for a whole scan, so the following scans pay for it.
-        cx.system
-            .pacer
-            .spend(Work::Scan, completed.scan.as_ref().map_or(0, |it| it.registers as usize));
         let waiting = std::mem::take(&mut self.scans.waiting);
         for (scope, alive, waiter) in waiting {
             if self.scans.is_valid(&completed, &scope, &alive) {

@@ -1,24 +1,30 @@
 //! The sweeper's store reads. All of them may block and run on blocking threads.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use nomad_core::{
     model::{
         node_id::NodeId,
         object::ObjectId,
         time::{UnixMs, UnixSecs},
+        work_budget::Work,
     },
     register::Value,
     repair::{
-        self, Expired, RegisterCursor, RegisterScan, RepairScope, ReplicaHead, ScanHead,
-        SharedPart, digest::BucketSet,
+        self, Expired, RegisterCursor, RegisterScan, RepairScope, ReplicaHead, SLOW_SCAN_US,
+        ScanHead, SharedPart, digest::BucketSet,
     },
     state_machine::NoResponse,
 };
 use nomad_ports::{
     ObjectStore,
     object_store::{RegisterHead, StoreError},
+    page_len, spawn_blocking,
 };
+use nomad_runtime::ActorSystem;
+
+/// Registers that a scan reads on one blocking thread.
+const SCAN_PART_LEN: usize = 20_000;
 
 fn log_read_error(error: &StoreError) -> NoResponse {
     tracing::debug!(%error, "repair cannot read the store; retrying");
@@ -44,15 +50,34 @@ fn shard_heads(
     Ok(heads.into_iter().map(head).collect())
 }
 
-/// Scans all registers.
-pub(super) fn scan(
-    store: &dyn ObjectStore,
-    scope: &RepairScope,
-    alive: &BTreeSet<NodeId>,
-    now: UnixMs,
+/// Scans all registers, in parts. Once no comparison waits for the scan any more, the work budget paces it.
+pub(super) async fn scan(
+    store: Arc<dyn ObjectStore>,
+    system: ActorSystem,
+    scope: RepairScope,
+    alive: BTreeSet<NodeId>,
 ) -> Result<RegisterScan, NoResponse> {
-    let read = |shard, after: Option<&ObjectId>, limit| shard_heads(store, shard, after, limit);
-    let scan = RegisterScan::run(scope, alive, now, read)?;
+    let now = system.clock.wall();
+    let paced_from = system.clock.monotonic().plus_us(SLOW_SCAN_US);
+    let mut scan = RegisterScan::begin(&scope);
+    let reader = Arc::clone(&store);
+    let advance = Arc::new(move |mut scan: RegisterScan, cursor| {
+        let read =
+            |shard, after: Option<&ObjectId>, limit| shard_heads(&*reader, shard, after, limit);
+        scan.advance(&scope, &alive, now, cursor, page_len(SCAN_PART_LEN), read)
+            .map(|next| (scan, next))
+    });
+    let mut next = Some(RegisterCursor::default());
+    while let Some(cursor) = next {
+        let advance = Arc::clone(&advance);
+        let before = scan.registers;
+        (scan, next) =
+            spawn_blocking(move || advance(scan, cursor)).await.map_err(|_| NoResponse)??;
+        system.pacer.spend(Work::Scan, (scan.registers - before) as usize);
+        if system.clock.monotonic() >= paced_from {
+            system.pacer.wait(Work::Scan, u64::MAX).await;
+        }
+    }
     Ok(scan.keeping_tombstones_of(|id| store.live_index().get(id, now).is_some()))
 }
 

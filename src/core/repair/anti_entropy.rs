@@ -1,22 +1,30 @@
 //! Anti-entropy: compares the registers that this node shares with one other member. It compares
 //! root sums, then bucket sums, then the registers of the differing buckets, page by page. A
 //! differing register is rechecked before its repair, because a write may just have been in flight.
+//!
+//! The sums need a scan of all registers on both members. If that is slow, the comparison walks all buckets instead, so that no
+//! timeout covers more than a page.
 
 use super::{
-    HEADS_MAX, NoResponse, Now, RegisterScan, RepairEffect, RepairRequest, RepairResponse,
-    RepairScope, ReplicaHead, SharedPart, Sweeper, Ticket,
+    HEADS_MAX, NoResponse, Now, PART_MAX, RegisterScan, RepairEffect, RepairRequest,
+    RepairResponse, RepairScope, ReplicaHead, SharedPart, Sweeper, Ticket,
     merge_join::{Recheck, Walk},
     scheduler::{Reason, RepairTask},
-    sweeper::PeerSchedule,
+    sweeper::{PeerSchedule, SLOW_SCAN_US},
 };
 use crate::{
+    history::SegmentPrefixes,
     model::{backoff, node_id::NodeId, object::ObjectId, time::MonotonicUs},
     register::RegisterOp,
-    repair::digest::Digest,
+    repair::digest::{BucketSet, Digest},
 };
 
 /// Initial backoff after an interrupted comparison.
 const RETRY_US: u64 = 5_000_000;
+/// A walk that has run for longer than a request's timeout has made progress.
+const PROGRESS_US: u64 = 60_000_000;
+/// The pause after a walk without sums is at least this multiple of its duration.
+const WALK_PAUSE_FACTOR: u64 = 2;
 
 #[derive(Debug)]
 enum Stage {
@@ -30,9 +38,22 @@ enum Stage {
 pub(super) struct Comparison {
     pub with: NodeId,
     stage: Stage,
+    /// The start of the stage.
+    since: MonotonicUs,
+    /// Whether a scan was too slow, so that all buckets are walked.
+    pub is_slow: bool,
 }
 
 impl Comparison {
+    fn new(with: NodeId, stage: Stage, now: Now) -> Self {
+        Self { with, stage, since: now.monotonic, is_slow: false }
+    }
+
+    /// Returns when it stops waiting for a scan.
+    pub fn next_due(&self) -> Option<MonotonicUs> {
+        (!matches!(self.stage, Stage::Walking(_))).then(|| self.since.plus_us(SLOW_SCAN_US))
+    }
+
     /// Returns the number of differing registers that await a recheck.
     pub fn candidates(&self) -> usize {
         match &self.stage {
@@ -53,9 +74,11 @@ enum ComparisonOutcome {
 impl Sweeper {
     /// Advances the comparison in flight, or starts one that is due.
     pub(super) fn poll_comparison(&mut self, now: Now) {
-        if self.comparison.is_some() {
-            self.advance_walk(now);
-            return;
+        if let Some(comparison) = &self.comparison {
+            return match comparison.next_due().is_some_and(|due| due <= now.monotonic) {
+                true => self.walk_all_buckets(now, comparison.with),
+                false => self.advance_walk(now),
+            };
         }
         let reachable = self.due.iter().filter(|(node, _)| self.alive.contains(node));
         let Some((with, due)) = reachable.min_by_key(|(_, due)| due.at).map(|(n, d)| (*n, *d))
@@ -63,9 +86,21 @@ impl Sweeper {
             return;
         };
         let Some(scope) = self.scope.clone().filter(|_| due.at <= now.monotonic) else { return };
+        if self.scan_us >= SLOW_SCAN_US || self.suspended.contains_key(&with) {
+            return self.walk_all_buckets(now, with);
+        }
         let ticket = self.ticket();
-        self.comparison = Some(Comparison { with, stage: Stage::Scanning(ticket) });
+        self.comparison = Some(Comparison::new(with, Stage::Scanning(ticket), now));
         self.out.push(RepairEffect::Scan { ticket, scope, alive: self.alive.clone() });
+    }
+
+    /// Starts or resumes a comparison without sums.
+    fn walk_all_buckets(&mut self, now: Now, with: NodeId) {
+        let seed = self.scope.as_ref().map_or(0, |scope| scope.this.tag());
+        let new = || Box::new(Walk::new(BucketSet::all(), self.segment_prefixes.clone(), seed));
+        let stage = Stage::Walking(self.suspended.remove(&with).unwrap_or_else(new));
+        self.comparison = Some(Comparison { is_slow: true, ..Comparison::new(with, stage, now) });
+        self.advance_walk(now);
     }
 
     pub(super) fn on_scanned(
@@ -75,7 +110,7 @@ impl Sweeper {
         scan: Result<RegisterScan, NoResponse>,
     ) {
         let Some(scan) = self.on_gc_scan(now, ticket, scan) else { return };
-        let Some(Comparison { with, stage: Stage::Scanning(of) }) = self.comparison else {
+        let Some(Comparison { with, stage: Stage::Scanning(of), .. }) = self.comparison else {
             return;
         };
         if of != ticket {
@@ -89,7 +124,7 @@ impl Sweeper {
         let request = RepairRequest::Compare { group, epoch, root: digest.root() };
         let ticket = self.ticket();
         self.comparison =
-            Some(Comparison { with, stage: Stage::Comparing(ticket, Box::new(digest)) });
+            Some(Comparison::new(with, Stage::Comparing(ticket, Box::new(digest)), now));
         self.out.push(RepairEffect::Ask { ticket, to: with, request });
     }
 
@@ -109,7 +144,12 @@ impl Sweeper {
                     Some(differing) if differing.is_empty() => Some(ComparisonOutcome::Equal),
                     Some(differing) => {
                         let seed = self.scope.as_ref().map_or(0, |scope| scope.this.tag());
-                        comparison.stage = Stage::Walking(Box::new(Walk::new(differing, seed)));
+                        let skipped = match digest.root().count > PART_MAX as u64 {
+                            true => self.segment_prefixes.clone(),
+                            false => SegmentPrefixes::default(),
+                        };
+                        comparison.stage =
+                            Stage::Walking(Box::new(Walk::new(differing, skipped, seed)));
                         None
                     }
                 },
@@ -120,7 +160,7 @@ impl Sweeper {
                 let Ok(RepairResponse::Part(part)) = response else {
                     return self.end_comparison(now, ComparisonOutcome::Interrupted);
                 };
-                walk.other.take(part).err().map(|_| ComparisonOutcome::Interrupted)
+                walk.other.take(part, &walk.skipped).err().map(|_| ComparisonOutcome::Interrupted)
             }
             Stage::Walking(walk) => {
                 let Some(recheck) =
@@ -157,7 +197,7 @@ impl Sweeper {
             return;
         }
         walk.own.asked = None;
-        match part.and_then(|part| walk.own.take(part)) {
+        match part.and_then(|part| walk.own.take(part, &walk.skipped)) {
             Ok(()) => self.advance_walk(now),
             Err(NoResponse) => self.end_comparison(now, ComparisonOutcome::Interrupted),
         }
@@ -185,10 +225,12 @@ impl Sweeper {
     /// Issues the walk's next requests, or ends it.
     fn advance_walk(&mut self, now: Now) {
         self.finish_recheck(now);
-        let Some(Comparison { with, stage: Stage::Walking(walk) }) = &mut self.comparison else {
+        let Some(Comparison { with, stage: Stage::Walking(walk), .. }) = &mut self.comparison
+        else {
             return;
         };
         walk.merge();
+        walk.begin_second_pass();
         if walk.is_over() {
             return self.end_comparison(now, ComparisonOutcome::Walked);
         }
@@ -266,20 +308,29 @@ impl Sweeper {
     }
 
     fn end_comparison(&mut self, now: Now, end: ComparisonOutcome) {
-        let Some(Comparison { with, .. }) = self.comparison.take() else { return };
+        let Some(Comparison { with, stage, since, is_slow }) = self.comparison.take() else {
+            return;
+        };
         let interval = self.options.interval_us;
         let Some(due) = self.due.get_mut(&with) else { return };
         if matches!(end, ComparisonOutcome::Interrupted) {
             self.status.interrupted += 1;
-            due.failures = due.failures.saturating_add(1);
+            // A long walk meets occasional failures, which must not add up.
+            let has_progressed = is_slow && now.monotonic.since(since) > PROGRESS_US;
+            due.failures = if has_progressed { 1 } else { due.failures.saturating_add(1) };
             let backoff_us = backoff::exponential(RETRY_US, due.failures, interval.max(RETRY_US));
             due.at = now.monotonic.plus_us(backoff_us);
+            if is_slow && let Stage::Walking(mut walk) = stage {
+                walk.suspend();
+                self.suspended.insert(with, walk);
+            }
             return;
         }
         self.status.compared += 1;
         self.status.equal += u64::from(matches!(end, ComparisonOutcome::Equal));
         self.status.last_compared = Some(now.wall);
-        let at = now.monotonic.plus_us(interval);
+        let pause_us = if is_slow { WALK_PAUSE_FACTOR * now.monotonic.since(since) } else { 0 };
+        let at = now.monotonic.plus_us(interval.max(pause_us));
         *due = PeerSchedule { at, failures: 0, is_requested: false, is_known: true, ..*due };
     }
 

@@ -18,6 +18,8 @@ use crate::{
 pub const EXPIRED_MAX: usize = 512;
 /// This long after an expiry, any replica writes the tombstone, not only the responsible one.
 const ANY_REPLICA_AFTER_S: u64 = 600;
+/// The pause between two scans for tombstones is at least this multiple of their duration.
+const SCAN_PAUSE_FACTOR: u64 = 4;
 
 /// The periodic scan for expired objects.
 #[derive(Debug)]
@@ -60,7 +62,11 @@ pub(super) struct TombstoneGc {
 #[derive(Debug)]
 enum Stage {
     Idle,
-    Scanning(Ticket),
+    Scanning {
+        ticket: Ticket,
+        /// The start of a whole scan; `None` for a resumed one.
+        since: Option<MonotonicUs>,
+    },
     /// Waiting for members' watermarks. `watermark` is the minimum so far.
     AwaitingWatermarks {
         waiting: BTreeMap<Ticket, NodeId>,
@@ -142,11 +148,16 @@ impl Sweeper {
         self.gc.next_due().filter(|_| !self.scheduler.has(Reason::Tombstone))
     }
 
+    fn gc_pause_us(&self) -> u64 {
+        self.options.gc_interval_us.max(SCAN_PAUSE_FACTOR * self.scan_us)
+    }
+
     pub(super) fn poll_gc(&mut self, now: Now) {
         let is_due = self.gc_due().is_some_and(|due| now.monotonic >= due);
         let Some(scope) = self.scope.clone().filter(|_| is_due) else { return };
         let ticket = self.ticket();
-        self.gc.stage = Stage::Scanning(ticket);
+        self.gc.stage =
+            Stage::Scanning { ticket, since: self.gc.next.is_none().then_some(now.monotonic) };
         let alive = self.alive.clone();
         self.out.push(match self.gc.next.take() {
             Some(from) => RepairEffect::ResumeScan { ticket, scope, alive, from },
@@ -161,11 +172,13 @@ impl Sweeper {
         ticket: Ticket,
         scan: Result<RegisterScan, NoResponse>,
     ) -> Option<Result<RegisterScan, NoResponse>> {
-        if !matches!(self.gc.stage, Stage::Scanning(of) if of == ticket) {
-            return Some(scan);
-        }
+        let since = match self.gc.stage {
+            Stage::Scanning { ticket: of, since } if of == ticket => since,
+            _ => return Some(scan),
+        };
+        self.scan_us = since.map_or(self.scan_us, |since| now.monotonic.since(since));
         let retained = self.gc.retained;
-        self.gc = TombstoneGc::new(now.monotonic.plus_us(self.options.gc_interval_us));
+        self.gc = TombstoneGc::new(now.monotonic.plus_us(self.gc_pause_us()));
         let (Ok(scan), Some(scope)) = (scan, self.scope.clone()) else { return None };
         if !scan.pending_transfers.is_empty() {
             self.out.push(RepairEffect::ResumeTransfers(scan.pending_transfers));
@@ -227,14 +240,14 @@ impl Sweeper {
         let Ok(RepairResponse::Watermark(promised)) = response else {
             // The member may hold any older write, so purge nothing without its watermark.
             self.status.gc_blocked_by = Some(node);
-            self.gc = TombstoneGc::new(now.monotonic.plus_us(self.options.gc_interval_us));
+            self.gc = TombstoneGc::new(now.monotonic.plus_us(self.gc_pause_us()));
             return None;
         };
         *watermark = promised.min(*watermark);
         if !waiting.is_empty() {
             return None;
         }
-        let again = now.monotonic.plus_us(self.options.gc_interval_us);
+        let again = now.monotonic.plus_us(self.gc_pause_us());
         let asked = std::mem::replace(&mut self.gc, TombstoneGc::new(again));
         if let Stage::AwaitingWatermarks { watermark, mut candidates, next, .. } = asked.stage {
             candidates.retain(|candidate| candidate.version <= watermark);

@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{
     NoResponse, RegisterCursor, ReplicaHead, SharedPart, SharedRegister, Ticket, digest::BucketSet,
 };
-use crate::model::object::ObjectId;
+use crate::{history::SegmentPrefixes, model::object::ObjectId};
 
 /// Maximum number of differing registers that await a recheck.
 const CANDIDATES_MAX: usize = 1_024;
@@ -27,13 +27,16 @@ impl Side {
     }
 
     /// Validates and appends the requested page.
-    pub fn take(&mut self, part: SharedPart) -> Result<(), NoResponse> {
-        let from = self.next.take().unwrap_or_default();
+    pub fn take(&mut self, part: SharedPart, skipped: &SegmentPrefixes) -> Result<(), NoResponse> {
+        let from = self.next.clone().unwrap_or_default();
         if !part.is_in_order(&from) {
             return Err(NoResponse);
         }
-        self.registers.extend(part.registers);
-        self.next = part.next;
+        self.registers.extend(part.registers.into_iter().filter(|it| !skipped.covers(&it.id)));
+        self.next = part.next.map(|RegisterCursor { shard, after }| RegisterCursor {
+            shard,
+            after: after.map(|id| skipped.skip(id)),
+        });
         Ok(())
     }
 
@@ -61,6 +64,8 @@ pub(super) struct Recheck {
 #[derive(Debug)]
 pub(super) struct Walk {
     pub buckets: BucketSet,
+    /// What the first of two passes leaves out, so that other objects are repaired before segments.
+    pub skipped: SegmentPrefixes,
     pub own: Side,
     pub other: Side,
     /// Ordered by a per-node hash. When several members see the same differences, each starts with
@@ -71,9 +76,9 @@ pub(super) struct Walk {
 }
 
 impl Walk {
-    pub fn new(buckets: BucketSet, seed: u64) -> Self {
+    pub fn new(buckets: BucketSet, skipped: SegmentPrefixes, seed: u64) -> Self {
         let (own, other) = (Side::begin(), Side::begin());
-        Self { buckets, own, other, candidates: BTreeSet::new(), seed, recheck: None }
+        Self { buckets, skipped, own, other, candidates: BTreeSet::new(), seed, recheck: None }
     }
 
     /// Merge-joins both sides as far as both are known, collecting the differences.
@@ -98,6 +103,21 @@ impl Walk {
             let sort_key = |id: &ObjectId| xxh3_64_with_seed(id.as_str().as_bytes(), self.seed);
             self.candidates.extend(differs.map(|shared| (sort_key(&shared.id), shared.id)));
         }
+    }
+
+    /// Starts the pass over all registers, once the pass that skips segments is over.
+    pub fn begin_second_pass(&mut self) {
+        if self.is_over() && !self.skipped.is_empty() {
+            *self = Self::new(self.buckets, SegmentPrefixes::default(), self.seed);
+        }
+    }
+
+    /// Forgets the requests in flight, so that they are sent again.
+    pub fn suspend(&mut self) {
+        self.own.asked = None;
+        self.other.asked = None;
+        self.candidates
+            .extend(self.recheck.take().into_iter().flat_map(|it| it.ids).map(|id| (0, id)));
     }
 
     pub fn is_over(&self) -> bool {

@@ -27,6 +27,8 @@ pub use message::{
 };
 pub use scan::{GcCandidate, RegisterScan, RepairScope, ScanHead, walk};
 pub use scheduler::RepairStatus;
-pub use sweeper::{Expired, RepairEffect, RepairEvent, RepairOptions, SCAN_AGE_US_MAX, Sweeper};
+pub use sweeper::{
+    Expired, RepairEffect, RepairEvent, RepairOptions, SCAN_AGE_US_MAX, SLOW_SCAN_US, Sweeper,
+};
 
 use crate::state_machine::{NoResponse, Now, Ticket};

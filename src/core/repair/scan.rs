@@ -33,6 +33,8 @@ const PENDING_TRANSFERS_MAX: usize = 4_096;
 const READ_MAX: usize = 1_000;
 /// Maximum number of registers visited for one page of a walk.
 const VISITS_MAX: usize = 20_000;
+/// The same for one part of a resumed scan.
+const RESUMED_VISITS_MAX: u64 = 200_000;
 
 /// The stable configuration that defines the replica sets, from one member's point of view.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -136,7 +138,7 @@ pub struct RegisterScan {
     pub shared: BTreeMap<NodeId, Digest>,
     /// The registers that this node should purge, at most [`GC_CANDIDATES_MAX`].
     pub gc_candidates: Vec<GcCandidate>,
-    /// Set if that list is full: the position after which further candidates may follow.
+    /// Set if the search has ended early: the position after which further candidates may follow.
     pub gc_next: Option<RegisterCursor>,
     /// Objects with an unfinished cross-group operation, first those for which this node is
     /// responsible. The others count too, since only this replica may have accepted their seal.
@@ -146,29 +148,45 @@ pub struct RegisterScan {
 }
 
 impl RegisterScan {
-    /// Scans all registers. `read(shard, after, limit)` returns a shard's next registers sorted by
-    /// id; an empty page ends the shard.
+    /// Scans all registers at once. `read` is as for [`advance`](Self::advance).
+    #[cfg(test)]
     pub fn run<E>(
         scope: &RepairScope,
         alive: &BTreeSet<NodeId>,
         now: UnixMs,
-        mut read: impl FnMut(u8, Option<&ObjectId>, usize) -> Result<Vec<ScanHead>, E>,
+        read: impl FnMut(u8, Option<&ObjectId>, usize) -> Result<Vec<ScanHead>, E>,
     ) -> Result<Self, E> {
         let mut scan = Self::begin(scope);
-        for shard in 0..SHARDS {
-            let mut after = None;
-            loop {
-                let heads = read(shard, after.as_ref(), READ_MAX)?;
-                let Some(last) = heads.last() else { break };
-                after = Some(last.id.clone());
-                heads.into_iter().for_each(|head| scan.add(scope, alive, now, head));
-            }
-        }
-        scan.pending_transfers.sort_by_cached_key(|id| !scope.is_responsible_for(id, alive));
+        scan.advance(scope, alive, now, RegisterCursor::default(), usize::MAX, read)?;
         Ok(scan)
     }
 
-    /// Continues the search for candidates after `from`, until the list is full again. Computes no digests.
+    /// Scans up to `count` registers after `cursor`, and returns where to continue; `None` at the end.
+    /// `read(shard, after, limit)` returns a shard's next registers sorted by id; an empty page ends the shard.
+    pub fn advance<E>(
+        &mut self,
+        scope: &RepairScope,
+        alive: &BTreeSet<NodeId>,
+        now: UnixMs,
+        mut cursor: RegisterCursor,
+        mut count: usize,
+        mut read: impl FnMut(u8, Option<&ObjectId>, usize) -> Result<Vec<ScanHead>, E>,
+    ) -> Result<Option<RegisterCursor>, E> {
+        while cursor.shard < SHARDS {
+            if count == 0 {
+                return Ok(Some(cursor));
+            }
+            let heads = read(cursor.shard, cursor.after.as_ref(), READ_MAX.min(count))?;
+            cursor.after = heads.last().map(|last| last.id.clone());
+            cursor.shard += u8::from(heads.is_empty());
+            count -= heads.len();
+            heads.into_iter().for_each(|head| self.add(scope, alive, now, head));
+        }
+        self.pending_transfers.sort_by_cached_key(|id| !scope.is_responsible_for(id, alive));
+        Ok(None)
+    }
+
+    /// Continues the search for candidates after `from`, until the list is full again or a part is read. Computes no digests.
     pub fn resume<E>(
         scope: &RepairScope,
         alive: &BTreeSet<NodeId>,
@@ -185,11 +203,14 @@ impl RegisterScan {
             };
             scan.registers += heads.len() as u64;
             heads.into_iter().for_each(|head| scan.add_candidate(scope, alive, now, head));
+            if scan.registers >= RESUMED_VISITS_MAX {
+                scan.gc_next.get_or_insert(cursor.clone());
+            }
         }
         Ok(scan)
     }
 
-    fn begin(scope: &RepairScope) -> Self {
+    pub fn begin(scope: &RepairScope) -> Self {
         let others = scope.members.iter().filter(|node| **node != scope.this);
         Self { shared: others.map(|node| (*node, Digest::default())).collect(), ..Self::default() }
     }
@@ -247,7 +268,7 @@ impl RegisterScan {
 }
 
 /// Reads the page after `from` of the registers in `buckets` that this node shares with `other`.
-/// `read` is as for [`RegisterScan::run`].
+/// `read` is as for [`RegisterScan::advance`].
 pub fn walk<E>(
     scope: &RepairScope,
     other: NodeId,

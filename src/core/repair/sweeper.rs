@@ -8,9 +8,11 @@ use super::{
     anti_entropy::Comparison,
     corruption::CorruptionScan,
     gc::{ExpiryScan, TombstoneGc},
+    merge_join::Walk,
     scheduler::{Reason, RepairScheduler},
 };
 use crate::{
+    history::SegmentPrefixes,
     model::{
         node_id::NodeId,
         object::{ObjectId, Version},
@@ -28,6 +30,9 @@ const STAGGER_US: u64 = 30_000_000;
 /// Maximum age of a scan that is reused despite writes. This is safe because each difference is
 /// rechecked before its repair, and a change of the members' liveness ends the reuse.
 pub const SCAN_AGE_US_MAX: u64 = 5_000_000;
+
+/// A comparison waits this long for each of the two scans.
+pub const SLOW_SCAN_US: u64 = 20_000_000;
 
 /// Intervals and limits of repair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,6 +154,11 @@ pub struct Sweeper {
     pub(super) alive: BTreeSet<NodeId>,
     pub(super) due: BTreeMap<NodeId, PeerSchedule>,
     pub(super) comparison: Option<Comparison>,
+    /// The walks of slow comparisons that were interrupted, by member.
+    pub(super) suspended: BTreeMap<NodeId, Box<Walk>>,
+    /// The duration of the last whole scan for garbage.
+    pub(super) scan_us: u64,
+    pub(super) segment_prefixes: SegmentPrefixes,
     pub(super) expiry: ExpiryScan,
     pub(super) corruption: CorruptionScan,
     pub(super) gc: TombstoneGc,
@@ -208,7 +218,8 @@ impl StateMachine for Sweeper {
         let compares = with.map(|(_, due)| due.at).min().filter(|_| idle);
         let chores = [self.expire_due(), self.gc_due(), self.corruption_scan_due()];
         let chores = chores.into_iter().flatten().min().filter(|_| self.scope.is_some());
-        [compares, chores, self.scheduler.next_due()].into_iter().flatten().min()
+        let slow_scan = self.comparison.as_ref().and_then(Comparison::next_due);
+        [compares, slow_scan, chores, self.scheduler.next_due()].into_iter().flatten().min()
     }
 }
 
@@ -221,6 +232,9 @@ impl Sweeper {
             alive: BTreeSet::new(),
             due: BTreeMap::new(),
             comparison: None,
+            suspended: BTreeMap::new(),
+            scan_us: 0,
+            segment_prefixes: SegmentPrefixes::default(),
             expiry: ExpiryScan::new(now.plus_us(options.expiry_interval_us)),
             corruption: CorruptionScan::new(now.plus_us(options.soon_us)),
             gc: TombstoneGc::new(now.plus_us(options.gc_interval_us)),
@@ -253,6 +267,10 @@ impl Sweeper {
         }
     }
 
+    pub fn set_segment_prefixes(&mut self, prefixes: SegmentPrefixes) {
+        self.segment_prefixes = prefixes;
+    }
+
     pub(super) fn ticket(&mut self) -> Ticket {
         self.last_ticket.issue()
     }
@@ -283,8 +301,10 @@ impl Sweeper {
         let is_valid = |lease: Option<MonotonicUs>| lease.is_none_or(|until| now < until);
         let has_gap = is_valid(lease) && !is_valid(self.lease);
         (self.lease, self.has_lease) = (lease, is_valid(lease));
-        if has_gap && (self.comparison.is_some() || self.due.values().any(|due| due.is_known)) {
+        let is_comparing = self.comparison.is_some() || !self.suspended.is_empty();
+        if has_gap && (is_comparing || self.due.values().any(|due| due.is_known)) {
             self.comparison = None;
+            self.suspended.clear();
             let at = now.plus_us(SCAN_AGE_US_MAX);
             for due in self.due.values_mut() {
                 *due = PeerSchedule { at, since: at, is_known: false, ..*due };
@@ -304,6 +324,7 @@ impl Sweeper {
         if scope != self.scope {
             // Work in flight refers to other replica sets or other members.
             self.comparison = None;
+            self.suspended.clear();
             self.gc.reset(now.monotonic.plus_us(self.options.soon_us));
             self.expiry.reset(now.monotonic.plus_us(self.options.soon_us));
             let epoch = scope.as_ref().map(|scope| scope.epoch);
@@ -322,6 +343,9 @@ impl Sweeper {
             self.gc.expedite(soon.at);
         }
         for node in alive.difference(&self.alive) {
+            // The member may have missed writes behind the walk's cursor.
+            self.suspended.remove(node);
+            self.comparison.take_if(|it| it.is_slow && it.with == *node);
             if let Some(due) = self.due.get_mut(node) {
                 // One member of the pair repairs both. The other verifies that a little later.
                 let is_second = this.is_some_and(|this| this > *node);

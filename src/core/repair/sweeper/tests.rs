@@ -89,6 +89,10 @@ struct Net {
     purged: BTreeMap<ObjectId, Version>,
     injects_failures: bool,
     fails_rounds: bool,
+    /// Members on which a whole scan takes five minutes.
+    slow: BTreeSet<NodeId>,
+    /// The objects of the rounds, in order.
+    round_ids: Vec<ObjectId>,
     /// Each resumed transfer, with the member that resumed it.
     resumed_transfers: Vec<(NodeId, ObjectId)>,
     steps: u64,
@@ -116,6 +120,8 @@ impl Net {
             purged: BTreeMap::new(),
             injects_failures: false,
             fails_rounds: false,
+            slow: BTreeSet::new(),
+            round_ids: Vec::new(),
             resumed_transfers: Vec::new(),
             steps: 0,
         };
@@ -174,7 +180,11 @@ impl Net {
                 let scan = RegisterScan::run(&scope, &alive, UnixMs(0), |shard, after, limit| {
                     read(&store, shard, after, limit)
                 });
-                RepairEvent::Scanned(ticket, or(fails).and(scan))
+                let event = RepairEvent::Scanned(ticket, or(fails).and(scan));
+                if self.slow.contains(&at) {
+                    return self.events.push_back((self.now.monotonic.0 + 300 * S, at, event));
+                }
+                event
             }
             RepairEffect::ResumeScan { ticket, scope, alive, from } => {
                 let by = |shard, after: Option<&ObjectId>, limit| read(&store, shard, after, limit);
@@ -213,6 +223,12 @@ impl Net {
             RepairEffect::Watermark { ticket } => {
                 RepairEvent::Watermark(ticket, Ok(self.watermark(at)))
             }
+            RepairEffect::Ask { ticket, to, request: RepairRequest::Compare { .. } }
+                if self.slow.contains(&to) =>
+            {
+                let timeout = RepairEvent::Response(ticket, Err(NoResponse));
+                return self.events.push_back((self.now.monotonic.0 + 30 * S, at, timeout));
+            }
             RepairEffect::Ask { ticket, to, request } => {
                 self.sent += postcard::to_allocvec(&request).unwrap().len();
                 let response = match self.down.contains(&to) || self.down.contains(&at) || fails {
@@ -232,6 +248,7 @@ impl Net {
             }
             RepairEffect::Run { ticket, id, operation } => {
                 self.rounds += 1;
+                self.round_ids.push(id.clone());
                 self.in_flight += 1;
                 self.in_flight_max = self.in_flight_max.max(self.in_flight);
                 let ended = match (fails || self.fails_rounds, self.down.contains(&at)) {
@@ -431,6 +448,40 @@ fn equal_members_exchange_only_root_sum() {
     assert_eq!((status.left, status.running_since, status.oldest), (0, None, None));
     net.run(options().interval_us);
     assert_eq!((net.rounds, net.total(|status| status.compared)), (0, 40));
+}
+
+#[test]
+fn repair_waits_for_no_slow_scan_and_takes_other_objects_before_segments() {
+    for slow in [&[1][..], &[3], &[1, 2, 3]] {
+        let mut net = Net::new(3, 3);
+        net.slow = slow.iter().copied().map(node).collect();
+        net.down = [node(3)].into();
+        (0..300).for_each(|n| net.write(&format!("history:van:{n}/2026010100"), true, None, 1.0));
+        (0..20).for_each(|n| net.write(&format!("van:{n}"), true, None, 1.0));
+        net.down.clear();
+        net.members
+            .values_mut()
+            .for_each(|it| it.sweeper.set_segment_prefixes(["history:"].into_iter().collect()));
+        net.run(100 * S);
+        net.check_equal("before any slow scan has ended");
+        assert!((1..=3).all(|key| net.status(key).is_current), "{slow:?}");
+        if slow.contains(&3) {
+            assert!(net.round_ids[..20].iter().all(|id| id.as_str().starts_with("van:")));
+        }
+    }
+}
+
+#[test]
+fn interrupted_walk_of_a_slow_comparison_resumes() {
+    let mut net = Net::new(4, 3);
+    net.slow = net.members.keys().copied().collect();
+    (0..1_500).for_each(|n| net.write(&format!("o{n}"), true, None, 0.7));
+    net.injects_failures = true;
+    net.run(300 * S);
+    net.injects_failures = false;
+    net.run(options().interval_us);
+    assert!(net.total(|status| status.interrupted) > 0);
+    net.check_equal("after interruptions");
 }
 
 #[test]
