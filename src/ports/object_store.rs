@@ -101,7 +101,22 @@ pub enum StoreJob {
     Flush(JobDone),
     /// Write or remove local records: see [`ObjectStore::local_records`].
     Local(Vec<(String, Option<Bytes>)>, JobDone),
+    /// Examine up to `limit` further objects with a prefix. If none of them all has a position or a shape, later starts
+    /// do not read them. The progress is durable.
+    CheckPrefix { prefix: String, limit: usize, done: PrefixCheckDone },
 }
+
+/// The result of [`StoreJob::CheckPrefix`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PrefixCheck {
+    Unindexed,
+    /// The next job continues after this object.
+    Continues(ObjectId),
+    /// This object has a position or a shape.
+    Indexed(ObjectId),
+}
+
+pub type PrefixCheckDone = Box<dyn FnOnce(Result<PrefixCheck, StoreError>) + Send>;
 
 /// Completion callback, called once a job is durable or has failed.
 pub type JobDone = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
@@ -213,6 +228,7 @@ impl fmt::Debug for StoreJob {
             Self::Holder(job) => job.fmt(f),
             Self::Cleanup(job) => write!(f, "Cleanup({})", job.cleanup.ids.len()),
             Self::Checkpoint(_) => f.write_str("Checkpoint"),
+            Self::CheckPrefix { prefix, .. } => write!(f, "CheckPrefix({prefix})"),
             Self::Flush(_) => f.write_str("Flush"),
             Self::Local(changes, _) => write!(f, "Local({})", changes.len()),
         }
@@ -230,6 +246,7 @@ impl StoreJob {
                 batch_len: 0,
             }),
             Self::Sweep { done, .. } => done(Err(error)),
+            Self::CheckPrefix { done, .. } => done(Err(error)),
             Self::Holder(job) => (job.done)(Err(error)),
             Self::Registers(job) => (job.done)(Err(error)),
             Self::Outbox(OutboxJob { done, .. })

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! 01 name                    -> store metadata: "format", "loose", "held", "published", "commit"
-//!                               (see `commit_record`)
+//!                               (see `commit_record`), "unindexed" (see `unindexed`)
 //! 02 id | 03 id              -> an object of the group tier | of the overlay tier
 //! 04 expires_at(be) tier id  -> empty: expiry index of objects without a register
 //! 05 shard id                -> a register, and a small object   } see `records`

@@ -46,6 +46,7 @@ mod shapes;
 mod spatial_index;
 mod table;
 mod table_check;
+mod unindexed;
 mod writer;
 
 use std::{

@@ -12,6 +12,7 @@ use super::{
     search_cache::SearchCache,
     shapes::ShapePage,
     table::RecordTable,
+    unindexed,
 };
 use nomad_core::{
     model::{
@@ -21,7 +22,7 @@ use nomad_core::{
     register::SHARDS,
     world::is_geojson_type,
 };
-use nomad_ports::object_store::{ListingPage, ListingQuery, StoreError};
+use nomad_ports::object_store::{ListingPage, ListingQuery, PrefixCheck, StoreError};
 
 /// Maximum number of ids scanned per page, including those of expired and deleted objects.
 const SCAN_MAX: usize = 100_000;
@@ -67,17 +68,21 @@ pub fn list(
 /// Returns the next objects of the group that claim to be GeoJSON. A corrupt one is left out, and is indexed when
 /// repair rewrites it. No batch may commit meanwhile.
 ///
-/// It reads all objects, so it also fills the cache for the first filtered queries after a start.
+/// It reads all objects but those of [`unindexed`] prefixes, so it also fills the cache for the first filtered queries after a start.
 pub fn shapes(
     table: &impl RecordTable,
     after: Option<String>,
     cache: &SearchCache,
 ) -> Result<ShapePage, StoreError> {
+    let skipped = unindexed::load(table)?;
     let query = ListingQuery { prefix: String::new(), after, limit: SHAPE_SCAN_MAX };
     let (mut entries, mut found, mut scanned, mut bytes) =
         (merged(table, Tier::Group, &query)?, Vec::new(), 0, 0);
     while let Some(Entry { id, object: record, is_register_positioned }) = entries()? {
         let Ok(id) = parse_id(&id, 0) else { continue };
+        if skipped.covers(&id) {
+            return Ok((found, Some(skipped.skip(id).to_string())));
+        }
         (scanned, bytes) = (scanned + 1, bytes + record.as_ref().map_or(0, Bytes::len));
         let object = record.and_then(|record| decode_unchecked(&id, record).ok());
         let is_positioned = |object: &&Object| {
@@ -92,6 +97,37 @@ pub fn shapes(
         }
     }
     Ok((found, None))
+}
+
+/// Searches up to `limit` objects with a prefix for one that belongs in an index. No batch may commit meanwhile.
+pub fn check_prefix(
+    table: &impl RecordTable,
+    prefix: &str,
+    after: Option<String>,
+    limit: usize,
+) -> Result<PrefixCheck, StoreError> {
+    let query = ListingQuery { prefix: prefix.to_owned(), after, limit };
+    let mut entries = merged(table, Tier::Group, &query)?;
+    let mut last = None;
+    let mut count = 0;
+    let mut size_bytes = 0;
+    while let Some(entry) = entries()?.filter(|entry| entry.id.starts_with(prefix.as_bytes())) {
+        let id = parse_id(&entry.id, 0)?;
+        if let Some(last) = last.replace(id.clone()).filter(|last| *last != id) {
+            count += 1;
+            if count >= limit || size_bytes >= SHAPE_BYTES_MAX {
+                return Ok(PrefixCheck::Continues(last));
+            }
+        }
+        size_bytes += entry.object.as_ref().map_or(0, Bytes::len);
+        let object = entry.object.and_then(|record| decode_unchecked(&id, record).ok());
+        let is_indexed =
+            |it: Object| it.position.is_some() || is_geojson_type(it.content_type.as_deref());
+        if entry.is_register_positioned || object.is_some_and(is_indexed) {
+            return Ok(PrefixCheck::Indexed(id));
+        }
+    }
+    Ok(PrefixCheck::Unindexed)
 }
 
 struct Entry {

@@ -16,6 +16,7 @@ use parking_lot::RwLock;
 use super::{
     records::{RegisterRecord, has_position, register_keys},
     table::RecordTable,
+    unindexed,
 };
 use nomad_core::{
     live::{KnownObject, LiveMove, ReplicaPositions},
@@ -194,9 +195,16 @@ fn read_shard(
 ) -> Result<(), StoreError> {
     let (start, end) = register_keys(shard);
     let mut part = Vec::with_capacity(CHUNK_LEN);
-    for entry in table.range(start, end) {
+    let skipped = unindexed::load(table)?;
+    let mut records = table.range(start.clone(), end.clone());
+    while let Some(entry) = records.next() {
         let (key, record) = entry?;
         if !has_position(&record) {
+            let id = key.get(2..).unwrap_or_default();
+            if let Some(prefix) = skipped.iter().find(|prefix| id.starts_with(prefix.as_bytes())) {
+                // No UTF-8 text has this byte.
+                records = table.range([&start, prefix.as_bytes(), &[0xff]].concat(), end.clone());
+            }
             continue;
         }
         let id = ObjectId::read(key.get(2..).unwrap_or_default()).ok();

@@ -527,6 +527,7 @@ pub(super) fn value_bytes(job: &StoreJob) -> usize {
     match job {
         StoreJob::Write(job) => job.change.value_bytes(),
         StoreJob::Sweep { .. }
+        | StoreJob::CheckPrefix { .. }
         | StoreJob::Flush(_)
         | StoreJob::Cleanup(_)
         | StoreJob::Checkpoint(_) => 0,

@@ -11,6 +11,7 @@ mod readiness;
 mod records;
 mod replicas;
 mod rules;
+mod unindexed;
 
 use std::{sync::Arc, time::Duration};
 
@@ -172,6 +173,7 @@ impl Worker for TriggersActor {
         driver.watch_view(cx, args.peers.client.view.watch());
         cx.tasks.spawn(args.peers.clone().check_readiness());
         cx.tasks.spawn(follower::follow_all(args.clone(), cx.tasks.clone()));
+        cx.tasks.spawn(unindexed::check_prefixes(args.peers.clone(), cx.system.clone()));
         let (waiters, members, status_at) = Default::default();
         let mut actor = Self { driver, args: args.clone(), waiters, members, status_at };
         actor.sweep_all(cx);

@@ -109,6 +109,8 @@ pub enum Feature {
     HistoryRefusals,
     /// A member can be asked which members it reaches.
     Reachability,
+    /// A store records the prefixes that its indexes skip. An older release would write under them without a check.
+    UnindexedPrefixes,
 }
 
 impl Feature {
@@ -145,6 +147,7 @@ impl Feature {
             | Self::HistoryRefusals
             | Self::Reachability
             | Self::RuleLineage
+            | Self::UnindexedPrefixes
             | Self::WriteLogs => 11,
         })
     }

@@ -9,6 +9,7 @@ mod outbox;
 mod registers;
 #[cfg(test)]
 mod tests;
+mod unindexed;
 
 use bytes::Bytes;
 use fjall::Slice;
@@ -23,6 +24,7 @@ use super::{
     shapes::ShapeChanges,
     spatial_index::PositionChanges,
     table::{RecordChanges, RecordTable},
+    unindexed::KEY_UNINDEXED,
 };
 use nomad_core::{
     home::holder_message::HolderResponse,
@@ -32,12 +34,13 @@ use nomad_core::{
         object::{Object, ObjectId, Tier, Version},
         time::{Expiry, MonotonicUs, UnixMs},
     },
+    world::is_geojson_type,
 };
 use nomad_ports::{
     holders::{CheckpointJob, CleanupJob, HolderDone, HolderJob},
     object_store::{
-        Completion, FailedCommits, JobDone, OutboxJob, Receipt, RegisterJob, StoreError, StoreJob,
-        SweepResult, WriteJob, WriteResult,
+        Completion, FailedCommits, JobDone, OutboxJob, PrefixCheck, PrefixCheckDone, Receipt,
+        RegisterJob, StoreError, StoreJob, SweepResult, WriteJob, WriteResult,
     },
 };
 
@@ -51,6 +54,7 @@ pub struct QueuedJob {
 pub enum PendingResponse {
     Write { done: Box<dyn Completion>, result: WriteResult, queued_us: u64 },
     Sweep(Box<dyn FnOnce(Result<SweepResult, StoreError>) + Send>, Result<SweepResult, StoreError>),
+    PrefixCheck(PrefixCheckDone, Result<PrefixCheck, StoreError>),
     Persisted(JobDone, Result<(), StoreError>),
     Registers(Box<dyn FnOnce(Result<FailedCommits, StoreError>) + Send>, FailedCommits),
     Holder(HolderDone, Result<HolderResponse, StoreError>),
@@ -160,6 +164,9 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
                 StoreJob::Local(changes, done) => {
                     PendingResponse::Persisted(done, self.local_records(changes))
                 }
+                StoreJob::CheckPrefix { prefix, limit, done } => {
+                    PendingResponse::PrefixCheck(done, self.check_prefix(prefix, limit))
+                }
                 StoreJob::Flush(done) => {
                     self.staged.persists_clock = true;
                     PendingResponse::Persisted(done, Ok(()))
@@ -167,6 +174,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             };
             self.staged.responses.push(response);
         }
+        self.drop_indexed_prefixes();
         self.staged
     }
 
@@ -277,6 +285,9 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         if let Some(at) = object.expires_at {
             self.put(expiry_key(at.whole(), tier, object.id.as_str()), Bytes::new());
         }
+        if tier == Tier::Group && is_geojson_type(object.content_type.as_deref()) {
+            self.remove(KEY_UNINDEXED.to_vec());
+        }
         if tier == Tier::Group && !self.staged.metadata.is_loose {
             self.staged.metadata.is_loose = true;
             self.put(KEY_LOOSE.to_vec(), Bytes::new());
@@ -349,6 +360,7 @@ impl PendingResponse {
                 done.complete(Receipt { result, queued_us, commit_us, batch_len });
             }
             Self::Sweep(done, swept) => done(after(swept, failure)),
+            Self::PrefixCheck(done, check) => done(after(check, failure)),
             Self::Persisted(done, persisted) => done(after(persisted, failure)),
             Self::Registers(done, failed) => done(after(Ok(failed), failure)),
             Self::Holder(done, response) => done(after(response, failure)),

@@ -320,3 +320,91 @@ fn both_layouts_read_alike() {
         }
     }
 }
+
+/// Counts the records that scans return.
+struct CountingTable<'a> {
+    records: &'a Map,
+    count: std::cell::Cell<usize>,
+}
+
+impl RecordTable for CountingTable<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        RecordTable::get(self.records, key)
+    }
+
+    fn range(
+        &self,
+        start: Vec<u8>,
+        end: Vec<u8>,
+    ) -> impl Iterator<Item = crate::table::RecordResult> {
+        RecordTable::range(self.records, start, end)
+            .inspect(|_| self.count.update(|count| count + 1))
+    }
+}
+
+impl Fixture {
+    fn check_prefix(&mut self) -> PrefixCheck {
+        loop {
+            let (sender, result) = mpsc::channel();
+            let done = Box::new(move |check| sender.send(check).unwrap());
+            self.run(vec![StoreJob::CheckPrefix { prefix: "history:".into(), limit: 7, done }]);
+            match result.recv().unwrap().unwrap() {
+                PrefixCheck::Continues(_) => {}
+                end => return end,
+            }
+        }
+    }
+
+    /// Loads both indexes. Returns the number of records read, and which of `ids` were found.
+    fn load_indexes(&self, ids: &[ObjectId]) -> (usize, Vec<bool>) {
+        use nomad_ports::object_store::LiveIndex as _;
+        let table = CountingTable { records: &self.records, count: 0.into() };
+        let positions = crate::spatial_index::SpatialIndex::default();
+        positions.load_in_order(&table).unwrap();
+        let cache = crate::search_cache::SearchCache::new(0);
+        let mut shapes = Vec::new();
+        let mut after = Some(String::new());
+        while after.is_some() {
+            let (found, next) = crate::listing::shapes(&table, after, &cache).unwrap();
+            shapes.extend(found.into_iter().map(|object| object.id));
+            after = next;
+        }
+        let is_found = |id| shapes.contains(id) || positions.known(id, UnixMs(0)).is_some();
+        (table.count.get(), ids.iter().map(is_found).collect())
+    }
+}
+
+#[test]
+fn indexes_skip_a_checked_prefix_until_it_gets_a_position_or_a_shape() {
+    use nomad_core::model::position::{ObjectPosition, Position, Spot};
+    for is_shape in [false, true] {
+        let indexed = |id: &ObjectId| {
+            let mut register = live(id, 1);
+            let Value::Live(object) = &mut register.value else { panic!() };
+            let spot = Some(Spot::of(Position { x: 1.0, y: 1.0 }));
+            match is_shape {
+                true => object.content_type = Some("application/geo+json".into()),
+                false => {
+                    object.position = Some(Box::new(ObjectPosition::new(id, spot, object.version)))
+                }
+            }
+            *object = object.clone().with_checksum();
+            persist(id, Some(register))
+        };
+        let mut fixture = Fixture::new();
+        let segments = (0..500).map(|n| id(&format!("history:van:{n}/2026010100")));
+        fixture.run(segments.map(|id| persist(&id, Some(live(&id, 1)))).collect());
+        let ids = ["history", "history;", "history:van:7"].map(id);
+        fixture.run(ids[..2].iter().map(indexed).collect());
+        assert!(fixture.load_indexes(&ids).0 >= 1_000);
+
+        assert_eq!(fixture.check_prefix(), PrefixCheck::Unindexed);
+        let (read, found) = fixture.load_indexes(&ids);
+        assert!(read < 40, "{read} records");
+        assert_eq!(found, [true, true, false]);
+
+        fixture.run(vec![indexed(&ids[2])]);
+        assert_eq!(fixture.check_prefix(), PrefixCheck::Indexed(ids[2].clone()));
+        assert_eq!(fixture.load_indexes(&ids).1, [true; 3]);
+    }
+}
