@@ -357,8 +357,10 @@ pub enum StoreError {
     /// The write queue is full; nothing was changed.
     #[error("the store has {waiting} writes waiting and accepts no more for now")]
     Full { waiting: u64 },
-    /// The store is being reopened after a failure; nothing was changed. Retry shortly.
-    #[error("the store is being reopened after a failure")]
+    /// The store is loading its indexes, or is being reopened after a failure; nothing was changed. Retry shortly.
+    #[error(
+        "the store is loading its indexes after a start, or is being reopened after a failure; try again in a moment"
+    )]
     Reopening,
     /// A record is corrupt.
     #[error("the record of object {id:?} is damaged: {reason}")]
@@ -574,6 +576,9 @@ pub trait ObjectStore: Send + Sync + 'static {
 
     /// Starts to index the shapes, unless that has been done for this geometry. Only the group knows it.
     fn index_shapes(&self, geometry: Geometry);
+
+    /// Returns whether the positions and the shapes are indexed.
+    fn has_indexes(&self) -> bool;
 
     /// Returns the extent of the locally stored shapes; `None` until they are indexed.
     fn shape_extent(&self, world: World) -> Option<Extent>;

@@ -411,6 +411,10 @@ impl ObjectStore for FjallStore {
         }
     }
 
+    fn has_indexes(&self) -> bool {
+        self.shared.spatial_index.is_loaded() && self.shared.shapes.is_loaded()
+    }
+
     fn shape_extent(&self, world: World) -> Option<Extent> {
         self.shared.shapes.extent(world)
     }

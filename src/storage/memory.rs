@@ -416,6 +416,10 @@ impl ObjectStore for MemoryStore {
         }
     }
 
+    fn has_indexes(&self) -> bool {
+        self.shapes.is_loaded()
+    }
+
     fn shape_extent(&self, world: World) -> Option<Extent> {
         self.shapes.extent(world)
     }

@@ -77,6 +77,10 @@ impl Shapes {
         Ok(())
     }
 
+    pub fn is_loaded(&self) -> bool {
+        self.0.read().index.is_some()
+    }
+
     /// Applies committed changes.
     pub fn apply(&self, changes: ShapeChanges) {
         let state = self.0.read();

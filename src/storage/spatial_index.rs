@@ -111,6 +111,10 @@ impl SpatialIndex {
         }
     }
 
+    pub fn is_loaded(&self) -> bool {
+        matches!(*self.state.read(), IndexState::Ready(_))
+    }
+
     /// Applies committed changes.
     pub fn apply(&self, mut changed: PositionChanges) {
         if changed.is_empty() {

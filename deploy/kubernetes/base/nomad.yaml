@@ -151,7 +151,7 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: rest}
+            httpGet: {path: "/readyz?indexes=true", port: rest}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2

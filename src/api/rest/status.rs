@@ -68,12 +68,22 @@ pub fn alive(node: NodeId) -> Response {
 /// first waits up to ten seconds for the group to have all the voters it can, because until then
 /// one failure could stop the group. A group that is electing or has no majority still serves fast
 /// reads and writes, so its members are ready.
+///
+/// With the query `indexes=true`, the node must also have loaded its indexes of positions and shapes.
+/// Other parameters are ignored.
 #[cfg_attr(test, utoipa::path(
     get, path = "/readyz", operation_id = "readyz", tag = "node",
-    responses((status = 200, description = "The node is ready", body = Ready), (status = 503))
+    responses((status = 200, description = "The node is ready", body = Ready), (status = 400), (status = 503))
 ))]
 pub async fn readyz(request: &RestRequest) -> RestResult {
+    let needs_indexes = request.query_flag("indexes")? == Some(true);
     match request.backend().unready_reason() {
+        None if needs_indexes && !request.backend().service.reads.has_indexes() => {
+            Err(ApiError::new(
+                ErrorCode::Unavailable,
+                "the node is loading its indexes of positions and shapes",
+            ))
+        }
         None => Ok(response::ok(&Ready { ready: true })),
         Some(reason) => Err(ApiError::new(ErrorCode::Unavailable, reason)),
     }

@@ -67,6 +67,12 @@ impl GroupSpatialResult {
 }
 
 impl ReadPath {
+    /// Returns whether this member can serve every kind of spatial query. Starts to index the shapes if nothing has yet.
+    pub fn has_indexes(&self) -> bool {
+        self.store.index_shapes(self.view.load().world.geometry);
+        self.store.has_indexes()
+    }
+
     /// Returns a page of the objects that match a query. Fails only if this node itself cannot
     /// serve it, or if a shape is too complex for its area.
     pub async fn query_spatial(
