@@ -9,9 +9,10 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tracing::debug;
 
-use super::{home_path::HomePath, shared::group_view::GroupView};
+use super::{home_path::HomePath, shared::group_view::GroupView, triggers::SharedCatalog};
 use nomad_core::{
-    balance::{Census, HomeSelector},
+    balance::{Census, HomeSelector, Stratum},
+    history::SegmentPrefixes,
     home::{
         GroupName,
         settler::{
@@ -35,7 +36,7 @@ use nomad_runtime::{
 
 /// Registers read per page.
 const PAGE_SIZE: usize = 1_024;
-/// The most bytes of values that are read for the sizes in one census.
+/// The most bytes of values that are read for the sizes in one sample.
 const SIZED_BYTES_MAX: u64 = 16 << 20;
 
 /// The settler receives only its own completions and ticks.
@@ -84,6 +85,7 @@ pub struct SettlerArgs {
     pub options: SettlerOptions,
     pub store: Arc<dyn ObjectStore>,
     pub view: GroupView,
+    pub catalog: SharedCatalog,
     pub selector: SelectorProvider,
     pub census: Arc<CensusCell>,
     pub homes: HomePath,
@@ -94,10 +96,15 @@ pub struct SettlerArgs {
 
 impl SettlerArgs {
     /// Reads one page of the objects of which this node is a replica.
-    fn scan(&self, mut after: Option<ObjectId>, now: UnixMs) -> SettlerEvent {
+    fn scan(
+        &self,
+        mut after: Option<ObjectId>,
+        skipped: &SegmentPrefixes,
+        now: UnixMs,
+    ) -> SettlerEvent {
         let (view, mut heads) = (self.view.load(), Vec::new());
         for shard in after.as_ref().map_or(0, shard_of)..SHARDS {
-            let from = after.take();
+            let from = after.take().map(|id| skipped.skip(id));
             heads =
                 self.store.object_registers(shard, from.as_ref(), PAGE_SIZE).unwrap_or_default();
             if !heads.is_empty() {
@@ -105,6 +112,7 @@ impl SettlerArgs {
             }
         }
         let next = heads.last().map(|head| head.id.clone());
+        heads.retain(|head| head.position.is_some() || !skipped.covers(&head.id));
         let scanned = |RegisterHead { id, position, is_pinned, is_live, expires_at, .. }| {
             let exists =
                 is_live && !ObjectId::is_hidden(&id) && expires_at.is_none_or(|at| at > now.secs());
@@ -115,10 +123,16 @@ impl SettlerArgs {
         SettlerEvent::Scanned { objects: heads.into_iter().filter_map(scanned).collect(), next }
     }
 
-    /// Reads the sizes of the sampled objects. Those beyond the limit get the mean of the others.
     fn publish(&self, mut census: Census, now: UnixMs) {
+        self.read_sizes(&mut census.movable, now);
+        self.read_sizes(&mut census.immovable, now);
+        self.census.set(Arc::new(census));
+    }
+
+    /// Reads the sizes of the sampled objects. Those beyond the limit get the mean of the others.
+    fn read_sizes(&self, stratum: &mut Stratum, now: UnixMs) {
         let (mut read_bytes, mut read) = (0, 0);
-        for (id, sampled) in &mut census.sample {
+        for (id, sampled) in stratum.sample.values_mut() {
             if read_bytes >= SIZED_BYTES_MAX {
                 sampled.size_bytes = read_bytes / read;
             } else if let Ok(Some(object)) = self.store.get(Tier::Group, id, now) {
@@ -126,7 +140,6 @@ impl SettlerArgs {
                 (read_bytes, read) = (read_bytes + sampled.size_bytes, read + 1);
             }
         }
-        self.census.set(Arc::new(census));
     }
 }
 
@@ -175,7 +188,8 @@ impl SettlerActor {
         // This also keeps the meter's periods short.
         self.args.store.work().recent(cx.system.clock.monotonic());
         let revision = self.args.store.stats().register_writes + view.epoch();
-        let env = SettlerEnv { group, selector: (self.args.selector)(), revision };
+        let has_segments = !self.args.catalog.segment_prefixes().is_empty();
+        let env = SettlerEnv { group, has_segments, selector: (self.args.selector)(), revision };
         let effects = self.driver.step(cx, event, &env);
         let transfers =
             effects.iter().filter(|it| matches!(it, SettlerEffect::Transfer { .. })).count();
@@ -194,7 +208,11 @@ impl SettlerActor {
             SettlerEffect::Scan { after } => {
                 let (args, now) = (self.args.clone(), cx.system.clock.wall());
                 let failed = || SettlerEvent::Scanned { objects: Vec::new(), next: None };
-                let read = move || Ok(args.scan(after, now));
+                let skipped = match self.driver.machine().skips_segments() {
+                    true => args.catalog.segment_prefixes(),
+                    false => SegmentPrefixes::default(),
+                };
+                let read = move || Ok(args.scan(after, &skipped, now));
                 let registers = |page: &SettlerEvent| match page {
                     SettlerEvent::Scanned { objects, .. } => objects.len(),
                     _ => 0,
@@ -272,6 +290,7 @@ mod tests {
             store: Arc::new(MemoryStore::new(Arc::clone(&system.clock))),
             view: Arc::clone(&view),
             census: Arc::default(),
+            catalog: SharedCatalog::default(),
             selector: Arc::new(move || {
                 let _ = scanned.try_send(());
                 Arc::clone(&selector)

@@ -60,7 +60,7 @@ pub struct WritePath {
     /// Reads the current value for a fast write.
     pub(super) reads: ReadPath,
     pub(super) conflicts: ConflictResolver,
-    pub(super) catalog: SharedCatalog,
+    pub catalog: SharedCatalog,
     pub(super) idempotency: IdempotencyCache,
 }
 

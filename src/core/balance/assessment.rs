@@ -23,6 +23,8 @@ pub(super) const UNEVEN_RATIO: f64 = 1.25;
 pub(super) const OBJECT_OVERHEAD_BYTES: f64 = 256.0;
 /// For the floor, this many bytes count as one object.
 const FLOOR_BYTES_PER_OBJECT: u64 = 16 << 10;
+/// Movable objects below this part of the floor are negligible, however many others there are.
+const MOVABLE_PART_MIN: f64 = 0.05;
 /// The least capacity that a full disk leaves a group, as a fraction.
 const CAPACITY_MIN: f64 = 0.05;
 
@@ -61,7 +63,7 @@ pub enum BalanceState {
 /// A balanced group's load in relation to the others.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct Weights {
-    /// Its fractions of all stored bytes and of all work. Those of a negligible total are 0.
+    /// Its fractions of all movable bytes and of all work. Those of a negligible total are 0.
     pub parts: [f64; 2],
     /// The fraction that its capacity entitles it to.
     pub fair: f64,
@@ -128,8 +130,10 @@ impl Assessment {
     ) -> Self {
         let groups = network.table.iter().flat_map(|table| balanced_groups(table));
         let reports = groups.map(|(group, info)| Ok((group, info, loads.get(group).ok_or(group)?)));
+        let spreads_all =
+            network.table.as_ref().is_some_and(|it| it.header.balance.mode == BalanceMode::All);
         let mut assessment = match reports.collect::<Result<Vec<_>, &GroupName>>() {
-            Ok(reports) => Self::of_reports(&reports, floor),
+            Ok(reports) => Self::of_reports(&reports, floor, spreads_all),
             Err(group) => {
                 let state = BalanceState::Measuring(group.clone());
                 Self { state, hot: Vec::new(), weights: BTreeMap::new() }
@@ -146,7 +150,11 @@ impl Assessment {
         assessment
     }
 
-    fn of_reports(reports: &[(&GroupName, &GroupInfo, &GroupLoad)], floor: BalanceFloor) -> Self {
+    fn of_reports(
+        reports: &[(&GroupName, &GroupInfo, &GroupLoad)],
+        floor: BalanceFloor,
+        spreads_all: bool,
+    ) -> Self {
         let loads = || reports.iter().map(|(.., load)| *load);
         let count = reports.len().max(1) as f64;
         // With half of a group's fair part, it would unbalance any group.
@@ -180,10 +188,15 @@ impl Assessment {
                 * room.filter(|it| !it.is_nan()).map_or(1.0, |it| it.clamp(CAPACITY_MIN, 1.0))
         };
         let capacity_sum: f64 = reports.iter().map(|(_, info, load)| capacity(info, load)).sum();
+        let movable_sum: f64 = loads().map(|load| load.movable_bytes(spreads_all)).sum();
+        let has_stored = has_stored
+            && movable_sum >= MOVABLE_PART_MIN * floor.objects as f64 * OBJECT_OVERHEAD_BYTES;
         let weights = reports.iter().map(|(group, info, load)| {
-            let ([stored, work], fair) = (amounts(load), capacity(info, load) / capacity_sum);
+            let [_, work] = amounts(load);
+            let fair = capacity(info, load) / capacity_sum;
+            let movable = load.movable_bytes(spreads_all) / movable_sum.max(1.0);
             let part = |is_counted, part| if is_counted { part } else { 0.0 };
-            let parts = [part(has_stored, stored / stored_sum), part(has_work, work / work_sum)];
+            let parts = [part(has_stored, movable), part(has_work, work / work_sum)];
             (GroupName::clone(group), Weights { parts, fair })
         });
         let weights: BTreeMap<_, _> = weights.collect();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::plan::id_hash;
+use super::{assessment::OBJECT_OVERHEAD_BYTES, plan::id_hash};
 use crate::{
     model::{GroupName, object::ObjectId},
     world::Position,
@@ -13,6 +13,8 @@ use crate::{
 
 /// Maximum size of each sample of a group. It gives the part of a group's load that moves to within about 2 %.
 pub const SAMPLES_MAX: usize = 512;
+/// A group that has immovable objects always sends this many of the others, for their mean size.
+const SIZE_SAMPLES: usize = 64;
 
 /// What the planner needs to know of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -41,7 +43,7 @@ pub struct GroupLoad {
     pub hottest: Option<(ObjectId, u64)>,
     /// The bytes of values for which the disk still has room; `None` if that is unknown.
     pub free_bytes: Option<u64>,
-    /// A sample of the objects, and one of the objects of the operations. Each may be cut at any length.
+    /// A sample of the objects that a plan can move, and one of the objects of the operations. Each may be cut at any length.
     pub stored: Vec<SampledObject>,
     pub active: Vec<SampledObject>,
 }
@@ -50,48 +52,68 @@ pub struct GroupLoad {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Census {
     pub group: GroupName,
-    pub objects: u64,
-    pub unpositioned: u64,
+    pub positioned: u64,
     pub misplaced: u64,
-    /// The objects with the lowest hashes, in that order. So successive samples, and plans, differ only
-    /// where the objects do.
-    pub sample: Vec<(ObjectId, SampledObject)>,
+    /// The objects that a plan can move.
+    pub movable: Stratum,
+    /// The others, which lack a position. They may be so many that a common sample would have nothing else.
+    pub immovable: Stratum,
 }
 
-#[derive(Debug, Default)]
-pub struct CensusBuilder {
-    census: Census,
-    sample: BTreeMap<u64, (ObjectId, SampledObject)>,
+/// Some of a member's objects.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Stratum {
+    pub count: u64,
+    /// The objects with the lowest hashes, by hash. So successive samples, and plans, differ only where the objects do.
+    pub sample: BTreeMap<u64, (ObjectId, SampledObject)>,
 }
 
-impl CensusBuilder {
+impl Stratum {
+    fn add(&mut self, id: &ObjectId, object: SampledObject) {
+        self.count += 1;
+        if self.sample.len() < SAMPLES_MAX
+            || self.sample.last_key_value().is_some_and(|(last, _)| object.hash < *last)
+        {
+            self.sample.insert(object.hash, (id.clone(), object));
+        }
+        if self.sample.len() > SAMPLES_MAX {
+            self.sample.pop_last();
+        }
+    }
+
+    fn objects(&self) -> impl Iterator<Item = SampledObject> {
+        self.sample.values().map(|(_, object)| *object)
+    }
+
+    fn size_bytes(&self) -> f64 {
+        self.count as f64 * mean_size_bytes(self.objects()).unwrap_or_default()
+    }
+}
+
+fn mean_size_bytes(objects: impl Iterator<Item = SampledObject>) -> Option<f64> {
+    let sizes = Vec::from_iter(objects.map(|object| object.size_bytes as f64));
+    (!sizes.is_empty()).then(|| sizes.iter().sum::<f64>() / sizes.len() as f64)
+}
+
+impl Census {
+    pub fn objects(&self) -> u64 {
+        self.movable.count + self.immovable.count
+    }
+
+    /// Counts an object. Its sample has no size yet. `spreads_all` says whether objects without a position can move.
     pub fn add(
         &mut self,
         id: &ObjectId,
         position: Option<Position>,
         is_pinned: bool,
-        is_misplaced: bool,
+        spreads_all: bool,
     ) {
-        self.census.objects += 1;
-        self.census.unpositioned += u64::from(position.is_none());
-        self.census.misplaced += u64::from(is_misplaced);
-        let (hash, is_full) = (id_hash(id), self.sample.len() >= SAMPLES_MAX);
-        if !is_full
-            || self
-                .sample
-                .last_entry()
-                .filter(|last| hash < *last.key())
-                .map(|it| it.remove())
-                .is_some()
-        {
-            let object = SampledObject { hash, position, is_pinned, size_bytes: 0 };
-            self.sample.insert(hash, (id.clone(), object));
+        let object = SampledObject { hash: id_hash(id), position, is_pinned, size_bytes: 0 };
+        self.positioned += u64::from(position.is_some());
+        match position.is_some() || spreads_all {
+            true => self.movable.add(id, object),
+            false => self.immovable.add(id, object),
         }
-    }
-
-    /// Returns the census, whose sample has no sizes yet.
-    pub fn finish(self, group: GroupName) -> Census {
-        Census { group, sample: self.sample.into_values().collect(), ..self.census }
     }
 }
 
@@ -134,6 +156,18 @@ impl WorkSampler {
 }
 
 impl GroupLoad {
+    /// Returns the stored bytes that a plan can move, with the overhead of each object.
+    pub(super) fn movable_bytes(&self, spreads_all: bool) -> f64 {
+        if spreads_all || self.unpositioned == 0 {
+            return self.bytes as f64 + self.objects as f64 * OBJECT_OVERHEAD_BYTES;
+        }
+        let mean_bytes =
+            mean_size_bytes(self.stored.iter().copied().filter(|it| it.position.is_some()));
+        // Release 0.4.0 sends samples only on request.
+        let mean_bytes = mean_bytes.unwrap_or(self.bytes as f64 / self.objects.max(1) as f64);
+        self.objects.saturating_sub(self.unpositioned) as f64 * (mean_bytes + OBJECT_OVERHEAD_BYTES)
+    }
+
     /// Extrapolates from a member that has `part` of the group's objects, and returns at most `samples` of
     /// each kind. `find` describes an object, if it lives here.
     pub fn estimate(
@@ -150,17 +184,16 @@ impl GroupLoad {
         let rate = |count: usize| work.per_second * count as f64 / work.ids.len().max(1) as f64;
         let counts = counts.into_iter().filter(|(id, _)| found.contains_key(id));
         let hottest = counts.max_by_key(|(_, count)| *count);
-        let stored = census.sample.iter().map(|(_, object)| *object);
-        let sampled_bytes: f64 = stored.clone().map(|object| object.size_bytes as f64).sum();
+        let stored = if census.immovable.count > 0 { samples.max(SIZE_SAMPLES) } else { samples };
         Self {
-            objects: whole(census.objects as f64),
-            bytes: whole(census.objects as f64 * sampled_bytes / census.sample.len().max(1) as f64),
-            unpositioned: whole(census.unpositioned as f64),
+            objects: whole(census.objects() as f64),
+            bytes: whole(census.movable.size_bytes() + census.immovable.size_bytes()),
+            unpositioned: whole((census.objects() - census.positioned) as f64),
             misplaced: whole(census.misplaced as f64),
             operations: whole(rate(active.len())),
             hottest: hottest.map(|(id, count)| (id.clone(), rate(count as usize).round() as u64)),
             free_bytes: None,
-            stored: stored.take(samples).collect(),
+            stored: census.movable.objects().take(stored).collect(),
             active: active.into_iter().take(samples).collect(),
         }
     }

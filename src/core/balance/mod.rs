@@ -25,9 +25,7 @@ mod sites;
 pub use assessment::{
     Assessment, BALANCED_GROUPS_MAX, BalanceFloor, BalanceState, balanced_groups,
 };
-pub use load::{
-    Census, CensusBuilder, GroupLoad, SAMPLES_MAX, SampledObject, WorkSample, WorkSampler,
-};
+pub use load::{Census, GroupLoad, SAMPLES_MAX, SampledObject, Stratum, WorkSample, WorkSampler};
 pub use plan::id_hash;
 pub use planner::PlanInput;
 pub use selector::HomeSelector;

@@ -37,7 +37,7 @@ pub struct PlanInput {
 struct Sample {
     object: SampledObject,
     home: GroupName,
-    /// The fractions of all stored bytes and of all work that it stands for.
+    /// The fractions of all movable bytes and of all work that it stands for.
     parts: [f64; 2],
 }
 
@@ -133,9 +133,12 @@ impl PlanInput {
                     parts: parts.map(|part| part * weight(object) / sum),
                 }));
             };
+            let is_movable = |it: &&SampledObject| {
+                it.position.is_some() || self.table.header.balance.mode == BalanceMode::All
+            };
             let size = |it: &SampledObject| it.size_bytes as f64 + OBJECT_OVERHEAD_BYTES;
             add(
-                load.stored.iter().take(SAMPLES_MAX).filter(is_valid).collect(),
+                load.stored.iter().take(SAMPLES_MAX).filter(is_valid).filter(is_movable).collect(),
                 size,
                 [*stored, 0.0],
             );

@@ -57,21 +57,27 @@ impl HomeSelector {
             last.cells.world() == world && last.cells.all().iter().map(|it| &it.site).eq(&sites);
         let cells =
             if is_same { Arc::clone(&last.cells) } else { Arc::new(Cells::new(world, sites)) };
-        if groups.is_empty() {
-            return Self { cells, ..Self::default() };
-        }
         let settings = table.header.balance;
-        let plan = Plan {
-            geometry: world.geometry,
-            spreads_all: settings.mode == BalanceMode::All,
-            groups,
-        };
+        let spreads_all = settings.mode == BalanceMode::All;
+        if groups.is_empty() {
+            return Self {
+                cells,
+                plan: Plan { spreads_all, ..Plan::default() },
+                ..Self::default()
+            };
+        }
+        let plan = Plan { geometry: world.geometry, spreads_all, groups };
         Self { cells, pinned, plan, is_paused: settings.is_paused }
     }
 
     /// Returns the cells of the groups' own sites, by which nodes migrate.
     pub fn cells(&self) -> &Arc<Cells> {
         &self.cells
+    }
+
+    /// Returns whether a plan moves objects without a position too.
+    pub fn spreads_all(&self) -> bool {
+        self.plan.spreads_all
     }
 
     pub fn has_plan(&self) -> bool {

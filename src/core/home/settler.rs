@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, mem, ops::RangeInclusive, sync::Arc};
 use self::batches::Batches;
 use super::GroupName;
 use crate::{
-    balance::{Census, CensusBuilder, HomeSelector},
+    balance::{Census, HomeSelector, Stratum},
     model::{object::ObjectId, time::MonotonicUs, trace::Traceable},
     state_machine::{Now, StateMachine},
     world::{Extent, Position, RecentExtent},
@@ -131,6 +131,14 @@ pub struct SettlerEnv {
     pub selector: Arc<HomeSelector>,
     /// A number that changes whenever a scan could find anything else than the last.
     pub revision: u64,
+    /// Whether a history rule exists, or has existed.
+    pub has_segments: bool,
+}
+
+impl SettlerEnv {
+    fn has_immovable_segments(&self) -> bool {
+        self.has_segments && !self.selector.spreads_all()
+    }
 }
 
 /// An object that belongs to another group.
@@ -169,7 +177,12 @@ pub struct Settler {
     is_reading: bool,
     /// Scan cursor.
     after: Option<ObjectId>,
-    census: CensusBuilder,
+    census: Census,
+    /// The immovable objects, as the last scan of all objects found them, and the end of that scan.
+    immovable: Stratum,
+    counted_at: MonotonicUs,
+    /// Whether the current scan, or else the last one, seeks past the segments of history.
+    skips_segments: bool,
     strays: BTreeMap<ObjectId, Stray>,
     strays_max: usize,
     batches: Batches,
@@ -248,7 +261,10 @@ impl Settler {
             last_scan: LastScan::default(),
             is_reading: false,
             after: None,
-            census: CensusBuilder::default(),
+            census: Census::default(),
+            immovable: Stratum::default(),
+            counted_at: MonotonicUs::default(),
+            skips_segments: false,
             strays: BTreeMap::new(),
             strays_max: *STRAYS_LIMITS.start(),
             batches: Batches::new(options.transfer_interval_us),
@@ -265,6 +281,11 @@ impl Settler {
         SettlerStats { strays: strays as u64, transferred: self.transferred }
     }
 
+    /// Returns whether [`SettlerEffect::Scan`] may leave out the segments of history.
+    pub fn skips_segments(&self) -> bool {
+        self.skips_segments
+    }
+
     /// Starts no further transfer before `until`, as the work budget demands.
     pub fn pause_until(&mut self, until: MonotonicUs) {
         self.batches.pause_until(until);
@@ -276,6 +297,7 @@ impl Settler {
         let is_same = Arc::ptr_eq(selector, &env.selector) || *selector == env.selector;
         if *group != env.group {
             self.strays.clear();
+            self.immovable = Stratum::default();
         } else if is_same {
             return;
         }
@@ -303,11 +325,14 @@ impl Settler {
         }
         if self.after.is_none() {
             let is_unchanged = self.scanned_revision.replace(env.revision) == Some(env.revision);
-            if env.group.is_none() || is_unchanged {
+            let is_count_due =
+                now.since(self.counted_at) >= self.immovable.count * STEADY_OBJECT_PAUSE_US;
+            if env.group.is_none() || is_unchanged && !(self.skips_segments && is_count_due) {
                 self.scan_at = now
                     .plus_us(SCAN_INTERVAL_US.min(self.options.after_us.max(MEASURE_INTERVAL_US)));
                 return None;
             }
+            self.skips_segments = env.has_immovable_segments() && !is_count_due;
         }
         self.is_reading = true;
         Some(SettlerEffect::Scan { after: self.after.clone() })
@@ -347,13 +372,23 @@ impl Settler {
         let (scan, census) = (self.scan, mem::take(&mut self.census));
         self.strays.retain(|_, stray| stray.scan == scan);
         self.scan += 1;
-        let census = census.finish(env.group.clone().unwrap_or_default());
+        let mut census = Census { group: env.group.clone().unwrap_or_default(), ..census };
+        // The number of objects that the next scan is likely to read.
+        let objects = match env.has_immovable_segments() && !self.skips_segments {
+            true => census.movable.count,
+            false => census.objects(),
+        };
+        if self.skips_segments {
+            census.immovable = self.immovable.clone();
+        } else {
+            self.immovable = census.immovable.clone();
+            self.counted_at = now;
+        }
         self.scan_at = now.plus_us(SCAN_INTERVAL_US.min(self.options.after_us));
-        let objects = census.objects;
         let is_steady = objects.abs_diff(self.last_scan.objects) <= objects / SETTLED_DIVISOR;
         self.last_scan = LastScan { ended_at: now, objects, is_steady };
-        self.strays_max = (census.objects as usize / STRAYS_DIVISOR)
-            .clamp(*STRAYS_LIMITS.start(), *STRAYS_LIMITS.end());
+        self.strays_max =
+            (objects as usize / STRAYS_DIVISOR).clamp(*STRAYS_LIMITS.start(), *STRAYS_LIMITS.end());
         env.group.as_ref()?;
         let is_paused = env.selector.is_paused(&census.group);
         let due = self
@@ -363,7 +398,7 @@ impl Settler {
         self.batches.set_queue(due.map(|(id, stray)| (id.clone(), stray.to.clone())));
         // Without a revision, the selector has changed during the scan.
         let is_settled =
-            self.scanned_revision.is_some() && census.misplaced <= census.objects / SETTLED_DIVISOR;
+            self.scanned_revision.is_some() && census.misplaced <= objects / SETTLED_DIVISOR;
         self.scanned_revision.take_if(|_| census.misplaced > 0 && !is_paused);
         if self.is_unsettled && is_settled {
             // Queries would otherwise ask this group for its former area for minutes.
@@ -377,7 +412,8 @@ impl Settler {
         let own = env.group.as_deref().filter(|_| position.is_some() || !is_pinned);
         let target =
             own.and_then(|own| env.selector.better_home(own, &id, position, self.options.margin));
-        self.census.add(&id, position, is_pinned, target.is_some());
+        self.census.add(&id, position, is_pinned, env.selector.spreads_all());
+        self.census.misplaced += u64::from(target.is_some());
         let Some(to) = target.filter(|_| is_primary && !self.batches.is_in_flight(&id)) else {
             return;
         };
@@ -406,7 +442,12 @@ mod tests {
         let site = |group: &str, x| Site { group: group.into(), at: Position { x, y: 0.0 } };
         let world = World::plane(10.0, 10.0);
         let cells = Cells::new(world, [site("own", 0.0), site("far", 10.0)]);
-        SettlerEnv { group: group.map(Into::into), selector: Arc::new(cells.into()), revision }
+        SettlerEnv {
+            group: group.map(Into::into),
+            selector: Arc::new(cells.into()),
+            revision,
+            has_segments: false,
+        }
     }
 
     /// A settler and the current time in seconds.
@@ -540,6 +581,34 @@ mod tests {
         let mut scan = Scan::new();
         let scans = [(20_000, 1.0), (20_000, 1.0), (40_000, 1.0), (40_100, 1.0), (40_100, 9.0)];
         assert_eq!(scans.map(|(count, x)| pause_after(&mut scan, count, x)), [5, 20, 5, 30, 5]);
+    }
+
+    #[test]
+    fn segments_are_counted_rarely_and_delay_no_scan() {
+        let mut settler = Settler::new(OPTIONS);
+        for (now_s, skips) in [(100, false), (105, true), (195, true), (200, false)] {
+            let now = Now::at(MonotonicUs(now_s * S));
+            let env = SettlerEnv { has_segments: true, ..env(Some("own"), now_s) };
+            assert!(
+                settler
+                    .step(now, SettlerEvent::Tick, &env)
+                    .contains(&SettlerEffect::Scan { after: None })
+            );
+            assert_eq!(settler.skips_segments(), skips, "at {now_s} s");
+            let objects = (0..if skips { 10 } else { 100_010 }).map(|number| ScannedObject {
+                id: format!("o{number}").parse().unwrap(),
+                position: (number < 10).then_some(Position { x: 1.0, y: 0.0 }),
+                is_pinned: false,
+                is_primary: true,
+            });
+            let effects = settler.step(
+                now,
+                SettlerEvent::Scanned { objects: objects.collect(), next: None },
+                &env,
+            );
+            let [SettlerEffect::ReportCensus(census)] = &effects[..] else { panic!("{effects:?}") };
+            assert_eq!((census.objects(), census.movable.sample.len()), (100_010, 10));
+        }
     }
 
     #[test]

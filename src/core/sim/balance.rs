@@ -7,8 +7,8 @@ use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
 use crate::{
     balance::{
-        Assessment, BalanceFloor, BalanceMode, BalanceState, CensusBuilder, GroupLoad,
-        HomeSelector, SampledObject, Share, WorkSampler,
+        Assessment, BalanceFloor, BalanceMode, BalanceState, Census, GroupLoad, HomeSelector,
+        SampledObject, Share, WorkSampler,
         balancer::{Balancer, BalancerEffect, BalancerEnv, BalancerEvent, BalancerOptions},
         id_hash,
     },
@@ -169,11 +169,13 @@ impl Network {
     }
 
     fn loads(&self, samples: usize) -> BTreeMap<GroupName, GroupLoad> {
-        let mut meters: Vec<(CensusBuilder, WorkSampler)> =
+        let mut meters: Vec<(Census, WorkSampler)> =
             (0..self.groups).map(|_| Default::default()).collect();
+        let spreads_all =
+            self.status.table.as_ref().is_some_and(|it| it.header.balance.mode == BalanceMode::All);
         let mut active = BTreeMap::new();
         for Object { id, at, home, writes } in &self.objects {
-            meters[*home].0.add(id, *at, false, false);
+            meters[*home].0.add(id, *at, false, spreads_all);
             (0..*writes).for_each(|_| meters[*home].1.record(id));
             active.extend((*writes > 0).then_some((id, *at)));
         }
@@ -185,8 +187,8 @@ impl Network {
                 size_bytes: 0,
             })
         };
-        let load = |(group, (census, work)): (usize, (CensusBuilder, WorkSampler))| {
-            let (census, work) = (census.finish(name(group)), work.finish(STEP_US));
+        let load = |(group, (census, work)): (usize, (Census, WorkSampler))| {
+            let work = work.finish(STEP_US);
             (name(group), GroupLoad::estimate(&census, &work, (1.0, samples), find))
         };
         meters.into_iter().enumerate().map(load).collect()
@@ -411,7 +413,23 @@ fn mode_positions_leaves_objects_without_one() {
     network.add_group(MIDDLE);
     network.run_minutes(4);
     assert!(network.objects.iter().all(|object| object.at.is_some() || object.home == 0));
-    assert!(network.ratio() <= 1.3, "the others make up for them: {}", network.ratio());
+    let ratio = network.ratio_of(|object| object.at.is_some().into());
+    assert!(ratio <= 1.3, "the others are spread evenly: {ratio}");
+}
+
+#[test]
+fn few_vehicles_among_many_segments_are_spread_evenly() {
+    let mut network = Network::new(7, mixed, OPTIONS);
+    network.objects.iter_mut().skip(1_000).for_each(|object| object.at = None);
+    network.commit(
+        0,
+        &NetworkCommand::SetBalance { mode: Some(BalanceMode::Positions), is_paused: None },
+    );
+    network.add_group(MIDDLE);
+    network.run_minutes(4);
+    let ratio = network.ratio_of(|object| object.at.is_some().into());
+    assert!(ratio <= 1.3, "{ratio}");
+    assert_eq!(network.assessment().state, BalanceState::Even);
 }
 
 #[test]

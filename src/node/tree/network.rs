@@ -213,6 +213,7 @@ impl NetworkActors {
             view: Arc::clone(&node.view),
             selector: Arc::clone(&addresses.remote.selector),
             census: Arc::clone(&storage.reads.census),
+            catalog: storage.writes.catalog.clone(),
             homes: storage.homes.clone(),
             extent_watch: Arc::clone(&self.extent),
             status_cell: Arc::clone(&self.settler_status),
