@@ -513,6 +513,14 @@ pub trait ObjectStore: Send + Sync + 'static {
         limit: usize,
     ) -> Result<Vec<Expired>, StoreError>;
 
+    /// Like [`expired`](Self::expired), for the objects that expire up to a time that may be in the future.
+    fn expiring(
+        &self,
+        until: UnixSecs,
+        after: Option<&Expired>,
+        limit: usize,
+    ) -> Result<Vec<Expired>, StoreError>;
+
     /// Returns an object's outbox entry. Nearly free while the outbox is empty.
     ///
     /// To miss no write, a reader must check the outbox before the register: an entry leaves only

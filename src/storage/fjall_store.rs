@@ -328,6 +328,15 @@ impl ObjectStore for FjallStore {
         self.shared.with_engine(|engine| reader::expired(engine, now, after, limit))
     }
 
+    fn expiring(
+        &self,
+        until: UnixSecs,
+        after: Option<&Expired>,
+        limit: usize,
+    ) -> Result<Vec<Expired>, StoreError> {
+        self.shared.with_engine(|engine| reader::expired(engine, until, after, limit))
+    }
+
     fn outbox_entry(&self, id: &ObjectId) -> Result<Option<Value>, StoreError> {
         if self.shared.metadata.lock().outbox_entries == 0 {
             return Ok(None);

@@ -341,6 +341,15 @@ impl ObjectStore for MemoryStore {
         reader::expired(&state.records, now, after, limit)
     }
 
+    fn expiring(
+        &self,
+        until: UnixSecs,
+        after: Option<&Expired>,
+        limit: usize,
+    ) -> Result<Vec<Expired>, StoreError> {
+        reader::expired(&self.state().records, until, after, limit)
+    }
+
     fn outbox_entry(&self, id: &ObjectId) -> Result<Option<Value>, StoreError> {
         reader::outbox_entry(&self.state().records, id)
     }

@@ -10,6 +10,7 @@ mod peers;
 mod readiness;
 mod records;
 mod replicas;
+mod retention;
 mod rules;
 mod unindexed;
 
@@ -174,6 +175,10 @@ impl Worker for TriggersActor {
         cx.tasks.spawn(args.peers.clone().check_readiness());
         cx.tasks.spawn(follower::follow_all(args.clone(), cx.tasks.clone()));
         cx.tasks.spawn(unindexed::check_prefixes(args.peers.clone(), cx.system.clone()));
+        let from = Arc::clone(cx.me.name());
+        cx.tasks.spawn(
+            retention::Extender { args: args.clone(), system: cx.system.clone(), from }.run(),
+        );
         let (waiters, members, status_at) = Default::default();
         let mut actor = Self { driver, args: args.clone(), waiters, members, status_at };
         actor.sweep_all(cx);

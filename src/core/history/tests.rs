@@ -445,3 +445,25 @@ fn partial_read_fails_without_the_pending_list() {
     let read = Read::new(home.subject(), TrackQuery::At(UnixMs(NOW))).unwrap();
     assert!(home.run(read.allow_partial(true)).is_err());
 }
+
+#[test]
+fn extension_changes_only_the_expiry_and_creates_no_segment() {
+    let mut home = Home::with([NOW - 3_000, NOW - 2_000]);
+    home.run(Update::flush(home.subject())).unwrap();
+    let before = home.segments.values().next().unwrap().clone();
+    let expires_at = before.expires_at.unwrap().whole();
+    let extension = |days: u64| {
+        let spec =
+            HistorySpec { min_interval_ms: 60_000, ..HistorySpec::new("van:", days * DAY_MS) };
+        let rule = RuleSet::default().put_history("coarse", spec, version(3)).unwrap();
+        let catalog = crate::trigger::Catalog::restore(vec![Arc::new(rule)], Default::default());
+        Update::extension(&catalog, &before.id, expires_at, UnixMs(NOW))
+    };
+    assert!(extension(39).is_none() && extension(40).is_none());
+    home.run(extension(41).unwrap()).unwrap();
+    let after = home.segments.remove(&before.id).unwrap();
+    assert_eq!(after.value, before.value);
+    assert_eq!(after.expires_at.unwrap().secs, expires_at.0 + 86_400);
+    home.run(extension(41).unwrap()).unwrap();
+    assert!(home.segments.is_empty());
+}

@@ -1,4 +1,4 @@
-//! The job that merges samples and markers into segments: a flush, an erasure or a restore (history rules 2, 5 and 6).
+//! The job that merges samples and markers into segments: a flush, an erasure, a restore or an extension (history rules 2, 5, 6 and 9).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,11 +12,11 @@ use crate::{
     home::group_message::ObjectOp,
     model::{
         change::{Change, Condition, Content},
-        object::{Object, Version},
-        time::{Expiry, UnixMs},
+        object::{Object, ObjectId, Version},
+        time::{Expiry, UnixMs, UnixSecs},
     },
     register::{RegisterOutcome, error::ReplicationError},
-    trigger::{TriggerError, TriggerStep},
+    trigger::{Catalog, TriggerError, TriggerStep},
 };
 
 /// Maximum number of segments that one erasure examines: 32 days.
@@ -53,7 +53,7 @@ pub struct Update {
     erasure: Option<TimeRange>,
     /// The samples to merge: the pending list, or a saved segment.
     added: BTreeMap<Hour, Segment>,
-    is_restore: bool,
+    ignores_pending: bool,
     /// The segments that are still to be read.
     hours: VecDeque<Hour>,
     /// The pending samples whose segments are stored.
@@ -72,7 +72,7 @@ impl Update {
             subject,
             erasure: None,
             added: BTreeMap::new(),
-            is_restore: false,
+            ignores_pending: false,
             hours: VecDeque::new(),
             stored: Vec::new(),
             conflicts: 0,
@@ -108,10 +108,27 @@ impl Update {
     pub fn restore(subject: Subject, hour: Hour, saved: Segment) -> Self {
         Self {
             added: [(hour, saved)].into(),
-            is_restore: true,
+            ignores_pending: true,
             hours: [hour].into(),
             ..Self::flush(subject)
         }
+    }
+
+    /// Returns the job that extends an object, if it is a segment that would expire before its rule's retention ends.
+    pub fn extension(
+        catalog: &Catalog,
+        id: &ObjectId,
+        expires_at: UnixSecs,
+        now: UnixMs,
+    ) -> Option<Self> {
+        let (subject, hour) = catalog.histories().iter().find_map(|rule| {
+            let spec = rule.spec.history.as_ref()?;
+            let (subject, hour) =
+                spec.parse_segment_id(id).filter(|(_, hour)| expires_at < spec.expiry_of(*hour))?;
+            catalog.history_of(&subject).filter(|recording| recording.created == rule.created)?;
+            Some((Subject::new(&subject, Some(rule), now).ok()?, hour))
+        })?;
+        Some(Self { ignores_pending: true, hours: [hour].into(), ..Self::flush(subject) })
     }
 
     /// Returns whether a job that has failed may have changed a segment.
@@ -141,7 +158,7 @@ impl Update {
     }
 
     fn on_stored(&mut self, hour: Hour) {
-        if let Some(added) = self.added.get(&hour).filter(|_| !self.is_restore) {
+        if let Some(added) = self.added.get(&hour).filter(|_| !self.ignores_pending) {
             self.stored.extend(added.samples.iter().map(Sample::key));
         }
     }
@@ -190,9 +207,7 @@ impl Update {
         found: Option<&Object>,
     ) -> Result<Option<(SegmentWrite, Request)>, JobError> {
         let Subject { spec, now, faults, .. } = &self.subject;
-        let expiry = Expiry::from(
-            UnixMs(hour.range().to.0.saturating_add(spec.retention_ms + 1_000)).secs(),
-        );
+        let expiry = Expiry::from(spec.expiry_of(hour));
         let is_recent =
             (Hour::of(UnixMs(now.0.saturating_sub(HOUR_MS)))..=Hour::of(*now)).contains(&hour);
         let has_content = self.added.contains_key(&hour) || self.erasure.is_some() && is_recent;
@@ -207,10 +222,11 @@ impl Update {
             );
             return Err(TriggerError::invalid("from", reason).into());
         }
-        let value = segment.encode();
-        if found.is_some_and(|object| object.value == value) {
-            return Ok(None);
-        }
+        let value = match found {
+            // An extension must not thin what a former rule has stored.
+            Some(object) if self.added.is_empty() && self.erasure.is_none() => object.value.clone(),
+            _ => segment.encode(),
+        };
         let condition = match found {
             _ if faults.overwrites_segment => Condition::Any,
             Some(object) => Condition::Version(object.version),
@@ -221,6 +237,9 @@ impl Update {
             Some(object) => object.expires_at.map(|stored| stored.max(expiry)),
             None => Some(expiry),
         };
+        if found.is_some_and(|object| object.value == value && object.expires_at == expires_at) {
+            return Ok(None);
+        }
         let content = Content {
             expires_at,
             content_type: Some(SEGMENT_MEDIA_TYPE.into()),
@@ -271,7 +290,7 @@ impl Job for Update {
 
     fn advance(&mut self, outcomes: Vec<RegisterOutcome>) -> Result<Progress<Updated>, JobError> {
         match std::mem::replace(&mut self.phase, Phase::Pending) {
-            Phase::Start if self.is_restore => {}
+            Phase::Start if self.ignores_pending => {}
             Phase::Start => {
                 return Ok(Progress::Run(vec![self.subject.request(TriggerStep::Read)]));
             }

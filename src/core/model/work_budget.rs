@@ -37,6 +37,8 @@ pub enum Work {
     Publication,
     /// Objects that go to another group.
     Transfer,
+    /// Segments that get a later expiry.
+    Extension,
 }
 
 impl Work {
@@ -49,6 +51,7 @@ impl Work {
             Self::Publication => 60,
             Self::BulkCopy => 75,
             Self::Repair => 100,
+            Self::Extension => 300,
             Self::Transfer => 500,
         }
     }

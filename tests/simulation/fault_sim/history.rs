@@ -220,3 +220,45 @@ fn partial_track_names_the_hours_in_the_directory_slots_of_a_group_that_is_down(
         },
     );
 }
+
+#[test]
+fn longer_retention_extends_the_stored_segments_and_a_shorter_one_only_hides() {
+    run(
+        |_| {},
+        async |world, [group]: [Group; 1]| {
+            let sender = &group.members[0];
+            let set_retention = async |retention_ms| {
+                let rule = HistoryRule::new("van:", Duration::from_millis(retention_ms));
+                retry(sender, async |node| node.put_history_rule("fleet", rule.clone()).await).await
+            };
+            // The segments of the last hour expire in two minutes.
+            let now = world.wall().0;
+            let short_ms = now % HOUR_MS + 120_000;
+            while !set_retention(short_ms).await.is_ready {}
+            let vans = ids("van", 12);
+            let samples = Vec::from_iter(
+                (1..=32).rev().map(|n| sample(now - now % HOUR_MS - n * 1_000, group.site)),
+            );
+            for sample in &samples {
+                join_all(vans.iter().map(|id| {
+                    retry(sender, async |node| report(node, id, sample, WriteMode::Safe).await)
+                }))
+                .await;
+            }
+            seconds(2).await;
+            assert_eq!(waiting(sender).await, 0);
+
+            // Its segments are left to a later pass of the others.
+            group.members[2].power_off();
+            set_retention(24 * HOUR_MS).await;
+            seconds(60).await;
+            set_retention(60_000).await;
+            assert_eq!(track(sender, &vans[0]).await, []);
+            seconds(120).await;
+            set_retention(24 * HOUR_MS).await;
+            for id in &vans {
+                assert_eq!(track(sender, id).await, samples, "{id}");
+            }
+        },
+    );
+}

@@ -7,7 +7,10 @@ use super::{
     segment::{HOUR_MS, HOUR_SUFFIX_BYTES, size_bytes_max},
 };
 use crate::{
-    model::{object::ObjectId, time::UnixMs},
+    model::{
+        object::ObjectId,
+        time::{UnixMs, UnixSecs},
+    },
     trigger::TriggerError,
 };
 
@@ -87,6 +90,11 @@ impl HistorySpec {
     /// Returns the earliest time that is retained.
     pub fn horizon(&self, now: UnixMs) -> UnixMs {
         UnixMs(now.0.saturating_sub(self.retention_ms))
+    }
+
+    /// Returns when a segment of this hour expires, unless a longer retention has applied to it.
+    pub fn expiry_of(&self, hour: Hour) -> UnixSecs {
+        UnixMs(hour.range().to.0.saturating_add(self.retention_ms + 1_000)).secs()
     }
 
     /// Returns the start of the thinning's interval that has this time.
