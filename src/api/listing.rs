@@ -26,6 +26,7 @@ pub struct ListingParams<'a> {
     pub limit: usize,
     /// Whether to return the number of objects instead of them.
     pub is_count: bool,
+    pub omits_history: bool,
 }
 
 #[derive(Default)]
@@ -46,6 +47,9 @@ pub async fn page(call: &mut Call, params: ListingParams<'_>) -> Result<Listed, 
     let ListingParams { prefix, after: (field, after), limit, is_count, .. } = params;
     let (scope, condition) =
         (scope(params.scope, params.group)?, filter::condition(params.condition)?);
+    if params.omits_history {
+        call.omit_history();
+    }
     let mut listed = Listed::default();
     let hints = condition.as_ref().map(Filter::hints).unwrap_or_default();
     let mut page = ListingPage::default();

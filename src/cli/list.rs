@@ -14,10 +14,12 @@ use super::{
     progress::Progress,
 };
 use nomad_client::operator::ObjectItem;
+use nomad_core::history::SEGMENT_MEDIA_TYPE;
 
 pub(super) const LIST_HELP: &str = "\
 Examples:
   nomad list
+  nomad list --no-history
   nomad list --prefix item: --limit 20
   nomad list --all --output json
   nomad list --all --prefix van: --where \"state = 'free'\"
@@ -43,6 +45,8 @@ pub(super) struct ListArgs {
     pub condition: WhereArgs,
     #[command(flatten)]
     pub order: OrderArgs,
+    #[command(flatten)]
+    pub history: HistoryArgs,
     /// Print only the number of objects
     #[arg(long, conflicts_with_all = ["order_by", "limit"])]
     pub count: bool,
@@ -54,6 +58,33 @@ pub(super) struct ListArgs {
     pub output: Output,
     #[command(flatten)]
     pub connection: ConnectionArgs,
+}
+
+#[derive(Debug, Clone, Copy, Args)]
+pub(super) struct HistoryArgs {
+    /// Leave out the segments in which history is stored
+    #[arg(long)]
+    pub no_history: bool,
+}
+
+impl HistoryArgs {
+    pub fn parameter(self) -> (&'static str, Option<String>) {
+        ("noHistory", self.no_history.then(|| "true".to_owned()))
+    }
+}
+
+/// Returns how many of these content types are that of a segment.
+pub(super) fn count_segments<'a>(types: impl Iterator<Item = Option<&'a str>>) -> u64 {
+    types.filter(|it| *it == Some(SEGMENT_MEDIA_TYPE)).count() as u64
+}
+
+pub(super) fn mention_segments(count: u64) {
+    if count > 0 {
+        print_status(&format!(
+            "this includes {} of history; --no-history leaves segments out",
+            pluralize(count, "segment")
+        ));
+    }
 }
 
 const HEADINGS: [&str; 6] = ["object", "size", "changed", "expires", "type", "version"];
@@ -120,6 +151,7 @@ pub(super) async fn run(client: &ApiClient, args: &ListArgs) -> Result<Vec<u8>, 
     let request = &scope.request(prefix).query([
         args.condition.parameter(),
         args.order.parameter(),
+        args.history.parameter(),
         ("limit", page_size),
     ]);
     if args.count {
@@ -135,12 +167,15 @@ pub(super) async fn run(client: &ApiClient, args: &ListArgs) -> Result<Vec<u8>, 
             }))
         }
         Output::Text => {
-            let found = find(client, request, limit).await?;
+            let found = find::<ObjectItem>(client, request, limit).await?;
             if found.has_more {
                 print_status(&format!(
                     "there are more than these {limit} objects; --limit N shows more"
                 ));
             }
+            mention_segments(count_segments(
+                found.items.iter().map(|it| it.content_type.as_deref()),
+            ));
             mention_others(found.other_groups);
             Ok(table(&found.items).into_bytes())
         }

@@ -153,7 +153,7 @@ impl ServiceCall {
             }
             // An id sorts first among those that start with it.
             let left = if is_prefix { limit - whole.items.len() } else { 1 };
-            let page = match access.may_read_segments() {
+            let page = match access.may_read_segments() && !self.omits_history {
                 true => self.list_prefix(scope, &text, after, left).await?,
                 false => self.list_without_segments(scope, &text, after, left).await?,
             };
@@ -169,7 +169,7 @@ impl ServiceCall {
     }
 
     /// Lists a prefix, and continues after each prefix of segments that it meets (history rule 7).
-    async fn list_without_segments(
+    pub(super) async fn list_without_segments(
         &self,
         scope: &ListingScope,
         prefix: &str,

@@ -85,6 +85,8 @@ pub struct ServiceCall {
     pub(super) replicas: Option<u32>,
     /// The caller's grants; `None` if it may do everything.
     pub(super) access: Option<Arc<Access>>,
+    /// Whether listings leave out the segments of history, even if the caller may read them.
+    pub(super) omits_history: bool,
     is_ended: bool,
     /// The exported root span of the request, which ends with the call.
     _span: tracing::Span,
@@ -130,6 +132,7 @@ impl ServiceCall {
             provenance: None,
             replicas: None,
             access: None,
+            omits_history: false,
             is_ended: false,
             _span: nomad_telemetry::attach_to_trace(span, trace, own),
         }

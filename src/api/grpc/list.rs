@@ -91,13 +91,24 @@ async fn page(
         r#where: condition,
         order_by: order,
         count,
+        no_history,
     } = request;
     let page_size_max = call.backend().config.limits.page_size;
     let limit = if *page_size == 0 { page_size_max } else { *page_size as usize };
     let after = ("after", (!after.is_empty()).then_some(after.as_str()));
     let page = listing::page(
         call,
-        ListingParams { scope, group, prefix, after, condition, order, limit, is_count: *count },
+        ListingParams {
+            scope,
+            group,
+            prefix,
+            after,
+            condition,
+            order,
+            limit,
+            is_count: *count,
+            omits_history: *no_history,
+        },
     )
     .await?;
     Ok(ListObjectsResponse {

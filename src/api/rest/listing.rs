@@ -60,6 +60,8 @@ parameters! {
         "orderBy" => order: Option<String> = query,
         /// Return the number of objects instead of them. Not with `orderBy`.
         "count" => count: Option<bool> = query_flag,
+        /// Leave out the segments in which history is stored.
+        "noHistory" => no_history: Option<bool> = query_flag,
     }
 }
 
@@ -163,7 +165,7 @@ pub struct LedgerEntry {
     responses((status = 200, description = "A page", body = ObjectPage), (status = 400), (status = 404), (status = 503))
 ))]
 pub async fn objects(call: &mut Call, request: &RestRequest) -> RestResult {
-    let ListQuery { prefix, limit, cursor, scope, group, condition, order, count } =
+    let ListQuery { prefix, limit, cursor, scope, group, condition, order, count, no_history } =
         ListQuery::read(request)?;
     let limit = limit.unwrap_or(PAGE_DEFAULT.min(request.backend().config.limits.page_size));
     let after = cursor.as_deref().map(decode_cursor).transpose()?;
@@ -181,6 +183,7 @@ pub async fn objects(call: &mut Call, request: &RestRequest) -> RestResult {
             order,
             limit,
             is_count: count == Some(true),
+            omits_history: no_history == Some(true),
         },
     )
     .await?;

@@ -155,6 +155,8 @@ pub(crate) struct ExportArgs {
     #[command(flatten)]
     pub(super) condition: crate::filter::WhereArgs,
     #[command(flatten)]
+    pub(super) history: crate::list::HistoryArgs,
+    #[command(flatten)]
     pub(super) write: WriteOptions,
     /// Add the column nomad:positionTime, with the time of each position
     #[arg(long)]

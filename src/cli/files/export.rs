@@ -28,7 +28,7 @@ use crate::{
     client::ApiClient,
     error::CliError,
     format::{pluralize, print_status},
-    list::{ObjectsPage, Scope},
+    list::{ObjectsPage, Scope, count_segments, mention_segments},
     output::FileMark,
     snapshot::{self, ListedObject, READS_MAX, SavedObject, send_with_retry},
 };
@@ -102,7 +102,9 @@ async fn write_all(
     let mut writer = Writer::new(format.unwrap_or(Format::Ndjson), args.write, into)?;
     snapshot::limited_subject(client).await?.iter().for_each(|it| snapshot::warn_of_limit(it));
     let listing = Scope::Network.request(args.prefix.as_deref().unwrap_or_default());
-    let (listing, filter) = (&listing.query([args.condition.parameter()]), args.condition.filter());
+    let listing = &listing.query([args.condition.parameter(), args.history.parameter()]);
+    let filter = args.condition.filter();
+    let mut segments = 0;
     let pages = stream::try_unfold(Some(None), async |cursor: Option<Option<String>>| {
         let Some(cursor) = cursor else { return Ok::<_, CliError>(None) };
         let ObjectsPage { items, next, .. } = list(client, listing, cursor).await?;
@@ -118,9 +120,11 @@ async fn write_all(
             records.iter_mut().for_each(|record| record.position_time = None);
         }
         records.iter().try_for_each(|record| writer.add(record))?;
+        segments += count_segments(records.iter().map(|record| record.content_type.as_deref()));
         bar.add(records.len(), None);
     }
     drop(bar);
+    mention_segments(segments);
     writer.finish()
 }
 

@@ -66,6 +66,11 @@ fn skip_hidden(query: ListingQuery) -> ListingQuery {
 }
 
 impl ServiceCall {
+    /// Makes this call's listings seek past the segments of history.
+    pub fn omit_history(&mut self) {
+        self.omits_history = true;
+    }
+
     /// Lists at most `limit` objects in id order, capped at `limits.pageSize`.
     ///
     /// # Errors
@@ -80,6 +85,10 @@ impl ServiceCall {
         match self.listing_restriction() {
             Some(access) => {
                 Box::pin(self.list_readable(&access, scope, (prefix, after), limit)).await
+            }
+            None if self.omits_history => {
+                let limit = limit.min(self.service.limits.page_size);
+                Box::pin(self.list_without_segments(scope, prefix, after, limit)).await
             }
             None => self.list_prefix(scope, prefix, after, limit).await,
         }

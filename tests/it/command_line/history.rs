@@ -29,6 +29,14 @@ async fn await_waiting(node: &Node, count: u64) {
     eventually("the number of waiting positions", RESPONSE_TIMEOUT, is_reached).await;
 }
 
+/// Waits until all of an object's positions are in segments.
+async fn await_segments(node: &Node, id: &str) {
+    let path = format!("/nomad/v1/backup/pending/{id}");
+    let is_flushed =
+        async || (node.http().get(&path).await.ok()["items"] == json!([])).then_some(());
+    eventually("the list is flushed", RESPONSE_TIMEOUT, is_flushed).await;
+}
+
 fn days_ago_ms(days: i64) -> i64 {
     (unix_now() - days * 86_400) * 1_000 + 250
 }
@@ -169,4 +177,24 @@ async fn metrics_count_the_positions_that_wait_or_are_dropped() {
     assert_eq!(http.metric("nomad_history_dropped_total").await, 2);
     let refusal = http.get(&format!("/nomad/v1/history?id={too_long}")).await;
     assert_mentions(&refusal.problem(400, "INVALID_ARGUMENT"), "its positions are skipped");
+}
+
+#[tokio::test]
+async fn listings_and_exports_leave_out_segments_on_request() {
+    let node = Node::builder().started().await;
+    nomad(RECORD).on(&node).ok().await;
+    nomad(["put", "depot", "1"]).on(&node).ok().await;
+    drive(&node, "van:1", days_ago_ms(1), 32).await;
+    await_segments(&node, "van:1").await;
+    for command in ["list", "export"] {
+        let all = nomad([command]).on(&node).ok().await;
+        assert_mentions(&all.text(), "history:van:1/");
+        assert_mentions(&all.combined_output(), "--no-history");
+        let own = nomad([command, "--no-history"]).on(&node).ok().await.combined_output();
+        assert!(
+            own.contains("depot") && own.contains("van:1") && !own.contains("history"),
+            "{own}"
+        );
+    }
+    assert_eq!(nomad(["list", "--no-history", "--count"]).on(&node).ok().await.text(), "2\n");
 }

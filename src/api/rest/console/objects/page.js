@@ -58,7 +58,7 @@ export class ObjectsPage {
 
   async #read() {
     const { connection } = this.#session;
-    const query = new URLSearchParams({ scope: "network", prefix: parameter("prefix"), where: parameter("where"), cursor: parameter("cursor") });
+    const query = new URLSearchParams({ scope: "network", noHistory: "true", prefix: parameter("prefix"), where: parameter("where"), cursor: parameter("cursor") });
     /** @type {Listing} */
     const { items, next, warnings = [] } = await connection.request(`/nomad/v1/objects?${query}`);
     const small = items.filter(({ size }) => size <= PREVIEW_BYTES_MAX);
