@@ -6,28 +6,32 @@ use bytes::Bytes;
 use http::{HeaderValue, Method, StatusCode};
 use serde::{Deserialize, de::DeserializeOwned};
 
+use super::json_record::json_string;
 use crate::{
     client::{ApiClient, CliRequest},
     error::CliError,
     objects::MODE,
     snapshot::RETRY,
 };
-use nomad_client::transport::Retry;
+use nomad_client::{
+    transport::Retry,
+    wire::{GameObject, OperationResult},
+};
 use nomad_core::group::StorageMode;
 
 /// The number of batches in flight.
-pub(super) const BATCHES_MAX: usize = 4;
+pub(crate) const BATCHES_MAX: usize = 4;
 /// The most operations that a node accepts in a batch.
-pub(super) const OPERATIONS_MAX: usize = 1_000;
+pub(crate) const OPERATIONS_MAX: usize = 1_000;
 /// The size of the objects in a batch of several, a quarter of a node's default limit.
-pub(super) const BATCH_BYTES_MAX: usize = 1024 * 1024;
+pub(crate) const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
 #[derive(Deserialize)]
 struct BatchResults<T> {
     results: Vec<T>,
 }
 
-pub(super) struct Batches<'a> {
+pub(crate) struct Batches<'a> {
     pub client: &'a ApiClient,
     /// Completes "cannot ..".
     action: &'static str,
@@ -37,6 +41,22 @@ pub(super) struct Batches<'a> {
 impl<'a> Batches<'a> {
     pub fn new(client: &'a ApiClient, action: &'static str) -> Self {
         Self { client, action, completed: Cell::new(0) }
+    }
+
+    /// Returns one result for each id: `None` if the object is absent, or was not read.
+    pub async fn get(
+        &self,
+        ids: impl Iterator<Item = &str>,
+        mode: StorageMode,
+    ) -> Result<Vec<Option<GameObject>>, CliError> {
+        let gets =
+            Vec::from_iter(ids.map(|id| format!(r#"{{"get":{{"id":{}}}}}"#, json_string(id))));
+        let results = self
+            .send::<OperationResult>(&Vec::from_iter(gets.iter().map(String::as_str)), mode)
+            .await?;
+        let mut objects = Vec::from_iter(results.into_iter().flatten().map(|result| result.object));
+        objects.resize_with(gets.len(), || None);
+        Ok(objects)
     }
 
     /// Sends operations in JSON, and returns one result for each. `None` if the batch is too large.

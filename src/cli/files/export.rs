@@ -12,15 +12,13 @@ use std::{
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use flate2::{Compression, write::GzEncoder};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use serde::Deserialize;
 
 use super::{
     FileError, Format,
     args::ExportArgs,
     bar::Bar,
-    batch::{BATCH_BYTES_MAX, BATCHES_MAX, Batches, OPERATIONS_MAX},
+    batch::{BATCHES_MAX, Batches},
     is_gzip_name,
-    json_record::json_string,
     record::Record,
     writer::Writer,
 };
@@ -30,7 +28,10 @@ use crate::{
     format::{pluralize, print_status},
     list::{ObjectsPage, Scope, count_segments, mention_segments},
     output::FileMark,
-    snapshot::{self, ListedObject, READS_MAX, SavedObject, send_with_retry},
+    snapshot::{
+        self, ListedObject, READS_MAX, SavedObject,
+        listing::{list, split},
+    },
 };
 use nomad_client::wire::{GameObject, Point};
 use nomad_core::{
@@ -128,60 +129,14 @@ async fn write_all(
     writer.finish()
 }
 
-#[derive(Deserialize)]
-struct Listed {
-    size: usize,
-    #[serde(flatten)]
-    object: ListedObject,
-}
-
-async fn list(
-    client: &ApiClient,
-    listing: &crate::client::CliRequest,
-    cursor: Option<String>,
-) -> Result<ObjectsPage<Listed>, CliError> {
-    let request = || listing.clone().query([("cursor", cursor.clone())]);
-    let large = || request().query([("limit", Some(OPERATIONS_MAX.to_string()))]);
-    match send_with_retry(client, large).await {
-        // The node's `limits.pageSize` is lower.
-        Err(CliError::Refused { refused, .. }) if refused.field.as_deref() == Some("limit") => {
-            send_with_retry(client, request).await?.json()
-        }
-        response => response?.json(),
-    }
-}
-
-/// Divides a page into batches by size.
-fn split(page: Vec<Listed>) -> Vec<Vec<ListedObject>> {
-    let (mut batches, mut size_bytes) = (Vec::<Vec<_>>::new(), 0);
-    for Listed { size, object } in page {
-        size_bytes += size;
-        match batches.last_mut() {
-            Some(batch) if size_bytes <= BATCH_BYTES_MAX => batch.push(object),
-            _ => {
-                batches.push(vec![object]);
-                size_bytes = size;
-            }
-        }
-    }
-    batches
-}
-
 /// Reads the objects that still exist. Where a safe and a fast read fail or differ, the object is
 /// read as for a snapshot, which retries and takes the newer result.
 async fn read_batch(
     batches: &Batches<'_>,
     listed: Vec<ListedObject>,
 ) -> Result<Vec<Record>, CliError> {
-    let get = |listed: &ListedObject| format!(r#"{{"get":{{"id":{}}}}}"#, json_string(&listed.id));
-    let gets: Vec<_> = listed.iter().map(get).collect();
-    let gets: Vec<_> = gets.iter().map(String::as_str).collect();
-    let read = async |mode| {
-        let results = batches.send::<nomad_client::wire::OperationResult>(&gets, mode).await?;
-        let objects = results.into_iter().flatten().map(|result| result.object);
-        Ok::<_, CliError>(objects.chain(std::iter::repeat_with(|| None)))
-    };
-    let both = read(StorageMode::Safe).await?.zip(read(StorageMode::Fast).await?);
+    let read = |mode| batches.get(listed.iter().map(|it| &*it.id), mode);
+    let both = read(StorageMode::Safe).await?.into_iter().zip(read(StorageMode::Fast).await?);
     let client = batches.client;
     let records = stream::iter(listed.iter().zip(both)).map(async |(listed, both)| {
         let record = match both {

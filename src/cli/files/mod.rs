@@ -5,7 +5,7 @@
 
 mod args;
 mod bar;
-mod batch;
+pub(crate) mod batch;
 mod cell;
 mod csv_header;
 mod csv_reader;

@@ -173,7 +173,7 @@ impl SavedHistory {
             let mut cursor = None;
             loop {
                 let ObjectsPage { items, next, .. } =
-                    list(client, scope, &rule.definition.subjects, cursor).await?;
+                    list(client, &scope.request(&rule.definition.subjects), cursor).await?;
                 rule.write_pending(
                     client,
                     items.into_iter().map(|item| item.id).collect(),

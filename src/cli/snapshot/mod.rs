@@ -7,12 +7,13 @@
 //! and the revocations come directly after the header.
 
 mod history;
+pub(super) mod listing;
 mod reader;
 mod restore;
 mod revocations;
 mod triggers;
 
-use std::{collections::BTreeSet, io::stdout, time::Duration};
+use std::{collections::BTreeSet, io::stdout, pin::pin, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::{Args, builder::NonEmptyStringValueParser};
@@ -20,9 +21,11 @@ use futures::{StreamExt as _, stream};
 use http::{HeaderName, HeaderValue, Method, header};
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::listing::ListedObject;
 pub(super) use self::restore::{RESTORE_HELP, RestoreArgs, restore};
 use self::{
     history::{SavedHistory, SavedHistoryRule, SavedSegment},
+    listing::{list, read_segments},
     revocations::SavedRevocation,
     triggers::{SavedState, SavedTrigger, SavedTriggers},
 };
@@ -163,15 +166,6 @@ struct DeletedSubject {
     triggers: Vec<SavedState>,
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct ListedObject {
-    pub id: String,
-    version: String,
-    content_type: Option<String>,
-    creation_time: Option<u64>,
-}
-
 /// Writes all objects to standard output, each as of some moment during the call. After a failure,
 /// an output file is as it was before; other outputs lack the trailer.
 pub(super) async fn save(client: &ApiClient, args: &SnapshotArgs) -> Result<(), CliError> {
@@ -189,7 +183,7 @@ async fn write_all(client: &ApiClient, only: Option<&str>) -> Result<(), CliErro
     let Status { group, at, .. } = client.send(status::status_request()).await?.json()?;
     let scope = Scope::network_or(only);
     // Nothing is written if a group is missing from the start.
-    list(client, scope, "", None).await?;
+    send_with_retry(client, || scope.request("")).await?;
     let (world, limited_to) = (WorldJson::fetch(client).await?, limited_subject(client).await?);
     limited_to.iter().for_each(|subject| warn_of_limit(subject));
     let (triggers, mut omitted) = SavedTriggers::fetch(client).await?.select(only.is_some());
@@ -268,15 +262,6 @@ async fn write_all(client: &ApiClient, only: Option<&str>) -> Result<(), CliErro
     Ok(())
 }
 
-async fn list(
-    client: &ApiClient,
-    scope: Scope<'_>,
-    prefix: &str,
-    cursor: Option<String>,
-) -> Result<ObjectsPage<ListedObject>, CliError> {
-    send_with_retry(client, || scope.request(prefix).query([("cursor", cursor)])).await?.json()
-}
-
 struct Writer<'a> {
     client: &'a ApiClient,
     scope: Scope<'a>,
@@ -303,18 +288,20 @@ impl<'a> Writer<'a> {
         };
         loop {
             let ObjectsPage { mut items, next, .. } =
-                list(client, self.scope, prefix, cursor).await?;
+                list(client, &self.scope.request(prefix), cursor).await?;
             items.retain(|item| !self.saved.iter().any(|saved| item.id.starts_with(saved)));
-            let mut lines = stream::iter(items).map(&read).buffered(READS_MAX);
-            while let Some(line) = lines.next().await {
-                match line? {
-                    Some(SnapshotLine::Object(SavedObject { id, value, .. }))
-                        if self.history.is_segment(&id) =>
-                    {
-                        self.write(&SnapshotLine::Segment(SavedSegment { id, value }))?
+            let history = self.history;
+            let is_segment = |item: &ListedObject| history.is_segment(&item.id);
+            for run in items.chunk_by(|a, b| is_segment(a) == is_segment(b)) {
+                if run.iter().all(is_segment) {
+                    self.write_segments(run.to_vec()).await?;
+                    continue;
+                }
+                let mut lines = stream::iter(run.to_vec()).map(&read).buffered(READS_MAX);
+                while let Some(line) = lines.next().await {
+                    if let Some(line @ SnapshotLine::Object(_)) = line? {
+                        self.write(&line)?;
                     }
-                    Some(line @ SnapshotLine::Object(_)) => self.write(&line)?,
-                    _ => {}
                 }
             }
             cursor = next;
@@ -323,6 +310,19 @@ impl<'a> Writer<'a> {
                 return Ok(());
             }
         }
+    }
+
+    async fn write_segments(&mut self, listed: Vec<ListedObject>) -> Result<(), CliError> {
+        let mut segments = pin!(read_segments(self.client, listed));
+        while let Some(segment) = segments.next().await {
+            if let Some(stored) = segment? {
+                self.write(&SnapshotLine::Segment(SavedSegment {
+                    id: stored.id,
+                    value: stored.value,
+                }))?;
+            }
+        }
+        Ok(())
     }
 
     /// A subject that was deleted at the start may have been created since the listing has passed it.
