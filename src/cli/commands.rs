@@ -193,7 +193,7 @@ commands! {
         /// Write all objects of the network to standard output
         #[command(after_help = snapshot::SNAPSHOT_HELP)]
         Snapshot(snapshot::SnapshotArgs) => connect(snapshot::save, connection),
-        /// Restore objects from a snapshot on standard input
+        /// Restore objects from a snapshot on standard input, or from a chain
         #[command(after_help = snapshot::RESTORE_HELP)]
         Restore(snapshot::RestoreArgs) => print(snapshot::restore, connection),
         /// Load a node and report throughput and latency percentiles

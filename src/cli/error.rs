@@ -170,6 +170,8 @@ pub(super) enum CliError {
          that node.world, or give --ignore-world"
     )]
     OtherWorld { saved: String, own: String },
+    #[error(transparent)]
+    Chain(#[from] crate::snapshot::ChainError),
     /// The snapshot is malformed or truncated.
     #[error("the snapshot cannot be read at line {line}: {reason}")]
     BadSnapshot {

@@ -1,6 +1,6 @@
 //! The history in a snapshot: its rules, the positions that wait, and the segments (history rule 6).
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, io::Write};
 
 use futures::{StreamExt as _, stream};
 use http::{Method, StatusCode};
@@ -52,7 +52,7 @@ pub(super) struct SavedSegment {
 pub(super) struct SavedHistory {
     pub rules: Vec<SavedHistoryRule>,
     pub prefixes: Vec<String>,
-    hidden: bool,
+    pub hidden: bool,
 }
 
 impl SavedHistoryRule {
@@ -90,6 +90,7 @@ impl SavedHistoryRule {
         client: &ApiClient,
         ids: BTreeSet<String>,
         progress: &mut Progress,
+        out: &mut dyn Write,
     ) -> Result<(), CliError> {
         #[derive(Deserialize)]
         struct Pending {
@@ -112,7 +113,7 @@ impl SavedHistoryRule {
             list?
                 .items
                 .into_iter()
-                .try_for_each(|segment| write(&SnapshotLine::Segment(segment)))?;
+                .try_for_each(|segment| write(out, &SnapshotLine::Segment(segment)))?;
             progress.add(1);
         }
         Ok(())
@@ -160,16 +161,21 @@ impl SavedHistory {
     }
 
     /// Writes the rules and all waiting positions. The stored segments must be read afterwards.
-    pub async fn write_rules(&self, client: &ApiClient, scope: Scope<'_>) -> Result<(), CliError> {
+    pub async fn write_rules(
+        &self,
+        client: &ApiClient,
+        scope: Scope<'_>,
+        out: &mut dyn Write,
+    ) -> Result<(), CliError> {
         let mut progress = Progress::new("examined", None);
         for rule in &self.rules {
-            write(&SnapshotLine::History(rule.clone()))?;
+            write(out, &SnapshotLine::History(rule.clone()))?;
             // No listing has these, and a subject may be deleted or created again while one runs.
             let deleted = async || match scope {
                 Scope::Network => deleted_ids(client, "history", [&*rule.name]).await,
                 _ => Ok(BTreeSet::new()),
             };
-            rule.write_pending(client, deleted().await?, &mut progress).await?;
+            rule.write_pending(client, deleted().await?, &mut progress, out).await?;
             let mut cursor = None;
             loop {
                 let ObjectsPage { items, next, .. } =
@@ -178,6 +184,7 @@ impl SavedHistory {
                     client,
                     items.into_iter().map(|item| item.id).collect(),
                     &mut progress,
+                    out,
                 )
                 .await?;
                 cursor = next;
@@ -185,7 +192,7 @@ impl SavedHistory {
                     break;
                 }
             }
-            rule.write_pending(client, deleted().await?, &mut progress).await?;
+            rule.write_pending(client, deleted().await?, &mut progress, out).await?;
         }
         Ok(())
     }

@@ -6,6 +6,7 @@
 //! and the deleted subjects whose events wait. History rules and their waiting positions precede all of these,
 //! and the revocations come directly after the header.
 
+mod chain;
 mod history;
 pub(super) mod listing;
 mod reader;
@@ -13,7 +14,13 @@ mod restore;
 mod revocations;
 mod triggers;
 
-use std::{collections::BTreeSet, io::stdout, pin::pin, time::Duration};
+use std::{
+    collections::BTreeSet,
+    io::{Write, stdout},
+    path::PathBuf,
+    pin::pin,
+    time::Duration,
+};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::{Args, builder::NonEmptyStringValueParser};
@@ -21,8 +28,8 @@ use futures::{StreamExt as _, stream};
 use http::{HeaderName, HeaderValue, Method, header};
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::listing::ListedObject;
 pub(super) use self::restore::{RESTORE_HELP, RestoreArgs, restore};
+pub(super) use self::{chain::ChainError, listing::ListedObject};
 use self::{
     history::{SavedHistory, SavedHistoryRule, SavedSegment},
     listing::{list, read_segments},
@@ -34,9 +41,9 @@ use super::{
     client::{ApiClient, CliRequest, CliResponse, encode},
     error::CliError,
     format::{pluralize, print_status},
-    list::{ObjectsPage, Scope},
+    list::{HistoryArgs, ObjectsPage, Scope},
     objects::{CREATION_TIME, MODE, POSITION, POSITION_DETAIL},
-    output::{self, FileMark},
+    output::FileMark,
     progress::Progress,
     status,
     world::WorldJson,
@@ -52,6 +59,7 @@ pub(crate) const SNAPSHOT_HELP: &str = "\
 Examples:
   nomad snapshot > objects.snapshot
   kubectl exec nomad-0 -- nomad snapshot | gzip > objects.snapshot.gz
+  nomad snapshot --chain /backup/2027-01
   nomad snapshot --group group-5kAXWHr5 > group.snapshot
   nomad snapshot | sed 1d | jq -r '.object.id // empty'
 
@@ -61,7 +69,8 @@ and webhooks and revocations admin.
 Each object is saved as it was at some moment while the command ran, so the snapshot includes writes that
 were acknowledged before. Only a very recent fast write accepted by another node may be missing.
 If a group does not answer, the command fails, and removes what it wrote if the output is a file. Progress
-goes to standard error.";
+goes to standard error.
+With --chain, only the first snapshot has the whole history, and an interrupted one continues at the next run.";
 
 /// `nomad snapshot`.
 #[derive(Debug, Args)]
@@ -69,6 +78,9 @@ pub(crate) struct SnapshotArgs {
     /// Save only the objects of this group, and no triggers
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub group: Option<String>,
+    /// Add a snapshot to the chain in this directory, with only the history that has changed since the last one
+    #[arg(long, value_name = "DIR", conflicts_with = "group")]
+    pub chain: Option<PathBuf>,
     #[command(flatten)]
     pub connection: ConnectionArgs,
 }
@@ -78,6 +90,8 @@ pub(crate) struct SnapshotArgs {
 const FORMAT: u32 = 3;
 const FORMAT_OF_RULES: u32 = 2;
 const FORMAT_OF_OBJECTS: u32 = 1;
+/// The objects of a snapshot in a chain. They lack the stored segments, so they are not restored alone.
+const FORMAT_IN_CHAIN: u32 = 4;
 /// The first byte of gzip data, which starts no text.
 pub(super) const GZIP_MAGIC: u8 = 0x1f;
 /// Number of objects that are read concurrently.
@@ -169,8 +183,14 @@ struct DeletedSubject {
 /// Writes all objects to standard output, each as of some moment during the call. After a failure,
 /// an output file is as it was before; other outputs lack the trailer.
 pub(super) async fn save(client: &ApiClient, args: &SnapshotArgs) -> Result<(), CliError> {
+    if let Some(dir) = &args.chain {
+        return chain::save(client, dir).await;
+    }
+    let contents = args.group.as_deref().map_or(Contents::All, Contents::Group);
     let mark = FileMark::of(stdout());
-    let saved = write_all(client, args.group.as_deref()).await;
+    let saved = write_all(client, contents, &mut stdout()).await.map(drop);
+    // What the output still buffers must not follow the roll-back.
+    let saved = saved.and(stdout().flush().map_err(CliError::from));
     if saved.is_err()
         && let Some(Err(error)) = mark.map(FileMark::roll_back)
     {
@@ -179,7 +199,21 @@ pub(super) async fn save(client: &ApiClient, args: &SnapshotArgs) -> Result<(), 
     saved
 }
 
-async fn write_all(client: &ApiClient, only: Option<&str>) -> Result<(), CliError> {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Contents<'a> {
+    All,
+    Group(&'a str),
+    /// All but the stored segments.
+    WithoutSegments,
+}
+
+/// Returns the history rules that the snapshot has.
+async fn write_all(
+    client: &ApiClient,
+    contents: Contents<'_>,
+    out: &mut dyn Write,
+) -> Result<SavedHistory, CliError> {
+    let only = if let Contents::Group(group) = contents { Some(group) } else { None };
     let Status { group, at, .. } = client.send(status::status_request()).await?.json()?;
     let scope = Scope::network_or(only);
     // Nothing is written if a group is missing from the start.
@@ -196,7 +230,9 @@ async fn write_all(client: &ApiClient, only: Option<&str>) -> Result<(), CliErro
         revocations::warn_of_absence("they need the grant admin");
     }
     let revoked = revoked.unwrap_or_default();
-    let format = if !revoked.is_empty() {
+    let format = if contents == Contents::WithoutSegments {
+        FORMAT_IN_CHAIN
+    } else if !revoked.is_empty() {
         FORMAT
     } else if !triggers.is_empty() || !history.prefixes.is_empty() {
         FORMAT_OF_RULES
@@ -204,22 +240,27 @@ async fn write_all(client: &ApiClient, only: Option<&str>) -> Result<(), CliErro
         FORMAT_OF_OBJECTS
     };
     let group = only.map(Into::into).or(group);
-    write(&SnapshotLine::Snapshot {
-        format,
-        group,
-        at,
-        world: Some(world),
-        limited_to,
-        omitted,
-        has_revocations,
-    })?;
+    write(
+        out,
+        &SnapshotLine::Snapshot {
+            format,
+            group,
+            at,
+            world: Some(world),
+            limited_to,
+            omitted,
+            has_revocations,
+        },
+    )?;
     for part in revoked.chunks(RESTORED_MAX) {
-        write(&SnapshotLine::Revocations(part.to_vec()))?;
+        write(out, &SnapshotLine::Revocations(part.to_vec()))?;
     }
-    history.write_rules(client, scope).await?;
+    history.write_rules(client, scope, out).await?;
 
     let progress = Progress::new("saved", None);
     let mut writer = Writer {
+        out,
+        segments: HistoryArgs { no_history: contents == Contents::WithoutSegments },
         client,
         scope,
         triggers: &triggers,
@@ -237,11 +278,13 @@ async fn write_all(client: &ApiClient, only: Option<&str>) -> Result<(), CliErro
             written => written?,
         }
     }
-    triggers.iter().try_for_each(|trigger| write(&SnapshotLine::Trigger(trigger.clone())))?;
+    triggers
+        .iter()
+        .try_for_each(|trigger| write(writer.out, &SnapshotLine::Trigger(trigger.clone())))?;
     writer.write_prefix("").await?;
     writer.write_deleted().await?;
-    let Writer { objects, events, .. } = writer;
-    write(&SnapshotLine::End { objects })?;
+    let Writer { objects, events, out, .. } = writer;
+    write(out, &SnapshotLine::End { objects })?;
     print_status(&match triggers.len() as u64 {
         0 => format!("{objects} objects"),
         count => format!(
@@ -259,10 +302,12 @@ async fn write_all(client: &ApiClient, only: Option<&str>) -> Result<(), CliErro
     if !revoked.is_empty() {
         print_status(&format!("with {}", pluralize(revoked.len() as u64, "revocation")));
     }
-    Ok(())
+    Ok(history)
 }
 
 struct Writer<'a> {
+    out: &'a mut dyn Write,
+    segments: HistoryArgs,
     client: &'a ApiClient,
     scope: Scope<'a>,
     triggers: &'a [SavedTrigger],
@@ -286,9 +331,9 @@ impl<'a> Writer<'a> {
             true => triggers::read_subject(client, &item.id).await,
             false => Ok(read(client, &item).await?.map(SnapshotLine::Object)),
         };
+        let listing = self.scope.request(prefix).query([self.segments.parameter()]);
         loop {
-            let ObjectsPage { mut items, next, .. } =
-                list(client, &self.scope.request(prefix), cursor).await?;
+            let ObjectsPage { mut items, next, .. } = list(client, &listing, cursor).await?;
             items.retain(|item| !self.saved.iter().any(|saved| item.id.starts_with(saved)));
             let history = self.history;
             let is_segment = |item: &ListedObject| history.is_segment(&item.id);
@@ -360,7 +405,7 @@ impl<'a> Writer<'a> {
             self.deleted.remove(&object.id);
         }
         self.progress.add(1);
-        write(line)
+        write(self.out, line)
     }
 }
 
@@ -402,10 +447,10 @@ pub(super) fn warn_of_limit(subject: &str) {
     ));
 }
 
-fn write(line: &SnapshotLine) -> Result<(), CliError> {
+fn write(out: &mut dyn Write, line: &SnapshotLine) -> Result<(), CliError> {
     let mut text = serde_json::to_vec(line).map_err(CliError::setup("write the snapshot"))?;
     text.push(b'\n');
-    output::write(&text)
+    Ok(out.write_all(&text)?)
 }
 
 /// Reads a listed object. `None` if it has been deleted since.

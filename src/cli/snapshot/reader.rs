@@ -5,14 +5,14 @@ use std::io::{self, BufRead, BufReader, Read as _};
 use flate2::bufread::MultiGzDecoder;
 
 use super::{
-    DeletedSubject, FORMAT, FORMAT_OF_OBJECTS, GZIP_MAGIC, SavedHistoryRule, SavedObject,
+    DeletedSubject, FORMAT_IN_CHAIN, FORMAT_OF_OBJECTS, GZIP_MAGIC, SavedHistoryRule, SavedObject,
     SavedRevocation, SavedSegment, SavedTrigger, SnapshotLine,
 };
 use crate::{error::CliError, world::WorldJson};
 use nomad_core::model::byte_order_mark;
 
 /// Maximum line length: the largest object in base64, plus its metadata.
-const LINE_BYTES_MAX: u64 = 96 * 1024 * 1024;
+pub(super) const LINE_BYTES_MAX: u64 = 96 * 1024 * 1024;
 
 pub(super) enum SnapshotItem {
     /// The header of one snapshot.
@@ -40,6 +40,7 @@ pub(super) struct SnapshotReader<'a> {
     /// The number of objects so far; `None` outside a snapshot.
     objects: Option<u64>,
     has_snapshot: bool,
+    is_in_chain: bool,
 }
 
 impl<'a> SnapshotReader<'a> {
@@ -50,7 +51,12 @@ impl<'a> SnapshotReader<'a> {
             true => (Box::new(BufReader::new(MultiGzDecoder::new(from))), "the gzip data"),
             false => (Box::new(from), "standard input"),
         };
-        Self { from, name, line: 0, objects: None, has_snapshot: false }
+        Self { from, name, line: 0, objects: None, has_snapshot: false, is_in_chain: false }
+    }
+
+    /// Reads the objects of a snapshot in a chain.
+    pub fn in_chain(from: impl BufRead + 'a) -> Self {
+        Self { is_in_chain: true, ..Self::new(from) }
     }
 
     /// Returns the next item; `None` at the end of the input.
@@ -58,9 +64,14 @@ impl<'a> SnapshotReader<'a> {
         let reason = match (self.read()?, self.objects) {
             (None, None) if self.has_snapshot => return Ok(None),
             (None, _) => "it is truncated: the last line is missing".to_owned(),
+            (Some(SnapshotLine::Snapshot { format: FORMAT_IN_CHAIN, .. }), None)
+                if !self.is_in_chain =>
+            {
+                "it is a part of a chain; give the chain's directory to --chain".to_owned()
+            }
             (
                 Some(SnapshotLine::Snapshot {
-                    format: FORMAT_OF_OBJECTS..=FORMAT,
+                    format: FORMAT_OF_OBJECTS..=FORMAT_IN_CHAIN,
                     world,
                     limited_to,
                     omitted,
@@ -78,7 +89,7 @@ impl<'a> SnapshotReader<'a> {
                 }));
             }
             (Some(SnapshotLine::Snapshot { format, .. }), None) => {
-                format!("its format is {format}, this version reads up to {FORMAT}")
+                format!("its format is {format}, this version reads up to {FORMAT_IN_CHAIN}")
             }
             (Some(_), None) => "the header line is missing".to_owned(),
             (Some(SnapshotLine::Object(object)), Some(count)) => {

@@ -1,6 +1,13 @@
-//! `nomad restore`: creates the objects of the snapshots on standard input.
+//! `nomad restore`: creates the objects of the snapshots on standard input, or of a chain.
 
-use std::{fmt, io::stdin, mem::discriminant, thread};
+use std::{
+    fmt,
+    io::{BufReader, stdin},
+    mem::discriminant,
+    num::NonZeroUsize,
+    path::PathBuf,
+    thread,
+};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -11,7 +18,8 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 use super::{
-    DeletedSubject, EXPIRES, SavedObject,
+    DeletedSubject, EXPIRES, SavedObject, SavedSegment,
+    chain::Chain,
     reader::{SnapshotItem, SnapshotReader},
     revocations::{TargetRevocations, warn_of_absence},
     send_with_retry,
@@ -35,6 +43,7 @@ Examples:
   nomad restore < objects.snapshot
   nomad restore --url http://127.0.0.1:8080 < objects.snapshot.gz
   cat newer.snapshot older.snapshot | nomad restore
+  nomad restore --chain /backup/2027-01
   nomad restore --prefix player:7: --overwrite < objects.snapshot
 
 Without --overwrite, existing objects are left unchanged. So an interrupted restore can be run again,
@@ -49,6 +58,12 @@ Revocations need admin as well. They are restored first, with their times, and c
 /// `nomad restore`.
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
+    /// Restore the last snapshot of the chain in this directory, instead of standard input
+    #[arg(long, value_name = "DIR")]
+    pub chain: Option<PathBuf>,
+    /// Restore the chain's snapshot with this number instead of its last
+    #[arg(long, value_name = "NUMBER", requires = "chain")]
+    pub up_to: Option<NonZeroUsize>,
     /// Restore only the objects whose ids begin with this, with their history, and create no triggers, rules or revocations
     #[arg(long)]
     pub prefix: Option<String>,
@@ -136,12 +151,12 @@ struct Restore<'a> {
     segment_prefixes: Vec<String>,
 }
 
-/// Restores what is on standard input. Each run of lines of one kind is finished before the next begins.
+/// Restores the input. Each run of lines of one kind is finished before the next begins.
 /// After a failure, the writes in flight are completed and counted.
 pub(crate) async fn restore(client: &ApiClient, args: &RestoreArgs) -> Result<Vec<u8>, CliError> {
     let obstacle = args.prefix.as_ref().map(|_| "--prefix creates no triggers");
     let obstacle = obstacle.or(args.no_triggers.then_some("--no-triggers is given"));
-    let (mut input, triggers) = (read_input()?, TargetTriggers::fetch(client, obstacle).await?);
+    let (mut input, triggers) = (read_input(args)?, TargetTriggers::fetch(client, obstacle).await?);
     let excluded = args.prefix.as_ref().map(|_| "--prefix restores only objects");
     let excluded = excluded.or(args.no_revocations.then_some("--no-revocations is given"));
     let writes = FuturesUnordered::new();
@@ -290,13 +305,28 @@ async fn check_world(client: &ApiClient, saved: Option<WorldJson>) -> Result<(),
     Err(CliError::OtherWorld { saved: saved.to_string(), own: own.to_string() })
 }
 
-/// Parses standard input on a thread of its own, which an open pipe may block until the exit.
-fn read_input() -> Result<mpsc::Receiver<Result<Option<SnapshotItem>, CliError>>, CliError> {
+/// Parses the input on a thread of its own, which an open pipe may block until the exit.
+fn read_input(
+    args: &RestoreArgs,
+) -> Result<mpsc::Receiver<Result<Option<SnapshotItem>, CliError>>, CliError> {
     let (send, receive) = mpsc::channel(1);
+    let last = args.up_to.map(NonZeroUsize::get);
+    let chain = args.chain.as_ref().map(|dir| Chain::open(dir, last)).transpose()?;
+    let objects = chain.as_ref().map(Chain::objects).transpose()?;
+    let mut segments = chain.as_ref().map(Chain::segments).transpose()?;
     let read = move || {
-        let mut reader = SnapshotReader::new(stdin().lock());
+        let mut reader = match objects {
+            Some(file) => SnapshotReader::in_chain(BufReader::new(file)),
+            None => SnapshotReader::new(stdin().lock()),
+        };
+        let mut next = || match (reader.next()?, &mut segments) {
+            (None, Some(segments)) => Ok(segments
+                .next_up_to(None)?
+                .map(|it| SnapshotItem::Segment(SavedSegment { id: it.id, value: it.value }))),
+            (item, _) => Ok(item),
+        };
         loop {
-            let item = reader.next();
+            let item = next();
             let is_last = !matches!(item, Ok(Some(_)));
             if send.blocking_send(item).is_err() || is_last {
                 return;

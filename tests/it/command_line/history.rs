@@ -198,3 +198,46 @@ async fn listings_and_exports_leave_out_segments_on_request() {
     }
     assert_eq!(nomad(["list", "--no-history", "--count"]).on(&node).ok().await.text(), "2\n");
 }
+
+#[tokio::test]
+async fn chain_restores_late_reports_and_erasures_of_old_hours_and_no_deleted_object() {
+    let from = Node::builder().env("LIMITS_PAGESIZE", "2").started().await;
+    let dir = tempfile::tempdir().unwrap();
+    let chain = dir.path().to_str().unwrap();
+    let save =
+        async || nomad(["snapshot", "--chain", chain]).on(&from).ok().await.combined_output();
+    nomad(RECORD).on(&from).ok().await;
+    let hour_ms = days_ago_ms(20) / 3_600_000 * 3_600_000;
+    let vans = ["van:deleted", "van:erased", "van:late", "van:same"];
+    for id in vans {
+        drive(&from, id, hour_ms + 1_000_000, 32).await;
+        await_segments(&from, id).await;
+    }
+    assert_mentions(&save().await, "001: 4 segments saved");
+
+    drive(&from, "van:late", hour_ms, 32).await;
+    await_segments(&from, "van:late").await;
+    drive(&from, "van:same", days_ago_ms(1), 3).await;
+    nomad(["history", "erase", "van:erased", "--from", "21d", "--to", "19d"]).on(&from).ok().await;
+    let listed = from.http().get("/nomad/v1/objects?prefix=history:van:deleted").await.ok();
+    for id in [listed["items"][0]["id"].as_str().unwrap(), "van:deleted"] {
+        let path = format!("/nomad/v1/objects/{}", id.replace('/', "%2F"));
+        from.http().call("DELETE", &path).header("nomad-mode", "safe").send().await.expect(204);
+    }
+    assert_mentions(&save().await, "002: 2 segments saved, 1 unchanged, 1 deleted");
+
+    let to = Node::builder().started().await;
+    let part = std::fs::read(dir.path().join("002/objects.snapshot.gz")).unwrap();
+    assert_mentions(&nomad(["restore"]).on(&to).stdin(part).fails(1).await, "--chain");
+    nomad(["restore", "--chain", chain]).on(&to).ok().await;
+    for (id, count) in vans.into_iter().zip([0, 0, 64, 35]) {
+        let track = show(&to, id, "json").await;
+        assert_eq!(track.lines().count(), count, "{id}");
+        assert_eq!(track, show(&from, id, "json").await);
+    }
+    to.http().get("/nomad/v1/objects/van:deleted").await.expect(404);
+
+    nomad(["restore", "--chain", chain, "--up-to", "1"]).on(&to).ok().await;
+    assert_eq!(show(&to, "van:deleted", "json").await.lines().count(), 32);
+    assert_eq!(show(&to, "van:erased", "json").await, "");
+}
