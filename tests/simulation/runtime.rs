@@ -18,7 +18,7 @@ use crate::{
     Random, World,
     network::{Conditions, HostId},
 };
-use nomad_ports::blocking;
+use nomad_ports::{blocking, paging};
 
 /// Time that an fsync, or any other blocking work, takes.
 const BLOCKING_MS: std::ops::Range<u64> = 1..5;
@@ -41,6 +41,8 @@ pub fn run<T>(seed: u64, conditions: Conditions, main: impl AsyncFnOnce(World) -
     let mut builder = Builder::new_current_thread();
     configure(builder.enable_time().start_paused(true), seed, filter.is_some());
     let (runtime, random) = (builder.build().unwrap(), Random::new(seed));
+    // An earlier run on this thread may have shortened them.
+    paging::simulate(None);
     let disks = random.fork();
     blocking::simulate(Some(Rc::new(move || disks.millis(BLOCKING_MS))));
     let result = runtime.block_on(async {

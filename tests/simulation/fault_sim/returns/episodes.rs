@@ -78,6 +78,7 @@ pub async fn run(
 ) -> Result<Summary, String> {
     let random = &world.random;
     let theme = THEMES[seed as usize % THEMES.len()];
+    nomad_ports::paging::simulate([None, Some(2), Some(5)][seed as usize / THEMES.len() % 3]);
     let is_large = theme == Theme::ForcedChange || random.chance(0.2);
     let mut sizes = vec![if is_large { FORCIBLE_SIZE } else { 3 }];
     if random.chance(if theme == Theme::Partition { 0.6 } else { 0.3 }) {

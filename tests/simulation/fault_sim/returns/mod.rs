@@ -6,6 +6,7 @@ mod fleet;
 mod lone_commits;
 mod merges;
 mod oracle;
+mod pages;
 mod schedules;
 mod splits;
 mod tracks;
