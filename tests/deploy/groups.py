@@ -72,7 +72,7 @@ def check_backup(job, folders, address):
         podman("run", *options, *mounts, *env, f"--entrypoint={program}", "nomad", *arguments, check=check)
 
     def snapshots():
-        return sorted(folders["backup"].glob("*.snapshot.gz"))
+        return sorted([*folders["backup"].glob("*.snapshot.gz"), *folders["backup"].glob("*.chain/0*/objects.snapshot.gz")])
 
     # This machine's BusyBox stands in for the image of the first container.
     run_container(pod["initContainers"][0], f"--volume={shutil.which('busybox')}:/bin/busybox:ro")

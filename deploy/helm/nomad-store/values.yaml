@@ -45,8 +45,10 @@ resources:
 backup:
   enabled: true
   schedule: "0 3 * * *"
-  # The number of snapshots to retain.
+  # The least number of snapshots to retain. The volume needs room for two chains, or more if this exceeds chainLength.
   keep: 7
+  # The number of snapshots in a chain, of which only the first has the whole history. With 0, each snapshot is one complete file.
+  chainLength: 7
   # A backup that takes longer fails.
   deadlineSeconds: 21600
   storage: {size: 10Gi, className: ""}

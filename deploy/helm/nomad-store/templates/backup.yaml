@@ -70,17 +70,33 @@ spec:
           containers:
             - name: backup
               image: {{ .Values.image | quote }}
-              # Only a complete snapshot gets its name, and only then are older ones deleted.
+              # Older snapshots are deleted only after a new one is complete, and chains only as a whole.
               command:
                 - /tools/sh
                 - -c
                 - |
                   set -eu -o pipefail
                   cd /backup
+                  count() { if [ -d "$1" ]; then find "$1" -maxdepth 1 -name '[0-9][0-9][0-9]' | wc -l; else echo 1; fi; }
+                  {{- if eq (int .Values.backup.chainLength) 0 }}
                   nomad snapshot | gzip > incomplete
                   sync incomplete
                   mv incomplete "`date -u +%Y%m%dT%H%M%SZ`.snapshot.gz"
-                  ls -r *.snapshot.gz | tail -n +{{ add1 .Values.backup.keep }} | xargs -r rm
+                  {{- else }}
+                  chain=`find . -maxdepth 1 -name '*.chain' | sort | tail -n 1`
+                  if [ -z "$chain" ] || [ `count "$chain"` -ge {{ int .Values.backup.chainLength }} ]; then
+                    chain=`date -u +%Y%m%dT%H%M%SZ`.chain
+                  fi
+                  nomad snapshot --chain "$chain" || {
+                    # The chain may be damaged, so the next attempt starts another. An outage has the exit code 4.
+                    if [ $? -eq 1 ] && [ -d "$chain/001" ]; then mkdir "`date -u +%Y%m%dT%H%M%SZ`.chain"; fi
+                    exit 1
+                  }
+                  {{- end }}
+                  kept=0
+                  find . -maxdepth 1 -name '*.chain' -o -name '*.snapshot.gz' | sort -r | while read -r name; do
+                    if [ $kept -ge {{ int .Values.backup.keep }} ]; then rm -r "$name"; else let kept+=`count "$name"` 1; fi
+                  done
               env:
                 - {name: PATH, value: "/usr/bin:/tools"}
                 - name: NOMAD_URL
