@@ -136,3 +136,37 @@ fn corrupt_value_in_a_batch_is_not_stored() {
     scenario.deliver_all();
     assert_eq!(scenario.held(3), scenario.held(0));
 }
+
+#[test]
+fn detects_bulk_copy_over_newer_value() {
+    for bulk_overwrites in [false, true] {
+        let mut scenario = Scenario::new(
+            4,
+            &[0, 1, 2],
+            RegisterFaults { bulk_overwrites, ..RegisterFaults::default() },
+        );
+        scenario.id = object_on(&[0, 1, 3], &ALL);
+        scenario.run(0, put(1));
+        join(&mut scenario);
+        let mut delayed = Vec::new();
+        while let Some((from, to, message)) = scenario.net.pop_front() {
+            match &message.body {
+                PaxosMessage::Bulk { entries, .. } if entries[0].value.is_some() => {
+                    delayed.push((from, to, message))
+                }
+                _ => scenario.receive(from, to, message),
+            }
+        }
+        scenario.cut_off.insert(1);
+        let write = scenario.client(0, put(2));
+        scenario.deliver_only_among(&[0, 2, 3]);
+        assert!(scenario.is_written(0, write));
+        scenario.cut_off.clear();
+        scenario.net.extend(delayed);
+        scenario.deliver_all();
+        scenario.leave_joint();
+        scenario.configure_all(ALL);
+        scenario.read_with(1, 3);
+        assert_eq!(scenario.verdict() == Verdict::Linearizable, !bulk_overwrites);
+    }
+}

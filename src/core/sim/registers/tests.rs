@@ -148,7 +148,6 @@ cases! {
     fn detects_premature_rescan_report: assert_detected(23, 100, NOT_LINEARIZABLE, |bugs| bugs.core.rescanned_at_once = true);
     fn detects_piggyback_without_promise: assert_detected(277, 2_000, NOT_LINEARIZABLE, |bugs| bugs.core.piggyback_without_promise = true);
     fn detects_combined_round_without_quorum: assert_detected(1_005, 2_000, NOT_LINEARIZABLE, |bugs| bugs.core.combines_any_size = true);
-    fn detects_bulk_copy_over_newer_value: assert_detected(201, 2_000, NOT_LINEARIZABLE, |bugs| bugs.core.bulk_overwrites = true);
     fn detects_bulk_copy_ending_early: assert_detected(62, 500, NOT_LINEARIZABLE, |bugs| bugs.core.bulk_ends_early = true);
     fn detects_expiry_winning_over_newer_writes: assert_detected(94, 4_000, "the newest fast write", |bugs| bugs.core.expire_as_newest = true);
     fn detects_forced_change_with_only_majority: assert_detected(3, 5_000, "", |bugs| bugs.core.forced_needs_only_majority = true);
