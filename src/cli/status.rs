@@ -186,8 +186,8 @@ fn page(status: &Status, lost: &ConflictList) -> String {
     let under_for = |at: u64| format!(" for {}", duration(status.at.saturating_sub(at) / 1000));
     let under_for = status.ledger.under_replicated_since.map(under_for).unwrap_or_default();
     // A member that is down still has its copies, and may return with them.
-    let away = status.members.iter().filter(|member| member.state != "alive").count();
-    let away = match away {
+    let away_count = status.members.iter().filter(|member| member.state != "alive").count();
+    let away = match away_count {
         0 => String::new(),
         away => format!(" (copies on members that are not there are counted: {away})"),
     };
@@ -199,6 +199,15 @@ fn page(status: &Status, lost: &ConflictList) -> String {
     };
     let repairs = format!("{under}, {} to repair{}", repair.left, since(status.at, repair.oldest));
     row("replicas", repairs);
+    if let Some(at) = repair.last_compared {
+        row(
+            "compared",
+            format!("with another member {} ago", duration(status.at.saturating_sub(at) / 1000)),
+        );
+    }
+    if away_count > 0 {
+        row("waiting", "the purge of deleted objects, an import and a rebuild need all members; bring the absent ones back, or run `nomad remove`".to_owned());
+    }
     if let Some(count) = lost::count(lost) {
         row("lost", format!("{count} values lost a conflict: nomad lost list"));
     }
@@ -320,7 +329,7 @@ mod tests {
             "store": {"state": "read-only", "durability": "local", "writes": 7, "fsyncs": 3, "waiting": 0,
                 "diskBytes": 2_097_152, "liveBytes": 1_048_576, "recoveries": 0, "damaged": 2},
             "outbox": {"entries": 3, "bytes": 2048, "oldest": 4500, "merging": 1},
-            "underReplicatedObjects": 2, "ledger": {"underReplicatedSince": 2500}, "repair": {"left": 1, "oldest": 8500, "failed": 0},
+            "underReplicatedObjects": 2, "ledger": {"underReplicatedSince": 2500}, "repair": {"left": 1, "oldest": 8500, "failed": 0, "lastCompared": 2500},
             "network": "nomad", "version": "0.1.0", "pid": 77, "uptimeSeconds": 3725, "residentBytes": 1_048_576,
             "requestsInHand": 1, "connections": 3, "connectionsMax": 69, "someLaterField": true
         });
@@ -339,6 +348,8 @@ settings   writes fast, reads safe, 3 replicas, migration off
 store      read-only, 2.0 MiB on disk, 1.0 MiB of it live, fsync before each response, 7 writes, 3 fsyncs, 0 waiting, 0 recoveries, 2 damaged objects to repair
 outbox     3 fast writes not replicated yet, 2.0 KiB, the oldest for 5s
 replicas   2 objects under-replicated for 7s (copies on members that are not there are counted: 1), 1 to repair, the oldest for 1s
+compared   with another member 7s ago
+waiting    the purge of deleted objects, an import and a rebuild need all members; bring the absent ones back, or run `nomad remove`
 lost       2 values lost a conflict: nomad lost list
 
 member      state  votes  position  seen       REST            peer            storage         node
