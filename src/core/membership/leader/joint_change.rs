@@ -87,7 +87,7 @@ impl Membership {
     }
 
     /// Rejects admin commands that have waited too long for the preceding change. The members that
-    /// they would remove stay.
+    /// they would remove stay. A removal that is itself the change in progress continues, so its outcome is unknown.
     pub(in crate::membership) fn reject_blocked_commands(&mut self, table: &GroupTable) {
         let (Some(error), Some(lead)) = (self.blocked_error_after(ADMIN_WAIT_US), &mut self.lead)
         else {
@@ -98,12 +98,15 @@ impl Membership {
         lead.removals.retain(|node, removal| {
             // Retain removals that the current change covers. Silent or departed members are
             // detected again.
-            let stays = removal.is_tentative || !members.contains(node);
-            late.append(&mut removal.admin_requests);
-            stays
+            let is_covered = !members.contains(node);
+            let error = if is_covered { &AdminError::Unknown } else { &error };
+            late.extend(
+                removal.admin_requests.drain(..).map(|request_id| (request_id, error.clone())),
+            );
+            removal.is_tentative || is_covered
         });
-        for request_id in late {
-            self.complete_command(request_id, Err(error.clone()));
+        for (request_id, error) in late {
+            self.complete_command(request_id, Err(error));
         }
     }
 

@@ -213,8 +213,8 @@ fn commands_are_rejected_during_blocked_change() {
     ] {
         assert_eq!(done(&harness.admin(command.clone())), Some(&Err(error.clone())), "{command:?}");
     }
-    // The command that caused the change waits longer, but not indefinitely.
-    assert_eq!(done(&harness.wait(5 * S)), Some(&Err(error)));
+    // The command that caused the change waits longer, but not indefinitely. Its change continues.
+    assert_eq!(done(&harness.wait(5 * S)), Some(&Err(AdminError::Unknown)));
     let waits = harness.wait(600 * S);
     let sent = waits.iter().filter(|effect| {
         matches!(effect, MembershipEffect::Report(MembershipReport::ChangeBlocked { .. }))

@@ -16,6 +16,7 @@ use crate::{
         scenario::{Group, ids, retry, run, seconds},
     },
 };
+use nomad_core::group::control::{ControlError, ControlRequest};
 use nomad_ports::{blocking, paging};
 use nomad_service::WriteOptions;
 
@@ -186,6 +187,26 @@ fn repair_ends_and_clients_keep_working_while_a_scan_takes_five_minutes() {
                 absent.read(|node| node.backend().storage_stats.repair.read().is_current),
                 Some(true)
             );
+        },
+    );
+}
+
+#[test]
+fn removal_that_outlasts_its_request_is_not_reported_as_refused() {
+    run(
+        |_| {},
+        async |_, [group]: [Group; 1]| {
+            group.put(&ids("stored", 800), "old", None).await;
+            let dead = &group.members[2];
+            dead.kill();
+            paging::simulate(Some(1));
+            blocking::simulate(Some(std::rc::Rc::new(|| Duration::from_millis(100))));
+            let request = ControlRequest::RemovePeer { name: dead.id().unwrap().to_string() };
+            let result = group.members[0]
+                .operate(|mut call| async move { call.control(request).await })
+                .await;
+            assert!(matches!(result, Some(Ok(Err(ControlError::Unknown { .. })))), "{result:?}");
+            wait_until("it is not removed", || form_a_group(&group.members[..2])).await.unwrap();
         },
     );
 }
