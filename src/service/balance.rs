@@ -49,20 +49,27 @@ pub(crate) struct ValueSizes {
 
 /// Returns the mean size of some values. A shard's ids are a random part of all.
 fn sample_values(store: &dyn ObjectStore, now: UnixMs) -> f64 {
-    let heads = (0..SHARDS)
-        .map(|shard| store.object_registers(shard, None, SIZES_IDS_MAX).unwrap_or_default());
-    let mut ids = Vec::new();
-    for heads in heads {
-        ids.extend(heads.into_iter().filter(|it| it.is_live && !it.id.is_hidden()).map(|it| it.id));
-        if ids.len() >= SIZES_SAMPLE {
+    let mut ids = BTreeMap::new();
+    for shard in 0..SHARDS {
+        let mut after = None;
+        for _ in 0..SIZES_IDS_MAX / SIZES_SAMPLE {
+            let heads =
+                store.object_registers(shard, after.as_ref(), SIZES_SAMPLE).unwrap_or_default();
+            let Some(last) = heads.last() else { break };
+            after = Some(last.id.clone());
+            for head in heads.into_iter().filter(|it| it.is_live && !it.id.is_hidden()) {
+                ids.insert(id_hash(&head.id), head.id);
+                if ids.len() > SIZES_SAMPLE {
+                    ids.pop_last();
+                }
+            }
+        }
+        if ids.len() == SIZES_SAMPLE {
             break;
         }
     }
-    ids.sort_by_cached_key(id_hash);
     let (mut count, mut bytes) = (0, 0);
-    for object in
-        ids.iter().take(SIZES_SAMPLE).filter_map(|id| store.get(Tier::Group, id, now).ok()?)
-    {
+    for object in ids.values().filter_map(|id| store.get(Tier::Group, id, now).ok()?) {
         (count, bytes) = (count + 1, bytes + object.value.len());
         if bytes >= SIZES_BYTES_MAX {
             break;
