@@ -1,0 +1,214 @@
+#!/usr/bin/env python3
+"""Recovery and backups of a group with a long history, on a small store and on a large one.
+
+Finished steps are recorded in --dir, so the same command continues an interrupted run.
+"""
+
+import argparse
+import json
+import shutil
+import time
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+
+from aged_group import FULL_LEN, MIB, AgedGroup, poll, process_figure
+from fleet import until
+from history import FLUSH_LEN, now_ms
+from triggers import BATCH, VEHICLES
+
+Figures = dict[str, float]
+
+
+def measure_under_load(group: AgedGroup, work: Callable[[], object]) -> Figures:
+    with group.under_load():
+        return group.measure(work)
+
+
+def size_bytes(directory: Path) -> int:
+    return sum(it.stat().st_size for it in directory.rglob("*") if it.is_file())
+
+
+def restart(group: AgedGroup) -> Figures:
+    """A member is killed and started. Counts the bytes that it reads until a search for shapes works."""
+    node = group.nodes[-1]
+    with group.under_load():
+        node.kill()
+        journals = (group.directory / str(node.number)).rglob("*.jnl")
+        journal_bytes = sum(512 * it.stat().st_blocks for it in journals)
+        started = time.monotonic()
+        node.start()
+        until("the indexes are loaded", 3_600, lambda: node.ask("GET", "/readyz?indexes=true")[0] == 200)
+        until("shapes are found", 3_600, lambda: node.request("GET", "intersects?x=1&y=1").status == 200)
+        read_bytes = process_figure(node.process.pid, "io", "rchar")
+        seconds = time.monotonic() - started
+        group.await_repair(node)
+    return {"MiB read": read_bytes / MIB, "MiB of journals": journal_bytes / MIB, "seconds": seconds}
+
+
+def absence(group: AgedGroup) -> Figures:
+    """A member misses an hour of full segments, without load. An hour of empty ones gives the cost of the comparison."""
+    *others, node = group.nodes
+
+    def sent_bytes() -> float:
+        return sum(float(it.figures()["nomad_link_bytes_total"]) for it in others)
+
+    figures = {}
+    for name, length in [("MiB of the comparison", 1), ("MiB sent", FULL_LEN)]:
+        node.kill()
+        figures["MiB missed"] = group.store_hour(length) / MIB
+        until("it counts as dead", 60, lambda: any(it["state"] == "dead" for it in others[0].status()["members"]))
+        before = sent_bytes()
+        node.start()
+        group.await_repair(node)
+        figures[name] = (sent_bytes() - before) / MIB
+    return figures
+
+
+def removal(group: AgedGroup) -> Figures:
+    """A member is removed, and returns with its old store."""
+    node = group.nodes[-1]
+    removed = measure_under_load(group, lambda: group.kill_and_remove(node))
+    node.start()
+    returned = measure_under_load(group, lambda: group.await_repair(node))
+    return removed | {f"{name} of the return": value for name, value in returned.items()}
+
+
+def replacement(group: AgedGroup) -> Figures:
+    """A member is removed, and an empty node takes its place."""
+
+    def replace() -> None:
+        group.kill_and_remove(group.nodes[-1])
+        group.destroy(group.nodes[-1])
+        group.await_repair(group.start_node())
+
+    return measure_under_load(group, replace)
+
+
+def backup(group: AgedGroup) -> Figures:
+    """The first snapshot of a chain, and a second one after a further hour."""
+    chain = group.directory / "chain"
+    shutil.rmtree(chain, ignore_errors=True)
+    figures = measure_under_load(group, lambda: group.command("snapshot", "--chain", str(chain)))
+    added_bytes = group.store_hour(group.state["hours"][0])
+    seconds = group.measure(lambda: group.command("snapshot", "--chain", str(chain)))["seconds"]
+    return figures | {
+        "MiB": size_bytes(chain / "001") / MIB,
+        "MiB of the further hour": added_bytes / MIB,
+        "MiB of the second": size_bytes(chain / "002") / MIB,
+        "MiB of its other objects": (chain / "002/objects.snapshot.gz").stat().st_size / MIB,
+        "seconds of the second": seconds,
+    }
+
+
+def restore(group: AgedGroup) -> Figures:
+    """The chain of `backup` is restored into a new group, to which the vehicles already report."""
+    directory = group.directory / "restored"
+    shutil.rmtree(directory, ignore_errors=True)
+    with closing(AgedGroup(group.binary, directory)) as target:
+        target.open()
+        chain = str(group.directory / "chain")
+        figures = measure_under_load(target, lambda: target.command("restore", "--chain", chain))
+        target.check_tracks(group)
+    shutil.rmtree(directory)
+    return figures
+
+
+def majority(group: AgedGroup) -> Figures:
+    """Two members are lost. The survivor founds a new group with its replicas, and two empty nodes join."""
+    survivor = group.nodes[0]
+    # Otherwise the survivor may lack what the other two have acknowledged.
+    group.command("repair")
+    name = survivor.status()["group"]
+    for node in group.nodes[1:]:
+        group.destroy(node)
+
+    def recover() -> None:
+        poll("the survivor has a new group", lambda: survivor.status().get("group") not in (None, name))
+        poll("the salvage begins", lambda: survivor.status()["outbox"]["entries"])
+        with group.under_load():
+            group.await_members()
+            group.complete()
+
+    return group.measure(recover)
+
+
+def writes(group: AgedGroup) -> Figures:
+    """Each vehicle reports until its list has been flushed twice, at most once a second."""
+
+    def written_bytes() -> int:
+        return sum(process_figure(it.process.pid, "io", "write_bytes") for it in group.nodes)
+
+    before = written_bytes()
+    for _ in range(2 * FLUSH_LEN):
+        time.sleep(1 - time.time() % 1)
+        time_ms = now_ms()
+        for first in range(0, VEHICLES, BATCH):
+            group.report(first, time_ms)
+    return {"bytes per report and node": (written_bytes() - before) / (2 * FLUSH_LEN * VEHICLES * len(group.nodes))}
+
+
+def growth(group: AgedGroup) -> Figures:
+    """A second group joins. No step can follow."""
+    name = group.nodes[0].status()["group"]
+    for _ in range(group.group_size):
+        poll("the new node is ready", group.start_node().is_ready)
+
+    def count() -> int:
+        response = group.nodes[0].request("GET", f"objects?group={name}&prefix=vehicle:&count=true")
+        return int(response.json()["count"]) if response.status == 200 else VEHICLES
+
+    poll("vehicles are transferred", lambda: count() < VEHICLES)
+    left = VEHICLES
+    while (found := count()) != left:
+        left = found
+        time.sleep(30)
+    return {"% in the fuller group": 100 * max(left, VEHICLES - left) / VEHICLES}
+
+
+STEPS = {it.__name__: it for it in [restart, removal, replacement, backup, restore, absence, majority, writes, growth]}
+
+
+def run(args: argparse.Namespace, segments: int) -> dict[str, Figures]:
+    with closing(AgedGroup(args.binary, args.dir.resolve() / f"{segments}x{args.positions}")) as group:
+        done: dict[str, Figures] = group.state["steps"]
+        steps = [name for name in args.steps or STEPS if name not in done]
+        if not steps:
+            return done
+        group.open()
+        group.create_rules()
+        while len(group.state["hours"]) * VEHICLES < segments:
+            group.store_hour(args.positions)
+            print(f"{len(group.state['hours']) * VEHICLES} of {segments} segments are stored", end="\r", flush=True)
+        for first in range(0, VEHICLES, BATCH):
+            group.report(first, now_ms() - 1_000)
+        for name in steps:
+            print(f"--- {name}, {segments} segments: {STEPS[name].__doc__}", flush=True)
+            figures = STEPS[name](group)
+            group.check_tracks(group)
+            done[name] = {figure: round(value, 2) for figure, value in figures.items()}
+            group.save()
+            print(json.dumps(done[name]), flush=True)
+        return done
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--binary", default="target/release/nomad", help="the program")
+    parser.add_argument("--dir", type=Path, default=Path("target/age"), help="for the stores and the results")
+    parser.add_argument("--segments", default="100000,1000000", help="the stores' sizes; the first is the baseline")
+    parser.add_argument("--positions", type=int, default=2, help=f"in each stored segment; a full one has {FULL_LEN}")
+    parser.add_argument("steps", nargs="*", metavar="STEP", help=", ".join(STEPS))
+    args = parser.parse_args()
+    for unknown in set(args.steps) - set(STEPS):
+        parser.error(f"there is no step {unknown!r}, only {', '.join(STEPS)}")
+    results = [run(args, int(it)) for it in args.segments.split(",")]
+    for name in args.steps or STEPS:
+        for figure, baseline in results[0][name].items():
+            values = [it[name][figure] for it in results]
+            ratio = f"{values[-1] / baseline:6.2f}" if baseline and len(values) > 1 else ""
+            print(f"{name + ', ' + figure:>40}:", *(f"{it:10.1f}" for it in values), ratio)
+
+
+if __name__ == "__main__":
+    main()
