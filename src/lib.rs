@@ -71,7 +71,7 @@ pub use nomad_config::Config;
 pub use nomad_core::{
     filter::{Filter, FilterError, Order, SortKey, Top},
     group::{RetrievalMode, StorageMode},
-    history::{Sample, TrackPage},
+    history::{FieldValue, Sample, SampleFields, TrackPage},
     model::{
         change::Condition,
         edit::Increment,

@@ -147,6 +147,8 @@ class Driver:
                 return await self.call(client.delete_history_rule, **given)
             case "history":
                 return await self.collect(client.history(**given))
+            case "historyFields":
+                return [it.fields for it in await self.collect(client.history(**given))]
             case "positionAt":
                 return await self.call(client.position_at, **given)
             case "eraseHistory":

@@ -28,3 +28,14 @@ def test_track_spans_pages_and_an_erasure_spans_requests(client):
     assert client.eraseHistory(id=van, endMs=now) == 2
     assert client.history(id=van, startMs=0) == track[2:]
     assert [client.deleteHistoryRule(name=name) for _ in range(2)] == [True, False]
+
+
+def test_samples_have_the_fields_of_their_own_patches(client):
+    name, van = client.prefix[:-1], client.id("van")
+    client.putHistoryRule(name=name, subjects=van, retentionMs=DAY_MS, fields=["speed", "on"])
+    now = int(time.time() - 10) * 1000
+    for at, patch in [[now, {"speed": 1.5, "on": True}], [now - 1000, {"driver": "Ana"}]]:
+        client.move(id=van, position=[1, 1], recordedAtMs=at, upsert=True, patch=patch)
+
+    assert client.historyFields(id=van) == [{}, {"speed": 1.5, "on": True}]
+    assert client.deleteHistoryRule(name=name) is True

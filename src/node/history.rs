@@ -47,6 +47,11 @@ impl HistoryRule {
     pub fn segment_prefix(self, prefix: impl Into<String>) -> Self {
         Self(HistorySpec { into: prefix.into(), ..self.0 })
     }
+
+    /// Also records these members of each move's patch, if they are numbers or truth values; at most eight.
+    pub fn fields(self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self(HistorySpec { fields: names.into_iter().map(Into::into).collect(), ..self.0 })
+    }
 }
 
 impl HistoryStatus {

@@ -75,6 +75,9 @@ impl ServiceCall {
         let is_reserved =
             self.with_catalog(|it| it.segment_prefixes().contains(&spec.into)).await?;
         self.ensure_supported(Feature::History)?;
+        if !spec.fields.is_empty() {
+            self.ensure_supported(Feature::CompactHistory)?;
+        }
         if !is_reserved {
             self.check_unused(&spec.into).await?;
         }
@@ -149,7 +152,8 @@ impl ServiceCall {
         self.set_object(id);
         self.authorize(|access| access.check_history(id))?;
         let rule = self.with_catalog(|it| it.history_of(id).cloned()).await?;
-        let subject = Subject::new(id, rule.as_deref(), self.service.system.clock.wall())?;
+        let format = self.service.writes.homes.segment_format();
+        let subject = Subject::new(id, rule.as_deref(), format, self.service.system.clock.wall())?;
         self.ensure_supported(Feature::History)?;
         Ok(subject)
     }
@@ -264,6 +268,9 @@ impl ServiceCall {
         let saved = Segment::decode(value, hour).ok_or_else(|| {
             TriggerError::invalid("value", "is no segment of this hour; send it as it was saved")
         })?;
+        if !saved.is_plain() {
+            self.ensure_supported(Feature::CompactHistory)?;
+        }
         let restore = Update::restore(self.subject(&subject).await?, hour, saved);
         self.run_update(restore).await.map(drop)
     }

@@ -163,7 +163,11 @@ impl WritePath {
     async fn flush_history(&self, from: &Arc<str>, cx: RequestContext, id: &ObjectId) -> bool {
         let clock = &self.reads.system.clock;
         let rule = self.catalog.with(|catalog| catalog.history_of(id).cloned());
-        let Ok(subject) = Subject::new(id, rule.as_deref(), clock.wall()) else { return false };
+        let Ok(subject) =
+            Subject::new(id, rule.as_deref(), self.homes.segment_format(), clock.wall())
+        else {
+            return false;
+        };
         let now = clock.monotonic();
         let cx = RequestContext {
             deadline: cx.deadline.map(|end| now.plus_us(end.since(now) / 2)),

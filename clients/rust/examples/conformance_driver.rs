@@ -78,6 +78,7 @@ struct Request {
     lease_ms: Option<u64>,
     retention_ms: u64,
     min_interval_ms: Option<u64>,
+    fields: Vec<String>,
     start_ms: Option<u64>,
     end_ms: Option<u64>,
     at_ms: u64,
@@ -303,6 +304,7 @@ impl Request {
             "putHistoryRule" => {
                 let rule =
                     HistoryRule::new(&self.subjects, Duration::from_millis(self.retention_ms))
+                        .fields(&self.fields)
                         .optional(
                             self.min_interval_ms.map(Duration::from_millis),
                             HistoryRule::min_interval,
@@ -314,6 +316,12 @@ impl Request {
                 let track = client.history(id, self.start_ms.map(time), self.end_ms.map(time));
                 track.await?.into_iter().map(sample).collect()
             }
+            "historyFields" => client
+                .history(id, None, None)
+                .await?
+                .into_iter()
+                .map(|it| json!(it.fields))
+                .collect(),
             "positionAt" => client.position_at(id, time(self.at_ms)).await?.map(sample).into(),
             "eraseHistory" => client
                 .erase_history(id, self.start_ms.map(time), self.end_ms.map(time))

@@ -1,6 +1,9 @@
 //! The history of positions.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use bytes::Bytes;
 use http::Method;
@@ -25,6 +28,8 @@ pub struct HistoryRule {
     retention: String,
     min_interval: Option<String>,
     into: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    fields: Vec<String>,
 }
 
 /// A position in an object's history.
@@ -37,6 +42,8 @@ pub struct Sample {
     pub position: Position,
     /// The payload attached to the position.
     pub detail: Option<Bytes>,
+    /// The numbers and truth values that the report's patch had for the rule's fields.
+    pub fields: BTreeMap<String, serde_json::Value>,
 }
 
 /// The result of a read that leaves out the hours that cannot be read.
@@ -65,6 +72,7 @@ impl HistoryRule {
             retention: format!("{}ms", retention.as_millis()),
             min_interval: None,
             into: None,
+            fields: Vec::new(),
         }
     }
 
@@ -77,14 +85,20 @@ impl HistoryRule {
     pub fn segment_prefix(self, prefix: impl Into<String>) -> Self {
         Self { into: Some(prefix.into()), ..self }
     }
+
+    /// Also records these members of each move's patch, if they are numbers or truth values; at most eight.
+    pub fn fields(self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self { fields: names.into_iter().map(Into::into).collect(), ..self }
+    }
 }
 
 impl Sample {
-    fn of(HistoryPosition { time, x, y, z, detail }: HistoryPosition) -> Self {
+    fn of(HistoryPosition { time, x, y, z, detail, fields }: HistoryPosition) -> Self {
         Self {
             time: from_unix_ms(time).unwrap_or(UNIX_EPOCH),
             position: Position { x, y, z },
             detail: detail.map(|it| it.0),
+            fields: fields.and_then(|it| serde_json::from_value(it).ok()).unwrap_or_default(),
         }
     }
 }

@@ -354,6 +354,7 @@ pub struct HistoryPosition {
     /// The payload attached to the position, in standard base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<Base64>,
+    pub fields: Option<serde_json::Value>,
     /// Its `recordedAt`, or else when a node took it, in Unix milliseconds.
     pub time: u64,
     /// On Earth, the longitude.
@@ -372,6 +373,7 @@ pub struct HistoryRule {
     /// Why some cannot be stored. Only an admin sees it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    pub fields: Vec<String>,
     /// The prefix of the objects that store the history.
     pub into: String,
     /// How long the oldest of them has waited. Up to five minutes is normal.

@@ -16,6 +16,8 @@ export interface HistoryRuleOptions extends CallOptions {
   minIntervalMs?: number;
   /** The prefix of the objects that store the history; default `history:`. */
   into?: string;
+  /** Up to eight members of a move's patch whose numbers or truth values are recorded with its position. */
+  fields?: string[];
 }
 
 /** The first and the last time, in Unix milliseconds. */
@@ -30,6 +32,8 @@ export interface Sample {
   time: number;
   position: Point;
   detail?: Uint8Array;
+  /** The values that the report's patch had for the rule's fields; absent if it had none. */
+  fields?: Record<string, number | boolean>;
 }
 
 /** The result of a read that leaves out the hours that cannot be read. */
@@ -48,15 +52,15 @@ export function historyPath(id: string, query: { from?: number; to?: number; at?
   return withQuery("/nomad/v1/history", { id: checkId(id), ...query });
 }
 
-export function encodeHistoryRule({ subjects, retentionMs, minIntervalMs, into }: HistoryRuleOptions): Schemas["NewHistoryRule"] {
+export function encodeHistoryRule({ subjects, retentionMs, minIntervalMs, into, fields }: HistoryRuleOptions): Schemas["NewHistoryRule"] {
   const minInterval = minIntervalMs === undefined ? undefined : `${checkInteger("minIntervalMs", minIntervalMs, 1)}ms`;
-  return { subjects, retention: `${checkInteger("retentionMs", retentionMs, 1)}ms`, minInterval, into };
+  return { subjects, retention: `${checkInteger("retentionMs", retentionMs, 1)}ms`, minInterval, into, fields };
 }
 
 export function samplesOf(id: string, { items, next, dropped, warnings = [] }: Schemas["HistoryPage"]): Sample[] {
   for (const warning of warnings) warn(`the history of ${JSON.stringify(id)}: ${warning}`);
   if (dropped > 0 && !next) warn(`the history of ${JSON.stringify(id)} lacks ${dropped} dropped positions`);
-  return items.map((item) => ({ time: item.time, position: decodePoint(item), ...decodeDetail(item.detail) }));
+  return items.map((item) => ({ time: item.time, position: decodePoint(item), ...decodeDetail(item.detail), ...(item.fields && { fields: item.fields as Sample["fields"] }) }));
 }
 
 export function partialTrackOf(id: string, pages: Schemas["HistoryPage"][]): PartialTrack {

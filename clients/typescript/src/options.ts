@@ -39,7 +39,7 @@ const OPTIONS = {
   send: ["detail", "recordedAt"],
   putTrigger: ["subjects", "fences", "where", "kinds", "dwellMs", "silentMs", "exitBuffer", "retentionMs", "webhook", "secret", "secretOverlapMs", "webhookTimeoutMs", "webhookConcurrency"],
   deleteTrigger: [],
-  putHistoryRule: ["subjects", "retentionMs", "minIntervalMs", "into"],
+  putHistoryRule: ["subjects", "retentionMs", "minIntervalMs", "into", "fields"],
   deleteHistoryRule: [],
   history: ["start", "end"],
   positionAt: [],

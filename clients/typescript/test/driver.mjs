@@ -51,6 +51,7 @@ const calls = {
   putHistoryRule: ({ name, ...options }) => client.putHistoryRule(name, options),
   deleteHistoryRule: ({ name }) => client.deleteHistoryRule(name),
   history: ({ id, startMs, endMs }) => collect(client.history(id, { start: startMs, end: endMs }), showSample),
+  historyFields: ({ id }) => collect(client.history(id), (sample) => sample.fields ?? {}),
   positionAt: async ({ id, atMs }) => showSample(await client.positionAt(id, atMs)),
   eraseHistory: ({ id, startMs, endMs }) => client.eraseHistory(id, { start: startMs, end: endMs }),
   events({ name, ...options }) {

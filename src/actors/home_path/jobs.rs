@@ -6,6 +6,7 @@ use futures::future::join_all;
 use thiserror::Error;
 
 use super::{HomePath, HomePathError};
+use nomad_core::{history::SampleFormat, model::wire::Feature};
 use nomad_core::{
     history::{Job, JobError, Progress, Request},
     register::{RegisterOutcome, error::ReplicationError},
@@ -22,6 +23,11 @@ pub enum JobFailure {
 }
 
 impl HomePath {
+    /// Returns the newest format of segments that all nodes read.
+    pub fn segment_format(&self) -> SampleFormat {
+        SampleFormat::newest_if(self.supports(Feature::CompactHistory))
+    }
+
     /// Runs a job to its end. The deadline is that of all its steps.
     pub async fn run_job<J: Job>(
         &self,

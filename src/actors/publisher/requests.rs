@@ -186,6 +186,8 @@ impl PublisherArgs {
             record.tracking = Default::default();
         } else if lacks(Feature::Silence) {
             record.tracking = record.tracking.downgraded();
+        } else if !network.table.as_ref().is_some_and(|it| it.supports(Feature::CompactHistory)) {
+            record.tracking = record.tracking.with_plain_lists();
         }
         HashedCopy::new(record)
     }

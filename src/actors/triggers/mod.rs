@@ -413,7 +413,8 @@ impl TriggersActor {
         // A wrong clock would take samples for expired.
         let subject = match clock.fault() {
             Some(fault) => Err(fault.to_string()),
-            None => Subject::new(&id, Some(rule), clock.wall()).map_err(|error| error.to_string()),
+            None => Subject::new(&id, Some(rule), self.args.homes.segment_format(), clock.wall())
+                .map_err(|error| error.to_string()),
         };
         let deadline = Some(clock.monotonic().plus_us(FLUSH_TIMEOUT_US));
         let request = RequestContext { deadline, ..cx.system.new_context() };

@@ -3,12 +3,13 @@
 use super::{call::GrpcCall, object};
 use crate::{area, error::ApiError};
 use nomad_core::{
-    history::{HistorySpec, Sample, TrackPage, TrackQuery, Updated},
+    history::{FieldValue, HistorySpec, Sample, SampleFields, TrackPage, TrackQuery, Updated},
     model::time::UnixMs,
 };
 use nomad_proto::spatial::{
     DeleteHistoryRuleRequest, DeleteHistoryRuleResponse, EraseHistoryRequest, GetHistoryRequest,
-    HistoryErasure, HistoryPage, HistoryPosition, HistoryRule, HistoryRuleList, HistoryRuleStatus,
+    HistoryErasure, HistoryField, HistoryPage, HistoryPosition, HistoryRule, HistoryRuleList,
+    HistoryRuleStatus, history_field,
 };
 use nomad_service::{HistoryInfo, ServiceError};
 
@@ -20,20 +21,29 @@ pub(super) async fn get(
     let limit = (limit > 0).then_some(limit as usize);
     let query = TrackQuery::new(from_time.map(UnixMs), to_time.map(UnixMs), limit, at.map(UnixMs))
         .map_err(ServiceError::from)?;
-    let TrackPage { samples, next, dropped, warnings, missing_hours, .. } =
+    let TrackPage { samples, fields, next, dropped, warnings, missing_hours, .. } =
         ctx.call.history(&area::id("id", &id)?, query, allow_partial).await?;
-    let item = |Sample { time, spot }| HistoryPosition {
+    let item = |(Sample { time, spot }, fields): (_, SampleFields)| HistoryPosition {
         time: time.0,
         position: Some(object::point(spot.at, spot.z)),
         detail: spot.detail,
+        fields: fields.iter().map(|(name, value)| field(name, value)).collect(),
     };
     Ok(HistoryPage {
-        items: samples.into_iter().map(item).collect(),
+        items: samples.into_iter().zip(fields).map(item).collect(),
         next: next.map(|time| time.0),
         dropped,
         warnings,
         missing_hours: missing_hours.iter().map(|start| start.0).collect(),
     })
+}
+
+fn field(name: &str, value: FieldValue) -> HistoryField {
+    let value = match value {
+        FieldValue::Number(number) => history_field::Value::Number(number),
+        FieldValue::Truth(truth) => history_field::Value::Truth(truth),
+    };
+    HistoryField { name: name.to_owned(), value: Some(value) }
 }
 
 pub(super) async fn erase(
@@ -51,6 +61,7 @@ pub(super) async fn put_rule(
     rule: HistoryRule,
 ) -> Result<HistoryRuleStatus, ApiError> {
     let mut spec = HistorySpec::new(rule.subjects, rule.retention_ms);
+    spec.fields = rule.fields.into_iter().collect();
     if rule.min_interval_ms > 0 {
         spec.min_interval_ms = rule.min_interval_ms;
     }
@@ -76,9 +87,10 @@ pub(super) async fn rules(ctx: &mut GrpcCall) -> Result<HistoryRuleList, ApiErro
 fn status(
     HistoryInfo { name, spec, is_ready, backlog, lag_ms, missing }: HistoryInfo,
 ) -> HistoryRuleStatus {
-    let HistorySpec { subjects, retention_ms, min_interval_ms, into, .. } = spec;
+    let HistorySpec { subjects, retention_ms, min_interval_ms, into, fields, .. } = spec;
+    let fields = fields.into_iter().collect();
     HistoryRuleStatus {
-        rule: Some(HistoryRule { name, subjects, retention_ms, min_interval_ms, into }),
+        rule: Some(HistoryRule { name, subjects, retention_ms, min_interval_ms, into, fields }),
         ready: is_ready,
         waiting: backlog.waiting,
         lag_ms,

@@ -1,5 +1,7 @@
 //! Endpoints that read and erase an object's history.
 
+use std::collections::BTreeSet;
+
 use http::{HeaderValue, header::CONTENT_TYPE};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -12,7 +14,7 @@ use super::{
 };
 use crate::{area, backend::Call, error::ApiError};
 use nomad_core::{
-    history::{PAGE_LEN_MAX, Sample, TrackPage, TrackQuery, Updated},
+    history::{PAGE_LEN_MAX, Sample, SampleFields, TrackPage, TrackQuery, Updated},
     model::{date_time::parse_unix_ms, object::ObjectId, time::UnixMs},
 };
 use nomad_service::ServiceError;
@@ -78,6 +80,10 @@ pub struct HistoryPosition<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<String>, format = Byte))]
     detail: Option<Base64<'a>>,
+    /// The numbers and truth values that the report's patch had for the rule's `fields`, by name.
+    #[serde(skip_serializing_if = "SampleFields::is_empty")]
+    #[cfg_attr(test, schema(value_type = Option<Object>))]
+    fields: &'a SampleFields,
 }
 
 /// A part of an object's history.
@@ -111,14 +117,14 @@ pub struct HistoryErasure {
 }
 
 impl<'a> HistoryPosition<'a> {
-    fn of(Sample { time, spot }: &'a Sample) -> Self {
+    fn of(Sample { time, spot }: &'a Sample, fields: &'a SampleFields) -> Self {
         let detail = (!spot.detail.is_empty()).then(|| Base64(&spot.detail));
-        Self { time: time.0, x: spot.at.x, y: spot.at.y, z: spot.z, detail }
+        Self { time: time.0, x: spot.at.x, y: spot.at.y, z: spot.z, detail, fields }
     }
 }
 
 /// Returns a track as a GeoJSON Feature. It has heights only if all positions do, since GIS tools take a missing one for 0.
-pub fn track_feature(id: &str, samples: &[Sample]) -> Value {
+pub fn track_feature(id: &str, samples: &[Sample], fields: &[SampleFields]) -> Value {
     let has_heights = samples.iter().all(|sample| sample.spot.z.is_some());
     let points = Vec::from_iter(samples.iter().map(|Sample { spot, .. }| {
         Vec::from_iter([spot.at.x, spot.at.y].into_iter().chain(spot.z.filter(|_| has_heights)))
@@ -129,7 +135,15 @@ pub fn track_feature(id: &str, samples: &[Sample]) -> Value {
         _ => json!({ "type": "LineString", "coordinates": points }),
     };
     let times = Vec::from_iter(samples.iter().map(|sample| sample.time.0));
-    json!({ "type": "Feature", "id": id, "geometry": geometry, "properties": { "times": times } })
+    let mut properties = serde_json::Map::from_iter([("times".to_owned(), json!(times))]);
+    let names =
+        BTreeSet::from_iter(fields.iter().flat_map(SampleFields::iter).map(|(name, _)| name));
+    if !names.is_empty() {
+        let values = |name| json!(Vec::from_iter(fields.iter().map(|it| it.get(name))));
+        properties
+            .insert("fields".to_owned(), names.into_iter().map(|it| (it, values(it))).collect());
+    }
+    json!({ "type": "Feature", "id": id, "geometry": geometry, "properties": properties })
 }
 
 /// Returns an object's positions between two times, or its position at a time.
@@ -147,20 +161,24 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     let RangeQuery { id, from, to } = RangeQuery::read(request)?;
     let PageQuery { at, limit, is_geojson, partial } = PageQuery::read(request)?;
     let query = TrackQuery::new(from, to, limit, at).map_err(ServiceError::from)?;
-    let TrackPage { samples, next, dropped, warnings, missing_hours, .. } =
+    let TrackPage { samples, fields, next, dropped, warnings, missing_hours, .. } =
         call.history(&id, query, partial == Some(true)).await?;
     let next = next.map(|time| time.0);
     let missing_hours = Vec::from_iter(missing_hours.iter().map(|start| start.0));
     if is_geojson != Some(true) {
         return Ok(response::ok(&HistoryPage {
-            items: samples.iter().map(HistoryPosition::of).collect(),
+            items: samples
+                .iter()
+                .zip(&fields)
+                .map(|(it, fields)| HistoryPosition::of(it, fields))
+                .collect(),
             next,
             dropped,
             warnings,
             missing_hours,
         }));
     }
-    let mut feature = track_feature(id.as_str(), &samples);
+    let mut feature = track_feature(id.as_str(), &samples, &fields);
     if let Some(Value::Object(properties)) = feature.get_mut("properties") {
         properties
             .extend([("next".to_owned(), json!(next)), ("dropped".to_owned(), json!(dropped))]);

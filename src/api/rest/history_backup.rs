@@ -101,7 +101,7 @@ pub async fn pending(call: &mut Call, request: &RestRequest) -> RestResult {
     let segments = call.pending_segments(&request.id()?).await?;
     let items = segments.iter().map(|(id, segment)| SavedSegment {
         id: id.as_str().to_owned(),
-        value: STANDARD.encode(segment.encode()),
+        value: STANDARD.encode(segment.encode(SampleFormat::Plain)),
     });
     Ok(response::ok(&SavedSegments { items: items.collect() }))
 }

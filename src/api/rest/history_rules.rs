@@ -36,6 +36,9 @@ pub struct NewHistoryRule {
     min_interval: Option<String>,
     /// The prefix of the objects that store the history; default `history:`. It cannot change.
     into: Option<String>,
+    /// Up to eight members of a move's patch whose numbers or truth values are recorded with its position.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fields: Option<Vec<String>>,
 }
 
 /// A history rule, and its state in the whole network.
@@ -53,6 +56,9 @@ pub struct HistoryRule {
     min_interval: String,
     /// The prefix of the objects that store the history.
     into: String,
+    /// The members of a move's patch that are recorded with its position; absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    fields: Vec<String>,
     /// Whether every node has had the rule, so that every later report is recorded.
     ready: bool,
     /// The number of positions that wait to be stored in segments. Reads include them.
@@ -84,13 +90,14 @@ fn format_duration(ms: u64) -> String {
 
 impl NewHistoryRule {
     pub fn of(
-        HistorySpec { subjects, retention_ms, min_interval_ms, into, .. }: HistorySpec,
+        HistorySpec { subjects, retention_ms, min_interval_ms, into, fields, .. }: HistorySpec,
     ) -> Self {
         Self {
             subjects,
             retention: format_duration(retention_ms),
             min_interval: Some(format_duration(min_interval_ms)),
             into: Some(into),
+            fields: (!fields.is_empty()).then(|| fields.into_iter().collect()),
         }
     }
 
@@ -99,7 +106,8 @@ impl NewHistoryRule {
             HistorySpec::new(self.subjects, duration_ms("retention", Some(&self.retention), 0)?);
         let min_interval_ms =
             duration_ms("minInterval", self.min_interval.as_deref(), spec.min_interval_ms)?;
-        Ok(HistorySpec { min_interval_ms, into: self.into.unwrap_or(spec.into), ..spec })
+        let fields = self.fields.into_iter().flatten().collect();
+        Ok(HistorySpec { min_interval_ms, into: self.into.unwrap_or(spec.into), fields, ..spec })
     }
 }
 
@@ -111,6 +119,7 @@ impl HistoryRule {
             retention: format_duration(spec.retention_ms),
             min_interval: format_duration(spec.min_interval_ms),
             into: spec.into,
+            fields: spec.fields.into_iter().collect(),
             ready: is_ready,
             waiting: backlog.waiting,
             lag_ms,

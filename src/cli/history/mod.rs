@@ -29,7 +29,7 @@ use nomad_ports::{Clock as _, SystemClock};
 
 pub(super) const HISTORY_HELP: &str = "\
 Examples:
-  nomad history record fleet --subjects van: --retention 30d
+  nomad history record fleet --subjects van: --retention 30d --fields speed,heading,accuracy
   nomad history show van:7                                 the last 24 hours
   nomad history show van:7 --at 2026-05-17T09:30:00+02:00  where it was then
   nomad history show van:7 --from 7d --output gpx > van-7.gpx
@@ -79,6 +79,9 @@ pub(super) struct RecordArgs {
     /// The start of the ids of the objects that store the history [default: history:]
     #[arg(long, value_name = "PREFIX")]
     into: Option<String>,
+    /// Also record up to eight members of each move's patch, if they are numbers or truth values
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    fields: Vec<String>,
     #[command(flatten)]
     show: ShowArgs,
 }
@@ -167,13 +170,7 @@ pub(super) fn run(command: Box<HistoryCommand>) -> Result<(), CliError> {
             run_and_print(&args.connection, async |client| erase(&client, &args).await)
         }
         HistoryCommand::Rules(args) => run_and_print(&args.connection, async |client| {
-            client
-                .show(
-                    CliRequest::get(format!("{PATH}/rules"), "list the history rules"),
-                    args.output,
-                    rules_page,
-                )
-                .await
+            client.show(rules_request(), args.output, rules_page).await
         }),
         HistoryCommand::Stop(StopArgs { name, connection }) => {
             run_and_print(&connection, async |client| {
@@ -187,6 +184,10 @@ pub(super) fn run(command: Box<HistoryCommand>) -> Result<(), CliError> {
     }
 }
 
+fn rules_request() -> CliRequest {
+    CliRequest::get(format!("{PATH}/rules"), "list the history rules")
+}
+
 pub(super) fn rule_request(method: Method, name: &str, verb: &str) -> CliRequest {
     CliRequest::new(
         method,
@@ -196,13 +197,20 @@ pub(super) fn rule_request(method: Method, name: &str, verb: &str) -> CliRequest
 }
 
 async fn record(client: &ApiClient, args: &RecordArgs) -> Result<Vec<u8>, CliError> {
-    let RecordArgs { name, subjects, retention, min_interval, into, show } = args;
-    let body = json!({ "subjects": subjects, "retention": retention, "minInterval": min_interval, "into": into });
+    let RecordArgs { name, subjects, retention, min_interval, into, fields, show } = args;
+    let mut body = json!({ "subjects": subjects, "retention": retention, "minInterval": min_interval, "into": into });
+    // Nodes of 0.4.0 refuse the member.
+    if let Some(members) = body.as_object_mut().filter(|_| !fields.is_empty()) {
+        members.insert("fields".to_owned(), json!(fields));
+    }
     let page = |rule: &HistoryRule| {
-        let HistoryRule { name, subjects, retention, min_interval, .. } = rule;
-        let line = format!(
+        let HistoryRule { name, subjects, retention, min_interval, fields, .. } = rule;
+        let mut line = format!(
             "the rule {name} records {subjects}* for {retention}, at most one position per {min_interval}"
         );
+        if !fields.is_empty() {
+            line += &format!(", with {}", fields.join(", "));
+        }
         format!("{}\n{}", one_line(&line), remarks(rule))
     };
     client
@@ -249,7 +257,13 @@ fn rules_page(HistoryRuleList { items }: &HistoryRuleList) -> String {
 
 async fn show(client: &ApiClient, args: &TrackArgs) -> Result<(), CliError> {
     let is_earth = WorldJson::fetch(client).await?.to_world().geometry == Geometry::Earth;
-    let mut writer = TrackWriter::new(args.output, &args.id, is_earth)?;
+    let mut columns = Vec::new();
+    if args.output == TrackFormat::Csv {
+        let rules: HistoryRuleList = send_with_retry(client, rules_request).await?.json()?;
+        let rule = rules.items.into_iter().find(|rule| args.id.starts_with(&rule.subjects));
+        columns.extend(rule.into_iter().flat_map(|rule| rule.fields));
+    }
+    let mut writer = TrackWriter::new(args.output, &args.id, is_earth, columns)?;
     let request = CliRequest::get(PATH, format!("get the history of {:?}", args.id)).query([
         ("id", Some(args.id.clone())),
         ("to", args.to.map(Time::unix_ms)),
@@ -282,6 +296,11 @@ async fn show(client: &ApiClient, args: &TrackArgs) -> Result<(), CliError> {
             print_status(&format!(
                 "warning: the history lacks {}, dropped at a limit",
                 pluralize(page.dropped, "position")
+            ));
+        }
+        for name in writer.omitted_fields() {
+            print_status(&format!(
+                "warning: some positions have the field {name}, which the rule no longer has; --output json shows it"
             ));
         }
         if is_empty {

@@ -1,5 +1,7 @@
 //! Formats a track, page by page.
 
+use std::collections::BTreeSet;
+
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::ValueEnum;
 use serde_json::json;
@@ -8,7 +10,7 @@ use crate::{error::CliError, files::csv_text, format};
 use nomad_api::track_feature;
 use nomad_client::operator::HistoryPosition;
 use nomad_core::{
-    history::Sample,
+    history::{Sample, SampleFields},
     model::{
         position::{Position, Spot},
         time::UnixMs,
@@ -37,13 +39,24 @@ pub(super) struct TrackWriter<'a> {
     header: String,
     /// GeoJSON has all coordinates before all times, so it is written at the end.
     samples: Vec<Sample>,
+    fields: Vec<SampleFields>,
+    /// The fields for which CSV has a column, and the others that it has met.
+    columns: Vec<String>,
+    omitted_fields: BTreeSet<String>,
 }
 
 impl<'a> TrackWriter<'a> {
-    pub fn new(format: TrackFormat, id: &'a str, is_earth: bool) -> Result<Self, CliError> {
+    pub fn new(
+        format: TrackFormat,
+        id: &'a str,
+        is_earth: bool,
+        columns: Vec<String>,
+    ) -> Result<Self, CliError> {
         let header = match format {
             TrackFormat::Csv => {
-                format!("id,time,{},z,detail\r\n", if is_earth { "lon,lat" } else { "x,y" })
+                let fields =
+                    String::from_iter(columns.iter().map(|it| format!(",{}", csv_text(it))));
+                format!("id,time,{},z,detail{fields}\r\n", if is_earth { "lon,lat" } else { "x,y" })
             }
             TrackFormat::Gpx if !is_earth => {
                 let reason = "GPX has longitudes and latitudes, but this world is a plane; use csv or geojson";
@@ -60,7 +73,19 @@ impl<'a> TrackWriter<'a> {
             ),
             TrackFormat::Text | TrackFormat::Json | TrackFormat::Geojson => String::new(),
         };
-        Ok(Self { format, id, header, samples: Vec::new() })
+        Ok(Self {
+            format,
+            id,
+            header,
+            samples: Vec::new(),
+            fields: Vec::new(),
+            columns,
+            omitted_fields: BTreeSet::new(),
+        })
+    }
+
+    pub fn omitted_fields(&self) -> &BTreeSet<String> {
+        &self.omitted_fields
     }
 
     pub fn add(&mut self, positions: &[HistoryPosition]) -> String {
@@ -70,17 +95,26 @@ impl<'a> TrackWriter<'a> {
     }
 
     fn line(&mut self, position: &HistoryPosition) -> String {
-        let HistoryPosition { time, x, y, z, ref detail } = *position;
+        let HistoryPosition { time, x, y, z, ref detail, ref fields } = *position;
+        let fields = fields.as_ref().map(sample_fields).unwrap_or_default();
         let time = format::time(&time.into());
         let spot = Spot { z, ..Spot::of(Position { x, y }) };
         match self.format {
-            TrackFormat::Text => format!("{time}  {spot}\n"),
+            TrackFormat::Text => {
+                let fields = fields.iter().map(|(name, value)| format!("  {name}={value}"));
+                format!("{time}  {spot}{}\n", format::one_line(&String::from_iter(fields)))
+            }
             TrackFormat::Json => format!("{}\n", json!(position)),
             TrackFormat::Csv => {
                 let height = z.map(|z| z.to_string()).unwrap_or_default();
                 let detail =
                     detail.as_ref().map(|it| csv_text(&STANDARD.encode(&it.0))).unwrap_or_default();
-                format!("{},{time},{x},{y},{height},{detail}\r\n", csv_text(self.id))
+                let cell =
+                    |name: &String| fields.get(name).map_or(",".to_owned(), |it| format!(",{it}"));
+                let cells = String::from_iter(self.columns.iter().map(cell));
+                let names = fields.iter().map(|(name, _)| format::one_line(name));
+                self.omitted_fields.extend(names.filter(|name| !self.columns.contains(name)));
+                format!("{},{time},{x},{y},{height},{detail}{cells}\r\n", csv_text(self.id))
             }
             TrackFormat::Gpx => {
                 let height = z.map(|z| format!("<ele>{z}</ele>")).unwrap_or_default();
@@ -90,6 +124,7 @@ impl<'a> TrackWriter<'a> {
             }
             TrackFormat::Geojson => {
                 self.samples.push(Sample { time: UnixMs(position.time), spot });
+                self.fields.push(fields);
                 String::new()
             }
         }
@@ -98,10 +133,17 @@ impl<'a> TrackWriter<'a> {
     pub fn finish(self) -> String {
         match self.format {
             TrackFormat::Gpx => "</trkseg></trk>\n</gpx>\n".to_owned(),
-            TrackFormat::Geojson => format!("{}\n", track_feature(self.id, &self.samples)),
+            TrackFormat::Geojson => {
+                format!("{}\n", track_feature(self.id, &self.samples, &self.fields))
+            }
             TrackFormat::Text | TrackFormat::Json | TrackFormat::Csv => String::new(),
         }
     }
+}
+
+fn sample_fields(object: &serde_json::Value) -> SampleFields {
+    let names = object.as_object().into_iter().flat_map(|members| members.keys().cloned());
+    SampleFields::of_json(object.to_string().as_bytes(), &names.collect())
 }
 
 /// Escapes an id. Of its possible characters, XML forbids two.

@@ -37,6 +37,8 @@ struct HistoryDefinition {
     retention: String,
     min_interval: String,
     into: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    fields: Vec<String>,
 }
 
 /// Positions of one object and hour. A snapshot may have several with one id.
@@ -56,6 +58,10 @@ pub(super) struct SavedHistory {
 }
 
 impl SavedHistoryRule {
+    pub fn has_fields(&self) -> bool {
+        !self.definition.fields.is_empty()
+    }
+
     /// Returns the prefix of the segments of the subjects that begin with `prefix`.
     pub fn segment_prefix(&self, prefix: &str) -> String {
         format!("{}{prefix}", self.definition.into)

@@ -232,7 +232,7 @@ async fn write_all(
     let revoked = revoked.unwrap_or_default();
     let format = if contents == Contents::WithoutSegments {
         FORMAT_IN_CHAIN
-    } else if !revoked.is_empty() {
+    } else if !revoked.is_empty() || history.rules.iter().any(SavedHistoryRule::has_fields) {
         FORMAT
     } else if !triggers.is_empty() || !history.prefixes.is_empty() {
         FORMAT_OF_RULES

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use thiserror::Error;
 
-use super::{HistoryFaults, HistorySpec, Hour, Pending, Segment};
+use super::{HistoryFaults, HistorySpec, Hour, Pending, SampleFormat, Segment};
 use crate::{
     home::group_message::ObjectOp,
     model::{
@@ -13,7 +13,7 @@ use crate::{
         time::UnixMs,
     },
     register::{RegisterOutcome, error::ReplicationError},
-    trigger::{Rule, TriggerError, TriggerStep},
+    trigger::{Catalog, Rule, TriggerError, TriggerStep},
 };
 
 /// Maximum number of segments in one step of a job.
@@ -66,12 +66,19 @@ pub struct Subject {
     pub(super) spec: HistorySpec,
     /// The start of the job.
     pub(super) now: UnixMs,
+    /// The format in which segments are written.
+    pub(super) format: SampleFormat,
     pub(crate) faults: HistoryFaults,
 }
 
 impl Subject {
     /// Fails unless the rule records this object.
-    pub fn new(id: &ObjectId, rule: Option<&Rule>, now: UnixMs) -> Result<Self, TriggerError> {
+    pub fn new(
+        id: &ObjectId,
+        rule: Option<&Rule>,
+        format: SampleFormat,
+        now: UnixMs,
+    ) -> Result<Self, TriggerError> {
         let found = rule.and_then(|rule| Some((rule.created, rule.spec.history.clone()?)));
         let (rule, spec) = found.ok_or_else(|| TriggerError::Unrecorded { id: id.clone() })?;
         if id.as_str().len() > spec.subject_bytes_max() {
@@ -82,7 +89,21 @@ impl Subject {
             );
             return Err(TriggerError::invalid("id", reason));
         }
-        Ok(Self { id: id.clone(), rule, spec, now, faults: HistoryFaults::default() })
+        Ok(Self { id: id.clone(), rule, spec, now, format, faults: HistoryFaults::default() })
+    }
+
+    /// Returns the subject and the hour of a segment, if the segment's rule records that subject.
+    pub(super) fn of_segment(
+        catalog: &Catalog,
+        id: &ObjectId,
+        format: SampleFormat,
+        now: UnixMs,
+    ) -> Option<(Self, Hour)> {
+        catalog.histories().iter().find_map(|rule| {
+            let (subject, hour) = rule.spec.history.as_ref()?.parse_segment_id(id)?;
+            catalog.history_of(&subject).filter(|recording| recording.created == rule.created)?;
+            Some((Self::new(&subject, Some(rule), format, now).ok()?, hour))
+        })
     }
 
     /// Returns a time after all samples. Both a device's clock and another node's may be ahead.

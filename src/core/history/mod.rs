@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `job` | sequences of rounds |
 //! | `read` | the jobs that read |
-//! | `update` | the job that flushes, erases or restores |
+//! | `update` | the job that flushes, erases, restores, extends or purges |
 //!
 #![doc = include_str!("history.md")]
 
@@ -20,10 +20,10 @@ pub use self::{
     update::{Update, Updated},
 };
 pub use crate::trigger::samples::{
-    Backlog, HistorySpec, Hour, PENDING_MAX, Pending, SEGMENT_MEDIA_TYPE, Sample, Segment,
-    SegmentPrefixes, TimeRange,
+    Backlog, FieldValue, HistorySpec, Hour, PENDING_MAX, Pending, SEGMENT_MEDIA_TYPE, Sample,
+    SampleFields, SampleFormat, Segment, SegmentPrefixes, StoredSample, TimeRange,
 };
-use crate::trigger::samples::{segment, spec};
+use crate::trigger::samples::{markers, segment, spec};
 
 /// Planted bugs that the simulation must catch. Only tests can set them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

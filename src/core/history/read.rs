@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{Hour, Job, JobError, Progress, Sample, Segment, Subject, TimeRange, segment::HOUR_MS};
+use super::{
+    Hour, Job, JobError, Progress, Sample, SampleFields, Segment, StoredSample, Subject, TimeRange,
+    segment::HOUR_MS,
+};
 use crate::{
     model::{object::ObjectId, time::UnixMs},
     register::RegisterOutcome,
@@ -61,6 +64,8 @@ impl TrackQuery {
 pub struct TrackPage {
     /// In order of time. A page may be empty although another follows.
     pub samples: Vec<Sample>,
+    /// The fields of each sample, in the same order.
+    pub fields: Vec<SampleFields>,
     /// The start of the next page; `None` on the last page.
     pub next: Option<UnixMs>,
     /// The number of the object's positions, of any time, that could not be recorded.
@@ -69,6 +74,13 @@ pub struct TrackPage {
     pub warnings: Vec<String>,
     /// The starts of the hours that a partial read has left out, in order. They may have samples.
     pub missing_hours: Vec<UnixMs>,
+}
+
+impl TrackPage {
+    fn push(&mut self, StoredSample { time, spot, fields, generation: _ }: StoredSample) {
+        self.samples.push(Sample { time, spot });
+        self.fields.push(fields);
+    }
 }
 
 #[derive(Debug)]
@@ -182,16 +194,17 @@ impl Read {
             samples.retain(|sample| self.range.contains(sample.time));
             match self.query {
                 TrackQuery::Range { limit, .. } => {
-                    self.page.samples.append(&mut samples);
-                    if let Some(beyond) = self.page.samples.get(limit) {
+                    let mut samples = samples.into_iter();
+                    let room = limit - self.page.samples.len();
+                    samples.by_ref().take(room).for_each(|sample| self.page.push(sample));
+                    if let Some(beyond) = samples.next() {
                         self.page.next = Some(beyond.time);
-                        self.page.samples.truncate(limit);
                         self.hours.clear();
                     }
                 }
                 TrackQuery::At(_) => {
                     if let Some(last) = samples.pop() {
-                        self.page.samples.push(last);
+                        self.page.push(last);
                         self.hours.clear();
                     }
                 }

@@ -5,16 +5,17 @@ use std::{collections::BTreeMap, sync::Arc};
 use rand::{Rng, SeedableRng, rngs::SmallRng, seq::SliceRandom};
 
 use super::{
-    segment::{HOUR_MS, MARKERS_MAX, size_bytes_max},
+    markers::{MARKERS_MAX, Marker},
+    segment::HOUR_MS,
     *,
 };
 use crate::{
     fixtures::id,
     home::group_message::ObjectOp,
     model::{
-        change::WriteDecision,
+        change::{Change, WriteDecision},
         object::{Object, ObjectId, Version},
-        position::{DETAIL_BYTES_MAX, Position, Spot},
+        position::{Position, Spot},
         time::UnixMs,
     },
     register::RegisterOutcome,
@@ -34,8 +35,8 @@ fn version(time: u64) -> Version {
     Version { time, node: 1 }
 }
 
-fn sample(time: u64, x: f64) -> Sample {
-    Sample { time: UnixMs(time), spot: Spot::of(Position { x, y: 2.0 }) }
+fn sample(time: u64, x: f64) -> StoredSample {
+    Sample { time: UnixMs(time), spot: Spot::of(Position { x, y: 2.0 }) }.into()
 }
 
 /// A subject's register and its segments.
@@ -45,6 +46,7 @@ struct Home {
     segments: BTreeMap<ObjectId, Object>,
     /// The ids whose requests fail.
     unreachable: Vec<ObjectId>,
+    format: SampleFormat,
 }
 
 impl Home {
@@ -55,17 +57,18 @@ impl Home {
             tracking: Tracking::default(),
             segments: BTreeMap::new(),
             unreachable: Vec::new(),
+            format: SampleFormat::Compact,
         };
         times.into_iter().for_each(|time| assert!(home.record(time)));
         home
     }
 
     fn record(&mut self, time: u64) -> bool {
-        self.tracking.record(&self.rule, &id("van:1"), sample(time, 1.0), UnixMs(NOW))
+        self.tracking.record(&self.rule, &id("van:1"), sample(time, 1.0), self.format, UnixMs(NOW))
     }
 
     fn subject(&self) -> Subject {
-        Subject::new(&id("van:1"), Some(&self.rule), UnixMs(NOW)).unwrap()
+        Subject::new(&id("van:1"), Some(&self.rule), self.format, UnixMs(NOW)).unwrap()
     }
 
     fn serve(&mut self, Request { id, operation }: Request) -> RegisterOutcome {
@@ -74,6 +77,10 @@ impl Home {
         }
         match operation {
             ObjectOp::Read => return RegisterOutcome::Read(self.segments.get(&id).cloned()),
+            ObjectOp::Change(Change::Delete { .. }) => {
+                self.segments.remove(&id);
+                return RegisterOutcome::Written { version: Some(version(2)), created: false };
+            }
             ObjectOp::Change(change) => {
                 let WriteDecision::Store { object, created } =
                     change.apply(&id, None, UnixMs(NOW).secs(), version(2))
@@ -136,12 +143,12 @@ fn segment_of_format_1_has_these_bytes_and_this_id() {
     let detailed =
         Spot { z: Some(0.5), detail: "ab".into(), ..Spot::of(Position { x: -2.0, y: 2.0 }) };
     let segment = Segment {
-        erased: vec![TimeRange { from: UnixMs(5), to: UnixMs(6) }],
-        samples: vec![sample(100, 1.0), Sample { time: UnixMs(1_100), spot: detailed }],
+        erased: vec![TimeRange { from: UnixMs(5), to: UnixMs(6) }.into()],
+        samples: vec![sample(100, 1.0), Sample { time: UnixMs(1_100), spot: detailed }.into()],
     };
     let bytes = b"\x01\x01\x05\x06\x02\x64\0\0\0\0\0\0\xf0\x3f\0\0\0\0\0\0\0\x40\0\0\
         \xe8\x07\0\0\0\0\0\0\0\xc0\0\0\0\0\0\0\0\x40\x01\0\0\0\0\0\0\xe0\x3f\x02ab";
-    assert_eq!(segment.encode()[..], bytes[..]);
+    assert_eq!(segment.encode(SampleFormat::Plain)[..], bytes[..]);
     assert_eq!(Segment::decode(bytes, Hour::of(UnixMs(0))), Some(segment));
     assert_eq!(Segment::decode(bytes, Hour::of(UnixMs(NOW))), None);
     assert!(
@@ -172,7 +179,7 @@ fn merges_in_any_order_retain_the_first_sample_of_each_interval() {
         let mut pending = Pending::default();
         for sample in &samples {
             if pending.wants(sample, &spec) {
-                pending.push(sample, UnixMs(NOW));
+                pending.push(sample, SampleFormat::newest_if(rng.random_bool(0.1)), UnixMs(NOW));
             }
         }
         samples.extend_from_within(..10);
@@ -180,7 +187,8 @@ fn merges_in_any_order_retain_the_first_sample_of_each_interval() {
         let mut segment = Segment::default();
         for part in samples.chunks(7) {
             segment.merge(Segment { erased: Vec::new(), samples: part.to_vec() }, &spec);
-            segment = Segment::decode(&segment.encode(), Hour::of(UnixMs(NOW))).unwrap();
+            let value = segment.encode(SampleFormat::newest_if(rng.random()));
+            segment = Segment::decode(&value, Hour::of(UnixMs(NOW))).unwrap();
         }
         let mut flushed = Segment::default();
         pending.into_segments().into_values().for_each(|part| flushed.merge(part, &spec));
@@ -193,18 +201,7 @@ fn merges_in_any_order_retain_the_first_sample_of_each_interval() {
 }
 
 #[test]
-fn fullest_segment_is_within_its_bound() {
-    let spot = Spot {
-        z: Some(1.0),
-        detail: vec![7; DETAIL_BYTES_MAX].into(),
-        ..Spot::of(Position::default())
-    };
-    for interval_ms in [100, 1_000, 2_100_000, HOUR_MS] {
-        let times = (NOW..NOW + HOUR_MS).step_by(interval_ms as usize).map(UnixMs);
-        let samples = times.map(|time| Sample { time, spot: spot.clone() }).collect();
-        let segment = Segment { erased: vec![Hour::of(UnixMs(NOW)).range(); MARKERS_MAX], samples };
-        assert!(segment.encode().len() as u64 <= size_bytes_max(interval_ms));
-    }
+fn rule_whose_segments_may_exceed_an_object_is_refused() {
     let finest = HistorySpec { min_interval_ms: 100, ..spec() };
     assert!(finest.check_size(4 << 20).is_ok() && finest.check_size(1 << 20).is_err());
 }
@@ -282,10 +279,16 @@ fn positions_beyond_the_limits_of_a_list_and_of_an_id_are_counted() {
     for (len, fits) in [(1_005, true), (1_006, false)] {
         let long = id(&format!("{:x<len$}", "van:"));
         assert_eq!(
-            Tracking::default().record(&home.rule, &long, sample(NOW, 1.0), UnixMs(NOW)),
+            Tracking::default().record(
+                &home.rule,
+                &long,
+                sample(NOW, 1.0),
+                home.format,
+                UnixMs(NOW)
+            ),
             fits
         );
-        let name = Subject::new(&long, Some(&home.rule), UnixMs(NOW))
+        let name = Subject::new(&long, Some(&home.rule), home.format, UnixMs(NOW))
             .map(|it| it.segment_id(Hour::of(UnixMs(NOW))));
         assert_eq!(name.is_ok(), fits);
     }
@@ -466,4 +469,107 @@ fn extension_changes_only_the_expiry_and_creates_no_segment() {
     assert_eq!(after.expires_at.unwrap().secs, expires_at.0 + 86_400);
     home.run(extension(41).unwrap()).unwrap();
     assert!(home.segments.is_empty());
+}
+
+#[test]
+fn marker_spares_later_generations_in_any_order_of_merges() {
+    for seed in 0..300 {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let samples = Vec::from_iter((0..20).map(|n| StoredSample {
+            generation: rng.random_range(0..3),
+            ..sample(NOW + 1_000 * (n / 2), n as f64)
+        }));
+        let markers = Vec::from_iter((0..4).map(|_| {
+            let from = NOW + 1_000 * rng.random_range(0..10);
+            let to = UnixMs(from + 1_000 * rng.random_range(1..4) - 1);
+            Marker {
+                range: TimeRange { from: UnixMs(from), to },
+                generation: rng.random_range(0..2),
+            }
+        }));
+        let of_sample =
+            |it: &StoredSample| Segment { erased: Vec::new(), samples: vec![it.clone()] };
+        let of_marker = |it: &Marker| Segment { erased: vec![*it], samples: Vec::new() };
+        let mut parts =
+            Vec::from_iter(samples.iter().map(of_sample).chain(markers.iter().map(of_marker)));
+        let [first, second] = [0, 1].map(|_| {
+            parts.shuffle(&mut rng);
+            let mut segment = Segment::default();
+            parts.iter().for_each(|part| segment.merge(part.clone(), &spec()));
+            segment
+        });
+        assert_eq!(first, second, "seed {seed}");
+        let spared = samples.iter().filter(|it| !markers.iter().any(|marker| marker.erases(it)));
+        let mut times = Vec::from_iter(spared.map(|it| it.time));
+        times.dedup();
+        assert!(first.samples.iter().map(|it| it.time).eq(times), "seed {seed}");
+    }
+}
+
+#[test]
+fn erasure_covers_every_generation_that_it_finds() {
+    let mut home = Home::with([]);
+    let later = StoredSample { generation: 3, ..sample(NOW - 1, 1.0) };
+    let saved = Segment { erased: Vec::new(), samples: vec![later] };
+    let restore =
+        |home: &Home| Update::restore(home.subject(), Hour::of(UnixMs(NOW - 1)), saved.clone());
+    home.run(restore(&home)).unwrap();
+    assert_eq!(home.erase(Some(UnixMs(NOW - 1)), None).unwrap().erased, 1);
+    home.run(restore(&home)).unwrap();
+    assert!(home.times(10).is_empty());
+}
+
+#[test]
+fn flush_raises_the_format_only_once_all_nodes_read_it() {
+    let mut home = Home::with([]);
+    for (n, format) in
+        [(3, SampleFormat::Plain), (2, SampleFormat::Plain), (1, SampleFormat::Compact)]
+    {
+        home.format = format;
+        assert!(home.record(NOW - 1_000 * n));
+        assert_eq!(
+            home.tracking == home.tracking.with_plain_lists(),
+            format == SampleFormat::Plain
+        );
+        home.tracking = home.tracking.with_plain_lists();
+        home.run(Update::flush(home.subject())).unwrap();
+        assert!(home.segments.values().map(|it| it.value[0]).eq([format as u8]));
+    }
+    assert_eq!(home.times(10), [NOW - 3_000, NOW - 2_000, NOW - 1_000]);
+}
+
+#[test]
+fn rule_with_too_many_or_unusable_fields_is_refused() {
+    let with =
+        |names: &str| HistorySpec { fields: names.split(',').map(Into::into).collect(), ..spec() };
+    assert_eq!(with("a,b,c,d,e,f,g,speed_2-X").check(), Ok(()));
+    for names in ["a,b,c,d,e,f,g,h,i", "", "a.b", "=a", "-a", "time", &"a".repeat(33)] {
+        assert!(with(names).check().unwrap_err().to_string().starts_with("fields has "), "{names}");
+    }
+    let rule =
+        Arc::new(RuleSet::default().put_history("fleet", with("speed"), version(1)).unwrap());
+    let mut sent = vec![Arc::clone(&rule)];
+    Rule::downgrade(&mut sent, |feature| feature.since().0 <= 10);
+    assert_eq!(sent[0].spec.history, Some(spec()));
+    let mut upgraded = RuleSet::default();
+    upgraded.merge(sent);
+    upgraded.merge([Arc::clone(&rule)]);
+    assert_eq!(upgraded.history("fleet").unwrap().spec, rule.spec);
+}
+
+#[test]
+fn purge_removes_exactly_the_hidden_samples_and_deletes_their_segments() {
+    let horizon = NOW - DAY_MS - 60_000;
+    let mut home = Home::with([NOW - 30 * DAY_MS, horizon - 1, horizon, NOW - 1]);
+    home.run(Update::flush(home.subject())).unwrap();
+    home.set_retention(NOW - horizon);
+    let catalog =
+        crate::trigger::Catalog::restore(vec![Arc::new(home.rule.clone())], Default::default());
+    let purge = |id| Update::purge(&catalog, id, SampleFormat::Compact, UnixMs(NOW));
+    let ids = Vec::from_iter(home.segments.keys().cloned());
+    let erased = Vec::from_iter(ids.iter().map(|id| Some(home.run(purge(id)?).unwrap().erased)));
+    assert_eq!(erased, [Some(1), Some(1), None]);
+    assert!(home.segments.keys().eq(&ids[1..]));
+    home.set_retention(40 * DAY_MS);
+    assert_eq!(home.times(10), [horizon, NOW - 1]);
 }

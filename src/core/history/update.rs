@@ -1,11 +1,12 @@
-//! The job that merges samples and markers into segments: a flush, an erasure, a restore or an extension (history rules 2, 5, 6 and 9).
+//! The job that merges samples and markers into segments: a flush, an erasure, a restore, an extension or a purge (history rules 2, 5, 6, 9 and 11).
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{
-    Hour, Job, JobError, Progress, Request, SEGMENT_MEDIA_TYPE, Sample, Segment, Subject,
-    TimeRange,
-    segment::{HOUR_MS, MARKERS_MAX},
+    Hour, Job, JobError, Progress, Request, SEGMENT_MEDIA_TYPE, SampleFormat, Segment,
+    StoredSample, Subject, TimeRange,
+    markers::{MARKERS_MAX, Marker},
+    segment::HOUR_MS,
     spec::RETENTION_MAX_MS,
 };
 use crate::{
@@ -54,6 +55,7 @@ pub struct Update {
     /// The samples to merge: the pending list, or a saved segment.
     added: BTreeMap<Hour, Segment>,
     ignores_pending: bool,
+    deletes_segments: bool,
     /// The segments that are still to be read.
     hours: VecDeque<Hour>,
     /// The pending samples whose segments are stored.
@@ -73,6 +75,7 @@ impl Update {
             erasure: None,
             added: BTreeMap::new(),
             ignores_pending: false,
+            deletes_segments: false,
             hours: VecDeque::new(),
             stored: Vec::new(),
             conflicts: 0,
@@ -121,14 +124,31 @@ impl Update {
         expires_at: UnixSecs,
         now: UnixMs,
     ) -> Option<Self> {
-        let (subject, hour) = catalog.histories().iter().find_map(|rule| {
-            let spec = rule.spec.history.as_ref()?;
-            let (subject, hour) =
-                spec.parse_segment_id(id).filter(|(_, hour)| expires_at < spec.expiry_of(*hour))?;
-            catalog.history_of(&subject).filter(|recording| recording.created == rule.created)?;
-            Some((Subject::new(&subject, Some(rule), now).ok()?, hour))
-        })?;
+        // An extension encodes no segment.
+        let (subject, hour) = Subject::of_segment(catalog, id, SampleFormat::Plain, now)
+            .filter(|(subject, hour)| expires_at < subject.spec.expiry_of(*hour))?;
         Some(Self { ignores_pending: true, hours: [hour].into(), ..Self::flush(subject) })
+    }
+
+    /// Returns the job that removes the samples before the retention from an object, if it is a segment that may have some.
+    pub fn purge(
+        catalog: &Catalog,
+        id: &ObjectId,
+        format: SampleFormat,
+        now: UnixMs,
+    ) -> Option<Self> {
+        let (subject, hour) = Subject::of_segment(catalog, id, format, now)?;
+        let last_hidden = UnixMs(subject.spec.horizon(now).0.checked_sub(1)?);
+        let hidden = hour.range().within(TimeRange { from: UnixMs(0), to: last_hidden })?;
+        // No flush creates a segment whose retention is over, so such a segment needs no marker.
+        let is_over = Expiry::from(subject.spec.expiry_of(hour)).is_over(now);
+        Some(Self {
+            erasure: Some(hidden),
+            ignores_pending: is_over,
+            deletes_segments: is_over,
+            hours: [hour].into(),
+            ..Self::flush(subject)
+        })
     }
 
     /// Returns whether a job that has failed may have changed a segment.
@@ -159,7 +179,7 @@ impl Update {
 
     fn on_stored(&mut self, hour: Hour) {
         if let Some(added) = self.added.get(&hour).filter(|_| !self.ignores_pending) {
-            self.stored.extend(added.samples.iter().map(Sample::key));
+            self.stored.extend(added.samples.iter().map(StoredSample::key));
         }
     }
 
@@ -206,7 +226,7 @@ impl Update {
         hour: Hour,
         found: Option<&Object>,
     ) -> Result<Option<(SegmentWrite, Request)>, JobError> {
-        let Subject { spec, now, faults, .. } = &self.subject;
+        let Subject { spec, now, format, faults, .. } = &self.subject;
         let expiry = Expiry::from(spec.expiry_of(hour));
         let is_recent =
             (Hour::of(UnixMs(now.0.saturating_sub(HOUR_MS)))..=Hour::of(*now)).contains(&hour);
@@ -216,6 +236,18 @@ impl Update {
         }
         let mut segment = self.subject.merged(hour, found, &self.added)?;
         let erased = self.add_marker(hour, &mut segment);
+        let write = |change| {
+            let operation = ObjectOp::Change(change);
+            (
+                SegmentWrite { hour, erased },
+                Request { id: self.subject.segment_id(hour), operation },
+            )
+        };
+        if let Some(object) = found.filter(|_| self.deletes_segments) {
+            return Ok(Some(write(Change::Delete {
+                condition: Condition::Version(object.version),
+            })));
+        }
         if segment.erased.len() > MARKERS_MAX {
             let reason = format!(
                 "would leave over {MARKERS_MAX} separate erased ranges in the hour {hour}; erase a range that joins some"
@@ -225,7 +257,7 @@ impl Update {
         let value = match found {
             // An extension must not thin what a former rule has stored.
             Some(object) if self.added.is_empty() && self.erasure.is_none() => object.value.clone(),
-            _ => segment.encode(),
+            _ => segment.encode(*format),
         };
         let condition = match found {
             _ if faults.overwrites_segment => Condition::Any,
@@ -245,11 +277,7 @@ impl Update {
             content_type: Some(SEGMENT_MEDIA_TYPE.into()),
             ..Content::of(value)
         };
-        let operation = ObjectOp::Change(Change::Write { content, condition });
-        Ok(Some((
-            SegmentWrite { hour, erased },
-            Request { id: self.subject.segment_id(hour), operation },
-        )))
+        Ok(Some(write(Change::Write { content, condition })))
     }
 
     /// Applies the erasure to a segment. Returns the number of samples that it removes.
@@ -259,7 +287,8 @@ impl Update {
         // The marker must not discard the reports that are yet to be made.
         let last = segment.samples.last().map_or(*now, |sample| sample.time.max(*now));
         let past = TimeRange { to: last.min(hour.range().to), ..hour.range() };
-        if let Some(marker) = self.erasure.and_then(|range| range.within(past)) {
+        if let Some(range) = self.erasure.and_then(|range| range.within(past)) {
+            let marker = Marker { range, generation: segment.generation() };
             segment.merge(Segment { erased: vec![marker], samples: Vec::new() }, spec);
         }
         if faults.omits_marker {

@@ -335,9 +335,10 @@ impl GroupRequest {
             return Self::InstallWithLog(payload, version_vector, tracking, writes);
         }
         payload.idempotency_records.retain(|it| it.effect != RecordedEffect::Arrived);
-        if !supports(Feature::Silence) {
-            tracking = tracking.downgraded();
-        }
+        tracking = match supports(Feature::Silence) {
+            true => tracking.with_plain_lists(),
+            false => tracking.downgraded(),
+        };
         if !supports(Feature::Moves) {
             payload.idempotency_records.retain(|it| {
                 !matches!(

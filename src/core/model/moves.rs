@@ -102,12 +102,16 @@ impl Move {
         self.report.as_ref().and_then(Report::recorded_version).or(self.accepted)
     }
 
-    /// Returns the size of the patch; `None` if there is none.
-    pub fn patch_bytes(&self) -> Option<usize> {
+    pub fn patch(&self) -> Option<&[u8]> {
         match &self.edit.as_ref()?.value {
-            ValueEdit::Patch(patch) => Some(patch.len()),
+            ValueEdit::Patch(patch) => Some(patch),
             ValueEdit::Keep | ValueEdit::Increment(_) => None,
         }
+    }
+
+    /// Returns the size of the patch; `None` if there is none.
+    pub fn patch_bytes(&self) -> Option<usize> {
+        self.patch().map(<[u8]>::len)
     }
 
     /// Compares the move with a position of version `held`. `is_known` tells whether a report with the

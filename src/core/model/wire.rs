@@ -111,6 +111,12 @@ pub enum Feature {
     Reachability,
     /// A store records the prefixes that its indexes skip. An older release would write under them without a check.
     UnindexedPrefixes,
+    /// Segments and pending lists have format 2, and a history rule has fields.
+    CompactHistory,
+    /// A sweep refreshes the published copies that have not changed, without their values.
+    CopyRefreshes,
+    /// A node compacts its store on request.
+    RequestedCompactions,
 }
 
 impl Feature {
@@ -144,8 +150,11 @@ impl Feature {
             | Self::TriggerDelivery
             | Self::VersionedEnlisting => 10,
             Self::CarriedState
+            | Self::CompactHistory
+            | Self::CopyRefreshes
             | Self::HistoryRefusals
             | Self::Reachability
+            | Self::RequestedCompactions
             | Self::RuleLineage
             | Self::UnindexedPrefixes
             | Self::WriteLogs => 11,

@@ -8,6 +8,7 @@ use super::{
     round::{Outcomes, PendingOp, RoundTask},
     tracker::Tracker,
 };
+use crate::trigger::samples::SampleFormat;
 use crate::{
     model::{
         change::{Change, WriteDecision, WriteRefusal, Written},
@@ -125,7 +126,9 @@ impl Registers {
         task: &RoundTask,
         (found, history): (&Value, &History),
     ) -> Evaluation {
-        let mut tracker = Tracker::new((step, time), id, (found, history));
+        let format =
+            SampleFormat::newest_if(self.options.wire_version.supports(Feature::CompactHistory));
+        let mut tracker = Tracker::new((step, time), id, (found, history), format);
         let mut evaluation = self.apply_task((time, &mut tracker), id, task, (found, history));
         if let (RoundTask::Step(..) | RoundTask::Salvage(..), Some(mut value)) =
             (task, evaluation.value.clone())

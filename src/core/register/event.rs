@@ -328,6 +328,7 @@ impl RegisterOutcome {
     pub fn downgraded(self) -> Self {
         match self {
             Self::HistoryFull => Self::Declined { reason: HistoryFull.to_string() },
+            Self::Tracked(tracking) => Self::Tracked(tracking.with_plain_lists()),
             outcome => outcome,
         }
     }

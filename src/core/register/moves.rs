@@ -301,7 +301,7 @@ fn record_moves(tracker: &mut Tracker<'_>, moves: &Moves, results: &[Written]) {
         if let Some((spot, time)) =
             moved.spot().zip(moved.recorded_at().or(issued.map(hlc::to_wall)))
         {
-            tracker.record(spot, time);
+            tracker.record(spot, time, moved.patch());
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::{
     model::{change::Change, hlc, object::ObjectId, position::Spot, time::UnixMs},
     trigger::{
         Advance, Arrival, Catalog, CatalogWait, Cause, Observation, Tracking, TriggerStep, Union,
-        samples::{HistorySpec, Pending, Sample},
+        samples::{HistorySpec, Pending, SampleFields, SampleFormat, StoredSample},
     },
 };
 
@@ -21,6 +21,8 @@ pub(super) struct Tracker<'a> {
     pub tracking: Tracking,
     now: UnixMs,
     entropy: u64,
+    /// That of the pending lists.
+    format: SampleFormat,
     pub dropped: u64,
     pub dropped_samples: u64,
 }
@@ -31,11 +33,12 @@ impl<'a> Tracker<'a> {
         (step, time): (StepContext<'a>, TaskTime),
         id: &'a ObjectId,
         (found, history): (&Value, &History),
+        format: SampleFormat,
     ) -> Self {
         let (catalog, tracking) = (step.env.catalog(), history.tracking().clone());
         let (now, entropy) = (time.earliest, step.now.entropy);
         let mut tracker =
-            Self { catalog, id, tracking, now, entropy, dropped: 0, dropped_samples: 0 };
+            Self { catalog, id, tracking, now, entropy, format, dropped: 0, dropped_samples: 0 };
         if let Some(union) = catalog.and_then(|it| it.take_over(id, &tracker.tracking)) {
             tracker.take(union, found);
         }
@@ -47,6 +50,9 @@ impl<'a> Tracker<'a> {
 
     /// Adds the logs of another register (trigger rule 15). Returns `false` if the pending list has no room.
     pub fn unite(&mut self, brought: &Tracking, arrival: Arrival<'_>, value: &Value) -> bool {
+        // The logs may come from a group that was upgraded before this one.
+        let plain = (self.format == SampleFormat::Plain).then(|| brought.with_plain_lists());
+        let brought = plain.as_ref().unwrap_or(brought);
         self.tracking.united(brought, arrival).map(|union| self.take(union, value)).is_some()
     }
 
@@ -89,20 +95,28 @@ impl<'a> Tracker<'a> {
         self.apply(after, (cause, version.map_or(self.now, hlc::to_wall)), Catalog::advance);
     }
 
-    /// Adds a position to the pending list, if a history rule covers the object.
-    pub fn record(&mut self, spot: &Spot, time: UnixMs) {
-        if let Some(rule) = self.catalog.and_then(|catalog| catalog.history_of(self.id)) {
-            let sample = Sample { time, spot: spot.clone() };
-            self.dropped_samples +=
-                u64::from(!self.tracking.record(rule, self.id, sample, self.now));
-        }
+    /// Adds a position to the pending list, if a history rule covers the object. `patch` is that of its report.
+    pub fn record(&mut self, spot: &Spot, time: UnixMs, patch: Option<&[u8]>) {
+        let Some(rule) = self.catalog.and_then(|catalog| catalog.history_of(self.id)) else {
+            return;
+        };
+        let fields = patch.zip(rule.spec.history.as_ref());
+        let fields = fields.map(|(patch, spec)| SampleFields::of_json(patch, &spec.fields));
+        let sample = StoredSample {
+            time,
+            spot: spot.clone(),
+            fields: fields.unwrap_or_default(),
+            generation: 0,
+        };
+        let is_recorded = self.tracking.record(rule, self.id, sample, self.format, self.now);
+        self.dropped_samples += u64::from(!is_recorded);
     }
 
     /// Records the position that a change other than moves has set.
     pub fn record_change(&mut self, before: &Value, after: &Value) {
         let moved = after.position_version().filter(|it| Some(*it) != before.position_version());
         if let Some((version, spot)) = moved.zip(after.object().and_then(|object| object.spot())) {
-            self.record(spot, hlc::to_wall(version));
+            self.record(spot, hlc::to_wall(version), None);
         }
     }
 

@@ -169,13 +169,15 @@ impl TriggerSpec {
         self.subjects == other.subjects && self.fences == other.fences && into(self) == into(other)
     }
 
-    /// Takes the longer retention and the shorter interval.
+    /// Takes the longer retention, the shorter interval and the fields of both.
     fn retaining_as_much_as(mut self, other: &Self) -> Self {
         self.retention_ms = self.retention_ms.max(other.retention_ms);
         if let Some((own, other)) = self.history.as_mut().zip(other.history.as_ref()) {
             own.retention_ms = own.retention_ms.max(other.retention_ms);
             own.longest_retention_ms = own.longest_retention_ms.max(other.longest_retention_ms);
             own.min_interval_ms = own.min_interval_ms.min(other.min_interval_ms);
+            own.fields =
+                own.fields.union(&other.fields).take(super::samples::FIELDS_MAX).cloned().collect();
         }
         self
     }

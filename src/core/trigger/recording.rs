@@ -12,7 +12,9 @@ use crate::{
         object::{ObjectId, Version},
         time::UnixMs,
     },
-    trigger::samples::{FLUSH_LEN, HistorySpec, Hour, PENDING_MAX, Pending, Sample},
+    trigger::samples::{
+        FLUSH_LEN, HistorySpec, Hour, PENDING_MAX, Pending, SampleFormat, StoredSample,
+    },
 };
 
 /// Maximum number of history rules in a network.
@@ -211,7 +213,8 @@ impl Tracking {
         &mut self,
         rule: &Rule,
         id: &ObjectId,
-        sample: Sample,
+        sample: StoredSample,
+        format: SampleFormat,
         now: UnixMs,
     ) -> bool {
         let is_wanted = |spec: &&HistorySpec| {
@@ -222,7 +225,7 @@ impl Tracking {
         let list = self.log_mut(rule).state.pending.get_or_insert_default();
         let fits = list.len() < PENDING_MAX && id.as_str().len() <= spec.subject_bytes_max();
         match fits {
-            true => list.push(&sample, now),
+            true => list.push(&sample, format, now),
             false => list.dropped += 1,
         }
         fits
@@ -243,6 +246,12 @@ impl Tracking {
     /// The inverse of [`appended_to`](Self::appended_to).
     pub(crate) fn with_appended(&self, tail: &Pending) -> Self {
         self.with_list(|log| Some(log.state.pending.as_ref()?.followed_by(tail)))
+    }
+
+    /// Returns what releases before wire version 11 can read.
+    #[must_use]
+    pub fn with_plain_lists(&self) -> Self {
+        self.with_list(|log| Some(log.state.pending.as_ref()?.in_format(SampleFormat::Plain)))
     }
 
     /// Returns the tracking with the lists that `replace` returns.

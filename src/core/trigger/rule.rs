@@ -112,6 +112,7 @@ impl Rule {
                 Arc::make_mut(rule);
             // Without its deletion, a rule would be taken for the one that was deleted.
             let follows_deletion = std::mem::take(lineage).deleted != Version::default();
+            spec.history.iter_mut().for_each(|history| history.fields.clear());
             if !has_all_options && *state != RuleState::Deleted {
                 *state = RuleState::Created;
                 spec.webhook.iter_mut().for_each(|it| it.options = Default::default());

@@ -1,6 +1,6 @@
 //! The encoding of a trigger's definition. One without newer options has the bytes of wire version 9.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +20,7 @@ pub(super) struct EncodedSpec {
     options: EncodedOptions,
 }
 
-// The first two variants have the bytes of an `Option`. The others exist since wire version 10.
+// The first two variants have the bytes of an `Option`. The next three exist since wire version 10, and the last since 11.
 #[derive(Serialize, Deserialize)]
 enum EncodedOptions {
     None,
@@ -28,6 +28,7 @@ enum EncodedOptions {
     Webhook(Webhook),
     Silence { silent_ms: u64, webhook: Option<Webhook> },
     History(HistorySpec),
+    HistoryWithFields(HistorySpec, BTreeSet<String>),
 }
 
 impl From<TriggerSpec> for EncodedSpec {
@@ -45,7 +46,10 @@ impl From<TriggerSpec> for EncodedSpec {
             history,
         } = spec;
         let options = match webhook {
-            _ if let Some(history) = history => EncodedOptions::History(history),
+            _ if let Some(mut history) = history => match std::mem::take(&mut history.fields) {
+                fields if fields.is_empty() => EncodedOptions::History(history),
+                fields => EncodedOptions::HistoryWithFields(history, fields),
+            },
             webhook if silent_ms > 0 => EncodedOptions::Silence { silent_ms, webhook },
             None => EncodedOptions::None,
             Some(Webhook { url, secret, options }) if options == WebhookOptions::default() => {
@@ -71,6 +75,9 @@ impl From<EncodedSpec> for TriggerSpec {
         } = encoded;
         let (silent_ms, webhook) = match options {
             EncodedOptions::History(history) => return history.into(),
+            EncodedOptions::HistoryWithFields(history, fields) => {
+                return HistorySpec { fields, ..history }.into();
+            }
             EncodedOptions::None => (0, None),
             EncodedOptions::PlainWebhook { url, secret } => (0, Some(Webhook::new(url, secret))),
             EncodedOptions::Webhook(webhook) => (0, Some(webhook)),

@@ -12,7 +12,7 @@ use crate::{
         position::Spot,
         time::UnixMs,
     },
-    trigger::samples::Pending,
+    trigger::samples::{Pending, SampleFormat},
 };
 
 /// Maximum number of a subject's unacknowledged events for one trigger.
@@ -55,19 +55,23 @@ pub(super) struct SubjectState {
     pub pending: Option<Pending>,
 }
 
-// The first two variants have the bytes of a `bool`. The others exist since wire version 10.
+// The first two variants have the bytes of a `bool`. The next two exist since wire version 10, and the last since 11.
 #[derive(Serialize, Deserialize)]
 enum EncodedState {
     Plain,
     Overfull,
     WithSilence { is_overfull: bool, silence: Silence },
     Pending(Pending),
+    CompactPending(Pending),
 }
 
 impl From<SubjectState> for EncodedState {
     fn from(SubjectState { is_overfull, silence, pending }: SubjectState) -> Self {
         match silence {
-            _ if let Some(pending) = pending => Self::Pending(pending),
+            _ if let Some(pending) = pending => match pending.format {
+                SampleFormat::Plain => Self::Pending(pending),
+                SampleFormat::Compact => Self::CompactPending(pending),
+            },
             Silence::Reporting if is_overfull => Self::Overfull,
             Silence::Reporting => Self::Plain,
             _ => Self::WithSilence { is_overfull, silence },
@@ -84,6 +88,10 @@ impl From<EncodedState> for SubjectState {
                 Self { is_overfull, silence, pending: None }
             }
             EncodedState::Pending(pending) => Self { pending: Some(pending), ..Self::default() },
+            EncodedState::CompactPending(mut pending) => {
+                pending.format = SampleFormat::Compact;
+                Self { pending: Some(pending), ..Self::default() }
+            }
         }
     }
 }

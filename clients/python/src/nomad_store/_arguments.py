@@ -26,7 +26,7 @@ _KINDS: list[tuple[str, type | tuple[type, ...], str]] = [
     ("a number or a datetime", (numbers.Real, datetime), "recorded_at start end at"),
     ("True or False", numbers.Integral, "must_exist must_not_exist upsert values snapshot"),
     ("a function", cast(type, Callable), "fn on_change"),
-    ("a list", Iterable, "operations kinds rings"),
+    ("a list", Iterable, "operations kinds rings fields"),
 ]
 _EXPECTED = {name: (what, kind) for what, kind, names in _KINDS for name in names.split()}
 

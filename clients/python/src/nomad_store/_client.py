@@ -642,15 +642,18 @@ class AsyncClient:
         retention: float,
         min_interval: float | None = None,
         into: str | None = None,
+        fields: Iterable[str] | None = None,
         timeout: float | None = None,
     ) -> bool:
         """Creates or changes a history rule, and returns whether all nodes record by now."""
-        rule = {
+        rule: dict[str, object] = {
             "subjects": subjects,
             "retention": _duration(retention),
             "minInterval": _duration(min_interval),
             "into": into,
         }
+        if fields is not None:
+            rule["fields"] = list(fields)
         request = Request("PUT", rule_path(name), Resend.UNTIL_DEADLINE, JSON, to_json(rule))
         created: _wire.HistoryRule = (await self._send(request, timeout)).json()
         return created["ready"]

@@ -1,6 +1,6 @@
 """The history of positions."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from urllib.parse import quote
 
 from . import _wire
@@ -16,6 +16,8 @@ class Sample:
     """In Unix seconds."""
     position: Position
     detail: bytes | None = None
+    fields: dict[str, float | bool] = field(default_factory=dict, hash=False)
+    """The values that the report's patch had for the rule's fields."""
 
 
 @dataclass(frozen=True)
@@ -43,6 +45,7 @@ def decode_samples(id: str, page: _wire.HistoryPage) -> list[Sample]:
             item["time"] / 1000,
             Position(item["x"], item["y"], item.get("z")),
             decode_detail(item.get("detail")),
+            item.get("fields") or {},
         )
         for item in page["items"]
     ]

@@ -14,7 +14,7 @@ use crate::{
     fixtures::id,
     history::{
         HistoryFaults, HistorySpec, Job, JobError, PAGE_LEN_MAX, Progress, Read, Request, Sample,
-        Subject, TimeRange, TrackPage, TrackQuery, Update,
+        SampleFormat, Subject, TimeRange, TrackPage, TrackQuery, Update,
     },
     model::{
         change::{Change, Condition},
@@ -150,7 +150,8 @@ impl World {
     }
 
     fn subject(&self, id: &ObjectId) -> Subject {
-        let mut subject = Subject::new(id, Some(&rule()), self.wall()).unwrap();
+        let mut subject =
+            Subject::new(id, Some(&rule()), SampleFormat::Compact, self.wall()).unwrap();
         subject.faults = self.recorder.faults;
         subject
     }

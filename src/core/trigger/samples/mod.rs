@@ -4,23 +4,32 @@
 //! |---|---|
 //! | `spec` | a rule's definition |
 //! | `sample` | recorded positions, ranges of time, and thinning |
+//! | `fields` | the numbers and truth values beside a position |
+//! | `codec` | the compact encoding of samples |
 //! | `pending` | the positions that wait in a subject's register |
-//! | `segment` | the positions of one subject and hour, and their object |
+//! | `markers` | the erased ranges of a segment |
+//! | `segment`, `segment_format` | the positions of one subject and hour, and their bytes |
 //! | `prefixes` | where segments lie among the ids |
 //! | `schedule` | when a replica flushes |
 
+mod codec;
+mod fields;
+pub(crate) mod markers;
 mod pending;
 mod prefixes;
 mod sample;
 mod schedule;
 pub(crate) mod segment;
+mod segment_format;
 pub(crate) mod spec;
 
 pub use self::{
+    fields::{FIELDS_MAX, FieldValue, SampleFields},
     pending::{FLUSH_LEN, PENDING_MAX, Pending},
     prefixes::SegmentPrefixes,
-    sample::{Sample, TimeRange},
+    sample::{Sample, StoredSample, TimeRange},
     schedule::{Backlog, FlushSchedule, WaitingList},
     segment::{Hour, SEGMENT_MEDIA_TYPE, Segment},
+    segment_format::SampleFormat,
     spec::HistorySpec,
 };

@@ -8,11 +8,13 @@ use std::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{HistorySpec, Hour, Sample, Segment};
+use super::{
+    HistorySpec, Hour, Sample, SampleFormat, Segment, StoredSample,
+    codec::{SampleCodec, put, take},
+};
 use crate::model::{
     moves::ROUND_MOVES_MAX,
     object::{Version, plain_bytes},
-    position::DETAIL_BYTES_MAX,
     time::UnixMs,
 };
 
@@ -22,11 +24,10 @@ pub const FLUSH_LEN: usize = 32;
 const FULL_LEN: usize = 4 * ROUND_MOVES_MAX;
 /// The length at which the positions that cannot be declined are dropped.
 pub const PENDING_MAX: usize = 2 * FULL_LEN;
-const SAMPLE_BYTES_MAX: usize = 36 + DETAIL_BYTES_MAX;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pending {
-    /// The samples in postcard, in order of arrival. Each move copies and stores the list, which is cheap in this form.
+    /// The samples in order of arrival. Each move copies and stores the list, which is cheap in this form.
     #[serde(with = "plain_bytes")]
     encoded: Bytes,
     len: u16,
@@ -36,21 +37,70 @@ pub struct Pending {
     pub since: UnixMs,
     /// The number of the subject's positions that could not be recorded.
     pub dropped: u64,
+    /// The tracking's encoding tells the format. A tail has that of its base.
+    #[serde(skip)]
+    pub(crate) format: SampleFormat,
 }
 
-fn encode(sample: &Sample) -> Vec<u8> {
-    // Encoding cannot fail.
-    postcard::to_extend(sample, Vec::with_capacity(SAMPLE_BYTES_MAX)).unwrap_or_default()
+/// Decodes a list's samples. Its codec then encodes further ones.
+struct Reader<'a> {
+    rest: &'a [u8],
+    format: SampleFormat,
+    codec: SampleCodec,
+}
+
+impl Iterator for Reader<'_> {
+    type Item = StoredSample;
+
+    fn next(&mut self) -> Option<StoredSample> {
+        match self.format {
+            SampleFormat::Plain => take::<Sample>(&mut self.rest).map(Into::into),
+            SampleFormat::Compact => self.codec.take(&mut self.rest),
+        }
+    }
 }
 
 impl Pending {
-    pub fn samples(&self) -> impl Iterator<Item = Sample> {
-        let mut rest = &*self.encoded;
-        std::iter::from_fn(move || {
-            let (sample, after) = postcard::take_from_bytes(rest).ok()?;
-            rest = after;
-            Some(sample)
-        })
+    fn reader(&self) -> Reader<'_> {
+        Reader { rest: &self.encoded, format: self.format, codec: SampleCodec::default() }
+    }
+
+    pub fn samples(&self) -> impl Iterator<Item = StoredSample> {
+        self.reader()
+    }
+
+    fn append(&mut self, samples: &[StoredSample]) {
+        let mut out = self.encoded.to_vec();
+        match self.format {
+            SampleFormat::Plain => {
+                samples.iter().for_each(|it| put(&mut out, &(it.time, &it.spot)))
+            }
+            SampleFormat::Compact => {
+                let mut reader = self.reader();
+                reader.by_ref().for_each(drop);
+                samples.iter().for_each(|sample| reader.codec.put(&mut out, sample));
+            }
+        }
+        // The spare capacity would stay in the cache of registers.
+        self.encoded = out.into_boxed_slice().into();
+        self.len += samples.len() as u16;
+        self.last = samples.last().map_or(self.last, |sample| sample.time);
+    }
+
+    /// Returns a list with these samples instead.
+    fn with_samples(&self, samples: &[StoredSample], format: SampleFormat) -> Self {
+        let mut list = Self { since: self.since, dropped: self.dropped, format, ..Self::default() };
+        list.append(samples);
+        list
+    }
+
+    /// The plain format drops the fields.
+    #[must_use]
+    pub fn in_format(&self, format: SampleFormat) -> Self {
+        match format == self.format {
+            true => self.clone(),
+            false => self.with_samples(&Vec::from_iter(self.samples()), format),
+        }
     }
 
     pub fn len(&self) -> usize {
@@ -66,7 +116,7 @@ impl Pending {
     }
 
     /// Returns whether the thinning may retain a sample beside the last one. Merges compare it with the others.
-    pub fn wants(&self, sample: &Sample, spec: &HistorySpec) -> bool {
+    pub fn wants(&self, sample: &StoredSample, spec: &HistorySpec) -> bool {
         self.is_empty()
             || match sample.time.cmp(&self.last) {
                 Ordering::Less => true,
@@ -75,14 +125,16 @@ impl Pending {
             }
     }
 
-    pub fn push(&mut self, sample: &Sample, now: UnixMs) {
+    /// Raises the list to `format`, if that is newer.
+    pub fn push(&mut self, sample: &StoredSample, format: SampleFormat, now: UnixMs) {
         debug_assert!(self.len() < PENDING_MAX);
         if self.is_empty() {
             self.since = now;
         }
-        self.encoded = [&*self.encoded, &encode(sample)].concat().into();
-        self.len += 1;
-        self.last = sample.time;
+        if self.format < format {
+            *self = self.in_format(format);
+        }
+        self.append(std::slice::from_ref(sample));
     }
 
     /// Returns the list with the samples of another. Those for which it has no room count as dropped.
@@ -92,31 +144,27 @@ impl Pending {
         let mut added =
             Vec::from_iter(other.samples().filter(|sample| !keys.contains(&sample.key())));
         let excess = added.split_off(added.len().min(PENDING_MAX.saturating_sub(self.len())));
-        Self {
-            encoded: self.encoded.iter().copied().chain(added.iter().flat_map(encode)).collect(),
-            len: self.len + added.len() as u16,
-            last: added.last().map_or(self.last, |sample| sample.time),
+        let mut union = Self {
             since: if self.is_empty() && !added.is_empty() { other.since } else { self.since },
             dropped: self.dropped.max(other.dropped).saturating_add(excess.len() as u64),
-        }
+            ..self.in_format(self.format.max(other.format))
+        };
+        union.append(&added);
+        union
     }
 
     /// Returns the list without these samples; `None` if it has none of them.
     pub fn without(&self, keys: &[Version], now: UnixMs) -> Option<Self> {
         let keys = BTreeSet::from_iter(keys);
         let rest = Vec::from_iter(self.samples().filter(|it| !keys.contains(&it.key())));
-        (rest.len() < self.len()).then(|| Self {
-            encoded: rest.iter().flat_map(encode).collect(),
-            len: rest.len() as u16,
-            last: rest.last().map(|sample| sample.time).unwrap_or_default(),
-            since: now,
-            dropped: self.dropped,
-        })
+        (rest.len() < self.len())
+            .then(|| Self { since: now, ..self.with_samples(&rest, self.format) })
     }
 
     /// Returns the list without the samples of `base`, if it begins with those.
     pub fn after(&self, base: &Self) -> Option<Self> {
-        let encoded = self.encoded.slice_ref(self.encoded.strip_prefix(&*base.encoded)?);
+        let tail = self.encoded.strip_prefix(&*base.encoded).filter(|_| self.format == base.format);
+        let encoded = self.encoded.slice_ref(tail?);
         Some(Self { encoded, len: self.len.checked_sub(base.len)?, ..*self })
     }
 
@@ -126,6 +174,7 @@ impl Pending {
         Self {
             encoded: [&*self.encoded, &*tail.encoded].concat().into(),
             len: self.len.saturating_add(tail.len),
+            format: self.format,
             ..*tail
         }
     }
@@ -146,9 +195,9 @@ impl Pending {
 
     /// Checks a list from another node.
     pub fn is_valid(&self) -> bool {
+        let mut reader = self.reader();
         self.len() <= PENDING_MAX
-            && self.size_bytes() <= self.len() * SAMPLE_BYTES_MAX
-            && self.samples().try_fold(0, |count, it| it.spot.is_valid().then_some(count + 1))
-                == Some(self.len())
+            && (0..self.len).all(|_| reader.next().is_some_and(|it| it.spot.is_valid()))
+            && reader.rest.is_empty()
     }
 }

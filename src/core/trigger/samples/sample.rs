@@ -1,8 +1,10 @@
 //! Recorded positions, ranges of time, and thinning.
 
+use std::cmp::Ordering;
+
 use serde::{Deserialize, Serialize};
 
-use super::HistorySpec;
+use super::{HistorySpec, SampleFields};
 use crate::{
     model::{object::Version, position::Spot, time::UnixMs},
     trigger::TriggerError,
@@ -20,17 +22,48 @@ pub struct Sample {
     pub spot: Spot,
 }
 
-impl Sample {
+/// A sample with all that a list or a segment has of it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoredSample {
+    pub time: UnixMs,
+    pub spot: Spot,
+    pub fields: SampleFields,
+    /// Markers of earlier generations do not erase the sample (history rule 5).
+    pub generation: u32,
+}
+
+impl From<Sample> for StoredSample {
+    fn from(Sample { time, spot }: Sample) -> Self {
+        Self { time, spot, fields: SampleFields::default(), generation: 0 }
+    }
+}
+
+impl StoredSample {
     /// Identifies the sample, and orders those with the same time.
     pub(crate) fn key(&self) -> Version {
         self.spot.recorded_version(self.time)
     }
+
+    /// A total order by time. Of the repeats of a report, the one with the most fields comes first.
+    pub(super) fn order(&self, other: &Self) -> Ordering {
+        (self.time.cmp(&other.time))
+            .then_with(|| self.key().cmp(&other.key()))
+            .then_with(|| other.generation.cmp(&self.generation))
+            .then_with(|| other.fields.iter().len().cmp(&self.fields.iter().len()))
+            .then_with(|| self.fields.cmp(&other.fields))
+    }
 }
 
-/// Sorts samples, and retains the first of each interval.
-pub(crate) fn thin(samples: &mut Vec<Sample>, spec: &HistorySpec) {
-    samples.sort_by(|a, b| a.time.cmp(&b.time).then_with(|| a.key().cmp(&b.key())));
-    samples.dedup_by_key(|sample| spec.interval_of(sample.time));
+/// Sorts samples, and retains of each interval the first of its latest generation.
+pub(crate) fn thin(samples: &mut Vec<StoredSample>, spec: &HistorySpec) {
+    samples.sort_by(StoredSample::order);
+    samples.dedup_by(|later, retained| {
+        let is_thinned = spec.interval_of(later.time) == spec.interval_of(retained.time);
+        if is_thinned && later.generation > retained.generation {
+            std::mem::swap(later, retained);
+        }
+        is_thinned
+    });
 }
 
 /// Both ends are included.

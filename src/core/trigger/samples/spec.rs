@@ -1,10 +1,14 @@
 //! The definition of a history rule.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::{
     Hour,
-    segment::{HOUR_MS, HOUR_SUFFIX_BYTES, size_bytes_max},
+    fields::check_names,
+    segment::{HOUR_MS, HOUR_SUFFIX_BYTES},
+    segment_format::size_bytes_max,
 };
 use crate::{
     model::{
@@ -29,6 +33,9 @@ pub struct HistorySpec {
     pub into: String,
     /// The longest retention that the rule has had. Segments from then may still exist.
     pub longest_retention_ms: u64,
+    /// The members of a report's patch that its sample retains. The rule's encoding has them apart, since wire version 11.
+    #[serde(skip)]
+    pub fields: BTreeSet<String>,
 }
 
 impl HistorySpec {
@@ -39,6 +46,7 @@ impl HistorySpec {
             min_interval_ms: 1_000,
             into: "history:".into(),
             longest_retention_ms: retention_ms,
+            fields: BTreeSet::new(),
         }
     }
 
@@ -65,12 +73,12 @@ impl HistorySpec {
         if !(INTERVAL_MIN_MS..=HOUR_MS).contains(min_interval_ms) {
             return invalid("minInterval", format!("is {min_interval_ms} ms; give 100ms to 1h"));
         }
-        Ok(())
+        check_names(&self.fields)
     }
 
     /// Checks that every segment fits an object.
     pub fn check_size(&self, object_bytes_max: u64) -> Result<(), TriggerError> {
-        let size_bytes = size_bytes_max(self.min_interval_ms);
+        let size_bytes = size_bytes_max(self.min_interval_ms, self.fields.len());
         if size_bytes <= object_bytes_max {
             return Ok(());
         }
