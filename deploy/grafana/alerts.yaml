@@ -56,6 +56,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "changes on {{ $labels.instance }} have had no copy outside their group for {{ $value | humanizeDuration }}"
+      - alert: NomadRepublicationSlow
+        expr: nomad_overlay_sweep_seconds > 8 * 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has been republishing its objects for {{ $value | humanizeDuration }}; copies older than a day cannot be adopted"
       - alert: NomadObjectsWithoutCopy
         expr: nomad_objects_without_copy > 0
         for: 5m

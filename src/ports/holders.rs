@@ -16,6 +16,7 @@ use nomad_core::{
         holder_message::{HolderRequest, HolderResponse, PublishedObject, Signed, StatementError},
         known_peers::KnownPeers,
         publisher::PublishCheckpoint,
+        refresh::Refresh,
     },
     model::{node_id::NodeId, object::ObjectId},
 };
@@ -83,7 +84,16 @@ pub struct HolderJob {
     pub done: HolderDone,
 }
 
-/// Completion callback of a [`HolderJob`].
+/// Refreshes of this node's copies, with their signatures already verified.
+pub struct RefreshJob {
+    pub refreshes: Vec<Refresh>,
+    /// Whether their home publishes values.
+    pub has_values: bool,
+    /// Called with [`HolderResponse::Refreshed`] once the change is durable.
+    pub done: HolderDone,
+}
+
+/// Completion callback of a [`HolderJob`] or a [`RefreshJob`].
 pub type HolderDone = Box<dyn FnOnce(Result<HolderResponse, StoreError>) + Send>;
 
 impl HolderJob {

@@ -10,7 +10,7 @@ use thiserror::Error;
 
 use super::{
     WorkMeter,
-    holders::{CheckpointJob, CleanupJob, HolderJob},
+    holders::{CheckpointJob, CleanupJob, HolderJob, RefreshJob},
 };
 use nomad_core::{
     boot::BootChanges,
@@ -92,6 +92,8 @@ pub enum StoreJob {
     Outbox(OutboxJob),
     /// Store other groups' published copies.
     Holder(HolderJob),
+    /// Renew such copies.
+    Refresh(RefreshJob),
     /// Persist the publisher's progress.
     Checkpoint(CheckpointJob),
     /// Drop the holder state that is no longer needed.
@@ -212,6 +214,8 @@ pub struct RegisterHead {
     /// The lowest group floor at which the register may be purged if it holds no object; `None` if
     /// it may not be ([`Ownership::gc_floor`](nomad_core::home::Ownership::gc_floor)).
     pub forgotten_from: Option<HomeEpoch>,
+    /// The home epoch of an unsealed object without a tracking, whose published copy its versions identify.
+    pub copy_epoch: Option<HomeEpoch>,
 }
 
 impl fmt::Debug for StoreJob {
@@ -226,6 +230,7 @@ impl fmt::Debug for StoreJob {
                 write!(f, "Outbox({} in, {} out)", job.change.put.len(), job.change.remove.len())
             }
             Self::Holder(job) => job.fmt(f),
+            Self::Refresh(job) => write!(f, "Refresh({} copies)", job.refreshes.len()),
             Self::Cleanup(job) => write!(f, "Cleanup({})", job.cleanup.ids.len()),
             Self::Checkpoint(_) => f.write_str("Checkpoint"),
             Self::CheckPrefix { prefix, .. } => write!(f, "CheckPrefix({prefix})"),
@@ -247,7 +252,7 @@ impl StoreJob {
             }),
             Self::Sweep { done, .. } => done(Err(error)),
             Self::CheckPrefix { done, .. } => done(Err(error)),
-            Self::Holder(job) => (job.done)(Err(error)),
+            Self::Holder(HolderJob { done, .. }) | Self::Refresh(RefreshJob { done, .. }) => done(Err(error)),
             Self::Registers(job) => (job.done)(Err(error)),
             Self::Outbox(OutboxJob { done, .. })
             | Self::Cleanup(CleanupJob { done, .. })

@@ -14,6 +14,7 @@
 //! 0b id                      -> a lock number: index of the registers with an intent
 //! 0c id                      -> a home epoch: index of the sealed registers
 //! 0d name                    -> a rule, a fence or the end of a salvage (see `local_records`)
+//! 0e id                      -> the last refresh of a published copy (see `location_records`)
 //! ```
 //!
 //! Older directory formats are still read:

@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! 0a id          -> 01 check record    the record is postcard; the check is its XXH3
-//! 01 "held"      -> number of records, and their bytes
+//! 0e id          -> 01 check refresh   the copy's last refresh. Each change of the record removes it
+//! 01 "held"      -> number of records, and their bytes with those of the refreshes
 //! 01 "published" -> 01 check checkpoint
 //! ```
 
@@ -13,12 +14,13 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::table::RecordTable;
 use nomad_core::{
-    home::{holder::LocationRecord, publisher::PublishCheckpoint},
+    home::{holder::LocationRecord, publisher::PublishCheckpoint, refresh::RefreshRecord},
     model::object::ObjectId,
 };
 use nomad_ports::{holders::LocationUsage, object_store::StoreError};
 
 pub const TAG_HOLDER: u8 = 10;
+const TAG_REFRESH: u8 = 14;
 pub const KEY_HELD: &[u8] = b"\x01held";
 pub const KEY_CHECKPOINT: &[u8] = b"\x01published";
 const LOCATION_FORMAT: u8 = 1;
@@ -30,7 +32,20 @@ pub fn location_key(id: &ObjectId) -> Vec<u8> {
     [&[TAG_HOLDER][..], id.as_str().as_bytes()].concat()
 }
 
-/// Encodes a location record or a checkpoint with its checksum.
+pub fn refresh_key(id: &ObjectId) -> Vec<u8> {
+    [&[TAG_REFRESH][..], id.as_str().as_bytes()].concat()
+}
+
+/// Gives a copy the time of its stored refresh. A corrupt refresh counts as none.
+pub fn with_refresh(mut location: LocationRecord, refresh: Option<Bytes>) -> LocationRecord {
+    let refresh = refresh.as_deref().and_then(decode_checked);
+    if let Some((RefreshRecord { refresh, .. }, copy)) = refresh.zip(location.record.as_deref_mut()) {
+        refresh.attach_to(copy);
+    }
+    location
+}
+
+/// Encodes a location record, a refresh or a checkpoint with its checksum.
 pub fn encode_checked(content: &impl Serialize) -> Result<Bytes, StoreError> {
     let mut record = vec![LOCATION_FORMAT];
     record.extend_from_slice(&[0; CHECK_BYTES]);
@@ -76,7 +91,8 @@ pub fn sum(table: &impl RecordTable) -> Result<LocationUsage, StoreError> {
 
 /// Reads an object's location record. Fails if it is corrupt.
 pub fn page(table: &impl RecordTable, id: &ObjectId) -> Result<Option<LocationRecord>, StoreError> {
-    table.get(&location_key(id))?.map(|record| decode_location_record(id, &record)).transpose()
+    let Some(record) = table.get(&location_key(id))? else { return Ok(None) };
+    Ok(Some(with_refresh(decode_location_record(id, &record)?, table.get(&refresh_key(id))?)))
 }
 
 /// Reads location records in id order, skipping corrupt ones.
@@ -97,6 +113,7 @@ pub fn pages(
         match decode_location_record(&id, &record) {
             Ok(page) => {
                 bytes += record.len();
+                let page = with_refresh(page, table.get(&refresh_key(&id))?);
                 found.push((id, page));
             }
             Err(error) => tracing::warn!(%error, "skipping a corrupt location record"),

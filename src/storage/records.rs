@@ -32,7 +32,7 @@ use super::format::{
 };
 use nomad_core::{
     group::released::ReleasedConfiguration,
-    home::HomeEpoch,
+    home::{HomeEpoch, OwnershipPhase},
     model::{
         checksum::Checksum,
         object::{Object, ObjectId, Version},
@@ -207,6 +207,10 @@ impl RegisterRecord {
             self.value,
             RecordedValue::Unrecoverable { .. } | RecordedValue::Damaged { .. }
         );
+        let home_epoch = match self.history.ownership() {
+            None => Some(HomeEpoch::FIRST),
+            Some(ownership) => (ownership.phase == OwnershipPhase::Open).then_some(ownership.epoch),
+        };
         RegisterHead {
             id,
             promised: self.promised,
@@ -223,6 +227,7 @@ impl RegisterRecord {
                 None => Some(HomeEpoch::NONE),
                 Some(ownership) => ownership.gc_floor(),
             },
+            copy_epoch: home_epoch.filter(|_| self.is_live() && self.history.tracking().is_empty()),
         }
     }
 
@@ -469,6 +474,7 @@ pub fn damaged_head(id: ObjectId) -> RegisterHead {
         checksum: None,
         is_damaged: true,
         forgotten_from: None,
+        copy_epoch: None,
     }
 }
 

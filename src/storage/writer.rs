@@ -517,7 +517,7 @@ fn can_linger(job: &StoreJob) -> bool {
                 state.is_none() && !writes.is_empty() && writes.iter().all(|(_, it)| is_fast(it))
             })
         }
-        StoreJob::Holder(_) | StoreJob::Checkpoint(_) => true,
+        StoreJob::Holder(_) | StoreJob::Refresh(_) | StoreJob::Checkpoint(_) => true,
         _ => false,
     }
 }
@@ -535,6 +535,7 @@ pub(super) fn value_bytes(job: &StoreJob) -> usize {
             changes.iter().map(|(_, it)| it.as_ref().map_or(0, |it| it.len()) + RECORD_BYTES).sum()
         }
         StoreJob::Holder(job) => job.size_bytes(),
+        StoreJob::Refresh(job) => job.refreshes.iter().map(|it| it.copy.size_bytes() + it.proof.len()).sum(),
         StoreJob::Registers(job) => {
             let registers = job.commits.iter().flat_map(|commit| &commit.writes);
             let values = registers.map(|(_, it)| it.as_ref().map_or(0, |it| it.value.len_bytes()));

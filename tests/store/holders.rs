@@ -15,8 +15,9 @@ use nomad_core::{
     },
     model::{node_id::NodeId, object::ObjectId, time::UnixMs},
 };
+use nomad_core::home::refresh::{CopyName, Refresh, RefreshOutcome};
 use nomad_ports::{
-    holders::{CheckpointJob, CleanupJob, HolderJob, LocationCleanup},
+    holders::{CheckpointJob, CleanupJob, HolderJob, LocationCleanup, RefreshJob},
     object_store::StoreJob,
 };
 
@@ -49,6 +50,22 @@ impl TestStore {
         self.store.submit(StoreJob::Holder(HolderJob { records, done }));
         match reply.recv().unwrap().unwrap() {
             HolderResponse::Stored(outcomes) => outcomes,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn refresh(&self, copy: &PublishedObject, at: UnixMs) -> RefreshOutcome {
+        let refresh = Refresh {
+            group: copy.claim.group.clone(),
+            copy: CopyName::of(copy).unwrap(),
+            at,
+            proof: vec![0; 65],
+        };
+        let (done, reply) = channel();
+        let job = RefreshJob { refreshes: vec![refresh], has_values: true, done };
+        self.store.submit(StoreJob::Refresh(job));
+        match reply.recv().unwrap().unwrap() {
+            HolderResponse::Refreshed(outcomes) => outcomes[0],
             other => panic!("{other:?}"),
         }
     }
@@ -98,6 +115,32 @@ fn cleanup_drops_only_expired_copies() {
         assert!(left.iter().map(|(id, _)| id).eq(&ids[2..]));
         let after = test_store.store.location_usage().0;
         assert_eq!((after.records, after.bytes), (1, before.bytes / 3));
+    }
+}
+
+#[test]
+fn refresh_outlasts_a_restart_and_ends_with_its_copy() {
+    let hours = |count| UnixMs(START.0 + count * HOUR);
+    for mut test_store in TestStore::both() {
+        let a = id("a");
+        let held = copy(&a, 5, 4_000);
+        assert_eq!(test_store.refresh(&held, START), RefreshOutcome::Missing);
+        test_store.publish([held.clone()]);
+        for at in [hours(20), hours(40)] {
+            assert_eq!(test_store.refresh(&held, at), RefreshOutcome::Refreshed);
+            assert_eq!(test_store.refresh(&copy(&a, 6, 4_000), at), RefreshOutcome::Missing);
+        }
+        test_store.restart();
+        test_store.clock.set_wall(hours(60));
+        test_store.tidy(vec![a.clone()], false);
+        let location = test_store.store.location_record(&a).unwrap().unwrap();
+        assert_eq!(test_store.store.location_records(None, 9).unwrap(), [(a.clone(), location.clone())]);
+        assert_eq!(location.record.unwrap().payload, PublishedObject { at: hours(40), ..held.clone() });
+
+        test_store.clock.set_wall(hours(89));
+        test_store.tidy(vec![a], false);
+        assert_eq!(test_store.refresh(&held, hours(89)), RefreshOutcome::Missing);
+        assert_eq!(test_store.store.location_usage().0, Default::default());
     }
 }
 

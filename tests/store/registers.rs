@@ -466,6 +466,7 @@ impl Model {
             checksum: object.and_then(|object| object.checksum),
             is_damaged: false,
             forgotten_from: Some(HomeEpoch::NONE),
+            copy_epoch: object.map(|_| HomeEpoch::FIRST),
             is_pinned: false,
             position: object.and_then(|it| Some(it.position.as_ref()?.spot.as_ref()?.at)),
         }

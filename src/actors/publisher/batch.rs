@@ -1,11 +1,12 @@
 //! Executes a batch: reads its objects for publication or, in a draining group, transfers them.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use futures::future::join_all;
 
 use super::{
     PublisherArgs,
+    refresh::Refreshed,
     requests::{Publication, Sender},
 };
 use nomad_core::{
@@ -17,6 +18,7 @@ use nomad_core::{
             DrainTask, OverlayMode, PublishBatch, PublishCause, PublishResult, PublishTask,
             build_record,
         },
+        refresh::CopyName,
     },
     model::{hlc, object::ObjectId, trace::TraceContext},
     register::{Register, RegisterOp, RegisterOutcome},
@@ -43,7 +45,7 @@ struct LocalState {
 
 impl PublisherArgs {
     /// Publishes a batch. Returns a result for each task, and the bytes sent.
-    pub(super) async fn publish(&self, clock: &dyn Clock, batch: PublishBatch) -> (Results, u64) {
+    pub(super) async fn publish(&self, clock: &dyn Clock, mut batch: PublishBatch) -> (Results, u64) {
         let all = |result| (batch.tasks.iter().map(|task| (task.id.clone(), result)).collect(), 0);
         let successor = self.own.view.load().group().and_then(|table| table.draining_into.clone());
         if let Some(successor) = successor.map(GroupName::from) {
@@ -58,11 +60,20 @@ impl PublisherArgs {
         }
         let credentials = self.own.log.borrow().credentials.clone();
         let Some(credentials) = credentials else { return all(PublishResult::Failed) };
-        let (publications, mut results) = self.read(clock, credentials.group().into(), batch).await;
         let sender = Sender { clock, credentials: &credentials, is_urgent: false };
-        let (sent, bytes) = self.send(sender, publications).await;
-        results.extend(sent);
-        (results, bytes)
+        let Refreshed { mut results, mut partial, bytes } = self.refresh(sender, &batch.tasks).await;
+        let refreshed = BTreeSet::from_iter(results.iter().map(|(id, _)| id));
+        batch.tasks.retain(|task| !refreshed.contains(&task.id));
+        let (mut publications, unsent) = self.read(clock, credentials.group().into(), batch).await;
+        for Publication { record, up_to_date, .. } in &mut publications {
+            // The object may have changed since its refresh.
+            let is_same = |name: &CopyName| CopyName::of(record).as_ref() == Some(name);
+            let refresh = partial.remove(&record.id).filter(|it| is_same(&it.name));
+            up_to_date.extend(refresh.into_iter().flat_map(|it| it.up_to_date));
+        }
+        let (sent, sent_bytes) = self.send(sender, publications).await;
+        results.extend(unsent.into_iter().chain(sent));
+        (results, bytes + sent_bytes)
     }
 
     /// Publishes one object now. Returns the bytes sent, and whether its tombstone may be purged.
@@ -158,12 +169,10 @@ impl PublisherArgs {
         }
         let record = build_record(id, Arc::clone(group), state, clock.wall(), self.mode);
         let is_sent = |record: &_| self.status.sent_arrivals.take(clock.monotonic(), record);
-        let record = record.filter(|it| *cause != PublishCause::Unknown || !is_sent(it));
+        let record = record.filter(|it| !matches!(cause, PublishCause::Unknown | PublishCause::Sweep) || !is_sent(it));
         let up_to_date = match cause {
             PublishCause::Handoff(before) => before.holders(id),
-            PublishCause::Committed(_) | PublishCause::Moved(_) | PublishCause::Unknown => {
-                Vec::new()
-            }
+            _ => Vec::new(),
         };
         Ok(Publication { record: record.ok_or(PublishResult::Done)?, up_to_date, other_home })
     }
@@ -204,7 +213,7 @@ fn read_local(store: &dyn LocationStore, PublishTask { id, cause }: &PublishTask
         let (version, moved) = match cause {
             PublishCause::Committed(version) => (version, None),
             PublishCause::Moved([version, moved]) => (version, Some(*moved)),
-            PublishCause::Unknown | PublishCause::Handoff(_) => return None,
+            PublishCause::Unknown | PublishCause::Sweep | PublishCause::Handoff(_) => return None,
         };
         let Register { value, history, .. } = store.register(id).ok()??;
         let ownership = history.ownership().cloned().unwrap_or_else(|| Ownership::implicit(&value));

@@ -6,6 +6,7 @@
 
 mod arrivals;
 mod batch;
+mod refresh;
 mod requests;
 mod scans;
 #[cfg(test)]
@@ -372,14 +373,11 @@ impl PublisherActor {
             }
             PublisherEffect::Cleanup { after } => {
                 let now = cx.system.clock.wall();
-                self.scan(
-                    cx,
-                    Some(Work::Publication),
-                    PublisherEvent::Cleaned { next: None },
-                    move |args| {
-                        Ok(PublisherEvent::Cleaned { next: args.clean_up(now, after.as_ref())? })
-                    },
-                );
+                let failure = PublisherEvent::Cleaned { next: None, held_bytes: 0 };
+                self.scan(cx, Some(Work::Publication), failure, move |args| {
+                    let next = args.clean_up(now, after.as_ref())?;
+                    Ok(PublisherEvent::Cleaned { next, held_bytes: args.store.location_usage().0.bytes })
+                });
             }
             PublisherEffect::ReportUptime { to, uptime_us } => {
                 // If the link or that publisher fails instead, the member searches anyway.

@@ -20,19 +20,19 @@ use nomad_core::{
         publisher::{PublishOutcome, PublishResult},
         signed_batch::{HashedCopy, SignedBatch},
     },
-    model::{node_id::NodeId, time::MonotonicUs, wire::Feature},
+    model::{node_id::NodeId, object::ObjectId, time::MonotonicUs, wire::Feature},
 };
 use nomad_ports::{Clock, holders::ClosestNodes};
 
 /// Timeout of a request to a holder.
-const HOLDER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const HOLDER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same while a transfer waits, and for how long such requests then avoid a silent node.
 const URGENT_TIMEOUT: Duration = Duration::from_secs(2);
 const AVOID_US: u64 = 30_000_000;
 /// The number of copies that are to be outside a zone on which the home depends (home rule 15).
 const ZONE_COPIES: usize = 2;
 /// Approximate size of a batch's certificate and signature.
-const SIGNATURE_BYTES: usize = 200;
+pub(super) const SIGNATURE_BYTES: usize = 200;
 
 /// What the requests of one batch share.
 #[derive(Clone, Copy)]
@@ -73,7 +73,41 @@ impl Publication {
     }
 }
 
+/// The nodes that get an object's copy.
+pub(super) struct Recipients {
+    pub holders: Vec<NodeId>,
+    /// Nodes in other zones. An adoption may not ask them, so their copies do not complete a publication.
+    pub extra: Vec<NodeId>,
+    /// See [`ClosestNodes::is_guess`].
+    pub is_guess: bool,
+}
+
+impl Recipients {
+    pub fn all(&self) -> impl Iterator<Item = NodeId> {
+        self.holders.iter().chain(&self.extra).copied()
+    }
+}
+
 impl PublisherArgs {
+    pub(super) async fn recipients(
+        &self,
+        id: &ObjectId,
+        view: &View,
+        avoided: &[NodeId],
+        at_risk: &BTreeSet<NodeId>,
+    ) -> Recipients {
+        let ClosestNodes { nodes, is_guess } = self.holders.closest(id).await;
+        let mut holders = Vec::from_iter(nodes.into_iter().filter(|it| !is_member(view, it)));
+        if !holders.iter().all(|node| avoided.contains(node)) {
+            holders.retain(|node| !avoided.contains(node));
+        }
+        let farther = holders.split_off(HOLDERS.min(holders.len()));
+        let lacking =
+            ZONE_COPIES.saturating_sub(holders.iter().filter(|it| !at_risk.contains(it)).count());
+        let extra = farther.into_iter().filter(|it| !at_risk.contains(it)).take(lacking).collect();
+        Recipients { holders, extra, is_guess }
+    }
+
     /// Replaces the copies that members of this group hold of the objects' former homes, with records
     /// that have no value. Returns whether enough members have stored them all (home rule 9).
     pub(super) async fn supersede(&self, sender: Sender<'_>, records: &[PublishedObject]) -> bool {
@@ -114,16 +148,9 @@ impl PublisherArgs {
         for Publication { record, up_to_date, other_home } in publications {
             let copy = self.hash(record);
             let record = copy.record();
-            let ClosestNodes { nodes, is_guess } = self.holders.closest(&record.id).await;
-            let mut holders: Vec<_> =
-                nodes.into_iter().filter(|it| !is_member(&view, it)).collect();
-            if !holders.iter().all(|node| avoided.contains(node)) {
-                holders.retain(|node| !avoided.contains(node));
-            }
-            let farther = holders.split_off(HOLDERS.min(holders.len()));
-            let lacking = ZONE_COPIES
-                .saturating_sub(holders.iter().filter(|it| !at_risk.contains(it)).count());
-            for node in farther.into_iter().filter(|it| !at_risk.contains(it)).take(lacking) {
+            let Recipients { mut holders, extra: farther, is_guess } =
+                self.recipients(&record.id, &view, &avoided, &at_risk).await;
+            for node in farther.into_iter().filter(|node| !up_to_date.contains(node)) {
                 by_holder.entry(node).or_default().push(copy.clone());
                 extra.insert((node, record.id.clone()));
             }
@@ -146,7 +173,6 @@ impl PublisherArgs {
         let (responses, mut bytes) = (join_all(sends).await, 0);
         for ((node, copies), (outcomes, sent_bytes)) in by_holder.iter().zip(responses) {
             bytes += sent_bytes as u64;
-            // An adoption may not ask the extra nodes, so their copies do not complete a publication.
             let outcomes = copies.iter().map(HashedCopy::record).zip(outcomes);
             for (record, outcome) in
                 outcomes.filter(|(it, _)| !extra.contains(&(*node, it.id.clone())))
@@ -166,7 +192,7 @@ impl PublisherArgs {
     }
 
     /// Returns the nodes that are known to share a zone whose loss would cost this group its majority.
-    fn nodes_at_risk(&self, view: &View) -> BTreeSet<NodeId> {
+    pub(super) fn nodes_at_risk(&self, view: &View) -> BTreeSet<NodeId> {
         let Some(zones) = view.critical_zones().filter(|zones| !zones.is_empty()) else {
             return BTreeSet::new();
         };

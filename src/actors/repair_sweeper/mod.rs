@@ -381,7 +381,12 @@ impl RepairSweeper {
                     store_reads::heads(store, &ids).map(RepairResponse::Heads)
                 });
             }
-            RepairRequest::Heads { .. } => reply.send(RepairResponse::WrongScope),
+            RepairRequest::Ballots { ids, .. } if ids.len() <= nomad_core::repair::HEADS_MAX => {
+                self.respond_from_store(reply, move |store| {
+                    store_reads::ballots(store, &ids).map(RepairResponse::Ballots)
+                });
+            }
+            RepairRequest::Heads { .. } | RepairRequest::Ballots { .. } => reply.send(RepairResponse::WrongScope),
             RepairRequest::Watermark { .. } => {
                 let response = |watermark: Option<Version>| {
                     watermark.map_or(RepairResponse::Busy, RepairResponse::Watermark)

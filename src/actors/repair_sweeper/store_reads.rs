@@ -9,7 +9,7 @@ use nomad_core::{
         time::{UnixMs, UnixSecs},
         work_budget::Work,
     },
-    register::Value,
+    register::{Ballot, Value},
     repair::{
         self, Expired, RegisterCursor, RegisterScan, RepairScope, ReplicaHead, SLOW_SCAN_US,
         ScanHead, SharedPart, digest::BucketSet,
@@ -131,6 +131,14 @@ pub(super) fn heads(
         Err(error) => Err(log_read_error(&error)),
     };
     ids.iter().map(read_head).collect()
+}
+
+pub(super) fn ballots(store: &dyn ObjectStore, ids: &[ObjectId]) -> Result<Vec<Ballot>, NoResponse> {
+    let read_ballot = |id| {
+        let head = store.register_head(id).map_err(|error| log_read_error(&error))?;
+        Ok(head.filter(|it| !it.is_damaged).map_or(Ballot::NONE, |it| it.accepted))
+    };
+    ids.iter().map(read_ballot).collect()
 }
 
 /// Lists expired objects, oldest first.

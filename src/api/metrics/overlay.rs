@@ -49,6 +49,11 @@ impl MetricSource for OverlayCollector {
                 published.waiting as f64,
             ),
             ("overlay_lag_seconds", "Age of the oldest unpublished change", lag),
+            (
+                "overlay_sweep_seconds",
+                "Age of the running republication of all objects; 0 if none runs",
+                published.sweep_since.map_or(0.0, |since| now.since(since) as f64 / 1e6),
+            ),
         ];
         scrape.gauges(gauges)?;
         let counters = [

@@ -15,6 +15,7 @@ use super::{
 #[cfg(test)]
 use super::{common::IdPath, history_rules::RulePath};
 use crate::{area, backend::Call};
+use nomad_core::history::SampleFormat;
 
 /// The history rules that the caller may save.
 #[derive(Serialize)]

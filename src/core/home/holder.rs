@@ -81,8 +81,8 @@ impl LocationRecord {
         if !new.is_plausible(now) {
             return (CopyOutcome::Rejected(StatementError::Early), None);
         }
-        if is_older_than(now, new.at, RECORD_TTL_MS) {
-            return (CopyOutcome::Rejected(StatementError::Outdated), None);
+        if let Err(fault) = check_time(now, new.at) {
+            return (CopyOutcome::Rejected(fault), None);
         }
         let held = self.record.as_deref();
         let rival = held.filter(|held| is_rival(&held.payload.claim, &new.claim));
@@ -108,6 +108,15 @@ fn recency(record: &PublishedObject) -> (&HomeClaim, Version, Version, UnixMs) {
 /// Returns whether holders still have a copy that was published at this time (home rule 16).
 pub fn is_retained(now: UnixMs, published: UnixMs) -> bool {
     !is_older_than(now, published, RECORD_TTL_MS + ADOPTION_WINDOW_MS)
+}
+
+/// Checks the time of a publication or a refresh that has just arrived.
+pub(super) fn check_time(now: UnixMs, at: UnixMs) -> Result<(), StatementError> {
+    match is_plausible_time(now, at) {
+        false => Err(StatementError::Early),
+        true if is_older_than(now, at, RECORD_TTL_MS) => Err(StatementError::Outdated),
+        true => Ok(()),
+    }
 }
 
 fn is_older_than(now: UnixMs, at: UnixMs, age_ms: u64) -> bool {

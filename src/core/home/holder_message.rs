@@ -14,6 +14,7 @@ use super::{
     chunks::Chunk,
     holder::{is_plausible_time, is_plausible_version},
     inventory::HomeInventory,
+    refresh::{self, RefreshBatch, RefreshOutcome},
     signed_batch::{self, SignedBatch},
 };
 use crate::{
@@ -183,6 +184,8 @@ pub enum HolderRequest {
     Chunk(Chunk),
     /// Read a further part of a long response. Response: [`HolderResponse::Chunk`].
     NextChunk { transfer: u64, offset: u64 },
+    /// Renew published copies. Response: [`HolderResponse::Refreshed`]. Since wire version 11.
+    Refresh(Box<RefreshBatch>),
 }
 
 /// The response to a [`HolderRequest`].
@@ -216,6 +219,8 @@ pub enum HolderResponse {
         /// A message for people.
         reason: String,
     },
+    /// The outcome for each refresh of a batch, in order. What is stored is durable.
+    Refreshed(Vec<RefreshOutcome>),
 }
 
 /// What a holder did with one published copy.
@@ -281,7 +286,7 @@ impl Signed<PublishedObject> {
         if !self.payload.is_plausible(now) {
             return Err(StatementError::Early);
         }
-        if self.verify() { Ok(()) } else { Err(StatementError::Unsigned) }
+        if self.verify() || refresh::is_refreshed(self) { Ok(()) } else { Err(StatementError::Unsigned) }
     }
 }
 
@@ -380,7 +385,7 @@ impl Statement for PublishedObject {
 }
 
 /// Encodes a statement for signing. Strings are length-prefixed.
-fn statement(domain: &[u8], id: &ObjectId, claim: &HomeClaim, more: &[u8]) -> Vec<u8> {
+pub(super) fn statement(domain: &[u8], id: &ObjectId, claim: &HomeClaim, more: &[u8]) -> Vec<u8> {
     let HomeClaim { epoch: HomeEpoch(Version { time, node }), group } = claim;
     let mut text = domain.to_vec();
     for part in [id.as_str().as_bytes(), group.as_bytes()] {

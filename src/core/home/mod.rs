@@ -40,6 +40,7 @@ mod operation;
 pub mod overlay_read;
 pub mod publisher;
 pub(crate) mod queues;
+pub mod refresh;
 pub mod remote_groups;
 mod request_handler;
 pub mod resumption;

@@ -17,7 +17,7 @@ use crate::group::credentials::{GroupCertificate, GroupCredentials, is_signed};
 /// Maximum number of copies in a batch.
 pub const BATCH_RECORDS_MAX: usize = 1_024;
 const PATH_HASHES_MAX: usize = BATCH_RECORDS_MAX.ilog2() as usize;
-const SIGNATURE_BYTES: usize = 64;
+pub(super) const SIGNATURE_BYTES: usize = 64;
 /// Marks the start of a path, which may be empty.
 const PATH_TAG: u8 = 1;
 
@@ -58,8 +58,8 @@ impl SignedBatch {
 
     /// Like [`new`](Self::new).
     pub fn of_hashed(copies: &[HashedCopy], credentials: &GroupCredentials) -> Option<Self> {
-        let root = *MerkleTree::new(copies.iter().map(|copy| copy.leaf).collect()).root()?;
-        let (certificate, signature) = credentials.sign(&root_text(&root))?;
+        let leaves = copies.iter().map(|copy| copy.leaf).collect();
+        let (certificate, signature) = sign_root(leaves, credentials)?;
         let records = copies.iter().map(|copy| copy.record.clone()).collect();
         Some(Self { records, certificate, signature })
     }
@@ -74,19 +74,44 @@ impl SignedBatch {
         if !records.iter().all(|record| record.group() == group && record.is_consistent()) {
             return Err(StatementError::Malformed);
         }
-        let tree = MerkleTree::new(records.iter().map(|it| leaf(&it.signed_bytes())).collect());
-        let is_root_signed = |root| is_signed(&certificate.key, &root_text(root), &signature);
-        if !certificate.is_valid_for(group) || !tree.root().is_some_and(is_root_signed) {
-            return Err(StatementError::Unsigned);
-        }
-        let with_proof = |(index, payload)| {
-            let mut signature = signature.clone();
-            signature.push(PATH_TAG);
-            tree.path(index).for_each(|hash| signature.extend_from_slice(hash));
-            Signed { payload, certificate: certificate.clone(), signature }
-        };
-        Ok(records.into_iter().enumerate().map(with_proof).collect())
+        let statements = records.iter().map(PublishedObject::signed_bytes);
+        let proofs = prove_all(statements, group, &certificate, &signature)?;
+        let with_proof =
+            |(payload, signature)| Signed { payload, certificate: certificate.clone(), signature };
+        Ok(records.into_iter().zip(proofs).map(with_proof).collect())
     }
+}
+
+fn sign_root(leaves: Vec<Hash>, credentials: &GroupCredentials) -> Option<(GroupCertificate, Vec<u8>)> {
+    credentials.sign(&root_text(MerkleTree::new(leaves).root()?))
+}
+
+/// Signs statements together; `None` if there are none or the key is invalid.
+pub(super) fn sign_all(
+    statements: impl Iterator<Item = Vec<u8>>,
+    credentials: &GroupCredentials,
+) -> Option<(GroupCertificate, Vec<u8>)> {
+    sign_root(statements.map(|it| leaf(&it)).collect(), credentials)
+}
+
+/// Verifies that a group has signed statements together, and returns the proof of each.
+pub(super) fn prove_all(
+    statements: impl Iterator<Item = Vec<u8>>,
+    group: &str,
+    certificate: &GroupCertificate,
+    signature: &[u8],
+) -> Result<Vec<Vec<u8>>, StatementError> {
+    let leaves = Vec::from_iter(statements.map(|it| leaf(&it)));
+    let indexes = 0..leaves.len();
+    let tree = MerkleTree::new(leaves);
+    let is_root_signed = |root| is_signed(&certificate.key, &root_text(root), signature);
+    if !certificate.is_valid_for(group) || !tree.root().is_some_and(is_root_signed) {
+        return Err(StatementError::Unsigned);
+    }
+    let proof = |index| {
+        signature.iter().chain(&[PATH_TAG]).chain(tree.path(index).flatten()).copied().collect()
+    };
+    Ok(indexes.map(proof).collect())
 }
 
 /// Splits the `signature` field of a [`Signed`] statement. Returns the text that the group signed,

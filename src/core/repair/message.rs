@@ -90,6 +90,8 @@ pub enum RepairRequest {
     /// Requests the member's watermark: it will never again submit a fast write at or below that
     /// version (rule 12).
     Watermark { group: String, epoch: u64 },
+    /// Requests the accepted ballots of at most [`HEADS_MAX`] objects, for which no value is read. Since wire version 11.
+    Ballots { group: String, epoch: u64, ids: Vec<ObjectId> },
 }
 
 impl RepairRequest {
@@ -98,6 +100,7 @@ impl RepairRequest {
             Self::Compare { group, epoch, .. }
             | Self::Walk { group, epoch, .. }
             | Self::Heads { group, epoch, .. }
+            | Self::Ballots { group, epoch, .. }
             | Self::Watermark { group, epoch } => (group, *epoch),
         }
     }
@@ -123,4 +126,6 @@ pub enum RepairResponse {
     WrongScope,
     /// The member is overloaded or cannot read its store. Retry later.
     Busy,
+    /// In request order; [`Ballot::NONE`] = no intact register.
+    Ballots(Vec<Ballot>),
 }

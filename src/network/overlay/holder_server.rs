@@ -18,12 +18,13 @@ use nomad_core::{
         },
         inventory::HomeInventory,
         known_peers::KnownPeers,
+        refresh::{RefreshBatch, RefreshOutcome},
         signed_batch::SignedBatch,
     },
-    model::node_id::NodeId,
+    model::{node_id::NodeId, time::UnixMs},
 };
 use nomad_ports::{
-    holders::{HolderJob, LocationStore},
+    holders::{HolderDone, HolderJob, LocationStore, RefreshJob},
     object_store::{StoreError, StoreJob},
     spawn_blocking,
 };
@@ -92,6 +93,9 @@ impl SharedOverlayState {
             (HolderRequest::Ping, _) => Ok(HolderResponse::Pong { group: self.own_group() }),
             (_, None) => Ok(HolderResponse::unavailable("this node is starting")),
             (HolderRequest::Publish(batch), Some(store)) => Ok(store_batch(store, *batch).await),
+            (HolderRequest::Refresh(batch), Some(store)) => {
+                Ok(refresh_copies(store, *batch, self.clock.wall()).await)
+            }
             (HolderRequest::Lookup { id, with_value }, Some(store)) => {
                 let lookup = move || match store.location_record(&id) {
                     Ok(location) => {
@@ -159,22 +163,33 @@ impl SharedOverlayState {
     }
 }
 
-/// Verifies a batch and stores its copies in one job.
 async fn store_batch(store: Arc<dyn LocationStore>, batch: SignedBatch) -> HolderResponse {
-    let (count, (reply, stored)) = (batch.records.len(), oneshot::channel());
-    spawn_blocking(move || match batch.open() {
-        Ok(records) => {
-            let done = Box::new(move |response| drop(reply.send(response)));
-            store.submit(StoreJob::Holder(HolderJob { records, done }));
-        }
-        Err(fault) => drop(reply.send(Ok(HolderResponse::refused(fault)))),
-    });
+    let full = HolderResponse::Stored(vec![CopyOutcome::Full; batch.records.len()]);
+    run_job(store, full, |done| Ok(StoreJob::Holder(HolderJob { records: batch.open()?, done }))).await
+}
+
+async fn refresh_copies(store: Arc<dyn LocationStore>, batch: RefreshBatch, now: UnixMs) -> HolderResponse {
+    let full = HolderResponse::Refreshed(vec![RefreshOutcome::Full; batch.copies.len()]);
+    let has_values = batch.has_values;
+    let job = move |done| Ok(StoreJob::Refresh(RefreshJob { refreshes: batch.open(now)?, has_values, done }));
+    run_job(store, full, job).await
+}
+
+/// Runs the job that `verify` makes of a batch. `full` is the response if the store takes no writes.
+async fn run_job(
+    store: Arc<dyn LocationStore>,
+    full: HolderResponse,
+    verify: impl FnOnce(HolderDone) -> Result<StoreJob, StatementError> + Send + 'static,
+) -> HolderResponse {
+    let (reply, stored) = oneshot::channel();
+    let done = Box::new(move |response| drop(reply.send(response)));
+    if let Ok(Err(fault)) = spawn_blocking(move || verify(done).map(|job| store.submit(job))).await {
+        return HolderResponse::refused(fault);
+    }
     match stored.await {
         Ok(Ok(response)) => response,
         // A full or failed disk must not hold up the publisher either.
-        Ok(Err(StoreError::ReadOnly { .. })) => {
-            HolderResponse::Stored(vec![CopyOutcome::Full; count])
-        }
+        Ok(Err(StoreError::ReadOnly { .. })) => full,
         Ok(Err(error)) => HolderResponse::unavailable(error.to_string()),
         Err(_) => HolderResponse::unavailable("this node is stopping"),
     }

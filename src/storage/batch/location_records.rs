@@ -7,7 +7,7 @@ use tracing::warn;
 use super::BatchBuilder;
 use crate::{
     location_records::{
-        KEY_CHECKPOINT, KEY_HELD, decode_checked, encode_checked, encode_sum, location_key,
+        KEY_CHECKPOINT, KEY_HELD, decode_checked, encode_checked, encode_sum, location_key, refresh_key, with_refresh,
     },
     table::RecordTable,
 };
@@ -16,6 +16,7 @@ use nomad_core::{
         holder::LocationRecord,
         holder_message::{CopyOutcome, HolderResponse, PublishedObject, Signed},
         publisher::PublishCheckpoint,
+        refresh::{HolderSpace, Refresh, RefreshOutcome},
     },
     model::object::ObjectId,
 };
@@ -27,6 +28,8 @@ use nomad_ports::{
 /// Pointers and tombstones are small and tell an adopter what existed, so they may exceed the quota
 /// by `1 / VALUELESS_SHARE`.
 const VALUELESS_SHARE: u64 = 8;
+/// Above the size of a pointer, or of a copy without its value, if its id is short.
+const POINTER_BYTES: u64 = 1_024;
 /// A response includes no further rival copies once they have this size.
 const RIVAL_BYTES_MAX: usize = 1 << 20;
 
@@ -64,7 +67,43 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         if grows && (!fits || self.ensure_space().is_err()) {
             return Ok(CopyOutcome::Full);
         }
-        self.set_location_record(&id, before, Some(after));
+        self.set_location_record(&id, before, Some(after))?;
+        Ok(outcome)
+    }
+
+    pub(super) fn refresh_copies(
+        &mut self,
+        refreshes: Vec<Refresh>,
+        has_values: bool,
+    ) -> Result<HolderResponse, StoreError> {
+        let outcomes = refreshes.into_iter().map(|refresh| self.refresh_copy(refresh, has_values));
+        outcomes.collect::<Result<_, _>>().map(HolderResponse::Refreshed)
+    }
+
+    /// Only a copy's first refresh reads its value.
+    fn refresh_copy(&mut self, refresh: Refresh, has_values: bool) -> Result<RefreshOutcome, StoreError> {
+        let key = refresh_key(&refresh.copy.id);
+        let before = self.record(&key)?;
+        let held = match before.as_deref().and_then(decode_checked) {
+            Some(last) => refresh.find_in_record(&last),
+            None => {
+                let (_, location) = self.location_record(&refresh.copy.id)?;
+                refresh.find_in_copy(location.record.as_deref().map(|copy| &copy.payload))
+            }
+        };
+        let quota = if self.ensure_space().is_ok() { self.held_max } else { 0 };
+        let used = self.staged.metadata.held.bytes + POINTER_BYTES;
+        let space = HolderSpace {
+            value_bytes: has_values.then(|| quota.saturating_sub(used)),
+            has_room_for_pointer: used <= quota + quota / VALUELESS_SHARE,
+        };
+        let (outcome, record) = refresh.apply(held, space);
+        let Some(record) = record else { return Ok(outcome) };
+        // A republication replaces the copy, and so needs no further space.
+        if before.is_none() && !space.has_room_for_pointer {
+            return Ok(RefreshOutcome::Missing);
+        }
+        self.set_refresh(key, before.map(|it| it.len()), Some(encode_checked(&record)?));
         Ok(outcome)
     }
 
@@ -77,7 +116,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             let (before, location) = self.location_record(id)?;
             let is_evicted = *is_low_on_space && location.has_missed_refresh(self.now);
             if before.is_some() && (is_evicted || location.is_expired(self.now)) {
-                self.set_location_record(id, before, None);
+                self.set_location_record(id, before, None)?;
             }
         }
         Ok(())
@@ -99,6 +138,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
     ) -> Result<(Option<usize>, LocationRecord), StoreError> {
         let record = self.record(&location_key(id))?;
         let location = record.as_deref().and_then(decode_checked).unwrap_or_default();
+        let location = with_refresh(location, self.record(&refresh_key(id))?);
         Ok((record.map(|record| record.len()), location))
     }
 
@@ -118,11 +158,31 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         }
     }
 
-    fn set_location_record(&mut self, id: &ObjectId, before: Option<usize>, after: Option<Bytes>) {
-        let held = self.usage_after(id, before, after.as_ref());
+    fn set_location_record(
+        &mut self,
+        id: &ObjectId,
+        before: Option<usize>,
+        after: Option<Bytes>,
+    ) -> Result<(), StoreError> {
+        if let Some(refresh) = self.record(&refresh_key(id))? {
+            self.set_refresh(refresh_key(id), Some(refresh.len()), None);
+        }
+        self.set_usage(self.usage_after(id, before, after.as_ref()));
+        self.replace(location_key(id), before, after.as_deref());
+        Ok(())
+    }
+
+    fn set_refresh(&mut self, key: Vec<u8>, before: Option<usize>, after: Option<Bytes>) {
+        let bytes = |len: Option<usize>| len.map_or(0, |len| (key.len() + len) as u64);
+        let held = self.staged.metadata.held;
+        let all = (held.bytes + bytes(after.as_ref().map(Bytes::len))).saturating_sub(bytes(before));
+        self.set_usage(LocationUsage { bytes: all, ..held });
+        self.replace(key, before, after.as_deref());
+    }
+
+    fn set_usage(&mut self, held: LocationUsage) {
         self.staged.metadata.held = held;
         self.staged.needs_fsync = true;
-        self.replace(location_key(id), before, after.as_deref());
         self.replace(KEY_HELD, None, Some(&encode_sum(held)));
     }
 }

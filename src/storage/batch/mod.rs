@@ -37,7 +37,7 @@ use nomad_core::{
     world::is_geojson_type,
 };
 use nomad_ports::{
-    holders::{CheckpointJob, CleanupJob, HolderDone, HolderJob},
+    holders::{CheckpointJob, CleanupJob, HolderDone, HolderJob, RefreshJob},
     object_store::{
         Completion, FailedCommits, JobDone, OutboxJob, PrefixCheck, PrefixCheckDone, Receipt,
         RegisterJob, StoreError, StoreJob, SweepResult, WriteJob, WriteResult,
@@ -154,6 +154,9 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
                 }
                 StoreJob::Holder(HolderJob { records, done }) => {
                     PendingResponse::Holder(done, Ok(self.store_copies(records)))
+                }
+                StoreJob::Refresh(RefreshJob { refreshes, has_values, done }) => {
+                    PendingResponse::Holder(done, self.refresh_copies(refreshes, has_values))
                 }
                 StoreJob::Checkpoint(CheckpointJob { checkpoint, done }) => {
                     PendingResponse::Persisted(done, self.set_checkpoint(&checkpoint))

@@ -138,6 +138,8 @@ pub enum PublisherEvent {
     Cleaned {
         /// Cursor of the next page; `None` on the last one.
         next: Option<ObjectId>,
+        /// The size of all location records.
+        held_bytes: u64,
     },
     Tick,
 }
@@ -213,6 +215,8 @@ pub struct PublisherStats {
     pub waiting: u64,
     /// Time of the oldest unpublished change.
     pub oldest: Option<MonotonicUs>,
+    /// Since when a sweep has been running.
+    pub sweep_since: Option<MonotonicUs>,
     /// Objects for which no holder had space when this node last published them.
     pub without_copy: u64,
     /// Publications that a holder has stored.

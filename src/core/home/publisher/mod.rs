@@ -70,6 +70,9 @@ const WARMUP_US: u64 = 30_000_000;
 /// Delay and interval of the cleanup of expired location records.
 const FIRST_CLEANUP_US: u64 = 600_000_000;
 const CLEANUP_INTERVAL_US: u64 = 3_600_000_000;
+/// A cleanup reads all copies, so the interval grows with them, to 1 MB/s on average.
+const CLEANUP_BYTE_US: u64 = 1;
+const CLEANUP_INTERVAL_US_MAX: u64 = RECORD_TTL_MS * 1_000;
 /// Interval between checkpoints while there is progress.
 const CHECKPOINT_US: u64 = 3_000_000;
 /// Upper bound on the time from a change's version to its notification: the timeout of a round.
@@ -210,7 +213,8 @@ impl Publisher {
     pub fn stats(&self) -> PublisherStats {
         let waiting = (self.queue.len() + self.moves.len()) as u64;
         let oldest = self.queue.oldest().into_iter().chain(self.moves.oldest()).min();
-        PublisherStats { waiting, oldest, without_copy: self.uncopied.count(), ..self.stats }
+        let sweep_since = self.sweep.as_ref().map(|sweep| sweep.since);
+        PublisherStats { waiting, oldest, sweep_since, without_copy: self.uncopied.count(), ..self.stats }
     }
 
     fn handle_event(&mut self, now: Now, event: PublisherEvent) {
@@ -263,10 +267,12 @@ impl Publisher {
                 results.into_iter().for_each(|(id, result)| self.on_result(now, id, result));
             }
             PublisherEvent::BytesSent { bytes } => self.spend(bytes, false),
-            PublisherEvent::Cleaned { next: None } => {
-                self.cleanup_at = Some(at.plus_us(CLEANUP_INTERVAL_US));
+            PublisherEvent::Cleaned { next: None, held_bytes } => {
+                let pause_us = CLEANUP_BYTE_US.saturating_mul(held_bytes);
+                self.cleanup_at =
+                    Some(at.plus_us(pause_us.clamp(CLEANUP_INTERVAL_US, CLEANUP_INTERVAL_US_MAX)));
             }
-            PublisherEvent::Cleaned { next } => {
+            PublisherEvent::Cleaned { next, .. } => {
                 self.out.push(PublisherEffect::Cleanup { after: next });
             }
             PublisherEvent::Moved { .. } | PublisherEvent::Members(_) | PublisherEvent::Tick => {}
@@ -407,7 +413,7 @@ impl Publisher {
             self.sweep_at = Some(at.plus_us(wait_us.min(SWEEP_US)));
         }
         if let Some(cursor) = sweep {
-            self.start_sweep(cursor);
+            self.start_sweep(at, cursor);
         }
     }
 
@@ -415,14 +421,14 @@ impl Publisher {
         let Some(epoch) = self.group.as_ref().map(|group| group.epoch) else { return };
         if self.sweep.is_none() && self.sweep_at.is_some_and(|at| at <= now) {
             self.sweep_at = Some(now.plus_us(SWEEP_US));
-            self.start_sweep(SweepCursor { epoch, after: None });
+            self.start_sweep(now, SweepCursor { epoch, after: None });
         }
     }
 
-    fn start_sweep(&mut self, from: SweepCursor) {
+    fn start_sweep(&mut self, now: MonotonicUs, from: SweepCursor) {
         self.sweeps += 1;
         self.uncopied.on_sweep();
-        self.sweep = Some(Sweep::new(self.sweeps, from, self.queue.in_flight_ids()));
+        self.sweep = Some(Sweep::new(self.sweeps, now, from, self.queue.in_flight_ids()));
     }
 
     fn continue_sweep(&mut self, now: MonotonicUs) {

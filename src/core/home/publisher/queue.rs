@@ -32,6 +32,8 @@ pub enum PublishCause {
     Moved([Version; 2]),
     /// Only a quorum can tell the object's state.
     Unknown,
+    /// A sweep has reached the object. Holders that have its current copy need only a refresh.
+    Sweep,
     /// The holders have changed. Those among these earlier nodes have the copy already.
     Handoff(Arc<KnownPeers>),
 }
@@ -156,7 +158,7 @@ impl PublishQueue {
         if self.objects.contains_key(&id) {
             return None;
         }
-        self.insert(id.clone(), Waiting::new(now, PublishCause::Unknown, None));
+        self.insert(id.clone(), Waiting::new(now, PublishCause::Sweep, None));
         self.take(id)
     }
 

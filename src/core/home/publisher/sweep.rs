@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{PublisherEffect, SweepCursor};
-use crate::{model::object::ObjectId, register::RegisterCursor};
+use crate::{model::{object::ObjectId, time::MonotonicUs}, register::RegisterCursor};
 
 /// The next page is read once fewer ids than this are left.
 const PAGE_LOW: usize = 256;
@@ -12,6 +12,8 @@ const PAGE_LOW: usize = 256;
 pub(super) struct Sweep {
     /// Sequence number, to discard pages read for an earlier sweep.
     pub number: u64,
+    /// When it has begun or, after a restart, resumed.
+    pub since: MonotonicUs,
     /// The group epoch for which the sweep counts.
     pub epoch: u64,
     /// Listed objects whose publication has not begun.
@@ -35,9 +37,10 @@ enum Listing {
 }
 
 impl Sweep {
-    pub fn new(number: u64, from: SweepCursor, in_flight_at_start: BTreeSet<ObjectId>) -> Self {
+    pub fn new(number: u64, since: MonotonicUs, from: SweepCursor, in_flight_at_start: BTreeSet<ObjectId>) -> Self {
         Self {
             number,
+            since,
             epoch: from.epoch,
             ids: VecDeque::new(),
             in_flight_at_start,

@@ -129,7 +129,7 @@ impl Harness {
                 let [found, next] = [found, read].map(|one| one.map(|(id, _)| id.clone()));
                 return Some(PublisherEvent::Searched { search, ids: Vec::from_iter(found), next });
             }
-            PublisherEffect::Cleanup { .. } => return Some(PublisherEvent::Cleaned { next: None }),
+            PublisherEffect::Cleanup { .. } => return Some(PublisherEvent::Cleaned { next: None, held_bytes: 0 }),
             PublisherEffect::Checkpoint(checkpoint) => self.checkpoints.push(checkpoint),
             PublisherEffect::AllPublished { epoch } => self.complete.push(epoch),
             PublisherEffect::Lagging { .. } => self.lags += 1,
@@ -255,7 +255,7 @@ fn sweep_ignores_work_begun_before_it() {
     };
     let list = |sweep| PublisherEffect::List { sweep, after: None };
     let publish = || {
-        let tasks = vec![PublishTask { id: id(1), cause: PublishCause::Unknown }];
+        let tasks = vec![PublishTask { id: id(1), cause: PublishCause::Sweep }];
         PublisherEffect::Publish(PublishBatch { tasks, bytes_max: 5_000, is_large: false })
     };
     let published = || {
