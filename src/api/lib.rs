@@ -13,6 +13,7 @@ mod area;
 pub mod backend;
 mod balance;
 mod batch;
+mod compaction;
 mod cursor;
 pub mod demo;
 mod edit;

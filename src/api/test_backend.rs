@@ -334,6 +334,7 @@ impl TestNode {
             config,
         });
         backend.share_summary();
+        backend.share_compaction();
         let mut children = vec![membership_spec];
         children.extend(storage.children);
         let root = RootSupervisor::start(&system, "node", children).await.unwrap();

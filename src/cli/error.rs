@@ -188,6 +188,11 @@ pub(super) enum CliError {
         humantime::format_duration(*.within)
     )]
     StillRepairing { within: Duration },
+    /// `nomad history purge` cannot complete its compaction.
+    #[error(
+        "erased and hidden positions may still be on the disks: {reason}. Then run the command again"
+    )]
+    Uncompacted { reason: String },
     /// `nomad dev` was asked for zero nodes.
     #[error("--peers 0 and --super-peers 0 make a network of no nodes")]
     NoNodes,

@@ -23,6 +23,7 @@ use nomad_core::{
         position::{ObjectPosition, Spot},
         time::{UnixMs, UnixSecs},
     },
+    read::compaction::CompactionProgress,
     register::{
         Ballot, CarriedState, GroupVersionVector, Register, RegisterWrites, ShardState, Value,
         shard_of,
@@ -252,7 +253,9 @@ impl StoreJob {
             }),
             Self::Sweep { done, .. } => done(Err(error)),
             Self::CheckPrefix { done, .. } => done(Err(error)),
-            Self::Holder(HolderJob { done, .. }) | Self::Refresh(RefreshJob { done, .. }) => done(Err(error)),
+            Self::Holder(HolderJob { done, .. }) | Self::Refresh(RefreshJob { done, .. }) => {
+                done(Err(error))
+            }
             Self::Registers(job) => (job.done)(Err(error)),
             Self::Outbox(OutboxJob { done, .. })
             | Self::Cleanup(CleanupJob { done, .. })
@@ -589,6 +592,10 @@ pub trait ObjectStore: Send + Sync + 'static {
 
     /// Starts to index the shapes, unless that has been done for this geometry. Only the group knows it.
     fn index_shapes(&self, geometry: Geometry);
+
+    /// Starts a compaction that removes all overwritten and deleted data from the store's files, unless one has been started with
+    /// this ticket. Returns its progress.
+    fn compact(&self, ticket: u64) -> CompactionProgress;
 
     /// Returns whether the positions and the shapes are indexed.
     fn has_indexes(&self) -> bool;

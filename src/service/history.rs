@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+
 use crate::{DurabilityScope, ErrorKind, ListingScope, ServiceCall, ServiceError, TriggerInfo};
 use nomad_actors::home_path::JobFailure;
 use nomad_core::{
@@ -15,6 +17,20 @@ use nomad_core::{
     register::error::ReplicationError,
     trigger::{Catalog, Rule, TriggerError, check_name},
 };
+
+/// The segments that one request of a purge examines, and those that it changes at a time.
+const PURGE_PAGE_LEN: usize = 1_000;
+const PURGES_IN_FLIGHT_MAX: usize = 32;
+
+/// The result of one request of a purge.
+#[derive(Debug, Clone, Default)]
+pub struct PurgedPage {
+    /// The number of segments that it has examined, and of positions that it has removed.
+    pub examined: u64,
+    pub removed: u64,
+    /// Exclusive cursor of the next page.
+    pub next: Option<ObjectId>,
+}
 
 /// A history rule with its state in the whole network.
 #[derive(Debug, Clone)]
@@ -52,6 +68,14 @@ impl HistoryInfo {
             backlog: report.queue.into(),
             missing,
         })
+    }
+}
+
+/// Turns an error that says that nothing was done into an unknown outcome, if something may have been.
+fn after_writes(error: ServiceError, has_written: bool) -> ServiceError {
+    match error.kind() {
+        ErrorKind::Busy | ErrorKind::Unavailable if has_written => ReplicationError::Unknown.into(),
+        _ => error,
     }
 }
 
@@ -159,28 +183,27 @@ impl ServiceCall {
     }
 
     async fn run_job<J: Job>(&mut self, job: &mut J) -> Result<J::Output, ServiceError> {
-        match Box::pin(self.service.writes.homes.run_job(self.from, self.cx, job)).await {
-            Ok(output) => {
-                self.scope = DurabilityScope::Quorum;
-                Ok(output)
-            }
-            Err(JobFailure::Path(error)) => Err(error.into()),
-            Err(JobFailure::Refused(error)) => Err(error.into()),
-        }
+        let output = self.run_concurrent_job(job).await?;
+        self.scope = DurabilityScope::Quorum;
+        Ok(output)
+    }
+
+    async fn run_concurrent_job<J: Job>(&self, job: &mut J) -> Result<J::Output, ServiceError> {
+        let ended = Box::pin(self.service.writes.homes.run_job(self.from, self.cx, job)).await;
+        ended.map_err(|failure| match failure {
+            JobFailure::Path(error) => error.into(),
+            JobFailure::Refused(error) => error.into(),
+        })
+    }
+
+    /// A wrong clock would take samples for expired.
+    fn ensure_clock(&self) -> Result<(), ServiceError> {
+        self.service.system.clock.fault().map_or(Ok(()), |fault| Err(ServiceError::Clock(fault)))
     }
 
     async fn run_update(&mut self, mut update: Update) -> Result<Updated, ServiceError> {
-        self.service
-            .system
-            .clock
-            .fault()
-            .map_or(Ok(()), |fault| Err(ServiceError::Clock(fault)))?;
-        self.run_job(&mut update).await.map_err(|error| match error.kind() {
-            ErrorKind::Busy | ErrorKind::Unavailable if update.has_written() => {
-                ReplicationError::Unknown.into()
-            }
-            _ => error,
-        })
+        self.ensure_clock()?;
+        self.run_job(&mut update).await.map_err(|error| after_writes(error, update.has_written()))
     }
 
     /// Waits until the moves that this node has acknowledged are in the subject's register.
@@ -216,6 +239,53 @@ impl ServiceCall {
         let erasure = Update::erase(self.subject(id).await?, from, to)?;
         self.replicate_moves(id).await?;
         self.run_update(erasure).await
+    }
+
+    /// Removes the positions before a rule's retention from a page of its segments (history rule 11). A request can be repeated.
+    pub async fn purge_history(
+        &mut self,
+        name: &str,
+        after: Option<&str>,
+    ) -> Result<PurgedPage, ServiceError> {
+        self.authorize(Access::check_admin)?;
+        check_name(name)?;
+        self.ensure_clock()?;
+        // This node must not act on a retention that another has lengthened.
+        if !self.trigger_peers().synchronize(Vec::new()).await {
+            return Err(TriggerError::NoMajority.into());
+        }
+        let rule = self.with_catalog(|it| it.rules().history(name).cloned()).await??;
+        let into = rule.spec.history.as_ref().map_or("", |spec| &spec.into);
+        let prefix = format!("{into}{}", rule.spec.subjects);
+        let page = self.list_prefix(&ListingScope::Network, &prefix, after, PURGE_PAGE_LEN).await?;
+        let clock = &self.service.system.clock;
+        let format = self.service.writes.homes.segment_format();
+        let end = self.scan_end();
+        let mut purged = PurgedPage { next: page.next, ..PurgedPage::default() };
+        for items in page.items.chunks(PURGES_IN_FLIGHT_MAX) {
+            let jobs = self.trigger_peers().catalog.with(|catalog| {
+                let job = |id| Update::purge(catalog, id, format, clock.wall());
+                Vec::from_iter(items.iter().filter_map(|item| job(&item.id)))
+            });
+            let run = |mut job: Update| {
+                let this = &*self;
+                async move { this.run_concurrent_job(&mut job).await }
+            };
+            let updates: Result<Vec<_>, _> = stream::iter(jobs)
+                .map(run)
+                .buffer_unordered(PURGES_IN_FLIGHT_MAX)
+                .try_collect()
+                .await;
+            let updates = updates.map_err(|error| after_writes(error, true))?;
+            purged.removed += updates.iter().map(|it| it.erased).sum::<u64>();
+            purged.examined += items.len() as u64;
+            if end <= clock.monotonic() {
+                purged.next = items.last().map(|item| item.id.clone());
+                break;
+            }
+        }
+        self.scope = DurabilityScope::Quorum;
+        Ok(purged)
     }
 
     pub async fn saved_history(&self) -> Result<SavedHistory, ServiceError> {

@@ -16,6 +16,7 @@ mod backup;
 mod balance;
 mod batch;
 mod call;
+mod compaction;
 mod conflicts;
 #[deny(missing_docs, reason = "part of the library API")]
 mod durability;
@@ -57,7 +58,7 @@ pub use self::{
     durability::{DurabilityGuarantee, DurabilityScope},
     error::{ErrorKind, RETRY_AFTER, ServiceError},
     execute::{Outcome, Output},
-    history::{HistoryInfo, SavedHistory},
+    history::{HistoryInfo, PurgedPage, SavedHistory},
     legacy_tier_migration::LegacyMigration,
     listing::{ListingError, ListingScope},
     network::GroupReadRpcHandler,

@@ -134,6 +134,9 @@ impl ReadPath {
             }
             GroupReadRequest::Imported => GroupReadResponse::Imported(self.imported()),
             GroupReadRequest::Summaries => GroupReadResponse::Summaries(self.summaries(cx).await),
+            GroupReadRequest::Compaction(request) => {
+                GroupReadResponse::Compaction(self.compact_members(cx, request).await)
+            }
             GroupReadRequest::Load { samples } => {
                 GroupReadResponse::Load(self.load(samples as usize).await.map(Box::new))
             }

@@ -16,9 +16,9 @@ use nomad_core::{
 };
 use nomad_runtime::RequestContext;
 
-const MEMBER_TIMEOUT_US: u64 = 1_000_000;
+pub(crate) const MEMBER_TIMEOUT_US: u64 = 1_000_000;
 /// A group may wait for one of its members before it responds.
-const GROUP_TIMEOUT: Duration = Duration::from_micros(2 * MEMBER_TIMEOUT_US);
+pub(crate) const GROUP_TIMEOUT: Duration = Duration::from_micros(2 * MEMBER_TIMEOUT_US);
 
 type Summaries = BTreeMap<NodeId, NodeSummary>;
 

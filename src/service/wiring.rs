@@ -243,6 +243,7 @@ impl Storage {
         let listing =
             ListingRpcHandler::new(system.clone(), reader.clone(), Arc::clone(view), local.clone());
         let summary = Arc::clone(&listing.summary);
+        let compaction = Arc::clone(&listing.compaction);
         let handlers = [
             (Service::Replica, member_filter.wrap(Service::Replica, replicas)),
             (Service::Listing, member_filter.wrap(Service::Listing, listing)),
@@ -257,6 +258,7 @@ impl Storage {
         let mut reads = ReadPath::new(system.clone(), reader, local, of_group);
         reads.ledger = Arc::clone(&stats.ledger);
         reads.summary = summary;
+        reads.compaction = compaction;
         let writes = WritePath {
             store: Arc::clone(store),
             view: Arc::clone(view),

@@ -6,12 +6,19 @@
 //!
 //! Disk usage is then at most twice the live bytes plus [`SPACE_OVERHEAD_BYTES`]. On a nearly full
 //! disk the threshold is lower, and no compaction begins unless its output fits.
+//!
+//! A requested compaction also replaces the journals, and ends only when no former file is left.
 
-use std::{fs, thread, time::Duration};
+use std::{fs, path::Path, thread, time::Duration};
 
-use tracing::{debug, warn};
+use fjall::AbstractTree as _;
+use parking_lot::Mutex;
+use tracing::{debug, info, warn};
 
-use super::{engine::Engine, fjall_store::StoreShared, format::KEY_NOTHING};
+use super::{
+    engine::Engine, fjall_store::StoreShared, format::KEY_FILLER, journal_check::journals,
+};
+use nomad_core::read::compaction::{CompactionProgress, Tickets};
 
 /// Tolerated table size in addition to twice the live bytes.
 const TABLE_SLACK_BYTES: u64 = 16 << 20;
@@ -26,9 +33,61 @@ const POLLS_MAX: u32 = 6_000;
 /// Delay after a compaction that failed or did not fit.
 const RETRY_DELAY_US: u64 = 10_000_000;
 
+/// The size of each write that fills a journal. Small, because the next fsync of a batch waits for it.
+const FILLER_BYTES: usize = 256 << 10;
+/// Enough to end a journal, and then to flush its last memtable.
+const FILLERS_MAX: u64 = 2 * JOURNAL_BYTES_MAX / FILLER_BYTES as u64;
+/// Interval and number of flushes in the wait for the snapshots of running reads.
+const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(500);
+const SNAPSHOT_POLLS_MAX: u32 = 120;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum RequestState {
+    Waiting,
+    Running,
+    Ended(Result<(), String>),
+}
+
+/// The requests for a compaction. One that arrives during a compaction waits for the next.
+#[derive(Debug, Default)]
+pub(super) struct RequestedCompactions(Mutex<Tickets<RequestState>>);
+
+impl RequestedCompactions {
+    pub fn request(&self, ticket: u64) -> CompactionProgress {
+        let mut tickets = self.0.lock();
+        match tickets.get_mut(ticket) {
+            Some(RequestState::Ended(Ok(()))) => return CompactionProgress::Done,
+            Some(RequestState::Ended(Err(reason))) => {
+                return CompactionProgress::Failed(reason.clone());
+            }
+            Some(RequestState::Waiting | RequestState::Running) => {}
+            None => tickets.insert(ticket, RequestState::Waiting),
+        }
+        CompactionProgress::Running
+    }
+
+    pub fn has_waiting(&self) -> bool {
+        self.0.lock().values_mut().any(|state| *state == RequestState::Waiting)
+    }
+
+    /// Returns whether any request was in the state `from`.
+    fn advance(&self, from: &RequestState, to: &RequestState) -> bool {
+        let mut tickets = self.0.lock();
+        tickets
+            .values_mut()
+            .filter(|state| *state == from)
+            .map(|state| state.clone_from(to))
+            .count()
+            > 0
+    }
+}
+
 impl StoreShared {
-    /// Whether enough space is reclaimable to justify a compaction.
+    /// Whether a compaction is requested, or enough space is reclaimable to justify one.
     pub fn needs_compaction(&self) -> bool {
+        if self.compactions.has_waiting() {
+            return true;
+        }
         let now = self.options.clock.monotonic();
         if self.compaction_failed_at.lock().is_some_and(|at| now.since(at) < RETRY_DELAY_US) {
             return false;
@@ -60,7 +119,11 @@ impl StoreShared {
         let slot = self.engine.read();
         let Some(engine) = slot.as_ref() else { return };
         let before = engine.objects.disk_space();
-        match self.rewrite(engine) {
+        let is_requested = self.compactions.advance(&RequestState::Waiting, &RequestState::Running);
+        let result =
+            if is_requested { self.replace_files(engine) } else { self.reclaim_space(engine) };
+        self.compactions.advance(&RequestState::Running, &RequestState::Ended(result.clone()));
+        match result {
             Ok(()) => {
                 debug!(before, after = engine.objects.disk_space(), "tables were compacted")
             }
@@ -73,25 +136,45 @@ impl StoreShared {
         self.measure(engine);
     }
 
-    fn rewrite(&self, engine: &Engine) -> Result<(), String> {
-        flush(engine)?;
-        // Two compactions at once would need the space twice.
-        for _ in (0..POLLS_MAX).take_while(|_| engine.db.active_compactions() > 0) {
-            thread::park_timeout(POLL_INTERVAL);
-        }
-        release_tables(engine)?;
+    fn reclaim_space(&self, engine: &Engine) -> Result<(), String> {
+        await_engine(engine)?;
         if !self.has_dead_data(engine) {
             return Ok(());
         }
-        let needed = self.rewrite_bytes() / 10 * 11 + self.needed_bytes();
-        if let Some(free) = self.free_bytes().filter(|free| *free < needed) {
-            return Err(format!(
-                "it needs {needed} bytes, and {free} are free; free some disk space"
-            ));
+        self.ensure_room(0)?;
+        engine.merge_levels()
+    }
+
+    fn replace_files(&self, engine: &Engine) -> Result<(), String> {
+        info!("rewriting the store on request");
+        let start = engine.db.seqno();
+        await_engine(engine)?;
+        self.ensure_room(JOURNAL_BYTES_MAX)?;
+        replace_journals(engine, &self.options.dir)?;
+        await_snapshots(engine, || engine.unseen_before() >= start)?;
+        let first_new_table = engine.objects.tree.get_next_table_id();
+        engine.merge_levels()?;
+        let is_former = |file: fs::DirEntry| {
+            file.file_name()
+                .to_str()
+                .and_then(|name| name.parse().ok())
+                .is_some_and(|id: u64| id < first_new_table)
+        };
+        let tables = engine.objects.path().join("tables");
+        await_snapshots(engine, || {
+            fs::read_dir(&tables).is_ok_and(|files| !files.flatten().any(is_former))
+        })
+    }
+
+    /// Checks that the rewritten tables fit, and this much more.
+    fn ensure_room(&self, extra_bytes: u64) -> Result<(), String> {
+        let needed = self.rewrite_bytes() / 10 * 11 + self.needed_bytes() + extra_bytes;
+        match self.free_bytes().filter(|free| *free < needed) {
+            Some(free) => {
+                Err(format!("it needs {needed} bytes, and {free} are free; free some disk space"))
+            }
+            None => Ok(()),
         }
-        let compacted = engine.objects.major_compact();
-        compacted.map_err(|error| self.damage.classify(&error).to_string())?;
-        release_tables(engine)
     }
 
     /// Updates the disk usage in the stats.
@@ -102,13 +185,38 @@ impl StoreShared {
     }
 }
 
-/// Has the engine remove replaced tables, which it does once it has flushed something after them.
-fn release_tables(engine: &Engine) -> Result<(), String> {
-    engine.objects.remove(KEY_NOTHING).map_err(|error| error.to_string())?;
-    flush(engine)
+/// Flushes, and waits for the compactions that this causes. Two compactions at once would need the space twice.
+fn await_engine(engine: &Engine) -> Result<(), String> {
+    engine.flush()?;
+    for _ in (0..POLLS_MAX).take_while(|_| engine.db.active_compactions() > 0) {
+        thread::park_timeout(POLL_INTERVAL);
+    }
+    engine.release_tables()
 }
 
-fn flush(engine: &Engine) -> Result<(), String> {
-    engine.objects.rotate_memtable().map_err(|error| error.to_string())?;
-    engine.wait_flushed(0)
+/// The engine begins a new journal only when the last one is full.
+fn replace_journals(engine: &Engine, dir: &Path) -> Result<(), String> {
+    let former = journals(dir).map_err(|error| error.to_string())?;
+    let is_left = || former.iter().any(|(_, path)| path.exists());
+    let filler = fjall::Slice::from(vec![0; FILLER_BYTES]);
+    for _ in (0..FILLERS_MAX).take_while(|_| is_left()) {
+        engine.wait_flushed(1)?;
+        engine.objects.insert(KEY_FILLER, filler.clone()).map_err(|error| error.to_string())?;
+        thread::park_timeout(POLL_INTERVAL / 4);
+    }
+    engine.objects.remove(KEY_FILLER).map_err(|error| error.to_string())?;
+    engine.flush()?;
+    if is_left() { Err("the engine retains a former journal".into()) } else { Ok(()) }
+}
+
+/// Waits for a condition that the end of earlier reads, and then a flush, bring about.
+fn await_snapshots(engine: &Engine, is_done: impl Fn() -> bool) -> Result<(), String> {
+    for _ in 0..SNAPSHOT_POLLS_MAX {
+        engine.release_tables()?;
+        if is_done() {
+            return Ok(());
+        }
+        thread::park_timeout(SNAPSHOT_POLL_INTERVAL);
+    }
+    Err("the engine has retained former tables for a minute".into())
 }

@@ -20,6 +20,7 @@ use super::{
     batch::QueuedJob,
     boots,
     cache::RegisterCache,
+    compaction::RequestedCompactions,
     corruption::CorruptionTracker,
     dir_check::DirIdentity,
     engine::Engine,
@@ -45,6 +46,7 @@ use nomad_core::{
         position::ObjectPosition,
         time::{MonotonicUs, UnixMs, UnixSecs},
     },
+    read::compaction::CompactionProgress,
     register::{CarriedState, GroupVersionVector, Register, ShardState, Value},
     spatial::{Density, Effort, Positions, SpatialQuery, SpatialResponse, SpatialSearch},
     world::{Extent, Geometry, World},
@@ -91,6 +93,7 @@ pub(super) struct StoreShared {
     /// The free bytes that this check has found; 0 if unknown.
     pub checked_free_bytes: AtomicU64,
     pub compaction_failed_at: Mutex<Option<MonotonicUs>>,
+    pub compactions: RequestedCompactions,
     pub writer_failed: AtomicBool,
     /// The latest wall time seen, so that a clock that is set back does not revive expired objects.
     latest_ms: AtomicU64,
@@ -140,6 +143,7 @@ impl FjallStore {
             space_checked_at_us: AtomicU64::new(0),
             checked_free_bytes: AtomicU64::new(0),
             compaction_failed_at: Mutex::default(),
+            compactions: RequestedCompactions::default(),
             writer_failed: AtomicBool::new(false),
             latest_ms: AtomicU64::new(found.latest.0),
             latest_version: AtomicU64::new(clock.last().time),
@@ -417,6 +421,15 @@ impl ObjectStore for FjallStore {
         };
         if thread::Builder::new().name("nomad-shapes".into()).spawn(run).is_err() {
             self.shared.shapes.clear();
+        }
+    }
+
+    fn compact(&self, ticket: u64) -> CompactionProgress {
+        match self.health() {
+            StoreHealth::ReadOnly { reason } | StoreHealth::Failed { reason } => {
+                CompactionProgress::Failed(reason)
+            }
+            _ => self.shared.compactions.request(ticket),
         }
     }
 

@@ -64,6 +64,8 @@ pub const KEY_LOOSE: &[u8] = b"\x01loose";
 pub const KEY_LIVE: &[u8] = b"\x01live";
 /// Has no record. Removing it is a write that changes nothing.
 pub const KEY_NOTHING: &[u8] = b"\x01nothing";
+/// Has a record only while a compaction fills the journal.
+pub const KEY_FILLER: &[u8] = b"\x01filler";
 pub const TAG_METADATA: u8 = 1;
 pub const TAG_EXPIRY: u8 = 4;
 

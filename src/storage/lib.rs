@@ -28,6 +28,7 @@ mod fjall_store;
 mod format;
 mod indexer;
 mod journal_check;
+mod levels;
 mod listing;
 mod local_records;
 mod location_records;

@@ -39,7 +39,8 @@ pub fn refresh_key(id: &ObjectId) -> Vec<u8> {
 /// Gives a copy the time of its stored refresh. A corrupt refresh counts as none.
 pub fn with_refresh(mut location: LocationRecord, refresh: Option<Bytes>) -> LocationRecord {
     let refresh = refresh.as_deref().and_then(decode_checked);
-    if let Some((RefreshRecord { refresh, .. }, copy)) = refresh.zip(location.record.as_deref_mut()) {
+    if let Some((RefreshRecord { refresh, .. }, copy)) = refresh.zip(location.record.as_deref_mut())
+    {
         refresh.attach_to(copy);
     }
     location

@@ -34,6 +34,7 @@ use nomad_core::{
         position::ObjectPosition,
         time::{UnixMs, UnixSecs},
     },
+    read::compaction::CompactionProgress,
     register::{CarriedState, GroupVersionVector, Register, ShardState, Value},
     spatial::{Density, Effort, Positions, SpatialQuery, SpatialResponse, SpatialSearch},
     world::{Extent, Geometry, World},
@@ -423,6 +424,11 @@ impl ObjectStore for MemoryStore {
                 listing::shapes(&self.state().records, after, &self.search_cache)
             });
         }
+    }
+
+    /// A map retains nothing that it has replaced.
+    fn compact(&self, _: u64) -> CompactionProgress {
+        CompactionProgress::Done
     }
 
     fn has_indexes(&self) -> bool {

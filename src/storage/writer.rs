@@ -392,7 +392,7 @@ impl Writer {
             return self.shared.set_health(StoreHealth::ReadOnly { reason });
         }
         self.shared.check_space(0);
-        if self.shared.is_low_on_space() {
+        if self.shared.is_low_on_space() || self.shared.compactions.has_waiting() {
             self.start_compaction();
         }
     }
@@ -535,7 +535,9 @@ pub(super) fn value_bytes(job: &StoreJob) -> usize {
             changes.iter().map(|(_, it)| it.as_ref().map_or(0, |it| it.len()) + RECORD_BYTES).sum()
         }
         StoreJob::Holder(job) => job.size_bytes(),
-        StoreJob::Refresh(job) => job.refreshes.iter().map(|it| it.copy.size_bytes() + it.proof.len()).sum(),
+        StoreJob::Refresh(job) => {
+            job.refreshes.iter().map(|it| it.copy.size_bytes() + it.proof.len()).sum()
+        }
         StoreJob::Registers(job) => {
             let registers = job.commits.iter().flat_map(|commit| &commit.writes);
             let values = registers.map(|(_, it)| it.as_ref().map_or(0, |it| it.value.len_bytes()));

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 
 use crate::stores::*;
+use nomad_core::home::refresh::{CopyName, Refresh, RefreshOutcome};
 use nomad_core::{
     group::credentials::GroupCertificate,
     home::{
@@ -15,7 +16,6 @@ use nomad_core::{
     },
     model::{node_id::NodeId, object::ObjectId, time::UnixMs},
 };
-use nomad_core::home::refresh::{CopyName, Refresh, RefreshOutcome};
 use nomad_ports::{
     holders::{CheckpointJob, CleanupJob, HolderJob, LocationCleanup, RefreshJob},
     object_store::StoreJob,
@@ -134,8 +134,14 @@ fn refresh_outlasts_a_restart_and_ends_with_its_copy() {
         test_store.clock.set_wall(hours(60));
         test_store.tidy(vec![a.clone()], false);
         let location = test_store.store.location_record(&a).unwrap().unwrap();
-        assert_eq!(test_store.store.location_records(None, 9).unwrap(), [(a.clone(), location.clone())]);
-        assert_eq!(location.record.unwrap().payload, PublishedObject { at: hours(40), ..held.clone() });
+        assert_eq!(
+            test_store.store.location_records(None, 9).unwrap(),
+            [(a.clone(), location.clone())]
+        );
+        assert_eq!(
+            location.record.unwrap().payload,
+            PublishedObject { at: hours(40), ..held.clone() }
+        );
 
         test_store.clock.set_wall(hours(89));
         test_store.tidy(vec![a], false);

@@ -6,6 +6,7 @@
     reason = "a failed unwrap here is a failed test"
 )]
 
+mod compaction;
 mod corruption;
 mod damaged_tables;
 mod disk_space;

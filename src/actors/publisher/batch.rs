@@ -45,7 +45,11 @@ struct LocalState {
 
 impl PublisherArgs {
     /// Publishes a batch. Returns a result for each task, and the bytes sent.
-    pub(super) async fn publish(&self, clock: &dyn Clock, mut batch: PublishBatch) -> (Results, u64) {
+    pub(super) async fn publish(
+        &self,
+        clock: &dyn Clock,
+        mut batch: PublishBatch,
+    ) -> (Results, u64) {
         let all = |result| (batch.tasks.iter().map(|task| (task.id.clone(), result)).collect(), 0);
         let successor = self.own.view.load().group().and_then(|table| table.draining_into.clone());
         if let Some(successor) = successor.map(GroupName::from) {
@@ -61,7 +65,8 @@ impl PublisherArgs {
         let credentials = self.own.log.borrow().credentials.clone();
         let Some(credentials) = credentials else { return all(PublishResult::Failed) };
         let sender = Sender { clock, credentials: &credentials, is_urgent: false };
-        let Refreshed { mut results, mut partial, bytes } = self.refresh(sender, &batch.tasks).await;
+        let Refreshed { mut results, mut partial, bytes } =
+            self.refresh(sender, &batch.tasks).await;
         let refreshed = BTreeSet::from_iter(results.iter().map(|(id, _)| id));
         batch.tasks.retain(|task| !refreshed.contains(&task.id));
         let (mut publications, unsent) = self.read(clock, credentials.group().into(), batch).await;
@@ -169,7 +174,9 @@ impl PublisherArgs {
         }
         let record = build_record(id, Arc::clone(group), state, clock.wall(), self.mode);
         let is_sent = |record: &_| self.status.sent_arrivals.take(clock.monotonic(), record);
-        let record = record.filter(|it| !matches!(cause, PublishCause::Unknown | PublishCause::Sweep) || !is_sent(it));
+        let record = record.filter(|it| {
+            !matches!(cause, PublishCause::Unknown | PublishCause::Sweep) || !is_sent(it)
+        });
         let up_to_date = match cause {
             PublishCause::Handoff(before) => before.holders(id),
             _ => Vec::new(),

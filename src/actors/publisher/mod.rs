@@ -376,7 +376,10 @@ impl PublisherActor {
                 let failure = PublisherEvent::Cleaned { next: None, held_bytes: 0 };
                 self.scan(cx, Some(Work::Publication), failure, move |args| {
                     let next = args.clean_up(now, after.as_ref())?;
-                    Ok(PublisherEvent::Cleaned { next, held_bytes: args.store.location_usage().0.bytes })
+                    Ok(PublisherEvent::Cleaned {
+                        next,
+                        held_bytes: args.store.location_usage().0.bytes,
+                    })
                 });
             }
             PublisherEffect::ReportUptime { to, uptime_us } => {

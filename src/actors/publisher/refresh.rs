@@ -58,7 +58,9 @@ impl PublisherArgs {
         let store = Arc::clone(&self.store);
         let group = sender.credentials.group();
         let mode = self.mode;
-        let read = move || Vec::from_iter(ids.iter().filter_map(|id| candidate(&*store, &group, mode, id)));
+        let read = move || {
+            Vec::from_iter(ids.iter().filter_map(|id| candidate(&*store, &group, mode, id)))
+        };
         let names = self.confirmed(&view, spawn_blocking(read).await.unwrap_or_default()).await;
         self.send_refreshes(sender, &view, names, at).await
     }
@@ -73,9 +75,11 @@ impl PublisherArgs {
     /// Returns the candidates whose ballots a quorum has. The members refuse during a change of members.
     async fn confirmed(&self, view: &View, candidates: Vec<Candidate>) -> Vec<CopyName> {
         let Some(table) = view.group() else { return Vec::new() };
-        let replicas = |candidate: &Candidate| ReplicaSet::of(&candidate.name.id, table.configuration());
-        let is_asked =
-            |node: &NodeId| *node != view.this.node && view.observation(node).liveness == Liveness::Alive;
+        let replicas =
+            |candidate: &Candidate| ReplicaSet::of(&candidate.name.id, table.configuration());
+        let is_asked = |node: &NodeId| {
+            *node != view.this.node && view.observation(node).liveness == Liveness::Alive
+        };
         let mut by_member = BTreeMap::<_, Vec<_>>::new();
         for candidate in &candidates {
             for node in replicas(candidate).nodes().map(|(_, node)| node).filter(is_asked) {
@@ -86,10 +90,16 @@ impl PublisherArgs {
             let mut ballots = BTreeMap::new();
             for ids in ids.chunks(HEADS_MAX) {
                 let group = table.name.clone();
-                let request = RepairRequest::Ballots { group, epoch: table.epoch(), ids: ids.to_vec() };
+                let request =
+                    RepairRequest::Ballots { group, epoch: table.epoch(), ids: ids.to_vec() };
                 let trace = TraceContext::default();
-                let asked =
-                    handler::ask::<RepairSweeperMsg>(&self.transport, node, trace, &request, MEMBER_TIMEOUT);
+                let asked = handler::ask::<RepairSweeperMsg>(
+                    &self.transport,
+                    node,
+                    trace,
+                    &request,
+                    MEMBER_TIMEOUT,
+                );
                 let Ok(RepairResponse::Ballots(found)) = asked.await else { break };
                 ballots.extend(ids.iter().cloned().zip(found));
             }
@@ -97,9 +107,13 @@ impl PublisherArgs {
         });
         let reports = join_all(asks).await;
         let has_quorum = |candidate: &Candidate| {
-            let agreeing =
-                reports.iter().filter(|(_, ballots)| ballots.get(&candidate.name.id) == Some(&candidate.accepted));
-            is_confirmed(&replicas(candidate), agreeing.map(|(node, _)| *node).chain([view.this.node]))
+            let agreeing = reports.iter().filter(|(_, ballots)| {
+                ballots.get(&candidate.name.id) == Some(&candidate.accepted)
+            });
+            is_confirmed(
+                &replicas(candidate),
+                agreeing.map(|(node, _)| *node).chain([view.this.node]),
+            )
         };
         candidates.into_iter().filter(has_quorum).map(|candidate| candidate.name).collect()
     }
@@ -117,27 +131,33 @@ impl PublisherArgs {
         for name in names {
             let recipients = self.recipients(&name.id, view, &[], &at_risk).await;
             if !recipients.is_guess && !recipients.holders.is_empty() {
-                recipients.all().for_each(|node| by_holder.entry(node).or_default().push(name.clone()));
+                recipients
+                    .all()
+                    .for_each(|node| by_holder.entry(node).or_default().push(name.clone()));
                 sent.push((name, recipients));
             }
         }
         let mut refreshed = Refreshed::default();
         let sizes = by_holder.values().flatten().map(CopyName::size_bytes);
         refreshed.bytes = (SIGNATURE_BYTES * by_holder.len() + sizes.sum::<usize>()) as u64;
-        let asks = by_holder.into_iter().map(async |(node, names)| {
-            (node, self.ask_to_refresh(sender, node, names, at).await)
-        });
+        let asks = by_holder
+            .into_iter()
+            .map(async |(node, names)| (node, self.ask_to_refresh(sender, node, names, at).await));
         let outcomes = BTreeMap::from_iter(join_all(asks).await);
         for (name, recipients) in sent {
             let claim = HomeClaim { epoch: name.epoch, group: sender.credentials.group().into() };
             let id = name.id.clone();
             let outcome_at = |node: &NodeId| outcomes.get(node)?.get(&id).copied();
             let tally = tally(claim, &recipients, outcome_at);
-            if tally.is_done() && recipients.all().all(|it| outcome_at(&it) != Some(RefreshOutcome::Missing)) {
+            if tally.is_done()
+                && recipients.all().all(|it| outcome_at(&it) != Some(RefreshOutcome::Missing))
+            {
                 refreshed.results.push((name.id, tally.result()));
             } else {
-                let up_to_date =
-                    recipients.all().filter(|it| outcome_at(it) == Some(RefreshOutcome::Refreshed)).collect();
+                let up_to_date = recipients
+                    .all()
+                    .filter(|it| outcome_at(it) == Some(RefreshOutcome::Refreshed))
+                    .collect();
                 refreshed.partial.insert(id, PartialRefresh { name, up_to_date });
             }
         }
@@ -153,7 +173,8 @@ impl PublisherArgs {
         at: UnixMs,
     ) -> BTreeMap<ObjectId, RefreshOutcome> {
         let ids = Vec::from_iter(names.iter().map(|name| name.id.clone()));
-        let batch = RefreshBatch::new(names, at, self.mode == OverlayMode::Full, sender.credentials);
+        let batch =
+            RefreshBatch::new(names, at, self.mode == OverlayMode::Full, sender.credentials);
         let Some(request) = batch.map(Box::new).map(HolderRequest::Refresh) else {
             return BTreeMap::new();
         };
@@ -182,9 +203,15 @@ fn tally(
 }
 
 /// Returns `None` if the object needs a publication in any case.
-fn candidate(store: &dyn LocationStore, group: &str, mode: OverlayMode, id: &ObjectId) -> Option<Candidate> {
+fn candidate(
+    store: &dyn LocationStore,
+    group: &str,
+    mode: OverlayMode,
+    id: &ObjectId,
+) -> Option<Candidate> {
     // Objects stored without a register all share one ballot, which identifies no value.
-    let head = store.register_head(id).ok()?.filter(|it| !it.is_damaged && it.accepted.epoch > 0)?;
+    let head =
+        store.register_head(id).ok()?.filter(|it| !it.is_damaged && it.accepted.epoch > 0)?;
     let claim = HomeClaim { epoch: head.copy_epoch?, group: group.into() };
     // The publication starts the check for a fork.
     let other_copy = store.location_record(id).ok()?.and_then(|location| location.record);
@@ -196,7 +223,10 @@ fn candidate(store: &dyn LocationStore, group: &str, mode: OverlayMode, id: &Obj
         epoch: claim.epoch,
         version: head.version?,
         // A pointer has no position.
-        position_version: head.position_version.filter(|_| mode == OverlayMode::Full).unwrap_or_default(),
+        position_version: head
+            .position_version
+            .filter(|_| mode == OverlayMode::Full)
+            .unwrap_or_default(),
     };
     Some(Candidate { name, accepted: head.accepted })
 }

@@ -386,7 +386,9 @@ impl RepairSweeper {
                     store_reads::ballots(store, &ids).map(RepairResponse::Ballots)
                 });
             }
-            RepairRequest::Heads { .. } | RepairRequest::Ballots { .. } => reply.send(RepairResponse::WrongScope),
+            RepairRequest::Heads { .. } | RepairRequest::Ballots { .. } => {
+                reply.send(RepairResponse::WrongScope)
+            }
             RepairRequest::Watermark { .. } => {
                 let response = |watermark: Option<Version>| {
                     watermark.map_or(RepairResponse::Busy, RepairResponse::Watermark)

@@ -133,7 +133,10 @@ pub(super) fn heads(
     ids.iter().map(read_head).collect()
 }
 
-pub(super) fn ballots(store: &dyn ObjectStore, ids: &[ObjectId]) -> Result<Vec<Ballot>, NoResponse> {
+pub(super) fn ballots(
+    store: &dyn ObjectStore,
+    ids: &[ObjectId],
+) -> Result<Vec<Ballot>, NoResponse> {
     let read_ballot = |id| {
         let head = store.register_head(id).map_err(|error| log_read_error(&error))?;
         Ok(head.filter(|it| !it.is_damaged).map_or(Ballot::NONE, |it| it.accepted))

@@ -14,7 +14,7 @@ use std::{sync::Arc, time::Duration};
 
 use strum::IntoStaticStr;
 
-pub use self::rpc::{CURRENT_QUERY_ENCODING, ListingRpcHandler, SummarySource};
+pub use self::rpc::{CURRENT_QUERY_ENCODING, CompactionSource, ListingRpcHandler, SummarySource};
 use super::shared::{
     blocking_reads::BlockingReads,
     local_read::{self, Fetched},

@@ -25,7 +25,10 @@ use nomad_core::{
     read::listing::{
         CurrentQuery, LISTED_MAX, ListingQuery, ListingRequest, ListingResponse, MemberSpatialPage,
     },
-    read::node_summary::NodeSummary,
+    read::{
+        compaction::{CompactionProgress, CompactionRequest},
+        node_summary::NodeSummary,
+    },
     register::error::ensure_member,
     spatial::{Effort, LONG_PAGE_MAX, Positions, SpatialSearch, Target, fit_into_message},
     world::AREA_BYTES_MAX,
@@ -46,6 +49,13 @@ pub const CURRENT_QUERY_ENCODING: u8 = 9;
 /// Builds this node's summary. The edge sets the function, because only the edge sees all parts of the node.
 pub type SummarySource = Arc<OnceLock<Box<dyn Fn() -> Option<NodeSummary> + Send + Sync>>>;
 
+/// Runs a step of a requested compaction at this node. The edge sets it too.
+pub type CompactionSource = Arc<
+    OnceLock<
+        Box<dyn Fn(CompactionRequest) -> BoxFuture<'static, CompactionProgress> + Send + Sync>,
+    >,
+>;
+
 /// A query that is served on the link's task, as a step of the actor.
 struct ShortQuery;
 
@@ -65,6 +75,7 @@ pub struct ListingRpcHandler {
     from: Arc<str>,
     inline_pause: InlinePause,
     pub summary: SummarySource,
+    pub compaction: CompactionSource,
 }
 
 impl ListingRpcHandler {
@@ -83,6 +94,7 @@ impl ListingRpcHandler {
             from: "link".into(),
             inline_pause: InlinePause::default(),
             summary: SummarySource::default(),
+            compaction: CompactionSource::default(),
         }
     }
 
@@ -192,6 +204,7 @@ impl PeerHandler for ListingRpcHandler {
         let (actor, name) = (self.actor.clone(), Arc::clone(&self.from));
         let (view, world) = (self.view.clone(), self.view.load().world);
         let summary = Arc::clone(&self.summary);
+        let compaction = Arc::clone(&self.compaction);
         Box::pin(async move {
             let cx = RequestContext { trace, deadline: Some(deadline) };
             let request = request?;
@@ -246,6 +259,10 @@ impl PeerHandler for ListingRpcHandler {
                 ListingRequest::Summary { .. } => Ok(Ok(ListingResponse::Summary(
                     summary.get().and_then(|build| build()).map(Box::new),
                 ))),
+                ListingRequest::Compaction { request, .. } => {
+                    let run = compaction.get().ok_or("this node is starting")?;
+                    Ok(Ok(ListingResponse::Compaction(run(request).await)))
+                }
                 ListingRequest::Density { .. } => {
                     let make = |reply| ReplicaReaderMsg::Density { world, reply };
                     let counted = actor.ask(&name, cx, make).await;

@@ -111,7 +111,7 @@ impl TriggerPeers {
     }
 
     /// Spreads rules, or without any compares with all peers. Returns whether a majority of the group has confirmed.
-    pub(super) async fn synchronize(&self, entries: Vec<Arc<Rule>>) -> bool {
+    pub async fn synchronize(&self, entries: Vec<Arc<Rule>>) -> bool {
         let make = |reply| RulesMsg::Synchronize { entries, reply };
         let receipt = self.rules.ask(self.actor.name(), RequestContext::default(), make).await;
         receipt.is_ok_and(Receipt::is_majority)

@@ -28,6 +28,7 @@ mod groups;
 mod header_check;
 pub(crate) mod history;
 mod history_backup;
+mod history_purge;
 mod history_rules;
 mod json;
 mod listing;

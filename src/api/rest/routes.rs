@@ -7,7 +7,7 @@ use futures::FutureExt as _;
 
 use super::{
     actors, adopt, adoption_report, backup, balance, batch, compat, conflicts, demo, edits, groups,
-    history, history_backup, history_rules, listing, location, log_level, members,
+    history, history_backup, history_purge, history_rules, listing, location, log_level, members,
     nearby::{self, FilterQuery},
     nodes, objects,
     ogc::{self, collections, items},
@@ -150,6 +150,7 @@ routes! {
         PUT: AdminChange => history_rules::put,
         DELETE: AdminChange => history_rules::delete,
     }
+    "/nomad/v1/history/purge".query(&[history_purge::PurgeQuery::NAMES]) { POST: AdminChange => history_purge::purge }
     "/nomad/v1/history/rules" { GET: Credential => history_rules::list }
     "/nomad/v1/trackers/osmand".body(Raw).for_devices() {
         GET: MOVE => trackers::osmand_query,
@@ -219,6 +220,7 @@ routes! {
         PUT: AdminChange => log_level::set,
     }
     "/nomad/v1/repair" { POST: AdminChange => repair::repair }
+    "/nomad/v1/compaction".query(&[history_purge::CompactionQuery::NAMES]) { POST: AdminChange => history_purge::compact }
     "/nomad/v1/revocations".body(Small).query(&[security::PageQuery::NAMES]) {
         GET: Admin => security::list,
         POST: AdminChange => security::revoke,

@@ -1,5 +1,6 @@
 //! `nomad history`: manages history rules, and prints and erases tracks.
 
+mod purge;
 mod track_writer;
 
 use std::time::Duration;
@@ -34,12 +35,13 @@ Examples:
   nomad history show van:7 --at 2026-05-17T09:30:00+02:00  where it was then
   nomad history show van:7 --from 7d --output gpx > van-7.gpx
   nomad history erase van:7 --from 3h --to 1h
+  nomad history purge
   nomad history rules
   nomad history stop fleet
 
 A TIME is one with an offset as above, Unix milliseconds, or how long ago it was, such as 90m.
 erase refuses a time before 1973 other than 0, such as one in seconds, and show warns of it.
-With security, show needs the grant history:ID, and erase also delete:ID. record and stop need admin.";
+With security, show needs the grant history:ID, and erase also delete:ID. record, purge and stop need admin.";
 
 const PATH: &str = "/nomad/v1/history";
 
@@ -55,6 +57,9 @@ pub(super) enum HistoryCommand {
     /// Erase an object's positions
     #[command(after_help = HISTORY_HELP)]
     Erase(EraseArgs),
+    /// Remove the erased positions, and those beyond their rule's retention, from the disks of all nodes
+    #[command(after_help = HISTORY_HELP)]
+    Purge(ConnectionArgs),
     /// List the rules, with the positions that wait to be stored
     #[command(after_help = HISTORY_HELP)]
     Rules(ShowArgs),
@@ -168,6 +173,9 @@ pub(super) fn run(command: Box<HistoryCommand>) -> Result<(), CliError> {
         }
         HistoryCommand::Erase(args) => {
             run_and_print(&args.connection, async |client| erase(&client, &args).await)
+        }
+        HistoryCommand::Purge(connection) => {
+            run_and_print(&connection, async |client| purge::run(&client).await)
         }
         HistoryCommand::Rules(args) => run_and_print(&args.connection, async |client| {
             client.show(rules_request(), args.output, rules_page).await

@@ -286,7 +286,11 @@ impl Signed<PublishedObject> {
         if !self.payload.is_plausible(now) {
             return Err(StatementError::Early);
         }
-        if self.verify() || refresh::is_refreshed(self) { Ok(()) } else { Err(StatementError::Unsigned) }
+        if self.verify() || refresh::is_refreshed(self) {
+            Ok(())
+        } else {
+            Err(StatementError::Unsigned)
+        }
     }
 }
 

@@ -12,7 +12,9 @@ use serde::{Deserialize, Serialize};
 use super::{
     GroupName, HomeEpoch,
     holder::check_time,
-    holder_message::{HomeClaim, PublishedObject, PublishedValue, Signed, StatementError, statement},
+    holder_message::{
+        HomeClaim, PublishedObject, PublishedValue, Signed, StatementError, statement,
+    },
     signed_batch::{self, BATCH_RECORDS_MAX, SIGNATURE_BYTES},
 };
 use crate::{
@@ -76,7 +78,10 @@ pub enum HeldCopy {
     Nothing,
     /// Another version, or a copy of another home.
     Other,
-    Named { at: UnixMs, missing_value_bytes: Option<u64> },
+    Named {
+        at: UnixMs,
+        missing_value_bytes: Option<u64>,
+    },
 }
 
 /// What a holder did with one refresh.
@@ -115,7 +120,12 @@ impl CopyName {
         let Self { id, epoch, version, position_version: position } = self;
         let numbers = [version.time, version.node, position.time, position.node, at.0];
         let claim = HomeClaim { epoch: *epoch, group: group.clone() };
-        statement(b"nomad refresh, version 1\0", id, &claim, &numbers.map(u64::to_be_bytes).concat())
+        statement(
+            b"nomad refresh, version 1\0",
+            id,
+            &claim,
+            &numbers.map(u64::to_be_bytes).concat(),
+        )
     }
 }
 
@@ -183,9 +193,15 @@ impl Refresh {
     }
 
     /// Returns a holder's outcome, and the record to store if the refresh is newer than the copy.
-    pub fn apply(self, held: HeldCopy, space: HolderSpace) -> (RefreshOutcome, Option<RefreshRecord>) {
+    pub fn apply(
+        self,
+        held: HeldCopy,
+        space: HolderSpace,
+    ) -> (RefreshOutcome, Option<RefreshRecord>) {
         let (at, missing_value_bytes) = match held {
-            HeldCopy::Nothing if !space.has_room_for_pointer => return (RefreshOutcome::Full, None),
+            HeldCopy::Nothing if !space.has_room_for_pointer => {
+                return (RefreshOutcome::Full, None);
+            }
             HeldCopy::Nothing | HeldCopy::Other => return (RefreshOutcome::Missing, None),
             HeldCopy::Named { at, missing_value_bytes } => (at, missing_value_bytes),
         };
@@ -221,7 +237,9 @@ pub struct HolderSpace {
 }
 
 /// Returns whether a copy has a valid refresh attached, and was itself signed by its home.
-pub(super) fn is_refreshed(Signed { payload, certificate, signature }: &Signed<PublishedObject>) -> bool {
+pub(super) fn is_refreshed(
+    Signed { payload, certificate, signature }: &Signed<PublishedObject>,
+) -> bool {
     let verify = || {
         let (signature, rest) = signature.split_at_checked(SIGNATURE_BYTES)?;
         let RefreshedProof { path, published_at, copy_proof } =
@@ -271,7 +289,11 @@ mod tests {
         for at in 0..record.signature.len() {
             let mut altered = record.clone();
             altered.signature[at] ^= 1;
-            assert_eq!(altered.check(&record.payload.id, LATER), Err(StatementError::Unsigned), "{at}");
+            assert_eq!(
+                altered.check(&record.payload.id, LATER),
+                Err(StatementError::Unsigned),
+                "{at}"
+            );
         }
     }
 
@@ -290,7 +312,8 @@ mod tests {
         let older = PublishedObject { version: Version::default(), ..pointer };
         let mut record = Signed::new(older, &ours).unwrap();
         assert_eq!(refresh().find_in_copy(Some(&record.payload)), HeldCopy::Other);
-        Refresh { copy: CopyName::of(&record.payload).unwrap(), ..refresh() }.attach_to(&mut record);
+        Refresh { copy: CopyName::of(&record.payload).unwrap(), ..refresh() }
+            .attach_to(&mut record);
         assert!(record.payload.at == LATER && !is_refreshed(&record));
     }
 
@@ -307,7 +330,8 @@ mod tests {
     fn holder_asks_only_for_a_copy_that_it_lacks_and_has_space_for() {
         use RefreshOutcome::{Full, Missing, Refreshed};
         let named = |at, missing_value_bytes| HeldCopy::Named { at, missing_value_bytes };
-        let space = |value_bytes, has_room_for_pointer| HolderSpace { value_bytes, has_room_for_pointer };
+        let space =
+            |value_bytes, has_room_for_pointer| HolderSpace { value_bytes, has_room_for_pointer };
         for (held, space, outcome, is_stored) in [
             (named(NOW, None), space(Some(0), false), Refreshed, true),
             (named(LATER, None), space(Some(9), true), Refreshed, false),

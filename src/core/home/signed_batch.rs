@@ -82,7 +82,10 @@ impl SignedBatch {
     }
 }
 
-fn sign_root(leaves: Vec<Hash>, credentials: &GroupCredentials) -> Option<(GroupCertificate, Vec<u8>)> {
+fn sign_root(
+    leaves: Vec<Hash>,
+    credentials: &GroupCredentials,
+) -> Option<(GroupCertificate, Vec<u8>)> {
     credentials.sign(&root_text(MerkleTree::new(leaves).root()?))
 }
 

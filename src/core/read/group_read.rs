@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     adoption_report::AdoptionReport,
+    compaction::{CompactionRequest, MemberProgress},
     listing::{ListingPage, ListingQuery},
     network_listing::QuorumPage,
     node_summary::NodeSummary,
@@ -63,6 +64,8 @@ pub enum GroupReadRequest {
     Imported,
     /// Asks for the summaries of the members. Response: [`GroupReadResponse::Summaries`]. Since wire version 10.
     Summaries,
+    /// Passes a request on to the members. It changes no object. Response: [`GroupReadResponse::Compaction`]. Since wire version 11.
+    Compaction(CompactionRequest),
 }
 
 /// The response to a [`GroupReadRequest`].
@@ -83,6 +86,7 @@ pub enum GroupReadResponse {
     Imported(u64),
     /// Members that have not responded are left out.
     Summaries(BTreeMap<NodeId, NodeSummary>),
+    Compaction(MemberProgress),
 }
 
 /// A group as one of its members sees it. Unverified, and for display only.

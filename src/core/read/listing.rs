@@ -130,6 +130,8 @@ pub enum ListingRequest {
     Evaluate { group: String, evaluation: Evaluation },
     /// Asks for the member's summary. Since wire version 10.
     Summary { group: String },
+    /// Since wire version 11.
+    Compaction { group: String, request: super::compaction::CompactionRequest },
 }
 
 /// A request to test versions of objects. Its response has a verdict for each, or `None` if the version
@@ -151,6 +153,7 @@ impl ListingRequest {
             | Self::Search { group, .. }
             | Self::ShapeExtent { group }
             | Self::Summary { group }
+            | Self::Compaction { group, .. }
             | Self::Evaluate { group, .. } => group,
         }
     }
@@ -180,6 +183,7 @@ pub enum ListingResponse {
     Verdicts(Vec<Option<bool>>),
     /// `None` while the member starts.
     Summary(Option<Box<super::node_summary::NodeSummary>>),
+    Compaction(super::compaction::CompactionProgress),
 }
 
 /// One member's result of a spatial query.

@@ -1,6 +1,7 @@
 //! Results that are assembled from several replicas or groups: listings and conflicts.
 
 pub mod adoption_report;
+pub mod compaction;
 pub mod conflict;
 pub mod group_read;
 pub mod listing;

@@ -165,13 +165,20 @@ impl SharedOverlayState {
 
 async fn store_batch(store: Arc<dyn LocationStore>, batch: SignedBatch) -> HolderResponse {
     let full = HolderResponse::Stored(vec![CopyOutcome::Full; batch.records.len()]);
-    run_job(store, full, |done| Ok(StoreJob::Holder(HolderJob { records: batch.open()?, done }))).await
+    run_job(store, full, |done| Ok(StoreJob::Holder(HolderJob { records: batch.open()?, done })))
+        .await
 }
 
-async fn refresh_copies(store: Arc<dyn LocationStore>, batch: RefreshBatch, now: UnixMs) -> HolderResponse {
+async fn refresh_copies(
+    store: Arc<dyn LocationStore>,
+    batch: RefreshBatch,
+    now: UnixMs,
+) -> HolderResponse {
     let full = HolderResponse::Refreshed(vec![RefreshOutcome::Full; batch.copies.len()]);
     let has_values = batch.has_values;
-    let job = move |done| Ok(StoreJob::Refresh(RefreshJob { refreshes: batch.open(now)?, has_values, done }));
+    let job = move |done| {
+        Ok(StoreJob::Refresh(RefreshJob { refreshes: batch.open(now)?, has_values, done }))
+    };
     run_job(store, full, job).await
 }
 
@@ -183,7 +190,8 @@ async fn run_job(
 ) -> HolderResponse {
     let (reply, stored) = oneshot::channel();
     let done = Box::new(move |response| drop(reply.send(response)));
-    if let Ok(Err(fault)) = spawn_blocking(move || verify(done).map(|job| store.submit(job))).await {
+    if let Ok(Err(fault)) = spawn_blocking(move || verify(done).map(|job| store.submit(job))).await
+    {
         return HolderResponse::refused(fault);
     }
     match stored.await {

@@ -108,6 +108,7 @@ pub fn backend(
         demo: Default::default(),
     });
     backend.share_summary();
+    backend.share_compaction();
     Ok(backend)
 }
 

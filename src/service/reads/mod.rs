@@ -25,7 +25,7 @@ use super::{HomePath, Provenance, ServiceError, Source, reads::session::SessionG
 use nomad_actors::{
     ledger::LedgerStatusCell,
     repair_sweeper::RepairStatusCell,
-    replica_reader::{LocalRead, ReplicaReaderMsg, SummarySource},
+    replica_reader::{CompactionSource, LocalRead, ReplicaReaderMsg, SummarySource},
     replica_writer::QUORUM_TIMEOUT,
     settler::CensusCell,
     shared::{
@@ -64,6 +64,7 @@ pub struct ReadPath {
     pub census: Arc<CensusCell>,
     pub(crate) ledger: Arc<LedgerStatusCell>,
     pub summary: SummarySource,
+    pub compaction: CompactionSource,
     pub(crate) value_sizes: Arc<parking_lot::Mutex<Option<crate::balance::ValueSizes>>>,
     hedge: Arc<Hedge>,
     /// The same estimate for the homes of remote objects.
@@ -96,6 +97,7 @@ impl ReadPath {
             census: Arc::default(),
             ledger: Arc::default(),
             summary: Arc::default(),
+            compaction: Arc::default(),
             value_sizes: Arc::default(),
             hedge,
             home_hedge,

@@ -7,7 +7,8 @@ use tracing::warn;
 use super::BatchBuilder;
 use crate::{
     location_records::{
-        KEY_CHECKPOINT, KEY_HELD, decode_checked, encode_checked, encode_sum, location_key, refresh_key, with_refresh,
+        KEY_CHECKPOINT, KEY_HELD, decode_checked, encode_checked, encode_sum, location_key,
+        refresh_key, with_refresh,
     },
     table::RecordTable,
 };
@@ -81,7 +82,11 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
     }
 
     /// Only a copy's first refresh reads its value.
-    fn refresh_copy(&mut self, refresh: Refresh, has_values: bool) -> Result<RefreshOutcome, StoreError> {
+    fn refresh_copy(
+        &mut self,
+        refresh: Refresh,
+        has_values: bool,
+    ) -> Result<RefreshOutcome, StoreError> {
         let key = refresh_key(&refresh.copy.id);
         let before = self.record(&key)?;
         let held = match before.as_deref().and_then(decode_checked) {
@@ -175,7 +180,8 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
     fn set_refresh(&mut self, key: Vec<u8>, before: Option<usize>, after: Option<Bytes>) {
         let bytes = |len: Option<usize>| len.map_or(0, |len| (key.len() + len) as u64);
         let held = self.staged.metadata.held;
-        let all = (held.bytes + bytes(after.as_ref().map(Bytes::len))).saturating_sub(bytes(before));
+        let all =
+            (held.bytes + bytes(after.as_ref().map(Bytes::len))).saturating_sub(bytes(before));
         self.set_usage(LocationUsage { bytes: all, ..held });
         self.replace(key, before, after.as_deref());
     }

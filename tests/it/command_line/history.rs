@@ -241,3 +241,60 @@ async fn chain_restores_late_reports_and_erasures_of_old_hours_and_no_deleted_ob
     assert_eq!(show(&to, "van:deleted", "json").await.lines().count(), 32);
     assert_eq!(show(&to, "van:erased", "json").await, "");
 }
+
+#[tokio::test]
+async fn fields_of_each_report_are_shown_in_every_format_and_restored() {
+    let node = Node::builder().started().await;
+    let record = |fields| RECORD.into_iter().chain(["--fields", fields]);
+    assert_mentions(&nomad(record("speed,x")).on(&node).fails(1).await, "fields has \"x\"");
+    assert_mentions(&nomad(record("speed,on")).on(&node).ok().await.text(), "with on, speed");
+    let time_ms = days_ago_ms(1);
+    let report = |time_ms, patch| json!({ "id": "van:1", "x": 1, "y": 2, "recordedAt": time_ms, "patch": patch });
+    // The second report is late, so its patch is not applied.
+    let reports = json!([
+        report(time_ms, json!({ "speed": 13.25, "on": true, "driver": 7 })),
+        report(time_ms - 10_000, json!({ "speed": 4, "on": "yes" })),
+    ]);
+    let http = node.http();
+    let call = http.call("POST", "/nomad/v1/positions?upsert=true").header("nomad-mode", "safe");
+    call.json(&reports).send().await.ok();
+
+    let text = show(&node, "van:1", "text").await;
+    assert!(
+        text.contains("1,2  speed=4\n") && text.ends_with("1,2  on=true  speed=13.25\n"),
+        "{text}"
+    );
+    let csv = show(&node, "van:1", "csv").await;
+    assert!(
+        csv.starts_with("id,time,x,y,z,detail,on,speed\r\n") && csv.contains(",1,2,,,,4\r\n"),
+        "{csv}"
+    );
+    let feature: Value = serde_json::from_str(&show(&node, "van:1", "geojson").await).unwrap();
+    assert_eq!(
+        feature["properties"]["fields"],
+        json!({ "on": [null, true], "speed": [4.0, 13.25] })
+    );
+
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("snapshot");
+    let file = file.to_str().unwrap();
+    nomad(["snapshot", file]).on(&node).ok().await;
+    let restored = Node::builder().started().await;
+    nomad(["restore", file]).on(&restored).ok().await;
+    assert_eq!(show(&restored, "van:1", "csv").await, csv);
+}
+
+#[tokio::test]
+async fn purge_removes_the_hidden_positions_and_retains_the_others() {
+    let node = Node::builder().started().await;
+    nomad(RECORD).on(&node).ok().await;
+    drive(&node, "van:1", days_ago_ms(30), 32).await;
+    await_segments(&node, "van:1").await;
+    drive(&node, "van:1", days_ago_ms(1), 3).await;
+    nomad(RECORD[..6].iter().copied().chain(["7d"])).on(&node).ok().await;
+
+    let purged = nomad(["history", "purge"]).on(&node).ok().await.text();
+    assert_mentions(&purged, "removed 32 hidden positions; all nodes have rewritten");
+    nomad(RECORD).on(&node).ok().await;
+    assert_eq!(show(&node, "van:1", "text").await.lines().count(), 3);
+}

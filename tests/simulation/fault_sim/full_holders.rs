@@ -29,7 +29,7 @@ fn metric(machine: &Machine, name: &str) -> Option<usize> {
     value.parse::<f64>().ok().map(|value| value as usize)
 }
 
-fn total(group: &Group, name: &str) -> Option<usize> {
+pub(super) fn total(group: &Group, name: &str) -> Option<usize> {
     group.members.iter().map(|member| metric(member, name)).sum()
 }
 

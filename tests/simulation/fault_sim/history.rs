@@ -262,3 +262,34 @@ fn longer_retention_extends_the_stored_segments_and_a_shorter_one_only_hides() {
         },
     );
 }
+
+#[test]
+fn compaction_waits_for_an_absent_member_and_for_its_repair() {
+    run(
+        |_| {},
+        async |world, [home, other]: [Group; 2]| {
+            let ids = ids("object", 3);
+            let absent = &home.members[2];
+            absent.power_off();
+            home.put(&ids, "new", None).await;
+            let compact = async || {
+                seconds(1).await;
+                retry(&other.members[0], async |node| call(&node).compact_network(1).await).await
+            };
+            for _ in 0..10 {
+                assert!(!compact().await.is_complete());
+            }
+            assert_eq!(
+                compact().await.missing,
+                [format!("{}/{}", home.name, absent.id().unwrap())]
+            );
+
+            absent.start().await;
+            let end = world.elapsed() + SETTLE_TIMEOUT;
+            while !compact().await.is_complete() {
+                assert!(world.elapsed() < end);
+            }
+            assert!(ids.iter().all(|id| absent.has_value(id)));
+        },
+    );
+}

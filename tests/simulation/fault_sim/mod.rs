@@ -16,6 +16,7 @@ mod join;
 mod leaving_reads;
 mod losses;
 mod operations;
+mod refreshes;
 mod registers;
 mod resends;
 mod restarts;

@@ -241,6 +241,7 @@ async fn verbs_admit_no_call_about_the_node() {
         "v1/nodes",
         "crowd",
         "repair",
+        "compaction",
         "/home",
         "kill",
         "restart",

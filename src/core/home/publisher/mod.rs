@@ -214,7 +214,13 @@ impl Publisher {
         let waiting = (self.queue.len() + self.moves.len()) as u64;
         let oldest = self.queue.oldest().into_iter().chain(self.moves.oldest()).min();
         let sweep_since = self.sweep.as_ref().map(|sweep| sweep.since);
-        PublisherStats { waiting, oldest, sweep_since, without_copy: self.uncopied.count(), ..self.stats }
+        PublisherStats {
+            waiting,
+            oldest,
+            sweep_since,
+            without_copy: self.uncopied.count(),
+            ..self.stats
+        }
     }
 
     fn handle_event(&mut self, now: Now, event: PublisherEvent) {

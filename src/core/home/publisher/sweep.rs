@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{PublisherEffect, SweepCursor};
-use crate::{model::{object::ObjectId, time::MonotonicUs}, register::RegisterCursor};
+use crate::{
+    model::{object::ObjectId, time::MonotonicUs},
+    register::RegisterCursor,
+};
 
 /// The next page is read once fewer ids than this are left.
 const PAGE_LOW: usize = 256;
@@ -37,7 +40,12 @@ enum Listing {
 }
 
 impl Sweep {
-    pub fn new(number: u64, since: MonotonicUs, from: SweepCursor, in_flight_at_start: BTreeSet<ObjectId>) -> Self {
+    pub fn new(
+        number: u64,
+        since: MonotonicUs,
+        from: SweepCursor,
+        in_flight_at_start: BTreeSet<ObjectId>,
+    ) -> Self {
         Self {
             number,
             since,

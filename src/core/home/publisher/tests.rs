@@ -129,7 +129,9 @@ impl Harness {
                 let [found, next] = [found, read].map(|one| one.map(|(id, _)| id.clone()));
                 return Some(PublisherEvent::Searched { search, ids: Vec::from_iter(found), next });
             }
-            PublisherEffect::Cleanup { .. } => return Some(PublisherEvent::Cleaned { next: None, held_bytes: 0 }),
+            PublisherEffect::Cleanup { .. } => {
+                return Some(PublisherEvent::Cleaned { next: None, held_bytes: 0 });
+            }
             PublisherEffect::Checkpoint(checkpoint) => self.checkpoints.push(checkpoint),
             PublisherEffect::AllPublished { epoch } => self.complete.push(epoch),
             PublisherEffect::Lagging { .. } => self.lags += 1,

@@ -282,6 +282,7 @@ impl Net {
                 RepairResponse::Part(walk(&scope, from, buckets, cursor, by).unwrap())
             }
             RepairRequest::Heads { ids, .. } => RepairResponse::Heads(heads(store, ids)),
+            RepairRequest::Ballots { .. } => unreachable!("only the publisher asks for ballots"),
             RepairRequest::Watermark { .. } => RepairResponse::Watermark(self.watermark(to)),
         }
     }

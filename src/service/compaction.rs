@@ -1,0 +1,104 @@
+//! Passes a requested compaction on to all nodes: one member of each group asks the others.
+
+use futures::{StreamExt as _, stream};
+
+use crate::{
+    ReadPath, ServiceCall, ServiceError,
+    network::GROUPS_IN_FLIGHT_MAX,
+    node_summaries::{GROUP_TIMEOUT, MEMBER_TIMEOUT_US},
+};
+use nomad_core::{
+    access::Access,
+    home::GroupName,
+    model::wire::Feature,
+    read::{
+        compaction::{
+            CompactionProgress, CompactionReport, CompactionRequest, CompactionStep, MemberProgress,
+        },
+        group_read::{GroupReadRequest, GroupReadResponse},
+        listing::{ListingRequest, ListingResponse},
+    },
+    register::error::ReplicationError,
+    replicated_set::Peer,
+};
+use nomad_runtime::RequestContext;
+
+impl ReadPath {
+    /// See [`ObjectStore::compact`](nomad_ports::ObjectStore::compact).
+    pub fn compact_store(&self, ticket: u64) -> CompactionProgress {
+        self.store.compact(ticket)
+    }
+
+    pub(crate) async fn compact_members(
+        &self,
+        cx: RequestContext,
+        request: CompactionRequest,
+    ) -> MemberProgress {
+        let view = self.view.load_full();
+        let Some((table, run)) = view.group().zip(self.compaction.get()) else {
+            return MemberProgress::new();
+        };
+        let members = table.entries.keys().map(|node| (*node, CompactionProgress::NoResponse));
+        let mut progress = MemberProgress::from_iter(members);
+        progress.insert(view.this.node, run(request).await);
+        let cx = RequestContext { deadline: Some(self.deadline_after_us(MEMBER_TIMEOUT_US)), ..cx };
+        let request = ListingRequest::Compaction { group: table.name.clone(), request };
+        let take = |node, response| {
+            let ListingResponse::Compaction(reported) = response else { return false };
+            progress.insert(node, reported);
+            true
+        };
+        self.ask_members(cx, (&view, table), &request, take).await;
+        progress
+    }
+}
+
+impl ServiceCall {
+    /// Starts or continues the compaction with this ticket. It removes from the disks of all nodes what was overwritten or deleted
+    /// before the first call.
+    pub async fn compact_network(&self, ticket: u64) -> Result<CompactionReport, ServiceError> {
+        self.authorize(Access::check_admin)?;
+        self.service.await_group(self.cx).await?;
+        self.ensure_supported(Feature::RequestedCompactions)?;
+        let request = |step| CompactionRequest { ticket, step };
+        match self.run_step(request(CompactionStep::Replication)).await? {
+            report if report.is_step_done() => {
+                self.run_step(request(CompactionStep::Rewrite)).await
+            }
+            report => Ok(report),
+        }
+    }
+
+    async fn run_step(&self, request: CompactionRequest) -> Result<CompactionReport, ServiceError> {
+        let roster = self.trigger_peers().client.roster();
+        let own = roster.tenure.filter(|_| roster.is_complete).ok_or(ReplicationError::NotReady)?;
+        let others = roster.peers.into_keys().filter_map(|peer| match peer {
+            Peer::Group(group) => Some(group),
+            Peer::Member(_) => None,
+        });
+        let groups = Vec::from_iter(std::iter::once(own.group).chain(others));
+        let mut responses = stream::iter(groups)
+            .map(|group| self.compact_group(group, request))
+            .buffered(GROUPS_IN_FLIGHT_MAX);
+        let mut report = CompactionReport::new(request.step);
+        while let Some((group, members)) = responses.next().await {
+            report.add(&group, members);
+        }
+        Ok(report)
+    }
+
+    async fn compact_group(
+        &self,
+        group: GroupName,
+        request: CompactionRequest,
+    ) -> (GroupName, MemberProgress) {
+        if self.service.view.load().is_member_of(&group) {
+            return (group, self.service.reads.compact_members(self.cx, request).await);
+        }
+        let request = GroupReadRequest::Compaction(request);
+        match self.read_group(self.context_within(GROUP_TIMEOUT), &group, &request).await {
+            Some(GroupReadResponse::Compaction(members)) => (group, members),
+            _ => (group, MemberProgress::new()),
+        }
+    }
+}
