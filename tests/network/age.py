@@ -6,23 +6,28 @@ Finished steps are recorded in --dir, so the same command continues an interrupt
 
 import argparse
 import json
+import math
+import random
 import shutil
+import subprocess
 import time
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
-from aged_group import FULL_LEN, MIB, AgedGroup, poll, process_figure
+from aged_group import FULL_LEN, HOUR_MS, MIB, AgedGroup, poll, process_figure
 from fleet import until
-from history import FLUSH_LEN, now_ms
-from triggers import BATCH, VEHICLES
+from history import FLUSH_LEN, INTERVAL_MS, create, now_ms
+from triggers import BATCH, VEHICLES, Json, send
 
 Figures = dict[str, float]
 
 
 def measure_under_load(group: AgedGroup, work: Callable[[], object]) -> Figures:
+    group.slowest_report_s = 0
     with group.under_load():
-        return group.measure(work)
+        figures = group.measure(work)
+    return figures | {"slowest report, s": group.slowest_report_s}
 
 
 def size_bytes(directory: Path) -> int:
@@ -148,8 +153,70 @@ def writes(group: AgedGroup) -> Figures:
     return {"bytes per report and node": (written_bytes() - before) / (2 * FLUSH_LEN * VEHICLES * len(group.nodes))}
 
 
+def drive(name: str, start_ms: int) -> list[Json]:
+    """An hour of reports with jitter, at up to 130 km/h, in degrees at the latitude of Berlin."""
+    rng = random.Random(name)
+    x, y, speed, heading = 5.0, 5.0, 15.0, 90.0
+    moves: list[Json] = []
+    for time_ms in range(start_ms, start_ms + HOUR_MS, INTERVAL_MS):
+        speed = min(max(speed + rng.uniform(-4, 4), 0), 36)
+        heading = (heading + rng.uniform(-40, 40)) % 360
+        x += 10 * speed * math.sin(math.radians(heading)) / 67_800
+        y += 10 * speed * math.cos(math.radians(heading)) / 111_200
+        patch = {"speed": round(speed, 2), "heading": round(heading, 1), "accuracy": round(rng.uniform(3, 25), 1)}
+        at = {"x": round(x, 6), "y": round(y, 6), "recordedAt": time_ms + rng.randrange(900)}
+        moves.append({"id": name, **at, "patch": patch})
+    return moves
+
+
+def positions(group: AgedGroup) -> Figures:
+    """Cars report an hour of a drive, under a rule without fields and under one with three. Counts ids and values."""
+    node, start_ms, figures = group.nodes[0], group.state["last_ms"], {}
+    hour = time.strftime("%Y%m%d%H", time.gmtime(start_ms // 1_000))
+    for rule, fields in [("plain", []), ("fields", ["speed", "heading", "accuracy"])]:
+        create(group, f"history/rules/{rule}", subjects=f"{rule}:", retention="1d", fields=fields)
+        cars = [f"{rule}:{it}" for it in range(20)]
+        for car in cars:
+            send(group, drive(car, start_ms))
+            # An erasure flushes the rest of the list.
+            node.request("DELETE", f"history?id={car}&from={start_ms}&to={start_ms}")
+        ids = [f"history:{car}/{hour}" for car in cars]
+        stored_bytes = sum(len(it) + len(node.read(it.replace("/", "%2F")).body) for it in ids)
+        figures[f"bytes, {rule}"] = stored_bytes / (len(cars) * FULL_LEN)
+    return figures
+
+
+def purge(group: AgedGroup) -> Figures:
+    """`nomad history purge` has all three nodes rewrite their stores at once."""
+    return measure_under_load(group, lambda: group.command("history", "purge"))
+
+
+def republish(group: AgedGroup) -> Figures:
+    """Restarts all nodes nine hours later, and counts all bytes between them until the sweep has ended."""
+
+    def total(*names: str) -> float:
+        return sum(float(it.figures()[f"nomad_{name}"]) for it in group.nodes for name in names)
+
+    poll("all is published", lambda: total("overlay_sweep_seconds", "overlay_waiting_objects") == 0)
+    # The checkpoints follow within seconds, and a start publishes the last changes again.
+    time.sleep(10)
+    library = subprocess.check_output(["faketime", "now", "printenv", "LD_PRELOAD"], text=True).strip()
+    group.close()
+    for node in group.nodes:
+        node.settings |= {"LD_PRELOAD": library, "FAKETIME": "+9h", "DONT_FAKE_MONOTONIC": 1}
+        node.start()
+    started = time.monotonic()
+    poll("the nodes are ready", lambda: all(it.is_ready() for it in group.nodes))
+    segments = len(group.state["hours"]) * VEHICLES
+    poll("the sweep ends", lambda: total("overlay_published_total") >= segments and not total("overlay_sweep_seconds"))
+    return {
+        "bytes per republished segment": total("overlay_sent_bytes_total", "link_bytes_total") / segments,
+        "seconds of the republication": time.monotonic() - started,
+    }
+
+
 def growth(group: AgedGroup) -> Figures:
-    """A second group joins. No step can follow."""
+    """A second group joins, and both republish their objects. No step can follow."""
     name = group.nodes[0].status()["group"]
     for _ in range(group.group_size):
         poll("the new node is ready", group.start_node().is_ready)
@@ -163,10 +230,11 @@ def growth(group: AgedGroup) -> Figures:
     while (found := count()) != left:
         left = found
         time.sleep(30)
-    return {"% in the fuller group": 100 * max(left, VEHICLES - left) / VEHICLES}
+    return {"% in the fuller group": 100 * max(left, VEHICLES - left) / VEHICLES} | republish(group)
 
 
-STEPS = {it.__name__: it for it in [restart, removal, replacement, backup, restore, absence, majority, writes, growth]}
+RECOVERY_STEPS = [restart, removal, replacement, backup, restore, absence, majority]
+STEPS = {it.__name__: it for it in [*RECOVERY_STEPS, purge, writes, positions, growth]}
 
 
 def run(args: argparse.Namespace, segments: int) -> dict[str, Figures]:

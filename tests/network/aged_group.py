@@ -5,7 +5,6 @@ import json
 import math
 import random
 import shutil
-import struct
 import subprocess
 import threading
 import time
@@ -31,6 +30,8 @@ SAMPLED = range(0, VEHICLES, 499)
 ROUTES = 97
 SETTINGS: dict[str, object] = {
     "NODE_STORAGE_CACHEBYTES": CACHE_BYTES,
+    "OVERLAY_BANDWIDTH": "1GiB",
+    "SPATIAL_SETTLERATE": 10_000,
     "GROUP_REMOVEAFTER": "24h",
     "GROUP_QUORUMLOSSGRACE": "30s",
 }
@@ -38,6 +39,31 @@ SETTINGS: dict[str, object] = {
 
 def varint(number: int) -> bytes:
     return bytes([number]) if number < 128 else bytes([number % 128 + 128]) + varint(number >> 7)
+
+
+def zigzag(number: int) -> int:
+    return 2 * number if number >= 0 else -2 * number - 1
+
+
+def encode_segment(start_ms: int, samples: list[Json]) -> bytes:
+    """Returns a segment of format 2. The samples have six decimals, and times from the start of the hour."""
+    last: dict[str, int] = {}
+
+    def value(axis: str, number: float) -> bytes:
+        integer, before = round(number * 1e6), last.get(axis)
+        last[axis] = integer
+        return b"\x09" + varint(zigzag(integer)) if before is None else varint(11 + zigzag(integer - before))
+
+    parts = [b"\2", varint(len(samples))]
+    parts += [value(axis, bound(it[axis] for it in samples)) for axis in "xy" for bound in (min, max)]
+    parts.append(b"\0")
+    time_ms = step_ms = 0
+    for it in samples:
+        step = start_ms + it["time"] - time_ms
+        parts += [varint(2 * zigzag(step - step_ms)), value("x", it["x"]), value("y", it["y"])]
+        step_ms = step if time_ms else 0
+        time_ms += step
+    return b"".join(parts)
 
 
 def position(vehicle: int, time_ms: int) -> Json:
@@ -85,6 +111,7 @@ class AgedGroup(Fleet):
         # What the sampled vehicles have reported in this run.
         self.reported: dict[int, list[Json]] = {it: [] for it in SAMPLED}
         self.command_pid = 0
+        self.slowest_report_s = 0.0
 
     def save(self) -> None:
         (self.directory / "state.json").write_text(json.dumps(self.state))
@@ -162,15 +189,12 @@ class AgedGroup(Fleet):
             create(self, RULE, retention=f"{RETENTION_DAYS}d")
 
     def store_hour(self, length: int) -> int:
-        """Puts one more segment of format 1 for each vehicle, as an object. Returns the bytes of their ids and values."""
+        """Puts one more segment for each vehicle, as an object. Returns the bytes of their ids and values."""
         start_ms = self.state["last_ms"] - len(self.state["hours"]) * HOUR_MS
         hour = time.strftime("%Y%m%d%H", time.gmtime(start_ms // 1_000))
 
-        def encode(vehicle: int) -> bytes:
-            spots = (struct.pack("<ddxx", it["x"], it["y"]) for it in route(vehicle, length))
-            return b"\1\0" + varint(length) + varint(start_ms) + varint(INTERVAL_MS).join(spots)
-
-        values = [b64encode(encode(it)).decode() for it in range(ROUTES)]
+        segments = [encode_segment(start_ms, route(it, length)) for it in range(ROUTES)]
+        values = [b64encode(it).decode() for it in segments]
         common = {
             "contentType": "application/vnd.nomad.history",
             "ttl": (start_ms + HOUR_MS) // 1_000 + RETENTION_DAYS * 86_400,
@@ -182,11 +206,14 @@ class AgedGroup(Fleet):
             list(pool.map(lambda batch: send(self, batch, "batch"), batches))
         self.state["hours"].append(length)
         self.save()
-        return sum(map(len, ids)) + VEHICLES * len(encode(0))
+        return sum(map(len, ids)) + sum(len(segments[it % ROUTES]) for it in range(VEHICLES))
 
     def report(self, first: int, time_ms: int) -> None:
         vehicles = range(first, first + BATCH)
-        send(self, [timed_report(it, time_ms) for it in vehicles])
+        moves = [timed_report(it, time_ms) for it in vehicles]
+        started = time.monotonic()
+        send(self, moves)
+        self.slowest_report_s = max(self.slowest_report_s, time.monotonic() - started)
         for vehicle in set(SAMPLED).intersection(vehicles):
             self.reported[vehicle].append(position(vehicle, time_ms))
 
