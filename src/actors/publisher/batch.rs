@@ -10,6 +10,7 @@ use super::{
     requests::{Publication, Sender},
 };
 use nomad_core::{
+    group::{credentials::GroupCredentials, table::GroupIncarnation},
     home::{
         GroupName, HomeEpoch, Ownership, OwnershipChange, OwnershipPhase, OwnershipState,
         holder::is_retained,
@@ -43,7 +44,31 @@ struct LocalState {
     other_home: Option<HomeClaim>,
 }
 
+/// The key of this node's group, with the membership whose objects it may sign.
+struct Signer {
+    credentials: Arc<GroupCredentials>,
+    membership: GroupIncarnation,
+}
+
 impl PublisherArgs {
+    pub(super) fn membership(&self) -> Option<GroupIncarnation> {
+        let view = self.own.view.load();
+        view.group()?.incarnation_of(&view.this.node)
+    }
+
+    /// Must precede the reads of what is to be signed.
+    fn signer(&self) -> Option<Signer> {
+        let membership = self.membership()?;
+        let credentials = self.own.log.borrow().credentials.clone()?;
+        (credentials.group() == membership.group).then_some(Signer { credentials, membership })
+    }
+
+    /// Must follow those reads. A read that has outlasted the membership has the next group's object. A copy of that under
+    /// the former group's name would look like a second home, to which the real one yields (home rule 18).
+    fn is_current(&self, signer: &Signer) -> bool {
+        self.membership().as_ref() == Some(&signer.membership)
+    }
+
     /// Publishes a batch. Returns a result for each task, and the bytes sent.
     pub(super) async fn publish(
         &self,
@@ -62,14 +87,17 @@ impl PublisherArgs {
         if self.outsiders().count() == 0 {
             return all(PublishResult::NoHolders);
         }
-        let credentials = self.own.log.borrow().credentials.clone();
-        let Some(credentials) = credentials else { return all(PublishResult::Failed) };
-        let sender = Sender { clock, credentials: &credentials, is_urgent: false };
+        let Some(signer) = self.signer() else { return all(PublishResult::Failed) };
+        let credentials = &*signer.credentials;
+        let sender = Sender { clock, credentials, is_urgent: false };
         let Refreshed { mut results, mut partial, bytes } =
             self.refresh(sender, &batch.tasks).await;
         let refreshed = BTreeSet::from_iter(results.iter().map(|(id, _)| id));
         batch.tasks.retain(|task| !refreshed.contains(&task.id));
         let (mut publications, unsent) = self.read(clock, credentials.group().into(), batch).await;
+        if !self.is_current(&signer) {
+            results.extend(publications.drain(..).map(|it| (it.record.id, PublishResult::Failed)));
+        }
         for Publication { record, up_to_date, .. } in &mut publications {
             // The object may have changed since its refresh.
             let is_same = |name: &CopyName| CopyName::of(record).as_ref() == Some(name);
@@ -101,17 +129,15 @@ impl PublisherArgs {
     /// If a deleted object has had another home, members may hold its copies from then, and its holders
     /// may be that home's nodes. Returns whether the members know of the delete, or need not.
     async fn supersede_former_copies(&self, clock: &dyn Clock, id: &ObjectId) -> bool {
+        let signer = self.signer();
         let Some(state) = self.read_quorum(clock, id).await else { return false };
         if state.version_vector.is_empty() || self.mode == OverlayMode::Off {
             return true;
         }
-        let Some(credentials) = self.own.log.borrow().credentials.clone() else { return false };
+        let Some(signer) = signer.filter(|signer| self.is_current(signer)) else { return false };
+        let credentials = &*signer.credentials;
         let record = build_record(id, credentials.group().into(), state, clock.wall(), self.mode);
-        self.supersede(
-            Sender { clock, credentials: &credentials, is_urgent: false },
-            record.as_slice(),
-        )
-        .await
+        self.supersede(Sender { clock, credentials, is_urgent: false }, record.as_slice()).await
     }
 
     /// Reads objects until the batch is full. Returns those to send, and the results of the others.

@@ -27,7 +27,10 @@ use super::{
     shared::{group_view::GroupView, primary_replica::PAGE_SIZE},
 };
 use nomad_core::{
-    group::view::{Liveness, View},
+    group::{
+        table::GroupIncarnation,
+        view::{Liveness, View},
+    },
     home::{
         OwnershipState,
         known_peers::KnownPeers,
@@ -213,6 +216,7 @@ pub struct PublisherActor {
     args: PublisherArgs,
     arrivals: Arrivals,
     stats_before: PublisherStats,
+    membership: Option<GroupIncarnation>,
 }
 
 type PublisherCx<'a> = ActorContext<'a, PublisherMsg>;
@@ -233,8 +237,13 @@ impl Worker for PublisherActor {
         nodes.mark_unchanged();
         driver.watch(cx, nodes, PublisherMsg::PeersChanged);
         let stats_before = args.status.stats.read();
-        let mut actor =
-            Self { driver, args: args.clone(), arrivals: Arrivals::default(), stats_before };
+        let mut actor = Self {
+            driver,
+            args: args.clone(),
+            arrivals: Arrivals::default(),
+            stats_before,
+            membership: args.membership(),
+        };
         actor.step(cx, actor.outsiders_event());
         actor.step(cx, actor.group_event());
         actor.step(cx, actor.members_event());
@@ -277,6 +286,11 @@ impl Worker for PublisherActor {
                 Err(outcome) => return Ok(outcome),
                 Ok(DriverEvent::Completed(event)) => event,
                 Ok(DriverEvent::ViewChanged) => {
+                    // The view between two memberships may go unnoticed. Waiting changes would be read from the former replicas.
+                    let former = std::mem::replace(&mut self.membership, self.args.membership());
+                    if former.is_some() && former != self.membership {
+                        self.step(cx, PublisherEvent::Group(None));
+                    }
                     self.step(cx, self.group_event());
                     self.step(cx, self.outsiders_event());
                     self.members_event()

@@ -165,6 +165,8 @@ impl Holders for FakeHolders {
 struct FakeRegisters {
     quorum_reads: Mutex<Vec<ObjectId>>,
     forks: Mutex<Vec<(ObjectId, HomeClaim)>>,
+    /// Runs during the next read.
+    meanwhile: Mutex<Option<Box<dyn FnOnce() + Send>>>,
 }
 
 impl RegisterClient for FakeRegisters {
@@ -177,6 +179,7 @@ impl RegisterClient for FakeRegisters {
     ) -> BoxFuture<'static, RegisterOutcome> {
         let value = Value::Live(object(&id));
         self.quorum_reads.lock().push(id);
+        self.meanwhile.lock().take().into_iter().for_each(|run| run());
         let ownership = Ownership::implicit(&value);
         let state = OwnershipState { value, ownership, ..OwnershipState::default() };
         std::future::ready(RegisterOutcome::Ownership(Box::new(state))).boxed()
@@ -209,6 +212,7 @@ struct Harness {
     store: Arc<MemoryStore>,
     status_cell: Arc<PublisherStatus>,
     handle: PublisherHandle,
+    view: GroupView,
     from: Arc<str>,
     root: RootSupervisor,
 }
@@ -258,9 +262,9 @@ impl Harness {
             ),
         };
         let (publisher, spec) = worker::<PublisherActor>(&system, "publisher", "network", args);
-        let handle = PublisherHandle::new(publisher, view);
+        let handle = PublisherHandle::new(publisher, Arc::clone(&view));
         let root = start_tree(&system, "network", vec![spec]).await;
-        Self { network, registers, store, status_cell, handle, from: "test".into(), root }
+        Self { network, registers, store, status_cell, handle, view, from: "test".into(), root }
     }
 
     async fn confirm(&self, id: &ObjectId) -> bool {
@@ -411,5 +415,22 @@ async fn rival_copy_at_a_holder_or_on_this_node_starts_a_fork_check() {
     [&remote, &local].into_iter().for_each(|id| harness.handle.changed(&harness.from, id, None));
     pass(1).await;
     assert_eq!(*harness.registers.forks.lock(), [(local, claim.clone()), (remote, claim)]);
+    harness.root.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn object_that_is_read_in_the_next_group_is_not_signed_by_the_former_one() {
+    let harness = Harness::start(true).await;
+    let view = Arc::clone(&harness.view);
+    let join_next_group = move || {
+        let mut next = View::clone(&view.load());
+        Arc::make_mut(next.table.as_mut().unwrap()).name = "group-next".into();
+        view.publish(next);
+    };
+    *harness.registers.meanwhile.lock() = Some(Box::new(join_next_group));
+    harness.handle.changed(&harness.from, &id("a"), None);
+    pass(20).await;
+    assert_eq!(*harness.registers.quorum_reads.lock(), [id("a")]);
+    assert!(harness.network.copies(&id("a")).is_empty());
     harness.root.stop().await;
 }
