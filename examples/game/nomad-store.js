@@ -210,14 +210,14 @@ function historyRulePath(name) {
 function historyPath(id, query) {
   return withQuery("/nomad/v1/history", { id: checkId(id), ...query });
 }
-function encodeHistoryRule({ subjects, retentionMs, minIntervalMs, into }) {
+function encodeHistoryRule({ subjects, retentionMs, minIntervalMs, into, fields }) {
   const minInterval = minIntervalMs === void 0 ? void 0 : `${checkInteger("minIntervalMs", minIntervalMs, 1)}ms`;
-  return { subjects, retention: `${checkInteger("retentionMs", retentionMs, 1)}ms`, minInterval, into };
+  return { subjects, retention: `${checkInteger("retentionMs", retentionMs, 1)}ms`, minInterval, into, fields };
 }
 function samplesOf(id, { items, next, dropped, warnings = [] }) {
   for (const warning of warnings) warn(`the history of ${JSON.stringify(id)}: ${warning}`);
   if (dropped > 0 && !next) warn(`the history of ${JSON.stringify(id)} lacks ${dropped} dropped positions`);
-  return items.map((item) => ({ time: item.time, position: decodePoint(item), ...decodeDetail(item.detail) }));
+  return items.map((item) => ({ time: item.time, position: decodePoint(item), ...decodeDetail(item.detail), ...item.fields && { fields: item.fields } }));
 }
 function partialTrackOf(id, pages) {
   return { samples: pages.flatMap((page) => samplesOf(id, page)), missingHours: pages.flatMap((page) => page.missingHours ?? []) };
@@ -438,7 +438,7 @@ var OPTIONS = {
   send: ["detail", "recordedAt"],
   putTrigger: ["subjects", "fences", "where", "kinds", "dwellMs", "silentMs", "exitBuffer", "retentionMs", "webhook", "secret", "secretOverlapMs", "webhookTimeoutMs", "webhookConcurrency"],
   deleteTrigger: [],
-  putHistoryRule: ["subjects", "retentionMs", "minIntervalMs", "into"],
+  putHistoryRule: ["subjects", "retentionMs", "minIntervalMs", "into", "fields"],
   deleteHistoryRule: [],
   history: ["start", "end"],
   positionAt: [],

@@ -11,7 +11,7 @@ use crate::{
 };
 use nomad_core::{
     boot::{BootChanges, BootRecord},
-    home::{holder::LocationRecord, publisher::PublishCheckpoint},
+    home::{holder::LocationRecord, publisher::PublishCheckpoint, refresh::RefreshRecord},
     model::{
         node_id::NodeId,
         object::{Object, ObjectId, Tier, Version},
@@ -152,6 +152,16 @@ fn holder_pages_match_and_decode() {
     });
     for record in all_versions("store-holder-page") {
         location_records::decode_location_record(&id(), &record).unwrap();
+    }
+}
+
+#[test]
+fn refreshes_match_and_decode() {
+    check_type("store-holder-refresh", FORMAT, |record: RefreshRecord| {
+        location_records::encode_checked(&record).unwrap()
+    });
+    for record in all_versions("store-holder-refresh") {
+        location_records::decode_checked::<RefreshRecord>(&record).unwrap();
     }
 }
 

@@ -354,6 +354,8 @@ pub struct HistoryPosition {
     /// The payload attached to the position, in standard base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<Base64>,
+    /// The numbers and truth values that the report's patch had for the rule's `fields`, by name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fields: Option<serde_json::Value>,
     /// Its `recordedAt`, or else when a node took it, in Unix milliseconds.
     pub time: u64,
@@ -373,6 +375,8 @@ pub struct HistoryRule {
     /// Why some cannot be stored. Only an admin sees it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// The members of a move's patch that are recorded with its position; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fields: Vec<String>,
     /// The prefix of the objects that store the history.
     pub into: String,

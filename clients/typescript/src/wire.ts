@@ -373,6 +373,8 @@ export interface components {
              * @description The payload attached to the position, in standard base64.
              */
             detail?: string | null;
+            /** @description The numbers and truth values that the report's patch had for the rule's `fields`, by name. */
+            fields?: Record<string, unknown> | null;
             /**
              * Format: int64
              * @description Its `recordedAt`, or else when a node took it, in Unix milliseconds.
@@ -398,6 +400,8 @@ export interface components {
         HistoryRule: {
             /** @description Why some cannot be stored. Only an admin sees it. */
             error?: string | null;
+            /** @description The members of a move's patch that are recorded with its position; absent if there are none. */
+            fields?: string[];
             /** @description The prefix of the objects that store the history. */
             into: string;
             /**
@@ -520,6 +524,8 @@ export interface components {
          *     }
          */
         NewHistoryRule: {
+            /** @description Up to eight members of a move's patch whose numbers or truth values are recorded with its position. */
+            fields?: string[] | null;
             /** @description The prefix of the objects that store the history; default `history:`. It cannot change. */
             into?: string | null;
             /** @description Of each interval of this length, the earliest position is retained: `100ms` to `1h`; default `1s`. */

@@ -266,7 +266,8 @@ async fn fields_of_each_report_are_shown_in_every_format_and_restored() {
     );
     let csv = show(&node, "van:1", "csv").await;
     assert!(
-        csv.starts_with("id,time,x,y,z,detail,on,speed\r\n") && csv.contains(",1,2,,,,4\r\n"),
+        csv.starts_with("id,time,x,y,z,detail,\"on\",\"speed\"\r\n")
+            && csv.contains(",1,2,,,,4\r\n"),
         "{csv}"
     );
     let feature: Value = serde_json::from_str(&show(&node, "van:1", "geojson").await).unwrap();

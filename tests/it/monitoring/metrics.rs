@@ -252,6 +252,7 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ("objects_without_copy", Exactly(0.0)),
         ("overlay_waiting_objects", Exactly(0.0)),
         ("overlay_lag_seconds", Exactly(0.0)),
+        ("overlay_sweep_seconds", Exactly(0.0)),
         ("overlay_published", Exactly(0.0)),
         ("overlay_publish_failures", Exactly(0.0)),
         ("overlay_handed_over", TestedBy(PUBLISHER, "objects_with_a_new_holder_are_handed_off")),

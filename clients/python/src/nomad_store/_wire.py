@@ -79,6 +79,14 @@ class ChangeStatus(TypedDict):
     waitsFor: list[str]
 
 
+class Compaction(TypedDict):
+    complete: bool
+    failures: list[str]
+    missing: list[str]
+    running: list[str]
+    step: str
+
+
 class DeletedSubjects(TypedDict):
     ids: list[str]
     next: NotRequired[str | None]
@@ -132,14 +140,22 @@ class HistoryErasure(TypedDict):
 
 class HistoryPosition(TypedDict):
     detail: NotRequired[str | None]
+    fields: NotRequired[dict[str, Any] | None]
     time: int
     x: float
     y: float
     z: NotRequired[float | None]
 
 
+class HistoryPurge(TypedDict):
+    examined: int
+    next: NotRequired[str | None]
+    removed: int
+
+
 class HistoryRule(TypedDict):
     error: NotRequired[str | None]
+    fields: NotRequired[list[str]]
     into: str
     lagMs: int
     minInterval: str
@@ -282,6 +298,7 @@ class NewCapture(TypedDict):
 
 
 class NewHistoryRule(TypedDict):
+    fields: NotRequired[list[str] | None]
     into: NotRequired[str | None]
     minInterval: NotRequired[str | None]
     retention: str
