@@ -15,12 +15,16 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
-from aged_group import FULL_LEN, HOUR_MS, MIB, AgedGroup, poll, process_figure
-from fleet import until
+from aged_group import FULL_LEN, HOUR_MS, MIB, AgedGroup, poll, process_figure, varint
+from fleet import check, until
 from history import FLUSH_LEN, INTERVAL_MS, create, now_ms
 from triggers import BATCH, VEHICLES, Json, send
 
 Figures = dict[str, float]
+
+SWEEP_INTERVAL_S = 8 * 3_600
+# For the flushes, repairs and handoffs that follow a start.
+START_S = 120
 
 
 def measure_under_load(group: AgedGroup, work: Callable[[], object]) -> Figures:
@@ -178,10 +182,13 @@ def positions(group: AgedGroup) -> Figures:
         cars = [f"{rule}:{it}" for it in range(20)]
         for car in cars:
             send(group, drive(car, start_ms))
-            # An erasure flushes the rest of the list.
-            node.request("DELETE", f"history?id={car}&from={start_ms}&to={start_ms}")
+            # An erasure flushes the hour's part of the list.
+            last_ms = start_ms + HOUR_MS - 1
+            node.request("DELETE", f"history?id={car}&from={last_ms}&to={last_ms}")
         ids = [f"history:{car}/{hour}" for car in cars]
-        stored_bytes = sum(len(it) + len(node.read(it.replace("/", "%2F")).body) for it in ids)
+        values = [node.read(it.replace("/", "%2F")).body for it in ids]
+        check(all(it.startswith(b"\2" + varint(FULL_LEN)) for it in values), "a segment lacks positions")
+        stored_bytes = sum(map(len, ids)) + sum(map(len, values))
         figures[f"bytes, {rule}"] = stored_bytes / (len(cars) * FULL_LEN)
     return figures
 
@@ -191,32 +198,43 @@ def purge(group: AgedGroup) -> Figures:
     return measure_under_load(group, lambda: group.command("history", "purge"))
 
 
-def republish(group: AgedGroup) -> Figures:
-    """Restarts all nodes nine hours later, and counts all bytes between them until the sweep has ended."""
+def republish(group: AgedGroup, first_sweep_after: float) -> Figures:
+    """Restarts all nodes shortly before their next sweep, and counts all bytes between them until that has ended."""
 
     def total(*names: str) -> float:
         return sum(float(it.figures()[f"nomad_{name}"]) for it in group.nodes for name in names)
 
-    poll("all is published", lambda: total("overlay_sweep_seconds", "overlay_waiting_objects") == 0)
-    # The checkpoints follow within seconds, and a start publishes the last changes again.
-    time.sleep(10)
+    def sent_bytes() -> float:
+        return total("overlay_sent_bytes_total", "link_bytes_total")
+
+    def is_idle() -> bool:
+        return not total("overlay_sweep_seconds", "overlay_waiting_objects")
+
+    poll("all is published", is_idle)
     library = subprocess.check_output(["faketime", "now", "printenv", "LD_PRELOAD"], text=True).strip()
+    # The checkpoints follow within seconds.
+    time.sleep(10)
     group.close()
+    offset_s = round(SWEEP_INTERVAL_S - (time.monotonic() - first_sweep_after) - START_S)
     for node in group.nodes:
-        node.settings |= {"LD_PRELOAD": library, "FAKETIME": "+9h", "DONT_FAKE_MONOTONIC": 1}
+        node.settings |= {"LD_PRELOAD": library, "FAKETIME": f"+{offset_s}", "DONT_FAKE_MONOTONIC": 1}
         node.start()
-    started = time.monotonic()
-    poll("the nodes are ready", lambda: all(it.is_ready() for it in group.nodes))
+    time.sleep(START_S)
+    check(is_idle(), f"the work of the start has taken over {START_S} s")
     segments = len(group.state["hours"]) * VEHICLES
-    poll("the sweep ends", lambda: total("overlay_published_total") >= segments and not total("overlay_sweep_seconds"))
+    before, published = sent_bytes(), total("overlay_published_total") + segments
+    poll("the sweep begins", lambda: not is_idle())
+    started = time.monotonic()
+    poll("the sweep ends", lambda: total("overlay_published_total") >= published and is_idle())
     return {
-        "bytes per republished segment": total("overlay_sent_bytes_total", "link_bytes_total") / segments,
+        "bytes per republished segment": (sent_bytes() - before) / segments,
         "seconds of the republication": time.monotonic() - started,
     }
 
 
 def growth(group: AgedGroup) -> Figures:
     """A second group joins, and both republish their objects. No step can follow."""
+    started = time.monotonic()
     name = group.nodes[0].status()["group"]
     for _ in range(group.group_size):
         poll("the new node is ready", group.start_node().is_ready)
@@ -230,7 +248,7 @@ def growth(group: AgedGroup) -> Figures:
     while (found := count()) != left:
         left = found
         time.sleep(30)
-    return {"% in the fuller group": 100 * max(left, VEHICLES - left) / VEHICLES} | republish(group)
+    return {"% in the fuller group": 100 * max(left, VEHICLES - left) / VEHICLES} | republish(group, started)
 
 
 RECOVERY_STEPS = [restart, removal, replacement, backup, restore, absence, majority]

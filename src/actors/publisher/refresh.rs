@@ -1,4 +1,4 @@
-//! Refreshes the copies of a sweep's objects that have not changed (home rule 15). No value is read.
+//! Refreshes the copies of the unchanged objects of a sweep or a handoff (home rule 15). No value is read.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -48,8 +48,11 @@ pub(super) struct PartialRefresh {
 
 impl PublisherArgs {
     pub(super) async fn refresh(&self, sender: Sender<'_>, tasks: &[PublishTask]) -> Refreshed {
-        let swept = tasks.iter().filter(|task| task.cause == PublishCause::Sweep);
-        let ids = Vec::from_iter(swept.map(|task| task.id.clone()));
+        // After a restart, a holder counts as new although it has its copies.
+        let unchanged = tasks
+            .iter()
+            .filter(|task| matches!(task.cause, PublishCause::Sweep | PublishCause::Handoff(_)));
+        let ids = Vec::from_iter(unchanged.map(|task| task.id.clone()));
         let view = self.own.view.load_full();
         if ids.is_empty() || !self.may_refresh(&view) {
             return Refreshed::default();

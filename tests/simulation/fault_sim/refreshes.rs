@@ -46,3 +46,27 @@ fn unchanged_objects_are_adopted_after_two_days_of_refreshes() {
         },
     );
 }
+
+#[test]
+fn holder_that_returns_gets_only_the_values_that_it_has_missed() {
+    let value: &str = "7".repeat(7_000).leak();
+    run(
+        |_| {},
+        async |world, [home, other]: [Group; 2]| {
+            let published = || total(&home, "nomad_overlay_published_bytes_total").unwrap();
+            home.put(&ids("old", OBJECTS), value, None).await;
+            seconds(150).await;
+            let holder = &other.members[2];
+            holder.kill();
+            home.put(&["missed".into()], value, None).await;
+            // It is forgotten, and its group removes it.
+            seconds(400).await;
+            let before = published();
+            holder.start().await;
+            until(SETTLE_TIMEOUT, || world.check_settled()).await.unwrap();
+            seconds(30).await;
+            let bytes = published() - before;
+            assert!((value.len()..3 * value.len() + 1_000 * OBJECTS).contains(&bytes), "{bytes}");
+        },
+    );
+}
