@@ -276,12 +276,9 @@ async fn fields_of_each_report_are_shown_in_every_format_and_restored() {
         json!({ "on": [null, true], "speed": [4.0, 13.25] })
     );
 
-    let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("snapshot");
-    let file = file.to_str().unwrap();
-    nomad(["snapshot", file]).on(&node).ok().await;
+    let saved = nomad(["snapshot"]).on(&node).ok().await.stdout;
     let restored = Node::builder().started().await;
-    nomad(["restore", file]).on(&restored).ok().await;
+    nomad(["restore"]).on(&restored).stdin(saved).ok().await;
     assert_eq!(show(&restored, "van:1", "csv").await, csv);
 }
 
