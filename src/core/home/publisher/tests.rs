@@ -256,8 +256,8 @@ fn sweep_ignores_work_begun_before_it() {
         next: None,
     };
     let list = |sweep| PublisherEffect::List { sweep, after: None };
-    let publish = || {
-        let tasks = vec![PublishTask { id: id(1), cause: PublishCause::Sweep }];
+    let publish = |cause| {
+        let tasks = vec![PublishTask { id: id(1), cause }];
         PublisherEffect::Publish(PublishBatch { tasks, bytes_max: 5_000, is_large: false })
     };
     let published = || {
@@ -266,7 +266,7 @@ fn sweep_ignores_work_begun_before_it() {
     };
 
     assert_eq!(step(group(1, true, false)), [list(1)]);
-    assert_eq!(step(listed(1, Some(1))), [publish()]);
+    assert_eq!(step(listed(1, Some(1))), [publish(PublishCause::Sweep)]);
     assert_eq!(step(group(2, true, true)), [list(2)]);
     assert_eq!(step(group(3, true, true)), [list(3)]);
     assert_eq!(step(listed(2, None)), [], "the page belongs to an earlier sweep");
@@ -274,7 +274,7 @@ fn sweep_ignores_work_begun_before_it() {
     assert_eq!(step(listed(3, Some(1))), [], "the publication is still in flight");
     assert_eq!(step(published()), [], "that publication predates the drain");
     let later = Now::at(now.plus_us(2 * SECOND));
-    assert_eq!(publisher.step(later, PublisherEvent::Tick, &()), [publish()]);
+    assert_eq!(publisher.step(later, PublisherEvent::Tick, &()), [publish(PublishCause::Unknown)]);
     assert_eq!(
         publisher.step(later, published(), &()),
         [PublisherEffect::AllPublished { epoch: 3 }]
