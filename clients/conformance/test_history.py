@@ -27,6 +27,8 @@ def test_track_spans_pages_and_an_erasure_spans_requests(client):
 
     assert client.eraseHistory(id=van, endMs=now) == 2
     assert client.history(id=van, startMs=0) == track[2:]
+    assert client.list(prefix=f"history:{van}/") != []
+    assert client.list(prefix=f"history:{van}/", noHistory=True) == []
     assert [client.deleteHistoryRule(name=name) for _ in range(2)] == [True, False]
 
 

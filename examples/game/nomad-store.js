@@ -427,7 +427,7 @@ var OPTIONS = {
   touch: CONDITION,
   move: MOVE,
   report: MOVE,
-  list: ["prefix", "where", "orderBy", "pageSize"],
+  list: ["prefix", "where", "orderBy", "noHistory", "pageSize"],
   nearby: [...QUERY, "radius", "maxAgeMs"],
   within: [...QUERY, "maxAgeMs"],
   intersects: QUERY,
@@ -2037,10 +2037,11 @@ var BaseClient = class {
     } while (from !== void 0);
     return count;
   }
-  /** Iterates over the whole network's objects by id, without their values. */
+  /** Iterates over the whole network's objects by id, without their values. `noHistory` leaves out the segments in which history is stored. */
   async *list(options = {}) {
     checkOptions("list", options);
-    const query = { scope: "network", prefix: options.prefix, where: options.where, orderBy: options.orderBy, limit: checkInteger("pageSize", options.pageSize ?? PAGE_SIZE, 1) };
+    const { prefix, where, orderBy, noHistory } = options;
+    const query = { scope: "network", prefix, where, orderBy, noHistory: noHistory ? "true" : void 0, limit: checkInteger("pageSize", options.pageSize ?? PAGE_SIZE, 1) };
     for await (const { items } of this.#pages({ method: "GET", path: "/nomad/v1/objects" }, query, options)) {
       for (const { id, version, size, contentType, ttl, sortKey } of items) {
         yield { id, version, sizeBytes: size, contentType: contentType ?? void 0, expiresAt: ttl || void 0, ...decodeSortKey(sortKey) };

@@ -58,6 +58,7 @@ struct Request {
     radius: Option<f64>,
     limit: Option<usize>,
     values: bool,
+    no_history: bool,
     area: Option<AreaJson>,
     ids: Option<Vec<String>>,
     kinds: Vec<EventKind>,
@@ -327,7 +328,10 @@ impl Request {
                 .erase_history(id, self.start_ms.map(time), self.end_ms.map(time))
                 .await?
                 .into(),
-            "list" => self.query(client.list("")).await?.into_iter().map(|it| it.id).collect(),
+            "list" => {
+                let query = self.query(client.list("")).no_history(self.no_history);
+                query.await?.into_iter().map(|it| it.id).collect()
+            }
             "nearby" => {
                 let query = self.position.map_or(client.nearby_object(id), |at| client.nearby(at));
                 let query = self.query(query).optional(self.radius, Query::radius);

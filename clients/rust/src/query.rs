@@ -269,6 +269,13 @@ impl<K> Query<K> {
 }
 
 impl Query<List> {
+    /// Leaves out the segments in which history is stored.
+    pub fn no_history(mut self, no_history: bool) -> Self {
+        let parameter = ("noHistory", no_history.then(|| "true".to_owned()));
+        self.request = self.request.map(|request| request.query([parameter]));
+        self
+    }
+
     /// Returns the number of objects, whatever the limit.
     pub async fn count(self) -> Result<u64, Error> {
         self.total(|response| response.json()).await

@@ -293,10 +293,11 @@ export class BaseClient {
     return count;
   }
 
-  /** Iterates over the whole network's objects by id, without their values. */
-  async *list(options: ListOptions = {}): AsyncGenerator<ListedObject, void> {
+  /** Iterates over the whole network's objects by id, without their values. `noHistory` leaves out the segments in which history is stored. */
+  async *list(options: ListOptions & { noHistory?: boolean } = {}): AsyncGenerator<ListedObject, void> {
     checkOptions("list", options);
-    const query = { scope: "network", prefix: options.prefix, where: options.where, orderBy: options.orderBy, limit: checkInteger("pageSize", options.pageSize ?? PAGE_SIZE, 1) };
+    const { prefix, where, orderBy, noHistory } = options;
+    const query = { scope: "network", prefix, where, orderBy, noHistory: noHistory ? "true" : undefined, limit: checkInteger("pageSize", options.pageSize ?? PAGE_SIZE, 1) };
     for await (const { items } of this.#pages<Schemas["ObjectPage"]>({ method: "GET", path: "/nomad/v1/objects" }, query, options)) {
       for (const { id, version, size, contentType, ttl, sortKey } of items) {
         yield { id, version, sizeBytes: size, contentType: contentType ?? undefined, expiresAt: ttl || undefined, ...decodeSortKey(sortKey) };

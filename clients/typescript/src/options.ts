@@ -28,7 +28,7 @@ const OPTIONS = {
   touch: CONDITION,
   move: MOVE,
   report: MOVE,
-  list: ["prefix", "where", "orderBy", "pageSize"],
+  list: ["prefix", "where", "orderBy", "noHistory", "pageSize"],
   nearby: [...QUERY, "radius", "maxAgeMs"],
   within: [...QUERY, "maxAgeMs"],
   intersects: QUERY,

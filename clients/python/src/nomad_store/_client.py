@@ -399,6 +399,7 @@ class AsyncClient:
         *,
         where: str | None = None,
         order_by: str | None = None,
+        no_history: bool = False,
         page_size: int = 100,
         timeout: float | None = None,
     ) -> AsyncIterator[ObjectInfo]:
@@ -406,9 +407,10 @@ class AsyncClient:
 
         `where` is a condition on their JSON values, such as `state = 'free'`: see `bind`.
         With `order_by`, such as `score DESC`, it yields the first `page_size` in that order.
+        `no_history` leaves out the segments in which history is stored.
         """
         query: dict[str, object] = {"scope": "network", "orderBy": order_by, "limit": page_size}
-        query |= _filters(prefix, where)
+        query |= _filters(prefix, where) | {"noHistory": "true" if no_history else None}
         page: _wire.ObjectPage
         async for page in self._pages("/objects", query, None, None, timeout):
             for item in page["items"]:
