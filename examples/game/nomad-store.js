@@ -898,6 +898,9 @@ var Network = class {
     this.#scope = scope;
     this.#timeoutMs = timeoutMs;
   }
+  get isClosing() {
+    return this.#platform.isClosing === true;
+  }
   /** Records a list of nodes, unless it is empty or that of another network. */
   accept({ network, groups }) {
     const listed = groups.filter(({ nodes }) => nodes.length > 0);
@@ -977,6 +980,10 @@ var Nodes = class {
     if (!first) throw new Invalid("there is no address; give at least one, such as localhost:8080");
     this.current = first;
     this.#scheme = new URL(first).protocol;
+  }
+  /** The node in use if it was given, or else the first that was. */
+  get currentGiven() {
+    return this.#given.includes(this.current) ? this.current : this.#given[0] ?? this.current;
   }
   /** Goes to the next node, unless a concurrent call has already left the failed one. */
   leave(failed) {
@@ -1256,7 +1263,7 @@ var Transport = class {
     }
   }
   #pipelined({ operation, body }) {
-    if (!operation || !this.#usesPipeline || this.#inFlight < OTHER_CALLS_MIN || (body?.length ?? 0) > OPERATION_CHARS_MAX) return void 0;
+    if (!operation || !this.#usesPipeline || this.platform.isClosing || this.#inFlight < OTHER_CALLS_MIN || (body?.length ?? 0) > OPERATION_CHARS_MAX) return void 0;
     const text = pipelinedOperation(operation);
     return text && text.length <= OPERATION_CHARS_MAX ? { id: operation.id, text, isMove: operation.op === "move" } : void 0;
   }
@@ -1277,7 +1284,8 @@ var Transport = class {
     };
     for (let attempts = 1; ; attempts++) {
       const token = await this.token(deadline), windowFromNow = new Deadline(windowMs);
-      const origin = (attempts === 1 ? this.#router.choose(subject, headers["Nomad-Mode"]) : void 0) ?? this.nodes.current;
+      const routed = attempts === 1 ? this.#router.choose(subject, headers["Nomad-Mode"]) : void 0;
+      const origin = this.platform.isClosing ? this.nodes.currentGiven : routed ?? this.nodes.current;
       if (token instanceof NotDone) throw window ? outcomeUnknown(token, requestId) : token;
       if (window && window.remainingMs <= 0) throw outcomeUnknown(new Unavailable("the token came too late to resend"), requestId);
       if (window && call.resend === "withinWindow") headers["Nomad-Resend"] = [Math.ceil(performance.now() - startedAt), previousKey ?? []].flat().join();
@@ -2191,7 +2199,14 @@ function bind(where, ...values) {
 }
 
 // src/browser.ts
+var isClosing = false;
+if (typeof addEventListener === "function") {
+  for (const type of ["pagehide", "pageshow"]) addEventListener(type, () => isClosing = type === "pagehide", { capture: true });
+}
 var browser = {
+  get isClosing() {
+    return isClosing;
+  },
   request({ method, url, headers, body, check: check2 }) {
     const controller = new AbortController();
     const options = { method, headers, body, signal: controller.signal, keepalive: method === "DELETE" };

@@ -87,6 +87,23 @@ test("two tabs of the game see each other and the walkers", async (t) => {
   });
 });
 
+test("a player leaves although its client has just given up on the page's node", async (t) => {
+  const page = await openTab(t, browser, demo.printed("A game"), { viewport: GAME_VIEWPORT, isExpected: isLostRace });
+  const id = await playerOf(page);
+  const map = await openTab(t, browser, `${demo.printed("The map")}?prefix=${id}`);
+  await shows(map, "#summary", /^1 object/);
+  // A navigation fails the requests in flight like this. The check of the next node then never ends.
+  await page.evaluate(() => new Promise((resolve) => {
+    const send = fetch;
+    window.fetch = (url, options) => {
+      if (url.includes("/nearby")) return Promise.reject(new TypeError("Failed to fetch"));
+      return url.endsWith("/healthz") ? new Promise(() => resolve()) : send(url, options);
+    };
+  }));
+  await page.goto("about:blank");
+  await shows(map, "#summary", /^0 objects/);
+});
+
 test("a coin between two players counts once, and a player that is too fast is refused", async (t) => {
   // Both players begin at the centre.
   const prepare = (tab) => tab.addInitScript(() => {

@@ -6,7 +6,17 @@ import type { Settings } from "./settings.js";
 
 export * from "./exports.js";
 
+let isClosing = false;
+// With `capture`, this precedes the page's own listeners.
+if (typeof addEventListener === "function") {
+  for (const type of ["pagehide", "pageshow"]) addEventListener(type, () => isClosing = type === "pagehide", { capture: true });
+}
+
 const browser: Platform = {
+  get isClosing() {
+    return isClosing;
+  },
+
   request({ method, url, headers, body, check }) {
     const controller = new AbortController();
     // With `keepalive`, a page can delete its objects as it closes.

@@ -35,6 +35,10 @@ export class Network implements Platform {
     this.#timeoutMs = timeoutMs;
   }
 
+  get isClosing(): boolean {
+    return this.#platform.isClosing === true;
+  }
+
   /** Records a list of nodes, unless it is empty or that of another network. */
   accept({ network, groups }: components["schemas"]["Groups"]): boolean {
     const listed = groups.filter(({ nodes }) => nodes.length > 0);

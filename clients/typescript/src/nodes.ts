@@ -37,6 +37,11 @@ export class Nodes {
     this.#scheme = new URL(first).protocol;
   }
 
+  /** The node in use if it was given, or else the first that was. */
+  get currentGiven(): string {
+    return this.#given.includes(this.current) ? this.current : this.#given[0] ?? this.current;
+  }
+
   /** Goes to the next node, unless a concurrent call has already left the failed one. */
   leave(failed: string): void {
     if (this.current === failed) this.current = this.all[(this.all.indexOf(failed) + 1) % this.all.length] ?? failed;

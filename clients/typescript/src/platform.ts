@@ -42,6 +42,8 @@ export interface Socket {
 export interface Platform {
   /** Whether calls are routed. In a browser they are not: other nodes may not allow the page's origin. */
   readonly routes?: boolean;
+  /** Whether the page is closing, so that it receives no further response. */
+  readonly isClosing?: boolean;
   request(request: HttpRequest): Exchange;
   openSocket(url: string, protocols: string[], handlers: SocketHandlers): Socket;
   close(): void;

@@ -129,7 +129,7 @@ export class Transport {
   }
 
   #pipelined<T>({ operation, body }: Call<T>): Pipelined | undefined {
-    if (!operation || !this.#usesPipeline || this.#inFlight < OTHER_CALLS_MIN || (body?.length ?? 0) > OPERATION_CHARS_MAX) return undefined;
+    if (!operation || !this.#usesPipeline || this.platform.isClosing || this.#inFlight < OTHER_CALLS_MIN || (body?.length ?? 0) > OPERATION_CHARS_MAX) return undefined;
     const text = pipelinedOperation(operation);
     return text && text.length <= OPERATION_CHARS_MAX ? { id: operation.id, text, isMove: operation.op === "move" } : undefined;
   }
@@ -152,7 +152,9 @@ export class Transport {
     };
     for (let attempts = 1; ; attempts++) {
       const token = await this.token(deadline), windowFromNow = new Deadline(windowMs);
-      const origin = (attempts === 1 ? this.#router.choose(subject, headers["Nomad-Mode"]) : undefined) ?? this.nodes.current;
+      const routed = attempts === 1 ? this.#router.choose(subject, headers["Nomad-Mode"]) : undefined;
+      // A closing page cannot wait for the check of a discovered node.
+      const origin = this.platform.isClosing ? this.nodes.currentGiven : routed ?? this.nodes.current;
       if (token instanceof NotDone) throw window ? outcomeUnknown(token, requestId) : token;
       if (window && window.remainingMs <= 0) throw outcomeUnknown(new Unavailable("the token came too late to resend"), requestId);
       // The object can then tell whether it may have forgotten the key. A version makes that needless.
