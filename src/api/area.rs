@@ -2,12 +2,8 @@
 //! of the shapes that are written.
 
 use bytes::Bytes;
-use tokio::{sync::Semaphore, task::spawn_blocking};
 
-use crate::{
-    backend::Call,
-    error::{ApiError, ErrorCode},
-};
+use crate::{backend::Call, error::ApiError, parsers};
 use nomad_core::{
     model::{change::Content, object::ObjectId},
     world::{Area, AreaError, Bounds, Circle, Geometry, Position, Shape, is_geojson_type},
@@ -15,14 +11,7 @@ use nomad_core::{
 };
 use nomad_proto::spatial::{Around, area::Shape as WireShape};
 
-/// GeoJSON up to this size is parsed on the async thread, in well under a millisecond.
-const INLINE_BYTES_MAX: usize = 16 << 10;
-
 const NO_SHAPE: &str = "the value was stored, but intersects will not find it";
-
-/// One permit per larger text that is being parsed, so that they cannot take all cores and blocking
-/// threads. Admission limits the bytes that wait.
-static PARSERS: Semaphore = Semaphore::const_new(2);
 
 /// An area as a client has given it.
 #[derive(Debug)]
@@ -73,26 +62,8 @@ pub async fn geojson(
     text: String,
     read: fn(Geometry, &[u8]) -> Result<Area, AreaError>,
 ) -> Result<Area, ApiError> {
-    let parsed = parse(text.len(), move || read(geometry, text.as_bytes())).await?;
-    parsed.map_err(|error| ApiError::invalid("geojson", error.to_string()))
-}
-
-/// Runs a parser of GeoJSON, on a blocking thread if its text is large.
-async fn parse<T: Send + 'static>(
-    len_bytes: usize,
-    parser: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, ApiError> {
-    if len_bytes <= INLINE_BYTES_MAX {
-        return Ok(parser());
-    }
-    let permit = PARSERS.acquire().await;
-    let parsed = spawn_blocking(move || {
-        let _permit = permit;
-        parser()
-    });
-    parsed.await.map_err(|error| {
-        ApiError::new(ErrorCode::Internal, format!("the GeoJSON parser has failed: {error}"))
-    })
+    let invalid = |error: AreaError| ApiError::invalid("geojson", error.to_string());
+    parsers::run(text.len(), move || read(geometry, text.as_bytes()).map_err(invalid)).await
 }
 
 /// The value of a write that has the content type of a shape.
@@ -111,14 +82,16 @@ impl ClaimedShape {
     /// Returns why a stored value is no shape, or may be another than was meant. The text fits into a header.
     pub async fn warning(shape: Option<Self>, call: &Call) -> Option<String> {
         let (Self(value), geometry) = (shape?, call.backend().service.view.load().world.geometry);
-        let parsed = parse(value.len(), move || match Area::from_any_geojson(geometry, &value) {
-            Ok(area) => area.warning(),
-            Err(AreaError::GeoJson(reason)) => {
-                Some(format!("{NO_SHAPE}: it is not valid GeoJSON: {reason}"))
-            }
-            Err(error) => Some(format!("{NO_SHAPE}: {error}")),
+        let parsed = parsers::run(value.len(), move || {
+            Ok(match Area::from_any_geojson(geometry, &value) {
+                Ok(area) => area.warning(),
+                Err(AreaError::GeoJson(reason)) => {
+                    Some(format!("{NO_SHAPE}: it is not valid GeoJSON: {reason}"))
+                }
+                Err(error) => Some(format!("{NO_SHAPE}: {error}")),
+            })
         });
-        let warning = Box::pin(parsed).await.ok()??;
+        let warning = parsed.await.ok()??;
         Some(warning.replace(|it| !matches!(it, ' '..='~'), "?"))
     }
 }

@@ -24,6 +24,7 @@ pub mod grpc;
 mod listing;
 pub mod metrics;
 mod moves;
+mod parsers;
 mod pipeline;
 pub mod request_id;
 pub mod rest;

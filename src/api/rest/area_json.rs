@@ -1,9 +1,10 @@
 //! An area in a request's body.
 
+use bytes::Bytes;
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::value::RawValue;
 
-use crate::error::ApiError;
+use crate::{error::ApiError, parsers};
 use nomad_core::model::truncate::truncate;
 use nomad_proto::spatial::{Box as Rectangle, Circle, Corner, Polygon, area::Shape};
 
@@ -83,8 +84,9 @@ struct Misplaced {
 }
 
 /// Returns a warning if a body has such members. GeoJSON may have any, so they are no error.
-pub fn warning(body: &[u8]) -> Option<String> {
-    let Misplaced { r#where, prefix, order_by, limit } = serde_json::from_slice(body).ok()?;
+pub async fn warning(body: Bytes) -> Option<String> {
+    let parsed = parsers::run(body.len(), move || Ok(serde_json::from_slice(&body).ok()));
+    let Misplaced { r#where, prefix, order_by, limit } = parsed.await.ok()??;
     let members = [("where", r#where), ("prefix", prefix), ("orderBy", order_by), ("limit", limit)];
     let names =
         Vec::from_iter(members.into_iter().filter_map(|(name, member)| member.and(Some(name))));
@@ -98,6 +100,10 @@ pub fn warning(body: &[u8]) -> Option<String> {
 
 pub fn rectangle([min_x, min_y, max_x, max_y]: [f64; 4]) -> Shape {
     Shape::Box(Rectangle { min_x, min_y, max_x, max_y })
+}
+
+pub async fn parse_body(body: Bytes) -> Result<Shape, ApiError> {
+    parsers::run(body.len(), move || parse(&body)).await
 }
 
 pub fn parse(body: &[u8]) -> Result<Shape, ApiError> {

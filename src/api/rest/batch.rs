@@ -23,6 +23,7 @@ use crate::{
     backend::Call,
     batch::{self, OperationResult, WarnedItem},
     error::ApiError,
+    parsers,
 };
 use nomad_core::model::{
     object::Version,
@@ -214,9 +215,11 @@ impl<'a> ShownResult<'a> {
 pub async fn batch(call: &mut Call, request: &RestRequest) -> RestResult {
     let (mode, body) = (request.storage_mode()?, request.body()?);
     let use_ndjson = is_ndjson(request.headers());
-    let operations = read(&body, use_ndjson)?;
-    let (items, warnings) =
-        batch::split_warnings(operations.iter().map(NewOperation::check_and_read));
+    let parsed = parsers::run(body.len(), move || {
+        let operations = read(&body, use_ndjson)?;
+        Ok(batch::split_warnings(operations.iter().map(NewOperation::check_and_read)))
+    });
+    let (items, warnings) = parsed.await?;
     let results = batch::run(call, items, mode).await?;
     let shown = results.iter().zip(warnings).map(ShownResult::of);
     Ok(match use_ndjson {

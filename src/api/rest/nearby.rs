@@ -210,7 +210,7 @@ pub async fn within_box(call: &mut Call, request: &RestRequest) -> RestResult {
     )
 ))]
 pub async fn within(call: &mut Call, request: &RestRequest) -> RestResult {
-    run_query(call, request, Search::Within(shape(request)?)).await
+    run_query(call, request, Search::Within(shape(request).await?)).await
 }
 
 /// Finds the shapes that contain a point, or meet a circle, a rectangle or a geofence, ordered by id.
@@ -249,7 +249,7 @@ pub async fn intersects(call: &mut Call, request: &RestRequest) -> RestResult {
                 format!("{name} and an area are both given; give one"),
             ));
         }
-        (None, true) => shape(request)?,
+        (None, true) => shape(request).await?,
         (None, false) => {
             return Err(ApiError::invalid(
                 "x",
@@ -265,7 +265,7 @@ pub async fn intersects(call: &mut Call, request: &RestRequest) -> RestResult {
     run_query(call, request, Search::Intersects(shape)).await
 }
 
-fn shape(request: &RestRequest) -> Result<Shape, ApiError> {
+async fn shape(request: &RestRequest) -> Result<Shape, ApiError> {
     let is_post = *request.method() == Method::POST;
     let AreaQuery { bbox, geofence } = AreaQuery::read(request)?;
     match geofence {
@@ -275,7 +275,7 @@ fn shape(request: &RestRequest) -> Result<Shape, ApiError> {
             Err(ApiError::invalid("geofence", detail))
         }
         Some(id) => Ok(Shape::Geofence(id)),
-        None if is_post => area_json::parse(&request.body()?),
+        None if is_post => area_json::parse_body(request.body()?).await,
         None => rectangle(&bbox.unwrap_or_default()),
     }
 }
@@ -326,7 +326,7 @@ async fn run_query(call: &mut Call, request: &RestRequest, search: Search) -> Re
     };
     let params = SpatialParams { search, limit, filter };
     let mut found = spatial::find(call, params, request.retrieval_mode()?).await?;
-    found.warnings.extend(request.body().ok().and_then(|body| area_json::warning(&body)));
+    found.warnings.extend(area_json::warning(request.body().unwrap_or_default()).await);
     let feature = |item| {
         if has_shapes { Feature::of_shape(item, with_values) } else { Feature::of_position(item) }
     };

@@ -29,6 +29,7 @@ use crate::{
     batch,
     error::{ApiError, ErrorCode},
     moves::{self, MOVES_MAX},
+    parsers,
 };
 use nomad_core::{
     model::{
@@ -335,15 +336,17 @@ async fn apply_move(call: &mut Call, request: &RestRequest, write: Write) -> Res
 pub async fn positions(call: &mut Call, request: &RestRequest) -> RestResult {
     let (mode, body) = (mode(request)?, request.body()?);
     let (use_ndjson, is_upsert) = (is_ndjson(request.headers()), is_upsert(request)?);
-    let (members, expiry) = (array(&body, use_ndjson, MOVES_MAX)?, expiry(request)?);
-    let (items, warnings) = batch::split_warnings(members.iter().map(|members| {
-        let warnings = members.check_names(&MOVE_MEMBERS)?;
-        let (id, write) = NewMove::read(members)?.into_write(expiry, is_upsert);
-        moves::check_mode("mode", &write, mode)?;
-        Ok(((id, write.into()), warnings))
-    }));
-    // The members can take ten times the size of the body, and the moves may have to wait.
-    drop(members);
+    let expiry = expiry(request)?;
+    let parsed = parsers::run(body.len(), move || {
+        let members = array(&body, use_ndjson, MOVES_MAX)?;
+        Ok(batch::split_warnings(members.iter().map(|members| {
+            let warnings = members.check_names(&MOVE_MEMBERS)?;
+            let (id, write) = NewMove::read(members)?.into_write(expiry, is_upsert);
+            moves::check_mode("mode", &write, mode)?;
+            Ok(((id, write.into()), warnings))
+        })))
+    });
+    let (items, warnings) = parsed.await?;
     let moves::MoveResults { items, is_live } =
         moves::run_all(call, items.into_iter(), mode).await?;
     let shown = items.iter().zip(warnings).map(|(item, warnings)| {

@@ -15,7 +15,9 @@ use super::{
 use crate::request_id::KeyHeaders;
 use crate::{
     backend::Call,
+    batch::Item,
     error::ApiError,
+    parsers,
     transaction::{self, TransactionResults},
 };
 use nomad_core::transaction::OPERATIONS_MAX;
@@ -69,7 +71,15 @@ pub struct CommittedTransaction<'a> {
 ))]
 pub async fn transaction(call: &mut Call, request: &RestRequest) -> RestResult {
     let (mode, body) = (request.storage_mode()?, request.body()?);
-    let document: NewTransaction<'_> = serde_json::from_slice(&body).map_err(|error| {
+    let items = parsers::run(body.len(), move || read(&body)).await?;
+    let TransactionResults { results, is_replayed } =
+        transaction::run(call, items.into_iter(), mode).await?;
+    let results = results.iter().map(|result| ShownResult::of((result, Vec::new()))).collect();
+    Ok(response::ok(&CommittedTransaction { results, replayed: is_replayed }))
+}
+
+fn read(body: &[u8]) -> Result<Vec<Result<Item, ApiError>>, ApiError> {
+    let document: NewTransaction<'_> = serde_json::from_slice(body).map_err(|error| {
         let advice = format!(
             "Send {{\"operations\":[..]}} with 1 to {OPERATIONS_MAX} of them, and nothing else: \
              a transaction is always safe"
@@ -80,9 +90,5 @@ pub async fn transaction(call: &mut Call, request: &RestRequest) -> RestResult {
             ..error
         }
     })?;
-    let items: Vec<_> = document.operations.into_iter().map(read_in_transaction).collect();
-    let TransactionResults { results, is_replayed } =
-        transaction::run(call, items.into_iter(), mode).await?;
-    let results = results.iter().map(|result| ShownResult::of((result, Vec::new()))).collect();
-    Ok(response::ok(&CommittedTransaction { results, replayed: is_replayed }))
+    Ok(document.operations.into_iter().map(read_in_transaction).collect())
 }

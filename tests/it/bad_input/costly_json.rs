@@ -107,7 +107,9 @@ async fn moves_with_ignored_nested_objects_are_applied_in_bounded_memory() {
     let members = String::from_iter((0..60).map(|number| format!(r#","m{number}":{nested}"#)));
     let body = array_of(&format!(r#"{{"id":"a","x":1,"y":2{members}}}"#));
     for response in measured.post_concurrently("/nomad/v1/positions?upsert=true", body).await {
-        assert_eq!(response.ok()["results"][0]["code"], json!(null));
+        for result in response.ok()["results"].as_array().unwrap() {
+            assert_eq!(result["code"], json!(null), "{result}");
+        }
     }
 }
 

@@ -18,6 +18,7 @@ use super::{
 use crate::{
     backend::{Call, WARNING},
     error::{ApiError, ErrorCode},
+    parsers,
 };
 use nomad_core::{
     model::{byte_order_mark, object::ObjectId},
@@ -60,8 +61,8 @@ pub async fn osmand_body(call: &mut Call, request: &RestRequest) -> RestResult {
     if request.method() == Method::HEAD {
         return Ok(response::ok(&ReportReceipt::default()));
     }
-    let receipt =
-        take(call, request, |body| osmand::parse(request.raw_query(), body).map(Some)).await?;
+    let query = request.raw_query().to_owned();
+    let receipt = take(call, request, move |body| osmand::parse(&query, body).map(Some)).await?;
     respond(&receipt, &receipt)
 }
 
@@ -79,9 +80,8 @@ pub async fn osmand_body(call: &mut Call, request: &RestRequest) -> RestResult {
 ))]
 pub async fn owntracks_message(call: &mut Call, request: &RestRequest) -> RestResult {
     admit(request, "owntracks", request.backend().config.trackers.owntracks)?;
-    let receipt =
-        take(call, request, |body| owntracks::parse(request.raw_query(), request.headers(), body))
-            .await?;
+    let (query, headers) = (request.raw_query().to_owned(), request.headers().clone());
+    let receipt = take(call, request, move |body| owntracks::parse(&query, &headers, body)).await?;
     respond(&[""; 0], &receipt)
 }
 
@@ -109,7 +109,7 @@ fn browser_header(headers: &HeaderMap) -> Option<&'static str> {
 async fn take(
     call: &mut Call,
     request: &RestRequest,
-    parse: impl FnOnce(&[u8]) -> Result<Option<DeviceReport>, ApiError>,
+    parse: impl FnOnce(&[u8]) -> Result<Option<DeviceReport>, ApiError> + Send + 'static,
 ) -> Result<ReportReceipt, ApiError> {
     use ErrorCode::{InvalidArgument, TooLarge, UnsupportedMediaType};
     let body = match request.body() {
@@ -117,9 +117,14 @@ async fn take(
         Err(error) if error.code == InvalidArgument => return Err(error),
         body => body,
     };
-    let parsed =
-        body.and_then(|body| parse(byte_order_mark::strip(&body).map_err(report::malformed)?));
-    let stored = match parsed {
+    let parsed = async {
+        let body = body?;
+        parsers::run(body.len(), move || {
+            parse(byte_order_mark::strip(&body).map_err(report::malformed)?)
+        })
+        .await
+    };
+    let stored = match parsed.await {
         Ok(Some(report)) => store(call, report).await,
         other => other.map(|_| ReportReceipt::default()),
     };

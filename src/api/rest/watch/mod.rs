@@ -58,7 +58,7 @@ pub fn token_fallback(method: &Method, headers: &HeaderMap) -> Fallback {
     )
 ))]
 pub async fn watch(call: &mut Call, request: &RestRequest) -> RestResult {
-    let start = query::start(request)?;
+    let start = query::start(request).await?;
     let shape = start.as_ref().and_then(|start| start.area.as_ref()?.shape.as_ref());
     if let Some(Shape::Geofence(id)) = shape {
         // A browser stops reconnecting after a refusal, but not after an `error` event.

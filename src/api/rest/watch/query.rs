@@ -69,7 +69,7 @@ pub fn no_selector_error() -> ApiError {
 }
 
 /// Returns the watch that the query and the body describe; `None` if there are neither.
-pub fn start(request: &RestRequest) -> Result<Option<Start>, ApiError> {
+pub async fn start(request: &RestRequest) -> Result<Option<Start>, ApiError> {
     let is_given = |name: &&str| request.has_query(name);
     let body = (*request.method() == Method::POST).then_some("body");
     let selectors: Vec<_> =
@@ -94,7 +94,7 @@ pub fn start(request: &RestRequest) -> Result<Option<Start>, ApiError> {
     Ok(Some(Start {
         ids: std::mem::take(&mut selector.id),
         filter,
-        area: shape(request, selector)?.map(|shape| Area { shape: Some(shape) }),
+        area: shape(request, selector).await?.map(|shape| Area { shape: Some(shape) }),
         token: last_event.map(str::to_owned).or(token).unwrap_or_default(),
         snapshot,
         max_hz: max_hz.unwrap_or_default(),
@@ -107,7 +107,7 @@ pub fn start(request: &RestRequest) -> Result<Option<Start>, ApiError> {
     }))
 }
 
-fn shape(request: &RestRequest, selector: SelectorQuery) -> Result<Option<Shape>, ApiError> {
+async fn shape(request: &RestRequest, selector: SelectorQuery) -> Result<Option<Shape>, ApiError> {
     let SelectorQuery { bbox, circle, polygon, around, radius, geofence, .. } = selector;
     let around = match (around, radius) {
         (Some(object_id), Some(radius)) => Some(Shape::Around(Around { object_id, radius })),
@@ -121,7 +121,7 @@ fn shape(request: &RestRequest, selector: SelectorQuery) -> Result<Option<Shape>
         }
     };
     if *request.method() == Method::POST {
-        return area_json::parse(&request.body()?).map(Some);
+        return area_json::parse_body(request.body()?).await.map(Some);
     }
     Ok(around.or(bbox).or(circle).or(polygon).or(geofence.map(Shape::Geofence)))
 }
