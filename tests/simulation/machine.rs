@@ -97,6 +97,13 @@ impl Machine {
         }
     }
 
+    /// Returns a metric's value; 0 if the node does not run.
+    pub fn metric(&self, name: &str) -> f64 {
+        let Some(text) = self.read(|node| node.backend().metrics.encode()) else { return 0.0 };
+        let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        value.unwrap().parse().unwrap()
+    }
+
     /// Starts the node, unless it runs.
     pub async fn start(&self) {
         if self.is_running() {

@@ -333,16 +333,14 @@ impl Registers {
                 *ballot
             }
             PaxosMessage::Accept { .. } | PaxosMessage::PrepareAccept { .. } => return false,
-            PaxosMessage::Move { id, ballot, step, .. } if step.is_valid_for(id) => *ballot,
-            PaxosMessage::RecordedMove { id, ballot, step, appended, .. }
-                if step.is_valid_for(id) && appended.is_valid() =>
+            PaxosMessage::Move { id, ballot, step, .. }
+            | PaxosMessage::RecordedMove { id, ballot, step, .. }
+                if step.is_valid_for(id) =>
             {
                 *ballot
             }
-            PaxosMessage::LoggedMove { id, ballot, step, appended, writes, .. }
-                if step.is_valid_for(id)
-                    && appended.iter().all(|it| it.is_valid())
-                    && writes.is_valid() =>
+            PaxosMessage::LoggedMove { id, ballot, step, writes, .. }
+                if step.is_valid_for(id) && writes.is_valid() =>
             {
                 *ballot
             }

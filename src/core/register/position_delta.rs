@@ -191,8 +191,13 @@ impl Registers {
         let held = self.register(step, &id).ok()?.unwrap_or_default();
         let is_base = held.accepted == base || self.options.faults().moves_any_base;
         if is_base && matches!(held.value, Value::Live(_)) {
-            let next = moved.apply((&held.value, &held.history), ballot, extension);
-            return self.serve_accept(step, id, ballot, next);
+            let (value, history) = moved.apply((&held.value, &held.history), ballot, extension);
+            // Appended samples are differences to the earlier ones, so only the whole list can be checked.
+            if extension.appended.is_some() && !history.tracking().is_valid() {
+                self.counts.dropped += 1;
+                return None;
+            }
+            return self.serve_accept(step, id, ballot, (value, history));
         }
         if held.accepted == ballot && held.value.is_readable() {
             let pending = self.pending_writes.pending(&id);

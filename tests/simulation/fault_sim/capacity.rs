@@ -14,13 +14,6 @@ use crate::{Machine, World, until};
 use nomad_core::{model::position::Spot, world::Position};
 use nomad_service::{ErrorKind, WriteOptions};
 
-/// Returns a metric's value; 0 if the node does not run.
-fn metric(machine: &Machine, name: &str) -> f64 {
-    let Some(text) = machine.read(|node| node.backend().metrics.encode()) else { return 0.0 };
-    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    value.unwrap().parse().unwrap()
-}
-
 async fn move_fast(machine: &Machine, ids: &[String], to: Position) {
     let request = async |id: &String| {
         let spot = Some(Spot::of(to));
@@ -45,7 +38,7 @@ fn moves_at_another_group_need_no_lookup_and_survive_wrong_guesses() {
             let (vans, near) = (ids("van", 50), Position { x: 2.0, y: 2.0 });
             home.put(&vans, "", Some(home.site)).await;
             seconds(1).await;
-            let lookups = |machine| metric(machine, "nomad_homes_look_ups_total");
+            let lookups = |machine: &Machine| machine.metric("nomad_homes_look_ups_total");
             let [guessing, misled, _] = &other.members[..] else { unreachable!() };
             move_fast(guessing, &vans, near).await;
             assert_eq!(lookups(guessing), 0.0);
@@ -90,7 +83,7 @@ fn long_transfers_share_requests_and_survive_cuts() {
             let transfer_all = async |from: &Group, to: &Group| {
                 join_all(vans.iter().map(|id| from.transfer(id, to))).await
             };
-            let requests = || metric(&first.members[0], "nomad_homes_groups_asked_total");
+            let requests = || first.members[0].metric("nomad_homes_groups_asked_total");
             let before = requests();
             let begun = world.elapsed();
             assert!(!transfer_all(first, second).await.contains(&false));
@@ -183,9 +176,9 @@ async fn repair_and_grow(world: &World, group: &Group) {
     wait_for("transfers", || objects.iter().all(|id| others[0].has_object(id))).await;
     assert!(group.get(&objects[..200]).await.iter().all(Option::is_some));
     for machine in world.running() {
-        assert_eq!(metric(&machine, "nomad_background_share"), 0.05);
+        assert_eq!(machine.metric("nomad_background_share"), 0.05);
     }
-    let work = |machine: &Arc<Machine>| metric(machine, "nomad_background_work_seconds_total");
+    let work = |machine: &Arc<Machine>| machine.metric("nomad_background_work_seconds_total");
     // The estimate for the transfers alone, at their sender and their receiver, is two seconds.
     let spent: f64 = world.running().iter().map(work).sum();
     assert!(spent >= 1.0, "{spent}");
@@ -204,7 +197,7 @@ fn long_repair_publication_and_transfers_end_while_clients_saturate_the_nodes() 
                 never = saturate(&world, &group) => never,
             }
             seconds(10).await;
-            assert_eq!(metric(&group.members[0], "nomad_background_share"), 1.0);
+            assert_eq!(group.members[0].metric("nomad_background_share"), 1.0);
         },
     );
 }

@@ -85,3 +85,25 @@ fn track_does_not_continue_after_a_round_that_is_to_be_repeated() {
         writer.send(&request).await.map(drop)
     });
 }
+
+/// A move carries only its new sample, which is encoded as a difference to those that the replica has.
+#[test]
+fn replicas_accept_recorded_moves_without_a_resend() {
+    check(Settings::of(Topology::Group), async |writer| {
+        writer.create_history_rule().await?;
+        writer.park(VAN).await?;
+        let members = writer.cluster.home_members();
+        let totals = || {
+            ["nomad_rounds_dropped_total", "nomad_rounds_resends_total"]
+                .map(|name| members.iter().map(|member| member.metric(name)).sum::<f64>())
+        };
+        let before = totals();
+        for number in 0..20 {
+            writer.pause(200).await;
+            let recorded_ms = writer.now_ms() - 50;
+            writer.write(Mode::Safe, VAN, report(near(OUTSIDE, number), recorded_ms)).await?;
+        }
+        assert_eq!(totals(), before);
+        Ok(())
+    });
+}
