@@ -6,6 +6,7 @@ use super::{
     interfaces::Interface,
     model::{Model, RESTRICTED},
     request::{Action, COUNTER, Condition, Content, Expiry, Id, Mode, Move, Operation, Request},
+    tracks::FIELD,
     trigger::Fence,
 };
 use crate::Random;
@@ -149,7 +150,7 @@ impl Generator {
     }
 
     fn patch(&self) -> Value {
-        json!({ "state": self.state(), "serial": null })
+        json!({ "state": self.state(), "serial": null, FIELD: self.now_ms % 97 })
     }
 
     /// Returns a time after the previous request.

@@ -47,7 +47,7 @@ fn random_programs_match_the_model() {
 fn random_programs_with_history_silence_and_a_speed_limit_match_the_model() {
     let counts = check_seeds(seed_count() / 2, run_fleet_seed);
     if std::env::var_os("NOMAD_SEED").is_none() && std::env::var_os("NOMAD_SOAK").is_none() {
-        for kind in ["sample", "resumed event", "speed limit", "restored event"] {
+        for kind in ["sample", "segment", "resumed event", "speed limit", "restored event"] {
             assert!(counts.get(kind) > Some(&0), "no program has a {kind}");
         }
     }

@@ -6,7 +6,7 @@ use super::{
     record::{Context, Record},
     request::{Action, Id, Mode, Move, Operation, Received, Reply, Request, Response},
     silence::Silence,
-    tracks::Reported,
+    tracks::{FIELD, Reported},
     trigger::{Fence, Observation, Rule, SUBJECTS, Trigger},
 };
 
@@ -107,7 +107,15 @@ impl Model {
         // The version of a live move lies in the millisecond before the move.
         let earliest_ms = action.recorded_ms().unwrap_or(sent_ms - 1);
         let latest_ms = action.recorded_ms().unwrap_or(self.last_response_ms);
-        tracks.push(Reported { id: id.clone(), position, earliest_ms, latest_ms, is_required });
+        let field = action.as_move().and_then(|report| report.patch.as_ref()?[FIELD].as_f64());
+        tracks.push(Reported {
+            id: id.clone(),
+            position,
+            field,
+            earliest_ms,
+            latest_ms,
+            is_required,
+        });
     }
 
     fn apply_each(&mut self, request: &Request, now_ms: u64) -> Vec<Vec<Reply>> {

@@ -113,6 +113,8 @@ impl Program {
         }
         self.counts.insert("resumed event", self.writer.check_silence().await?);
         self.writer.check_at_rest().await?;
+        self.counts.insert("segment", self.writer.check_listing().await?);
+        self.writer.purge().await?;
         self.counts.insert("sample", self.writer.check_tracks().await?);
         Ok(())
     }
