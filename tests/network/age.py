@@ -15,7 +15,7 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
-from aged_group import FULL_LEN, HOUR_MS, MIB, AgedGroup, poll, process_figure, varint
+from aged_group import FULL_LEN, HOUR_MS, MIB, AgedGroup, poll, process_figure, received_bytes, varint
 from fleet import check, until
 from history import FLUSH_LEN, INTERVAL_MS, create, now_ms
 from triggers import BATCH, VEHICLES, Json, send
@@ -57,20 +57,15 @@ def restart(group: AgedGroup) -> Figures:
 
 def absence(group: AgedGroup) -> Figures:
     """A member misses an hour of full segments, without load. An hour of empty ones gives the cost of the comparison."""
-    *others, node = group.nodes
-
-    def sent_bytes() -> float:
-        return sum(float(it.figures()["nomad_link_bytes_total"]) for it in others)
-
+    survivor, *_, node = group.nodes
     figures = {}
-    for name, length in [("MiB of the comparison", 1), ("MiB sent", FULL_LEN)]:
+    for name, length in [("MiB of the comparison", 1), ("MiB received", FULL_LEN)]:
         node.kill()
         figures["MiB missed"] = group.store_hour(length) / MIB
-        until("it counts as dead", 60, lambda: any(it["state"] == "dead" for it in others[0].status()["members"]))
-        before = sent_bytes()
+        until("it counts as dead", 60, lambda: any(it["state"] == "dead" for it in survivor.status()["members"]))
         node.start()
         group.await_repair(node)
-        figures[name] = (sent_bytes() - before) / MIB
+        figures[name] = received_bytes(node.process.pid) / MIB
     return figures
 
 

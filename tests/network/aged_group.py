@@ -2,8 +2,8 @@
 
 import itertools
 import json
-import math
 import random
+import re
 import shutil
 import subprocess
 import threading
@@ -12,6 +12,7 @@ from base64 import b64encode
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, redirect_stdout, suppress
+from functools import cache
 from pathlib import Path
 
 from fleet import Fleet, Node, check, until
@@ -27,7 +28,7 @@ RETENTION_DAYS = 365
 STEP_TIMEOUT_S = 7_200
 SAMPLED = range(0, VEHICLES, 499)
 # Stored hours repeat this many routes, so that filling a store takes little of the processor.
-ROUTES = 97
+ROUTES = 997
 SETTINGS: dict[str, object] = {
     "NODE_STORAGE_CACHEBYTES": CACHE_BYTES,
     "OVERLAY_BANDWIDTH": "1GiB",
@@ -71,12 +72,27 @@ def position(vehicle: int, time_ms: int) -> Json:
     return {"time": time_ms, "x": move["x"], "y": move["y"]}
 
 
-def route(vehicle: int, length: int) -> list[Json]:
-    """The positions of a stored hour, with times from its start. No position repeats, so that none is compressed."""
-    return [
-        position(vehicle % ROUTES, round(it * INTERVAL_MS * math.e)) | {"time": it * INTERVAL_MS}
-        for it in range(length)
-    ]
+@cache
+def route(number: int, length: int) -> list[Json]:
+    """The positions of a stored hour, with times from its start. Like real ones, they hardly compress."""
+    rng = random.Random(number)
+    x, y, samples = rng.uniform(1, 9), rng.uniform(1, 9), []
+    for step in range(length):
+        x, y = x + rng.uniform(-0.003, 0.003), y + rng.uniform(-0.003, 0.003)
+        samples.append({"time": step * INTERVAL_MS + rng.randrange(900), "x": round(x, 6), "y": round(y, 6)})
+    return samples
+
+
+def route_number(vehicle: int, age: int) -> int:
+    """The route of a vehicle in the hour that was stored as number `age`."""
+    return (vehicle * 101 + age) % ROUTES
+
+
+def received_bytes(pid: int) -> int:
+    """Returns the bytes that a process has received on its open TCP connections."""
+    sockets = subprocess.check_output(["ss", "-tinpHO"], text=True).splitlines()
+    own = "".join(it for it in sockets if f"pid={pid}," in it)
+    return sum(map(int, re.findall(r"bytes_received:(\d+)", own)))
 
 
 def process_figure(pid: int, file: str, name: str) -> int:
@@ -190,7 +206,8 @@ class AgedGroup(Fleet):
 
     def store_hour(self, length: int) -> int:
         """Puts one more segment for each vehicle, as an object. Returns the bytes of their ids and values."""
-        start_ms = self.state["last_ms"] - len(self.state["hours"]) * HOUR_MS
+        age = len(self.state["hours"])
+        start_ms = self.state["last_ms"] - age * HOUR_MS
         hour = time.strftime("%Y%m%d%H", time.gmtime(start_ms // 1_000))
 
         segments = [encode_segment(start_ms, route(it, length)) for it in range(ROUTES)]
@@ -200,13 +217,14 @@ class AgedGroup(Fleet):
             "ttl": (start_ms + HOUR_MS) // 1_000 + RETENTION_DAYS * 86_400,
         }
         ids = [f"history:vehicle:{it}/{hour}" for it in range(VEHICLES)]
-        puts = [{"put": {"id": name, "value": values[it % ROUTES], **common}} for it, name in enumerate(ids)]
+        routes = [route_number(it, age) for it in range(VEHICLES)]
+        puts = [{"put": {"id": name, "value": values[it], **common}} for it, name in zip(routes, ids, strict=True)]
         batches = [puts[it : it + 200] for it in range(0, VEHICLES, 200)]
         with ThreadPoolExecutor(6) as pool:
             list(pool.map(lambda batch: send(self, batch, "batch"), batches))
         self.state["hours"].append(length)
         self.save()
-        return sum(map(len, ids)) + sum(len(segments[it % ROUTES]) for it in range(VEHICLES))
+        return sum(map(len, ids)) + sum(len(segments[it]) for it in routes)
 
     def report(self, first: int, time_ms: int) -> None:
         vehicles = range(first, first + BATCH)
@@ -266,7 +284,7 @@ class AgedGroup(Fleet):
             stored = [
                 it | {"time": source.state["last_ms"] - age * HOUR_MS + it["time"]}
                 for age, length in reversed(list(enumerate(source.state["hours"])))
-                for it in route(vehicle, length)
+                for it in route(route_number(vehicle, age), length)
             ]
             for expected in filter(None, [stored, source.reported[vehicle]]):
                 found = self.track(vehicle, expected[0]["time"], expected[-1]["time"])
