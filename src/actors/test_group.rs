@@ -370,6 +370,7 @@ async fn member(
         store: store.clone(),
         transport: links.clone(),
         view: Arc::clone(&view),
+        catalog: Default::default(),
         count_interval: CLEANUP,
         status_cell: Arc::clone(&ledger_status_cell),
     };

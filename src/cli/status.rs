@@ -174,6 +174,10 @@ fn page(status: &Status, lost: &ConflictList) -> String {
             store.recoveries
         ),
     );
+    if let Some(segments) = status.ledger.segments.filter(|count| *count > 0) {
+        let others = pluralize(status.ledger.objects.saturating_sub(segments), "other object");
+        row("history", format!("the group has {} and {others}", pluralize(segments, "segment")));
+    }
     let outbox = &status.outbox;
     let wait = format!(
         "{} not replicated yet, {}{}",
@@ -329,7 +333,7 @@ mod tests {
             "store": {"state": "read-only", "durability": "local", "writes": 7, "fsyncs": 3, "waiting": 0,
                 "diskBytes": 2_097_152, "liveBytes": 1_048_576, "recoveries": 0, "damaged": 2},
             "outbox": {"entries": 3, "bytes": 2048, "oldest": 4500, "merging": 1},
-            "underReplicatedObjects": 2, "ledger": {"underReplicatedSince": 2500}, "repair": {"left": 1, "oldest": 8500, "failed": 0, "lastCompared": 2500},
+            "underReplicatedObjects": 2, "ledger": {"objects": 31, "segments": 30, "underReplicatedSince": 2500}, "repair": {"left": 1, "oldest": 8500, "failed": 0, "lastCompared": 2500},
             "network": "nomad", "version": "0.1.0", "pid": 77, "uptimeSeconds": 3725, "residentBytes": 1_048_576,
             "requestsInHand": 1, "connections": 3, "connectionsMax": 69, "someLaterField": true
         });
@@ -346,6 +350,7 @@ majority   2 of 2 voters are up, the group can lose 1 now
 change     under way, joining 12D3KooWghi, lost 12D3KooWjkl, waits for 12D3KooWabc, 12D3KooWdef
 settings   writes fast, reads safe, 3 replicas, migration off
 store      read-only, 2.0 MiB on disk, 1.0 MiB of it live, fsync before each response, 7 writes, 3 fsyncs, 0 waiting, 0 recoveries, 2 damaged objects to repair
+history    the group has 30 segments and 1 other object
 outbox     3 fast writes not replicated yet, 2.0 KiB, the oldest for 5s
 replicas   2 objects under-replicated for 7s (copies on members that are not there are counted: 1), 1 to repair, the oldest for 1s
 compared   with another member 7s ago

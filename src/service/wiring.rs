@@ -125,10 +125,13 @@ impl Storage {
             worker::<LocalStore>(system, "local_store", supervisor, Arc::clone(store));
         let expiry_args = ExpiryArgs { store: writer.clone(), interval: args.cleanup };
         let (_, expiry_spec) = worker::<ExpiryActor>(system, "expiry", supervisor, expiry_args);
+        let triggers = Address::new(system, "triggers", args.triggers_supervisor);
+        let catalog = SharedCatalog::new(triggers.clone(), load_catalog(&**store));
         let ledger_args = LedgerArgs {
             store: Arc::clone(store),
             transport: Arc::clone(transport),
             view: Arc::clone(view),
+            catalog: catalog.clone(),
             count_interval: args.ledger_cleanup,
             status_cell: Arc::clone(&stats.ledger),
         };
@@ -139,8 +142,6 @@ impl Storage {
         let feed =
             ChangeFeed::new(Address::new(system, "feed", supervisor), args.publisher.clone());
         let sweeper = Address::new(system, "repair_sweeper", supervisor);
-        let triggers = Address::new(system, "triggers", args.triggers_supervisor);
-        let catalog = SharedCatalog::new(triggers.clone(), load_catalog(&**store));
         let hosts = host_count(Handle::try_current().map_or(1, |it| it.metrics().num_workers()));
         // The others are idle. Released commands name all of them.
         let shards = (0..usize::from(SHARDS)).map(|number| {

@@ -481,6 +481,9 @@ pub struct LedgerStatus {
     pub objects: u64,
     /// Replicas in the ledger.
     pub replicas: u64,
+    /// How many of the objects are segments of history; null if unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub segments: Option<u64>,
     /// Objects whose newest version is on too few members; null if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub under_replicated: Option<u64>,

@@ -14,12 +14,13 @@ use super::{
     membership::ControlReply,
     rpc::handler::PeerMessage,
     shared::{blocking_reads::BlockingReads, group_view::GroupView},
+    triggers::SharedCatalog,
 };
 use nomad_core::{
     group::{PeerError, control::ControlError},
     ledger::{
-        CounterStatus, ENTRIES_MAX, LedgerCounter, LedgerEffect, LedgerEvent, LedgerPage,
-        LedgerRequest, LedgerResponse, LedgerScope,
+        CounterStatus, ENTRIES_MAX, LedgerCounter, LedgerEffect, LedgerEnv, LedgerEvent,
+        LedgerPage, LedgerRequest, LedgerResponse, LedgerScope,
     },
     model::{node_id::NodeId, object::ObjectId, work_budget::Work},
     register::error::forgettable_member,
@@ -118,6 +119,7 @@ pub struct LedgerArgs {
     pub store: Arc<dyn ObjectStore>,
     pub transport: Arc<dyn PeerTransport>,
     pub view: GroupView,
+    pub catalog: SharedCatalog,
     /// The longest pause between counts: see [`LedgerCounter::new`].
     pub count_interval: Duration,
     pub status_cell: Arc<LedgerStatusCell>,
@@ -236,9 +238,11 @@ impl LedgerActor {
 
     fn step(&mut self, cx: &LedgerCx<'_>, event: LedgerEvent) -> Outcome {
         let stats = self.args.store.stats();
-        for effect in
-            self.driver.step(cx, event, &(stats.writes + stats.register_writes + stats.swept))
-        {
+        let env = LedgerEnv {
+            writes: stats.writes + stats.register_writes + stats.swept,
+            segment_prefixes: self.args.catalog.segment_prefixes(),
+        };
+        for effect in self.driver.step(cx, event, &env) {
             match effect {
                 LedgerEffect::ReadPage { ticket, after } => {
                     let page = self.scope().map(|it| self.read_page(cx, &it, (after, ENTRIES_MAX)));

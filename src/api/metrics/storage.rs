@@ -57,6 +57,11 @@ impl MetricSource for StorageCollector {
                 f64::from(u8::from(ledger.has_group)),
             ),
             ("ledger_objects", "Objects in the ledger", ledger.count.objects as f64),
+            (
+                "ledger_segments",
+                "Objects in the ledger that are segments of history",
+                ledger.segments.unwrap_or_default() as f64,
+            ),
             ("ledger_replicas", "Replicas in the ledger", ledger.count.replicas as f64),
             (
                 "under_replicated_objects",
@@ -223,6 +228,8 @@ pub struct LedgerStatus {
     pub complete: bool,
     /// Objects in the ledger.
     pub objects: u64,
+    /// How many of the objects are segments of history; null if unknown.
+    pub segments: Option<u64>,
     /// Replicas in the ledger.
     pub replicas: u64,
     /// Objects whose newest version is on too few members; null if unknown.
@@ -241,6 +248,7 @@ impl From<CounterStatus> for LedgerStatus {
             keeps: status.has_group,
             complete: status.count.is_complete,
             objects: status.count.objects,
+            segments: status.segments,
             replicas: status.count.replicas,
             under_replicated: under_replicated.map(|it| it.objects),
             under_replicated_since: under_replicated.and_then(|it| it.since).map(|at| at.0),

@@ -8,7 +8,10 @@ use std::collections::BTreeSet;
 use super::{LedgerCount, LedgerPage, LedgerRequest, LedgerResponse, UnderReplication};
 use crate::{
     group::view::{Liveness, View},
-    model::{hlc, node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::Traceable},
+    history::SegmentPrefixes,
+    model::{
+        hlc, node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::Traceable, wire::Feature,
+    },
     state_machine::{NoResponse, Now, StateMachine, Ticket},
 };
 
@@ -36,6 +39,8 @@ pub struct LedgerScope {
     pub counter: NodeId,
     /// Number of replicas per object.
     pub replicas: usize,
+    /// Whether all members can read a count of segments.
+    pub has_segment_counts: bool,
 }
 
 impl LedgerScope {
@@ -50,10 +55,19 @@ impl LedgerScope {
             group: table.name.clone(),
             counter: view.super_peer.or(alive.first().copied())?,
             replicas: (view.settings().replication_factor as usize).min(members.len()),
+            has_segment_counts: table.wire_version().supports(Feature::SegmentCounts),
             alive,
             members,
         })
     }
+}
+
+/// What the counter reads from its node at each step.
+#[derive(Debug, Clone)]
+pub struct LedgerEnv {
+    /// The local store's number of writes.
+    pub writes: u64,
+    pub segment_prefixes: SegmentPrefixes,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -95,6 +109,8 @@ pub struct CounterStatus {
     pub has_group: bool,
     /// The last count.
     pub count: LedgerCount,
+    /// How many of its objects are segments of history. `None` = not known.
+    pub segments: Option<u64>,
     /// Reports of writes that other members have sent to this node.
     pub reports: u64,
     /// Counts of this node that lacked a member.
@@ -107,6 +123,7 @@ pub struct CounterStatus {
 #[derive(Debug, Default)]
 struct Walk {
     objects: u64,
+    segments: u64,
     replicas: u64,
     under_replicated: UnderReplication,
     missing: BTreeSet<NodeId>,
@@ -137,23 +154,24 @@ pub struct LedgerCounter {
 impl StateMachine for LedgerCounter {
     type Event = LedgerEvent;
     type Effect = LedgerEffect;
-    /// The local store's number of writes.
-    type Env<'a> = u64;
+    type Env<'a> = LedgerEnv;
 
-    fn step(&mut self, now: Now, event: LedgerEvent, writes: &u64) -> Vec<LedgerEffect> {
-        self.has_changed |= std::mem::replace(&mut self.writes, *writes) != *writes;
+    fn step(&mut self, now: Now, event: LedgerEvent, env: &LedgerEnv) -> Vec<LedgerEffect> {
+        self.has_changed |= std::mem::replace(&mut self.writes, env.writes) != env.writes;
         let mut completes = |ticket| self.in_flight.take_if(|it| *it == ticket).is_some();
         match event {
             LedgerEvent::ViewChanged(scope) => self.on_view(now, scope),
             LedgerEvent::Page(ticket, page) if completes(ticket) => match page {
-                Ok(page) => return self.on_page(now, page).into_iter().collect(),
+                Ok(page) => return self.on_page(now, page, env).into_iter().collect(),
                 Err(NoResponse) => self.has_changed = true,
             },
             LedgerEvent::Response(ticket, response) if completes(ticket) => match response {
                 Ok(LedgerResponse::Count { count, is_current }) => {
-                    let pause_us = if is_current { self.interval_us } else { 0 };
-                    (self.status.count, self.refresh_due) =
-                        (count, now.monotonic.plus_us(pause_us));
+                    self.on_count(now, count, is_current);
+                }
+                Ok(LedgerResponse::CountWithSegments { count, is_current, segments }) => {
+                    self.on_count(now, count, is_current);
+                    self.status.segments = segments;
                 }
                 _ => self.has_changed = true,
             },
@@ -192,13 +210,23 @@ impl LedgerCounter {
 
     /// Serves another member's [`LedgerRequest::Count`].
     pub fn serve_count(&mut self, has_changed: bool) -> LedgerResponse {
-        if self.scope.as_ref().is_none_or(|scope| scope.counter != self.this) {
+        let Some(scope) = self.scope.as_ref().filter(|scope| scope.counter == self.this) else {
             return LedgerResponse::Unavailable;
-        }
+        };
         self.has_changed |= has_changed;
         self.status.reports += u64::from(has_changed);
         let is_current = !self.has_changed && self.in_flight.is_none();
-        LedgerResponse::Count { count: self.status.count.clone(), is_current }
+        let (count, segments) = (self.status.count.clone(), self.status.segments);
+        match scope.has_segment_counts {
+            true => LedgerResponse::CountWithSegments { count, is_current, segments },
+            false => LedgerResponse::Count { count, is_current },
+        }
+    }
+
+    fn on_count(&mut self, now: Now, count: LedgerCount, is_current: bool) {
+        let pause_us = if is_current { self.interval_us } else { 0 };
+        self.refresh_due = now.monotonic.plus_us(pause_us);
+        (self.status.count, self.status.segments) = (count, None);
     }
 
     fn on_view(&mut self, now: Now, scope: Option<LedgerScope>) {
@@ -206,7 +234,7 @@ impl LedgerCounter {
         let both = scope.as_ref().zip(self.scope.as_ref());
         let same_group = both.filter(|(new, old)| new.group == old.group);
         if same_group.is_none() {
-            self.status.count = LedgerCount::default();
+            (self.status.count, self.status.segments) = (LedgerCount::default(), None);
         }
         if same_group.is_none_or(|(new, old)| new.counter != old.counter) {
             (self.in_flight, self.incomplete_since, self.refresh_due) = (None, None, now.monotonic);
@@ -239,10 +267,11 @@ impl LedgerCounter {
         *self.in_flight.insert(self.last_ticket.issue())
     }
 
-    fn on_page(&mut self, now: Now, page: LedgerPage) -> Option<LedgerEffect> {
+    fn on_page(&mut self, now: Now, page: LedgerPage, env: &LedgerEnv) -> Option<LedgerEffect> {
         let (scope, walk) = (self.scope.as_ref()?, &mut self.walk);
         for item in page.items {
             walk.objects += 1;
+            walk.segments += u64::from(env.segment_prefixes.covers(&item.id));
             walk.replicas += item.replicas.len() as u64;
             let versions = item.replicas.iter().map(|replica| replica.version);
             let newest = versions.clone().max().unwrap_or_default();
@@ -269,8 +298,14 @@ impl LedgerCounter {
     }
 
     fn finish_walk(&mut self, now: Now) {
-        let Walk { objects, replicas, under_replicated: mut found, missing, entries_read } =
-            std::mem::take(&mut self.walk);
+        let Walk {
+            objects,
+            segments,
+            replicas,
+            under_replicated: mut found,
+            missing,
+            entries_read,
+        } = std::mem::take(&mut self.walk);
         let pause_us = (entries_read * ENTRY_PAUSE_US).min(self.interval_us);
         self.refresh_due = now.monotonic.plus_us(pause_us.max(entries_read * ENTRY_PAUSE_US_MIN));
         let is_complete = missing.is_empty();
@@ -286,6 +321,6 @@ impl LedgerCounter {
         let count = LedgerCount { is_complete, objects, replicas, under_replicated };
         self.status.incomplete_counts += u64::from(!is_complete);
         self.status.changed_counts += u64::from(count != self.status.count);
-        self.status.count = count;
+        (self.status.count, self.status.segments) = (count, Some(segments));
     }
 }

@@ -35,6 +35,12 @@ pub enum LedgerResponse {
     },
     /// The member cannot read its store now, or does not count.
     Unavailable,
+    /// Like `Count`, in a group that supports [`Feature::SegmentCounts`](crate::model::wire::Feature::SegmentCounts).
+    CountWithSegments {
+        count: LedgerCount,
+        is_current: bool,
+        segments: Option<u64>,
+    },
 }
 
 /// The result of one walk over the ledger.

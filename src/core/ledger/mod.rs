@@ -11,6 +11,8 @@ mod page;
 #[cfg(test)]
 mod tests;
 
-pub use counter::{CounterStatus, LedgerCounter, LedgerEffect, LedgerEvent, LedgerScope};
+pub use counter::{
+    CounterStatus, LedgerCounter, LedgerEffect, LedgerEnv, LedgerEvent, LedgerScope,
+};
 pub use message::{LedgerCount, LedgerRequest, LedgerResponse, UnderReplication};
 pub use page::{ENTRIES_MAX, HeldObject, Inventory, LedgerPage, LedgerReplica, ObjectReplicas};

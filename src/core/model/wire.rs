@@ -117,6 +117,8 @@ pub enum Feature {
     CopyRefreshes,
     /// A node compacts its store on request.
     RequestedCompactions,
+    /// The count of a group's objects says how many of them are segments.
+    SegmentCounts,
 }
 
 impl Feature {
@@ -156,6 +158,7 @@ impl Feature {
             | Self::Reachability
             | Self::RequestedCompactions
             | Self::RuleLineage
+            | Self::SegmentCounts
             | Self::UnindexedPrefixes
             | Self::WriteLogs => 11,
         })

@@ -3,7 +3,12 @@
 use serde_json::{Value, json};
 
 use crate::support::{
-    RESPONSE_TIMEOUT, assert_mentions, cli::nomad, eventually, node::Node, unix_now,
+    RESPONSE_TIMEOUT, assert_mentions,
+    cli::nomad,
+    cluster::{Cluster, Role},
+    eventually,
+    node::Node,
+    unix_now,
 };
 
 const RECORD: [&str; 7] =
@@ -197,6 +202,24 @@ async fn listings_and_exports_leave_out_segments_on_request() {
         );
     }
     assert_eq!(nomad(["list", "--no-history", "--count"]).on(&node).ok().await.text(), "2\n");
+}
+
+#[tokio::test]
+async fn status_of_every_member_counts_the_segments() {
+    let mut cluster = Cluster::new();
+    cluster.add_group(Role::SuperPeer, 3).await;
+    let node = cluster.node(0);
+    nomad(RECORD).on(node).ok().await;
+    let hour_ms = days_ago_ms(1) / 3_600_000 * 3_600_000;
+    drive(node, "van:1", hour_ms, 32).await;
+    await_segments(node, "van:1").await;
+    for number in cluster.running() {
+        let is_counted = async || {
+            let status = nomad(["status"]).on(cluster.node(number)).ok().await.text();
+            status.contains("the group has 1 segment and 1 other object").then_some(())
+        };
+        eventually("the segment is counted", RESPONSE_TIMEOUT, is_counted).await;
+    }
 }
 
 #[tokio::test]

@@ -323,6 +323,7 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ("read_hedges", AtLeast(0.0)),
         ("ledger_keeps", Exactly(1.0)),
         ("ledger_objects", Exactly(live)),
+        ("ledger_segments", Exactly(0.0)),
         ("ledger_replicas", Exactly(live * members)),
         ("ledger_notices", TestedBy(LEDGER, "write_at_other_members_is_counted_once")),
         (
@@ -438,7 +439,7 @@ fn rows() -> Vec<(&'static str, Expectation)> {
 
 /// The source of each number in the status document: the metric that it equals, or a description.
 /// The members' numbers (positions and times) are left out.
-const STATUS_FIELDS: [(&str, &str); 57] = [
+const STATUS_FIELDS: [(&str, &str); 58] = [
     ("/epoch", "group_epoch"),
     ("/term", "group_term"),
     ("/tolerates", "group_tolerates"),
@@ -460,6 +461,7 @@ const STATUS_FIELDS: [(&str, &str); 57] = [
     ("/outbox/retried", "outbox_retried"),
     ("/underReplicatedObjects", "under_replicated_objects"),
     ("/ledger/objects", "ledger_objects"),
+    ("/ledger/segments", "ledger_segments"),
     ("/ledger/replicas", "ledger_replicas"),
     ("/ledger/underReplicated", "under_replicated_objects"),
     ("/ledger/underReplicatedSince", "the clock"),

@@ -229,6 +229,7 @@ class LedgerStatus(TypedDict):
     keeps: bool
     objects: int
     replicas: int
+    segments: NotRequired[int | None]
     underReplicated: NotRequired[int | None]
     underReplicatedIds: list[str]
     underReplicatedSince: NotRequired[int | None]
