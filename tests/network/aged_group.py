@@ -230,7 +230,8 @@ class AgedGroup(Fleet):
         vehicles = range(first, first + BATCH)
         moves = [timed_report(it, time_ms) for it in vehicles]
         started = time.monotonic()
-        send(self, moves)
+        # Like a load balancer. A lone survivor takes the reports in any state.
+        send(self, moves, ready_only=len(self.running()) > 1)
         self.slowest_report_s = max(self.slowest_report_s, time.monotonic() - started)
         for vehicle in set(SAMPLED).intersection(vehicles):
             self.reported[vehicle].append(position(vehicle, time_ms))

@@ -122,13 +122,16 @@ def report(vehicle: int, at: Point, **more: int) -> Json:
     return {"id": f"vehicle:{vehicle}", "x": round(at[0], 6), "y": round(at[1], 6), **more}
 
 
-def send(network: Fleet, items: list[Json], path: str = "positions?upsert=true") -> None:
+def send(network: Fleet, items: list[Json], path: str = "positions?upsert=true", ready_only: bool = False) -> None:
     """Repeats safe moves, or a batch, through random nodes until all items are acknowledged."""
 
     def attempt() -> bool:
         nonlocal items
         body = json.dumps({"operations": items} if path == "batch" else items).encode()
-        response = random.choice(network.running()).request("POST", path, body, nomad_mode="safe")
+        node = random.choice(network.running())
+        if ready_only and not node.is_ready():
+            return False
+        response = node.request("POST", path, body, nomad_mode="safe")
         if response.status == 200:
             results = zip(items, response.json()["results"], strict=True)
             items = [it for it, result in results if result["status"] >= 300]
