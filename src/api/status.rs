@@ -39,10 +39,16 @@ impl Backend {
             let (health, stats) = (self.store_stats)();
             health.refusal().filter(|_| stats.is_corrupt).map(str::to_owned)
         };
+        let clearing = || {
+            let now = self.service.system.clock.monotonic();
+            let reason = "it is still removing the replicas of its former membership";
+            self.storage_stats.rounds.has_long_clearing(now).then(|| reason.to_owned())
+        };
         match *self.phase.borrow() {
             NodePhase::LameDuck | NodePhase::Draining => Some(SHUTTING_DOWN.to_owned()),
             NodePhase::Serving | NodePhase::Superseded => {
-                self.boots.ineligibility_reason().or_else(corruption).or_else(view_reason)
+                let reason = self.boots.ineligibility_reason().or_else(corruption);
+                reason.or_else(view_reason).or_else(clearing)
             }
         }
     }

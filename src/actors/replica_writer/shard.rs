@@ -451,6 +451,7 @@ impl Shard {
         self.fail_all(not_applied);
         self.driver.reset(cx, None);
         self.state = WriterState::Idle;
+        self.args.stats.set_clearing_since(self.number, None);
         (self.pending_configuration, self.purge) = (None, Purge::None);
     }
 

@@ -2,7 +2,13 @@
 
 use parking_lot::Mutex;
 
-use nomad_core::register::{SHARDS, ShardStats};
+use nomad_core::{
+    model::time::MonotonicUs,
+    register::{SHARDS, ShardStats},
+};
+
+/// A shard holds its operations while it clears a former membership. Up to this long, clients see only a delay.
+const CLEARING_TOLERANCE_US: u64 = 2_000_000;
 
 /// Counters since the node started. Each worker has its own slot, to avoid contention.
 #[derive(Debug, Default)]
@@ -14,6 +20,8 @@ struct WorkerCounts {
     current: ShardStats,
     /// Sum over earlier generations.
     previous: ShardStats,
+    /// When the shard began to clear a former membership, if it still does.
+    clearing_since: Option<MonotonicUs>,
 }
 
 impl RoundStats {
@@ -26,6 +34,18 @@ impl RoundStats {
             sum.add(&worker_counts.current);
         }
         sum
+    }
+
+    /// Returns whether a shard has been clearing a former membership for so long that clients should use another node.
+    pub fn has_long_clearing(&self, now: MonotonicUs) -> bool {
+        let mut starts = self.0.iter().filter_map(|it| it.lock().clearing_since);
+        starts.any(|start| now.since(start) > CLEARING_TOLERANCE_US)
+    }
+
+    pub(super) fn set_clearing_since(&self, shard: u8, start: Option<MonotonicUs>) {
+        if let Some(worker_counts) = self.0.get(usize::from(shard)) {
+            worker_counts.lock().clearing_since = start;
+        }
     }
 
     /// Replaces the counters of a shard's current generation.
@@ -48,6 +68,7 @@ impl RoundStats {
             let mut worker_counts = worker_counts.lock();
             let counted = std::mem::take(&mut worker_counts.current);
             worker_counts.previous.add(&counted);
+            worker_counts.clearing_since = None;
         }
     }
 }

@@ -38,6 +38,7 @@ impl Shard {
         membership: &GroupIncarnation,
     ) {
         self.state = WriterState::Clearing(IdPage::default());
+        self.args.stats.set_clearing_since(self.number, Some(cx.system.clock.monotonic()));
         let cause = self.args.hard_state.read().departure(&state.group, state.incarnation);
         let salvage = Salvage {
             store: Arc::clone(&self.args.store),
@@ -94,6 +95,7 @@ impl Shard {
 
     pub(super) fn on_wiped(&mut self, cx: &WriterCx<'_>) {
         self.state = WriterState::Idle;
+        self.args.stats.set_clearing_since(self.number, None);
         self.on_view_changed(cx);
         // The shard has refused all merges so far.
         self.args.outbox.tell(cx.me.name(), RequestContext::default(), OutboxMsg::RetryNow);

@@ -210,3 +210,29 @@ fn removal_that_outlasts_its_request_is_not_reported_as_refused() {
         },
     );
 }
+
+#[test]
+fn returning_member_is_not_ready_during_a_long_wipe() {
+    run(
+        |_| {},
+        async |_, [group]: [Group; 1]| {
+            group.put(&ids("stored", 800), "old", None).await;
+            let absent = &group.members[2];
+            let request = ControlRequest::RemovePeer { name: absent.id().unwrap().to_string() };
+            absent.kill();
+            group.members[0].operate(|mut call| async move { call.control(request).await }).await;
+            wait_until("it is not removed", || form_a_group(&group.members[..2])).await.unwrap();
+
+            paging::simulate(Some(1));
+            blocking::simulate(Some(std::rc::Rc::new(|| Duration::from_millis(100))));
+            absent.start().await;
+            let reason = || absent.read(|node| node.backend().unready_reason()).flatten();
+            let is_wiping = || reason().is_some_and(|it| it.contains("former membership"));
+            wait_until("it does not report the wipe", is_wiping).await.unwrap();
+            wait_until("it is not ready", || absent.is_ready()).await.unwrap();
+            let put = absent
+                .call(|node| async move { node.put("later", "1", WriteOptions::safe()).await });
+            put.await.unwrap().unwrap();
+        },
+    );
+}
