@@ -15,7 +15,16 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
-from aged_group import FULL_LEN, HOUR_MS, MIB, AgedGroup, poll, process_figure, received_bytes, varint
+from aged_group import (
+    FULL_LEN,
+    HOUR_MS,
+    MIB,
+    AgedGroup,
+    poll,
+    process_figure,
+    received_bytes,
+    varint,
+)
 from fleet import check, until
 from history import FLUSH_LEN, INTERVAL_MS, create, now_ms
 from triggers import BATCH, VEHICLES, Json, send
