@@ -259,6 +259,17 @@ RECOVERY_STEPS = [restart, removal, replacement, backup, restore, absence, major
 STEPS = {it.__name__: it for it in [*RECOVERY_STEPS, purge, writes, positions, growth]}
 
 
+def warm_up(group: AgedGroup) -> None:
+    """Gives the pending lists all lengths, as in a running fleet. Otherwise they would grow with a step's duration."""
+    for length in range(FLUSH_LEN):
+        time.sleep(1 - time.time() % 1)
+        time_ms = now_ms()
+        for first in range(0, VEHICLES, BATCH):
+            if first * FLUSH_LEN // VEHICLES <= length:
+                group.report(first, time_ms)
+    time.sleep(1)
+
+
 def run(args: argparse.Namespace, segments: int) -> dict[str, Figures]:
     with closing(AgedGroup(args.binary, args.dir.resolve() / f"{segments}x{args.positions}")) as group:
         done: dict[str, Figures] = group.state["steps"]
@@ -270,8 +281,7 @@ def run(args: argparse.Namespace, segments: int) -> dict[str, Figures]:
         while len(group.state["hours"]) * VEHICLES < segments:
             group.store_hour(args.positions)
             print(f"{len(group.state['hours']) * VEHICLES} of {segments} segments are stored", end="\r", flush=True)
-        for first in range(0, VEHICLES, BATCH):
-            group.report(first, now_ms() - 1_000)
+        warm_up(group)
         for name in steps:
             print(f"--- {name}, {segments} segments: {STEPS[name].__doc__}", flush=True)
             figures = STEPS[name](group)
