@@ -78,7 +78,7 @@ pub fn rules(name: &str, rf: usize) -> Rules {
         "damage-absent" => r.damage = Damage::Absent,
         "damage-any-epoch" => r.damage = Damage::AnyEpoch,
         "damage-counts" => r.damage = Damage::Counts,
-        "good-force" => {}
+        "good-force" | "good-force-never" => {}
         "good-zones" | "good-zones-force" => r.zones = 3,
         "force-majority" => r.force_sees_all = false,
         "force-missing" => r.force_all_ack = false,

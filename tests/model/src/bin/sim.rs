@@ -500,7 +500,8 @@ impl<'a> Sim<'a> {
         let (a, b, lost) = match self.cur() { Cfg::Joint(a, b) => (a, b, 0), Cfg::Forced(a, b, l) => (a, b, l), _ => return };
         if !self.force || !self.rng.pct(30.0) { return; }
         let mut gone = self.dead & (a | b) & !lost;
-        for n in 0..POOL { if self.mark[n] != 0 && self.t > self.mark[n] + GRACE + DRIFT { gone |= 1 << n & (a | b) & !lost } }
+        // rule 31: only an operator forces a change, and only for members that are dead
+        for n in 0..POOL { if !self.name.ends_with("never") && self.mark[n] != 0 && self.t > self.mark[n] + GRACE + DRIFT { gone |= 1 << n & (a | b) & !lost } }
         // if no new member is left, revert the change
         let new = if b & !gone == 0 { a & !(lost | gone) } else { b & !gone };
         if !self.r.needs_force(self.cur(), gone) || new == 0 { return; }
