@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{
+    antimeridian,
     fields::parameters,
     object_json::Base64,
     request::{RestRequest, RestResult},
@@ -124,12 +125,14 @@ impl<'a> HistoryPosition<'a> {
 }
 
 /// Returns a track as a GeoJSON Feature. It has heights only if all positions do, since GIS tools take a missing one for 0.
-pub fn track_feature(id: &str, samples: &[Sample], fields: &[SampleFields]) -> Value {
+pub fn track_feature(id: &str, samples: &[Sample], fields: &[SampleFields], is_cut: bool) -> Value {
     let has_heights = samples.iter().all(|sample| sample.spot.z.is_some());
     let points = Vec::from_iter(samples.iter().map(|Sample { spot, .. }| {
         Vec::from_iter([spot.at.x, spot.at.y].into_iter().chain(spot.z.filter(|_| has_heights)))
     }));
+    let parts = if is_cut { antimeridian::cut_track(&points) } else { Vec::new() };
     let geometry = match &*points {
+        _ if parts.len() > 1 => json!({ "type": "MultiLineString", "coordinates": parts }),
         [] => Value::Null,
         [point] => json!({ "type": "Point", "coordinates": point }),
         _ => json!({ "type": "LineString", "coordinates": points }),
@@ -151,7 +154,7 @@ pub fn track_feature(id: &str, samples: &[Sample], fields: &[SampleFields]) -> V
 /// Without `from`, the range is the 24 hours before `to` or before now. A page covers at most 48 hours. It has every safe report
 /// that was acknowledged before the request, and that the rule's thinning and retention retain.
 #[cfg_attr(test, utoipa::path(
-    get, path = "/nomad/v1/history", operation_id = "getHistory", tag = "history", params(RangeQuery, PageQuery),
+    get, path = "/nomad/v1/history", operation_id = "getHistory", tag = "history", params(RangeQuery, PageQuery, antimeridian::AntimeridianQuery),
     responses(
         (status = 200, description = "A page", content((HistoryPage = "application/json"), (Object = "application/geo+json"))),
         (status = 400), (status = 404), (status = 503)
@@ -160,6 +163,7 @@ pub fn track_feature(id: &str, samples: &[Sample], fields: &[SampleFields]) -> V
 pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     let RangeQuery { id, from, to } = RangeQuery::read(request)?;
     let PageQuery { at, limit, is_geojson, partial } = PageQuery::read(request)?;
+    let is_cut = antimeridian::is_requested(request)?;
     let query = TrackQuery::new(from, to, limit, at).map_err(ServiceError::from)?;
     let TrackPage { samples, fields, next, dropped, warnings, missing_hours, .. } =
         call.history(&id, query, partial == Some(true)).await?;
@@ -178,7 +182,7 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
             missing_hours,
         }));
     }
-    let mut feature = track_feature(id.as_str(), &samples, &fields);
+    let mut feature = track_feature(id.as_str(), &samples, &fields, is_cut);
     if let Some(Value::Object(properties)) = feature.get_mut("properties") {
         properties
             .extend([("next".to_owned(), json!(next)), ("dropped".to_owned(), json!(dropped))]);

@@ -7,6 +7,7 @@
 mod actors;
 mod adopt;
 mod adoption_report;
+mod antimeridian;
 mod area_json;
 mod backup;
 mod balance;

@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use serde::Deserialize;
 
 use super::{
-    area_json, coordinates,
+    antimeridian, area_json, coordinates,
     fields::parameters,
     request::{RestRequest, RestResult},
     response,
@@ -219,7 +219,7 @@ pub async fn within(call: &mut Call, request: &RestRequest) -> RestResult {
 /// `lon` and `lat`, `bbox`, or `geofence`. Borders count.
 #[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/intersects", operation_id = "intersectsPoint", tag = "objects",
-    params(ReadModeHeader, PointQuery, AreaQuery, FilterQuery, PageQuery),
+    params(ReadModeHeader, PointQuery, AreaQuery, FilterQuery, PageQuery, antimeridian::AntimeridianQuery),
     responses(
         (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
         (status = 400), (status = 404), (status = 503)
@@ -232,7 +232,7 @@ pub async fn intersects_point(call: &mut Call, request: &RestRequest) -> RestRes
 /// Finds the shapes that meet a polygon, a circle, a rectangle, a GeoJSON shape or a geofence, ordered by id.
 #[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/intersects", operation_id = "intersects", tag = "objects",
-    params(ReadModeHeader, FilterQuery, PageQuery),
+    params(ReadModeHeader, FilterQuery, PageQuery, antimeridian::AntimeridianQuery),
     request_body = AskedArea,
     responses(
         (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
@@ -314,6 +314,7 @@ async fn run_query(call: &mut Call, request: &RestRequest, search: Search) -> Re
         (cursor.unwrap_or_default(), count.unwrap_or_default(), order_by.unwrap_or_default());
     // The geometry of a shape is in its value.
     let (with_values, has_shapes) = (filter.value, matches!(search, Search::Intersects(_)));
+    let is_cut = has_shapes && antimeridian::is_requested(request)?;
     let value = with_values || is_geojson && has_shapes && !count;
     let filter = Filter {
         cursor,
@@ -328,7 +329,11 @@ async fn run_query(call: &mut Call, request: &RestRequest, search: Search) -> Re
     let mut found = spatial::find(call, params, request.retrieval_mode()?).await?;
     found.warnings.extend(area_json::warning(request.body().unwrap_or_default()).await);
     let feature = |item| {
-        if has_shapes { Feature::of_shape(item, with_values) } else { Feature::of_position(item) }
+        if has_shapes {
+            Feature::of_shape(item, with_values).cut_if(is_cut)
+        } else {
+            Feature::of_position(item)
+        }
     };
     let mut response = match is_geojson {
         true => response::ok(&FeatureCollection::of(PlacePage::of(&found), feature, |next| {

@@ -6,9 +6,11 @@
 use futures::FutureExt as _;
 
 use super::{
-    actors, adopt, adoption_report, backup, balance, batch, compat, conflicts, demo, edits, groups,
-    heartbeats, history, history_backup, history_purge, history_replacement, history_rules,
-    listing, location, log_level, members,
+    actors, adopt, adoption_report,
+    antimeridian::AntimeridianQuery,
+    backup, balance, batch, compat, conflicts, demo, edits, groups, heartbeats, history,
+    history_backup, history_purge, history_replacement, history_rules, listing, location,
+    log_level, members,
     nearby::{self, FilterQuery},
     nodes, objects,
     ogc::{self, collections, items},
@@ -125,7 +127,7 @@ routes! {
         POST: READ => nearby::within,
     }
     "/nomad/v1/intersects".body(Area)
-        .query(&[nearby::PointQuery::NAMES, nearby::AreaQuery::NAMES, FilterQuery::NAMES, nearby::PageQuery::NAMES]) {
+        .query(&[nearby::PointQuery::NAMES, nearby::AreaQuery::NAMES, FilterQuery::NAMES, nearby::PageQuery::NAMES, AntimeridianQuery::NAMES]) {
         GET: READ => nearby::intersects_point,
         POST: READ => nearby::intersects,
     }
@@ -145,7 +147,7 @@ routes! {
         DELETE: AdminChange => triggers::delete,
     }
     "/nomad/v1/triggers" { GET: Credential => triggers::list }
-    "/nomad/v1/history".body(Batch).query(&[history::RangeQuery::NAMES, history::PageQuery::NAMES]) {
+    "/nomad/v1/history".body(Batch).query(&[history::RangeQuery::NAMES, history::PageQuery::NAMES, AntimeridianQuery::NAMES]) {
         GET: History => history::get,
         PUT: History => history_replacement::replace,
         DELETE: History => history::erase,
@@ -165,8 +167,8 @@ routes! {
     "/nomad/v1/trackers/problems".query(&[problems::ProblemQuery::NAMES]) { GET: Admin => problems::list }
     "/nomad/v1/tiles/{z}/{x}/{y}.mvt".query(&[tiles::TileQuery::NAMES]) { GET: READ => tiles::tile }
     "/nomad/v1/tiles.json".query(&[tiles::TileQuery::NAMES]) { GET: READ => tiles::tile_json }
-    "/nomad/v1/ogc/collections/{collection}/items/{id}".query(&[ogc::FormatQuery::NAMES]) { GET: READ => items::item }
-    "/nomad/v1/ogc/collections/{collection}/items".query(&[ogc::FormatQuery::NAMES, items::ItemsQuery::NAMES]) {
+    "/nomad/v1/ogc/collections/{collection}/items/{id}".query(&[ogc::FormatQuery::NAMES, AntimeridianQuery::NAMES]) { GET: READ => items::item }
+    "/nomad/v1/ogc/collections/{collection}/items".query(&[ogc::FormatQuery::NAMES, items::ItemsQuery::NAMES, AntimeridianQuery::NAMES]) {
         GET: READ => items::items,
     }
     "/nomad/v1/ogc/collections/{collection}/queryables".query(&[ogc::FormatQuery::NAMES]) { GET: READ => collections::queryables }

@@ -6,7 +6,10 @@ use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::object_json::{AsText, Base64, PointJson};
+use super::{
+    antimeridian::cut_geometry,
+    object_json::{AsText, Base64, PointJson},
+};
 use crate::spatial::{SpatialHit, SpatialHits};
 use nomad_core::{
     filter::SortKey,
@@ -311,6 +314,23 @@ impl<'a> Feature<'a> {
                 (geometry, with_value.then_some(Base64(value)));
         }
         feature
+    }
+
+    /// Cuts its shape at the antimeridian, if `is_requested`.
+    pub fn cut_if(mut self, is_requested: bool) -> Self {
+        let geometries = match &mut self.geometry {
+            FeatureGeometry::Stored(geometry) if is_requested => std::slice::from_mut(geometry),
+            FeatureGeometry::Collection { geometries, .. } if is_requested => geometries,
+            _ => return self,
+        };
+        for geometry in geometries {
+            if let Some(cut) = cut_geometry(geometry.get())
+                .and_then(|it| serde_json::value::to_raw_value(&it).ok())
+            {
+                *geometry = Cow::Owned(cut);
+            }
+        }
+        self
     }
 
     /// Removes the value in base64. Its members stay.

@@ -110,6 +110,9 @@ pub(super) struct TrackArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     output: TrackFormat,
+    /// In GeoJSON, divide the track where it crosses the antimeridian, as GIS tools expect
+    #[arg(long)]
+    cut_antimeridian: bool,
     #[command(flatten)]
     connection: ConnectionArgs,
 }
@@ -272,6 +275,7 @@ async fn show(client: &ApiClient, args: &TrackArgs) -> Result<(), CliError> {
         columns.extend(rule.into_iter().flat_map(|rule| rule.fields));
     }
     let mut writer = TrackWriter::new(args.output, &args.id, is_earth, columns)?;
+    writer.is_cut = args.cut_antimeridian && is_earth;
     let request = CliRequest::get(PATH, format!("get the history of {:?}", args.id)).query([
         ("id", Some(args.id.clone())),
         ("to", args.to.map(Time::unix_ms)),

@@ -37,6 +37,8 @@ pub(super) struct TrackWriter<'a> {
     id: &'a str,
     /// What precedes the first position, until it is written.
     header: String,
+    /// Whether GeoJSON is cut at the antimeridian.
+    pub is_cut: bool,
     /// GeoJSON has all coordinates before all times, so it is written at the end.
     samples: Vec<Sample>,
     fields: Vec<SampleFields>,
@@ -77,6 +79,7 @@ impl<'a> TrackWriter<'a> {
             format,
             id,
             header,
+            is_cut: false,
             samples: Vec::new(),
             fields: Vec::new(),
             columns,
@@ -134,7 +137,7 @@ impl<'a> TrackWriter<'a> {
         match self.format {
             TrackFormat::Gpx => "</trkseg></trk>\n</gpx>\n".to_owned(),
             TrackFormat::Geojson => {
-                format!("{}\n", track_feature(self.id, &self.samples, &self.fields))
+                format!("{}\n", track_feature(self.id, &self.samples, &self.fields, self.is_cut))
             }
             TrackFormat::Text | TrackFormat::Json | TrackFormat::Csv => String::new(),
         }

@@ -114,6 +114,25 @@ async fn each_exported_track_imports_with_the_same_positions() {
 }
 
 #[tokio::test]
+async fn track_that_is_cut_at_the_antimeridian_imports_with_the_same_positions() {
+    let (node, now) = (start().await, unix_now());
+    let rows = [179.8, -179.8, 179.9]
+        .into_iter()
+        .zip(1..)
+        .map(|(lon, n)| format!("{},{lon},{n}\n", now - 600 + 60 * n));
+    import(&node, &(String::from("time,lon,lat\n") + &String::from_iter(rows)), &[]).await;
+    let args = ["history", "show", "van:1", "--output", "geojson", "--cut-antimeridian"];
+    let cut = nomad(args).on(&node).ok().await.json();
+    assert_eq!(cut["geometry"]["coordinates"].as_array().map(Vec::len), Some(3), "{cut}");
+    assert_eq!(cut["geometry"]["coordinates"][0][1], json!([180.0, 1.5]));
+    let page =
+        node.http().get("/nomad/v1/history?id=van:1&format=geojson&antimeridian=cut").await.json();
+    assert_eq!(page["geometry"], cut["geometry"]);
+    nomad(["import", "--object", "van:2"]).on(&node).stdin(cut.to_string()).ok().await;
+    assert_eq!(positions(&node, "van:2").await, positions(&node, "van:1").await);
+}
+
+#[tokio::test]
 async fn long_what_gdal_makes_of_an_exported_track_imports_with_the_same_positions() {
     if skip_long() {
         return;

@@ -20,6 +20,7 @@ use crate::{
     error::{ApiError, ErrorCode},
     filter,
     rest::{
+        antimeridian,
         feature_search::{FeaturePage, FeatureSearch},
         fields::parameters,
         request::{RestRequest, RestResult, decode},
@@ -185,14 +186,14 @@ pub(super) async fn merged_page(
 /// The properties include the members of each value. Only the last page lacks the link `next`, and only the last can be empty.
 #[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/ogc/collections/{collection}/items", operation_id = "ogcItems", tag = "maps",
-    params(("collection" = String, Path, description = "A prefix of ids, or `*` for all objects", min_length = 1), FormatQuery, ItemsQuery),
+    params(("collection" = String, Path, description = "A prefix of ids, or `*` for all objects", min_length = 1), FormatQuery, ItemsQuery, antimeridian::AntimeridianQuery),
     responses((status = 200, description = "A FeatureCollection", body = Object, content_type = GEOJSON), (status = 400), (status = 503))
 ))]
 pub async fn items(call: &mut Call, request: &RestRequest) -> RestResult {
     let (base, collection) = (base_url(request)?, Collection::parse(request.path_parameter())?);
     let ItemsQuery { limit, bbox, period, condition, mut after, .. } = ItemsQuery::read(request)?;
     let limit = limit.unwrap_or(usize::MAX).min(page_size(call));
-    let period = period.unwrap_or_default();
+    let (period, is_cut) = (period.unwrap_or_default(), antimeridian::is_requested(request)?);
     let mut search = FeatureSearch::new(call, request, collection.prefix())?;
     search.filter = parse_filter(&condition.unwrap_or_default())?;
     search.since = period.start;
@@ -219,7 +220,7 @@ pub async fn items(call: &mut Call, request: &RestRequest) -> RestResult {
             &request.page_url(&URL_SAFE_NO_PAD.encode(last.as_str())),
         ));
     }
-    let features = page.hits.iter().map(feature).collect();
+    let features = page.hits.iter().map(|hit| feature(hit).cut_if(is_cut)).collect();
     let items =
         Items { r#type: "FeatureCollection", features, number_returned: page.hits.len(), links };
     let mut response = response::ok_as(GEOJSON, &items);
@@ -231,7 +232,7 @@ pub async fn items(call: &mut Call, request: &RestRequest) -> RestResult {
 /// Returns one feature.
 #[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/ogc/collections/{collection}/items/{id}", operation_id = "ogcItem", tag = "maps",
-    params(("collection" = String, Path, description = "A prefix of ids, or `*` for all objects", min_length = 1), ("id" = String, Path, description = "The object's whole id", min_length = 1), FormatQuery),
+    params(("collection" = String, Path, description = "A prefix of ids, or `*` for all objects", min_length = 1), ("id" = String, Path, description = "The object's whole id", min_length = 1), FormatQuery, antimeridian::AntimeridianQuery),
     responses((status = 200, description = "A Feature", body = Object, content_type = GEOJSON), (status = 400), (status = 404), (status = 503))
 ))]
 pub async fn item(call: &mut Call, request: &RestRequest) -> RestResult {
@@ -257,5 +258,8 @@ pub async fn item(call: &mut Call, request: &RestRequest) -> RestResult {
         );
         ApiError::new(ErrorCode::NotFound, detail)
     })?;
-    Ok(response::ok_as(GEOJSON, &Item { feature: feature(hit), links }))
+    Ok(response::ok_as(
+        GEOJSON,
+        &Item { feature: feature(hit).cut_if(antimeridian::is_requested(request)?), links },
+    ))
 }

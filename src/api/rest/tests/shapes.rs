@@ -126,5 +126,15 @@ async fn shapes_cross_the_antimeridian_and_cover_a_pole() {
     ] {
         assert_eq!(client.shapes(query).await.join(" "), ids, "{query}");
     }
+    for (url, pointer) in [
+        ("intersects?lon=180&lat=0&format=geojson", "/features/0/geometry/type"),
+        ("ogc/collections/isl/items?f=json", "/features/0/geometry/type"),
+        ("ogc/collections/isl/items/islands?f=json", "/geometry/type"),
+    ] {
+        for (option, expected) in [("", "Polygon"), ("&antimeridian=cut", "MultiPolygon")] {
+            let page = client.get(&format!("/nomad/v1/{url}{option}")).await.json();
+            assert_eq!(page.pointer(pointer), Some(&json!(expected)), "{url}{option}: {page}");
+        }
+    }
     client.node.stop().await;
 }

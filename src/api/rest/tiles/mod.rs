@@ -1,12 +1,12 @@
 //! Vector tiles of the positions and the shapes, and their TileJSON.
 
 mod budget;
-mod clip;
+pub(super) mod clip;
 mod contents;
 mod encoder;
 mod grid;
-mod repair;
-mod shapes;
+pub(super) mod repair;
+pub(super) mod shapes;
 #[cfg(test)]
 mod tests;
 

@@ -76,6 +76,24 @@ fn positions<'a>(feature: &Members<'a>) -> Option<Vec<&'a str>> {
     match geometry.kind().as_str() {
         "Point" => Some(vec![coordinates]),
         "LineString" => elements(coordinates),
+        "MultiLineString" => without_cuts(coordinates),
         _ => None,
     }
+}
+
+/// Joins the parts of a track that is cut at the antimeridian, without the positions that the cuts have added.
+fn without_cuts(parts: &str) -> Option<Vec<&str>> {
+    let is_on_edge = |position: &str| {
+        coordinates(position).ok().flatten().is_some_and(|it| it.at.x.abs() == 180.0)
+    };
+    let mut parts = elements(parts)?.into_iter();
+    let mut positions = elements(parts.next()?)?;
+    for part in parts {
+        let mut part = elements(part)?.into_iter();
+        if !is_on_edge(positions.pop()?) || !is_on_edge(part.next()?) {
+            return None;
+        }
+        positions.extend(part);
+    }
+    Some(positions)
 }
