@@ -31,7 +31,7 @@ Examples:
   echo '[[0,0],[0.5,0],[0,0.5]]' > corner.json && nomad within --polygon corner.json
   nomad within --bbox 0,0,5,5 --order-by 'score DESC' --limit 10
   nomad within --geojson borough.geojson --count
-  nomad put zone:1 --file borough.geojson && nomad within --geofence zone:1
+  nomad put zone:1 --file borough.geojson --content-type application/geo+json && nomad within --geofence zone:1
 
 An area includes its border. GeoJSON is a Polygon, a MultiPolygon, or a Feature or collection of them.
 A Feature with the property radius may have points, which are circles, and lines, which are corridors.";
