@@ -22,6 +22,9 @@ use crate::{
 
 /// Delay before repeating a notification that the table does not show yet.
 const RETRY_US: u64 = 1_000_000;
+/// Duration of a search for the other members' addresses in the first [`STARTUP_US`] of a process.
+const STARTUP_LOCATE_US: u64 = 400_000;
+const STARTUP_US: u64 = 120_000_000;
 /// Consecutive "no majority" responses from the super-peer before they are believed.
 const DENIALS_MAX: u32 = 2;
 /// Followers that must deny this node's membership, unless fewer are reachable. A single one may be
@@ -712,7 +715,11 @@ impl Membership {
         if self.has_quorum_now() || is_locating || !self.clock.is_due(at) {
             return;
         }
-        let window_us = self.config.discovery_window_us;
+        // A search reports only at its end.
+        let is_starting = self.clock.now().since(ActiveTime::default()) < STARTUP_US
+            && self.member_state().is_some_and(|member_state| !member_state.had_majority);
+        let limit_us = if is_starting { STARTUP_LOCATE_US } else { u64::MAX };
+        let window_us = self.config.discovery_window_us.min(limit_us);
         let next_at = self.clock.jittered(window_us);
         if let Some(member_state) = self.member_state_mut() {
             member_state.locate_at = next_at;

@@ -30,6 +30,10 @@ const GONE_BACKOFF: Duration = Duration::from_secs(60);
 const GONE_AFTER_FAILURES: u32 = 40;
 /// Maximum backoff while no peer is connected.
 const ISOLATED_BACKOFF_MAX: Duration = Duration::from_secs(4);
+/// Interval of the further lookups of a DNS name while no peer is connected. They lead to dials of new addresses only.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Those lookups end after this many failed dials, which take about two minutes.
+const POLLED_DIALS_MAX: u32 = 32;
 /// Recheck interval of a connected bootstrap address; a DNS name is resolved again then.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// Minimum time since the last dial before rediscovering a peer resets its backoff.
@@ -77,6 +81,11 @@ struct BootstrapTarget {
     next: MonotonicUs,
     /// Whether a DNS lookup is in flight.
     is_resolving: bool,
+    /// Whether that lookup is only for new addresses.
+    is_polling: bool,
+    poll_at: MonotonicUs,
+    /// The result of the last successful lookup.
+    resolved: Vec<OverlayAddress>,
     found: BTreeSet<NodeId>,
     /// Whether the address leads to this node.
     is_self: bool,
@@ -141,6 +150,9 @@ impl AddressBook {
                 backoff: Backoff::default(),
                 next: MonotonicUs(0),
                 is_resolving: false,
+                is_polling: false,
+                poll_at: MonotonicUs(0),
+                resolved: Vec::new(),
                 found: BTreeSet::new(),
                 is_self: false,
                 tried_since: None,
@@ -207,7 +219,16 @@ impl AddressBook {
         let is_isolated = connected.is_empty();
         let mut attempts = Vec::new();
         for (index, target) in self.targets.iter_mut().enumerate() {
-            if target.is_resolving || target.next > now || attempts.len() >= ROUND_MAX {
+            let is_polled =
+                is_isolated && target.is_name && target.backoff.attempts <= POLLED_DIALS_MAX;
+            let is_due = target.next <= now || is_polled && target.poll_at <= now;
+            if target.is_resolving || !is_due || attempts.len() >= ROUND_MAX {
+                continue;
+            }
+            (target.is_polling, target.poll_at) = (target.next > now, later(now, POLL_INTERVAL));
+            if target.is_polling {
+                target.is_resolving = true;
+                attempts.push(DialAttempt::Bootstrap(index, target.text.clone()));
                 continue;
             }
             let is_satisfied = target.is_satisfied(connected);
@@ -265,6 +286,17 @@ impl AddressBook {
             target.is_resolving = false;
             target.tried_since.get_or_insert(now);
         }
+    }
+
+    /// Records the addresses that a lookup has found, and returns those among them that are not to be dialed now.
+    pub fn on_addresses_found(
+        &mut self,
+        index: usize,
+        found: Vec<OverlayAddress>,
+    ) -> Vec<OverlayAddress> {
+        let Some(target) = self.targets.get_mut(index) else { return Vec::new() };
+        let known = std::mem::replace(&mut target.resolved, found);
+        if target.is_polling { known } else { Vec::new() }
     }
 
     /// Records why resolving or dialing a bootstrap address failed.
@@ -406,6 +438,26 @@ mod tests {
                 .step_by(250)
                 .all(|ms| address_book.due(at(ms), &connected).is_empty())
         );
+    }
+
+    #[test]
+    fn isolated_node_dials_a_new_address_of_a_name_within_a_second() {
+        let (stale, fresh) = (address(), vec![OverlayAddress::from("/ip4/10.0.0.9/tcp/4001")]);
+        for changed_at in (10_000..60_000).step_by(1_250) {
+            let mut address_book = book(&["nomad.default.svc"], true);
+            let mut stale_dials = 0;
+            let dialed_at = (0..).step_by(250).find(|&ms| {
+                let found = if ms < changed_at { &stale } else { &fresh };
+                let is_dialed = !address_book.due(at(ms), &BTreeSet::new()).is_empty() && {
+                    address_book.on_resolved(at(ms), 0);
+                    !address_book.on_addresses_found(0, found.clone()).contains(&found[0])
+                };
+                stale_dials += u64::from(is_dialed && ms < changed_at);
+                is_dialed && ms >= changed_at
+            });
+            assert!(dialed_at.unwrap() - changed_at <= 500, "{dialed_at:?} after {changed_at}");
+            assert!(stale_dials <= 5 + changed_at / 4_000, "{stale_dials} dials");
+        }
     }
 
     #[test]

@@ -100,10 +100,13 @@ impl OverlayPolicy {
             Ok(_) => return self.address_book.on_dial_failed(index, "it has no address".into()),
             Err(reason) => return self.address_book.on_dial_failed(index, reason),
         };
+        let addresses = found.iter().map(|(address, _)| address.clone()).collect();
+        let skipped = self.address_book.on_addresses_found(index, addresses);
         // A name may list every node. One of them is enough to find a part that has split off.
         if self.address_book.is_only_rechecked(index, &self.connected) {
             found = vec![found.swap_remove((now.entropy % found.len() as u64) as usize)];
         }
+        found.retain(|(address, _)| !skipped.contains(address));
         for (address, node) in found {
             if node == Some(self.node)
                 || self.dialing.own_addresses.contains(&address)
