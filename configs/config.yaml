@@ -6,6 +6,7 @@
 # effective configuration and the origin of each value. Keys marked (*) have no effect in this version.
 
 node:
+  preset: none                  # production = other defaults: safe writes, no split, limits for phones. This file would override them
   name: ""                      # display name, shown next to the node's id
   zone: ""                      # failure domain; a group spreads its replicas and voters over its zones
   maxPeers: 5                   # maximum members of a group
@@ -72,12 +73,13 @@ bootstrap:
   peers: []                     # /ip4/10.0.0.1/tcp/4001 or host:4001
   dns: []                       # host or host:port; the default port is 4001
   mdns: true
+  requireInit: false            # a new node that reaches no group waits for `nomad init`
 
 group:
   voters: 5
   maxRoundTrip: 1s              # longest round trip between two members; at most 2s
   removeAfter: 5m
-  quorumLossGrace: 5m           # wait for a lost majority or unreachable members; 1s to 30d, the same on all members
+  quorumLossGrace: 5m           # wait for a lost majority or unreachable members; 1s to 30d or never, the same on all members
   migrationCooldown: 60s        # minimum time in a group before a node may migrate to the group of its cell
 
 spatial:                        # migration and rebalancing by position, watches and live moves

@@ -14,7 +14,7 @@ use nomad_core::{
         credentials::GroupCredentials,
         table::{GroupTable, TableCommand},
     },
-    membership::{MembershipEvent, ProposeFailure},
+    membership::{MembershipEvent, ProposeFailure, RecoveryEntries},
     model::node_id::NodeId,
     state_machine::Ticket,
 };
@@ -43,6 +43,8 @@ pub enum LogTask {
         incarnation: u64,
         credentials: Option<Box<GroupCredentials>>,
     },
+    /// Takes the log over from a lost majority.
+    Recover { ticket: Ticket, entries: Box<RecoveryEntries> },
     /// Stops the log and deletes it.
     Leave { ticket: Ticket },
 }
@@ -146,6 +148,9 @@ async fn run(consensus: &dyn Consensus, task: LogTask) -> MembershipEvent {
         LogTask::Found { ticket, table } => log_ready_event(ticket, consensus.found(*table).await),
         LogTask::Follow { ticket, group, incarnation, credentials } => {
             log_ready_event(ticket, consensus.follow(group, incarnation, credentials).await)
+        }
+        LogTask::Recover { ticket, entries } => {
+            log_ready_event(ticket, consensus.recover(*entries).await)
         }
         LogTask::Leave { ticket } => log_ready_event(ticket, consensus.leave().await),
     }

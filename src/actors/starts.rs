@@ -152,10 +152,25 @@ impl SharedBootRegistry {
         let acked = others.saturating_sub(worst.unwrap_or(0));
         (acked < acks_needed(replicas, others)).then(|| {
             format!(
-                "its state may be stale, so it waits for other members to acknowledge its restart: {}",
+                "its state may be stale, so it waits for other members to acknowledge its restart: {}; \
+                 if they stay down and this data directory is no old copy, run `nomad confirm-restart`",
                 missing.join(", ")
             )
         })
+    }
+
+    /// Counts members as having acknowledged this node's boot.
+    pub fn waive_acks(&self, members: &BTreeSet<NodeId>) {
+        let mut registry = self.registry();
+        let own = registry.own().clone();
+        for node in members {
+            if registry.acknowledged_by(*node, own.incarnation, own.boot) && own.count > 0 {
+                error!(member = %node, "an unreachable member has not acknowledged this node's restart; continuing without it");
+            }
+        }
+        let boot_acks = current_acks(&registry);
+        drop(registry);
+        self.publish(boot_acks);
     }
 
     fn registry(&self) -> MutexGuard<'_, BootRegistry> {
@@ -381,7 +396,7 @@ pub struct BootsArgs {
     pub boots: Arc<SharedBootRegistry>,
     pub transport: Arc<dyn PeerTransport>,
     /// `group.quorumLossGrace`: time without a link after which a member counts as having
-    /// acknowledged the boot; 0 means never.
+    /// acknowledged the boot, unless a split is forbidden.
     pub grace: Duration,
 }
 
@@ -411,20 +426,18 @@ impl BootsActor {
             *node != this && !own.acknowledgers.contains(node) && !transport.is_connected(*node)
         };
         self.missing.retain(|node, _| members.contains_key(node) && waits_for(node));
+        let mut late = BTreeSet::new();
         for node in members.into_keys().filter(waits_for) {
             let since = *self.missing.entry(node).or_insert(now);
-            let is_late = !grace.is_zero() && now.since(since) >= grace.as_micros() as u64;
-            if is_late && registry.acknowledged_by(node, own.incarnation, own.boot) && own.count > 0
-            {
-                error!(member = %node, "an unreachable member has not acknowledged this node's restart; continuing without it");
+            if !view.forbids_split && u128::from(now.since(since)) >= grace.as_micros() {
+                late.insert(node);
             }
         }
-        let boot_acks = current_acks(&registry);
         drop(registry);
         for node in silent {
             boots.emit(&BootEvent::Overtaken(node));
         }
-        boots.publish(boot_acks);
+        boots.waive_acks(&late);
     }
 }
 

@@ -1,6 +1,9 @@
 //! The node's status document and readiness.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde::Serialize;
 
@@ -21,7 +24,7 @@ use nomad_core::{
         table::{GroupTable, MemberEntry},
         view::{ForeignCell, RoleState, View, WRONG_CLOCK},
     },
-    model::{hlc::ClockStatus, node_id::NodeId},
+    model::{hlc::ClockStatus, node_id::NodeId, wire::Feature},
     world::Geometry,
     world::Position,
 };
@@ -74,6 +77,14 @@ impl Backend {
         let network = (self.network.state)();
         let ledger_status = self.storage_stats.ledger.read();
         let groups = NetworkGroup::all(&view, &self.service.map.network());
+        let members = self.members(&view, is_leaving, &network.names);
+        let warnings = warnings(
+            &self.config.trackers,
+            &view,
+            &members,
+            &groups,
+            self.publisher.stats.read().without_copy,
+        );
         NodeStatus {
             node_id: view.this.node.to_string(),
             name: self.config.node.name.clone(),
@@ -91,9 +102,10 @@ impl Backend {
             term: view.term,
             super_peer: view.group().and(view.super_peer).map(|node| node.to_string()),
             majority: view.group().is_some() && view.has_majority,
+            can_split: view.group().is_some_and(|table| !table.forbids_split()),
             ready: is_ready,
             reason: reason.or_else(|| view.degradation()),
-            members: self.members(&view, is_leaving, &network.names),
+            members,
             change: view.group().and_then(|table| ChangeStatus::of(table)),
             tolerates: view.tolerates(),
             survives_zone_loss: view.survives_zone_loss(),
@@ -129,12 +141,7 @@ impl Backend {
             overlay: network.overlay.listens.clone(),
             silent_bootstrap: self.unreachable_bootstrap(&network.overlay.unreachable_bootstrap),
             known_groups: self.network.other_groups(&view),
-            warnings: warnings(
-                &self.config.trackers,
-                &view,
-                &groups,
-                self.publisher.stats.read().without_copy,
-            ),
+            warnings,
             groups,
             version: env!("CARGO_PKG_VERSION"),
             at: self.service.system.clock.wall().0,
@@ -191,6 +198,7 @@ impl Backend {
 fn warnings(
     trackers: &TrackersConfig,
     view: &View,
+    members: &[MemberStatus],
     groups: &[NetworkGroup],
     without_copy: u64,
 ) -> Vec<String> {
@@ -223,9 +231,30 @@ fn warnings(
         )
     });
     let plane = ((trackers.osmand || trackers.owntracks) && view.world.geometry == Geometry::Plane).then(|| {
-        "the world is a plane, so the reports of phones are discarded; start a new network with node.world.kind: earth".to_owned()
+        "the world is a plane, so the reports of phones are discarded; set node.world.kind: earth, and start the network anew with `nomad reset`".to_owned()
     });
-    small.into_iter().chain(zones).chain(unreachable).chain(uncopied).chain(plane).collect()
+    let is_old =
+        |table: &&Arc<GroupTable>| !table.wire_version().supports(Feature::SplitPrevention);
+    let can_split = view.group().filter(is_old).filter(|_| view.awaits_init).map(|_| {
+        "group.quorumLossGrace is never, but the group can split until all its members run this release; upgrade them".to_owned()
+    });
+    let blocked = view.needs_recovery().then(|| {
+        "some objects have lost the majority of their replicas; bring the dead members back or, if they are lost for good, run `nomad recover`".to_owned()
+    });
+    let all = small.into_iter().chain(zones).chain(unreachable).chain(uncopied).chain(plane);
+    all.chain(can_split).chain(blocked).chain(replaced_members(members)).collect()
+}
+
+/// Describes the dead members whose name a live member has: that node has lost its data directory.
+fn replaced_members(members: &[MemberStatus]) -> impl Iterator<Item = String> {
+    members.iter().filter(|member| member.state == "dead").filter_map(|dead| {
+        let (name, id) = (dead.name.as_ref()?, &dead.node_id);
+        members.iter().any(|member| member.state == "alive" && member.name == dead.name).then(|| {
+            format!(
+                "{name} has joined as a new member, and its dead predecessor still counts as a replica; run `nomad remove {id}`"
+            )
+        })
+    })
 }
 
 /// The readiness reason of a stopping node.
@@ -264,6 +293,9 @@ pub struct NodeStatus {
     /// Whether a majority of the voters is reachable. Without it, the members and the group's
     /// settings cannot change.
     pub majority: bool,
+    /// Whether members that are cut off for `group.quorumLossGrace` continue without the others. False once the group's
+    /// table records `never`, and without a group.
+    pub can_split: bool,
     /// Whether it accepts requests: it has started, is not stopping, and is in a group.
     pub ready: bool,
     /// Why it is not ready or is degraded.

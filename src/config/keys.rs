@@ -161,6 +161,7 @@ const FILE: ValueType = ValueType::Text(Syntax::OptionalFile);
 
 #[rustfmt::skip] // a table: one row per key reads better than one line per field
 const KEYS: &[ConfigKey] = &[
+    key("node.preset", ValueType::Choice(&["none", "production"]), "selects other defaults. `production`: `node.storage.storageMode` safe, `group.quorumLossGrace` never, `group.removeAfter` 24h, `trackers.maxAccuracy` 100, `trackers.attributes` attributes"),
     key("node.name", ValueType::Text(Syntax::OptionalName), "display name of the node, shown next to its id in status, logs, metrics and traces"),
     key("node.zone", ValueType::Text(Syntax::OptionalName), "failure domain of the node, such as an availability zone; a group spreads its replicas and voters over its zones"),
     key("node.maxPeers", count(1, 1024), "maximum members of a group"),
@@ -214,10 +215,11 @@ const KEYS: &[ConfigKey] = &[
     key("bootstrap.peers", ValueType::List(Syntax::PeerAddress), "overlay addresses of bootstrap nodes"),
     key("bootstrap.dns", ValueType::List(Syntax::Host), "DNS names of bootstrap nodes; all their addresses are tried, on overlay port 4001 unless one is given"),
     key("bootstrap.mdns", ValueType::Bool, "discover nodes on the local network"),
+    key("bootstrap.requireInit", ValueType::Bool, "a new node that reaches no group waits for `nomad init` instead of starting a network; implied by `group.quorumLossGrace` never"),
     key("group.voters", count(1, 9), "maximum Raft voters on the group table; an even number is no safer than the odd one below it"),
     key("group.maxRoundTrip", up_to(2), "longest round trip between two members; Raft's timeouts follow from it, and above 1s a failover takes longer"),
     key("group.removeAfter", GRACE_PERIOD, "how long a member may be unreachable before it is removed"),
-    key("group.quorumLossGrace", GRACE_PERIOD, "how long a group without a majority waits before its survivors dissolve it; also the length of a member's lease, and the wait for unreachable members before a membership change is forced or a restart counts as acknowledged. Must be the same on all members, and cannot be disabled with 0"),
+    key("group.quorumLossGrace", ValueType::DurationOrNever { min: Duration::from_secs(1), max: Duration::from_secs(30 * DAY) }, "how long a group waits for unreachable members before it continues without them, even without a majority; also the length of a member's lease; must be the same on all members. With `never`, the group cannot split, and only `nomad init` starts a network"),
     key("group.migrationCooldown", up_to(DAY), "minimum time in a newly joined group before a node may migrate to the group of its cell"),
     key("spatial.margin", RATIO, "hysteresis: how much nearer another group's site must be, as a fraction of the distance, before a node migrates or an object is rebalanced"),
     key("spatial.settleAfter", up_to(DAY), "rebalancing delay: how long an object must be in another group's cell before it is transferred there"),

@@ -16,6 +16,7 @@ mod keys;
 mod load;
 mod model;
 mod node;
+mod preset;
 mod render;
 mod secret;
 mod section;
@@ -43,6 +44,7 @@ pub use node::{
     ConditionalMode, GroupingConfig, HostnamesConfig, NodeConfig, PortsConfig, Position,
     RetrievalMode, StorageConfig, StorageMode, WorldConfig,
 };
+pub use preset::Preset;
 pub use secret::{KeySource, redact};
 pub use security::{ClientTlsConfig, SecurityConfig, SecurityMode, TokensConfig};
 pub use syntax::Syntax;

@@ -17,7 +17,7 @@ use super::{
     error::{ConfigErrors, ConfigProblem, Origin, Origins, Setting, Suggestion},
     file,
     keys::{self, ConfigKey},
-    suggest,
+    preset, suggest,
     value_type::ValueType,
 };
 
@@ -68,6 +68,7 @@ pub fn load(sources: Sources<'_>) -> Result<Loaded, ConfigErrors> {
     let file = file::read(&path, is_explicit, &mut layers).then_some(path);
     env::read(sources.env, &mut layers);
     read_flags(sources.flags, &mut layers);
+    layers.apply_preset();
 
     let Layers { values, origins, refused, mut problems, mut warnings } = layers;
     let config = match deserialise(values) {
@@ -165,6 +166,18 @@ impl Layers {
                 let setting = Setting::new(key.path, value, origin);
                 let allowed = key.kind.allowed();
                 self.refuse(key, ConfigProblem::NotAllowed { setting, error, allowed });
+            }
+        }
+    }
+
+    /// Sets the keys of the selected preset that no source has set. They get the origin of `node.preset`.
+    fn apply_preset(&mut self) {
+        if self.values.get("node.preset") != Some(&ValueKind::from("production")) {
+            return;
+        }
+        for (path, text) in preset::PRODUCTION {
+            if let Some(key) = keys::find(path).filter(|_| !self.values.contains_key(path)) {
+                self.set(key, &ValueKind::from(text), self.origins.of("node.preset"));
             }
         }
     }

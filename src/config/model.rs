@@ -115,6 +115,9 @@ sections! {
         pub dns: Vec<String>,
         /// Whether to discover nodes on the local network.
         pub mdns: bool = true,
+        /// Whether a new node that reaches no group waits for `nomad init`, instead of starting a network. It always
+        /// does if `group.quorumLossGrace` is `never`.
+        pub require_init: bool,
     }
 
     /// Section `group`.
@@ -130,12 +133,12 @@ sections! {
         #[serde(with = "unit::duration")]
         pub remove_after: Duration = Duration::from_secs(300),
         /// How long a group without a majority waits before its survivors dissolve it, 1 s to 30 days.
-        /// It cannot be disabled: validation rejects 0.
+        /// With [`GroupConfig::NEVER`], it waits for an operator instead.
         ///
         /// It is also the length of a member's lease, and the wait for unreachable members before a
         /// membership change is forced or a restart counts as acknowledged. It must be the same on all
         /// members.
-        #[serde(with = "unit::duration")]
+        #[serde(with = "unit::duration_or_never")]
         pub quorum_loss_grace: Duration = Duration::from_secs(300),
         /// Minimum time in a newly joined group before a node may migrate to the group of its cell, 10
         /// ms to 1 day.
@@ -341,6 +344,11 @@ sections! {
         /// Fraction of the traces started on this node that are exported, 0.0 to 1.0.
         pub sample_ratio: f64 = 1.0,
     }
+}
+
+impl GroupConfig {
+    /// The value `never` of `quorum_loss_grace`.
+    pub const NEVER: Duration = Duration::MAX;
 }
 
 impl NetworkConfig {

@@ -8,6 +8,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{
+    preset::Preset,
     section::sections,
     unit::{self, Durability},
 };
@@ -20,6 +21,8 @@ pub use nomad_core::{
 sections! {
     /// Section `node`.
     pub struct NodeConfig {
+        /// The defaults that a loaded configuration has. Code that builds a `Config` sets those keys itself.
+        pub preset: Preset,
         /// Display name of the node: 1 to 64 of `a-z A-Z 0-9 . _ -`.
         #[serde(with = "unit::text")]
         pub name: Option<String>,

@@ -49,6 +49,15 @@ pub fn format_duration(duration: Duration) -> String {
     }
 }
 
+/// Like [`parse_duration`], but `never` is [`Duration::MAX`].
+pub fn parse_duration_or_never(text: &str) -> Result<Duration, UnitError> {
+    if text.trim().eq_ignore_ascii_case("never") { Ok(Duration::MAX) } else { parse_duration(text) }
+}
+
+pub fn format_duration_or_never(duration: Duration) -> String {
+    if duration == Duration::MAX { "never".to_owned() } else { format_duration(duration) }
+}
+
 /// Parses a size: `4MiB`, `512KiB`, `1GiB`, `100B` or plain bytes. Other units are rejected,
 /// because `4M` means 4000000 bytes to some programs and 4194304 to others.
 ///
@@ -119,6 +128,7 @@ macro_rules! string_serde_modules {
 string_serde_modules! {
     durability: Durability, format_durability, parse_durability;
     duration: Duration, format_duration, parse_duration;
+    duration_or_never: Duration, format_duration_or_never, parse_duration_or_never;
     size: u64, format_size, parse_size;
 }
 

@@ -8,7 +8,7 @@ use serde_yaml_ng::Value;
 use nomad_core::{model::address::HostPort, world::World};
 
 use super::{
-    Config, ValueError,
+    Config, GroupConfig, Preset, ValueError,
     error::{ConfigErrors, ConfigProblem, Origins, Setting},
     keys,
     unit::KIB,
@@ -48,6 +48,7 @@ impl Config {
         check.replicas_fit_in_group();
         check.voters_are_odd();
         check.trackers_are_on_earth();
+        check.production_forbids_split();
         check.tile_url_is_a_template();
         check.security();
         check.findings
@@ -179,6 +180,15 @@ impl<'a> Validator<'a> {
         {
             let setting = self.setting("node.world.kind");
             self.findings.warnings.push(format!("{setting}: phones report longitudes and latitudes, which need earth. A network retains the world of its first start"));
+        }
+    }
+
+    /// A copy of `configs/config.yaml` sets every key, and so overrides the preset.
+    fn production_forbids_split(&mut self) {
+        let Config { node, group, .. } = self.config;
+        if node.preset == Preset::Production && group.quorum_loss_grace != GroupConfig::NEVER {
+            let setting = self.setting("group.quorumLossGrace");
+            self.findings.warnings.push(format!("{setting}: this overrides the preset production, so the group can split; remove it, or write never"));
         }
     }
 

@@ -42,6 +42,13 @@ pub enum ValueType {
         /// The maximum.
         max: Duration,
     },
+    /// A duration, or `never`.
+    DurationOrNever {
+        /// The minimum.
+        min: Duration,
+        /// The maximum.
+        max: Duration,
+    },
     /// A number of bytes.
     Size {
         /// The minimum.
@@ -106,6 +113,9 @@ impl ValueType {
                 let duration = within(read_duration(value)?, min..=max)?;
                 Ok(ValueKind::String(format_duration(duration)))
             }
+            Self::DurationOrNever { min, max } => {
+                read_choice(value, &["never"]).or_else(|_| Self::Duration { min, max }.read(value))
+            }
             Self::Size { min, max } => within(read_size(value)?, min..=max).map(ValueKind::U64),
             Self::Choice(choices) => read_choice(value, choices),
             Self::Text(form) => read_text(value, form),
@@ -126,6 +136,9 @@ impl ValueType {
             }
             Self::Duration { min, max } => {
                 format!("a duration from {} to {}", format_bound(min), format_bound(max))
+            }
+            Self::DurationOrNever { min, max } => {
+                format!("{}, or never", Self::Duration { min, max }.allowed())
             }
             Self::Size { min, max } => {
                 format!("a size from {} to {}", format_size(min), format_size(max))

@@ -37,6 +37,7 @@ mod network;
 mod observer;
 mod options;
 mod raft_consensus;
+mod recovery;
 mod rpc;
 mod snapshot_receiver;
 mod state_machine;

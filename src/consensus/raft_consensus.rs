@@ -26,6 +26,7 @@ use super::{
     network::RaftClient,
     observer,
     options::{LogOpenError, RaftOptions, RaftTimes},
+    recovery,
     snapshot_receiver::SnapshotReceiver,
     state_machine::{AppliedState, TableStateMachine},
     store::RaftStore,
@@ -41,6 +42,7 @@ use nomad_core::{
         rejected_peers::RejectedPeers,
         table::{Applied, GroupIncarnation, GroupTable, TableCommand},
     },
+    membership::RecoveryEntries,
     model::node_id::NodeId,
 };
 use nomad_ports::{Consensus, PeerHandler, PeerTransport, consensus::ConsensusError};
@@ -400,6 +402,22 @@ impl RaftInner {
         Ok(())
     }
 
+    async fn recover(&self, entries: RecoveryEntries) -> Result<(), ConsensusError> {
+        let held = self.store.lock().await;
+        let failed = |reason| ConsensusError::Failed { reason };
+        let store = held.as_ref().ok_or_else(|| failed("the log is closed".into()))?;
+        self.stop().await;
+        let recovered = match recovery::write(store.handle(), self.options.node, entries).await {
+            Ok(()) => self.start(store).await,
+            Err(reason) => Err(reason),
+        };
+        recovered.map_err(|reason| {
+            // The `group_table` actor reopens a failed log.
+            self.log_state.send_modify(|state| state.failed = Some(reason.clone()));
+            failed(reason)
+        })
+    }
+
     async fn resume(&self) -> Result<(), ConsensusError> {
         let mut held = self.store.lock().await;
         let is_healthy = held.as_ref().is_some_and(|store| store.failure().is_none());
@@ -508,6 +526,11 @@ impl Consensus for RaftConsensus {
         let credentials = credentials.map(|credentials| *credentials);
         let binding = GroupIncarnation { group, incarnation };
         Box::pin(async move { inner.rebind(Some(&binding), credentials, &[]).await })
+    }
+
+    fn recover(&self, entries: RecoveryEntries) -> BoxFuture<'static, Result<(), ConsensusError>> {
+        let inner = Arc::clone(&self.0);
+        Box::pin(async move { inner.recover(entries).await })
     }
 
     fn propose(

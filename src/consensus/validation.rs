@@ -25,6 +25,12 @@ impl RaftContext {
         let is_member = |table: &GroupTable| {
             table.entries.get(&from.node).is_some_and(|entry| entry.incarnation == from.incarnation)
         };
+        // Its log may have other committed entries (rule 32).
+        let is_lost =
+            |table: &GroupTable| table.recovery().lost.get(&from.node) == Some(&from.incarnation);
+        if self.applied.borrow().table.as_deref().is_some_and(is_lost) {
+            return false;
+        }
         let is_followed = reading.vote.committed && reading.vote.leader_id.node_id == number;
         is_followed
             || reading.membership.get_node(&number).is_some()

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use super::Node;
 use nomad_api::{backend::NodePhase, status::NodeStatus};
 use nomad_core::{
+    group::control::ControlRequest,
     model::{
         change::{Condition, Content, Written},
         object::{Object, ObjectId, Tier, Version},
@@ -36,7 +37,7 @@ pub struct WriteReceipt {
 
 impl Node {
     /// Waits until the node is a group member and accepts requests. A node that finds no group
-    /// founds one.
+    /// founds one, unless it [waits for that permission](Self::init).
     pub fn ready(&self) -> impl Future<Output = ()> + Send + use<> {
         let backend = self.backend.clone();
         async move {
@@ -50,6 +51,16 @@ impl Node {
                 }
             }
         }
+    }
+
+    /// Lets this node found the first group of a network, as `nomad init` does. Where `group.quorumLossGrace` is `never` or
+    /// `bootstrap.requireInit` is set, call it on one node, at the network's first start only. It has no effect on a node that has a group or finds one.
+    ///
+    /// # Errors
+    /// The node has left its group, or is stopping.
+    pub async fn init(&self) -> Result<(), ServiceError> {
+        self.begin("init", None).control(ControlRequest::Init).await??;
+        Ok(())
     }
 
     /// Waits until the node is superseded: the other members know a later state of it, so it has

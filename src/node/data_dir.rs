@@ -128,6 +128,11 @@ impl DataDir {
         Ok(Self { path: dir.to_owned(), _lock: LockedFile(lock) })
     }
 
+    /// Returns whether a node has run in a directory.
+    pub fn has_node(dir: &Path) -> bool {
+        dir.join(super::identity::NAME).exists()
+    }
+
     pub fn path(&self) -> &Path {
         &self.path
     }

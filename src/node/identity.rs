@@ -13,7 +13,7 @@ use nomad_core::{
 };
 use nomad_ports::{Entropy, Files};
 
-const NAME: &str = "identity.key";
+pub(super) const NAME: &str = "identity.key";
 
 /// A node's id and the key that authenticates it.
 #[derive(Debug, Clone)]

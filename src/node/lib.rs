@@ -46,10 +46,10 @@ use futures::future::BoxFuture;
 use thiserror::Error;
 use tracing::{info, warn};
 
-use self::{boot::Boot, data_dir::DataDir, ports::NodePorts, resources::Resources, tree::Tree};
+use self::{boot::Boot, ports::NodePorts, resources::Resources, tree::Tree};
 pub use self::{
     client_api::WriteReceipt,
-    data_dir::DataDirError,
+    data_dir::{DataDir, DataDirError},
     history::{HistoryRule, HistoryStatus},
     moves::{Heartbeat, Move, MoveReceipt},
     security::CredentialsError,

@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, time::Duration};
 
 use super::{advertise::advertised_address, identity::Identity, sockets::NodeSockets};
-use nomad_config::Config;
+use nomad_config::{Config, GroupConfig};
 use nomad_consensus::RaftTimes;
 use nomad_core::{
     group::{Member, Settings, profile::MemberProfile, view::Founder},
@@ -15,6 +15,10 @@ use nomad_ports::overlay::OverlaySources;
 /// The time that a super-peer waits for a first response if multicast is its only means of
 /// discovery. On a local network, one arrives within a second.
 const MULTICAST_WAIT: Duration = Duration::from_secs(2);
+
+/// The length of a lease where `group.quorumLossGrace` is `never`. It equals that key's default, which other members
+/// may still have.
+const LEASE: Duration = Duration::from_secs(300);
 
 /// Returns this node's member description, and the settings of a group that it would found.
 pub fn founder(
@@ -61,6 +65,7 @@ pub fn membership_config(
     times: &RaftTimes,
 ) -> MembershipConfig {
     let us = |duration: Duration| duration.as_micros() as u64;
+    let forbids_split = config.group.quorum_loss_grace == GroupConfig::NEVER;
     MembershipConfig {
         voters: config.group.voters as u32,
         profile: MemberProfile {
@@ -82,7 +87,13 @@ pub fn membership_config(
         quorum_silent_us: us(2 * times.election_min),
         health_check_us: us(config.schedule.health_check),
         remove_after_us: us(config.group.remove_after),
-        quorum_loss_grace_us: us(config.group.quorum_loss_grace),
+        quorum_loss_grace_us: us(if forbids_split {
+            LEASE
+        } else {
+            config.group.quorum_loss_grace
+        }),
+        forbids_split,
+        requires_init: config.bootstrap.require_init,
         world: config.node.world.to_world(),
         migration_cooldown_us: us(config.group.migration_cooldown),
         ..MembershipConfig::new(config.node.max_peers as u32, settings)

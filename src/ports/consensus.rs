@@ -13,6 +13,7 @@ use nomad_core::{
         credentials::GroupCredentials,
         table::{Applied, GroupTable, TableCommand},
     },
+    membership::RecoveryEntries,
     model::node_id::NodeId,
 };
 
@@ -59,6 +60,9 @@ pub trait Consensus: Send + Sync + 'static {
         incarnation: u64,
         credentials: Option<Box<GroupCredentials>>,
     ) -> BoxFuture<'static, Result<(), ConsensusError>>;
+
+    /// Appends a recovery's entries to the stored log, commits them without a majority, and restarts the log (rule 32).
+    fn recover(&self, entries: RecoveryEntries) -> BoxFuture<'static, Result<(), ConsensusError>>;
 
     /// Appends an entry; leader only. Returns the entry's result once this node has applied it.
     fn propose(&self, command: TableCommand)

@@ -154,6 +154,20 @@ fn lame_duck_default_depends_on_listen_address() {
 }
 
 #[test]
+fn production_preset_changes_defaults_that_a_source_can_override() {
+    let Loaded { config, warnings, .. } =
+        load_all("node: {preset: production}", &[("GROUP_REMOVEAFTER", "1h")], &[]).unwrap();
+    assert_eq!(config.group.quorum_loss_grace, nomad_config::GroupConfig::NEVER);
+    assert_eq!(config.node.storage.storage_mode, nomad_config::StorageMode::Safe);
+    assert_eq!((config.trackers.max_accuracy, &*config.trackers.attributes), (100, "attributes"));
+    assert_eq!((config.group.remove_after.as_secs(), warnings.len()), (3_600, 0));
+    assert!(config.to_yaml().contains("quorumLossGrace: never"));
+    let overridden =
+        load_all("group: {quorumLossGrace: 5m}", &[("NODE_PRESET", "production")], &[]).unwrap();
+    assert!(overridden.warnings.concat().contains("can split"), "{:?}", overridden.warnings);
+}
+
+#[test]
 fn key_table_lists_all_keys_and_flags_inactive() {
     let table = key_table_markdown();
     for key in Config::keys() {
@@ -218,6 +232,7 @@ fn non_default_value(key: &ConfigKey) -> String {
         ValueType::Real { .. } => "0.25".to_owned(),
         ValueType::Duration { max, .. } if max.as_millis() < 1234 => "123ms".to_owned(),
         ValueType::Duration { .. } => "1234ms".to_owned(),
+        ValueType::DurationOrNever { .. } => "never".to_owned(),
         ValueType::Size { max, .. } => (max - 1).to_string(),
         ValueType::Choice(choices) => choices.last().unwrap().to_string(),
         ValueType::List(Syntax::Origin) => {

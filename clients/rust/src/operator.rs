@@ -946,6 +946,9 @@ pub struct Status {
     /// cell or if migration is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub away: Option<Away>,
+    /// Whether members that are cut off for `group.quorumLossGrace` continue without the others.
+    /// False once the group's table records `never`, and without a group.
+    pub can_split: bool,
     /// Maximum number of members.
     pub capacity: u32,
     /// The change of members or of the replication factor in progress; null if there is none.

@@ -107,8 +107,14 @@ fn log_report(report: &MembershipReport) {
         MembershipReport::Migrated { group } => {
             info!(group, "the node has migrated to the group of its cell");
         }
-        MembershipReport::Discovering => {
+        MembershipReport::Discovering { may_found: true } => {
             info!("discovering groups; if none is found, this node founds its own");
+        }
+        MembershipReport::Discovering { may_found: false } => {
+            info!("discovering groups; to start a new network, run `nomad init` against one node");
+        }
+        MembershipReport::RecoveredWithout { group } => {
+            warn!(group, "an operator has recovered the group without this node");
         }
         MembershipReport::WaitingToJoin(wait) => info!("{wait}"),
         MembershipReport::JoinRefused { group, reason } => {
@@ -207,6 +213,12 @@ impl MembershipActor {
                 let task = LogTask::Follow { ticket, group, incarnation, credentials };
                 self.log_task(cx, task, MembershipEvent::LogReady { ticket, done: false });
             }
+            MembershipEffect::RecoverLog { ticket, entries } => {
+                warn!(term = entries.term, "continuing the group's log without its lost majority");
+                let task = LogTask::Recover { ticket, entries };
+                self.log_task(cx, task, MembershipEvent::LogReady { ticket, done: false });
+            }
+            MembershipEffect::WaiveBootAcks(members) => self.args.boots.waive_acks(&members),
             MembershipEffect::LeaveLog { ticket } => {
                 let task = LogTask::Leave { ticket };
                 self.log_task(cx, task, MembershipEvent::LogReady { ticket, done: false });

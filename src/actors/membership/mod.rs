@@ -22,7 +22,7 @@ use super::{
     settler::GroupExtent,
     shared::group_view::GroupView,
 };
-use crate::peer_links::PeerLinks;
+use crate::{peer_links::PeerLinks, starts::SharedBootRegistry};
 use nomad_core::{
     group::{
         SettingChange,
@@ -176,6 +176,7 @@ pub struct MembershipArgs {
     pub log: watch::Receiver<LogState>,
     /// Runs operations on the Raft log.
     pub group_table: Address<GroupTableMsg>,
+    pub boots: Arc<SharedBootRegistry>,
     pub transport: Arc<dyn PeerTransport>,
     pub peer_links: Arc<PeerLinks>,
     pub overlay: Arc<dyn Overlay>,
@@ -441,9 +442,12 @@ impl MembershipActor {
             | AdminCommand::PeerLeaves(node)
             | AdminCommand::Probe(node)
             | AdminCommand::SetPosition { node, .. } => node.to_string(),
-            AdminCommand::Leave | AdminCommand::SuperPeerLeave | AdminCommand::Write(_) => {
-                String::new()
-            }
+            AdminCommand::Leave
+            | AdminCommand::SuperPeerLeave
+            | AdminCommand::Write(_)
+            | AdminCommand::Init
+            | AdminCommand::ConfirmRestart
+            | AdminCommand::Recover(_) => String::new(),
         };
         self.pending_admin.insert(request_id, PendingAdmin { subject, reply });
         self.step(cx, MembershipEvent::Admin { request_id, command });
@@ -525,6 +529,8 @@ impl MembershipActor {
             has_voters: machine.has_voters(),
             // A shard that opens only during the drain needs the last lease too.
             lease: if self.is_stopping { old.lease } else { machine.lease() },
+            forbids_split: machine.forbids_split(),
+            awaits_init: !machine.may_found_alone(),
             is_drained: machine.is_drained(),
             world: self.world(),
             settings: old.settings,

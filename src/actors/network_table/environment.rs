@@ -103,6 +103,7 @@ fn facts(view: &View) -> Option<GroupFacts> {
         is_stable: !configuration.is_joint(),
         floor: configuration.table_floor,
         is_unpublished: !table.is_published,
+        forbids_split: table.forbids_split(),
         is_drained: view.is_drained,
         wire_version: table.wire_version(),
     })

@@ -55,6 +55,7 @@ mod positions;
 mod preconditions;
 mod proxy;
 mod range;
+mod recovery;
 mod repair;
 mod request;
 pub(crate) mod response;

@@ -14,7 +14,7 @@ use super::{
     nearby::{self, FilterQuery},
     nodes, objects,
     ogc::{self, collections, items},
-    openapi, pipeline, positions, repair,
+    openapi, pipeline, positions, recovery, repair,
     route::{
         BodyKind::{Area, Batch, Object, Raw, Saved, Small, SmallOrRaw},
         Endpoint, Route,
@@ -223,6 +223,9 @@ routes! {
         PUT: AdminChange => balance::set,
     }
     "/nomad/v1/leave" { POST: AdminChange => members::leave }
+    "/nomad/v1/init" { POST: AdminChange => recovery::init }
+    "/nomad/v1/confirm-restart" { POST: AdminChange => recovery::confirm_restart }
+    "/nomad/v1/recover".query(&[recovery::RecoverQuery::NAMES]) { POST: AdminChange => recovery::recover }
     "/nomad/v1/members/{node}" { DELETE: AdminChange => members::remove }
     "/nomad/v1/log-level".body(Small) {
         GET: Admin => log_level::get,

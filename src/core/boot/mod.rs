@@ -529,8 +529,8 @@ impl BootRegistry {
         self.forgotten.retain(|_, forgotten| *forgotten > revision);
     }
 
-    /// Records that `node` has durably acknowledged this boot. A node that has been unreachable for
-    /// `group.quorumLossGrace` counts as acknowledging.
+    /// Records that `node` has durably acknowledged this boot. A node whose acknowledgement is
+    /// waived counts too (rule 18).
     ///
     /// Returns `true` if the history changed. It is persisted lazily, so that a process that
     /// continues this boot need not ask again.

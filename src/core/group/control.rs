@@ -66,6 +66,12 @@ pub enum ControlRequest {
         /// Must lie within the world.
         position: Position,
     },
+    /// Lets this node found a network's first group, unless it finds a group. `false` if it has one.
+    Init,
+    /// Counts the members that this node cannot reach as having acknowledged its restart.
+    ConfirmRestart,
+    /// Forces these members out, with or without a majority. `true` once the change has begun.
+    Recover { lost: Vec<String> },
 }
 
 impl ControlRequest {

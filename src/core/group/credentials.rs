@@ -98,7 +98,16 @@ impl GroupCredentials {
     /// Returns the group token, by which members recognize each other. It reveals nothing about
     /// the secret.
     pub fn token(&self) -> u128 {
-        let digest = Sha256::new_with_prefix(b"nomad group token\0").chain_update(self.secret);
+        self.digest(b"nomad group token\0")
+    }
+
+    /// Returns a number that proves to `to` that `from` has these credentials. No other node can use it.
+    pub fn proof(&self, from: NodeId, to: NodeId) -> u128 {
+        self.digest(&[b"nomad member proof\0", &from.key()[..], &to.key()[..]].concat())
+    }
+
+    fn digest(&self, prefix: &[u8]) -> u128 {
+        let digest = Sha256::new_with_prefix(prefix).chain_update(self.secret);
         digest.finalize().iter().take(16).fold(0, |token, byte| token << 8 | u128::from(*byte))
     }
 }

@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
+pub use self::split_prevention::Recovery;
+use self::split_prevention::SplitPrevention;
 use crate::{
     group::{
         Member, ReplicationFactorError, SettingChange, Settings,
@@ -199,6 +201,7 @@ pub(super) struct Tail {
     wire_version: CommonVersion,
     /// Those of the participants that are not empty.
     profiles: BTreeMap<NodeId, MemberProfile>,
+    split_prevention: SplitPrevention,
 }
 
 /// Variant order is part of the format: the first two encode like `Option<World>`.
@@ -207,11 +210,21 @@ enum EncodedTail {
     Empty,
     World(World),
     Versioned(Option<World>, CommonVersion, BTreeMap<NodeId, MemberProfile>),
+    /// Since wire version 11.
+    WithSplitPrevention(
+        Option<World>,
+        CommonVersion,
+        BTreeMap<NodeId, MemberProfile>,
+        SplitPrevention,
+    ),
 }
 
 impl From<Tail> for EncodedTail {
-    fn from(Tail { world, wire_version, profiles }: Tail) -> Self {
+    fn from(Tail { world, wire_version, profiles, split_prevention }: Tail) -> Self {
         match wire_version {
+            _ if split_prevention != SplitPrevention::default() => {
+                Self::WithSplitPrevention(world, wire_version, profiles, split_prevention)
+            }
             CommonVersion::OLDEST => world.map_or(Self::Empty, Self::World),
             _ => Self::Versioned(world, wire_version, profiles),
         }
@@ -224,7 +237,10 @@ impl From<EncodedTail> for Tail {
             EncodedTail::Empty => Self::default(),
             EncodedTail::World(world) => Self { world: Some(world), ..Self::default() },
             EncodedTail::Versioned(world, wire_version, profiles) => {
-                Self { world, wire_version, profiles }
+                Self { world, wire_version, profiles, ..Self::default() }
+            }
+            EncodedTail::WithSplitPrevention(world, wire_version, profiles, split_prevention) => {
+                Self { world, wire_version, profiles, split_prevention }
             }
         }
     }
@@ -306,6 +322,16 @@ pub enum TableCommand {
     ChangeWithProfiles { add: Vec<(MemberEntry, MemberProfile)>, remove: Vec<(NodeId, u64)> },
     /// Replaces a member's profile. A new zone starts a change (rule 27). Since wire version 9.
     SetProfile { node: NodeId, incarnation: u64, profile: MemberProfile },
+    /// Records whether a member forbids a split (rule 31). Since wire version 11.
+    ForbidSplit { node: NodeId, incarnation: u64, is_forbidden: bool },
+    /// Forces all members but the survivors out, at an operator's command (rule 32). Since wire version 11.
+    Recover {
+        survivors: BTreeSet<NodeId>,
+        /// The survivor that has written the command.
+        by: NodeId,
+        /// The last epoch that this survivor knew to be committed.
+        epoch: u64,
+    },
 }
 
 /// Result of applying a command.
@@ -662,6 +688,10 @@ impl GroupTable {
             TableCommand::SetProfile { node, incarnation, profile } => {
                 self.set_profile(*node, *incarnation, profile)
             }
+            TableCommand::ForbidSplit { node, incarnation, is_forbidden } => {
+                self.forbid_split(*node, *incarnation, *is_forbidden)
+            }
+            TableCommand::Recover { survivors, by, epoch } => self.recover(survivors, *by, *epoch),
             TableCommand::Acknowledge { node, epoch } => self.acknowledge(*node, *epoch),
             TableCommand::Force { epoch, by, .. } if *by == super::released::no_node() => {
                 self.force_unacknowledged(*epoch)
@@ -873,6 +903,7 @@ impl GroupTable {
         self.acknowledged.clear();
         let participants = next.participants();
         self.tail.profiles.retain(|node, _| participants.contains(node));
+        self.tail.split_prevention.forbidden_by.retain(|node| participants.contains(node));
         next.zones = self.zones_of(&next.members);
         self.unreachable.retain(|node, _| next.is_joint() && participants.contains(node));
         self.chain.push_back(next);
@@ -920,5 +951,6 @@ impl GroupTable {
 }
 
 mod profiles;
+mod split_prevention;
 #[cfg(test)]
 mod tests;

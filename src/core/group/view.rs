@@ -132,6 +132,10 @@ pub struct View {
     /// End of this node's lease to take part in decisions about objects (rule 14); `None` if
     /// unlimited.
     pub lease: Option<MonotonicUs>,
+    /// Whether this node or its group forbids a split (rule 31).
+    pub forbids_split: bool,
+    /// Whether this node founds no group unless it reaches another.
+    pub awaits_init: bool,
     /// Whether this node leads a draining group that has transferred all its objects.
     pub is_drained: bool,
     pub world: World,
@@ -199,6 +203,8 @@ impl View {
             has_wrong_clock: false,
             has_voters: false,
             lease: None,
+            forbids_split: false,
+            awaits_init: false,
             is_drained: false,
             world: founder.world,
             settings: founder.settings,
@@ -343,6 +349,16 @@ impl View {
         now.layouts().chain([self.voter_layout()]).map(spare).min().unwrap_or(0) as u32
     }
 
+    /// Returns whether dead members leave objects without a majority, and the group will not force them out.
+    pub fn needs_recovery(&self) -> bool {
+        let is_dead = |node: &NodeId| self.observation(node).liveness == Liveness::Dead;
+        self.group().filter(|table| table.forbids_split()).is_some_and(|table| {
+            let dead = table.entries.keys().copied().filter(is_dead).collect();
+            let now = table.configuration();
+            now.needs_force(&dead) || now.layout().loses_majority(is_dead)
+        })
+    }
+
     /// Returns the zones whose loss would cost the group a majority of its voters, or of some object's
     /// replicas; `None` if no member has a zone. A member without one may be in any.
     pub fn critical_zones(&self) -> Option<Vec<Zone>> {
@@ -408,6 +424,9 @@ impl View {
                 Some(wait) => return Some(wait.to_string().into()),
                 None => match &self.refused {
                     Some(refused) => return Some(format!("{DISCOVERING}; {refused}").into()),
+                    None if self.awaits_init => {
+                        "looking for a group; to start a new network, run `nomad init` against one node"
+                    }
                     None => DISCOVERING,
                 },
             },
@@ -426,9 +445,15 @@ impl View {
             } else {
                 "alive"
             };
+            let remedy = match table.forbids_split() {
+                true => {
+                    "; bring the others back or, if they are lost for good, run `nomad recover`"
+                }
+                false => "",
+            };
             return Some(format!(
                 "the group has no majority: {alive} of its {} voters are {state}; fast reads and \
-                 writes continue, but its members and settings cannot change",
+                 writes continue, but its members and settings cannot change{remedy}",
                 self.voters.len()
             ));
         }

@@ -91,8 +91,12 @@ pub struct MembershipConfig {
     pub health_check_us: u64,
     /// `group.removeAfter`.
     pub remove_after_us: u64,
-    /// `group.quorumLossGrace`; 0 means unlimited.
+    /// `group.quorumLossGrace`; 0 means unlimited. Where a split is forbidden, it is only the length of a lease.
     pub quorum_loss_grace_us: u64,
+    /// Whether `group.quorumLossGrace` is `never` (rule 31).
+    pub forbids_split: bool,
+    /// `bootstrap.requireInit`.
+    pub requires_init: bool,
     /// Time without a quorum response after which the leader reports that it has no majority.
     pub quorum_silent_us: u64,
     /// Time without a link after which a voter is replaced.
@@ -134,6 +138,12 @@ pub struct MembershipFaults {
     pub lease_despite_mark: bool,
     /// The number of voters may be even.
     pub even_voters: bool,
+    /// A member goes by its own `group.quorumLossGrace`, although the table forbids a split.
+    pub ignores_forbidden_split: bool,
+    /// A node that forbids a split founds a group when it reaches none.
+    pub founds_without_init: bool,
+    /// A recovery continues the log of the member that has received the command, instead of the longest committed one.
+    pub recovers_from_any_log: bool,
 }
 
 impl MembershipConfig {
@@ -163,6 +173,8 @@ impl MembershipConfig {
             health_check_us: 20 * S,
             remove_after_us: 300 * S,
             quorum_loss_grace_us: 300 * S,
+            forbids_split: false,
+            requires_init: false,
             quorum_silent_us: 3 * S,
             suspect_after_us: 5 * S,
             rejoin_ban_us: 600 * S,

@@ -7,7 +7,7 @@ use crate::{
         advert::GroupAdvert,
         control::{ControlError, ControlRequest},
         table::{GroupTable, TableCommand, TableRefusal},
-        view::View,
+        view::{RoleState, View},
     },
     model::node_id::NodeId,
 };
@@ -29,6 +29,12 @@ pub fn decide(
     view: &View,
     known: &[GroupAdvert],
 ) -> Result<ControlDecision, ControlError> {
+    if *request == ControlRequest::Init
+        && view.group().is_none()
+        && view.state != RoleState::Leaving
+    {
+        return Ok(ControlDecision::Admin(AdminCommand::Init));
+    }
     let table = view.group().ok_or_else(|| view.no_group())?;
     let node = |name: &str| {
         if view.is_own_name(name) {
@@ -80,6 +86,12 @@ pub fn decide(
         }
         ControlRequest::PositionOf { peer, position } => {
             AdminCommand::SetPosition { node: view.member(peer)?.node, position: *position }
+        }
+        ControlRequest::Init => return Ok(ControlDecision::Respond(false)),
+        ControlRequest::ConfirmRestart => AdminCommand::ConfirmRestart,
+        ControlRequest::Recover { lost } => {
+            let lost = lost.iter().map(|name| view.member(name).map(|member| member.node));
+            AdminCommand::Recover(lost.collect::<Result<_, _>>()?)
         }
     };
     Ok(ControlDecision::Admin(command))
@@ -204,10 +216,7 @@ mod tests {
     use super::*;
     use crate::{
         fixtures::node,
-        group::{
-            table::MemberEntry,
-            view::{Founder, RoleState},
-        },
+        group::{table::MemberEntry, view::Founder},
         world::Position,
     };
 

@@ -68,6 +68,10 @@ pub enum MembershipEffect {
         /// The group credentials, by which this node recognizes members.
         credentials: Option<Box<GroupCredentials>>,
     },
+    /// Append two entries to the log and commit them without a majority, then send `LogReady` (rule 32).
+    RecoverLog { ticket: Ticket, entries: Box<RecoveryEntries> },
+    /// Count these members as having acknowledged this node's boot (rule 18).
+    WaiveBootAcks(BTreeSet<NodeId>),
     /// Stop and delete the log, then send `LogReady`. Succeeds if there is no log.
     LeaveLog { ticket: Ticket },
     /// Start an election.
@@ -89,6 +93,17 @@ pub enum MembershipEffect {
     },
     /// Log and count a report.
     Report(MembershipReport),
+}
+
+/// The entries with which one survivor takes the log over.
+#[derive(Debug, Clone, PartialEq)]
+pub struct RecoveryEntries {
+    /// Their term, which is above that of every survivor.
+    pub term: u64,
+    /// The first entry makes this node the only voter, and these nodes learners, in these incarnations.
+    pub learners: BTreeMap<NodeId, u64>,
+    /// The second entry.
+    pub command: TableCommand,
 }
 
 /// Condition that ends a search before its window does.
@@ -190,6 +205,8 @@ pub enum MembershipReport {
     GaveUp { group: String },
     /// This node left because an operator declared the group lost; other groups adopt its objects.
     DeclaredLost { group: String },
+    /// This node left because an operator has recovered the group without it.
+    RecoveredWithout { group: String },
     /// A configuration change is waiting. Reported early, again once it stalls, and then
     /// periodically.
     ChangeBlocked {
@@ -224,7 +241,10 @@ pub enum MembershipReport {
     /// This node has migrated to the group of its cell.
     Migrated { group: String },
     /// This node is still searching for a group.
-    Discovering,
+    Discovering {
+        /// Whether it founds a group if it finds none.
+        may_found: bool,
+    },
     /// This node is still waiting to join a group.
     WaitingToJoin(JoinStatus),
     /// A group refused this node.

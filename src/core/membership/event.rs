@@ -1,6 +1,6 @@
 //! Events and admin commands of the membership state machine.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
@@ -132,15 +132,28 @@ pub enum AdminCommand {
     SuperPeerLeave,
     /// Propose a command that changes no members, such as a setting.
     Write(TableCommand),
+    /// Let this node found a network's first group, unless it finds a group (rule 31).
+    Init,
+    /// Count the members that this node cannot reach as having acknowledged its boot (rule 18).
+    ConfirmRestart,
+    /// Force these members out, with or without a majority (rule 32). Since wire version 11.
+    Recover(BTreeSet<NodeId>),
 }
 
 impl AdminCommand {
     /// Returns whether followers must forward the command to the super-peer.
     pub(super) fn needs_leader(&self) -> bool {
-        !matches!(self, Self::Leave | Self::SuperPeerLeave)
+        !matches!(
+            self,
+            Self::Leave
+                | Self::SuperPeerLeave
+                | Self::Init
+                | Self::ConfirmRestart
+                | Self::Recover(_)
+        )
     }
 
-    /// Returns whether the command adds or removes members.
+    /// Returns whether the command adds or removes members, after the change in progress.
     pub(super) fn changes_members(&self) -> bool {
         match self {
             Self::Leave
@@ -148,9 +161,13 @@ impl AdminCommand {
             | Self::AddPeer { .. }
             | Self::RemovePeer(_)
             | Self::PeerLeaves(_) => true,
-            Self::Probe(_) | Self::SetPosition { .. } | Self::SuperPeerLeave | Self::Write(_) => {
-                false
-            }
+            Self::Probe(_)
+            | Self::SetPosition { .. }
+            | Self::SuperPeerLeave
+            | Self::Write(_)
+            | Self::Init
+            | Self::ConfirmRestart
+            | Self::Recover(_) => false,
         }
     }
 
@@ -168,7 +185,8 @@ impl AdminCommand {
     /// only a replication factor change may be forwarded.
     pub(super) fn is_forwardable(&self) -> bool {
         match self {
-            Self::Leave | Self::SuperPeerLeave => false,
+            Self::Leave | Self::SuperPeerLeave | Self::Init | Self::ConfirmRestart => false,
+            Self::Recover(lost) => lost.len() <= MembershipRequest::NODES_MAX,
             Self::Write(command) => {
                 matches!(command, TableCommand::Set(SettingChange::ReplicationFactor(_)))
             }
@@ -242,4 +260,15 @@ pub enum AdminError {
     /// Another admin command is in progress.
     #[error("another admin command is in progress; retry when it is done")]
     Busy,
+    /// The group continues without its majority by itself.
+    #[error(
+        "its table does not record group.quorumLossGrace: never, so it continues without the lost members by itself"
+    )]
+    SplitAllowed,
+    /// A member that is named as lost responds.
+    #[error("{0} responds as a member, so it is not lost; stop it for good, or leave it out")]
+    NotLost(NodeId),
+    /// A member that is not named as lost does not respond.
+    #[error("{0} does not respond as a member; start it, or name it as lost too")]
+    NoSurvivor(NodeId),
 }

@@ -225,11 +225,15 @@ impl Membership {
     }
 
     fn found(&mut self, name: String) {
-        let found =
-            if self.knows_other_groups() { GroupTable::found_federated } else { GroupTable::found };
+        let is_federated = match self.config.forbids_split {
+            true => !self.may_found_alone(),
+            false => self.knows_other_groups(),
+        };
+        let found = if is_federated { GroupTable::found_federated } else { GroupTable::found };
         let table = found(name, self.own_entry(), self.config.settings, self.config.capacity);
         let table = table.with_world(self.config.world).with_wire_version(CommonVersion::NEWEST);
         let table = table.with_founder_profile(&self.config.profile);
+        let table = table.with_split_forbidden(self.config.forbids_split);
         self.has_log = true;
         let ticket = self.wait_for(SwitchStep::FoundLog);
         self.out.push(MembershipEffect::FoundLog { ticket, table: Box::new(table) });

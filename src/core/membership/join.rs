@@ -8,10 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    AVOID_MAX, ActiveTime, AskResult, Membership, MembershipEffect, MembershipRefusal,
+    AVOID_MAX, ActiveTime, AskFailure, AskResult, Membership, MembershipEffect, MembershipRefusal,
     MembershipReport, MembershipRequest, MembershipResponse, MembershipStage, PendingRequest,
     SearchGoal, group_choice,
     group_switch::SwitchGoal,
+    split_prevention::FirstStart,
     start_plan::{self, GroupShape},
 };
 use crate::{
@@ -112,6 +113,8 @@ pub(super) struct Joining {
     next_at: ActiveTime,
     /// Set once the group has accepted the request.
     accepted: bool,
+    /// Whether a request has had no response, so the group may have accepted it.
+    is_in_doubt: bool,
     /// The credentials received on admission.
     credentials: Option<Box<GroupCredentials>>,
     follows: bool,
@@ -139,6 +142,7 @@ impl Joining {
             since: now,
             next_at: now,
             accepted: false,
+            is_in_doubt: false,
             credentials: None,
             follows: false,
             failures,
@@ -174,6 +178,12 @@ impl Membership {
         }));
     }
 
+    pub(super) fn restart_discovery_window(&mut self) {
+        if let MembershipStage::Discovering(discovery) = &mut self.stage {
+            (discovery.since, discovery.windows) = (self.clock.now(), 0);
+        }
+    }
+
     pub(super) fn run_discovery(&mut self) {
         let MembershipStage::Discovering(discovery) = &self.stage else { return };
         let (since, windows, next_at) = (discovery.since, discovery.windows, discovery.next_at);
@@ -183,7 +193,7 @@ impl Membership {
         {
             return;
         }
-        if !self.config.has_sources {
+        if !self.config.has_sources && self.may_found_alone() {
             self.switch_group(SwitchGoal::Found);
             return;
         }
@@ -212,6 +222,7 @@ impl Membership {
     pub(super) fn on_groups_found(&mut self, found: FoundGroups) {
         let mut found = self.without_banned(found);
         self.on_adverts(&found.adverts);
+        let may_found = self.has_reached_network(&found) || self.may_found_alone();
         let label = &self.config.profile.label;
         found.adverts.retain(|advert| advert.profile.label == *label);
         found.seekers.retain(|seeker| seeker.label == *label);
@@ -258,8 +269,13 @@ impl Membership {
                 self.switch_group(SwitchGoal::Join(target));
                 return;
             }
+            if !may_found {
+                return self.start_discovery(None);
+            }
             let (this, capacity) = (self.node(), self.config.capacity);
             let waits = match planned {
+                // The other nodes wait for this one.
+                _ if self.first_start == FirstStart::Permitted && self.requires_init() => false,
                 Some(founder) => founder != this,
                 None => {
                     !self.permanent
@@ -459,8 +475,15 @@ impl Membership {
     }
 
     pub(super) fn on_join_response(&mut self, response: AskResult) {
-        let later = self.clock.jittered(2_000_000);
+        let (now, later) = (self.clock.now(), self.clock.jittered(2_000_000));
         let MembershipStage::Joining(joining) = &mut self.stage else { return };
+        // A group that has admitted this node may need it for a majority, and could not force it out (rule 31).
+        if self.config.forbids_split {
+            joining.is_in_doubt |= response == Err(AskFailure::Unknown);
+            if response.is_err() && (joining.accepted || joining.is_in_doubt) {
+                joining.since = now;
+            }
+        }
         joining.wait = match &response {
             Ok(
                 MembershipResponse::Done
@@ -524,7 +547,7 @@ impl Membership {
             joining.target.address = address;
             joining.target.hops = 0;
             joining.next_at = now;
-        } else if joining.accepted {
+        } else if joining.accepted || joining.is_in_doubt {
             // Wait for a group that has accepted; any other may be gone permanently.
             joining.failures.clear();
             joining.next_at = later;

@@ -33,9 +33,8 @@ impl Membership {
                 SLOW_REPORT_INTERVAL_US
             };
             self.report_wait_at = self.clock.now().plus(every_us);
-            let report = self
-                .waits_for()
-                .map_or(MembershipReport::Discovering, MembershipReport::WaitingToJoin);
+            let discovering = MembershipReport::Discovering { may_found: self.may_found_alone() };
+            let report = self.waits_for().map_or(discovering, MembershipReport::WaitingToJoin);
             self.report(report);
         }
     }

@@ -82,6 +82,7 @@ impl Membership {
     fn may_lease(&self) -> bool {
         self.has_quorum_now()
             && !self.log.lags
+            && self.has_checked_recoveries()
             && self.clock.has_run_for(self.config.quorum_silent_us)
     }
 

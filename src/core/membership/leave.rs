@@ -25,7 +25,7 @@ const RETRY_US: u64 = 500_000;
 pub(super) struct PendingLeave {
     goal: SwitchGoal,
     /// Deadline after which the node leaves unilaterally. It then reports its incarnation as void
-    /// to any node that asks.
+    /// to any node that asks. If a split is forbidden, it stays instead.
     until: ActiveTime,
     ask_at: ActiveTime,
     /// Admin commands that complete once this node has left.
@@ -111,6 +111,13 @@ impl Membership {
             })
     }
 
+    /// Returns whether the group may yet remove this node, which must not leave by itself (rule 31).
+    fn awaits_removal(&self) -> bool {
+        let has_begun =
+            self.table().is_some_and(|it| !it.configuration().members.contains(&self.node()));
+        self.forbids_split() && (has_begun || self.has_majority() && !self.leads())
+    }
+
     pub(super) fn run_leaving(&mut self) {
         let Some((until, ask_at)) =
             self.member_state_mut().and_then(|s| s.leaving.as_ref().map(|l| (l.until, l.ask_at)))
@@ -120,9 +127,13 @@ impl Membership {
         if self.cancel_blocked_leave() {
             return;
         }
-        if self.clock.is_due(until) && !self.is_needed_by_change() {
-            // The other members discover that the incarnation is void.
-            if let Some(goal) = self.end_leaving(&Err(AdminError::Unknown)) {
+        if self.clock.is_due(until) && !self.is_needed_by_change() && !self.awaits_removal() {
+            let goal = self.end_leaving(&Err(AdminError::Unknown));
+            // The group may need this node for its majority, and would wait for it for ever (rule 31).
+            if self.forbids_split() {
+                self.finish_leave_request(Err(AdminError::Unknown));
+            } else if let Some(goal) = goal {
+                // The other members discover that the incarnation is void.
                 self.switch_group(goal);
             }
             return;

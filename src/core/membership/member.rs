@@ -8,7 +8,7 @@ use super::{
     MembershipEffect, MembershipRefusal, MembershipReport, MembershipRequest, MembershipResponse,
     MembershipStage, PendingRequest, SearchGoal, group_switch::SwitchGoal,
     leader::joint_change::JointChange, lease::UnreachableSince, leave::PendingLeave,
-    voters::zoned_voter_count,
+    recovery_check::RecoveryChecks, split_prevention::FirstStart, voters::zoned_voter_count,
 };
 use crate::{
     group::{
@@ -72,6 +72,7 @@ pub(super) struct MemberState {
     /// End of this node's lease (rule 14).
     pub lease: MonotonicUs,
     pub unreachable_since: UnreachableSince,
+    pub recovery_checks: RecoveryChecks,
 }
 
 /// Followers' responses about this node's membership since the last one from a super-peer with a majority.
@@ -154,6 +155,7 @@ impl Membership {
         let now = self.clock.now();
         let member_state = MemberState::new(now, now.plus(self.config.election_timeout_us));
         self.has_log = true;
+        self.first_start = FirstStart::Excluded;
         self.join_penalty = 0;
         self.refused = None;
         self.on_joined();
@@ -227,6 +229,7 @@ impl Membership {
         if self.give_up_without_quorum() {
             return;
         }
+        self.run_recovery_checks(&table);
         self.watch_lease(&table);
         self.watch_voters(&table);
         self.watch_change(&table);
@@ -234,6 +237,7 @@ impl Membership {
         self.run_rescan();
         self.run_member_update();
         self.run_profile_update(&table);
+        self.run_split_choice(&table);
         self.run_health();
         self.run_location();
         self.clear_stale_cell();
@@ -244,9 +248,10 @@ impl Membership {
     }
 
     /// Handles this node's removal from the group. No change is forced without a member that has a lease
-    /// (rule 14).
+    /// (rule 14), except by a recovery.
     pub(super) fn on_removed(&mut self) {
-        self.depart(match self.has_lease() {
+        let may_be_lost = self.checks_recoveries() && !self.is_leaving();
+        self.depart(match self.has_lease() && !may_be_lost {
             true => DepartureCause::HandedOff,
             false => DepartureCause::Removed,
         });
@@ -266,10 +271,18 @@ impl Membership {
         self.switch_group(goal.unwrap_or(SwitchGoal::Discover(None)));
     }
 
-    /// Leaves the group once enough members have denied this node's membership.
-    fn on_denied(&mut self) {
+    /// Leaves the group once enough members have denied this node's membership. `by` is the last of them.
+    fn on_denied(&mut self, by: NodeId) {
         match self.member_state_mut().and_then(|it| it.follower_verdicts.dissolution.take()) {
             Some(dissolved) => self.on_missed_dissolution(dissolved),
+            None if self.checks_recoveries() => {
+                let next_at = self.clock.jittered(RETRY_US);
+                if let Some(member_state) = self.member_state_mut() {
+                    member_state.health_at = next_at;
+                    member_state.follower_verdicts = FollowerVerdicts::default();
+                }
+                self.check_recovery_with(by);
+            }
             None => self.on_removed(),
         }
     }
@@ -357,7 +370,7 @@ impl Membership {
         let Some(member_state) = self.member_state_mut() else { return false };
         let (present, until) = (member_state.has_majority, member_state.majority_at.plus(grace_us));
         let departed = member_state.departed.len();
-        if grace_us == 0 || present || !self.clock.is_due(until) {
+        if grace_us == 0 || present || self.forbids_split() || !self.clock.is_due(until) {
             return false;
         }
         let group = self.hard_state.group.clone().unwrap_or_default();
@@ -496,7 +509,7 @@ impl Membership {
     }
 
     /// Returns the super-peer if a notification is due and none is in flight.
-    fn leader_to_notify(&mut self) -> Option<NodeId> {
+    pub(super) fn leader_to_notify(&mut self) -> Option<NodeId> {
         let leader = self.log.leader?;
         let at = self.member_state_mut()?.notify_at;
         if self.is_pending(|pending_request| *pending_request == PendingRequest::Notify)
@@ -604,7 +617,7 @@ impl Membership {
         };
         if let Some(denies) = denies {
             if self.record_verdict(to, denies) {
-                self.on_denied();
+                self.on_denied(to);
             }
             return;
         }
@@ -729,6 +742,7 @@ impl Membership {
 
     pub(super) fn on_located(&mut self, found: FoundGroups) {
         let Some(group) = self.table().map(|table| table.name.clone()) else { return };
+        self.check_recovery_with_unlisted(&found);
         for member in found.whereabouts.into_iter().filter(|member| member.group == group) {
             self.locate(member.node, member.peer);
         }

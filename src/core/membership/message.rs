@@ -10,8 +10,11 @@ use strum::IntoStaticStr;
 use super::event::{AdminCommand, AdminError};
 use crate::{
     group::{
-        Member, advert::GroupAdvert, credentials::GroupCredentials, profile::MemberProfile,
-        table::MemberEntry,
+        Member,
+        advert::GroupAdvert,
+        credentials::GroupCredentials,
+        profile::MemberProfile,
+        table::{MemberEntry, Recovery},
     },
     model::node_id::NodeId,
     world::{Extent, World},
@@ -85,6 +88,37 @@ pub enum MembershipRequest {
     Admin { group: String, incarnation: u64, command: AdminCommand },
     /// To the super-peer: the sender's profile changed. Since wire version 9.
     SetProfile { group: String, incarnation: u64, profile: MemberProfile },
+    /// To the super-peer: whether the sender forbids a split. Since wire version 11.
+    ForbidSplit { group: String, incarnation: u64, is_forbidden: bool },
+    /// To any member: describe its table and log. Since wire version 11.
+    Describe { group: String, incarnation: u64 },
+}
+
+/// A member's description of its table and its log (rule 32).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogDescription {
+    pub epoch: u64,
+    /// Whether the table lists the requester's incarnation.
+    pub lists_requester: bool,
+    pub recovery: Recovery,
+    /// Index of the last applied entry.
+    pub applied: u64,
+    pub term: u64,
+    pub leader: Option<NodeId>,
+    /// Proves to a requester whose table does not list the responder that it is a member.
+    pub proof: Option<u128>,
+    pub majority: MajorityState,
+}
+
+/// What a member knows of its group's majority.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MajorityState {
+    /// It has been missing for longer than an election takes.
+    Lost,
+    /// It is there, or an election may yet find it.
+    Possible,
+    /// This member leads it.
+    Led,
 }
 
 /// A member's periodic report.
@@ -163,6 +197,8 @@ pub enum MembershipResponse {
     BoundWithProfile(MemberProfile),
     /// To `Health`: like `Dissolved`, about a group that has never forced a change. Since wire version 10.
     DissolvedUnforced { into: Option<String> },
+    /// To `Describe`.
+    Described(Box<LogDescription>),
 }
 
 /// Reason for refusing a request.

@@ -37,7 +37,9 @@ mod leave;
 mod member;
 mod message;
 mod migration;
+mod recovery_check;
 mod request_handler;
+mod split_prevention;
 mod start_plan;
 #[cfg(test)]
 mod tests;
@@ -50,11 +52,12 @@ use std::{
 };
 
 pub use config::{MembershipConfig, MembershipFaults, MembershipHardState};
-pub use effect::{MembershipEffect, MembershipReport, SearchGoal};
+pub use effect::{MembershipEffect, MembershipReport, RecoveryEntries, SearchGoal};
 use event::AdminResult;
 pub use event::{AdminCommand, AdminError, MembershipEvent, ProposeFailure, RequestId};
 pub use message::{
-    AskFailure, AskResult, HealthReport, MembershipRefusal, MembershipRequest, MembershipResponse,
+    AskFailure, AskResult, HealthReport, LogDescription, MajorityState, MembershipRefusal,
+    MembershipRequest, MembershipResponse,
 };
 pub use voters::voter_count;
 
@@ -66,6 +69,7 @@ use join::{AvoidedGroup, Discovery, Joining};
 use leader::LeaderState;
 use member::MemberState;
 use migration::MigrationState;
+use split_prevention::FirstStart;
 use timer::{ActiveClock, ActiveTime};
 
 use crate::{
@@ -135,6 +139,7 @@ pub struct Membership {
     /// `Some` only on the super-peer.
     lead: Option<LeaderState>,
     avoid: BTreeMap<String, AvoidedGroup>,
+    first_start: FirstStart,
     /// Penalty for failed joins since this node was last a member.
     join_penalty: u32,
     /// Until this time, a group that this node has founded waits for joiners instead of merging.
@@ -194,6 +199,8 @@ enum PendingRequest {
     Search,
     /// Search for the members' current addresses.
     Locate,
+    /// Search for members that the table does not list.
+    SearchMembers,
     /// Search for a group to merge into.
     SearchToMerge,
     /// A step of a group switch: persist, or found or delete a log.
@@ -248,6 +255,12 @@ enum PendingRequest {
     Write { request_id: RequestId },
     /// Raft membership change.
     ChangeMembership,
+    /// Check whether the group has continued without this node.
+    RecoveryCheck { node: NodeId },
+    /// Description of a member's log, for `Recover`.
+    Survey { node: NodeId },
+    /// Takeover of the log, for `Recover`.
+    RecoverLog { request_id: RequestId },
 }
 
 impl PendingRequest {
@@ -260,9 +273,12 @@ impl PendingRequest {
             | Self::FindGroup { .. }
             | Self::ReserveSlot { .. }
             | Self::Redirect { .. }
+            | Self::Survey { .. }
+            | Self::RecoverLog { .. }
             | Self::Write { .. } => true,
             Self::Search
             | Self::Locate
+            | Self::SearchMembers
             | Self::SearchToMerge
             | Self::Switch
             | Self::Follow
@@ -280,6 +296,7 @@ impl PendingRequest {
             | Self::Change
             | Self::ProposeOnce
             | Self::MarkUnreachable
+            | Self::RecoveryCheck { .. }
             | Self::ChangeMembership => false,
         }
     }
@@ -346,6 +363,7 @@ impl Membership {
             wire_versions: BTreeMap::new(),
             lead: None,
             avoid: BTreeMap::new(),
+            first_start: FirstStart::Possible,
             join_penalty: 0,
             merges_after: ActiveTime::default(),
             groupless_since: ActiveTime::default(),
@@ -454,6 +472,8 @@ impl Membership {
             PendingRequest::Redirect { request_id, node, incarnation } => {
                 self.on_redirect_response((node, incarnation), request_id, response);
             }
+            PendingRequest::RecoveryCheck { node } => self.on_recovery_checked(node, by, response),
+            PendingRequest::Survey { node } => self.on_surveyed(node, response),
             // Repeated until the table shows the result.
             _ => {}
         }
@@ -464,6 +484,7 @@ impl Membership {
             Some(PendingRequest::Search) => self.on_groups_found(found),
             Some(PendingRequest::Contact) => self.on_contacts_found(&found),
             Some(PendingRequest::Locate) => self.on_located(found),
+            Some(PendingRequest::SearchMembers) => self.on_members_found(&found),
             Some(PendingRequest::SearchToMerge) => self.on_merge_candidates(found),
             Some(PendingRequest::FindGroup { request_id, node, to }) => {
                 self.on_group_found(node, to, request_id, found);
@@ -479,6 +500,10 @@ impl Membership {
                 self.pending.remove(&ticket);
                 self.on_followed(done);
             }
+            Some(&PendingRequest::RecoverLog { request_id }) => {
+                self.pending.remove(&ticket);
+                self.complete_command(request_id, done.then_some(()).ok_or(AdminError::Unknown));
+            }
             _ => {}
         }
     }
@@ -486,6 +511,7 @@ impl Membership {
     fn on_link(&mut self, node: NodeId, is_up: bool) {
         if is_up {
             self.detector.link_up(node);
+            self.check_recovery_with(node);
         } else {
             self.wire_versions.remove(&node);
             self.detector.link_down(node);

@@ -77,6 +77,18 @@ impl Membership {
                     MembershipResponse::Done
                 })
             }
+            MembershipRequest::ForbidSplit { group, incarnation, is_forbidden } => {
+                self.check_leader_and_member(from, &group, incarnation).unwrap_or_else(|| {
+                    self.record_split_choice(from, incarnation, is_forbidden);
+                    MembershipResponse::Done
+                })
+            }
+            MembershipRequest::Describe { group, incarnation } => {
+                match self.describe_log(from, &group, incarnation) {
+                    Some(description) => MembershipResponse::Described(Box::new(description)),
+                    None => self.other_group_response(&group),
+                }
+            }
             MembershipRequest::ReserveCapacity { group, members } => {
                 self.handle_reserve_capacity(&group, members)
             }
@@ -282,8 +294,8 @@ pub(super) fn is_valid_advert(advert: &GroupAdvert) -> bool {
 }
 
 impl MembershipRequest {
-    /// Maximum nodes in a health report.
-    const REACHED_MAX: usize = 2_048;
+    /// Maximum nodes in a request.
+    pub(super) const NODES_MAX: usize = 2_048;
 
     /// Returns whether `from` may send this request and it is within the size limits.
     fn is_well_formed(&self, from: NodeId) -> bool {
@@ -298,12 +310,14 @@ impl MembershipRequest {
             Self::Invite { group, address, .. } => is_short(group) && is_short(address),
             Self::Admin { group, command, .. } => is_short(group) && command.is_forwardable(),
             Self::Health(HealthReport { group, reached, .. }) => {
-                is_short(group) && reached.len() <= Self::REACHED_MAX
+                is_short(group) && reached.len() <= Self::NODES_MAX
             }
             Self::Dissolved { group, into } => {
                 is_short(group) && into.as_ref().is_none_or(is_valid_advert)
             }
             Self::Confirm { group, .. }
+            | Self::Describe { group, .. }
+            | Self::ForbidSplit { group, .. }
             | Self::Leave { group, .. }
             | Self::Rescanned { group, .. }
             | Self::ReserveCapacity { group, .. }

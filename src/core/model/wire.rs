@@ -125,6 +125,8 @@ pub enum Feature {
     ReplacingPatches,
     /// A node names the reports of devices that it has not stored.
     ReportProblems,
+    /// A group's table records that the group must not split, and its recovery from a lost majority.
+    SplitPrevention,
 }
 
 impl Feature {
@@ -168,6 +170,7 @@ impl Feature {
             | Self::RequestedCompactions
             | Self::RuleLineage
             | Self::SegmentCounts
+            | Self::SplitPrevention
             | Self::UnindexedPrefixes
             | Self::WriteLogs => 11,
         })

@@ -287,7 +287,7 @@ impl<'a> TableDraft<'a> {
         let importing = EntryState::Importing { since: self.header.version };
         let info = &info.readable_at(self.header.wire_version);
         let entry = self.groups.entry(from.clone()).or_insert(GroupEntry::new(importing, None));
-        if !entry.is_live() || epoch < entry.epoch {
+        if !entry.is_live() || entry.is_later_than(info, epoch) {
             return Ok(());
         }
         let before = entry.info.replace(info.clone());

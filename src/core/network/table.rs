@@ -242,6 +242,13 @@ impl GroupInfo {
 }
 
 impl GroupEntry {
+    /// Returns whether the entry is later than a description of this epoch. After a recovery, the lost members may have
+    /// had later epochs than the group has (rule 32).
+    pub fn is_later_than(&self, info: &GroupInfo, epoch: u64) -> bool {
+        let forced = self.info.as_ref().map_or(0, |listed| listed.forced);
+        (forced, self.epoch) > (info.forced, epoch)
+    }
+
     pub(super) fn new(state: EntryState, info: Option<GroupInfo>) -> Self {
         let (slots, handover) = (Vec::new(), None);
         Self {

@@ -231,7 +231,7 @@ impl Step<'_> {
         let info = facts.info.to_listed(table);
         let essentials = |info: &GroupInfo| (info.is_draining, info.forced, info.is_full_sized());
         let is_urgent = listed.is_none_or(|listed| essentials(listed) != essentials(&facts.info));
-        let is_newest = entry.is_none_or(|entry| entry.epoch <= facts.epoch);
+        let is_newest = entry.is_none_or(|entry| !entry.is_later_than(&facts.info, facts.epoch));
         let is_due = is_newest
             && !listed.is_some_and(|listed| listed.is_close_to(&info, &facts.info.members))
             && (is_urgent || self.is_due(agent.describe_at));

@@ -128,6 +128,8 @@ pub struct GroupFacts {
     pub floor: Option<TableVersion>,
     /// Whether it was standalone and may have objects that nobody else knows of.
     pub is_unpublished: bool,
+    /// Whether its table forbids a split (rule 31).
+    pub forbids_split: bool,
     /// Whether it is draining and has transferred all its objects. Known only to the leader.
     pub is_drained: bool,
     pub wire_version: CommonVersion,

@@ -62,6 +62,10 @@ impl Step<'_> {
             }
             return;
         }
+        // It was founded beside a group that has objects, and may only be cut off from that one.
+        if facts.forbids_split && !facts.is_unpublished {
+            return;
+        }
         let former = self.former_groups(agent);
         let named = former.iter().filter(|(_, state)| *state == FormerState::Named);
         let own = order(&(self.own().clone(), facts.is_unpublished));

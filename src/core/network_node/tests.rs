@@ -59,6 +59,7 @@ fn start(table: Option<SignedTable>) -> (NetworkNode, Env) {
         is_stable: true,
         floor: None,
         is_unpublished: false,
+        forbids_split: false,
         is_drained: false,
         wire_version: CommonVersion::NEWEST,
     };

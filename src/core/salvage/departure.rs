@@ -25,6 +25,9 @@ pub enum DepartureCause {
     MissedDissolution { may_have_forced: bool },
     /// The node has stopped waiting for its group's majority, or the group was declared lost.
     Abandoned,
+    /// An operator has recovered the group without the node. Its configurations after this epoch may be unknown to
+    /// the group (rule 32).
+    Recovered { common_epoch: u64 },
 }
 
 impl Departure {

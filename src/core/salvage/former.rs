@@ -34,6 +34,8 @@ pub struct FormerMembership {
     node: NodeId,
     group: GroupName,
     configuration: Configuration,
+    /// The epoch of `configuration`, or 0 if the group may have another configuration of that epoch.
+    common_epoch: u64,
     cause: DepartureCause,
     present: GroupTable,
     /// How the group has removed the node, if the node has joined it again.
@@ -52,6 +54,11 @@ impl FormerMembership {
         present: &GroupTable,
         now: UnixMs,
     ) -> Self {
+        let epoch = state.configuration.epoch;
+        let common_epoch = match cause {
+            Some(DepartureCause::Recovered { common_epoch }) if epoch > common_epoch => 0,
+            _ => epoch,
+        };
         let cause = match cause {
             Some(DepartureCause::HandedOff) => DepartureCause::HandedOff,
             _ if state.group == present.name => DepartureCause::Removed,
@@ -62,10 +69,11 @@ impl FormerMembership {
             node,
             group: state.group.as_str().into(),
             configuration: state.configuration.clone(),
+            common_epoch,
             cause,
             present: present.clone(),
             exclusion: (state.group == present.name)
-                .then(|| Exclusion::find(present, node, state.configuration.epoch)),
+                .then(|| Exclusion::find(present, node, common_epoch)),
             earlier_members: before_join.map(|it| it.members.clone()).unwrap_or_default(),
             now,
         }
@@ -146,7 +154,7 @@ impl FormerMembership {
     fn status(&self, id: &ObjectId) -> CopyStatus {
         match self.cause {
             DepartureCause::HandedOff => CopyStatus::HandedOff,
-            DepartureCause::Removed => CopyStatus::Removed,
+            DepartureCause::Removed | DepartureCause::Recovered { .. } => CopyStatus::Removed,
             DepartureCause::Dissolved(at) if !is_merge_recent(at, self.now) => {
                 self.status_after(id, &self.earlier_members, false)
             }
@@ -200,9 +208,9 @@ impl FormerMembership {
     }
 
     fn own_origin(&self, id: &ObjectId) -> Origin {
-        let Self { node, group, configuration, .. } = self;
+        let Self { node, group, common_epoch, .. } = self;
         let status = self.status(id);
-        Origin { group: group.clone(), epoch: configuration.epoch, node: *node, status }
+        Origin { group: group.clone(), epoch: *common_epoch, node: *node, status }
     }
 
     /// Returns whether the node has rejoined its group, which has forced a change for this id.

@@ -62,6 +62,7 @@ pub fn wire(node: &Resources, storage: &Storage, network: &NetworkActors) -> Vec
         }),
         log: node.log.watch(),
         group_table,
+        boots: Arc::clone(&node.boots),
         transport: node.links.clone(),
         peer_links: Arc::clone(&node.peer_links),
         overlay: node.overlay.clone(),

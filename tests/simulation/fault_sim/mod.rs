@@ -16,6 +16,7 @@ mod injector;
 mod join;
 mod leaving_reads;
 mod losses;
+mod no_split;
 mod operations;
 mod phones;
 mod refreshes;

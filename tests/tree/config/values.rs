@@ -14,7 +14,7 @@ fn boundary_values(kind: ValueType) -> Option<([String; 2], Vec<String>)> {
             let outside = below.into_iter().chain([(max + 1).to_string(), "-1".to_owned()]);
             ([min.to_string(), max.to_string()], outside.collect())
         }
-        ValueType::Duration { min, max } => {
+        ValueType::Duration { min, max } | ValueType::DurationOrNever { min, max } => {
             let nothing = (!min.is_zero()).then_some(Duration::ZERO);
             let outside = [min.checked_sub(tick), max.checked_add(tick), nothing];
             ([ns(min), ns(max)], outside.into_iter().flatten().map(ns).collect())
@@ -134,7 +134,7 @@ fn any_value(kind: ValueType) -> BoxedStrategy<String> {
         ValueType::Real { max, .. } => {
             (0.0..=max.min(10.0)).prop_map(|real| real.to_string()).boxed()
         }
-        ValueType::Duration { min, max } => {
+        ValueType::Duration { min, max } | ValueType::DurationOrNever { min, max } => {
             let range = min.as_nanos() as u64..=max.as_nanos() as u64;
             range.prop_map(|nanos| format!("{nanos}ns")).boxed()
         }

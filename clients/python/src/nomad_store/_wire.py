@@ -1146,6 +1146,7 @@ class Status(TypedDict):
     at: int
     awaitedGroup: NotRequired[str | None]
     away: NotRequired[Away | None]
+    canSplit: bool
     capacity: int
     change: NotRequired[ChangeStatus | None]
     clockAheadMs: int

@@ -235,6 +235,8 @@ async fn verbs_admit_no_call_about_the_node() {
         "revocations",
         "adopt",
         "leave",
+        "v1/init",
+        "v1/recover",
         "balance",
         "members",
         "demo/groups",

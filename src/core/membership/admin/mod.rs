@@ -4,6 +4,7 @@
 pub(crate) mod add_peer;
 pub(crate) mod completion;
 pub(crate) mod migrate;
+mod recover;
 pub(crate) mod remove_peer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +16,7 @@ use super::{
     admin::{
         add_peer::Invitee,
         completion::{CompletionCondition, PendingCompletion},
+        recover::Survey,
     },
     group_switch::SwitchGoal,
 };
@@ -43,6 +45,7 @@ pub(super) struct AdminState {
     pub reserved_slots: BTreeMap<NodeId, ActiveTime>,
     /// Expiry of the rejoin ban for each group that removed this node.
     pub rejoin_bans: BTreeMap<String, ActiveTime>,
+    survey: Option<Survey>,
 }
 
 impl Membership {
@@ -55,16 +58,26 @@ impl Membership {
     }
 
     fn forward(&mut self, request_id: RequestId, command: AdminCommand) -> Result<(), AdminError> {
-        let is_member = self.is_member();
-        let own_group = self.group_and_incarnation().filter(|_| is_member);
-        let (group, incarnation) = own_group.ok_or(AdminError::NoGroup)?;
+        if !self.is_member() {
+            return Err(AdminError::NoGroup);
+        }
         let leader = self.log.leader.ok_or(AdminError::NotLeader { leader: None })?;
+        self.forward_to(leader, request_id, command)
+    }
+
+    fn forward_to(
+        &mut self,
+        to: NodeId,
+        request_id: RequestId,
+        command: AdminCommand,
+    ) -> Result<(), AdminError> {
+        let (group, incarnation) = self.group_and_incarnation().ok_or(AdminError::NoGroup)?;
         let is_out = |node: NodeId| {
             Some(CompletionCondition::Removed(node, self.table()?.entries.get(&node)?.incarnation))
         };
         let condition = command.removed_member().and_then(is_out);
         let request = MembershipRequest::Admin { group, incarnation, command };
-        self.ask(leader, PendingRequest::Forward { request_id, condition }, request);
+        self.ask(to, PendingRequest::Forward { request_id, condition }, request);
         Ok(())
     }
 
@@ -113,7 +126,10 @@ impl Membership {
         (group, incarnation): (&str, u64),
         command: AdminCommand,
     ) {
-        if let Some(response) = self.check_leader_and_member(from, group, incarnation) {
+        let is_from_member =
+            self.describe_log(from, group, incarnation).is_some_and(|it| it.lists_requester);
+        let refusal = self.check_leader_and_member(from, group, incarnation);
+        if let Some(response) = refusal.filter(|_| command.needs_leader() || !is_from_member) {
             self.reply(request_id, response);
         } else if self.admin.forwarded.len() >= FORWARDED_MAX {
             self.reply(request_id, MembershipResponse::Later { after_ms: 1_000 });
@@ -145,6 +161,9 @@ impl Membership {
             }
             AdminCommand::SuperPeerLeave => self.admin_transfer_leader(request_id),
             AdminCommand::Write(table_command) => self.admin_write(request_id, table_command),
+            AdminCommand::Init => self.admin_init(),
+            AdminCommand::ConfirmRestart => self.admin_confirm_restart(),
+            AdminCommand::Recover(lost) => self.admin_recover(request_id, lost),
         };
         match result {
             Ok(Some(())) => self.complete_command(request_id, Ok(())),

@@ -143,7 +143,8 @@ impl Membership {
             return;
         }
         let (mine, now) = (self.advert(table), self.clock.now());
-        let stays = self.other_groups().any(|other| cannot_merge(&mine, other));
+        let stays =
+            self.forbids_split() || self.other_groups().any(|other| cannot_merge(&mine, other));
         let Some(lead) = &mut self.lead else { return };
         let since = *lead.federation.neighbor_since.get_or_insert(now);
         let is_busy = lead.is_changing() || lead.is_dissolving() || configuration.is_joint();
@@ -190,7 +191,13 @@ impl Membership {
     /// Marks the group as published once every current member has published its share of the
     /// objects.
     fn finish_publishing(&mut self, table: &GroupTable) {
-        if !table.is_published && table.draining_into.is_none() && self.all_published(table) {
+        // Only an unpublished group founds the network table then (rule 31).
+        let awaits_table = self.forbids_split() && table.configuration().table_floor.is_none();
+        if !table.is_published
+            && table.draining_into.is_none()
+            && !awaits_table
+            && self.all_published(table)
+        {
             self.propose_once((self.node(), table.epoch()), TableCommand::Published);
         }
     }
@@ -211,9 +218,16 @@ impl Membership {
     pub(in crate::membership) fn end_group(&mut self, table: &GroupTable, into: Option<String>) {
         let successor = into.clone().or_else(|| self.successor_group());
         let successor = successor.or_else(|| self.listed_successor(&table.name));
+        let has_neighbor = self
+            .network
+            .iter()
+            .flat_map(|it| it.live_groups())
+            .any(|(group, _)| **group != *table.name);
         match successor.filter(|_| table.configuration().is_federated()) {
             Some(_) if table.draining_into.is_some() => {}
             Some(successor) => self.propose_end(TableCommand::Drain { into: successor }),
+            // The other groups are draining, perhaps into this one.
+            None if has_neighbor && self.forbids_split() => {}
             None => self.propose_end(TableCommand::Dissolve { into }),
         }
     }
@@ -259,6 +273,8 @@ impl Membership {
         }
         let command = match self.successor_group() {
             Some(into) => TableCommand::Drain { into },
+            // The other groups may only be cut off.
+            None if self.forbids_split() => return,
             None => TableCommand::Dissolve { into: None },
         };
         self.propose_end(command);

@@ -212,7 +212,9 @@ impl Membership {
         let strict = !self.config.faults().merge_without_ranking;
         let now = self.clock.now();
         let is_draining = table.draining_into.is_some();
-        let may_merge = !is_draining && now >= self.merges_after;
+        // The objects of a standalone group would arrive after its members, so it federates first (rule 31).
+        let must_federate = self.forbids_split() && !table.configuration().is_federated();
+        let may_merge = !is_draining && !must_federate && now >= self.merges_after;
         let seeks = may_merge && self.seeks_merge(&table) && !self.is_merge_blocked(&table);
         let (permanent, nearest) = (self.is_dedicated(), self.prefers_nearest());
         let slots = self.slots_needed(&table);

@@ -112,7 +112,7 @@ impl Membership {
 
     /// Forces a change that waits for nodes that will not return: those that report their
     /// incarnation void, and unreachable ones whose lease has expired. Live members are always
-    /// awaited. A join that blocks objects is abandoned much earlier.
+    /// awaited, and all are if a split is forbidden. A join that blocks objects is abandoned much earlier.
     pub(in crate::membership) fn run_force(&mut self, table: &GroupTable) {
         let (now, this) = (self.clock.now(), self.node());
         let grace_us = self.config.quorum_loss_grace_us;
@@ -139,14 +139,15 @@ impl Membership {
         };
         let lost: BTreeSet<_> = configuration.participants().into_iter().filter(is_gone).collect();
         let stays = configuration.members.contains(&this) || configuration.members.is_subset(&lost);
-        let is_suspect =
-            |node: &NodeId| *node != this && silent_us(*node) >= self.config.suspect_after_us;
+        let is_suspect = |node: &NodeId| {
+            lost.contains(node) || *node != this && silent_us(*node) >= self.config.suspect_after_us
+        };
         let suspects = configuration.participants().into_iter().filter(is_suspect).collect();
         // Every round needs a majority of the old replicas, so a joiner's lease does not matter.
         let joiners = configuration.joiners_to_abandon(&suspects);
         let joiners = joiners.filter(|_| configuration.members.contains(&this));
-        if let Some(lost) = (stays && configuration.needs_force(&lost)).then_some(lost).or(joiners)
-        {
+        let is_forced = stays && configuration.needs_force(&lost) && !self.forbids_split();
+        if let Some(lost) = is_forced.then_some(lost).or(joiners) {
             let epoch = configuration.epoch;
             self.propose_change(TableCommand::Force { epoch, lost, by: this });
         }

@@ -98,6 +98,7 @@ impl World {
             is_stable: group.is_stable,
             floor: group.table_floor,
             is_unpublished: !group.is_published,
+            forbids_split: false,
             is_drained: group.is_drained,
             wire_version: self.wire_version(n),
         };

@@ -12,20 +12,20 @@ const SEEDS: u64 = 20;
 
 impl Sim {
     /// Returns the super-peer of the latest term.
-    fn leader(&self) -> usize {
+    pub(super) fn leader(&self) -> usize {
         let raft = |n: &usize| self.nodes[*n].process.as_ref().and_then(|p| p.raft.as_ref());
         let leads = (0..self.nodes.len()).filter(|n| raft(n).is_some_and(Raft::leads));
         leads.max_by_key(|n| raft(n).map(|raft| raft.disk.term)).expect("no leader")
     }
 
     /// Partitions `away` from the other nodes and heals all other cuts.
-    fn partition(&mut self, away: &[usize]) {
+    pub(super) fn partition(&mut self, away: &[usize]) {
         let others = (0..self.nodes.len()).filter(|n| !away.contains(n));
         self.cut = others.flat_map(|n| away.iter().map(move |m| pair(n, *m))).collect();
         self.network_changed();
     }
 
-    fn run_for(&mut self, us: u64) {
+    pub(super) fn run_for(&mut self, us: u64) {
         self.run_until(self.now + us);
     }
 }

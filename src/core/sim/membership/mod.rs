@@ -13,6 +13,7 @@ mod migration;
 pub mod oracle;
 pub mod raft;
 pub mod runtime;
+mod split_prevention;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +31,8 @@ use crate::{
     },
     membership::{
         AskFailure, Membership, MembershipConfig, MembershipEvent, MembershipFaults,
-        MembershipHardState, MembershipRequest, MembershipResponse, RequestId, SearchGoal,
+        MembershipHardState, MembershipRequest, MembershipResponse, RecoveryEntries, RequestId,
+        SearchGoal,
     },
     model::{node_id::NodeId, time::MonotonicUs},
     sim::kernel::{self, Addressed, Cuts, MS, Queue, S, pair},
@@ -47,6 +49,10 @@ use raft::{Disk, Raft, RaftMsg};
 pub struct Node {
     pub id: NodeId,
     pub permanent: bool,
+    /// Whether its `group.quorumLossGrace` is `never`.
+    pub forbids_split: bool,
+    /// The incarnation that an operator has declared lost. Its log may differ from the group's.
+    pub lost_incarnation: Option<u64>,
     pub address: String,
     pub hard_state: MembershipHardState,
     pub disk: Option<Disk>,
@@ -78,6 +84,8 @@ impl Node {
         Self {
             id,
             permanent: false,
+            forbids_split: false,
+            lost_incarnation: None,
             address,
             hard_state,
             disk: None,
@@ -177,6 +185,7 @@ pub enum TicketKind {
 pub enum LogTask {
     Found(Box<GroupTable>),
     Follow(String, u64),
+    Recover(Box<RecoveryEntries>),
     Leave,
 }
 
@@ -314,7 +323,7 @@ impl Sim {
             node.leaving_incarnation = Some(node.hard_state.incarnation);
         }
         let membership = Membership::new(
-            self.config.clone(),
+            MembershipConfig { forbids_split: node.forbids_split, ..self.config.clone() },
             member,
             node.permanent,
             node.hard_state.clone(),

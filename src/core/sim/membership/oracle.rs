@@ -11,7 +11,7 @@ use crate::{
     model::node_id::NodeId,
 };
 
-use super::raft::Entry;
+use super::raft::{Disk, Entry};
 
 /// The committed history of all groups.
 #[derive(Default)]
@@ -49,6 +49,32 @@ impl Oracle {
     pub fn record_leader(&mut self, group: &str, term: u64, node: NodeId) {
         let first = *self.leaders.entry((group.to_owned(), term)).or_insert(node);
         assert_eq!(first, node, "two leaders of {group} in term {term}");
+    }
+
+    /// Forgets the committed entries that the log of a recovery lacks.
+    pub fn record_recovery(&mut self, disk: &Disk) {
+        let history = self.history.entry(disk.group.clone()).or_default();
+        let common = history.iter().zip(&disk.log).take_while(|(a, b)| a == b).count();
+        if common == history.len() {
+            return;
+        }
+        history.truncate(common);
+        let mut table = None;
+        for (_, entry) in history.iter() {
+            match (&**entry, &mut table) {
+                (Entry::Found(first), _) => table = Some(GroupTable::clone(first)),
+                (Entry::Command(command), Some(table)) => _ = table.apply(command),
+                _ => {}
+            }
+        }
+        self.tables.extend(table.map(|table| (disk.group.clone(), Arc::new(table))));
+        self.gone.retain(|(group, ..)| *group != disk.group);
+    }
+
+    /// Returns the number of groups that were founded as a network's first.
+    pub fn first_groups(&self) -> usize {
+        let is_first = |entries: &&Vec<(u64, Arc<Entry>)>| matches!(entries.first().map(|(_, it)| &**it), Some(Entry::Found(table)) if !table.is_published);
+        self.history.values().filter(is_first).count()
     }
 
     pub fn record_rescan(&mut self, node: NodeId, group: &str, epoch: u64) {

@@ -13,6 +13,7 @@ use crate::{
         log_state::LogState,
         table::{Applied, GroupTable, TableCommand},
     },
+    membership::RecoveryEntries,
     model::node_id::NodeId,
     state_machine::Ticket,
 };
@@ -22,7 +23,7 @@ pub const HEARTBEAT_US: u64 = 500_000;
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Entry {
-    Found(GroupTable),
+    Found(Box<GroupTable>),
     Blank,
     Command(TableCommand),
     /// One voter set, or two during joint consensus.
@@ -105,9 +106,20 @@ impl Disk {
         let incarnation = table.entries[&table.super_peer].incarnation;
         let mut disk = Self::empty(table.name.clone(), incarnation);
         let config = Entry::Config { sets: vec![founder], learners: BTreeSet::new() };
-        disk.log = vec![(1, Arc::new(Entry::Found(table))), (1, Arc::new(config))];
+        disk.log = vec![(1, Arc::new(Entry::Found(Box::new(table)))), (1, Arc::new(config))];
         disk.commit = 2;
         disk
+    }
+
+    pub fn recovered(
+        mut self,
+        this: NodeId,
+        RecoveryEntries { term, learners, command }: RecoveryEntries,
+    ) -> Self {
+        let config =
+            Entry::Config { sets: vec![[this].into()], learners: learners.into_keys().collect() };
+        self.log.extend([config, Entry::Command(command)].map(|entry| (term, Arc::new(entry))));
+        Self { term, voted: Some(this), commit: self.log.len(), ..self }
     }
 
     pub fn last(&self) -> (u64, usize) {
@@ -367,7 +379,7 @@ impl Raft {
             self.applied += 1;
             let mut outcome = None;
             match &*entry {
-                Entry::Found(table) => self.table = Some(Arc::new(table.clone())),
+                Entry::Found(table) => self.table = Some(Arc::new(GroupTable::clone(table))),
                 Entry::Blank => {}
                 Entry::Command(command) => {
                     let table =
@@ -438,6 +450,12 @@ impl Raft {
     /// Like the real log, ignores an unknown sender while there is a live leader.
     fn accepts_sender(&self, from: NodeId, now: u64) -> bool {
         let is_recent = |at: &u64| now < at + LEASE_US;
+        let is_lost = |table: &Arc<GroupTable>| {
+            table.recovery().lost.contains_key(&from) && !table.entries.contains_key(&from)
+        };
+        if self.table.as_ref().is_some_and(is_lost) {
+            return false;
+        }
         self.leader.is_none_or(|leader| leader == from)
             || self.table.as_ref().is_none_or(|table| table.entries.contains_key(&from))
             || {

@@ -263,6 +263,11 @@ impl Sim {
             MembershipEffect::FollowLog { ticket, group, incarnation, .. } => {
                 self.schedule_log_task(n, ticket, LogTask::Follow(group, incarnation));
             }
+            MembershipEffect::RecoverLog { ticket, entries } => {
+                self.schedule_log_task(n, ticket, LogTask::Recover(entries));
+            }
+            // No run has both boots and recoveries.
+            MembershipEffect::WaiveBootAcks(_) => {}
             MembershipEffect::LeaveLog { ticket } => {
                 self.schedule_log_task(n, ticket, LogTask::Leave)
             }
@@ -379,6 +384,10 @@ impl Sim {
                 let persisted = node.disk.take().filter(is_match);
                 Some(persisted.unwrap_or_else(|| Disk::empty(group, incarnation)))
             }
+            LogTask::Recover(entries) => node.disk.take().map(|disk| {
+                self.oracle.record_recovery(&disk);
+                disk.recovered(node.id, *entries)
+            }),
             LogTask::Leave => None,
         };
         node.log_number += 1;
@@ -621,6 +630,9 @@ impl Sim {
                         self.schedule(0, n, generation, SimEvent::Step(Box::new(event)));
                     }
                 }
+                RaftOut::Applied(..)
+                    if self.nodes[n].lost_incarnation
+                        == Some(self.nodes[n].hard_state.incarnation) => {}
                 RaftOut::Applied(index, term, entry, table) => {
                     let mut oracle = std::mem::take(&mut self.oracle);
                     oracle.applied(index, term, &entry, &table, self);

@@ -10,7 +10,7 @@ mod pages;
 mod schedules;
 mod splits;
 mod tracks;
-mod workload;
+pub(super) mod workload;
 
 use std::sync::Mutex;
 

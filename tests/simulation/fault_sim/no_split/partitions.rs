@@ -1,0 +1,134 @@
+//! Partitions of any length, with restarts and removals, admit no loss at all.
+
+use std::{ops::Range, sync::Arc, time::Duration};
+
+use tokio::time::sleep;
+
+use super::{config, init, settle, start_all, start_network};
+use crate::{
+    Machine, World,
+    fault_sim::{
+        SETTLE_TIMEOUT, Summary,
+        bank::Bank,
+        check_seeds,
+        clients::Clients,
+        number,
+        registers::Registers,
+        returns::workload::{losers, retry},
+        run_with,
+        scenario::heal,
+    },
+    until,
+};
+
+const ROUNDS: usize = 2;
+/// The grace period of the members that do not forbid a split, in a mixed group.
+const SHORT_GRACE: Duration = Duration::from_secs(8);
+/// Longer than a lease, than the default grace period, and than the life of a routing table's dead entries.
+const LONG_PARTITION_MS: Range<u64> = 320_000..700_000;
+const SHORT_PARTITION_MS: Range<u64> = 0..40_000;
+/// Time for which the clients run at the start and at the end of a partition.
+const LOAD_MS: Range<u64> = 500..2_500;
+
+/// Starts a group of which only the founder forbids a split.
+async fn start_mixed_group(world: &World, size: usize) -> Result<(), String> {
+    let founder = world.add_configured(config(size), false);
+    founder.start().await;
+    init(&founder).await;
+    settle(world, 1).await?;
+    let mut others = config(size);
+    others.group.quorum_loss_grace = SHORT_GRACE;
+    let others = Vec::from_iter((1..size).map(|_| world.add_configured(others.clone(), false)));
+    start_all(world, &others).await;
+    settle(world, 1).await
+}
+
+async fn run_seed(seed: u64, world: World) -> Result<Summary, String> {
+    let random = &world.random;
+    let size = if random.chance(0.3) { 5 } else { 3 };
+    let groups = if size == 3 && random.chance(0.25) { 2 } else { 1 };
+    let is_mixed = groups == 1 && random.chance(0.4);
+    if is_mixed {
+        start_mixed_group(&world, size).await?;
+    } else {
+        let mut config = config(size);
+        if random.chance(0.7) {
+            config.group.remove_after = Duration::from_secs(6);
+        }
+        start_network(&world, &config, groups).await?;
+    }
+    let clients = Clients::new(&world);
+    clients.count(if is_mixed {
+        "mixed"
+    } else if groups == 1 {
+        "standalone"
+    } else {
+        "federated"
+    });
+    let (registers, bank) = (Registers::start(&clients), Bank::start(&clients).await?);
+    for round in 0..ROUNDS {
+        let is_long = round == 0 && seed % 5 == 1;
+        clients.count(if is_long { "long partition" } else { "partition" });
+        partition(&clients, if is_long { LONG_PARTITION_MS } else { SHORT_PARTITION_MS }).await;
+    }
+    clients.stop().await;
+    clients.result()?;
+    until(SETTLE_TIMEOUT, || world.check_settled()).await?;
+    registers.check().await?;
+    bank.check().await?;
+    for (name, members) in world.groups() {
+        let lost = retry("the lost-and-found", async || members[0].operate(losers).await).await?;
+        let forced = members[0].group().unwrap().forced;
+        if !lost.is_empty() || forced > 0 {
+            return Err(format!(
+                "{name} has forced {forced} changes, and its lost-and-found has {lost:?}"
+            ));
+        }
+    }
+    clients.result()?;
+    Ok(Summary { digest: world.network.digest(), counts: clients.counts() })
+}
+
+/// Divides the machines into up to three sides, which may overlap, and heals the network again.
+async fn partition(clients: &Clients, length_ms: Range<u64>) {
+    let (world, random) = (&clients.world, &clients.world.random);
+    let machines = random.sample(world.machines(), usize::MAX);
+    for (index, machine) in machines.iter().enumerate() {
+        let sides =
+            [1, 2].get(index).unwrap_or_else(|| random.pick(&[1, 1, 1, 2, 2, 3, 4]).unwrap());
+        world.network.set_sides(machine.host, *sides);
+    }
+    sleep(random.millis(LOAD_MS)).await;
+    let paused = clients.pause().await;
+    if random.chance(0.4) {
+        clients.count("restart");
+        restart(world, random.pick(&machines).unwrap()).await;
+    }
+    sleep(random.millis(length_ms)).await;
+    drop(paused);
+    sleep(random.millis(LOAD_MS)).await;
+    heal(world);
+    // The next partition may find a removed member that is searching for its group.
+    sleep(random.millis(0..6_000)).await;
+}
+
+async fn restart(world: &World, machine: &Arc<Machine>) {
+    match world.random.chance(0.5) {
+        true => machine.kill(),
+        false => machine.power_off(),
+    }
+    machine.start().await;
+}
+
+#[test]
+fn partitions_of_any_length_lose_nothing() {
+    let is_long = number("NOMAD_LONG").is_some();
+    let counts = check_seeds(if is_long { 16 } else { 1 }, |seed| run_with(seed, run_seed));
+    assert!(counts.contains_key("succeeded"), "the checks had nothing to check");
+    if is_long && number("NOMAD_SEED").is_none() {
+        let kinds =
+            ["mixed", "standalone", "federated", "long partition", "restart", "unavailable"];
+        let missing = Vec::from_iter(kinds.iter().filter(|kind| !counts.contains_key(*kind)));
+        assert!(missing.is_empty(), "no seed has had {missing:?}");
+    }
+}
