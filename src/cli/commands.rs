@@ -12,9 +12,9 @@ use super::{
     client::ApiClient,
     configuration, cwd, debug, delete, dev, edits,
     error::CliError,
-    files, get, groups, history, leave, list, location, log_level, lost, manual, move_to, nearby,
-    node_address, output, put, remove, repair, runtime, security, snapshot, start, status, trace,
-    transaction, trigger, watch, world,
+    files, get, groups, history, init, leave, list, location, log_level, lost, manual, move_to,
+    nearby, node_address, output, put, recover, remove, repair, reset, runtime, security, snapshot,
+    start, status, trace, transaction, trigger, watch, world,
 };
 
 /// A geo-spatial peer-to-peer object store.
@@ -70,6 +70,12 @@ commands! {
         /// Run a whole network on this machine until it is stopped
         #[command(after_help = dev::args::DEV_HELP)]
         Dev(dev::args::DevArgs) => exit(dev::run),
+        /// Start a new network, where its nodes wait for that
+        #[command(after_help = init::INIT_HELP)]
+        Init(init::InitArgs) => print(init::run, connection),
+        /// Set a stopped node's data aside, to start it anew
+        #[command(after_help = reset::RESET_HELP)]
+        Reset(reset::ResetArgs) => call(reset::run),
         /// Check and show configuration
         #[command(subcommand, after_help = configuration::CONFIG_HELP)]
         Config(configuration::ConfigCommand) => call(configuration::run),
@@ -171,6 +177,12 @@ commands! {
         /// Remove a dead member from its group
         #[command(after_help = remove::REMOVE_HELP)]
         Remove(remove::RemoveArgs) => print(remove::run, connection),
+        /// Let a rebooted node continue without the members that are down
+        #[command(after_help = recover::CONFIRM_RESTART_HELP)]
+        ConfirmRestart(recover::ConfirmRestartArgs) => print(recover::confirm_restart, connection),
+        /// Let a group continue without a majority that is lost for good
+        #[command(after_help = recover::RECOVER_HELP)]
+        Recover(recover::RecoverArgs) => print(recover::run, connection),
         /// Declare groups permanently lost, so that other groups take over their objects
         #[command(after_help = adopt::ADOPT_HELP)]
         Adopt(adopt::AdoptArgs) => print(adopt::run, connection),

@@ -101,6 +101,15 @@ pub(super) enum CliError {
     /// The user did not confirm that the group is lost.
     #[error("the group was not declared lost: not confirmed; --yes skips the confirmation")]
     NotAdopted,
+    #[error("the group is not recovered: {reason}")]
+    NotRecovered { reason: String },
+    #[error("the node is not reset: {reason}")]
+    NotReset { reason: String },
+    #[error(
+        "{what} goes on after {}: {reason}; nomad status shows the progress, --within waits longer",
+        humantime::format_duration(*.within)
+    )]
+    NotFinished { what: &'static str, within: Duration, reason: String },
     #[error("no group has a member {name:?}; nomad groups lists them")]
     NoSuchNode { name: String },
     #[error(

@@ -50,12 +50,7 @@ pub(super) fn find(
     {
         return url.to_string_lossy().parse().map_err(CliError::BadUrl);
     }
-    let is_packaged = std::env::current_exe().is_ok_and(|path| path.ends_with(PACKAGED_COMMAND));
-    let (dir, addresses) = running_or(
-        connection.data_dir.as_deref(),
-        cwd,
-        is_packaged.then_some(Path::new(PACKAGED_DATA_DIR)),
-    )?;
+    let (dir, addresses) = running_or(connection.data_dir.as_deref(), cwd, packaged_data_dir())?;
     if connection.data_dir.is_none()
         && let Some(killed) = killed_before(&dir)
     {
@@ -66,6 +61,12 @@ pub(super) fn find(
         CliError::NoNodeIn { dir, reason: format!("its addresses.json is damaged: {problem}") }
     })?;
     Ok(RestBase { scheme: None, ..base })
+}
+
+/// Returns the data directory of the package's node, if this is the package's command.
+pub(super) fn packaged_data_dir() -> Option<&'static Path> {
+    let is_packaged = std::env::current_exe().is_ok_and(|path| path.ends_with(PACKAGED_COMMAND));
+    is_packaged.then_some(Path::new(PACKAGED_DATA_DIR))
 }
 
 /// Returns the directory and addresses of the node running in `data_dir`, else of the

@@ -123,6 +123,9 @@ fn page(status: &Status, lost: &ConflictList) -> String {
     if status.group.is_some() {
         row("majority", majority(status));
     }
+    if status.can_split {
+        row("partition", "the group can split after group.quorumLossGrace; never prevents that, as does node.preset: production".to_owned());
+    }
     if let Some(survives) = status.survives_zone_loss {
         let zones: Vec<_> =
             status.members.iter().map(|it| it.zone.as_deref().unwrap_or("-")).collect();
@@ -233,7 +236,7 @@ fn page(status: &Status, lost: &ConflictList) -> String {
 }
 
 /// A node's id, preceded by its name if it has one.
-fn named(name: Option<&str>, id: &str) -> String {
+pub(super) fn named(name: Option<&str>, id: &str) -> String {
     name.map(|name| format!("{name} ")).unwrap_or_default() + id
 }
 
@@ -328,7 +331,7 @@ mod tests {
             "at": 9500, "position": {"x": 5.0, "y": 2.5}, "away": {"cell": "group-b", "full": true},
             "overlay": ["/ip4/10.0.0.1/tcp/4001/p2p/12D3KooWabc"], "knownGroups": 2,
             "silentBootstrap": [{"address": "10.0.0.9:4001", "since": 2500, "reason": "Connection refused"}],
-            "capacity": 5, "majority": true, "tolerates": 1,
+            "capacity": 5, "majority": true, "canSplit": true, "tolerates": 1,
             "settings": {"storageMode": "fast", "retrievalMode": "safe", "migration": false, "replicationFactor": 3},
             "store": {"state": "read-only", "durability": "local", "writes": 7, "fsyncs": 3, "waiting": 0,
                 "diskBytes": 2_097_152, "liveBytes": 1_048_576, "recoveries": 0, "damaged": 2},
@@ -347,6 +350,7 @@ bootstrap  no node answers at 10.0.0.9:4001, for 7s: Connection refused
 position   (5, 2.5), in the cell of group-b, which is full: the node stays
 group      g-abc, epoch 3, term 2, led by 12D3KooWdef, 3 of 5 members
 majority   2 of 2 voters are up, the group can lose 1 now
+partition  the group can split after group.quorumLossGrace; never prevents that, as does node.preset: production
 change     under way, joining 12D3KooWghi, lost 12D3KooWjkl, waits for 12D3KooWabc, 12D3KooWdef
 settings   writes fast, reads safe, 3 replicas, migration off
 store      read-only, 2.0 MiB on disk, 1.0 MiB of it live, fsync before each response, 7 writes, 3 fsyncs, 0 waiting, 0 recoveries, 2 damaged objects to repair

@@ -7,3 +7,4 @@ mod crash;
 mod crash_actors;
 pub mod damaged_disk;
 mod full_disk;
+mod lost_majority;
