@@ -19,6 +19,7 @@ mod losses;
 mod no_split;
 mod operations;
 mod phones;
+mod pods;
 mod refreshes;
 mod registers;
 mod resends;

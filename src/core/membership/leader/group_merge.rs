@@ -105,12 +105,11 @@ impl Membership {
         let is_young = self.lead.as_ref().is_some_and(|lead| {
             self.clock.now().since(lead.since) < self.config.discovery_window_us * 2
         });
-        let mut entries = table.entries.iter();
-        let awaits_dedicated = table.label().is_none()
-            && entries.any(|(node, entry)| entry.permanent && self.is_alive(*node));
+        let awaits_dedicated =
+            table.label().is_none() && table.entries.values().any(|entry| entry.permanent);
         // A permanent super-peer searches only while it is new and the sole member, and never with
-        // Voronoi grouping. A provisional one with a live permanent member is about to transfer
-        // leadership instead.
+        // Voronoi grouping. A provisional one with a permanent member only leads until that one
+        // is back or removed.
         if self.is_dedicated() {
             is_single_member && is_young && self.log.term <= 1 && !self.config.voronoi_grouping
         } else {
