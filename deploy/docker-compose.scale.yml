@@ -26,6 +26,8 @@ x-node: &node
   cap_drop: [ALL]
   security_opt: [no-new-privileges]
   environment: &environment
+    NODE_PRESET: ${NOMAD_PRESET:-none}
+    NODE_WORLD_KIND: ${NOMAD_WORLD:-plane}
     NODE_MAXPEERS: "3"
     NETWORK_BALANCE: all
     BOOTSTRAP_DNS: entry,node

@@ -5,6 +5,8 @@
 #   curl http://localhost:8080/nomad/v1/world
 
 x-west: &west
+  NODE_PRESET: ${NOMAD_PRESET:-none}
+  NODE_WORLD_KIND: ${NOMAD_WORLD:-plane}
   NODE_MAXPEERS: "3"
   NODE_GROUP_VORONOIGROUPING: "true"
   NODE_POSITION_X: "2.5"

@@ -5,6 +5,9 @@
 #   curl http://localhost:8080/nomad/v1/status                the super-peer; the peers are on 8081, 8082 and 8083
 #   docker compose -f deploy/docker-compose.yml down -v       stops them and deletes their data
 #
+# NOMAD_WORLD=earth and NOMAD_PRESET=production belong in deploy/.env. The first start fixes the world. For production, run
+# `docker compose -f deploy/docker-compose.yml exec super-peer nomad init` once.
+#
 # These nodes are open: whoever reaches a published port has full access. On a machine that others can reach,
 # add docker-compose.secure.yml, or prefix the ports with 127.0.0.1:.
 
@@ -20,6 +23,9 @@ x-node: &node
   read_only: true
   cap_drop: [ALL]
   security_opt: [no-new-privileges]
+  environment:
+    NODE_PRESET: ${NOMAD_PRESET:-none}
+    NODE_WORLD_KIND: ${NOMAD_WORLD:-plane}
 
 services:
   super-peer:

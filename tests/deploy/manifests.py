@@ -61,7 +61,7 @@ def check(name, text):
         labels = job["spec"]["jobTemplate"]["spec"]["template"]["metadata"]["labels"]
         if any(service["spec"]["selector"].items() <= labels.items() for service in services.values()):
             sys.exit(f"{name}: a service selects the pods of a job")
-    mounted = json.dumps([job["spec"]["template"]["spec"]["volumes"] for job in by_kind(documents, "Job").values()])
+    mounted = json.dumps([job["spec"]["template"]["spec"].get("volumes") for job in by_kind(documents, "Job").values()])
     for claim in by_kind(documents, "PersistentVolumeClaim"):
         if f'"claimName": "{claim}"' not in mounted:
             sys.exit(f"{name}: no pod mounts the claim {claim} at once, so it may never be bound")

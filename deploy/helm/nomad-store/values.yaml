@@ -1,9 +1,15 @@
 #   nomad network init secrets
 #   kubectl create secret generic nomad-network --from-file=secrets/network.key
-#   helm install nomad deploy/helm/nomad-store --set image=registry.example.org/nomad:1
+#   helm install nomad deploy/helm/nomad-store --set image=registry.example.org/nomad:1,world=earth,production=true,groupCount=1
 
 # deploy/build-image.sh builds it.
 image: nomad:latest
+
+# plane or earth. Phones and maps need earth. The first start fixes it for good.
+world: plane
+
+# node.preset: production. Writes are safe, and no partition splits a group.
+production: false
 
 # One StatefulSet each, named RELEASE-NAME. A group's cell is the part of the world that is nearest to its position.
 # A position is [x, y], or on the Earth [longitude, latitude]. A group without one is balanced.
@@ -19,7 +25,7 @@ groupSize: 3
 # The most pods that a group can be scaled to. A group takes it when it is founded.
 maxPeers: 16
 
-# Configuration keys for all nodes, as environment variables with quoted values, such as NODE_WORLD_KIND: "earth".
+# Configuration keys for all nodes, as environment variables with quoted values, such as TRACKERS_OSMAND: "true".
 # SECURITY_HOSTNAMES adds to the names of the services and pods; any other replaces what the chart sets.
 env: {}
 

@@ -103,8 +103,15 @@ spec:
               "NETWORK_BALANCE" "all"
               "BOOTSTRAP_DNS" (printf "%s.%s.svc" $release $namespace)
               "BOOTSTRAP_MDNS" "false"
+              "BOOTSTRAP_REQUIREINIT" "true"
               "NOMAD_STATEFULSET" (printf "http://127.0.0.1:8001/apis/apps/v1/namespaces/%s/statefulsets/%s" $namespace $name)
             }}
+            {{- if eq ($.Values.world | default "plane") "earth" }}
+            {{- $_ := set $env "NODE_WORLD_KIND" "earth" }}
+            {{- end }}
+            {{- if $.Values.production }}
+            {{- $_ := set $env "NODE_PRESET" "production" }}
+            {{- end }}
             {{- if .position }}
             {{- $env = merge $env (dict
               "NODE_POSITION_X" (toString (first .position))
