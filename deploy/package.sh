@@ -42,7 +42,7 @@ trap 'rm -rf "$work"' EXIT
 # Copies a file of deploy/systemd without its header, with the package's names and the prefix $3.
 convert_unit() {
     mkdir -p "$(dirname "$2")"
-    sed -e '/^\[/,$!d' -e "s|/usr/local/bin/nomad|$3/bin/$name|" -e "s|/etc/nomad/|/etc/$name/|" \
+    sed -e '/^\[/,$!d' -e "s|/usr/local/bin/nomad|$3/bin/$name|" -e "s|/etc/nomad/|/etc/$name/|" -e "s|/backups/nomad/|/backups/$name/|" \
         -e "s|Directory=nomad$|Directory=$name|" -e "s|%t/nomad$|%t/$name|" "$root/deploy/systemd/$1" > "$2"
 }
 
@@ -63,7 +63,10 @@ stage() {
     "$program" completions zsh > "$share/zsh/vendor-completions/_$name"
     "$program" completions fish > "$share/fish/vendor_completions.d/$name.fish"
     convert_unit nomad.service "$1/lib/systemd/system/$name.service" "$2"
+    convert_unit nomad-backup.service "$1/lib/systemd/system/$name-backup.service" "$2"
+    convert_unit nomad-backup.timer "$1/lib/systemd/system/$name-backup.timer" "$2"
     convert_unit secure.conf "$share/$name/secure.conf" "$2"
+    install -m 644 "$root/deploy/nginx.conf" "$share/$name/"
     install -D -m 644 "$root/README.md" "$share/doc/$name/README.md"
 }
 
