@@ -224,6 +224,8 @@ impl AckCounter {
 pub struct Writer {
     client: LoadClient,
     keys: BTreeMap<String, BTreeSet<State>>,
+    /// Each key's changes without a response since its last acknowledged one. They may take effect after a read.
+    unknown: BTreeMap<String, BTreeSet<State>>,
     next: u64,
     rng: SmallRng,
     seed: u64,
@@ -234,7 +236,7 @@ impl Writer {
     pub fn new(client: LoadClient, index: usize, count: usize, seed: u64) -> Self {
         let keys = (0..count).map(|key| (format!("w{index}/{key}"), BTreeSet::from([None])));
         let rng = SmallRng::seed_from_u64(seed.rotate_left(32) ^ index as u64);
-        Self { client, keys: keys.collect(), next: 0, rng, seed }
+        Self { client, keys: keys.collect(), unknown: BTreeMap::new(), next: 0, rng, seed }
     }
 
     /// Switches to another node, or to the same one after its restart.
@@ -280,16 +282,24 @@ impl Writer {
         let delete = before.is_some() && self.rng.random_ratio(1, 4);
         let after = if delete { None } else { Some(self.next) };
         self.keys.get_mut(&id).unwrap().insert(after);
+        let unknown = self.unknown.entry(id.clone()).or_default();
+        let may_be_refused = unknown.iter().any(|late| late.is_some() != before.is_some());
+        unknown.insert(after);
         let done = match (before, after) {
             (Some(_), Some(sequence)) => self.client.update(&id, content(&id, sequence)).await?,
             (None, Some(sequence)) => self.client.put(&id, content(&id, sequence)).await?,
             (_, None) => self.client.delete(&id).await?,
         };
+        if !done && may_be_refused {
+            let text = format!("an earlier change of {id} has taken effect after a read");
+            return Err(Failed { retryable: true, text });
+        }
         let seed = self.seed;
         assert!(
             done,
             "NOMAD_SEED={seed}: {id} was {before:?}, but the change to {after:?} was refused"
         );
+        self.unknown.remove(&id);
         self.keys.insert(id, BTreeSet::from([after]));
         Ok(())
     }
@@ -309,7 +319,7 @@ impl Writer {
     fn assert_possible(&self, id: &str, state: State) {
         let (possible, seed) = (&self.keys[id], self.seed);
         assert!(
-            possible.contains(&state),
+            possible.contains(&state) || self.unknown.get(id).is_some_and(|it| it.contains(&state)),
             "NOMAD_SEED={seed}: {id} holds {state:?}, acknowledged or in flight was {possible:?}"
         );
     }
@@ -329,6 +339,7 @@ impl Writer {
             }
             assert_eq!(states[0], states[1], "REST and gRPC differ on {id}");
             self.assert_possible(&id, states[0]);
+            self.unknown.remove(&id);
             self.keys.insert(id.clone(), BTreeSet::from([states[0]]));
             if states[0].is_some() {
                 present.insert(id);
