@@ -235,7 +235,7 @@ fn warnings(
     });
     let is_old =
         |table: &&Arc<GroupTable>| !table.wire_version().supports(Feature::SplitPrevention);
-    let can_split = view.group().filter(is_old).filter(|_| view.awaits_init).map(|_| {
+    let can_split = view.group().filter(is_old).filter(|_| view.needs_init).map(|_| {
         "group.quorumLossGrace is never, but the group can split until all its members run this release; upgrade them".to_owned()
     });
     let blocked = view.needs_recovery().then(|| {

@@ -161,8 +161,8 @@ const FILE: ValueType = ValueType::Text(Syntax::OptionalFile);
 
 #[rustfmt::skip] // a table: one row per key reads better than one line per field
 const KEYS: &[ConfigKey] = &[
-    key("node.preset", ValueType::Choice(&["none", "production"]), "selects other defaults. `production`: `node.storage.storageMode` safe, `group.quorumLossGrace` never, `group.removeAfter` 24h, `trackers.maxAccuracy` 100, `trackers.attributes` attributes"),
     key("node.name", ValueType::Text(Syntax::OptionalName), "display name of the node, shown next to its id in status, logs, metrics and traces"),
+    key("node.preset", ValueType::Choice(&["none", "production"]), "selects other defaults. `production`: `node.storage.storageMode` safe, `group.quorumLossGrace` never, `group.removeAfter` 24h, `trackers.maxAccuracy` 100, `trackers.attributes` attributes"),
     key("node.zone", ValueType::Text(Syntax::OptionalName), "failure domain of the node, such as an availability zone; a group spreads its replicas and voters over its zones"),
     key("node.maxPeers", count(1, 1024), "maximum members of a group"),
     key("node.dataDir", ValueType::Text(Syntax::Directory), "directory for the node's identity and objects; empty = the first `nomad-data/node-N` that no running process has locked"),

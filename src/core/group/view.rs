@@ -135,7 +135,7 @@ pub struct View {
     /// Whether this node or its group forbids a split (rule 31).
     pub forbids_split: bool,
     /// Whether this node founds no group unless it reaches another.
-    pub awaits_init: bool,
+    pub needs_init: bool,
     /// Whether this node leads a draining group that has transferred all its objects.
     pub is_drained: bool,
     pub world: World,
@@ -204,7 +204,7 @@ impl View {
             has_voters: false,
             lease: None,
             forbids_split: false,
-            awaits_init: false,
+            needs_init: false,
             is_drained: false,
             world: founder.world,
             settings: founder.settings,
@@ -424,7 +424,7 @@ impl View {
                 Some(wait) => return Some(wait.to_string().into()),
                 None => match &self.refused {
                     Some(refused) => return Some(format!("{DISCOVERING}; {refused}").into()),
-                    None if self.awaits_init => {
+                    None if self.needs_init => {
                         "looking for a group; to start a new network, run `nomad init` against one node"
                     }
                     None => DISCOVERING,

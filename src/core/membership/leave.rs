@@ -112,7 +112,7 @@ impl Membership {
     }
 
     /// Returns whether the group may yet remove this node, which must not leave by itself (rule 31).
-    fn awaits_removal(&self) -> bool {
+    fn waits_for_removal(&self) -> bool {
         let has_begun =
             self.table().is_some_and(|it| !it.configuration().members.contains(&self.node()));
         self.forbids_split() && (has_begun || self.has_majority() && !self.leads())
@@ -127,7 +127,7 @@ impl Membership {
         if self.cancel_blocked_leave() {
             return;
         }
-        if self.clock.is_due(until) && !self.is_needed_by_change() && !self.awaits_removal() {
+        if self.clock.is_due(until) && !self.is_needed_by_change() && !self.waits_for_removal() {
             let goal = self.end_leaving(&Err(AdminError::Unknown));
             // The group may need this node for its majority, and would wait for it for ever (rule 31).
             if self.forbids_split() {

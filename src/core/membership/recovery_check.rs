@@ -34,7 +34,7 @@ pub(super) struct RecoveryChecks {
     /// The term in which this node, as the super-peer, has asked all members.
     asked_in_term: Option<u64>,
     /// The nodes that were asked then or after the first search, and whose request has not ended.
-    awaited: BTreeSet<NodeId>,
+    unanswered: BTreeSet<NodeId>,
 }
 
 impl Membership {
@@ -52,7 +52,7 @@ impl Membership {
         let is_done = |checks: &RecoveryChecks| {
             checks.has_searched
                 && checks.asked_in_term == Some(self.log.term)
-                && checks.awaited.is_empty()
+                && checks.unanswered.is_empty()
         };
         !self.checks_recoveries()
             || self.member_state().is_some_and(|it| is_done(&it.recovery_checks))
@@ -69,7 +69,7 @@ impl Membership {
         let Some(checks) = self.recovery_checks() else { return };
         let next_at = checks.next_at;
         if leads && checks.asked_in_term.replace(term) != Some(term) {
-            checks.awaited.extend(others());
+            checks.unanswered.extend(others());
             others().for_each(|node| self.check_recovery_with(node));
         }
         if has_majority && !leads || !self.clock.is_due(next_at) {
@@ -117,7 +117,7 @@ impl Membership {
             .filter(|(group, node, _)| **group == table.name && !table.entries.contains_key(node));
         for (_, node, address) in unlisted.take(UNLISTED_MAX) {
             if let Some(checks) = self.recovery_checks().filter(|checks| !checks.has_searched) {
-                checks.awaited.insert(node);
+                checks.unanswered.insert(node);
             }
             self.check_recovery_at(node, address.clone());
         }
@@ -154,7 +154,7 @@ impl Membership {
         response: AskResult,
     ) {
         if let Some(checks) = self.recovery_checks() {
-            checks.awaited.remove(&node);
+            checks.unanswered.remove(&node);
         }
         let (Some(table), Some(by), Ok(MembershipResponse::Described(theirs))) =
             (self.table().cloned(), by, response)
