@@ -27,6 +27,8 @@ const STARTUP_LOCATE_US: u64 = 400_000;
 const STARTUP_US: u64 = 120_000_000;
 /// Consecutive "no majority" responses from the super-peer before they are believed.
 const DENIALS_MAX: u32 = 2;
+/// Consecutive "no majority" responses after each of which the super-peer is soon asked again.
+const QUICK_RETRIES_MAX: u32 = 8;
 /// Followers that must deny this node's membership, unless fewer are reachable. A single one may be
 /// stale or faulty.
 const DENIERS_MIN: usize = 2;
@@ -692,7 +694,7 @@ impl Membership {
         let again_at = self.clock.jittered(RETRY_US / 2);
         let Some(member_state) = self.member_state_mut() else { return };
         member_state.denials = if majority { 0 } else { member_state.denials.saturating_add(1) };
-        if member_state.denials == 1 {
+        if (1..=QUICK_RETRIES_MAX).contains(&member_state.denials) {
             member_state.health_at = again_at;
         }
     }

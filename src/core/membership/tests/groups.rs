@@ -373,6 +373,25 @@ fn single_no_majority_response_is_tolerated() {
     }
 }
 
+/// After a restart of all members, the super-peer may need a few seconds to open its log.
+#[test]
+fn super_peer_without_majority_is_soon_asked_again() {
+    let mut harness = Harness::member(2, &[1, 2, 3], false);
+    harness.wait(30 * S);
+    for _ in 0..2 {
+        let (majority, suspects) = (false, BTreeSet::new());
+        let denial =
+            MembershipResponse::Member { epoch: 3, majority, grants_lease: false, suspects };
+        harness.respond(1, Ok(denial));
+        harness.out.clear();
+        harness.wait(S);
+        assert!(harness.out.iter().any(|effect| matches!(
+            effect,
+            MembershipEffect::AskNode { request: MembershipRequest::Health(_), .. }
+        )));
+    }
+}
+
 /// Two members that restart with new addresses at once, one of which is elected, must find each
 /// other through the members linked to both.
 #[test]
