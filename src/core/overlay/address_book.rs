@@ -34,6 +34,9 @@ const ISOLATED_BACKOFF_MAX: Duration = Duration::from_secs(4);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Those lookups end after this many failed dials, which take about two minutes.
 const POLLED_DIALS_MAX: u32 = 32;
+/// Time after a start in which only a DNS name is dialed, if there is one. A pending dial of a peer's former address
+/// blocks Kademlia's dial of its new one.
+const CACHE_DELAY: Duration = Duration::from_secs(3);
 /// Recheck interval of a connected bootstrap address; a DNS name is resolved again then.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// Minimum time since the last dial before rediscovering a peer resets its backoff.
@@ -138,6 +141,8 @@ pub struct AddressBook {
     rng: SmallRng,
     targets: Vec<BootstrapTarget>,
     learned: BTreeMap<NodeId, LearnedPeer>, // invariant: at most LEARNED_MAX
+    /// No learned peer is dialed before this time.
+    learned_due_at: MonotonicUs,
 }
 
 impl AddressBook {
@@ -160,7 +165,22 @@ impl AddressBook {
                 pruning: Pruning::NotPruned,
             });
         let rng = SmallRng::seed_from_u64(seed);
-        Self { rng, targets: targets.collect(), learned: BTreeMap::new() }
+        Self {
+            rng,
+            targets: targets.collect(),
+            learned: BTreeMap::new(),
+            learned_due_at: MonotonicUs(0),
+        }
+    }
+
+    /// Records the peers of the last run.
+    pub fn load_cache(&mut self, now: MonotonicUs, peers: Vec<(NodeId, Vec<OverlayAddress>)>) {
+        if !peers.is_empty() && self.targets.iter().any(|target| target.is_name) {
+            self.learned_due_at = later(now, CACHE_DELAY);
+        }
+        for (peer, addresses) in peers {
+            self.learn(now, peer, addresses, 0);
+        }
     }
 
     /// Whether there is nothing to dial.
@@ -250,7 +270,7 @@ impl AddressBook {
                 attempts.push(DialAttempt::Bootstrap(index, target.text.clone()));
             }
         }
-        if connected.len() >= CONNECTED_TARGET {
+        if connected.len() >= CONNECTED_TARGET || now < self.learned_due_at {
             return attempts;
         }
         for (peer, learned) in &mut self.learned {
@@ -457,6 +477,19 @@ mod tests {
             });
             assert!(dialed_at.unwrap() - changed_at <= 500, "{dialed_at:?} after {changed_at}");
             assert!(stale_dials <= 5 + changed_at / 4_000, "{stale_dials} dials");
+        }
+    }
+
+    #[test]
+    fn cached_peers_are_dialed_after_a_name_but_with_an_address() {
+        for (is_name, expected_ms) in [(true, 3_000), (false, 0)] {
+            let mut address_book = book(&["nomad:4001"], is_name);
+            address_book.load_cache(at(0), vec![(new_peer(), address())]);
+            let dialed_at = (0..10_000).step_by(250).find(|&ms| {
+                let due = address_book.due(at(ms), &BTreeSet::new());
+                due.iter().any(|attempt| matches!(attempt, DialAttempt::Node(..)))
+            });
+            assert_eq!(dialed_at, Some(expected_ms));
         }
     }
 

@@ -94,9 +94,7 @@ pub struct OverlayPolicy {
 impl OverlayPolicy {
     pub fn new(now: Now, options: PolicyOptions) -> Self {
         let mut address_book = AddressBook::new(options.bootstrap, now.entropy);
-        for (peer, addresses) in options.cached_peers {
-            address_book.learn(now.monotonic, peer, addresses, 0);
-        }
+        address_book.load_cache(now.monotonic, options.cached_peers);
         Self {
             node: options.node,
             peers: BTreeMap::new(),
