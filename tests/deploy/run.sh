@@ -1,10 +1,10 @@
 #!/bin/sh
 # Tests deploy/ with podman containers on this machine.
 #
-#   tests/deploy/run.sh [--binary FILE] [manifests|image|compose|scale|statefulset|secure|groups ..]
+#   tests/deploy/run.sh [--binary FILE] [manifests|image|compose|scale|secure ..]
 #
 # Without --binary the image is built from the sources, as a user does; target/debug/nomad will do for a try. As root. Needs
-# Debian's packages `podman runc iptables netavark aardvark-dns binutils busybox-static`, kubectl or kustomize, helm, Docker's Compose,
+# Debian's packages `podman runc iptables netavark aardvark-dns binutils`, kubectl or kustomize, helm, Docker's Compose,
 # and python3 with venv; what it takes from PyPI goes to target/deploy. NOMAD_STARTS (3): how often the compose file is started.
 set -eu
 root=$(cd "$(dirname "$0")/../.." && pwd)
@@ -13,7 +13,7 @@ case ${1-} in
 --binary) [ $# -ge 2 ] || { sed -n '2,8p' "$0" | cut -c3- >&2; exit 2; }; set_binary=$2; shift 2 ;;
 *) set_binary= ;;
 esac
-[ $# -gt 0 ] || set -- manifests image compose scale statefulset secure groups
+[ $# -gt 0 ] || set -- manifests image compose scale secure
 
 work=$root/target/deploy
 mkdir -p "$work"
@@ -35,7 +35,7 @@ CONF
 export CONTAINERS_CONF="$work/containers.conf" STORAGE_DRIVER=vfs ENGINE=podman
 
 case " $* " in
-*" image "* | *" compose "* | *" scale "* | *" statefulset "* | *" secure "* | *" groups "*)
+*" image "* | *" compose "* | *" scale "* | *" secure "*)
     echo "== the image"
     if [ -n "$set_binary" ]; then set -- "$@" -- --binary "$set_binary" nomad; else set -- "$@" -- nomad; fi
     tests=

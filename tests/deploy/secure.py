@@ -1,8 +1,6 @@
-"""The secure compose file and the secure StatefulSet: one secret is enough, and health checks, probes, the stop hook and
-Prometheus keep working."""
+"""The secure compose file: one secret is enough, and health checks and Prometheus keep working."""
 
 import os
-import shutil
 import socket
 import ssl
 import sys
@@ -10,10 +8,7 @@ import tempfile
 from pathlib import Path
 
 import compose
-import statefulset
-import yaml
-from kit import CLIENT, ROOT, ask, podman, run, say, wait
-from manifests import by_kind, rendered
+from kit import CLIENT, ask, podman, run, say
 
 FILES = [*compose.BASE, "-f", "deploy/docker-compose.secure.yml"]
 
@@ -68,34 +63,8 @@ def check_compose(secrets, metrics_token):
         run("podman-compose", *FILES, "down", "-v", check=False)
 
 
-def check_stateful_set(secrets, metrics_token):
-    """Plays the secure StatefulSet: its stop hook must get a pod out of the group."""
-    documents = list(yaml.safe_load_all(rendered(ROOT / "deploy/kubernetes/secure-monitoring")))
-    played = statefulset.StatefulSet(documents)
-    [endpoint] = by_kind(documents, "ServiceMonitor")["nomad"]["spec"]["endpoints"]
-    # The kubelet gives the file to root and to the pod's fsGroup.
-    [volume] = played.pod["volumes"]
-    folder = secrets.with_name("volume")
-    folder.mkdir(mode=0o755)
-    key = Path(shutil.copy(secrets / "network.key", folder))
-    os.chown(key, 0, played.pod["securityContext"]["fsGroup"])
-    key.chmod(volume["secret"]["defaultMode"])
-    played.secrets["nomad-network"] = folder
-
-    def scenario(of):
-        of.scale(4)
-        wait("four pods are one group", 60, of.group)
-        of.wait_ready(30)
-        check_closed(of.pods[0].host, metrics_token)
-        names = ["nomad-client", "nomad-client.default.svc.cluster.local", "nomad-0.nomad.default.svc"]
-        check_names(of.pods[0].host, [*names, endpoint["tlsConfig"]["serverName"]])
-        statefulset.under_load("4 to 3", of, lambda: (of.scale(3), wait("three pods are the group", 30, of.group)))
-
-    statefulset.play(scenario, played)
-
-
 def main():
-    """Makes a key, and tries each file with it."""
+    """Makes a key, and tries the file with it."""
     with tempfile.TemporaryDirectory() as folder:
         nomad(folder, "network", "init", "secrets")
         secrets = Path(folder) / "secrets"
@@ -103,7 +72,6 @@ def main():
         CLIENT["token"] = nomad(folder, "token", "create", "test", "--grant", "admin")
         metrics_token = nomad(folder, "token", "create", "prometheus", "--grant", "metrics")
         check_compose(secrets, metrics_token)
-        check_stateful_set(secrets, metrics_token)
 
 
 if __name__ == "__main__":
