@@ -18,6 +18,10 @@ def expect(what, found, expected):
         sys.exit(f"{what}: {found}, not {expected}")
 
 
+def uid_of(resource):
+    return kubectl("get", resource, "--ignore-not-found", "--output=jsonpath={.metadata.uid}")
+
+
 def check_access(deployment, metrics_token):
     """Only probes get through without a token, and the certificate has the names of the service and the pod."""
     pod, client = deployment.first_pod(), deployment.client
@@ -86,17 +90,28 @@ def evict(deployment):
         eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}}
         return bool(kubectl("create", f"--raw=/api/v1/namespaces/default/pods/{pod}/eviction", "--filename=-", stdin=json.dumps(eviction), check=False))
 
-    uid = get(f"pod/{first}")["metadata"]["uid"]
+    uid = uid_of(f"pod/{first}")
     wait(f"{first} is evicted", 30, lambda: is_evicted(first))
     expect("whether a second eviction is accepted", is_evicted(second), False)
-    wait(f"{first} is replaced", READY_S, lambda: kubectl("get", "pod", first, "--output=jsonpath={.metadata.uid}", check=False) not in ("", uid))
+    wait(f"{first} is replaced", READY_S, lambda: uid_of(f"pod/{first}") not in ("", uid))
 
 
 def lose_volume(deployment, pod):
     """Follows the runbook: the status names the command that removes the predecessor."""
     before = deployment.statuses()[pod]
-    kubectl("delete", f"persistentvolumeclaim/data-{pod}", "--wait=false")
+    claim = f"persistentvolumeclaim/data-{pod}"
+    uid = uid_of(claim)
+    kubectl("delete", claim, "--wait=false")
     kubectl("delete", f"pod/{pod}")
+
+    def has_new_claim():
+        found = uid_of(claim)
+        # A pod that was created while the old claim was terminating gets no new one.
+        if not found:
+            kubectl("delete", f"pod/{pod}", "--ignore-not-found")
+        return found not in ("", uid)
+
+    wait(f"{pod} has a new claim", READY_S, has_new_claim)
 
     def advice():
         status = deployment.statuses().get(pod, {})
