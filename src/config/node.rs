@@ -21,11 +21,11 @@ pub use nomad_core::{
 sections! {
     /// Section `node`.
     pub struct NodeConfig {
-        /// The defaults that a loaded configuration has. Code that builds a `Config` sets those keys itself.
-        pub preset: Preset,
         /// Display name of the node: 1 to 64 of `a-z A-Z 0-9 . _ -`.
         #[serde(with = "unit::text")]
         pub name: Option<String>,
+        /// The defaults that a loaded configuration has. Code that builds a `Config` sets those keys itself.
+        pub preset: Preset,
         /// The node's failure domain: 1 to 64 of `a-z A-Z 0-9 . _ -`.
         #[serde(with = "unit::text")]
         pub zone: Option<String>,
