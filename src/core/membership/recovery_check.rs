@@ -17,8 +17,10 @@ use crate::{
 
 /// Interval of the checks while the group has no majority.
 const INTERVAL_US: u64 = 2_000_000;
-/// Duration of a search for members that the table does not list. It ends before the first election after a start.
+/// Duration of a search for members that the table does not list.
 const SEARCH_WINDOW_US: u64 = 1_000_000;
+/// Maximum number of consecutive searches at the start, while bootstrap addresses are still being tried.
+const FIRST_SEARCHES_MAX: u32 = 8;
 /// Interval of a super-peer's searches.
 const SEARCH_INTERVAL_US: u64 = 60_000_000;
 /// Maximum number of such members that are asked after a search.
@@ -28,12 +30,16 @@ const UNLISTED_MAX: usize = 8;
 #[derive(Debug, Default)]
 pub(super) struct RecoveryChecks {
     next_at: ActiveTime,
-    /// `None` before the first search.
+    /// `None` if one of the first searches is due.
     search_at: Option<ActiveTime>,
+    first_searches: u32,
+    /// Whether all bootstrap addresses had been tried at the end of the last search.
+    has_tried_addresses: bool,
+    /// Whether the first searches are over.
     has_searched: bool,
     /// The term in which this node, as the super-peer, has asked all members.
     asked_in_term: Option<u64>,
-    /// The nodes that were asked then or after the first search, and whose request has not ended.
+    /// The nodes that were asked then or after the first searches, and whose request has not ended.
     unanswered: BTreeSet<NodeId>,
 }
 
@@ -92,7 +98,7 @@ impl Membership {
         }
     }
 
-    /// Searches once in each membership or process, and regularly as the super-peer.
+    /// Searches at the start of each membership or process, and regularly as the super-peer.
     fn run_member_search(&mut self) {
         let search_at = self.recovery_checks().and_then(|checks| checks.search_at);
         if search_at.is_some_and(|at| !self.leads() || !self.clock.is_due(at)) {
@@ -125,8 +131,16 @@ impl Membership {
 
     pub(super) fn on_members_found(&mut self, found: &FoundGroups) {
         self.check_recovery_with_unlisted(found);
-        if let Some(checks) = self.recovery_checks() {
-            checks.has_searched = true;
+        let Some(checks) = self.recovery_checks().filter(|checks| !checks.has_searched) else {
+            return;
+        };
+        // A search may have missed the peers that have connected while it ran.
+        checks.first_searches += 1;
+        checks.has_searched =
+            checks.has_tried_addresses || checks.first_searches >= FIRST_SEARCHES_MAX;
+        checks.has_tried_addresses = !found.is_trying;
+        if !checks.has_searched {
+            checks.search_at = None;
         }
     }
 
