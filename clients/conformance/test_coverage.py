@@ -31,9 +31,12 @@ IMPLIED = {"id", "x", "y", "z", "lon", "lat", "around", "cursor"}
 IMPLIED |= {"bbox", "circle", "polygon", "geojson", "geofence"}
 # The clients decode results, never return a part, and have a call of their own for a count.
 NOT_IN_CLIENTS = {"format", "partial", "count", "scope", "group", "versions"}
+# An option of `format=geojson`.
+NOT_IN_CLIENTS |= {"antimeridian"}
 CLIENT_NAMES = {"value": "values", "token": "resume", "maxAge": "maxAgeMs"}
 NOT_IN_COMMANDS = {("list", "limit"), ("list", "scope"), ("increment", "by")}
 COMMAND_NAMES = {"token": "resume", "snapshot": "noSnapshot", "format": "output"}
+COMMAND_NAMES |= {"antimeridian": "cutAntimeridian"}
 
 
 def parameters(method, path):

@@ -143,6 +143,9 @@ pub(crate) struct IntersectsArgs {
     /// Also the shapes within this distance of the point; on Earth, in metres
     #[arg(long, allow_hyphen_values = true, conflicts_with = "area")]
     pub radius: Option<f64>,
+    /// In GeoJSON, divide the shapes where they cross the antimeridian, as GIS tools expect
+    #[arg(long)]
+    pub cut_antimeridian: bool,
     #[command(flatten)]
     pub area: AreaArgs,
     #[command(flatten)]

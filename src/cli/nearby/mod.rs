@@ -61,6 +61,7 @@ pub(super) async fn intersects(
         ("x", at.map(|at| at.x.to_string())),
         ("y", at.map(|at| at.y.to_string())),
         ("radius", args.radius.map(|radius| radius.to_string())),
+        ("antimeridian", args.cut_antimeridian.then(|| "cut".to_owned())),
     ]);
     run(client, &args.spatial, request).await
 }
