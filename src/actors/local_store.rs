@@ -38,6 +38,7 @@ impl Traceable for LocalStoreMsg {
                 change:
                     Change::Write { .. }
                     | Change::Edit(_)
+                    | Change::If(_)
                     | Change::CreateAt { .. }
                     | Change::Restore(_),
                 ..

@@ -84,6 +84,11 @@ pub fn delete(id: ObjectId, version: Option<Version>) -> Item {
     (id, Write::delete(condition).into())
 }
 
+/// Gives an operation a condition on its object's value.
+pub fn with_filter((id, op): Item, filter: Option<nomad_core::filter::Filter>) -> Item {
+    (id, op.with_filter(filter))
+}
+
 /// Checks that a batch has 1 to [`BATCH_MAX`] operations.
 pub fn check_count(count: usize) -> Result<(), ApiError> {
     if (1..=BATCH_MAX).contains(&count) {

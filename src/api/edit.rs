@@ -2,6 +2,7 @@
 
 use super::{batch::Item, error::ApiError};
 use nomad_core::{
+    filter::Filter,
     group::StorageMode,
     model::{
         change::Condition,
@@ -21,13 +22,15 @@ pub struct EditRequest {
     pub version: Option<Version>,
     /// Whether an increment may not create the object.
     pub must_exist: bool,
+    /// The condition on the value.
+    pub filter: Option<Filter>,
 }
 
 impl EditRequest {
     /// # Errors
     /// The edit is a touch without an expiry.
     pub fn into_item(self) -> Result<Item, ApiError> {
-        let Self { id, value, ttl, version, must_exist } = self;
+        let Self { id, value, ttl, version, must_exist, filter } = self;
         if value == ValueEdit::Keep && ttl.is_none() {
             let detail = "a touch needs ttl: the new expiry in Unix seconds, or 0 for none";
             return Err(ApiError::invalid("ttl", detail));
@@ -37,7 +40,10 @@ impl EditRequest {
             None if must_exist => Condition::Present,
             None => Condition::Any,
         };
-        Ok((id, Write::edit(value, ExpiryChange::from_secs(ttl), condition).into()))
+        Ok((
+            id,
+            Write::edit(value, ExpiryChange::from_secs(ttl), condition).with_filter(filter).into(),
+        ))
     }
 }
 

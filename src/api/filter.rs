@@ -9,6 +9,13 @@ pub fn condition(text: &str) -> Result<Option<Filter>, ApiError> {
     parse("where", text)
 }
 
+/// Parses the condition of an operation. An empty one is refused, since the operation would be unconditional.
+pub fn value_condition(field: &'static str, text: &str) -> Result<Filter, ApiError> {
+    let empty =
+        || format!("{field} is empty; give a condition on the value, such as state = 'free'");
+    parse(field, text)?.ok_or_else(|| ApiError::invalid(field, empty()))
+}
+
 /// `cursor` is the request's, with the name of its field.
 pub fn order(
     text: &str,

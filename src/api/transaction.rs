@@ -76,7 +76,7 @@ pub async fn run(
         (Vec::with_capacity(count), Vec::with_capacity(count), Vec::with_capacity(count));
     for (index, item) in items.enumerate() {
         let (id, mut operation) = item.map_err(|error| invalid_operation(index, error))?;
-        are_checks.push(matches!(operation, Op::Check(_)));
+        are_checks.push(matches!(operation, Op::Check(_) | Op::CheckIf(..)));
         are_conditional.push(operation.condition_mut().is_some_and(|it| *it != Condition::Any));
         operations.push((id, operation));
     }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::{Node, Transaction, WriteReceipt};
 use nomad_core::{
+    filter::Filter,
     model::{
         change::{Condition, Written},
         edit::{Increment, ValueEdit},
@@ -27,7 +28,7 @@ impl Node {
         increment: Increment,
         options: WriteOptions,
     ) -> Result<(i64, WriteReceipt), ServiceError> {
-        match self.edit("increment", id, ValueEdit::Increment(increment), &options).await? {
+        match self.edit("increment", id, ValueEdit::Increment(increment), None, &options).await? {
             (Written::Incremented { number, .. }, receipt) => Ok((number, receipt)),
             _ => unreachable!("an increment that succeeds has a number"),
         }
@@ -43,7 +44,7 @@ impl Node {
         patch: impl Into<Bytes>,
         options: WriteOptions,
     ) -> Result<WriteReceipt, ServiceError> {
-        Ok(self.edit("patch", id, ValueEdit::Patch(patch.into()), &options).await?.1)
+        Ok(self.edit("patch", id, ValueEdit::Patch(patch.into()), None, &options).await?.1)
     }
 
     /// Gives an existing object a new expiry; `None` means never.
@@ -58,16 +59,18 @@ impl Node {
         Ok(self.write("touch", id, touch, &options).await?.1)
     }
 
-    async fn edit(
+    pub(super) async fn edit(
         &self,
         kind: &'static str,
         id: &str,
         value: ValueEdit,
+        filter: Option<Filter>,
         options: &WriteOptions,
     ) -> Result<(Written, WriteReceipt), ServiceError> {
         let condition = options.condition.unwrap_or(Condition::Any);
         let expiry = options.expires_at.map_or(ExpiryChange::Keep, ExpiryChange::Set);
-        self.write(kind, id, Write::edit(value, expiry, condition), options).await
+        self.write(kind, id, Write::edit(value, expiry, condition).with_filter(filter), options)
+            .await
     }
 }
 

@@ -10,6 +10,7 @@ mod boot;
 mod boot_marker;
 #[deny(missing_docs, reason = "part of the library API")]
 mod client_api;
+mod conditions;
 mod data_dir;
 #[deny(missing_docs, reason = "part of the library API")]
 mod edits;

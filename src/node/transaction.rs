@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use crate::{Node, client_api::end};
 use nomad_core::{
+    filter::Filter,
     model::{
         change::{Condition, Content, Written},
         object::{Object, ObjectId, Version},
@@ -91,6 +92,18 @@ impl Transaction {
         let last = self.operations.last_mut().and_then(|(_, operation)| operation.condition_mut());
         *last.expect("`when` follows the operation that it applies to") = condition;
         self
+    }
+
+    /// Requires that the object of the operation that was added last exists, and that its value matches.
+    ///
+    /// # Panics
+    /// If there is no operation yet.
+    pub fn when_matching(mut self, filter: Filter) -> Self {
+        let (id, last) = self
+            .operations
+            .pop()
+            .expect("`when_matching` follows the operation that it applies to");
+        self.push(&id, last.with_filter(Some(filter)))
     }
 
     /// Sets the timeout. `limits.requestTimeout` is both the default and the maximum.

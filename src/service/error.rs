@@ -220,6 +220,7 @@ impl ServiceError {
                 WriteRefusal::VersionMismatch { .. }
                 | WriteRefusal::Edit(_)
                 | WriteRefusal::TooFar { .. }
+                | WriteRefusal::Unmatched { .. }
                 | WriteRefusal::Unplaced => Kind::Unmet,
                 WriteRefusal::IdempotencyKeyReused { .. } => Kind::NameTaken,
                 WriteRefusal::LateResend => Kind::OutcomeUnknown,

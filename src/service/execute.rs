@@ -125,6 +125,7 @@ impl ServiceCall {
             Op::Get(condition) | Op::Check(condition) => {
                 self.run_read(id, condition, mode, budget).await
             }
+            Op::GetIf(..) | Op::CheckIf(..) => unreachable!("only a transaction has such a read"),
             Op::Write(write) => match self.prepare(id, write, mode).await {
                 Ok(prepared) => Ok(self.run_write(cx, id, prepared).await.swap_remove(0)),
                 Err(error) => Err(error),
@@ -285,6 +286,7 @@ impl ServiceCall {
         match change {
             Change::Write { content, .. } => Ok(content.check(now, limits.object_bytes_max)?),
             Change::Edit(edit) => check_edit(edit),
+            Change::If(conditional) => self.validate(&mut conditional.change),
             Change::Restore(_) => unreachable!("a restore is validated as a write"),
             Change::Moves(moves) => moves
                 .list

@@ -9,7 +9,7 @@ use nomad_actors::transactions::TransactionsMsg;
 use nomad_core::{
     access::Verb,
     group::StorageMode,
-    model::{change::WriteRefusal, object::ObjectId},
+    model::{change::WriteRefusal, object::ObjectId, wire::Feature},
     order::Dependency,
     transaction::{
         Committed, OPERATIONS_MAX, Operation, OperationOutput, RefusalCause, StepError,
@@ -94,6 +94,11 @@ impl ServiceCall {
         Ok(committed)
     }
 
+    fn check_filtered_read(&self, id: &ObjectId) -> Result<(), ServiceError> {
+        self.check(Verb::Read, id)?;
+        Ok(self.ensure_supported(Feature::ValueConditions)?)
+    }
+
     /// Checks an operation's grants and content, and adds its value's size to `sent_bytes`.
     async fn check_operation(
         &self,
@@ -107,6 +112,14 @@ impl ServiceCall {
             }
             Op::Check(condition) => {
                 return self.check(Verb::Read, id).map(|()| Operation::Check(condition));
+            }
+            Op::GetIf(condition, filter) => {
+                return self.check_filtered_read(id).map(|()| Operation::GetIf(condition, filter));
+            }
+            Op::CheckIf(condition, filter) => {
+                return self
+                    .check_filtered_read(id)
+                    .map(|()| Operation::CheckIf(condition, filter));
             }
             Op::Write(write) if write.is_move() => return Err(TransactionError::Move.into()),
             Op::Write(write) => self.prepare(id, write, Some(WriteMode::Safe)).await?.change,

@@ -6,13 +6,13 @@ use bytes::Bytes;
 use nomad::proto::{
     groupstorage::{
         AddToGroupLedgerRequest, AddToGroupLedgerResponse, BatchRequest, BatchResponse,
-        DeleteObjectRequest, DeleteObjectResponse, GetObjectRequest, GetObjectResponse,
-        HealthCheckResponse, HeartbeatRequest, HeartbeatResponse, IncrementRequest,
-        IncrementResponse, ListObjectsRequest, ListObjectsResponse, PatchRequest, PatchResponse,
-        PipelineRequest, PipelineResponse, PutObjectRequest, PutObjectResponse,
+        BatchResult, DeleteObjectRequest, DeleteObjectResponse, GetObjectRequest,
+        GetObjectResponse, HealthCheckResponse, HeartbeatRequest, HeartbeatResponse,
+        IncrementRequest, IncrementResponse, ListObjectsRequest, ListObjectsResponse, PatchRequest,
+        PatchResponse, PipelineRequest, PipelineResponse, PutObjectRequest, PutObjectResponse,
         RemovePeerGroupLedgerRequest, RemovePeerGroupLedgerResponse, TouchRequest, TouchResponse,
         TransactionRequest, TransactionResponse, UpdateObjectRequest, UpdateObjectResponse,
-        UpsertObjectRequest, UpsertObjectResponse,
+        UpsertObjectRequest, UpsertObjectResponse, WriteIfRequest,
         group_storage_service_server::GroupStorageService,
     },
     models::GameObjectGrpc,
@@ -125,6 +125,10 @@ impl<T: Objects> GroupStorageService for Service<T> {
     }
 
     async fn touch(&self, _: Request<TouchRequest>) -> RpcResult<TouchResponse> {
+        Err(Status::unimplemented("not implemented by the baseline"))
+    }
+
+    async fn write_if(&self, _: Request<WriteIfRequest>) -> RpcResult<BatchResult> {
         Err(Status::unimplemented("not implemented by the baseline"))
     }
 

@@ -146,7 +146,11 @@ impl Traceable for ReplicaWriterMsg {
         match self {
             Self::Begin { operation, .. } => match operation {
                 RegisterOp::Change(change) if change.is_delete() => "Delete",
-                RegisterOp::Change(Change::Edit(_)) => "Edit",
+                RegisterOp::Change(change)
+                    if matches!(change.without_filter(), Change::Edit(_)) =>
+                {
+                    "Edit"
+                }
                 RegisterOp::Change(_) => "Write",
                 RegisterOp::Read => "Read",
                 RegisterOp::Merge(_) | RegisterOp::MergeAfter(..) => "Merge",

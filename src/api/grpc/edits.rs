@@ -2,7 +2,7 @@
 
 use super::{
     call::GrpcCall,
-    operation::{decode_heartbeat, decode_increment},
+    operation::{decode_heartbeat, decode_increment, decode_write_if},
     storage,
 };
 use crate::{
@@ -14,7 +14,8 @@ use nomad_core::model::{
     object::Tier,
 };
 use nomad_proto::groupstorage::{
-    HeartbeatRequest, HeartbeatResponse, IncrementRequest, IncrementResponse,
+    BatchResult, HeartbeatRequest, HeartbeatResponse, IncrementRequest, IncrementResponse,
+    WriteIfRequest,
 };
 
 pub(super) async fn increment(
@@ -47,6 +48,15 @@ pub(super) async fn heartbeat(
         Err(WriteRefusal::Missing) => Ok(HeartbeatResponse::default()),
         Err(refusal) => Err(refusal.into()),
     }
+}
+
+pub(super) async fn write_if(
+    ctx: &mut GrpcCall,
+    request: WriteIfRequest,
+) -> Result<BatchResult, ApiError> {
+    let (id, op) = decode_write_if(request)?;
+    let outcome = ctx.call.execute(&id, op, None).await;
+    Ok(super::batch::to_proto(crate::batch::succeeded(outcome.output?, outcome.durability)))
 }
 
 /// Executes an edit that needs the object. Returns `false` if it is missing.

@@ -5,7 +5,7 @@ use crate::{
     batch::{self, Item},
     edit::{self, EditRequest},
     error::ApiError,
-    moves, transaction,
+    filter, moves, transaction,
 };
 use nomad_core::{
     model::{change::Condition, edit::ValueEdit, moves::Report},
@@ -13,9 +13,10 @@ use nomad_core::{
 };
 use nomad_proto::{
     groupstorage::{
-        BatchPut, DeleteObjectRequest, HeartbeatRequest, IncrementRequest, PatchRequest,
-        TouchRequest, TransactionOperation, TransactionRead, batch_operation::Operation as InBatch,
-        transaction_operation::Operation as InTransaction,
+        BatchPut, ConditionalOperation, DeleteObjectRequest, HeartbeatRequest, IncrementRequest,
+        PatchRequest, TouchRequest, TransactionOperation, TransactionRead, WriteIfRequest,
+        batch_operation::Operation as InBatch, transaction_operation::Operation as InTransaction,
+        write_if_request::Operation as InWriteIf,
     },
     spatial::SetPositionRequest,
 };
@@ -29,6 +30,7 @@ pub(super) fn decode_operation(operation: InBatch) -> Result<Item, ApiError> {
         InBatch::Patch(request) => decode_patch(request)?.into_item(),
         InBatch::Touch(request) => decode_touch(&request)?.into_item(),
         InBatch::Heartbeat(request) => decode_heartbeat(request),
+        InBatch::WriteIf(request) => decode_write_if(request),
         InBatch::Move(request) => {
             Ok((object::id("id", &request.id)?, decode_move(request)?.into()))
         }
@@ -56,6 +58,34 @@ pub(super) fn decode_heartbeat(request: HeartbeatRequest) -> Result<Item, ApiErr
     Ok((object::id("id", &id)?, write.into()))
 }
 
+pub(super) fn decode_write_if(
+    WriteIfRequest { condition, operation }: WriteIfRequest,
+) -> Result<Item, ApiError> {
+    let item = match operation {
+        Some(InWriteIf::Delete(request)) => decode_delete(&request)?,
+        Some(InWriteIf::Increment(request)) => decode_increment(request)?.into_item()?,
+        Some(InWriteIf::Patch(request)) => decode_patch(request)?.into_item()?,
+        Some(InWriteIf::Touch(request)) => decode_touch(&request)?.into_item()?,
+        None => {
+            let detail = "writeIf has no operation; set delete, increment, patch or touch";
+            return Err(ApiError::invalid("operation", detail));
+        }
+    };
+    Ok(batch::with_filter(item, Some(filter::value_condition("condition", &condition)?)))
+}
+
+fn decode_conditional(
+    ConditionalOperation { condition, operation }: ConditionalOperation,
+) -> Result<Item, ApiError> {
+    let operation = operation.map(|it| *it).unwrap_or_default();
+    if matches!(operation.operation, Some(InTransaction::Conditional(_))) {
+        let detail = "a conditional operation has another one; join the conditions with AND";
+        return Err(ApiError::invalid("conditional", detail));
+    }
+    let filter = filter::value_condition("condition", &condition)?;
+    Ok(batch::with_filter(decode_in_transaction(operation)?, Some(filter)))
+}
+
 fn decode_ttl(ttl: Option<i64>) -> Result<Option<u64>, ApiError> {
     let ttl = ttl.map(|secs| object::seconds("ttl", secs)).transpose()?;
     Ok(ttl.map(|at| at.map_or(0, |at| at.0)))
@@ -66,6 +96,7 @@ pub(super) fn decode_in_transaction(operation: TransactionOperation) -> Result<I
     let item = match operation {
         Some(InTransaction::Get(get)) => decode_read(&get, Op::Get)?,
         Some(InTransaction::Check(check)) => decode_read(&check, Op::Check)?,
+        Some(InTransaction::Conditional(conditional)) => decode_conditional(*conditional)?,
         Some(InTransaction::Put(request)) => decode_put(request)?,
         Some(InTransaction::Delete(request)) => decode_delete(&request)?,
         Some(InTransaction::Increment(request)) => decode_increment(request)?.into_item()?,
@@ -117,5 +148,5 @@ fn decode_edit(
 ) -> Result<EditRequest, ApiError> {
     let ttl = decode_ttl(ttl)?;
     let (id, version) = (object::id("id", id)?, object::version(version)?);
-    Ok(EditRequest { id, value, ttl, version, must_exist: false })
+    Ok(EditRequest { id, value, ttl, version, must_exist: false, filter: None })
 }

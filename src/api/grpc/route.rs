@@ -76,6 +76,7 @@ pub static STORAGE: &[Route] = routes! {
         increment: WRITE,
         patch: WRITE,
         touch: WRITE,
+        writeIf: OPERATE,
         heartbeat: MOVE,
         pipeline: OPERATE_OR_MOVE,
         list: READ,

@@ -46,6 +46,7 @@ unary_service! {
             edits::change_existing(ctx, operation::decode_patch(request));
         touch(request: group::TouchRequest) -> group::TouchResponse { result, version, durability } =
             edits::change_existing(ctx, operation::decode_touch(&request));
+        write_if(request: group::WriteIfRequest) -> group::BatchResult = edits::write_if(ctx, request);
         heartbeat(request: group::HeartbeatRequest) -> group::HeartbeatResponse =
             edits::heartbeat(ctx, request);
         batch(request: group::BatchRequest) -> group::BatchResponse { results } =

@@ -61,7 +61,7 @@ pub struct Incremented {
 /// `read` as well as `write`.
 #[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/objects/{id}/increment", operation_id = "incrementObject", tag = "objects",
-    params(IdPath, KeyHeaders, IfMatch, IfNoneMatch, ExpiryHeaders),
+    params(IdPath, KeyHeaders, IfMatch, IfNoneMatch, super::preconditions::IfQuery, ExpiryHeaders),
     request_body(content = Option<NewIncrement>, description = "Without a body, adds 1 to the whole value"),
     responses(
         (status = 200, description = "The number was changed", body = Incremented, headers(("ETag" = String))),
@@ -85,7 +85,7 @@ fn increment_of(request: &RestRequest) -> Result<ValueEdit, ApiError> {
 /// Applies a JSON merge patch (RFC 7396) to an object's value.
 #[cfg_attr(test, utoipa::path(
     patch, path = "/nomad/v1/objects/{id}", operation_id = "patchObject", tag = "objects",
-    params(IdPath, KeyHeaders, IfMatch, IfNoneMatch, ExpiryHeaders),
+    params(IdPath, KeyHeaders, IfMatch, IfNoneMatch, super::preconditions::IfQuery, ExpiryHeaders),
     request_body(content = serde_json::Value, content_type = "application/merge-patch+json",
                  description = "The members to set; null removes one", example = json!({ "hp": 9 })),
     responses(
@@ -103,7 +103,7 @@ pub async fn patch(call: &mut Call, request: &RestRequest) -> RestResult {
 /// Needs `Nomad-Ttl` or `Nomad-Expires`. The object gets a new `ETag`.
 #[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/objects/{id}/touch", operation_id = "touchObject", tag = "objects",
-    params(IdPath, KeyHeaders, IfMatch, IfNoneMatch, ExpiryHeaders),
+    params(IdPath, KeyHeaders, IfMatch, IfNoneMatch, super::preconditions::IfQuery, ExpiryHeaders),
     responses(
         (status = 204, description = "The expiry was set", headers(("ETag" = String))),
         (status = 400), (status = 404), (status = 412), (status = 422)

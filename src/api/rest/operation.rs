@@ -27,9 +27,10 @@ use crate::{
     batch::{self, Item, WarnedItem},
     edit::{self, EditRequest},
     error::ApiError,
-    transaction,
+    filter, transaction,
 };
 use nomad_core::{
+    filter::Filter,
     model::{
         change::Condition,
         edit::ValueEdit,
@@ -40,7 +41,7 @@ use nomad_core::{
     write::{ExpiryChange, Op, Write},
 };
 
-pub const WANTED: &str = r#"{"put":{"id":..,"value":..}}, {"get":{"id":..}}, or likewise delete, increment, patch, touch, move or heartbeat"#;
+pub const WANTED: &str = r#"{"put":{"id":..,"value":..}}, {"get":{"id":..}}, or likewise delete, deleteIf, increment, patch, touch, move or heartbeat"#;
 
 /// Maximum characters of a parser's message, which may quote the body.
 const REASON_CHARS_MAX: usize = 200;
@@ -60,6 +61,10 @@ pub enum NewOperation<'a> {
     /// Deletes an object. With `version` only that version is deleted.
     #[cfg_attr(test, schema(value_type = OldObject))]
     Delete(Members<'a>),
+    /// Deletes an object whose value meets the condition in `if`. Release 0.4.0 refuses this operation, but ignores an `if` in a `delete`.
+    #[serde(rename = "deleteIf")]
+    #[cfg_attr(test, schema(value_type = ConditionalDelete))]
+    DeleteIf(Members<'a>),
     /// Adds to an integer.
     #[cfg_attr(test, schema(value_type = BatchIncrement))]
     Increment(Members<'a>),
@@ -92,6 +97,12 @@ static BATCH_MOVE_MEMBERS: LazyLock<Vec<&str>> = LazyLock::new(|| {
 impl NewOperation<'_> {
     pub fn check_and_read(&self) -> Result<WarnedItem, ApiError> {
         let mut warnings = Vec::new();
+        if let Self::Get(members) | Self::Put(members) | Self::Delete(members) = self
+            && !matches!(members.string("if"), Ok(None))
+        {
+            let detail = "in a batch, only deleteIf, increment, patch and touch take if; use one of those, or a transaction";
+            return Err(ApiError::invalid("if", detail));
+        }
         let write = match self {
             Self::Get(members) => {
                 let warnings = members.check_names(NamedObject::NAMES)?;
@@ -107,6 +118,11 @@ impl NewOperation<'_> {
             Self::Delete(members) => {
                 warnings = members.check_names(OldObject::NAMES)?;
                 OldObject::read(members)?.into_write()
+            }
+            Self::DeleteIf(members) => {
+                members.refuse_unknown(ConditionalDelete::NAMES)?;
+                let ConditionalDelete { id, filter, version } = ConditionalDelete::read(members)?;
+                Ok(batch::with_filter(batch::delete(id, version), Some(filter)))
             }
             Self::Increment(members) => {
                 members.refuse_unknown(BatchIncrement::NAMES)?;
@@ -215,6 +231,14 @@ pub fn malformed(error: &serde_json::Error, advice: &str) -> ApiError {
 }
 
 impl Members<'_> {
+    fn value_condition(&self, name: &'static str) -> Result<Option<Filter>, ApiError> {
+        self.string(name)?.map(|text| filter::value_condition(name, &text)).transpose()
+    }
+
+    fn required_value_condition(&self, name: &'static str) -> Result<Filter, ApiError> {
+        filter::value_condition(name, &self.string(name)?.unwrap_or_default())
+    }
+
     /// Unlike in an object, 0 differs from absent.
     fn expiry(&self, name: &'static str) -> Result<Option<u64>, ApiError> {
         self.integer(name)?.map(|_| self.unsigned(name)).transpose()
@@ -242,15 +266,18 @@ members! {
         "version" => version: Option<Version> = version,
         /// The new expiry time, in Unix seconds; 0 = never, absent = unchanged.
         "ttl" => ttl: Option<u64> = expiry,
+        /// Change the object only if its value meets this condition, as in `where`. That needs the grant `read`.
+        #[cfg_attr(test, schema(value_type = Option<String>, min_length = 1, max_length = 4096))]
+        "if" => filter: Option<Filter> = value_condition,
     }
 }
 
 impl BatchIncrement {
     fn into_write(self) -> Result<Item, ApiError> {
-        let Self { id, by, pointer, min, max, must_exist, version, ttl } = self;
+        let Self { id, by, pointer, min, max, must_exist, version, ttl, filter } = self;
         let (value, must_exist) =
             (edit::increment(by, pointer, min, max), must_exist == Some(true));
-        EditRequest { id, value, ttl, version, must_exist }.into_item()
+        EditRequest { id, value, ttl, version, must_exist, filter }.into_item()
     }
 }
 
@@ -268,14 +295,17 @@ members! {
         "version" => version: Option<Version> = version,
         /// The new expiry time, in Unix seconds; 0 = never, absent = unchanged.
         "ttl" => ttl: Option<u64> = expiry,
+        /// Change the object only if its value meets this condition, as in `where`. That needs the grant `read`.
+        #[cfg_attr(test, schema(value_type = Option<String>, min_length = 1, max_length = 4096))]
+        "if" => filter: Option<Filter> = value_condition,
     }
 }
 
 impl BatchPatch {
     fn into_write(self) -> Result<Item, ApiError> {
-        let Self { id, patch, version, ttl } = self;
+        let Self { id, patch, version, ttl, filter } = self;
         let value = ValueEdit::Patch(patch);
-        EditRequest { id, value, ttl, version, must_exist: false }.into_item()
+        EditRequest { id, value, ttl, version, must_exist: false, filter }.into_item()
     }
 }
 
@@ -291,13 +321,17 @@ members! {
         /// Change only this version.
         #[cfg_attr(test, schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$"))]
         "version" => version: Option<Version> = version,
+        /// Change the object only if its value meets this condition, as in `where`. That needs the grant `read`.
+        #[cfg_attr(test, schema(value_type = Option<String>, min_length = 1, max_length = 4096))]
+        "if" => filter: Option<Filter> = value_condition,
     }
 }
 
 impl BatchTouch {
     fn into_write(self) -> Result<Item, ApiError> {
-        let Self { id, ttl, version } = self;
-        EditRequest { id, value: ValueEdit::Keep, ttl, version, must_exist: false }.into_item()
+        let Self { id, ttl, version, filter } = self;
+        EditRequest { id, value: ValueEdit::Keep, ttl, version, must_exist: false, filter }
+            .into_item()
     }
 }
 
@@ -419,8 +453,26 @@ impl OldObject {
 }
 
 members! {
-    /// A condition on an object's existence.
+    /// An object to delete if its value meets a condition.
+    pub struct ConditionalDelete {
+        /// The object's id.
+        #[cfg_attr(test, schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$"))]
+        "id" => id: ObjectId = id,
+        /// The condition, as in `where`. It needs the grant `read`.
+        #[cfg_attr(test, schema(value_type = String, min_length = 1, max_length = 4096))]
+        "if" => filter: Filter = required_value_condition,
+        /// Delete only this version.
+        #[cfg_attr(test, schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$"))]
+        "version" => version: Option<Version> = version,
+    }
+}
+
+members! {
+    /// Conditions on an object's existence and value.
     pub struct Existence {
+        /// Commit only if the object's value meets this condition, as in `where`. That needs the grant `read`.
+        #[cfg_attr(test, schema(value_type = Option<String>, min_length = 1, max_length = 4096))]
+        "if" => filter: Option<Filter> = value_condition,
         /// Commit only if the object exists; default false.
         "mustExist" => must_exist: Option<bool> = flag,
         /// Commit only if the object does not exist; default false.
@@ -456,8 +508,9 @@ macro_rules! with_existence {
                 self,
                 convert: impl FnOnce($base) -> Result<Item, ApiError>,
             ) -> Result<Item, ApiError> {
-                let Self(operation, Existence { must_exist, must_not_exist }) = self;
-                transaction::with_existence(convert(operation)?, must_exist == Some(true), must_not_exist == Some(true))
+                let Self(operation, Existence { filter, must_exist, must_not_exist }) = self;
+                let item = batch::with_filter(convert(operation)?, filter);
+                transaction::with_existence(item, must_exist == Some(true), must_not_exist == Some(true))
             }
         }
 

@@ -1,4 +1,4 @@
-//! `If-Match` and `If-None-Match` on writes (RFC 9110, section 13.2.2).
+//! `If-Match` and `If-None-Match` on writes (RFC 9110, section 13.2.2), and the parameter `if`.
 //!
 //! A write has one condition: a version, or that the object exists or is absent. So other
 //! preconditions are evaluated on the version that a refusal names, and the write is repeated.
@@ -9,13 +9,16 @@ use super::{
     common::{IfMatch, IfNoneMatch},
     compat::{missing, refused},
     etag::{self, Tags},
+    fields::parameters,
     request::RestRequest,
 };
 use crate::{
     backend::Call,
     error::{ApiError, ErrorCode},
+    filter,
 };
 use nomad_core::{
+    filter::Filter,
     group::StorageMode,
     model::{
         change::{Condition, WriteRefusal, Written},
@@ -27,8 +30,34 @@ use nomad_core::{
 /// Maximum attempts of a write whose object changes meanwhile.
 const ATTEMPTS_MAX: usize = 4;
 
+parameters! {
+    pub struct IfQuery in Query {
+        /// Write only if the object's value meets this condition, as in `where`; otherwise 412. The write is then safe, and also needs the grant `read`.
+        #[cfg_attr(test, param(value_type = Option<String>, min_length = 1, max_length = 4096, example = "state = 'free'"))]
+        "if" => filter: Option<Filter> = query_value_condition,
+    }
+}
+
+impl RestRequest {
+    fn query_value_condition(&self, name: &'static str) -> Result<Option<Filter>, ApiError> {
+        self.query(name)?.map(|text| filter::value_condition(name, &text)).transpose()
+    }
+
+    /// Fails if a read has the parameter that only the writes of its path take.
+    pub fn refuse_value_condition(&self) -> Result<(), ApiError> {
+        match self.has_query("if") {
+            true => Err(ApiError::invalid(
+                "query",
+                "a read takes no query parameter \"if\"; leave it out",
+            )),
+            false => Ok(()),
+        }
+    }
+}
+
 #[derive(Debug)]
 pub struct Preconditions {
+    filter: Option<Filter>,
     if_match: Option<Tags>,
     if_none_match: Option<Tags>,
     /// Whether the write may create the object.
@@ -62,7 +91,13 @@ impl Preconditions {
             // No object has this version, so the refusal names the current one.
             (_, Some(_)) => Condition::Version(Version::default()),
         };
-        Ok(Self { if_match, if_none_match, may_create, first })
+        Ok(Self {
+            filter: IfQuery::read(request)?.filter,
+            if_match,
+            if_none_match,
+            may_create,
+            first,
+        })
     }
 
     /// Executes a write. A failed precondition is 412; `If-Match` fails on a missing object too.
@@ -75,7 +110,8 @@ impl Preconditions {
     ) -> Result<Written, ApiError> {
         let mut condition = self.first;
         for _ in 0..ATTEMPTS_MAX {
-            let outcome = call.execute(id, make(condition).into(), mode.map(Into::into)).await;
+            let write = make(condition).with_filter(self.filter.clone());
+            let outcome = call.execute(id, write.into(), mode.map(Into::into)).await;
             condition = match outcome.written_or_refused()? {
                 Ok(written) => return Ok(written),
                 Err(refusal) => self.next_condition(id, refusal)?,

@@ -446,6 +446,7 @@ impl RestRequest {
             parts.extend(["nomad-position", "nomad-position-detail"].map(header));
         }
         if self.has_query("upsert")
+            || self.has_query("if")
             || self.matched_path.path.as_str().starts_with(trackers::url::PREFIX)
         {
             parts.push(self.query.as_bytes());

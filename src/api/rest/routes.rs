@@ -14,7 +14,9 @@ use super::{
     nearby::{self, FilterQuery},
     nodes, objects,
     ogc::{self, collections, items},
-    openapi, pipeline, positions, recovery, repair,
+    openapi, pipeline, positions,
+    preconditions::IfQuery,
+    recovery, repair,
     route::{
         BodyKind::{Area, Batch, Object, Raw, Saved, Small, SmallOrRaw},
         Endpoint, Route,
@@ -96,7 +98,7 @@ macro_rules! handler {
 routes! {
     API describes Operations:
 
-    "/nomad/v1/objects/{id}".body(Raw).except_suffixes(&["/location", "/home", "/position"]) {
+    "/nomad/v1/objects/{id}".body(Raw).query(&[IfQuery::NAMES]).except_suffixes(&["/location", "/home", "/position"]) {
         GET: READ => objects::get,
         HEAD: READ => objects::head,
         PUT: WRITE => objects::put,
@@ -104,8 +106,8 @@ routes! {
         DELETE: DELETE => objects::delete,
     }
     "/nomad/storage/get/{id}".except_values(&["health", "peer-ledger", "object-ledger"]) { GET: READ => compat::get }
-    "/nomad/v1/objects/{id}/increment".body(Small) { POST: WRITE => edits::increment }
-    "/nomad/v1/objects/{id}/touch" { POST: WRITE => edits::touch }
+    "/nomad/v1/objects/{id}/increment".body(Small).query(&[IfQuery::NAMES]) { POST: WRITE => edits::increment }
+    "/nomad/v1/objects/{id}/touch".query(&[IfQuery::NAMES]) { POST: WRITE => edits::touch }
     "/nomad/v1/objects/{id}/heartbeat".body(Small).query(&[positions::UpsertQuery::NAMES]) { POST: MOVE => heartbeats::post }
     "/nomad/v1/objects".query(&[listing::ListQuery::NAMES]) { GET: READ => listing::objects }
     "/nomad/v1/batch".body(Batch) { POST: OPERATE_OR_MOVE => batch::batch }

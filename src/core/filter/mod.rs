@@ -23,6 +23,10 @@ pub use self::{
     json::document,
     order::{Order, Ranking, SORT_KEY_BYTES_MAX, SortKey, Top},
 };
+use crate::model::{
+    change::{Change, WriteRefusal},
+    object::Object,
+};
 
 /// Maximum length of a filter or an order.
 pub const FILTER_BYTES_MAX: usize = 4_096;
@@ -81,6 +85,24 @@ impl Filter {
     pub fn matches(&self, value: &[u8]) -> bool {
         document(value).is_some_and(|document| self.0.1.is_true_of(document))
     }
+
+    /// Checks the filter as the condition of an operation.
+    pub(crate) fn check(&self, current: Option<&Object>) -> Result<(), WriteRefusal> {
+        match current.is_some_and(|object| self.matches(&object.value)) {
+            true => Ok(()),
+            false => Err(WriteRefusal::Unmatched { exists: current.is_some() }),
+        }
+    }
+}
+
+impl Change {
+    /// Like [`check`](Self::check), with the change's filter.
+    pub(crate) fn check_with_filter(&self, current: Option<&Object>) -> Result<(), WriteRefusal> {
+        self.check(current)?;
+        let Self::If(conditional) = self else { return Ok(()) };
+        let filter = Filter::parse(&conditional.filter);
+        filter.map_err(|_| WriteRefusal::Unmatched { exists: true })?.check(current)
+    }
 }
 
 impl PartialEq for Filter {
@@ -88,6 +110,8 @@ impl PartialEq for Filter {
         Arc::ptr_eq(&self.0, &other.0) || self.as_str() == other.as_str()
     }
 }
+
+impl Eq for Filter {}
 
 impl fmt::Debug for Filter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

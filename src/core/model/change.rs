@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::model::{
+    conditional_change::ConditionalChange,
     edit::{Edit, EditRefusal, ValueEdit},
     moves::{Move, Moves},
     object::{Object, ObjectId, Version, plain_bytes},
@@ -91,6 +92,8 @@ pub enum Change {
     Moves(Moves),
     /// Create an absent object as a snapshot has it. Since wire version 10.
     Restore(Box<Restored>),
+    /// Apply a change if the object's value matches a filter. Since wire version 11.
+    If(Box<ConditionalChange>),
 }
 
 /// An object of a snapshot (trigger rule 12).
@@ -234,6 +237,12 @@ pub enum WriteRefusal {
         "the object has no position, and a token with a speed limit cannot give it one; place it with another token"
     )]
     Unplaced,
+    /// The object does not match the filter that the operation has as its condition.
+    #[error("the condition in if does not hold: {}", if *.exists { "the value does not match" } else { "there is no object with this id" })]
+    Unmatched {
+        /// Whether there is an object.
+        exists: bool,
+    },
 }
 
 /// Reason why content is invalid.
@@ -313,9 +322,14 @@ impl From<Move> for Change {
 }
 
 impl Change {
+    /// Returns the change without its condition on the value.
+    pub fn without_filter(&self) -> &Self {
+        if let Self::If(conditional) = self { &conditional.change } else { self }
+    }
+
     /// Returns whether the change is a delete.
     pub fn is_delete(&self) -> bool {
-        matches!(self, Self::Delete { .. })
+        matches!(self.without_filter(), Self::Delete { .. })
     }
 
     /// Returns the expiry time that the change sets, if any.
@@ -328,6 +342,7 @@ impl Change {
             Self::Moves(moves) => {
                 moves.list.iter().filter_map(|it| it.edit.as_ref()?.expiry?).next_back()
             }
+            Self::If(conditional) => conditional.change.expires_at(),
             Self::Delete { .. } | Self::Move { .. } => None,
         }
     }
@@ -340,6 +355,10 @@ impl Change {
             Self::Move { .. } | Self::Moves(_) => Condition::Present,
             Self::CreateAt { .. } | Self::Restore(_) => Condition::Absent,
             Self::Edit(edit) => edit.condition,
+            Self::If(conditional) => match conditional.change.condition() {
+                Condition::Any => Condition::Present,
+                given => given,
+            },
         }
     }
 
@@ -356,6 +375,7 @@ impl Change {
             Self::CreateAt { spot, .. } => Some(spot),
             Self::Restore(restored) => restored.content.as_ref()?.spot.as_ref(),
             Self::Moves(moves) => moves.last_with_position()?.spot(),
+            Self::If(conditional) => conditional.change.spot(),
             Self::Delete { .. } | Self::Edit(_) => None,
         }
     }
@@ -398,15 +418,19 @@ impl Change {
             Self::Restore(restored) => {
                 restored.content.as_ref().map_or(0, |it| it.value.len()) + restored.tracking.len()
             }
+            Self::If(conditional) => conditional.filter.len() + conditional.change.value_bytes(),
             Self::Delete { .. } | Self::Move { .. } | Self::CreateAt { .. } => 0,
         }
     }
 
-    /// Checks the precondition against the `current` object.
+    /// Checks the precondition against the `current` object. Of a filter, it checks only that there is an object.
     ///
     /// # Errors
     /// Fails if the precondition does not hold, or if a delete finds no object.
     pub fn check(&self, current: Option<&Object>) -> Result<(), WriteRefusal> {
+        if matches!(self, Self::If(_)) && current.is_none() {
+            return Err(WriteRefusal::Unmatched { exists: false });
+        }
         self.condition().check(current)?;
         let needs_object =
             self.is_delete() || matches!(self, Self::Edit(edit) if !edit.may_create());
@@ -419,7 +443,8 @@ impl Change {
     /// # Errors
     /// Fails if the edit does not apply to the `current` object.
     pub fn resolve(&self, current: Option<&Object>) -> Result<(Self, Option<i64>), WriteRefusal> {
-        let Self::Edit(edit) = self else { return Ok((self.clone(), None)) };
+        let change = self.without_filter();
+        let Self::Edit(edit) = change else { return Ok((change.clone(), None)) };
         let (content, number) = edit.evaluate(current)?;
         Ok((Self::Write { content, condition: edit.condition }, number))
     }
@@ -455,7 +480,7 @@ impl Change {
                 return WriteDecision::Store { object, created: false };
             }
             (Self::Delete { .. } | Self::Move { .. }, _) => return WriteDecision::Remove,
-            (Self::Edit(_), _) => unreachable!("an edit is resolved to a write first"),
+            (Self::Edit(_) | Self::If(_), _) => unreachable!("such a change is resolved first"),
             (Self::Moves(_), _) => unreachable!("moves are applied one by one"),
         };
         let creation_time =

@@ -10,6 +10,7 @@ pub mod change;
 pub mod checksum;
 pub mod compact_bytes;
 pub mod concurrency_limit;
+pub mod conditional_change;
 pub mod date_time;
 pub mod durability;
 #[deny(missing_docs, reason = "part of the library API")]

@@ -127,6 +127,8 @@ pub enum Feature {
     ReportProblems,
     /// A group's table records that the group must not split, and its recovery from a lost majority.
     SplitPrevention,
+    /// An operation has a filter as its condition.
+    ValueConditions,
 }
 
 impl Feature {
@@ -172,6 +174,7 @@ impl Feature {
             | Self::SegmentCounts
             | Self::SplitPrevention
             | Self::UnindexedPrefixes
+            | Self::ValueConditions
             | Self::WriteLogs => 11,
         })
     }

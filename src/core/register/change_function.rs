@@ -323,7 +323,7 @@ impl Registers {
                 evaluation.results.push((*op, ended));
                 continue;
             }
-            if let Err(refusal) = change.check(current)
+            if let Err(refusal) = change.check_with_filter(current)
                 && !is_unrecoverable
             {
                 evaluation.results.push((*op, RegisterOutcome::Refused(refusal)));

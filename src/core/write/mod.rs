@@ -19,11 +19,15 @@ pub use self::{
     plan::{Plan, WriteDefaults, WriteMode},
     track::{TrackRound, track_rounds},
 };
-use crate::model::{
-    change::{Change, Condition, Content},
-    edit::{Edit, Increment, ValueEdit},
-    moves::{Heartbeat, Move, Report},
-    time::{Expiry, UnixMs, UnixSecs},
+use crate::{
+    filter::Filter,
+    model::{
+        change::{Change, Condition, Content},
+        conditional_change::ConditionalChange,
+        edit::{Edit, Increment, ValueEdit},
+        moves::{Heartbeat, Move, Report},
+        time::{Expiry, UnixMs, UnixSecs},
+    },
 };
 
 /// An operation on an object: alone, or in a batch or a transaction.
@@ -33,6 +37,9 @@ pub enum Op {
     Get(Condition),
     /// Only checks the condition.
     Check(Condition),
+    /// Like `Get`, if the value also matches. Only a transaction has this and the next.
+    GetIf(Condition, Filter),
+    CheckIf(Condition, Filter),
     Write(Write),
 }
 
@@ -43,6 +50,8 @@ pub struct Write {
     position: PositionChange,
     expiry: ExpiryChange,
     condition: Condition,
+    /// A condition on the value. A move has none.
+    filter: Option<Filter>,
     /// Whether the condition comes with the call, as for a create, and the client has not asked for it.
     is_condition_implied: bool,
     /// Whether a move creates an absent object.
@@ -107,9 +116,25 @@ impl Op {
     /// Returns the condition; `None` for a move, which has none of its own.
     pub fn condition_mut(&mut self) -> Option<&mut Condition> {
         match self {
-            Self::Get(condition) | Self::Check(condition) => Some(condition),
+            Self::Get(condition)
+            | Self::Check(condition)
+            | Self::GetIf(condition, _)
+            | Self::CheckIf(condition, _) => Some(condition),
             Self::Write(write) if write.is_move() => None,
             Self::Write(write) => Some(&mut write.condition),
+        }
+    }
+
+    /// Sets the condition on the value, if there is one.
+    #[must_use]
+    pub fn with_filter(self, filter: Option<Filter>) -> Self {
+        let Some(filter) = filter else { return self };
+        match self {
+            Self::Get(condition) | Self::GetIf(condition, _) => Self::GetIf(condition, filter),
+            Self::Check(condition) | Self::CheckIf(condition, _) => {
+                Self::CheckIf(condition, filter)
+            }
+            Self::Write(write) => write.with_filter(Some(filter)).into(),
         }
     }
 
@@ -127,7 +152,15 @@ impl From<Write> for Op {
 impl Write {
     fn new(value: ValueChange, condition: Condition) -> Self {
         let (position, expiry) = (PositionChange::Keep, ExpiryChange::Keep);
-        Self { value, position, expiry, condition, is_condition_implied: false, creates: false }
+        Self {
+            value,
+            position,
+            expiry,
+            condition,
+            filter: None,
+            is_condition_implied: false,
+            creates: false,
+        }
     }
 
     /// Creates or replaces an object.
@@ -198,6 +231,13 @@ impl Write {
         Self { is_condition_implied, ..self }
     }
 
+    /// Sets the condition on the value of a put, a delete or an edit.
+    #[must_use]
+    pub fn with_filter(self, filter: Option<Filter>) -> Self {
+        assert!(filter.is_none() || !self.is_move(), "a move has no condition");
+        Self { filter, ..self }
+    }
+
     pub fn condition(&self) -> Condition {
         self.condition
     }
@@ -232,7 +272,11 @@ impl Write {
     }
 
     /// Returns the change that a round or the outbox applies.
-    pub fn into_change(self) -> Change {
+    pub fn into_change(mut self) -> Change {
+        if let Some(filter) = self.filter.take() {
+            let filter = filter.as_str().into();
+            return Change::If(Box::new(ConditionalChange { filter, change: self.into_change() }));
+        }
         let Self { value, position, expiry, condition, creates, .. } = self;
         let is_move = position != PositionChange::Keep;
         let heartbeat = if let PositionChange::Heartbeat(it) = position { Some(it) } else { None };

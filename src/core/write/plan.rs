@@ -62,17 +62,21 @@ impl Write {
             | ValueChange::Increment(_) => true,
             ValueChange::Set(_) | ValueChange::Delete => false,
         };
+        let has_filter = self.filter.is_some();
         let grants: &[Verb] = match self.value {
             // An expiry can delete the object.
             _ if self.is_move() && is_edit => &[Verb::Move, Verb::Write],
             _ if self.is_move() => &[Verb::Move],
+            // The result of a filter, and that of an increment, show the value.
+            ValueChange::Delete if has_filter => &[Verb::Delete, Verb::Read],
             ValueChange::Delete => &[Verb::Delete],
-            // Its result and its refusals show the value.
+            _ if has_filter => &[Verb::Write, Verb::Read],
             ValueChange::Increment(_) => &[Verb::Write, Verb::Read],
             _ => &[Verb::Write],
         };
         let is_heartbeat = matches!(self.position, PositionChange::Heartbeat(_));
         let feature = match self.value {
+            _ if has_filter => Some(Feature::ValueConditions),
             ValueChange::ReplacingPatch { .. } => Some(Feature::ReplacingPatches),
             _ if is_heartbeat => Some(Feature::Heartbeats),
             ValueChange::Patch(_) if self.is_move() => Some(Feature::Moves),
@@ -80,7 +84,7 @@ impl Write {
         };
         let is_conditional = self.condition != Condition::Any && !self.is_condition_implied;
         let mode = match requested {
-            _ if is_edit || is_heartbeat => WriteMode::Safe,
+            _ if is_edit || is_heartbeat || has_filter => WriteMode::Safe,
             Some(WriteMode::Live) if !self.can_be_live() => WriteMode::Fast,
             Some(mode) => mode,
             None if is_conditional && defaults.has_safe_conditions => WriteMode::Safe,

@@ -16,13 +16,13 @@ use crate::bench::{
     workload::{ValuePool, Workload},
 };
 use nomad_proto::groupstorage::{
-    AddToGroupLedgerRequest, AddToGroupLedgerResponse, BatchRequest, BatchResponse,
+    AddToGroupLedgerRequest, AddToGroupLedgerResponse, BatchRequest, BatchResponse, BatchResult,
     DeleteObjectResponse, GetObjectResponse, HealthCheckResponse, HeartbeatRequest,
     HeartbeatResponse, IncrementRequest, IncrementResponse, ListObjectsRequest,
     ListObjectsResponse, PatchRequest, PatchResponse, PipelineRequest, PipelineResponse,
     PutObjectResponse, RemovePeerGroupLedgerRequest, RemovePeerGroupLedgerResponse, TouchRequest,
     TouchResponse, TransactionRequest, TransactionResponse, UpdateObjectResponse,
-    UpsertObjectRequest, UpsertObjectResponse,
+    UpsertObjectRequest, UpsertObjectResponse, WriteIfRequest,
     group_storage_service_server::{GroupStorageService, GroupStorageServiceServer},
 };
 
@@ -62,6 +62,7 @@ map_service! {
         patch(PatchRequest) -> PatchResponse;
         transaction(TransactionRequest) -> TransactionResponse;
         touch(TouchRequest) -> TouchResponse;
+        write_if(WriteIfRequest) -> BatchResult;
         heartbeat(HeartbeatRequest) -> HeartbeatResponse;
         list(ListObjectsRequest) -> Self::listStream;
         batch(BatchRequest) -> BatchResponse;

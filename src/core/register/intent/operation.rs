@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::{
+    filter::Filter,
     model::{
         change::{Change, Condition, WriteDecision, WriteRefusal, Written},
         hlc,
@@ -29,6 +30,10 @@ pub enum Operation {
     Check(Condition),
     /// Writes, deletes or edits the object.
     Change(Change),
+    /// Like `Get`, if the value also matches. This and the next exist since wire version 11.
+    GetIf(Condition, Filter),
+    /// Like `Check`, with a filter.
+    CheckIf(Condition, Filter),
 }
 
 /// The output of one operation of a committed transaction.
@@ -113,7 +118,7 @@ impl Operation {
     pub fn change(&self) -> Option<&Change> {
         match self {
             Self::Change(change) => Some(change),
-            Self::Get(_) | Self::Check(_) => None,
+            Self::Get(_) | Self::Check(_) | Self::GetIf(..) | Self::CheckIf(..) => None,
         }
     }
 
@@ -217,26 +222,31 @@ fn evaluate(
     (now, version): (UnixSecs, Version),
 ) -> Result<(OperationOutput, Option<Value>), WriteRefusal> {
     let current = value.object();
+    if let Operation::GetIf(_, filter) | Operation::CheckIf(_, filter) = operation {
+        filter.check(current)?;
+    }
     let change = match operation {
-        Operation::Get(condition) => {
+        Operation::Get(condition) | Operation::GetIf(condition, _) => {
             return condition
                 .check(current)
                 .map(|()| (OperationOutput::Read(current.cloned()), None));
         }
-        Operation::Check(condition) => {
+        Operation::Check(condition) | Operation::CheckIf(condition, _) => {
             let output = OperationOutput::Checked(current.map(|object| object.version));
             return condition.check(current).map(|()| (output, None));
         }
         Operation::Change(change) => change,
     };
     let removed = OperationOutput::Written(Written::Removed);
+    // Unlike a single delete, one without a condition needs no object.
+    match change {
+        Change::Delete { condition } => condition.check(current)?,
+        _ => change.check_with_filter(current)?,
+    }
     if change.is_delete() {
-        // Unlike a single delete, one without a condition needs no object.
-        change.condition().check(current)?;
         let exists = current.is_some() || !value.is_readable();
         return Ok((removed, exists.then_some(Value::Tombstone(Tombstone { version }))));
     }
-    change.check(current)?;
     let (resolved, number) = change.resolve(current)?;
     let WriteDecision::Store { object, created } = resolved.apply(id, current, now, version) else {
         return Ok((removed, None));

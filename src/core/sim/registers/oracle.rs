@@ -135,6 +135,9 @@ impl Oracle {
             ) => {
                 panic!("{id}: no client used an idempotency key")
             }
+            RegisterOutcome::Refused(WriteRefusal::Unmatched { .. }) => {
+                panic!("{id}: no client has a filter")
+            }
             RegisterOutcome::Refused(WriteRefusal::TooFar { .. } | WriteRefusal::Unplaced) => {
                 panic!("{id}: no client has a speed limit")
             }

@@ -71,6 +71,7 @@ fn condition_of(operation: &Operation) -> Condition {
     match operation {
         Operation::Get(condition) | Operation::Check(condition) => *condition,
         Operation::Change(change) => change.condition(),
+        Operation::GetIf(..) | Operation::CheckIf(..) => panic!("no operation has a filter"),
     }
 }
 
@@ -234,6 +235,7 @@ impl Slot {
             Some(Change::CreateAt { .. } | Change::Moves(_) | Change::Restore(_)) => {
                 panic!("no transaction has a recorded move")
             }
+            Some(Change::If(_)) => panic!("no operation has a filter"),
             Some(Change::Delete { .. }) => None,
             Some(Change::Write { content, .. }) => Some(Stored {
                 number: number_of(&content.value),

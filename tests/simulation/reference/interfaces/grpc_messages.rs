@@ -122,6 +122,7 @@ pub fn transaction_operation(operation: &Operation) -> storage::TransactionOpera
         InBatch::Patch(patch) => InTransaction::Patch(patch),
         InBatch::Increment(increment) => InTransaction::Increment(increment),
         InBatch::Touch(touch) => InTransaction::Touch(touch),
+        InBatch::WriteIf(_) => unreachable!("no operation has a filter"),
         InBatch::Move(_) | InBatch::Heartbeat(_) => unreachable!("a transaction has no moves"),
     };
     storage::TransactionOperation {
