@@ -1,6 +1,7 @@
 //! The JSON form of a trigger's event, which responses and webhooks share.
 
 use serde::Serialize;
+use serde_json::value::RawValue;
 
 use crate::rest::object_json::{AsText, Base64, PointJson};
 use nomad_core::trigger::{EventId, SubjectEvent};
@@ -20,7 +21,7 @@ pub struct TriggerEvent<'a> {
     kind: &'static str,
     /// The id of the object that the event is about.
     subject: &'a str,
-    /// The id of the fence; only for `enter`, `exit` and `dwell`.
+    /// The id of the fence; only for `enter`, `exit` and `dwell`, and not in an alert.
     #[serde(skip_serializing_if = "Option::is_none")]
     fence: Option<&'a str>,
     /// The subject's position at that time, if it is known.
@@ -40,6 +41,13 @@ pub struct TriggerEvent<'a> {
     /// For `dropped`, the number of events.
     #[serde(skip_serializing_if = "Option::is_none")]
     count: Option<u64>,
+    /// The trigger's `fields` that the subject's value had, by name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(value_type = Option<Object>))]
+    fields: Option<&'a RawValue>,
+    /// True if some were left out, because the fields may have 512 bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fields_truncated: Option<bool>,
 }
 
 impl<'a> TriggerEvent<'a> {
@@ -58,6 +66,8 @@ impl<'a> TriggerEvent<'a> {
             cause: event.cause.into(),
             sequence: event.sequence,
             count: (event.count > 0).then_some(event.count),
+            fields: event.fields.as_ref().and_then(|it| serde_json::from_str(&it.json).ok()),
+            fields_truncated: event.fields.as_ref().and_then(|it| it.is_truncated.then_some(true)),
         }
     }
 }

@@ -47,8 +47,9 @@ pub fn catalog(spec: TriggerSpec) -> Catalog {
     let (mut catalog, prefix) = (Catalog::default(), spec.fences.clone());
     let rule = RuleSet::default().put("t", spec, Version { time: 1, node: 1 }).unwrap();
     catalog.merge(vec![rule.into()]);
-    let fences = catalog.fences_mut(&prefix).unwrap();
-    fences.insert(square("f1", 1, 10.0));
-    fences.finish_loading(fences.index(Geometry::Plane));
+    if let Some(fences) = catalog.fences_mut(&prefix) {
+        fences.insert(square("f1", 1, 10.0));
+        fences.finish_loading(fences.index(Geometry::Plane));
+    }
     catalog
 }

@@ -60,6 +60,10 @@ pub struct TriggerEvent {
     pub time: UnixMs,
     /// For [`EventKind::Dropped`], the number of events; else 0.
     pub count: u64,
+    /// The trigger's [fields](Trigger::fields) that the subject's value had, as a JSON object.
+    pub fields: Option<String>,
+    /// Whether some were left out, because the fields may have 512 bytes.
+    pub has_truncated_fields: bool,
 }
 
 /// The result of [`Node::take_events`].
@@ -105,6 +109,21 @@ impl Trigger {
     /// Creates a trigger without fences, for the objects that have had no new position for this long.
     pub fn of_silence(subjects: impl Into<String>, after: Duration) -> Self {
         Self(Ok(TriggerSpec::of_silence(subjects, millis(after))))
+    }
+
+    /// Creates an alert: an object enters when its value begins to match, and exits when it ceases to. It needs no position.
+    pub fn of_values(subjects: impl Into<String>, filter: Filter) -> Self {
+        Self(Ok(TriggerSpec::of_values(subjects, filter)))
+    }
+
+    /// Applies each fence only to the subjects that this property of the fence names, as an id or a list of ids.
+    pub fn pair_by(self, property: impl Into<String>) -> Self {
+        self.with(|spec| spec.pair_by = Some(property.into()))
+    }
+
+    /// Makes the events carry up to eight members of their subject's value. A dot leads to a nested member.
+    pub fn fields(self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.with(|spec| spec.fields = names.into_iter().map(Into::into).collect())
     }
 
     /// Adds an event for each subject that has had no new position for this long, and one for its next position.
@@ -198,8 +217,22 @@ impl TriggerStatus {
 impl TriggerEvent {
     fn of(stored: SubjectEvent) -> Self {
         let id = stored.id().to_string();
-        let Event { sequence, kind, cause, fence, spot, time, count, .. } = stored.event;
-        Self { id, subject: stored.subject, sequence, kind, cause, fence, spot, time, count }
+        let Event { sequence, kind, cause, fence, spot, time, count, fields, .. } = stored.event;
+        let has_truncated_fields = fields.as_ref().is_some_and(|it| it.is_truncated);
+        let fields = fields.map(|it| it.json.to_string());
+        Self {
+            id,
+            subject: stored.subject,
+            sequence,
+            kind,
+            cause,
+            fence,
+            spot,
+            time,
+            count,
+            fields,
+            has_truncated_fields,
+        }
     }
 }
 

@@ -168,7 +168,7 @@ impl ServiceCall {
                     spec.subjects
                 )));
             }
-            for fence in log.visited_fences() {
+            for fence in log.visited_fences().filter(|_| rule.spec.has_fences()) {
                 let ((object, _), _) =
                     self.fetch(Tier::Group, fence, Some(RetrievalMode::Safe)).await?;
                 versions.extend(object.map(|object| (object.id, object.version)));

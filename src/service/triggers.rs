@@ -228,6 +228,9 @@ impl ServiceCall {
         self.service.await_group(self.cx).await?;
         self.ensure_supported(Feature::Triggers)?;
         self.ensure_filter_supported(spec.filter.as_ref())?;
+        if spec.has_fleet_options() {
+            self.ensure_supported(Feature::FleetTriggers)?;
+        }
         if spec.silent_ms > 0 {
             self.ensure_supported(Feature::Silence)?;
         }

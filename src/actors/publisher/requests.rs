@@ -213,7 +213,7 @@ impl PublisherArgs {
         } else if lacks(Feature::Silence) {
             record.tracking = record.tracking.downgraded();
         } else if !network.table.as_ref().is_some_and(|it| it.supports(Feature::CompactHistory)) {
-            record.tracking = record.tracking.with_plain_lists();
+            record.tracking = record.tracking.in_plain_formats();
         }
         HashedCopy::new(record)
     }

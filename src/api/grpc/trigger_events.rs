@@ -139,5 +139,7 @@ fn encode(whole: SubjectEvent) -> TriggerEvent {
         cause: <&str>::from(event.cause).to_owned(),
         sequence: event.sequence,
         count: event.count,
+        fields_truncated: event.fields.as_ref().is_some_and(|it| it.is_truncated),
+        fields: event.fields.map(|it| it.json.to_string()).unwrap_or_default(),
     }
 }

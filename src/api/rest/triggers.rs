@@ -1,6 +1,6 @@
 //! Endpoints for triggers and their events.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use http::{Method, StatusCode};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -78,13 +78,22 @@ pub struct NewTrigger {
     /// The prefix of the objects that move. It cannot change.
     #[cfg_attr(test, schema(min_length = 1))]
     subjects: String,
-    /// The prefix of the objects whose values are the areas, in GeoJSON. It cannot change. With `silentMs`, it may be
+    /// The prefix of the objects whose values are the areas, in GeoJSON. It cannot change. With `silentMs` or `where`, it may be
     /// omitted or empty.
     #[serde(default)]
     fences: String,
+    /// A property of the fences. Each fence then applies only to the subjects that this property names, as an id or a list of ids.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(min_length = 1, max_length = 64))]
+    pair_by: Option<String>,
+    /// Up to eight members of a subject's value that its events carry. A dot leads to a nested member.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(max_items = 8))]
+    fields: Option<Vec<String>>,
     /// A condition on a subject's value, as in a query. One that does not meet it is in no fence, and does not become silent.
+    /// Without `fences` and `silentMs`, the trigger is an alert: a subject enters when it begins to match, and exits when it ceases to.
     r#where: Option<String>,
-    /// The kinds of events, by default all that apply: `enter` and `exit` with `fences`, `dwell` with `dwellMs`, and
+    /// The kinds of events, by default all that apply: `enter` and `exit` with `fences` and in an alert, `dwell` with `dwellMs`, and
     /// `silent` and `resumed` with `silentMs`.
     kinds: Option<Vec<String>>,
     /// The stay after which a visit has a `dwell` event; at most 30 days.
@@ -133,6 +142,8 @@ impl NewTrigger {
         Self {
             subjects: spec.subjects.clone(),
             fences: spec.fences.clone(),
+            pair_by: spec.pair_by.clone(),
+            fields: (!spec.fields.is_empty()).then(|| spec.fields.iter().cloned().collect()),
             r#where: spec.filter.clone().map(String::from),
             kinds: Some(spec.kinds.iter().map(|kind| <&str>::from(kind).to_owned()).collect()),
             dwell_ms: Some(spec.dwell_ms).filter(|ms| *ms > 0),
@@ -198,6 +209,8 @@ impl NewTrigger {
         let spec = TriggerSpec {
             subjects: self.subjects,
             fences: self.fences,
+            pair_by: self.pair_by,
+            fields: self.fields.into_iter().flatten().collect(),
             filter: filter::condition(&self.r#where.unwrap_or_default())?,
             kinds,
             dwell_ms,
@@ -226,6 +239,13 @@ pub struct Trigger<'a> {
     subjects: &'a str,
     /// The prefix of the objects whose values are the areas; empty if there are none.
     fences: &'a str,
+    /// The property by which a fence names its subjects.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pair_by: Option<&'a str>,
+    /// The members of a subject's value that its events carry; absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(value_type = Option<Vec<String>>))]
+    fields: Option<&'a BTreeSet<String>>,
     /// The condition on a subject's value.
     #[serde(skip_serializing_if = "Option::is_none")]
     r#where: Option<&'a str>,
@@ -322,6 +342,8 @@ impl<'a> Trigger<'a> {
             name: &rule.name,
             subjects: &spec.subjects,
             fences: &spec.fences,
+            pair_by: spec.pair_by.as_deref(),
+            fields: Some(&spec.fields).filter(|names| !names.is_empty()),
             r#where: spec.filter.as_ref().map(|filter| filter.as_str()),
             kinds: spec.kinds.iter().map(Into::into).collect(),
             dwell_ms: spec.dwell_ms,

@@ -528,10 +528,10 @@ fn flush_raises_the_format_only_once_all_nodes_read_it() {
         home.format = format;
         assert!(home.record(NOW - 1_000 * n));
         assert_eq!(
-            home.tracking == home.tracking.with_plain_lists(),
+            home.tracking == home.tracking.in_plain_formats(),
             format == SampleFormat::Plain
         );
-        home.tracking = home.tracking.with_plain_lists();
+        home.tracking = home.tracking.in_plain_formats();
         home.run(Update::flush(home.subject())).unwrap();
         assert!(home.segments.values().map(|it| it.value[0]).eq([format as u8]));
     }

@@ -338,7 +338,7 @@ impl GroupRequest {
             !matches!(it.effect, RecordedEffect::Arrived | RecordedEffect::Heartbeat { .. })
         });
         tracking = match supports(Feature::Silence) {
-            true => tracking.with_plain_lists(),
+            true => tracking.in_plain_formats(),
             false => tracking.downgraded(),
         };
         if !supports(Feature::Moves) {

@@ -129,6 +129,8 @@ pub enum Feature {
     SplitPrevention,
     /// An operation has a filter as its condition.
     ValueConditions,
+    /// A trigger pairs fences with subjects, alerts on values, or has fields in its events.
+    FleetTriggers,
 }
 
 impl Feature {
@@ -164,6 +166,7 @@ impl Feature {
             Self::CarriedState
             | Self::CompactHistory
             | Self::CopyRefreshes
+            | Self::FleetTriggers
             | Self::Heartbeats
             | Self::HistoryRefusals
             | Self::Reachability

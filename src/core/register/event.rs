@@ -328,7 +328,7 @@ impl RegisterOutcome {
     pub fn downgraded(self) -> Self {
         match self {
             Self::HistoryFull => Self::Declined { reason: HistoryFull.to_string() },
-            Self::Tracked(tracking) => Self::Tracked(tracking.with_plain_lists()),
+            Self::Tracked(tracking) => Self::Tracked(tracking.in_plain_formats()),
             outcome => outcome,
         }
     }

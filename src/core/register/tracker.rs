@@ -57,7 +57,7 @@ impl<'a> Tracker<'a> {
     /// Adds the logs of another register (trigger rule 15). Returns `false` if the pending list has no room.
     pub fn unite(&mut self, brought: &Tracking, arrival: Arrival<'_>, value: &Value) -> bool {
         // The logs may come from a group that was upgraded before this one.
-        let plain = (self.format == SampleFormat::Plain).then(|| brought.with_plain_lists());
+        let plain = (self.format == SampleFormat::Plain).then(|| brought.in_plain_formats());
         let brought = plain.as_ref().unwrap_or(brought);
         self.tracking.united(brought, arrival).map(|union| self.take(union, value)).is_some()
     }

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::{
-    FenceSet, Rule, RuleSet, TriggerFaults, samples::SegmentPrefixes, silence::Availability,
+    EventFields, FenceSet, Rule, RuleSet, TriggerFaults, samples::SegmentPrefixes,
+    silence::Availability,
 };
 use crate::{
     model::{
@@ -200,7 +201,9 @@ impl Catalog {
     pub fn is_same_place(&self, id: &ObjectId, a: Option<Position>, b: Option<Position>) -> bool {
         let is_same = |rule: &Arc<Rule>| {
             let Some(fences) = self.loaded_fences(rule) else { return !rule.spec.has_fences() };
-            fences.is_same_place(a, b, rule.spec.exit_buffer)
+            fences.is_same_place(a, b, rule.spec.exit_buffer, |fence| {
+                fence.counts_for(id, &rule.spec)
+            })
         };
         a == b || !self.may_be_covered(id) && self.covering(id).all(is_same)
     }
@@ -211,17 +214,22 @@ impl Catalog {
         self.is_same_place(id, at(a), at(b)) && self.matches_alike(id, a, b)
     }
 
-    /// Returns whether a trigger with a filter has the object as a subject.
+    /// Returns whether a trigger with a filter or with fields has the object as a subject.
     pub fn has_filter(&self, id: &ObjectId) -> bool {
-        self.covering(id).any(|rule| rule.spec.filter.is_some())
+        self.covering(id).any(|rule| rule.spec.filter.is_some() || !rule.spec.fields.is_empty())
     }
 
-    /// Returns whether each trigger's filter has the same result for two values of an object.
+    /// Returns whether each trigger's filter has the same result for two values of an object, and its events the same fields.
     pub fn matches_alike(&self, id: &ObjectId, a: Option<&Object>, b: Option<&Object>) -> bool {
-        let mut filters = self.covering(id).filter_map(|rule| rule.spec.filter.as_ref());
-        filters.all(|filter| {
-            let matches = |object: &Object| filter.matches(&object.value);
-            a.is_some_and(matches) == b.is_some_and(matches)
+        self.covering(id).map(|rule| &rule.spec).all(|spec| {
+            let matches = |object: Option<&Object>| {
+                spec.filter
+                    .as_ref()
+                    .zip(object)
+                    .is_some_and(|(filter, it)| filter.matches(&it.value))
+            };
+            let fields = |object: Option<&Object>| EventFields::of(&object?.value, &spec.fields);
+            matches(a) == matches(b) && fields(a) == fields(b)
         })
     }
 }

@@ -8,7 +8,8 @@ use std::{borrow::Cow, sync::Arc};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    Catalog, Cause, Event, EventKind, Fence, FenceSet, Rule, Tracking, TriggerLog, TriggerSpec,
+    Catalog, Cause, Event, EventFields, EventKind, Fence, FenceSet, Rule, Tracking, TriggerLog,
+    TriggerSpec,
     rule::RETENTION_MAX_MS,
     silence::{Silence, SilenceEvent},
     tracking::{EVENT_BYTES_MAX, EVENTS_MAX, EXITS_MAX, VISIT_BYTES_MAX, Visit},
@@ -62,7 +63,10 @@ impl Catalog {
             editor.expire_events();
             let grace_end = self.availability.grace_end(editor.rule, seen.now);
             editor.change_silence(|silence, spec, seen| silence.advance(spec, seen, grace_end));
-            editor.compare(self.loaded_fences(editor.rule));
+            match editor.rule.spec.is_alert() {
+                true => editor.compare_value(),
+                false => editor.compare(self.loaded_fences(editor.rule)),
+            }
         });
         let dropped = advance.dropped + dropped.unwrap_or(0);
         Advance { tracking: advance.tracking.or(taken_over), dropped, ..advance }
@@ -192,6 +196,7 @@ impl TriggerLog {
             time: seen.now,
             stored_at: seen.now,
             count: 0,
+            fields: None,
         }
     }
 
@@ -226,13 +231,23 @@ impl Editor<'_> {
 
     fn push(&mut self, kind: EventKind, cause: Cause, fence: Option<ObjectId>, time: UnixMs) {
         if kind.is_notice() || self.rule.spec.kinds.contains(&kind) {
-            let (seen, log) = (self.seen, self.log_mut());
+            let seen = self.seen;
+            let object = seen.object.filter(|_| !kind.is_notice());
+            let fields = object.and_then(|it| EventFields::of(&it.value, &self.rule.spec.fields));
+            // The visit of an alert has the subject in place of a fence.
+            let fence = fence.filter(|fence| fence != seen.id);
+            let log = self.log_mut();
             log.sequence += 1;
             // A move that shows a stay is later than the end of the dwell time, and may lie outside.
             let is_current = kind != EventKind::Dwell || seen.cause != Cause::Moved;
             let spot = seen.object.and_then(Object::spot).filter(|_| is_current).cloned();
-            let event =
-                Event { fence, spot, time, ..log.new_event(log.sequence, (kind, cause), &seen) };
+            let event = Event {
+                fence,
+                spot,
+                time,
+                fields,
+                ..log.new_event(log.sequence, (kind, cause), &seen)
+            };
             log.events.reserve_exact(1);
             log.events.push(event);
         }
@@ -267,12 +282,36 @@ impl Editor<'_> {
         }
     }
 
+    /// Trigger rule 18.
+    fn compare_value(&mut self) {
+        let Observation { id, object, cause, time, now, .. } = self.seen;
+        let filter = object.zip(self.rule.spec.filter.as_ref());
+        let matches = filter.is_some_and(|(object, filter)| filter.matches(&object.value));
+        // The patch of a report has changed the value.
+        let cause = if cause == Cause::Moved { Cause::Filter } else { cause };
+        self.add_dwells();
+        if !matches {
+            self.exit_all(cause);
+        } else if self.visits().is_empty() {
+            let version = Version::default();
+            let visit = Visit {
+                fence: id.clone(),
+                version,
+                since: time,
+                stored_at: now,
+                has_dwelled: false,
+            };
+            self.log_mut().visits.push(visit);
+            self.push(EventKind::Enter, cause, None, time);
+        }
+    }
+
     /// `fences` is `None` while they are loading. Only what needs none is decided then.
     fn compare(&mut self, fences: Option<&FenceSet>) {
         let Observation { id, object, cause, .. } = self.seen;
         let at = object.and_then(Object::spot).map(|spot| spot.at);
-        let mut inside = at.zip(fences).map(|(at, it)| it.containing(at)).unwrap_or_default();
-        inside.retain(|fence| fence.id != *id);
+        let counts = |fence: &Fence| fence.counts_for(id, &self.rule.spec);
+        let inside = at.zip(fences).map(|(at, it)| it.containing(at, counts)).unwrap_or_default();
         if inside.is_empty() && self.visits().is_empty() {
             return;
         }
@@ -282,6 +321,8 @@ impl Editor<'_> {
         match (at, fences) {
             (Some(_), _) if !matches => self.exit_all(Cause::Filter),
             (None, _) => self.exit_all(cause),
+            // The trigger has been an alert.
+            _ if !self.rule.spec.has_fences() => self.exit_all(Cause::Area),
             (Some(at), Some(fences)) => {
                 self.add_exits(fences, at, &inside);
                 self.add_entries(fences, &inside);
@@ -337,11 +378,14 @@ impl Editor<'_> {
     }
 
     fn add_exits(&mut self, fences: &FenceSet, at: Position, inside: &[&Fence]) {
-        let buffer = self.rule.spec.exit_buffer;
+        let spec = &self.rule.spec;
+        let buffer = spec.exit_buffer;
+        let subject = self.seen.id;
+        let counting = |id: &ObjectId| fences.get(id).filter(|it| it.counts_for(subject, spec));
         let is_outside = |visit: &&Visit| {
             inside.iter().all(|fence| fence.id != visit.fence)
                 && (buffer == 0.0
-                    || fences.get(&visit.fence).is_none_or(|it| !it.is_near(at, buffer)))
+                    || counting(&visit.fence).is_none_or(|it| !it.is_near(at, buffer)))
         };
         let left: Vec<_> = self.visits().iter().filter(is_outside).cloned().collect();
         for visit in left {
@@ -354,7 +398,7 @@ impl Editor<'_> {
                 log.exits.push((fence.clone(), known));
             }
             // A new value that still matches is no reason to leave.
-            let is_moved = self.seen.cause == Cause::Moved && fences.get(fence).is_some();
+            let is_moved = self.seen.cause == Cause::Moved && counting(fence).is_some();
             let cause = if is_moved { Cause::Moved } else { Cause::Area };
             self.push_exit(cause, visit);
         }

@@ -6,7 +6,7 @@ use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde::{Deserialize, Serialize};
 use strum::{EnumString, IntoStaticStr};
 
-use super::TriggerError;
+use super::{EventFields, TriggerError};
 use crate::model::{hex, object::ObjectId, position::Spot, time::UnixMs, truncate::truncate};
 
 /// The kind of a trigger's event.
@@ -27,9 +27,9 @@ use crate::model::{hex, object::ObjectId, position::Spot, time::UnixMs, truncate
 #[strum(serialize_all = "lowercase")]
 #[non_exhaustive]
 pub enum EventKind {
-    /// The subject has entered a fence.
+    /// The subject has entered a fence, or has begun to match an alert.
     Enter,
-    /// It has left a fence.
+    /// It has left a fence, or has ceased to match.
     Exit,
     /// It has stayed in a fence for the dwell time.
     Dwell,
@@ -88,6 +88,7 @@ pub enum Cause {
 
 /// An event as its subject's register stores it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "EncodedEvent", into = "EncodedEvent")]
 pub struct Event {
     /// Random, so that no id is used again after a purge or an adoption.
     pub key: u64,
@@ -103,13 +104,74 @@ pub struct Event {
     pub stored_at: UnixMs,
     /// For a `dropped` event, how many were; else 0.
     pub count: u64,
+    /// Set if the trigger has fields, and the subject exists.
+    pub fields: Option<EventFields>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "Event")]
+struct EncodedEvent {
+    key: u64,
+    sequence: u64,
+    kind: EventKind,
+    cause: Cause,
+    fence: EncodedFence,
+    spot: Option<Spot>,
+    time: UnixMs,
+    stored_at: UnixMs,
+    count: u64,
+}
+
+// The first two variants have the bytes of an `Option`. The last exists since wire version 11.
+#[derive(Serialize, Deserialize)]
+enum EncodedFence {
+    None,
+    Some(ObjectId),
+    WithFields(Option<ObjectId>, EventFields),
+}
+
+impl From<Event> for EncodedEvent {
+    fn from(
+        Event { key, sequence, kind, cause, fence, spot, time, stored_at, count, fields }: Event,
+    ) -> Self {
+        let fence = match fields {
+            Some(fields) => EncodedFence::WithFields(fence, fields),
+            None => fence.map_or(EncodedFence::None, EncodedFence::Some),
+        };
+        Self { key, sequence, kind, cause, fence, spot, time, stored_at, count }
+    }
+}
+
+impl From<EncodedEvent> for Event {
+    fn from(
+        EncodedEvent { key, sequence, kind, cause, fence, spot, time, stored_at, count }: EncodedEvent,
+    ) -> Self {
+        let bare = Self {
+            key,
+            sequence,
+            kind,
+            cause,
+            fence: None,
+            spot,
+            time,
+            stored_at,
+            count,
+            fields: None,
+        };
+        match fence {
+            EncodedFence::None => bare,
+            EncodedFence::Some(fence) => Self { fence: Some(fence), ..bare },
+            EncodedFence::WithFields(fence, fields) => Self { fence, fields: Some(fields), ..bare },
+        }
+    }
 }
 
 impl Event {
     /// Returns an upper bound on the encoded size.
     pub(super) fn size_bytes(&self) -> usize {
         let fence = self.fence.as_ref().map_or(0, |fence| fence.as_str().len());
-        80 + fence + self.spot.as_ref().map_or(0, |spot| spot.detail.len())
+        let fields = self.fields.as_ref().map_or(0, |fields| 4 + fields.json.len());
+        80 + fence + fields + self.spot.as_ref().map_or(0, |spot| spot.detail.len())
     }
 }
 
@@ -132,6 +194,7 @@ impl SubjectEvent {
             time: UnixMs(0),
             stored_at: UnixMs(0),
             count: 0,
+            fields: None,
         };
         Self { subject: subject.clone(), event }
     }

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use rstar::{AABB, Envelope as _, RTree, RTreeObject, SelectionFunction};
 use serde::{Deserialize, Serialize};
 
+use super::{TriggerSpec, pairing::NamedSubjects};
 use crate::{
     model::{
         object::{ObjectId, Version},
@@ -41,6 +42,7 @@ pub struct Fence {
     area: Result<PreparedArea, Box<str>>,
     /// Whether it has only points and lines without a radius.
     is_bare: bool,
+    named: NamedSubjects,
 }
 
 const BARE: &str = "it has only points or lines without a radius, so only a position exactly on them is inside; \
@@ -60,7 +62,13 @@ impl Fence {
         };
         let is_bare = area.as_ref().is_ok_and(|area| !area.has_surface());
         let area = area.map(Into::into).map_err(|it| it.to_string().into());
-        Self { id, version, area, is_bare }
+        Self { id, version, area, is_bare, named: NamedSubjects::of(value) }
+    }
+
+    /// Returns whether the fence applies to a subject of a trigger (trigger rule 17).
+    pub(super) fn counts_for(&self, subject: &ObjectId, spec: &TriggerSpec) -> bool {
+        self.id != *subject
+            && spec.pair_by.as_ref().is_none_or(|property| self.named.contains(property, subject))
     }
 
     /// Returns why the fence is invalid.
@@ -234,22 +242,28 @@ impl FenceSet {
         self.get(id).map(|fence| fence.version).max(self.confirmed.get(id).copied())
     }
 
-    /// Returns the fences that contain a point, sorted by id.
-    pub(super) fn containing(&self, at: Position) -> Vec<&Fence> {
+    /// Returns the fences that count and contain a point, sorted by id.
+    pub(super) fn containing(&self, at: Position, counts: impl Fn(&Fence) -> bool) -> Vec<&Fence> {
         let leaves = self.tree.locate_in_envelope_intersecting(AABB::from_point([at.x, at.y]));
-        sorted(leaves.map(|leaf| &*leaf.1).filter(|fence| fence.is_near(at, 0.0)).collect())
+        sorted(
+            leaves
+                .map(|leaf| &*leaf.1)
+                .filter(|fence| counts(fence) && fence.is_near(at, 0.0))
+                .collect(),
+        )
     }
 
-    /// Returns whether two positions are in the same fences, and within `distance` of the same.
+    /// Returns whether two positions are in the same of the fences that count, and within `distance` of the same.
     pub(super) fn is_same_place(
         &self,
         a: Option<Position>,
         b: Option<Position>,
         distance: f64,
+        counts: impl Fn(&Fence) -> bool,
     ) -> bool {
         let is_alike = |Leaf(_, fence): &Leaf, distance| {
             let is_near = |at| fence.is_near(at, distance);
-            a.is_some_and(is_near) == b.is_some_and(is_near)
+            !counts(fence) || a.is_some_and(is_near) == b.is_some_and(is_near)
         };
         let around = |at| widened(self.geometry, Bounds { min: at, max: at }, distance);
         self.tree

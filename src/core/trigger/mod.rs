@@ -7,9 +7,11 @@
 //! | `spec_format` | the encoding of a rule |
 //! | `webhook` | the options of a trigger's webhook |
 //! | `fences` | the areas under one prefix, with an index |
+//! | `pairing` | the subjects that a fence names |
 //! | `follower` | keeps them equal to their objects |
 //! | `catalog` | the rules and their fences, as an input of rounds |
 //! | `event`, `tracking` | what a subject's register stores |
+//! | `event_fields` | the members of a value that an event carries |
 //! | `evaluation` | the events that follow from a subject's state |
 //! | `union` | unites the logs that a subject has had in two places |
 //! | `silence` | when a subject is silent |
@@ -28,10 +30,12 @@ mod coverage;
 mod dispatcher;
 mod evaluation;
 mod event;
+mod event_fields;
 mod fences;
 mod follower;
 mod lineage;
 mod message;
+mod pairing;
 mod recording;
 mod rule;
 pub(crate) mod samples;
@@ -52,6 +56,7 @@ pub use self::{
     },
     evaluation::{Advance, Doubt, Observation},
     event::{Cause, Event, EventId, EventKind, SubjectEvent},
+    event_fields::{EVENT_FIELDS_BYTES_MAX, EventFields},
     fences::{Fence, FenceIndex, FenceRecord, FenceSet},
     follower::{FenceChange, FenceRead, Follower, FollowerEffect, FollowerEvent},
     lineage::RuleLineage,

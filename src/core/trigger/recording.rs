@@ -248,12 +248,6 @@ impl Tracking {
         self.with_list(|log| Some(log.state.pending.as_ref()?.followed_by(tail)))
     }
 
-    /// Returns what releases before wire version 11 can read.
-    #[must_use]
-    pub fn with_plain_lists(&self) -> Self {
-        self.with_list(|log| Some(log.state.pending.as_ref()?.in_format(SampleFormat::Plain)))
-    }
-
     /// Returns the tracking with the lists that `replace` returns.
     fn with_list(&self, replace: impl Fn(&TriggerLog) -> Option<Pending>) -> Self {
         let logs = self.logs().iter().map(|log| match replace(log) {

@@ -1,13 +1,16 @@
 //! A trigger's definition, and the set of rules that all nodes converge on (trigger rule 2).
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    EventKind, RuleExchange, RuleLineage, TriggerResponse, Webhook,
+    EventKind, RuleExchange, RuleLineage, TriggerResponse, Webhook, event_fields,
     lineage::MergedRules,
     spec_format::{EncodedRule, EncodedSpec},
 };
@@ -45,8 +48,12 @@ pub const RULE_OPTIONS: SetOptions =
 pub struct TriggerSpec {
     /// The prefix of the objects that move.
     pub subjects: String,
-    /// The prefix of the objects whose values are the areas; empty if the trigger reports only silence.
+    /// The prefix of the objects whose values are the areas; empty if the trigger reports only silence, or is an alert.
     pub fences: String,
+    /// The property by which a fence names the subjects that it applies to; `None` = each applies to all.
+    pub pair_by: Option<String>,
+    /// The members of a subject's value that its events carry.
+    pub fields: BTreeSet<String>,
     /// A subject whose value does not match is in no fence.
     pub filter: Option<Filter>,
     /// The kinds of events to store, besides the notices.
@@ -121,6 +128,7 @@ impl Rule {
                 || spec.silent_ms > 0
                 || spec.history.is_some();
             (!follows_deletion || *state == RuleState::Deleted)
+                && !spec.has_fleet_options()
                 && (has_all_options || !has_newer_options)
         });
     }
@@ -189,6 +197,8 @@ impl TriggerSpec {
         Self {
             subjects: subjects.into(),
             fences: fences.into(),
+            pair_by: None,
+            fields: BTreeSet::new(),
             filter: None,
             kinds: vec![EventKind::Enter, EventKind::Exit],
             dwell_ms: 0,
@@ -205,11 +215,16 @@ impl TriggerSpec {
         Self { silent_ms, ..Self::new(subjects, "") }.with_default_kinds()
     }
 
+    /// Returns a trigger without fences, for subjects that begin and cease to match.
+    pub fn of_values(subjects: impl Into<String>, filter: Filter) -> Self {
+        Self { filter: Some(filter), ..Self::new(subjects, "") }
+    }
+
     /// Selects all kinds of events that the other options provide for.
     #[must_use]
     pub fn with_default_kinds(mut self) -> Self {
         self.kinds.clear();
-        if self.has_fences() {
+        if self.has_fences() || self.is_alert() {
             self.kinds.extend([EventKind::Enter, EventKind::Exit]);
         }
         if self.dwell_ms > 0 {
@@ -225,6 +240,16 @@ impl TriggerSpec {
         !self.fences.is_empty()
     }
 
+    /// Returns whether a subject enters when its value matches, wherever it is (trigger rule 18).
+    pub fn is_alert(&self) -> bool {
+        !self.has_fences() && self.silent_ms == 0 && self.filter.is_some()
+    }
+
+    /// Returns whether the trigger needs [`Feature::FleetTriggers`].
+    pub fn has_fleet_options(&self) -> bool {
+        self.is_alert() || self.pair_by.is_some() || !self.fields.is_empty()
+    }
+
     /// Validates all but the webhook's URL, which depends on the node's configuration.
     pub fn check(&self) -> Result<(), TriggerError> {
         if let Some(history) = &self.history {
@@ -232,9 +257,10 @@ impl TriggerSpec {
         }
         let invalid = |field, reason: String| Err(TriggerError::invalid(field, reason));
         let needs_fences = self.has_fences()
-            || self.silent_ms == 0
             || self.exit_buffer != 0.0
-            || !self.kinds.iter().all(|kind| kind.is_of_silence());
+            || self.pair_by.is_some()
+            || !self.is_alert()
+                && (self.silent_ms == 0 || !self.kinds.iter().all(|kind| kind.is_of_silence()));
         let fences = needs_fences.then_some(("fences", &self.fences));
         for (field, prefix) in [("subjects", &self.subjects)].into_iter().chain(fences) {
             if prefix.is_empty() {
@@ -275,6 +301,16 @@ impl TriggerSpec {
         if !(RETENTION_MIN_MS..=RETENTION_MAX_MS).contains(&retention_ms) {
             return invalid("retention", format!("is {retention_ms} ms; give 1s to 30d"));
         }
+        let name_bytes = 1..=event_fields::NAME_BYTES_MAX;
+        if let Some(name) = self.pair_by.as_ref().filter(|name| !name_bytes.contains(&name.len())) {
+            let reason = format!(
+                "is {:?}; give the property of the fences that names their subjects, in at most {} bytes",
+                truncate(name, 80),
+                name_bytes.end()
+            );
+            return invalid("pairBy", reason);
+        }
+        event_fields::check_names(&self.fields)?;
         self.webhook.as_ref().map_or(Ok(()), |webhook| webhook.options.check())
     }
 

@@ -20,15 +20,27 @@ pub(super) struct EncodedSpec {
     options: EncodedOptions,
 }
 
-// The first two variants have the bytes of an `Option`. The next three exist since wire version 10, and the last since 11.
+// The first two variants have the bytes of an `Option`. The next three exist since wire version 10, and the last two since 11.
 #[derive(Serialize, Deserialize)]
 enum EncodedOptions {
     None,
-    PlainWebhook { url: String, secret: Vec<u8> },
+    PlainWebhook {
+        url: String,
+        secret: Vec<u8>,
+    },
     Webhook(Webhook),
-    Silence { silent_ms: u64, webhook: Option<Webhook> },
+    Silence {
+        silent_ms: u64,
+        webhook: Option<Webhook>,
+    },
     History(HistorySpec),
     HistoryWithFields(HistorySpec, BTreeSet<String>),
+    Fleet {
+        silent_ms: u64,
+        webhook: Option<Webhook>,
+        pair_by: Option<String>,
+        fields: BTreeSet<String>,
+    },
 }
 
 impl From<TriggerSpec> for EncodedSpec {
@@ -44,12 +56,17 @@ impl From<TriggerSpec> for EncodedSpec {
             retention_ms,
             webhook,
             history,
+            pair_by,
+            fields,
         } = spec;
         let options = match webhook {
             _ if let Some(mut history) = history => match std::mem::take(&mut history.fields) {
                 fields if fields.is_empty() => EncodedOptions::History(history),
                 fields => EncodedOptions::HistoryWithFields(history, fields),
             },
+            webhook if pair_by.is_some() || !fields.is_empty() => {
+                EncodedOptions::Fleet { silent_ms, webhook, pair_by, fields }
+            }
             webhook if silent_ms > 0 => EncodedOptions::Silence { silent_ms, webhook },
             None => EncodedOptions::None,
             Some(Webhook { url, secret, options }) if options == WebhookOptions::default() => {
@@ -73,27 +90,28 @@ impl From<EncodedSpec> for TriggerSpec {
             retention_ms,
             options,
         } = encoded;
-        let (silent_ms, webhook) = match options {
-            EncodedOptions::History(history) => return history.into(),
-            EncodedOptions::HistoryWithFields(history, fields) => {
-                return HistorySpec { fields, ..history }.into();
-            }
-            EncodedOptions::None => (0, None),
-            EncodedOptions::PlainWebhook { url, secret } => (0, Some(Webhook::new(url, secret))),
-            EncodedOptions::Webhook(webhook) => (0, Some(webhook)),
-            EncodedOptions::Silence { silent_ms, webhook } => (silent_ms, webhook),
-        };
-        Self {
-            subjects,
-            fences,
+        let plain = Self {
             filter,
             kinds,
             dwell_ms,
-            silent_ms,
             exit_buffer,
             retention_ms,
-            webhook,
-            history: None,
+            ..Self::new(subjects, fences)
+        };
+        match options {
+            EncodedOptions::None => plain,
+            EncodedOptions::PlainWebhook { url, secret } => {
+                Self { webhook: Some(Webhook::new(url, secret)), ..plain }
+            }
+            EncodedOptions::Webhook(webhook) => Self { webhook: Some(webhook), ..plain },
+            EncodedOptions::Silence { silent_ms, webhook } => Self { silent_ms, webhook, ..plain },
+            EncodedOptions::History(history) => history.into(),
+            EncodedOptions::HistoryWithFields(history, fields) => {
+                HistorySpec { fields, ..history }.into()
+            }
+            EncodedOptions::Fleet { silent_ms, webhook, pair_by, fields } => {
+                Self { silent_ms, webhook, pair_by, fields, ..plain }
+            }
         }
     }
 }

@@ -407,3 +407,114 @@ fn rules_for_an_older_release_lack_what_it_cannot_read_and_lose_against_the_whol
     set.merge(sent.into_iter().chain([Arc::clone(&whole)]));
     assert_eq!(set.trigger("t"), Ok(&whole));
 }
+
+#[test]
+fn paired_fence_has_only_the_events_of_the_subjects_that_it_names() {
+    let mut subject =
+        Subject::new(TriggerSpec { pair_by: Some("courier".into()), exit_buffer: 2.0, ..spec() });
+    let assign = |subject: &mut Subject, time, properties: &str| {
+        let geometry = r#"{"type":"Polygon","coordinates":[[[0,0],[10,0],[10,10],[0,10],[0,0]]]}"#;
+        let value =
+            format!(r#"{{"type":"Feature","geometry":{geometry},"properties":{properties}}}"#);
+        subject.fences().insert(Fence::parse(
+            (id("f1"), version(time)),
+            Geometry::Plane,
+            None,
+            value.as_bytes(),
+        ));
+        subject.see(5.0, Cause::Area, time)
+    };
+    assert_eq!(subject.move_to(5.0), NONE);
+    assert_eq!(assign(&mut subject, 10, r#"{"courier":"s2","former":"s1"}"#), NONE);
+    let at = |x| Some(Position { x, y: 5.0 });
+    assert!(subject.catalog.is_same_place(&id("s1"), at(5.0), at(20.0)));
+    assert!(!subject.catalog.is_same_place(&id("s2"), at(5.0), at(20.0)));
+    assert_eq!(assign(&mut subject, 11, r#"{"courier":"s1"}"#), ["enter area 11"]);
+    assert_eq!(assign(&mut subject, 12, r#"{"courier":["s3",7,"s\u0031"]}"#), NONE);
+    assert_eq!(assign(&mut subject, 13, r#"{"courier":"s10"}"#), ["exit area 13"]);
+    assert_eq!(assign(&mut subject, 12, r#"{"courier":"s1"}"#), NONE);
+    assert!(subject.doubt.is_some());
+}
+
+fn alert() -> TriggerSpec {
+    let spec = TriggerSpec::of_values("s", Filter::parse("speed > 30").unwrap());
+    TriggerSpec { fields: ["speed".into()].into(), dwell_ms: 100, ..spec }.with_default_kinds()
+}
+
+fn unplaced(value: &'static str) -> Object {
+    Object::plain(id("s1"), Bytes::from(value), version(1), UnixSecs(1))
+}
+
+#[test]
+fn alert_follows_the_value_of_a_subject_without_a_position() {
+    let catalog = catalog(alert());
+    let mut tracking = Tracking::default();
+    for (time, cause, value) in [
+        (1, Cause::Filter, Some(r#"{"speed":30}"#)),
+        (2, Cause::Moved, Some(r#"{"speed":31}"#)),
+        (3, Cause::Filter, Some(r#"{"speed":40}"#)),
+        (4, Cause::Filter, Some("{}")),
+        (5, Cause::Area, Some(r#"{"speed":50}"#)),
+        (200, Cause::Area, Some(r#"{"speed":51}"#)),
+        (201, Cause::Deleted, None),
+    ] {
+        let object = value.map(unplaced);
+        let time = UnixMs(time);
+        let seen = Observation {
+            id: &id("s1"),
+            object: object.as_ref(),
+            cause,
+            time,
+            now: time,
+            entropy: time.0,
+        };
+        tracking = catalog.advance(&tracking, seen).tracking.unwrap_or(tracking);
+    }
+    let events = tracking.events(version(1));
+    let shown = events.iter().map(|it| {
+        let fields = it.fields.as_ref().map_or("-", |fields| &fields.json);
+        format!("{} {} {} {fields}", <&str>::from(it.kind), <&str>::from(it.cause), it.time.0)
+    });
+    assert_eq!(
+        Vec::from_iter(shown),
+        [
+            r#"enter filter 2 {"speed":31}"#,
+            "exit filter 4 {}",
+            r#"enter area 5 {"speed":50}"#,
+            r#"dwell stayed 105 {"speed":51}"#,
+            "exit deleted 201 -",
+        ]
+    );
+    assert!(events.iter().all(|it| it.fence.is_none()) && !tracking.has_visits());
+    assert_eq!(postcard::from_bytes(&tracking.encode()), Ok(tracking.clone()));
+    assert!(tracking.in_plain_formats().events(version(1)).iter().all(|it| it.fields.is_none()));
+}
+
+#[test]
+fn values_that_differ_in_a_field_of_the_events_are_told_apart() {
+    let catalog = catalog(alert());
+    let is_alike = |a, b| catalog.matches_alike(&id("s1"), Some(&unplaced(a)), Some(&unplaced(b)));
+    assert!(is_alike(r#"{"speed":31,"a":1}"#, r#"{"speed":31,"a":2}"#));
+    assert!(!is_alike(r#"{"speed":31}"#, r#"{"speed":32}"#));
+}
+
+#[test]
+fn options_for_fleets_are_checked_encoded_and_withheld_from_older_nodes() {
+    let paired = TriggerSpec { pair_by: Some("courier".into()), ..spec() };
+    for (invalid, field) in [
+        (TriggerSpec { pair_by: Some("courier".into()), ..alert() }, "fences"),
+        (TriggerSpec { exit_buffer: 1.0, ..alert() }, "fences"),
+        (TriggerSpec { pair_by: Some(String::new()), ..spec() }, "pairBy"),
+        (TriggerSpec { fields: ["a..b".into()].into(), ..spec() }, "fields"),
+        (TriggerSpec { fields: (0..9).map(|n| format!("f{n}")).collect(), ..spec() }, "fields"),
+    ] {
+        assert!(invalid.check().unwrap_err().to_string().starts_with(field), "{invalid:?}");
+    }
+    for spec in [paired, alert(), TriggerSpec { fields: Default::default(), ..alert() }] {
+        let rule = RuleSet::default().put("t", spec, version(1)).unwrap();
+        assert_eq!(postcard::from_bytes(&postcard::to_allocvec(&rule).unwrap()), Ok(rule.clone()));
+        let mut sent = vec![Arc::new(rule)];
+        Rule::downgrade(&mut sent, |feature| feature.since().0 <= 10);
+        assert!(sent.is_empty());
+    }
+}

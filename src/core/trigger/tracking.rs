@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cause, Event, EventKind, Rule, silence::Silence};
+use super::{Cause, Event, EventFields, EventKind, Rule, silence::Silence};
 use crate::{
     model::{
         object::{ObjectId, Version},
@@ -209,7 +209,7 @@ impl Tracking {
     /// Returns what releases before wire version 10 can read. Each event of silence becomes a `gap`.
     #[must_use]
     pub fn downgraded(&self) -> Self {
-        let mut logs = self.logs().to_vec();
+        let mut logs = self.in_plain_formats().logs().to_vec();
         logs.retain(|log| log.state.pending.is_none());
         for log in &mut logs {
             log.state.silence = Silence::Reporting;
@@ -217,6 +217,18 @@ impl Tracking {
                 event.kind = EventKind::Gap;
                 event.cause = Cause::Merged;
             }
+        }
+        logs.into()
+    }
+
+    /// Returns what releases before wire version 11 can read: plain lists, and events without fields.
+    #[must_use]
+    pub fn in_plain_formats(&self) -> Self {
+        let mut logs = self.logs().to_vec();
+        for log in &mut logs {
+            log.state.pending =
+                log.state.pending.take().map(|list| list.in_format(SampleFormat::Plain));
+            log.events.iter_mut().for_each(|event| event.fields = None);
         }
         logs.into()
     }
@@ -251,6 +263,7 @@ impl Tracking {
         self.size_bytes() <= TRACKING_BYTES_MAX
             && self.logs().iter().all(|log| log.sequence < u64::MAX / 2)
             && self.logs().iter().flat_map(|log| &log.state.pending).all(Pending::is_valid)
+            && events.clone().flat_map(|event| &event.fields).all(EventFields::is_valid)
             && events.flat_map(|event| &event.spot).all(Spot::is_valid)
     }
 }

@@ -119,8 +119,10 @@ impl TriggerLog {
         };
         // A consumer goes by the last event of each fence. The next evaluation compares that with the position.
         for Event { kind, fence, .. } in &added {
-            match (kind, visits.iter().find(|visit| Some(&visit.fence) == fence.as_ref())) {
-                (EventKind::Exit, _) => self.visits.retain(|it| Some(&it.fence) != fence.as_ref()),
+            // An alert has one visit, and its events have no fence.
+            let is_meant = |visit: &Visit| fence.as_ref().is_none_or(|it| *it == visit.fence);
+            match (kind, visits.iter().find(|visit| is_meant(visit))) {
+                (EventKind::Exit, _) => self.visits.retain(|visit| !is_meant(visit)),
                 (EventKind::Enter, Some(visit)) => self.add_visit(visit),
                 _ => {}
             }

@@ -41,6 +41,7 @@ impl Fixture {
         let event = |key: &u64| Event {
             key: *key,
             sequence: *key,
+            fields: None,
             kind: EventKind::Enter,
             cause: Cause::Moved,
             fence: None,
