@@ -17,6 +17,7 @@ from ._errors import (
 )
 from ._filter import bind
 from ._history import PartialTrack, Sample
+from ._history_search import Trip, Visit
 from ._model import (
     Entry,
     Event,
@@ -95,10 +96,12 @@ __all__ = [
     "Touch",
     "Trigger",
     "TriggerEvent",
+    "Trip",
     "Unauthenticated",
     "Unavailable",
     "Value",
     "View",
+    "Visit",
     "Watch",
     "bind",
 ]

@@ -18,11 +18,12 @@ class InvalidCall(Invalid, TypeError):
 
 _KINDS: list[tuple[str, type | tuple[type, ...], str]] = [
     ("text", str, "id prefix pointer content_type if_version mode resume where order_by"),
-    ("text", str, "name trigger subjects fences webhook secret into"),
+    ("text", str, "name trigger subjects fences webhook secret into if_ pair_by"),
     ("a whole number", numbers.Integral, "by min max ttl limit page_size webhook_concurrency"),
     ("a number", numbers.Real, "timeout attempt_timeout resend_window dwell silent"),
     ("a number", numbers.Real, "radius min_z max_z max_age max_hz margin min_interval"),
     ("a number", numbers.Real, "lease exit_buffer retention secret_overlap webhook_timeout"),
+    ("a number", numbers.Real, "stop stop_radius gap max_accuracy spike_speed"),
     ("a number or a datetime", (numbers.Real, datetime), "recorded_at start end at"),
     ("True or False", numbers.Integral, "must_exist must_not_exist upsert values snapshot"),
     ("a function", cast(type, Callable), "fn on_change"),

@@ -340,6 +340,8 @@ class Client:
     partial_position_at = _call(AsyncClient.partial_position_at)
     erase_history = _call(AsyncClient.erase_history)
     history = _iterator(AsyncClient.history)
+    trips = _iterator(AsyncClient.trips)
+    visits = _iterator(AsyncClient.visits)
     events = _stream(AsyncClient.events, Events)
     list = _iterator(AsyncClient.list)
     nearby = _iterator(AsyncClient.nearby)

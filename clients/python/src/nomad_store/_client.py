@@ -17,6 +17,7 @@ from ._arguments import checked
 from ._credentials import Authority, TokenSource
 from ._errors import LOGGER, Invalid, NotFound, PreconditionFailed, Unavailable
 from ._history import PartialTrack, Sample, decode_partial_track, decode_samples, rule_path
+from ._history_search import Trip, Visit, decode_trip, decode_visit, search_query
 from ._hub import Hubs
 from ._model import (
     Entry,
@@ -166,26 +167,28 @@ class AsyncClient:
         content_type: str | None = None,
         ttl: int | None = None,
         position: Point | None = None,
+        if_: str | None = None,
         if_version: str | None = None,
         must_exist: bool = False,
         must_not_exist: bool = False,
         mode: Mode | None = None,
         timeout: float | None = None,
     ) -> str:
-        """Stores bytes, text or JSON, and returns the new version."""
+        """Stores bytes, text or JSON, and returns the new version. `if_` is as in `patch`."""
         body, default_type = encode_value(value)
         required = condition(if_version, must_exist, must_not_exist)
         headers = {"content-type": content_type or default_type, **required, **expiry(ttl)}
         if position is not None:
             headers["nomad-position"] = ",".join(map(str, encode_point(position).values()))
-        mode = mode or ("safe" if required else self._mode)
-        request = write("PUT", id, "", mode, headers, body)
+        mode = mode or ("safe" if required or if_ is not None else self._mode)
+        request = write("PUT", id, with_query("", {"if": if_}), mode, headers, body)
         operation = Put(
             id,
             body,
             content_type=headers["content-type"],
             ttl=ttl,
             position=position,
+            if_=if_,
             if_version=if_version,
             must_exist=must_exist,
             must_not_exist=must_not_exist,
@@ -197,16 +200,17 @@ class AsyncClient:
         self,
         id: str,
         *,
+        if_: str | None = None,
         if_version: str | None = None,
         mode: Mode | None = None,
         timeout: float | None = None,
     ) -> bool:
-        """Returns whether the object existed."""
+        """Returns whether the object existed. `if_` is as in `patch`."""
         required = condition(if_version)
-        mode = mode or ("safe" if required else self._mode)
-        request = write("DELETE", id, "", mode, required)
+        mode = mode or ("safe" if required or if_ is not None else self._mode)
+        request = write("DELETE", id, with_query("", {"if": if_}), mode, required)
         try:
-            await self._send(request, timeout, Delete(id, if_version=if_version))
+            await self._send(request, timeout, Delete(id, if_=if_, if_version=if_version))
         except NotFound:
             return False
         return True
@@ -221,6 +225,7 @@ class AsyncClient:
         min: int | None = None,
         max: int | None = None,
         ttl: int | None = None,
+        if_: str | None = None,
         if_version: str | None = None,
         must_exist: bool = False,
         timeout: float | None = None,
@@ -228,7 +233,8 @@ class AsyncClient:
         """Adds to the value, or to its JSON member at `pointer`, and returns the result."""
         edit: _wire.NewIncrement = {"by": by, "pointer": pointer, "min": min, "max": max}
         headers = {**JSON, **condition(if_version, must_exist), **expiry(ttl)}
-        request = write("POST", id, "/increment", "safe", headers, to_json(edit))
+        suffix = with_query("/increment", {"if": if_})
+        request = write("POST", id, suffix, "safe", headers, to_json(edit))
         operation = Increment(
             id,
             by,
@@ -236,6 +242,7 @@ class AsyncClient:
             min=min,
             max=max,
             ttl=ttl,
+            if_=if_,
             if_version=if_version,
             must_exist=must_exist,
         )
@@ -249,23 +256,35 @@ class AsyncClient:
         merge_patch: object,
         *,
         ttl: int | None = None,
+        if_: str | None = None,
         if_version: str | None = None,
         timeout: float | None = None,
     ) -> str:
-        """Applies a JSON merge patch (RFC 7396), and returns the new version."""
+        """Applies a JSON merge patch (RFC 7396), and returns the new version.
+
+        `if_` is a filter, such as `state = 'free'`: see `bind`. Unless the object's value matches
+        it, the call raises `PreconditionFailed`.
+        """
         media_type = {"content-type": "application/merge-patch+json"}
         headers = {**media_type, **condition(if_version), **expiry(ttl)}
-        request = write("PATCH", id, "", "safe", headers, to_json(merge_patch))
-        operation = Patch(id, merge_patch, ttl=ttl, if_version=if_version)
+        suffix = with_query("", {"if": if_})
+        request = write("PATCH", id, suffix, "safe", headers, to_json(merge_patch))
+        operation = Patch(id, merge_patch, ttl=ttl, if_=if_, if_version=if_version)
         return (await self._send(request, timeout, operation)).version
 
     @checked
     async def touch(
-        self, id: str, ttl: int, *, if_version: str | None = None, timeout: float | None = None
+        self,
+        id: str,
+        ttl: int,
+        *,
+        if_: str | None = None,
+        if_version: str | None = None,
+        timeout: float | None = None,
     ) -> str:
         """Sets the expiry, or with 0 removes it, and returns the new version."""
         headers = {**condition(if_version), **(expiry(ttl) if ttl else {"nomad-expires": "0"})}
-        request = write("POST", id, "/touch", "safe", headers)
+        request = write("POST", id, with_query("/touch", {"if": if_}), "safe", headers)
         return (await self._send(request, timeout)).version
 
     @checked
@@ -614,7 +633,9 @@ class AsyncClient:
         *,
         subjects: str,
         fences: str | None = None,
+        pair_by: str | None = None,
         where: str | None = None,
+        fields: Iterable[str] | None = None,
         kinds: Iterable[str] | None = None,
         dwell: float | None = None,
         silent: float | None = None,
@@ -630,12 +651,17 @@ class AsyncClient:
         """Creates or changes a trigger. `subjects` and `fences` are prefixes of ids.
 
         With `silent`, it reports a subject that has had no new position for that many seconds, and
-        needs no fences.
+        needs no fences. With only `where`, it is an alert: a subject enters when its value begins
+        to match, and exits when it ceases to.
+        With `pair_by`, a fence applies only to the subjects that this property of the fence names.
+        `fields` are the members of a subject's value that its events carry.
         """
         rule: dict[str, object] = {
             "subjects": subjects,
             "fences": fences,
+            "pairBy": pair_by,
             "where": where,
+            "fields": None if fields is None else [*fields],
             "kinds": None if kinds is None else [*kinds],
             "dwellMs": to_ms(dwell),
             "silentMs": to_ms(silent),
@@ -744,6 +770,67 @@ class AsyncClient:
         """
         target = with_query("/history", {"id": id, "at": to_unix_ms(at, "at"), "partial": "allow"})
         return decode_partial_track(id, [(await self._read(target, "safe", timeout)).json()])
+
+    @checked
+    async def trips(
+        self,
+        id: str | None = None,
+        start: Time | None = None,
+        end: Time | None = None,
+        *,
+        prefix: str | None = None,
+        stop: float | None = None,
+        stop_radius: float | None = None,
+        gap: float | None = None,
+        max_accuracy: float | None = None,
+        spike_speed: float | None = None,
+        page_size: int = 1000,
+        timeout: float | None = None,
+    ) -> AsyncIterator[Trip]:
+        """Iterates over the trips, stops and gaps of an object, or of all with a prefix.
+
+        They come by id, and then by start. The range has at most 32 days, by default the last 24
+        hours. A stop lasts at least `stop` seconds within `stop_radius`, which a plane requires.
+        `gap` seconds without a sample are a gap, unless the object is still at the same place.
+        """
+        query = search_query(id, prefix, start, end, page_size)
+        query |= {"maxAccuracy": max_accuracy, "spikeSpeed": spike_speed}
+        query |= {"stopMs": to_ms(stop), "stopRadius": stop_radius, "gapMs": to_ms(gap)}
+        page: _wire.TripPage
+        async for page in self._pages("/history/trips", query, None, "safe", timeout):
+            for item in page["items"]:
+                yield decode_trip(item)
+
+    @checked
+    async def visits(
+        self,
+        id: str | None = None,
+        start: Time | None = None,
+        end: Time | None = None,
+        *,
+        prefix: str | None = None,
+        area: Area | None = None,
+        fences: str | None = None,
+        exit_buffer: float | None = None,
+        max_accuracy: float | None = None,
+        spike_speed: float | None = None,
+        page_size: int = 1000,
+        timeout: float | None = None,
+    ) -> AsyncIterator[Visit]:
+        """Iterates over the past visits of an object, or of all with a prefix, as `trips` does.
+
+        Give one `area`, or in `fences` the prefix of the fences' ids. Fences count as they are now.
+        """
+        if (area is None) == (fences is None):
+            raise Invalid("give exactly one of area and fences, the prefix of the fences' ids")
+        query = search_query(id, prefix, start, end, page_size)
+        query |= {"maxAccuracy": max_accuracy, "spikeSpeed": spike_speed}
+        query |= {"fences": fences, "exitBuffer": exit_buffer}
+        body = None if area is None else to_json(query_area(area))
+        page: _wire.VisitPage
+        async for page in self._pages("/history/visits", query, body, "safe", timeout):
+            for item in page["items"]:
+                yield decode_visit(item)
 
     @checked
     async def erase_history(

@@ -31,6 +31,8 @@ class _Conditional:
     if_version: str | None = field(default=None, kw_only=True)
     must_exist: bool = field(default=False, kw_only=True)
     must_not_exist: bool = field(default=False, kw_only=True)
+    if_: str | None = field(default=None, kw_only=True)
+    """A filter that the object's value must match. In a batch, `Get` and `Put` take none."""
 
 
 @dataclass(frozen=True)
@@ -111,7 +113,8 @@ def is_write(operation: BatchOperation) -> bool:
 
 
 def has_condition(operation: Operation) -> bool:
-    return operation.if_version is not None or operation.must_exist or operation.must_not_exist
+    is_about_state = operation.if_version is not None or operation.if_ is not None
+    return is_about_state or operation.must_exist or operation.must_not_exist
 
 
 def _expiry(ttl: int | None) -> int | None:
@@ -179,6 +182,7 @@ def encode_operation(operation: BatchOperation, *, in_batch: bool) -> dict[str, 
     # A node ignores the conditions that a batch does not support.
     if in_batch and (
         (operation.if_version is not None and not is_write(operation))
+        or (operation.if_ is not None and name not in ("delete", "increment", "patch", "touch"))
         or (operation.must_exist and name != "increment")
         or (operation.must_not_exist and name != "put")
     ):
@@ -186,7 +190,11 @@ def encode_operation(operation: BatchOperation, *, in_batch: bool) -> dict[str, 
             f"a batch cannot check the condition of the {name} of {operation.id!r:.80}; "
             "use a transaction"
         )
+    # Nodes of 0.4.0 ignore an `if` in a batch's `delete`, but refuse this operation.
+    if in_batch and name == "delete" and operation.if_ is not None:
+        name = "deleteIf"
     condition: dict[str, object] = {
+        "if": operation.if_,
         "version": operation.if_version,
         "mustExist": operation.must_exist or None,
         "create" if in_batch else "mustNotExist": operation.must_not_exist or None,

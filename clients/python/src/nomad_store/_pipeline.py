@@ -39,7 +39,7 @@ class Pipelined(NamedTuple):
         if (
             mode not in ("safe", "fast")
             or getattr(operation, "ttl", None) is not None
-            or (isinstance(operation, Put) and operation.must_exist)
+            or (isinstance(operation, Put) and (operation.must_exist or operation.if_ is not None))
             or (version is not None and not VERSION.fullmatch(version))
         ):
             return None

@@ -5,8 +5,8 @@ import time
 from collections import deque
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
-from typing import Self
+from dataclasses import dataclass, field
+from typing import Any, Self
 from urllib.parse import quote
 
 from . import _wire
@@ -50,6 +50,10 @@ class TriggerEvent:
     sequence: int
     count: int | None
     """For `dropped`, the number of events."""
+    fields: dict[str, Any] = field(default_factory=dict, hash=False)
+    """The trigger's `fields` that the subject's value had, by name."""
+    fields_truncated: bool = False
+    """Whether some were left out, because the fields may have 512 bytes."""
 
 
 def trigger_path(name: str) -> str:
@@ -75,6 +79,8 @@ def _decode_event(item: _wire.TriggerEvent) -> TriggerEvent:
         cause=item["cause"],
         sequence=item["sequence"],
         count=item.get("count"),
+        fields=item.get("fields") or {},
+        fields_truncated=item.get("fieldsTruncated") or False,
     )
 
 

@@ -1,0 +1,77 @@
+"""Searches in the history: trips and visits."""
+
+from dataclasses import dataclass
+
+from . import _wire
+from ._errors import Invalid
+from ._model import Position, Time, to_unix_ms
+
+
+@dataclass(frozen=True, slots=True)
+class Trip:
+    """A part of an object's track. Times are Unix seconds; on Earth, lengths are metres."""
+
+    id: str
+    """The object's id."""
+    kind: str
+    """`trip`, `stop`, or `gap` if the object has not reported and was elsewhere afterwards."""
+    start: float
+    end: float
+    first: Position
+    """A stop has its centre as both `first` and `last`."""
+    last: Position
+    distance: float
+    """The length of a trip, 0 for a stop, and the straight line for a gap."""
+    max_speed: float
+    """A trip's highest speed over ten seconds or more, per second; else 0."""
+
+
+@dataclass(frozen=True, slots=True)
+class Visit:
+    """An object's stay in an area. Times are Unix seconds."""
+
+    id: str
+    """The object's id."""
+    fence: str | None
+    """None for an area that is no fence."""
+    start: float
+    """The time of the first sample inside."""
+    end: float
+    """The time of the first sample outside after that, or else of the range's last sample."""
+    cut_at_start: bool
+    """Whether the range has no earlier sample, so that the visit may have begun before."""
+    cut_at_end: bool
+    """Whether the object is still inside at the range's last sample."""
+
+
+def search_query(
+    id: str | None, prefix: str | None, start: Time | None, end: Time | None, page_size: int
+) -> dict[str, object]:
+    if (id is None) == (prefix is None):
+        raise Invalid("give exactly one of id and prefix")
+    times = {"from": to_unix_ms(start, "start"), "to": to_unix_ms(end, "end")}
+    return {"id": id, "prefix": prefix, **times, "limit": page_size}
+
+
+def decode_trip(item: "_wire.Trip") -> Trip:
+    return Trip(
+        id=item["id"],
+        kind=item["kind"],
+        start=item["start"] / 1000,
+        end=item["end"] / 1000,
+        first=Position(item["first"]["x"], item["first"]["y"]),
+        last=Position(item["last"]["x"], item["last"]["y"]),
+        distance=item["distance"],
+        max_speed=item["maxSpeed"],
+    )
+
+
+def decode_visit(item: "_wire.Visit") -> Visit:
+    return Visit(
+        id=item["id"],
+        fence=item.get("fence"),
+        start=item["start"] / 1000,
+        end=item["end"] / 1000,
+        cut_at_start=item["cutAtStart"],
+        cut_at_end=item["cutAtEnd"],
+    )
