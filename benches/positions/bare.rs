@@ -87,6 +87,20 @@ impl SpatialService for Bare {
         Err(Status::unimplemented("not used by any row"))
     }
 
+    async fn get_trips(
+        &self,
+        _: Request<spatial::GetTripsRequest>,
+    ) -> Result<Response<spatial::TripPage>, Status> {
+        Err(Status::unimplemented("not used by any row"))
+    }
+
+    async fn get_visits(
+        &self,
+        _: Request<spatial::GetVisitsRequest>,
+    ) -> Result<Response<spatial::VisitPage>, Status> {
+        Err(Status::unimplemented("not used by any row"))
+    }
+
     async fn erase_history(
         &self,
         _: Request<spatial::EraseHistoryRequest>,

@@ -21,6 +21,7 @@ pub mod error;
 mod filter;
 pub mod groups;
 pub mod grpc;
+mod history_search;
 mod listing;
 pub mod metrics;
 mod moves;

@@ -290,6 +290,7 @@ impl TestNode {
         storage.children.push(spec);
         let service = Arc::new(NodeService {
             filtered_scan: Default::default(),
+            history_searches: Default::default(),
             realtime,
             revocations,
             triggers,

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use crate::{Node, client_api::end, triggers::millis};
 use nomad_core::{
-    history::{HistorySpec, PAGE_LEN_MAX, Sample, TrackPage, TrackQuery},
+    history::{
+        HistorySpec, PAGE_LEN_MAX, Sample, TrackPage, TrackQuery,
+        search::{HistoryPage, HistoryQuery, Trip, TripOptions, Visit, VisitAreas},
+    },
     model::{object::ObjectId, time::UnixMs},
 };
 use nomad_service::{HistoryInfo, ServiceError};
@@ -154,6 +157,32 @@ impl Node {
         let id = ObjectId::parse(id)?;
         let mut call = self.begin("getHistory", None);
         let result = call.history(&id, query, allows_partial).await;
+        end(call, result)
+    }
+
+    /// Returns a page of the trips, stops and gaps of objects. Pass its `next` as the query's `cursor` for the rest.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Missing`](nomad_service::ErrorKind::Missing) if no rule covers the objects.
+    pub async fn trips(
+        &self,
+        query: HistoryQuery,
+        options: TripOptions,
+    ) -> Result<HistoryPage<Trip>, ServiceError> {
+        let mut call = self.begin("getTrips", None);
+        let result = call.trips(query, options).await;
+        end(call, result)
+    }
+
+    /// Like [`trips`](Self::trips), for the visits to areas. An object leaves an area once it is further from it than `exit_buffer`.
+    pub async fn visits(
+        &self,
+        query: HistoryQuery,
+        areas: VisitAreas,
+        exit_buffer: f64,
+    ) -> Result<HistoryPage<Visit>, ServiceError> {
+        let mut call = self.begin("getVisits", None);
+        let result = call.visits(query, areas, exit_buffer).await;
         end(call, result)
     }
 

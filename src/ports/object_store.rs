@@ -14,6 +14,7 @@ use super::{
 };
 use nomad_core::{
     boot::BootChanges,
+    history::search::{CandidatePage, CandidateQuery},
     home::HomeEpoch,
     live::{KnownObject, LiveMove, ReplicaPositions},
     model::{
@@ -107,6 +108,8 @@ pub enum StoreJob {
     /// Examine up to `limit` further objects with a prefix. If none of them all has a position or a shape, later starts
     /// do not read them. The progress is durable.
     CheckPrefix { prefix: String, limit: usize, done: PrefixCheckDone },
+    /// Index up to `limit` further segments with a prefix, which an earlier release may have stored. The progress is durable.
+    IndexSegments { prefix: String, limit: usize, done: IndexingDone },
 }
 
 /// The result of [`StoreJob::CheckPrefix`].
@@ -120,6 +123,9 @@ pub enum PrefixCheck {
 }
 
 pub type PrefixCheckDone = Box<dyn FnOnce(Result<PrefixCheck, StoreError>) + Send>;
+
+/// Gets whether the index is complete.
+pub type IndexingDone = Box<dyn FnOnce(Result<bool, StoreError>) + Send>;
 
 /// Completion callback, called once a job is durable or has failed.
 pub type JobDone = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
@@ -235,6 +241,7 @@ impl fmt::Debug for StoreJob {
             Self::Cleanup(job) => write!(f, "Cleanup({})", job.cleanup.ids.len()),
             Self::Checkpoint(_) => f.write_str("Checkpoint"),
             Self::CheckPrefix { prefix, .. } => write!(f, "CheckPrefix({prefix})"),
+            Self::IndexSegments { prefix, .. } => write!(f, "IndexSegments({prefix})"),
             Self::Flush(_) => f.write_str("Flush"),
             Self::Local(changes, _) => write!(f, "Local({})", changes.len()),
         }
@@ -253,6 +260,7 @@ impl StoreJob {
             }),
             Self::Sweep { done, .. } => done(Err(error)),
             Self::CheckPrefix { done, .. } => done(Err(error)),
+            Self::IndexSegments { done, .. } => done(Err(error)),
             Self::Holder(HolderJob { done, .. }) | Self::Refresh(RefreshJob { done, .. }) => {
                 done(Err(error))
             }
@@ -495,6 +503,9 @@ pub trait ObjectStore: Send + Sync + 'static {
 
     /// Returns when a transferred object last left the spatial index; zero if none has since the start.
     fn last_departure(&self) -> UnixMs;
+
+    /// Names the local candidates of a valid query; `None` until the index of its segments is complete.
+    fn candidates(&self, query: &CandidateQuery) -> Result<Option<CandidatePage>, StoreError>;
 
     /// Returns the objects that a transaction has locked, with their lock numbers, sorted by id. Reads
     /// only memory.

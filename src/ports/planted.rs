@@ -12,6 +12,10 @@ pub enum PlantedBug {
     RestartForgetsGroups,
     /// Dead peers stay in the routing table.
     DeadPeersStay,
+    /// A replica names no candidate that has left for another group (history rule 14).
+    SearchIgnoresDepartures,
+    /// A replica names no pending list (history rule 14).
+    SearchIgnoresPendingLists,
 }
 
 thread_local! {

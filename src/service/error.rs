@@ -328,6 +328,7 @@ impl ServiceError {
                 TriggerError::NoSegment { .. } => Kind::Defect,
                 TriggerError::Missing { .. }
                 | TriggerError::NoHistoryRule { .. }
+                | TriggerError::UnrecordedPrefix { .. }
                 | TriggerError::Unrecorded { .. } => Kind::Missing,
                 TriggerError::Full
                 | TriggerError::Conflict { .. }

@@ -59,7 +59,7 @@ pub use self::{
     durability::{DurabilityGuarantee, DurabilityScope},
     error::{ErrorKind, RETRY_AFTER, ServiceError},
     execute::{Outcome, Output},
-    history::{HistoryInfo, PurgedPage, SavedHistory},
+    history::{HistoryInfo, PurgedPage, SavedHistory, SearchSlots},
     legacy_tier_migration::LegacyMigration,
     listing::{ListingError, ListingScope},
     network::GroupReadRpcHandler,
@@ -128,6 +128,7 @@ pub struct NodeService {
     pub triggers: Triggers,
     /// Held while the ledger or the lost-and-found is scanned for what a caller may read.
     pub filtered_scan: tokio::sync::Mutex<()>,
+    pub history_searches: SearchSlots,
     /// Checks whether another node is reachable.
     pub probe: Arc<dyn PeerProbe>,
     pub limits: ServiceLimits,

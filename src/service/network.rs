@@ -140,6 +140,9 @@ impl ReadPath {
             GroupReadRequest::ReportProblems { prefix } => {
                 GroupReadResponse::ReportProblems(self.report_problems(cx, prefix).await)
             }
+            GroupReadRequest::Candidates(query) => {
+                GroupReadResponse::Candidates(self.candidates(from, cx, &query).await?)
+            }
             GroupReadRequest::Load { samples } => {
                 GroupReadResponse::Load(self.load(samples as usize).await.map(Box::new))
             }

@@ -22,6 +22,7 @@ use super::{
     cache::RegisterCache,
     compaction::RequestedCompactions,
     corruption::CorruptionTracker,
+    departures::Departures,
     dir_check::DirIdentity,
     engine::Engine,
     indexer::Indexer,
@@ -31,6 +32,7 @@ use super::{
     recovery,
     search::Searcher,
     search_cache::SearchCache,
+    segment_index,
     shapes::Shapes,
     spatial_index::SpatialIndex,
     table::RecordSnapshot,
@@ -39,6 +41,7 @@ use super::{
 };
 use nomad_core::{
     boot::BootRecord,
+    history::search::{CandidatePage, CandidateQuery},
     home::{holder::LocationRecord, publisher::PublishCheckpoint},
     model::{
         hlc::HybridClock,
@@ -112,6 +115,7 @@ pub(super) struct StoreShared {
     pub work: WorkMeter,
     /// See [`ObjectStore::last_departure`].
     pub departed_at_ms: AtomicU64,
+    pub departures: Departures,
     pub queue_depth: QueueDepth,
     /// Source of boot records to persist; set when the registry is attached.
     pub boots: OnceLock<Arc<dyn BootChangeSource>>,
@@ -131,6 +135,7 @@ impl FjallStore {
         let opened = DirIdentity::capture(&options.dir)
             .map_err(|source| StoreOpenError::Dir { dir: options.dir.clone(), source })?;
         let clock = HybridClock::new(options.node_tag, found.clock);
+        let departures = Departures::new(options.clock.monotonic());
         let shared = Arc::new(StoreShared {
             cache: RegisterCache::new(options.register_cache_bytes()),
             search_cache: SearchCache::new(options.search_cache_bytes),
@@ -155,6 +160,7 @@ impl FjallStore {
             locks: found.locks,
             work: WorkMeter::default(),
             departed_at_ms: AtomicU64::new(0),
+            departures,
             queue_depth: QueueDepth::default(),
             boots: OnceLock::new(),
         });
@@ -308,6 +314,18 @@ impl ObjectStore for FjallStore {
 
     fn last_departure(&self) -> UnixMs {
         UnixMs(self.shared.departed_at_ms.load(Relaxed))
+    }
+
+    fn candidates(&self, query: &CandidateQuery) -> Result<Option<CandidatePage>, StoreError> {
+        let now = self.shared.options.clock.monotonic();
+        self.shared.with_engine(|engine| {
+            segment_index::candidates(
+                &RecordSnapshot::of(engine),
+                query,
+                &self.shared.departures,
+                now,
+            )
+        })
     }
 
     fn intents(&self, query: &ListingQuery) -> Vec<(ObjectId, Version)> {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! 01 name                    -> store metadata: "format", "loose", "held", "published", "commit"
-//!                               (see `commit_record`), "unindexed" (see `unindexed`)
+//!                               (see `commit_record`), "unindexed" (see `unindexed`), "segments" (see `segment_index`)
 //! 02 id | 03 id              -> an object of the group tier | of the overlay tier
 //! 04 expires_at(be) tier id  -> empty: expiry index of objects without a register
 //! 05 shard id                -> a register, and a small object   } see `records`
@@ -15,6 +15,7 @@
 //! 0c id                      -> a home epoch: index of the sealed registers
 //! 0d name                    -> a rule, a fence or the end of a salvage (see `local_records`)
 //! 0e id                      -> the last refresh of a published copy (see `location_records`)
+//! 0f hour(be) id             -> where a segment has samples (see `segment_index`)
 //! ```
 //!
 //! Older directory formats are still read:

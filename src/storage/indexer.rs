@@ -24,6 +24,7 @@ const QUEUE_MAX: usize = 4;
 /// Up to this many moves take less time than waking the thread.
 const INLINE_MOVES_MAX: usize = 2;
 
+#[expect(clippy::large_enum_variant, reason = "nearly every task is a batch")]
 enum Task {
     /// A committed batch, and the time that its commit took.
     Finish(StagedBatch, u64),

@@ -16,7 +16,7 @@ use super::{
 };
 use nomad_core::{
     model::{
-        object::{Object, Tier},
+        object::{Object, ObjectId, Tier},
         time::UnixMs,
     },
     register::SHARDS,
@@ -128,6 +128,29 @@ pub fn check_prefix(
         }
     }
     Ok(PrefixCheck::Unindexed)
+}
+
+/// Returns the next ids of the objects with a prefix, expired and corrupt ones included; none at the end.
+pub fn next_ids(
+    table: &impl RecordTable,
+    prefix: &str,
+    after: Option<String>,
+    limit: usize,
+) -> Result<Vec<ObjectId>, StoreError> {
+    let query = ListingQuery { prefix: prefix.to_owned(), after, limit };
+    let mut entries = merged(table, Tier::Group, &query)?;
+    let mut ids = Vec::new();
+    let mut size_bytes = 0;
+    while ids.len() < limit
+        && size_bytes < SHAPE_BYTES_MAX
+        && let Some(entry) = entries()?.filter(|entry| entry.id.starts_with(prefix.as_bytes()))
+    {
+        if let Some(record) = entry.object {
+            size_bytes += record.len();
+            ids.push(parse_id(&entry.id, 0)?);
+        }
+    }
+    Ok(ids)
 }
 
 struct Entry {

@@ -12,6 +12,7 @@ use super::{
     batch::{BatchBuilder, QueuedJob, StagedBatch},
     boots,
     corruption::CorruptionTracker,
+    departures::Departures,
     format::{KEY_CLOCK, encode_clock, object_key},
     listing, location_records,
     locks::{LockIndex, LockKind},
@@ -21,12 +22,14 @@ use super::{
     recovery,
     search::Searcher,
     search_cache::SearchCache,
+    segment_index,
     shapes::Shapes,
     spatial_index::SpatialIndex,
     table::Map,
 };
 use nomad_core::{
     boot::BootRecord,
+    history::search::{CandidatePage, CandidateQuery},
     home::{holder::LocationRecord, publisher::PublishCheckpoint},
     model::{
         hlc::HybridClock,
@@ -76,6 +79,7 @@ struct State {
     shapes: Arc<Shapes>,
     locks: LockIndex,
     departed_at: UnixMs,
+    departures: Departures,
     sweep_from: Vec<u8>,
     counts: StoreStats,
     health: StoreHealth,
@@ -119,6 +123,7 @@ impl MemoryStore {
             shapes: Arc::clone(&shapes),
             locks: found.locks,
             departed_at: UnixMs(0),
+            departures: Departures::new(clock.monotonic()),
             sweep_from: Vec::new(),
             counts: StoreStats::default(),
             health: StoreHealth::Up,
@@ -206,7 +211,9 @@ impl State {
             held_max: self.held_bytes_max,
             staged: StagedBatch { metadata: self.metadata, ..StagedBatch::default() },
         };
-        stage.run(mem::take(&mut self.queue), start)
+        let mut staged = stage.run(mem::take(&mut self.queue), start);
+        self.departures.add(mem::take(&mut staged.departed), start);
+        staged
     }
 
     fn apply(&mut self, staged: &mut StagedBatch) {
@@ -317,6 +324,11 @@ impl ObjectStore for MemoryStore {
 
     fn last_departure(&self) -> UnixMs {
         self.state().departed_at
+    }
+
+    fn candidates(&self, query: &CandidateQuery) -> Result<Option<CandidatePage>, StoreError> {
+        let state = self.state();
+        segment_index::candidates(&state.records, query, &state.departures, self.clock.monotonic())
     }
 
     fn intents(&self, query: &ListingQuery) -> Vec<(ObjectId, Version)> {

@@ -230,6 +230,7 @@ impl Writer {
         let faults = shared.options.faults.as_ref();
         // Before the commit, or a reader could cache that an object without a register is absent.
         shared.metadata.lock().is_loose |= staged.metadata.is_loose;
+        shared.departures.add(std::mem::take(&mut staged.departed), start);
         let commit = || {
             let write = shared.cache.begin(staged.cache_updates.drain(..));
             engine
@@ -528,6 +529,7 @@ pub(super) fn value_bytes(job: &StoreJob) -> usize {
         StoreJob::Write(job) => job.change.value_bytes(),
         StoreJob::Sweep { .. }
         | StoreJob::CheckPrefix { .. }
+        | StoreJob::IndexSegments { .. }
         | StoreJob::Flush(_)
         | StoreJob::Cleanup(_)
         | StoreJob::Checkpoint(_) => 0,

@@ -21,6 +21,7 @@ use super::shared::{
 };
 use nomad_core::{
     group::RetrievalMode,
+    history::search::{CandidatePage, CandidateQuery},
     model::{
         object::{ObjectId, Tier},
         time::UnixMs,
@@ -77,6 +78,11 @@ pub enum ReplicaReaderMsg {
     ShapeExtent { world: World, reply: Reply<Result<Option<Extent>, StoreError>> },
     /// Ask: tests values of the local replicas.
     Evaluate { evaluation: Box<Evaluation>, reply: Reply<Result<Vec<Option<bool>>, StoreError>> },
+    /// Ask: the local candidates of a search in the history; `None` until the segments are indexed.
+    Candidates {
+        query: Box<CandidateQuery>,
+        reply: Reply<Result<Option<CandidatePage>, StoreError>>,
+    },
 }
 
 impl Traceable for ReplicaReaderMsg {
@@ -92,6 +98,7 @@ impl Traceable for ReplicaReaderMsg {
             | Self::Spatial { .. }
             | Self::Density { .. }
             | Self::ShapeExtent { .. }
+            | Self::Candidates { .. }
             | Self::Evaluate { .. } => None,
         }
     }
@@ -104,6 +111,7 @@ impl Traceable for ReplicaReaderMsg {
             }
             Self::Lookup { ids, .. } => format!("{} objects", ids.len()),
             Self::Evaluate { evaluation, .. } => format!("{} objects", evaluation.objects.len()),
+            Self::Candidates { query, .. } => format!("{:?} from {:?}", query.source, query.start),
             Self::Density { .. } | Self::ShapeExtent { .. } => self.kind().to_owned(),
             Self::Spatial { search, .. } => {
                 let query = &search.query;
@@ -113,7 +121,7 @@ impl Traceable for ReplicaReaderMsg {
     }
 }
 
-actor_message!(ReplicaReaderMsg, asks: Get | List | Lookup | Spatial | Density | ShapeExtent | Evaluate);
+actor_message!(ReplicaReaderMsg, asks: Get | List | Lookup | Spatial | Density | ShapeExtent | Evaluate | Candidates);
 
 fn fetch(
     store: &dyn ObjectStore,
@@ -234,6 +242,9 @@ impl Worker for ReplicaReader {
             }
             ReplicaReaderMsg::Evaluate { evaluation, reply } => {
                 Ok(self.read(reply, move |store| Ok(local_read::evaluate(store, &evaluation, now))))
+            }
+            ReplicaReaderMsg::Candidates { query, reply } => {
+                Ok(self.read(reply, move |store| store.candidates(&query)))
             }
             ReplicaReaderMsg::Density { world, reply } => {
                 Ok(self.read(reply, move |store| Ok(store.density(world))))

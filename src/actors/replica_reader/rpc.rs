@@ -131,6 +131,9 @@ impl ListingRpcHandler {
             ListingRequest::Lookup { ids, .. } if ids.len() > LISTED_MAX => {
                 Err(format!("the lookup names {} objects; the limit is {LISTED_MAX}", ids.len()))
             }
+            ListingRequest::Candidates { query, .. } if !query.is_valid() => {
+                Err("the search in the history exceeds a limit".to_owned())
+            }
             ListingRequest::Spatial { group, query, positions } => Ok(ListingRequest::Search {
                 group,
                 search: query.into(),
@@ -271,6 +274,11 @@ impl PeerHandler for ListingRpcHandler {
                 }
                 ListingRequest::ReportProblems { prefix, .. } => {
                     Ok(Ok(ListingResponse::ReportProblems(report_problems.lock().page(&prefix))))
+                }
+                ListingRequest::Candidates { query, .. } => {
+                    let make = |reply| ReplicaReaderMsg::Candidates { query: query.into(), reply };
+                    let named = actor.ask(&name, cx, make).await;
+                    named.map(|named| named.map(ListingResponse::Candidates))
                 }
                 ListingRequest::Density { .. } => {
                     let make = |reply| ReplicaReaderMsg::Density { world, reply };

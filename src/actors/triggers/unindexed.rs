@@ -1,4 +1,4 @@
-//! Has the store check each prefix of segments, so that a start need not read the history.
+//! Has the store examine each prefix of segments once: it indexes the older segments, and checks that a start need not read them.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -18,6 +18,8 @@ const PAGE_LEN: usize = 256;
 /// Reading an object is charged as much as reading this many heads.
 const HEADS_PER_OBJECT: usize = 4;
 const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// Searches wait for the index.
+const INDEX_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) async fn check_prefixes(peers: TriggerPeers, system: ActorSystem) {
     let mut rule_changes = peers.changes.subscribe();
@@ -35,13 +37,30 @@ pub(super) async fn check_prefixes(peers: TriggerPeers, system: ActorSystem) {
     }
     let mut checked = BTreeSet::new();
     loop {
-        for prefix in peers.catalog.segment_prefixes().iter() {
-            if checked.insert(prefix.clone()) {
-                check(&peers, &system, prefix).await;
-            }
+        let prefixes = peers.catalog.segment_prefixes();
+        let new =
+            Vec::from_iter(prefixes.iter().filter(|prefix| checked.insert((*prefix).clone())));
+        for prefix in &new {
+            index(&peers, &system, prefix).await;
+        }
+        for prefix in new {
+            check(&peers, &system, prefix).await;
         }
         if rule_changes.changed().await.is_err() {
             return;
+        }
+    }
+}
+
+/// History rule 13.
+async fn index(peers: &TriggerPeers, system: &ActorSystem, prefix: &str) {
+    let limit = page_len(PAGE_LEN);
+    loop {
+        let job = |done| StoreJob::IndexSegments { prefix: prefix.to_owned(), limit, done };
+        match submit(&*peers.store, job).await {
+            Ok(true) => return,
+            Ok(false) => system.pacer.pace(Work::Scan, limit * HEADS_PER_OBJECT).await,
+            Err(_) => tokio::time::sleep(INDEX_RETRY_DELAY).await,
         }
     }
 }

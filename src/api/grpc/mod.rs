@@ -22,6 +22,7 @@ mod control;
 mod edits;
 mod health;
 mod history;
+mod history_search;
 mod link;
 mod list;
 mod metadata;

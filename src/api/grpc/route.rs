@@ -98,6 +98,8 @@ pub static STORAGE: &[Route] = routes! {
         SetPosition: MOVE,
         GetWorld: Credential,
         GetHistory: History,
+        GetTrips: History,
+        GetVisits: History,
         EraseHistory: History,
         PutHistoryRule: AdminChange,
         DeleteHistoryRule: AdminChange,

@@ -25,11 +25,12 @@ use nomad_core::{
 };
 use nomad_proto::spatial::{
     Area, Cell, Corner, DeleteHistoryRuleRequest, DeleteHistoryRuleResponse, EraseHistoryRequest,
-    Filter, GetHistoryRequest, GetWorldRequest, Group, HistoryErasure, HistoryPage, HistoryRule,
-    HistoryRuleList, HistoryRuleStatus, Item, ListHistoryRulesRequest, LostGroup, NearbyRequest,
-    NetworkGroup, Node, PositionAck, PositionBatch, QueryResponse, SetPositionRequest,
-    SetPositionResponse, TriggerEventsRequest, TriggerEventsResponse, WatchRequest, WatchResponse,
-    WithinRequest, World, area::Shape, spatial_service_server::SpatialService,
+    Filter, GetHistoryRequest, GetTripsRequest, GetVisitsRequest, GetWorldRequest, Group,
+    HistoryErasure, HistoryPage, HistoryRule, HistoryRuleList, HistoryRuleStatus, Item,
+    ListHistoryRulesRequest, LostGroup, NearbyRequest, NetworkGroup, Node, PositionAck,
+    PositionBatch, QueryResponse, SetPositionRequest, SetPositionResponse, TriggerEventsRequest,
+    TriggerEventsResponse, TripPage, VisitPage, WatchRequest, WatchResponse, WithinRequest, World,
+    area::Shape, spatial_service_server::SpatialService,
 };
 
 unary_service! {
@@ -41,6 +42,8 @@ unary_service! {
             set_position(ctx, request);
         get_world(request: GetWorldRequest) -> World = get_world(ctx, request);
         get_history(request: GetHistoryRequest) -> HistoryPage = history::get(ctx, request);
+        get_trips(request: GetTripsRequest) -> TripPage = super::history_search::trips(ctx, request);
+        get_visits(request: GetVisitsRequest) -> VisitPage = super::history_search::visits(ctx, request);
         erase_history(request: EraseHistoryRequest) -> HistoryErasure = history::erase(ctx, request);
         put_history_rule(request: HistoryRule) -> HistoryRuleStatus = history::put_rule(ctx, request);
         delete_history_rule(request: DeleteHistoryRuleRequest) -> DeleteHistoryRuleResponse = history::delete_rule(ctx, request);

@@ -57,7 +57,7 @@ impl RestRequest {
         area::id(name, &self.query(name)?.ok_or_else(missing)?)
     }
 
-    fn query_time(&self, name: &'static str) -> Result<Option<UnixMs>, ApiError> {
+    pub fn query_time(&self, name: &'static str) -> Result<Option<UnixMs>, ApiError> {
         let form =
             "Unix milliseconds, or a time such as 2026-05-17T09:30:00Z; in a URL, write + as %2B";
         self.query_parsed(name, form, parse_unix_ms)

@@ -34,6 +34,7 @@ mod history_backup;
 mod history_purge;
 mod history_replacement;
 mod history_rules;
+mod history_search;
 mod json;
 mod listing;
 mod location;

@@ -265,7 +265,7 @@ pub async fn intersects(call: &mut Call, request: &RestRequest) -> RestResult {
     run_query(call, request, Search::Intersects(shape)).await
 }
 
-async fn shape(request: &RestRequest) -> Result<Shape, ApiError> {
+pub async fn shape(request: &RestRequest) -> Result<Shape, ApiError> {
     let is_post = *request.method() == Method::POST;
     let AreaQuery { bbox, geofence } = AreaQuery::read(request)?;
     match geofence {

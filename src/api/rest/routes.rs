@@ -9,8 +9,9 @@ use super::{
     actors, adopt, adoption_report,
     antimeridian::AntimeridianQuery,
     backup, balance, batch, compat, conflicts, demo, edits, groups, heartbeats, history,
-    history_backup, history_purge, history_replacement, history_rules, listing, location,
-    log_level, members,
+    history_backup, history_purge, history_replacement, history_rules,
+    history_search::{self, BufferQuery, CleaningQuery, FencesQuery, SearchQuery, TripsQuery},
+    listing, location, log_level, members,
     nearby::{self, FilterQuery},
     nodes, objects,
     ogc::{self, collections, items},
@@ -154,6 +155,13 @@ routes! {
         PUT: History => history_replacement::replace,
         DELETE: History => history::erase,
     }
+    "/nomad/v1/history/trips".query(&[SearchQuery::NAMES, TripsQuery::NAMES, CleaningQuery::NAMES]) { GET: History => history_search::trips }
+    "/nomad/v1/history/visits".body(Area)
+        .query(&[SearchQuery::NAMES, FencesQuery::NAMES, nearby::AreaQuery::NAMES, BufferQuery::NAMES, CleaningQuery::NAMES]) {
+        GET: History => history_search::visits,
+        POST: History => history_search::visits_to_area,
+    }
+    "/nomad/v1/history/objects".query(&[SearchQuery::NAMES]) { GET: History => history_search::objects }
     "/nomad/v1/history/rules/{name}".body(Small) {
         GET: History => history_rules::get,
         PUT: AdminChange => history_rules::put,

@@ -286,6 +286,13 @@ impl Access {
         self.require(!self.histories.is_empty(), "history on any object")
     }
 
+    /// Returns the ranges of the ids with this prefix whose history it may read. Fails if there is none.
+    pub fn histories_under(&self, prefix: &str) -> Result<Vec<IdRange>, Denied> {
+        let ranges = self.histories.with_prefix(prefix);
+        self.require(!ranges.is_empty(), format_args!("history:{}*", prefix.escape_debug()))?;
+        Ok(ranges)
+    }
+
     /// Returns whether it may read the history of some object with this prefix.
     pub fn has_history_under(&self, prefix: &str) -> bool {
         !self.histories.with_prefix(prefix).is_empty()

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use thiserror::Error;
 
-use super::{HistoryFaults, HistorySpec, Hour, Pending, SampleFormat, Segment};
+use super::{Fix, HistoryFaults, HistorySpec, Hour, Pending, SampleFormat, Segment};
 use crate::{
     home::group_message::ObjectOp,
     model::{
@@ -136,6 +136,25 @@ impl Subject {
                 Ok(tracking.pending(self.rule).cloned().unwrap_or_default())
             }
             other => Err(other.into_error().into()),
+        }
+    }
+
+    /// Like [`merged`](Self::merged), for only the fixes.
+    pub(super) fn fixes(
+        &self,
+        hour: Hour,
+        stored: Option<&Object>,
+        added: &BTreeMap<Hour, Segment>,
+    ) -> Result<Vec<Fix>, JobError> {
+        let is_thinned = |fixes: &Vec<Fix>| {
+            let starts = fixes.iter().map(|fix| self.spec.interval_of(fix.time));
+            starts.is_sorted_by(|earlier, later| earlier < later)
+        };
+        let whole = stored.filter(|_| !added.contains_key(&hour));
+        match whole.and_then(|object| Segment::decode_fixes(&object.value, hour)).filter(is_thinned)
+        {
+            Some(fixes) => Ok(fixes),
+            None => Ok(self.merged(hour, stored, added)?.samples.iter().map(Fix::from).collect()),
         }
     }
 

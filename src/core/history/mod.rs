@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `job` | sequences of rounds |
 //! | `read` | the jobs that read |
+//! | `search` | trips and visits |
 //! | `update` | the job that flushes, erases, replaces, restores, extends or purges |
 //!
 #![doc = include_str!("history.md")]
 
 mod job;
 mod read;
+pub mod search;
 #[cfg(test)]
 mod tests;
 mod update;
@@ -20,8 +22,9 @@ pub use self::{
     update::{Update, Updated},
 };
 pub use crate::trigger::samples::{
-    Backlog, FIELDS_MAX, FieldValue, HistorySpec, Hour, PENDING_MAX, Pending, SEGMENT_MEDIA_TYPE,
-    Sample, SampleFields, SampleFormat, Segment, SegmentPrefixes, StoredSample, TimeRange,
+    Backlog, FIELDS_MAX, FieldValue, Fix, HistorySpec, Hour, PENDING_MAX, Pending,
+    SEGMENT_MEDIA_TYPE, Sample, SampleFields, SampleFormat, Segment, SegmentPrefixes, StoredSample,
+    TimeRange,
 };
 use crate::trigger::samples::{markers, segment, spec};
 

@@ -131,6 +131,8 @@ pub enum Feature {
     ValueConditions,
     /// A trigger pairs fences with subjects, alerts on values, or has fields in its events.
     FleetTriggers,
+    /// A store indexes its segments by hour and place, and a replica names the candidates of a search in the history.
+    SegmentIndex,
 }
 
 impl Feature {
@@ -175,6 +177,7 @@ impl Feature {
             | Self::RequestedCompactions
             | Self::RuleLineage
             | Self::SegmentCounts
+            | Self::SegmentIndex
             | Self::SplitPrevention
             | Self::UnindexedPrefixes
             | Self::ValueConditions

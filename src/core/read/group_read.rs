@@ -18,6 +18,7 @@ use crate::{
         profile::{MemberProfile, Zone},
         view::{MemberPosition, View},
     },
+    history::search::{CandidatePage, CandidateQuery},
     home::{GroupName, remote_groups::ReplicaLocation},
     model::{
         node_id::NodeId,
@@ -68,6 +69,8 @@ pub enum GroupReadRequest {
     Compaction(CompactionRequest),
     /// Asks for the problems of the devices whose ids have a prefix. Response: [`GroupReadResponse::ReportProblems`]. Since wire version 11.
     ReportProblems { prefix: String },
+    /// Asks for the candidates of a search in the history. Response: [`GroupReadResponse::Candidates`]. Since wire version 11.
+    Candidates(CandidateQuery),
 }
 
 /// The response to a [`GroupReadRequest`].
@@ -90,6 +93,8 @@ pub enum GroupReadResponse {
     Summaries(BTreeMap<NodeId, NodeSummary>),
     Compaction(MemberProgress),
     ReportProblems(super::report_problems::ProblemPage),
+    /// `None` while too few members have a complete index of segments.
+    Candidates(Option<CandidatePage>),
 }
 
 /// A group as one of its members sees it. Unverified, and for display only.

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     filter::Criteria,
     group::{layout::Layout, table::Configuration},
+    history::search::{CandidatePage, CandidateQuery},
     model::{
         node_id::NodeId,
         object::{ObjectId, ObjectMeta, Version},
@@ -134,6 +135,8 @@ pub enum ListingRequest {
     Compaction { group: String, request: super::compaction::CompactionRequest },
     /// Asks for the problems of the devices whose ids have a prefix. Since wire version 11.
     ReportProblems { group: String, prefix: String },
+    /// Asks for the candidates of a search in the history. Since wire version 11.
+    Candidates { group: String, query: CandidateQuery },
 }
 
 /// A request to test versions of objects. Its response has a verdict for each, or `None` if the version
@@ -157,6 +160,7 @@ impl ListingRequest {
             | Self::Summary { group }
             | Self::Compaction { group, .. }
             | Self::ReportProblems { group, .. }
+            | Self::Candidates { group, .. }
             | Self::Evaluate { group, .. } => group,
         }
     }
@@ -188,6 +192,8 @@ pub enum ListingResponse {
     Summary(Option<Box<super::node_summary::NodeSummary>>),
     Compaction(super::compaction::CompactionProgress),
     ReportProblems(super::report_problems::ProblemPage),
+    /// `None` until the member's index of segments is complete.
+    Candidates(Option<CandidatePage>),
 }
 
 /// One member's result of a spatial query.

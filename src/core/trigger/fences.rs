@@ -65,6 +65,12 @@ impl Fence {
         Self { id, version, area, is_bare, named: NamedSubjects::of(value) }
     }
 
+    /// Returns the fence for an area that is no object's value.
+    pub(crate) fn of_area(id: ObjectId, area: Area) -> Self {
+        let named = NamedSubjects::default();
+        Self { id, version: Version::default(), area: Ok(area.into()), is_bare: false, named }
+    }
+
     /// Returns whether the fence applies to a subject of a trigger (trigger rule 17).
     pub(super) fn counts_for(&self, subject: &ObjectId, spec: &TriggerSpec) -> bool {
         self.id != *subject
@@ -77,7 +83,7 @@ impl Fence {
     }
 
     /// Returns whether a point is in the fence, or at most `distance` from it.
-    pub(super) fn is_near(&self, at: Position, distance: f64) -> bool {
+    pub(crate) fn is_near(&self, at: Position, distance: f64) -> bool {
         let Ok(prepared) = &self.area else { return false };
         let circle = || {
             let circle = Shape::Circle(Circle { centre: at, radius: distance });
@@ -175,6 +181,11 @@ impl FenceSet {
         self.geometry
     }
 
+    /// Returns rectangles that cover all fences.
+    pub(crate) fn rectangles(&self) -> Vec<Bounds> {
+        self.by_id.values().flat_map(|fence| fence.rectangles()).collect()
+    }
+
     /// Returns the numbers of valid and of invalid fences.
     pub fn counts(&self) -> (usize, usize) {
         (self.by_id.len() - self.invalid.len(), self.invalid.len())
@@ -243,7 +254,7 @@ impl FenceSet {
     }
 
     /// Returns the fences that count and contain a point, sorted by id.
-    pub(super) fn containing(&self, at: Position, counts: impl Fn(&Fence) -> bool) -> Vec<&Fence> {
+    pub(crate) fn containing(&self, at: Position, counts: impl Fn(&Fence) -> bool) -> Vec<&Fence> {
         let leaves = self.tree.locate_in_envelope_intersecting(AABB::from_point([at.x, at.y]));
         sorted(
             leaves

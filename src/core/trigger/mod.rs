@@ -62,8 +62,8 @@ pub use self::{
     lineage::RuleLineage,
     message::{PAGE_EVENTS_MAX, RuleExchange, TriggerReport, TriggerRequest, TriggerResponse},
     rule::{
-        RETENTION_DEFAULT_MS, RULE_OPTIONS, RULES_MAX, Rule, RuleSet, RuleState, TRIGGERS_MAX,
-        TriggerError, TriggerSpec, check_name,
+        EXIT_BUFFER_MAX, RETENTION_DEFAULT_MS, RULE_OPTIONS, RULES_MAX, Rule, RuleSet, RuleState,
+        TRIGGERS_MAX, TriggerError, TriggerSpec, check_name,
     },
     tracking::{EVENTS_MAX, Tracking, TriggerLog, TriggerStep},
     union::{Arrival, Union},

@@ -194,7 +194,7 @@ impl Tracking {
         self.log(rule)?.state.pending.as_ref()
     }
 
-    fn lists(&self) -> impl Iterator<Item = &Pending> {
+    pub(crate) fn lists(&self) -> impl Iterator<Item = &Pending> {
         self.logs().iter().filter_map(|log| log.state.pending.as_ref())
     }
 

@@ -36,7 +36,7 @@ const RETENTION_MIN_MS: u64 = 1_000;
 /// A new subject is first examined after this time (trigger rule 3).
 const SILENT_MIN_MS: u64 = 2_000;
 pub(super) const RETENTION_MAX_MS: u64 = 30 * DAY_MS;
-const EXIT_BUFFER_MAX: f64 = 1e6;
+pub const EXIT_BUFFER_MAX: f64 = 1e6;
 
 /// Changes wait while a node starts, so that wait is shorter than the time of a round.
 pub const RULE_OPTIONS: SetOptions =
@@ -167,6 +167,10 @@ pub enum TriggerError {
     NoHistoryRule { name: String },
     #[error("no history rule covers {:?}; create one with `nomad history record`", .id.as_str())]
     Unrecorded { id: ObjectId },
+    #[error(
+        "no history rule covers an object with the prefix {prefix:?}; create one with `nomad history record`"
+    )]
+    UnrecordedPrefix { prefix: String },
     /// A rule cannot exist beside the other rules, or beside the stored objects.
     #[error("{reason}")]
     Conflict { reason: String },

@@ -364,7 +364,8 @@ impl Area {
     }
 
     /// Returns the area with the same numbers in a given geometry.
-    pub(crate) fn in_geometry(self, geometry: Geometry) -> Result<Self, AreaError> {
+    #[doc(hidden)]
+    pub fn in_geometry(self, geometry: Geometry) -> Result<Self, AreaError> {
         match self.parts() {
             _ if self.geometry == geometry => Ok(self),
             Some(parts) => Self::indexed(geometry, parts),

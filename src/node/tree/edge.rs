@@ -70,6 +70,7 @@ pub fn backend(
         with_collectors(metrics.with(system.pacer.clone()), node, &storage, network_actors);
     let service = Arc::new(NodeService {
         filtered_scan: Default::default(),
+        history_searches: Default::default(),
         system: system.clone(),
         store: storage.writer,
         reads: storage.reads,

@@ -22,7 +22,7 @@ use nomad_core::{
 /// Sorts after the ids of all hidden objects, and before all ids that clients can use.
 const HIDDEN_END: &str = "\u{1f}";
 /// The timeout of a request for another group's page. The group may wait for a slow member.
-const PAGE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const PAGE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The objects that a listing covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,6 +53,11 @@ pub enum ListingError {
     DirectoryIncomplete { groups: Vec<GroupName> },
     #[error("the network table changed during every attempt at the listing; try again in a moment")]
     TableChanged,
+    #[error(
+        "these groups still index their history, as after an upgrade: {}; try again later, or search one id at a time",
+        .groups.join(", ")
+    )]
+    Indexing { groups: Vec<GroupName> },
 }
 
 /// Restricts a query to the objects that clients can see, and to the size of one response.

@@ -7,6 +7,7 @@
 mod location_records;
 mod outbox;
 mod registers;
+mod segment_index;
 #[cfg(test)]
 mod tests;
 mod unindexed;
@@ -39,8 +40,8 @@ use nomad_core::{
 use nomad_ports::{
     holders::{CheckpointJob, CleanupJob, HolderDone, HolderJob, RefreshJob},
     object_store::{
-        Completion, FailedCommits, JobDone, OutboxJob, PrefixCheck, PrefixCheckDone, Receipt,
-        RegisterJob, StoreError, StoreJob, SweepResult, WriteJob, WriteResult,
+        Completion, FailedCommits, IndexingDone, JobDone, OutboxJob, PrefixCheck, PrefixCheckDone,
+        Receipt, RegisterJob, StoreError, StoreJob, SweepResult, WriteJob, WriteResult,
     },
 };
 
@@ -55,6 +56,7 @@ pub enum PendingResponse {
     Write { done: Box<dyn Completion>, result: WriteResult, queued_us: u64 },
     Sweep(Box<dyn FnOnce(Result<SweepResult, StoreError>) + Send>, Result<SweepResult, StoreError>),
     PrefixCheck(PrefixCheckDone, Result<PrefixCheck, StoreError>),
+    Indexing(IndexingDone, Result<bool, StoreError>),
     Persisted(JobDone, Result<(), StoreError>),
     Registers(Box<dyn FnOnce(Result<FailedCommits, StoreError>) + Send>, FailedCommits),
     Holder(HolderDone, Result<HolderResponse, StoreError>),
@@ -86,6 +88,8 @@ pub struct StagedBatch {
     pub lock_changes: LockChanges,
     /// The batch's time if it removes an object that was transferred away, or else zero.
     pub departed_at: UnixMs,
+    /// Those objects.
+    pub departed: Vec<ObjectId>,
     /// The store's metadata after the commit.
     pub metadata: StoreMetadata,
 }
@@ -169,6 +173,9 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
                 }
                 StoreJob::CheckPrefix { prefix, limit, done } => {
                     PendingResponse::PrefixCheck(done, self.check_prefix(prefix, limit))
+                }
+                StoreJob::IndexSegments { prefix, limit, done } => {
+                    PendingResponse::Indexing(done, self.index_older_segments(prefix, limit))
                 }
                 StoreJob::Flush(done) => {
                     self.staged.persists_clock = true;
@@ -291,6 +298,9 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         if tier == Tier::Group && is_geojson_type(object.content_type.as_deref()) {
             self.remove(KEY_UNINDEXED.to_vec());
         }
+        if tier == Tier::Group {
+            self.index_segment(&object.id, Some(object));
+        }
         if tier == Tier::Group && !self.staged.metadata.is_loose {
             self.staged.metadata.is_loose = true;
             self.put(KEY_LOOSE.to_vec(), Bytes::new());
@@ -364,6 +374,7 @@ impl PendingResponse {
             }
             Self::Sweep(done, swept) => done(after(swept, failure)),
             Self::PrefixCheck(done, check) => done(after(check, failure)),
+            Self::Indexing(done, is_complete) => done(after(is_complete, failure)),
             Self::Persisted(done, persisted) => done(after(persisted, failure)),
             Self::Registers(done, failed) => done(after(Ok(failed), failure)),
             Self::Holder(done, response) => done(after(response, failure)),

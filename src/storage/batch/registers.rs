@@ -204,7 +204,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
     }
 
     /// Reads an object of the group tier; a corrupt one counts as absent.
-    fn intact_object(&self, id: &ObjectId) -> Result<Option<Object>, StoreError> {
+    pub(super) fn intact_object(&self, id: &ObjectId) -> Result<Option<Object>, StoreError> {
         let object = match self.inline_object(id)? {
             Some(record) => format::decode_object(id, record).map(Some),
             None => self.object(Tier::Group, id),
@@ -240,6 +240,11 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         self.index_register(&id, &record, &before, is_new);
         if is_new || !record.is_live() {
             self.index_shape(&id, register.value.object(), &before);
+        }
+        // A value that is damaged retains its entry, so that a search reads it.
+        if is_new || matches!(record.value, RecordedValue::Absent | RecordedValue::Tombstone { .. })
+        {
+            self.index_segment(&id, register.value.object());
         }
         let (inline, separate) = match register.value.object() {
             Some(object) if may_inline && object.value.len() <= INLINE_BYTES_MAX => {
@@ -309,11 +314,15 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             self.staged.position_changes.insert(id.clone(), record.positioned(id));
         }
         let phase = record.history.ownership().map(|ownership| &ownership.phase);
-        if before.may_be_live()
-            && !id.is_hidden()
-            && matches!(phase, Some(OwnershipPhase::Transferred { .. }))
-        {
-            self.staged.departed_at = self.now;
+        if !id.is_hidden() && matches!(phase, Some(OwnershipPhase::Transferred { .. })) {
+            if before.may_be_live() {
+                self.staged.departed_at = self.now;
+            }
+            if before.may_be_live()
+                || before.record.as_ref().is_some_and(|it| it.history.tracking().has_backlog())
+            {
+                self.staged.departed.push(id.clone());
+            }
         }
         self.index_locks(id, before, Some(&record.history));
         let latest = |record: &RegisterRecord| record.version().max(record.position_version());
@@ -379,6 +388,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
     fn remove_register(&mut self, id: &ObjectId, before: Footprint) {
         self.index_locks(id, &before, None);
         self.index_shape(id, None, &before);
+        self.index_segment(id, None);
         if before.had_position() {
             self.staged.position_changes.insert(id.clone(), None);
         }

@@ -1,5 +1,7 @@
 //! Record-level tests of batch building.
 
+mod segment_index;
+
 use std::sync::mpsc;
 
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{FieldValue, SampleFields, StoredSample, fields::Field};
+use super::{FieldValue, Fix, SampleFields, StoredSample, fields::Field, fix::ACCURACY_FIELD};
 use crate::model::{
     position::{Position, Spot},
     time::UnixMs,
@@ -165,12 +165,7 @@ impl SampleCodec {
 
     /// Returns `None` at the end, and for bytes that are no valid sample.
     pub fn take(&mut self, bytes: &mut &[u8]) -> Option<StoredSample> {
-        let head: u64 = take(bytes)?;
-        let time = self.advance(self.step_ms.wrapping_add(unzigzag(head >> 1)));
-        if head & 1 == 1 {
-            self.layout = self.take_layout(bytes)?;
-        }
-        let at = Position { x: self.x.take_number(bytes)?, y: self.y.take_number(bytes)? };
+        let Fix { time, at, .. } = self.take_time_and_position(bytes)?;
         let mut spot = Spot::of(at);
         if self.layout.has_height {
             spot.z = Some(self.z.take_number(bytes)?);
@@ -185,6 +180,36 @@ impl SampleCodec {
         let fields = SampleFields::new(fields.collect::<Option<_>>()?)?;
         let generation = self.layout.generation;
         spot.is_valid().then_some(StoredSample { time, spot, fields, generation })
+    }
+
+    /// Like [`take`](Self::take), without allocations, and without checking what a fix lacks.
+    pub fn take_fix(&mut self, bytes: &mut &[u8]) -> Option<Fix> {
+        let mut fix = self.take_time_and_position(bytes)?;
+        if self.layout.has_height {
+            self.z.take_number(bytes)?;
+        }
+        if self.layout.has_detail {
+            take::<&[u8]>(bytes)?;
+        }
+        for index in &self.layout.fields {
+            let FieldColumn { name, column } = self.fields.get_mut(*index)?;
+            if let FieldValue::Number(number) = column.take_value(bytes)?
+                && **name == *ACCURACY_FIELD
+            {
+                fix.accuracy = number;
+            }
+        }
+        (fix.at.x.is_finite() && fix.at.y.is_finite()).then_some(fix)
+    }
+
+    fn take_time_and_position(&mut self, bytes: &mut &[u8]) -> Option<Fix> {
+        let head: u64 = take(bytes)?;
+        let time = self.advance(self.step_ms.wrapping_add(unzigzag(head >> 1)));
+        if head & 1 == 1 {
+            self.layout = self.take_layout(bytes)?;
+        }
+        let at = Position { x: self.x.take_number(bytes)?, y: self.y.take_number(bytes)? };
+        Some(Fix { time, at, accuracy: 0.0 })
     }
 
     fn advance(&mut self, step_ms: i64) -> UnixMs {

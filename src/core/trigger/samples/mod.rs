@@ -5,6 +5,7 @@
 //! | `spec` | a rule's definition |
 //! | `sample` | recorded positions, ranges of time, and thinning |
 //! | `fields` | the numbers and truth values beside a position |
+//! | `fix` | the part of a sample that searches use |
 //! | `codec` | the compact encoding of samples |
 //! | `pending` | the positions that wait in a subject's register |
 //! | `markers` | the erased ranges of a segment |
@@ -14,6 +15,7 @@
 
 mod codec;
 mod fields;
+mod fix;
 pub(crate) mod markers;
 mod pending;
 mod prefixes;
@@ -25,6 +27,7 @@ pub(crate) mod spec;
 
 pub use self::{
     fields::{FIELDS_MAX, FieldValue, SampleFields},
+    fix::Fix,
     pending::{FLUSH_LEN, PENDING_MAX, Pending},
     prefixes::SegmentPrefixes,
     sample::{Sample, StoredSample, TimeRange},

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    HistorySpec, Hour, Sample, SampleFormat, Segment, StoredSample,
+    Fix, HistorySpec, Hour, Sample, SampleFormat, Segment, StoredSample,
     codec::{SampleCodec, put, take},
 };
 use crate::model::{
@@ -67,6 +67,15 @@ impl Pending {
 
     pub fn samples(&self) -> impl Iterator<Item = StoredSample> {
         self.reader()
+    }
+
+    /// Like [`samples`](Self::samples), in a fraction of the time.
+    pub fn fixes(&self) -> impl Iterator<Item = Fix> {
+        let mut reader = self.reader();
+        std::iter::from_fn(move || match reader.format {
+            SampleFormat::Plain => reader.next().as_ref().map(Fix::from),
+            SampleFormat::Compact => reader.codec.take_fix(&mut reader.rest),
+        })
     }
 
     fn append(&mut self, samples: &[StoredSample]) {
@@ -180,7 +189,7 @@ impl Pending {
     }
 
     /// The segments are not thinned yet.
-    pub(crate) fn into_segments(self) -> BTreeMap<Hour, Segment> {
+    pub fn into_segments(self) -> BTreeMap<Hour, Segment> {
         let mut segments = BTreeMap::<_, Segment>::new();
         for sample in self.samples() {
             segments.entry(Hour::of(sample.time)).or_default().samples.push(sample);

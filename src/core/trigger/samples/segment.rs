@@ -18,18 +18,18 @@ pub(crate) const HOUR_SUFFIX_BYTES: usize = 11;
 
 /// Hours since 1970.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Hour(u64);
+pub struct Hour(pub u64);
 
 impl Hour {
     pub fn of(time: UnixMs) -> Self {
         Self(time.0 / HOUR_MS)
     }
 
-    pub(crate) fn all_of(range: TimeRange) -> impl DoubleEndedIterator<Item = Self> {
+    pub fn all_of(range: TimeRange) -> impl DoubleEndedIterator<Item = Self> {
         (Self::of(range.from).0..=Self::of(range.to).0).map(Self)
     }
 
-    pub(crate) fn range(self) -> TimeRange {
+    pub fn range(self) -> TimeRange {
         let from = self.0 * HOUR_MS;
         TimeRange { from: UnixMs(from), to: UnixMs(from.saturating_add(HOUR_MS - 1)) }
     }

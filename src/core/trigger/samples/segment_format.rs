@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Hour, Sample, Segment, StoredSample, TimeRange,
+    Fix, Hour, Sample, Segment, StoredSample, TimeRange,
     codec::{SampleCodec, put, take},
     fields::NAME_BYTES_MAX,
     markers::{MARKERS_MAX, Marker},
@@ -68,6 +68,28 @@ struct CompactMarker {
 /// The least and the greatest value of a coordinate.
 type Bounds = [f64; 2];
 
+/// What precedes the samples in the compact format.
+struct CompactHead {
+    count: usize,
+    bounding_box: Option<[Bounds; 2]>,
+    markers: Vec<CompactMarker>,
+    /// The state for the first sample.
+    codec: SampleCodec,
+}
+
+impl CompactHead {
+    fn take(bytes: &mut &[u8]) -> Option<Self> {
+        let mut codec = SampleCodec::default();
+        let count: usize = take(bytes)?;
+        let mut bounding_box = None;
+        if count > 0 {
+            let x = [codec.x.take_number(bytes)?, codec.x.take_number(bytes)?];
+            bounding_box = Some([x, [codec.y.take_number(bytes)?, codec.y.take_number(bytes)?]]);
+        }
+        Some(Self { count, bounding_box, markers: take(bytes)?, codec })
+    }
+}
+
 impl Segment {
     /// Returns whether the plain format has room for all that the segment contains.
     pub fn is_plain(&self) -> bool {
@@ -100,6 +122,20 @@ impl Segment {
             && erased.iter().all(|it| it.range.within(hour.range()) == Some(it.range))
             && samples.iter().all(|it| hour.range().contains(it.time) && it.spot.is_valid());
         is_valid.then_some(segment)
+    }
+
+    /// Like [`decode`](Self::decode), for only the fixes. That takes a fraction of the time.
+    pub fn decode_fixes(value: &[u8], hour: Hour) -> Option<Vec<Fix>> {
+        if SampleFormat::of(value) == SampleFormat::Plain {
+            return Some(Self::decode(value, hour)?.samples.iter().map(Fix::from).collect());
+        }
+        let bytes = &mut value.get(1..)?;
+        let CompactHead { count, mut codec, .. } = CompactHead::take(bytes)?;
+        let mut fixes = Vec::with_capacity(count.min(bytes.len()));
+        for _ in 0..count {
+            fixes.push(codec.take_fix(bytes).filter(|fix| hour.range().contains(fix.time))?);
+        }
+        (bytes.is_empty() && fixes.is_sorted_by_key(|fix| fix.time)).then_some(fixes)
     }
 
     fn put_plain(&self, out: &mut Vec<u8>) {
@@ -140,18 +176,12 @@ impl Segment {
     }
 
     fn take_compact(bytes: &mut &[u8]) -> Option<Self> {
-        let mut codec = SampleCodec::default();
-        let count: usize = take(bytes)?;
-        let mut bounding_box = None;
-        if count > 0 {
-            let x = [codec.x.take_number(bytes)?, codec.x.take_number(bytes)?];
-            bounding_box = Some([x, [codec.y.take_number(bytes)?, codec.y.take_number(bytes)?]]);
-        }
-        let markers = take::<Vec<_>>(bytes)?.into_iter();
-        let erased = markers.map(|CompactMarker { from, length_ms, generation }| Marker {
-            range: TimeRange { from, to: UnixMs(from.0.saturating_add(length_ms)) },
-            generation,
-        });
+        let CompactHead { count, bounding_box, markers, mut codec } = CompactHead::take(bytes)?;
+        let erased =
+            markers.into_iter().map(|CompactMarker { from, length_ms, generation }| Marker {
+                range: TimeRange { from, to: UnixMs(from.0.saturating_add(length_ms)) },
+                generation,
+            });
         let samples = (0..count).map(|_| codec.take(bytes)).collect::<Option<Vec<_>>>()?;
         let segment = Self { erased: erased.collect(), samples };
         (segment.samples.is_sorted_by_key(|it| it.time) && segment.bounding_box() == bounding_box)

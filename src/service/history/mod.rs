@@ -1,9 +1,13 @@
 //! Serves the requests about history: its rules, tracks, erasures, and its part of a snapshot.
 
+mod candidates;
+mod search;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
+pub use self::search::SearchSlots;
 use crate::{DurabilityScope, ErrorKind, ListingScope, ServiceCall, ServiceError, TriggerInfo};
 use nomad_actors::home_path::JobFailure;
 use nomad_core::{

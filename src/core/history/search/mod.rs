@@ -1,0 +1,41 @@
+//! Searches in the history: trips and visits (history rules 13 to 15).
+//!
+//! | module | job |
+//! |---|---|
+//! | `query` | a request, and its pages |
+//! | `summary` | where a segment has samples, as a replica's index records it |
+//! | `candidates` | the subjects and hours that replicas name |
+//! | `scan` | the order in which a search asks for those |
+//! | `analysis` | the job that reads one subject's hours |
+//! | `cleaning` | skips inaccurate samples and spikes |
+//! | `trips`, `visits` | the functions of a clean track |
+//! | `point` | distances |
+
+mod analysis;
+mod candidates;
+mod cleaning;
+#[cfg(test)]
+mod noisy_days;
+mod point;
+mod query;
+mod scan;
+mod summary;
+#[cfg(test)]
+mod tests;
+mod trips;
+mod visits;
+
+pub use self::{
+    analysis::{Analyse, Analysis},
+    candidates::{
+        Candidate, CandidateBuilder, CandidatePage, CandidateQuery, CandidateSource,
+        DEPARTURES_RETAINED_US, HourSet,
+    },
+    query::{
+        HistoryPage, HistoryQuery, ITEMS_MAX, Item, ItemKey, RecordedObject, Search, SubjectItems,
+    },
+    scan::{Scan, Scope},
+    summary::SegmentSummary,
+    trips::{Trip, TripKind, TripOptions, Trips},
+    visits::{FENCES_BYTES_MAX, FENCES_MAX, Visit, VisitAreas, Visits},
+};

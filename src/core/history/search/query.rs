@@ -1,0 +1,307 @@
+//! A search as a client gives it, and its pages.
+
+use std::collections::BTreeMap;
+
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use serde::{Deserialize, Serialize};
+
+use super::{Candidate, cleaning::Cleaning};
+use crate::{
+    access::IdRange,
+    history::{Hour, TimeRange, segment::HOUR_MS},
+    model::{moves::AHEAD_MS_MAX, object::ObjectId, time::UnixMs, truncate::truncate},
+    trigger::TriggerError,
+    world::Geometry,
+};
+
+/// Maximum number of items on a page.
+pub const ITEMS_MAX: usize = 10_000;
+const ITEMS_DEFAULT: usize = 1_000;
+const DAY_MS: u64 = 24 * HOUR_MS;
+pub(super) const RANGE_MS_MAX: u64 = 32 * DAY_MS;
+const ACCURACY_DEFAULT_M: f64 = 100.0;
+/// 252 km/h.
+const SPIKE_SPEED_DEFAULT_M_S: f64 = 70.0;
+const LENGTH_MAX: f64 = 1e9;
+
+/// The objects, the times and the page of a search in the history. `None` selects the default.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct HistoryQuery {
+    subjects: IdRange,
+    /// The first time of the range; by default 24 hours before its end. A range has at most 32 days.
+    pub from: Option<UnixMs>,
+    /// The last time of the range; by default now.
+    pub to: Option<UnixMs>,
+    /// Samples whose field `accuracy` is above this are skipped. On Earth, by default 100 metres; on a plane, none are.
+    pub max_accuracy: Option<f64>,
+    /// Up to three samples that jump away and back above this speed are skipped. On Earth, by default 70 metres a second; on a plane, none are.
+    pub spike_speed: Option<f64>,
+    /// Maximum number of items: 1 to 10,000, by default 1,000.
+    pub limit: Option<usize>,
+    /// The `next` of the previous page.
+    pub cursor: Option<String>,
+}
+
+/// A page of a search in the history.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct HistoryPage<T> {
+    /// By object, and then by start. There may be none although another page follows.
+    pub items: Vec<T>,
+    /// The cursor of the next page; `None` on the last page.
+    pub next: Option<String>,
+    /// Why the result may be another than was meant.
+    pub warnings: Vec<String>,
+}
+
+/// An object that may have positions in the range of a search.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RecordedObject {
+    pub id: ObjectId,
+    /// The part of the range in which they lie.
+    pub range: TimeRange,
+}
+
+/// The order of a subject's items.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ItemKey {
+    pub start: UnixMs,
+    pub fence: Option<ObjectId>,
+}
+
+pub trait Item {
+    fn key(&self) -> ItemKey;
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Cursor {
+    /// The range of the first page, since a default depends on the time.
+    range: TimeRange,
+    start: String,
+    after: Option<ItemKey>,
+}
+
+/// A valid query.
+#[derive(Debug, Clone)]
+pub struct Search {
+    pub subjects: IdRange,
+    pub range: TimeRange,
+    /// The lowest id of the page's subjects.
+    pub start: String,
+    /// The last item of that subject on the previous page.
+    after: Option<ItemKey>,
+    pub limit: usize,
+    pub(super) cleaning: Cleaning,
+}
+
+/// The first items of a subject that belong on a page.
+#[derive(Debug)]
+pub struct SubjectItems<T> {
+    pub(super) id: ObjectId,
+    after: Option<ItemKey>,
+    /// One more than a page has, to tell whether more follow.
+    len_max: usize,
+    items: BTreeMap<ItemKey, T>,
+}
+
+impl HistoryQuery {
+    /// Searches the history of one object.
+    pub fn of_id(id: impl Into<String>) -> Self {
+        Self::new(IdRange { text: id.into(), is_prefix: false })
+    }
+
+    /// Searches the history of all objects with a prefix, deleted ones included.
+    pub fn of_prefix(prefix: impl Into<String>) -> Self {
+        Self::new(IdRange { text: prefix.into(), is_prefix: true })
+    }
+
+    fn new(subjects: IdRange) -> Self {
+        Self {
+            subjects,
+            from: None,
+            to: None,
+            max_accuracy: None,
+            spike_speed: None,
+            limit: None,
+            cursor: None,
+        }
+    }
+
+    /// Sets the range, which includes both ends.
+    #[must_use]
+    pub fn between(self, from: UnixMs, to: UnixMs) -> Self {
+        Self { from: Some(from), to: Some(to), ..self }
+    }
+
+    fn range(&self, now: UnixMs) -> Result<TimeRange, TriggerError> {
+        TimeRange::check(self.from, self.to)?;
+        TimeRange::check_unit("from", self.from)?;
+        TimeRange::check_unit("to", self.to)?;
+        // Both a device's clock and another node's may be ahead.
+        let latest = UnixMs(now.0 + 2 * AHEAD_MS_MAX);
+        let end = self.to.unwrap_or(now).min(now);
+        let from = self.from.unwrap_or(UnixMs(end.0.saturating_sub(DAY_MS))).min(latest);
+        if end.0.saturating_sub(from.0) > RANGE_MS_MAX {
+            let reason = format!(
+                "is {from}, which is over 32 days before {end}; search a longer time in several ranges"
+            );
+            return Err(TriggerError::invalid("from", reason));
+        }
+        Ok(TimeRange { from, to: self.to.unwrap_or(latest).min(latest) })
+    }
+
+    fn cursor(&self, text: &str, now: UnixMs) -> Result<Cursor, TriggerError> {
+        let is_own = |Cursor { range, .. }: &Cursor| {
+            self.from.is_none_or(|from| from == range.from)
+                && self.to.is_none_or(|to| to >= range.to)
+                && range
+                    .to
+                    .0
+                    .checked_sub(range.from.0)
+                    .is_some_and(|ms| ms <= RANGE_MS_MAX + 2 * AHEAD_MS_MAX)
+                && range.from.0 <= now.0 + DAY_MS
+        };
+        let cursor =
+            URL_SAFE_NO_PAD.decode(text).ok().and_then(|bytes| postcard::from_bytes(&bytes).ok());
+        cursor.filter(is_own).ok_or_else(|| {
+            let text = truncate(text, 80);
+            let reason = format!("is {text:?}, which was not issued for this search; use it with its original parameters, or omit it");
+            TriggerError::invalid("cursor", reason)
+        })
+    }
+
+    #[doc(hidden)]
+    pub fn check(self, geometry: Geometry, now: UnixMs) -> Result<Search, TriggerError> {
+        let IdRange { text, is_prefix } = &self.subjects;
+        if let Err(error) = ObjectId::parse(text) {
+            let field = if *is_prefix { "prefix" } else { "id" };
+            return Err(TriggerError::invalid(field, format!("is invalid: {error}")));
+        }
+        let limit = self.limit.unwrap_or(ITEMS_DEFAULT);
+        if !(1..=ITEMS_MAX).contains(&limit) {
+            return Err(TriggerError::invalid(
+                "limit",
+                format!("is {limit}; give 1 to {ITEMS_MAX}"),
+            ));
+        }
+        let bound = |field, given: Option<f64>, on_earth| match given {
+            Some(length) => check_length(field, length),
+            None if geometry == Geometry::Earth => Ok(on_earth),
+            None => Ok(f64::INFINITY),
+        };
+        let cleaning = Cleaning {
+            geometry,
+            max_accuracy: bound("maxAccuracy", self.max_accuracy, ACCURACY_DEFAULT_M)?,
+            spike_speed: bound("spikeSpeed", self.spike_speed, SPIKE_SPEED_DEFAULT_M_S)?,
+        };
+        let Cursor { range, start, after } = match &self.cursor {
+            Some(text) => self.cursor(text, now)?,
+            None => Cursor { range: self.range(now)?, start: String::new(), after: None },
+        };
+        Ok(Search { subjects: self.subjects, range, start, after, limit, cleaning })
+    }
+}
+
+pub(super) fn check_length(field: &'static str, length: f64) -> Result<f64, TriggerError> {
+    let reason = || format!("is {length}; give more than 0, and at most {LENGTH_MAX}");
+    (length > 0.0 && length <= LENGTH_MAX)
+        .then_some(length)
+        .ok_or_else(|| TriggerError::invalid(field, reason()))
+}
+
+pub(super) fn check_duration(
+    field: &'static str,
+    ms: u64,
+    days_max: u64,
+) -> Result<u64, TriggerError> {
+    let reason = || format!("is {ms}; give 1000 to {} milliseconds", days_max * DAY_MS);
+    (1_000..=days_max * DAY_MS)
+        .contains(&ms)
+        .then_some(ms)
+        .ok_or_else(|| TriggerError::invalid(field, reason()))
+}
+
+impl Search {
+    pub(super) fn items_of<T>(&self, id: &ObjectId) -> SubjectItems<T> {
+        let after = self.after.clone().filter(|_| id.as_str() == self.start);
+        SubjectItems { id: id.clone(), after, len_max: self.limit + 1, items: BTreeMap::new() }
+    }
+
+    /// Returns the cursor of a page that begins with the subjects from `start` on.
+    pub fn cursor_at(&self, start: String) -> String {
+        let after = self.after.clone().filter(|_| start == self.start);
+        self.cursor(start, after)
+    }
+
+    /// Returns the cursor of a page that begins with these items.
+    pub fn cursor_before<T>(&self, items: &SubjectItems<T>) -> String {
+        self.cursor_at(items.id.to_string())
+    }
+
+    /// Like [`fill`](Self::fill), with an item for each candidate.
+    pub fn fill_with_objects(
+        &self,
+        page: &mut HistoryPage<RecordedObject>,
+        candidates: Vec<(ObjectId, Candidate)>,
+    ) {
+        for (id, candidate) in candidates {
+            if page.items.len() == self.limit {
+                page.next = Some(self.cursor_at(id.to_string()));
+                return;
+            }
+            let hours = Hour::all_of(self.range)
+                .enumerate()
+                .filter(|(offset, _)| candidate.stored.contains(*offset));
+            let ranges = hours.filter_map(|(_, hour)| hour.range().within(self.range));
+            let range = ranges.reduce(|first, last| TimeRange { to: last.to, ..first });
+            page.items.extend(range.map(|range| RecordedObject { id, range }));
+        }
+    }
+
+    fn cursor(&self, start: String, after: Option<ItemKey>) -> String {
+        URL_SAFE_NO_PAD.encode(
+            postcard::to_allocvec(&Cursor { range: self.range, start, after }).unwrap_or_default(),
+        )
+    }
+
+    /// Adds the next subject's items to a page. If some do not fit, the page gets its cursor.
+    pub fn fill<T>(
+        &self,
+        page: &mut HistoryPage<T>,
+        SubjectItems { id, mut after, items, .. }: SubjectItems<T>,
+    ) {
+        for (key, item) in items {
+            if page.items.len() == self.limit {
+                page.next = Some(self.cursor(id.to_string(), after));
+                return;
+            }
+            page.items.push(item);
+            after = Some(key);
+        }
+    }
+}
+
+impl<T> Default for HistoryPage<T> {
+    fn default() -> Self {
+        Self { items: Vec::new(), next: None, warnings: Vec::new() }
+    }
+}
+
+impl<T: Item> SubjectItems<T> {
+    pub(super) fn add(&mut self, item: T) {
+        let key = item.key();
+        if self.after.as_ref().is_none_or(|after| *after < key) {
+            let replaced = self.items.insert(key, item);
+            debug_assert!(replaced.is_none(), "two items of {} have one key", self.id);
+        }
+        if self.items.len() > self.len_max {
+            self.items.pop_last();
+        }
+    }
+
+    pub(super) fn take(&mut self) -> Self {
+        let items = std::mem::take(&mut self.items);
+        Self { id: self.id.clone(), after: self.after.take(), len_max: self.len_max, items }
+    }
+}

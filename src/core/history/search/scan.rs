@@ -1,0 +1,150 @@
+//! The order in which a search finds its subjects: for each span of ids, the pending lists before the segments (history rule 14).
+
+use super::{
+    Candidate, CandidatePage, CandidateQuery, CandidateSource, Search, candidates::AREAS_MAX,
+};
+use crate::{
+    access::IdRange, history::HistorySpec, model::object::ObjectId, trigger::Catalog, world::Bounds,
+};
+
+/// Without an area every subject has items, so a page needs about this many times fewer subjects than items.
+const ITEMS_PER_SUBJECT: usize = 8;
+const SUBJECTS_MIN: usize = 16;
+
+/// Subjects that the caller may read, and that history rules record.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Scope {
+    pub subjects: IdRange,
+    intos: Vec<String>,
+}
+
+/// The state of a search in one prefix.
+#[derive(Debug)]
+pub struct Scan {
+    /// The next query.
+    query: CandidateQuery,
+    /// The response to the span's first query.
+    lists: CandidatePage,
+    is_of_prefix: bool,
+    is_finished: bool,
+}
+
+impl Scope {
+    /// Returns the parts of these ranges that a rule records, in order. A scan of a wider range would examine other objects too.
+    pub fn all(granted: &[IdRange], catalog: &Catalog) -> Vec<Self> {
+        let specs = || catalog.histories().iter().filter_map(|rule| rule.spec.history.as_ref());
+        let common = |range: &IdRange, spec: &HistorySpec| match range {
+            _ if range.text.starts_with(&spec.subjects) => Some(range.clone()),
+            IdRange { text, is_prefix: true } if spec.subjects.starts_with(text) => {
+                Some(IdRange { text: spec.subjects.clone(), is_prefix: true })
+            }
+            _ => None,
+        };
+        let mut ranges = Vec::from_iter(
+            granted.iter().flat_map(|range| specs().filter_map(|spec| common(range, spec))),
+        );
+        ranges.sort_by(|a, b| a.text.cmp(&b.text));
+        ranges.dedup_by(|later, earlier| {
+            later == earlier || earlier.is_prefix && later.text.starts_with(&earlier.text)
+        });
+        let scope = |subjects: IdRange| {
+            let mut intos = Vec::from_iter(
+                specs().filter(|spec| common(&subjects, spec).is_some()).map(|it| it.into.clone()),
+            );
+            intos.sort_unstable();
+            intos.dedup();
+            Self { subjects, intos }
+        };
+        ranges.into_iter().map(scope).collect()
+    }
+
+    /// Returns whether earlier pages have covered the scope.
+    pub fn precedes(&self, start: &str) -> bool {
+        let IdRange { text, is_prefix } = &self.subjects;
+        **text < *start && !(*is_prefix && start.starts_with(text))
+    }
+}
+
+impl Scan {
+    /// `areas` are those of the analysis.
+    pub fn new(scope: &Scope, search: &Search, areas: Option<&[Bounds]>) -> Self {
+        let mut query = CandidateQuery {
+            source: CandidateSource::Lists,
+            prefix: scope.subjects.text.clone(),
+            start: search.start.as_str().max(&scope.subjects.text).to_owned(),
+            end: None,
+            intos: scope.intos.clone(),
+            range: search.range,
+            areas: areas.map(|areas| enclosing(&mut areas.to_vec(), AREAS_MAX)),
+            limit: 0,
+        };
+        let wanted = if areas.is_some() {
+            usize::MAX
+        } else {
+            SUBJECTS_MIN.max(search.limit / ITEMS_PER_SUBJECT)
+        };
+        query.limit = wanted.min(query.limit_max());
+        Self {
+            query,
+            lists: CandidatePage::default(),
+            is_of_prefix: scope.subjects.is_prefix,
+            is_finished: false,
+        }
+    }
+
+    /// Lowers the number of subjects in a query.
+    pub fn limit_pages(&mut self, limit: impl FnOnce(usize) -> usize) {
+        self.query.limit = limit(self.query.limit).clamp(1, self.query.limit);
+    }
+
+    /// Returns `false` if the query's prefix is the id of the only subject.
+    pub fn is_of_prefix(&self) -> bool {
+        self.is_of_prefix
+    }
+
+    /// Returns the next query; `None` at the end of the prefix.
+    pub fn query(&self) -> Option<&CandidateQuery> {
+        (!self.is_finished).then_some(&self.query)
+    }
+
+    /// Takes the united response of all groups to the [query](Self::query). At the end of a span, returns its subjects to analyse, in order.
+    pub fn advance(&mut self, page: CandidatePage) -> Option<Vec<(ObjectId, Candidate)>> {
+        if self.query.source == CandidateSource::Lists {
+            self.query.source = CandidateSource::Segments;
+            self.query.end.clone_from(&page.end);
+            self.lists = page;
+            return None;
+        }
+        let mut span = std::mem::take(&mut self.lists);
+        let is_united = span.unite(page, &self.query);
+        debug_assert!(is_united, "a united response matches its query");
+        self.query.source = CandidateSource::Lists;
+        self.query.end = None;
+        match span.end {
+            Some(end) => self.query.start = end,
+            None => self.is_finished = true,
+        }
+        let selected =
+            span.subjects.into_iter().filter(|(_, candidate)| !candidate.selected.is_empty());
+        Some(
+            selected
+                .filter_map(|(id, candidate)| Some((ObjectId::parse(&id).ok()?, candidate)))
+                .collect(),
+        )
+    }
+}
+
+/// Returns at most `count` rectangles that cover the given ones.
+fn enclosing(areas: &mut [Bounds], count: usize) -> Vec<Bounds> {
+    let whole = Bounds::around(areas.iter().flat_map(|it| [it.min, it.max]));
+    let Some(Bounds { min, max }) = whole.filter(|_| areas.len() > count) else {
+        return areas.to_vec();
+    };
+    if count == 1 {
+        return Vec::from_iter(whole);
+    }
+    let along = |it: &Bounds| if max.x - min.x > max.y - min.y { it.min.x } else { it.min.y };
+    areas.sort_unstable_by(|a, b| along(a).total_cmp(&along(b)));
+    let (low, high) = areas.split_at_mut(areas.len() / 2);
+    [enclosing(low, count / 2), enclosing(high, count / 2)].concat()
+}

@@ -1,0 +1,276 @@
+//! Serves the searches in the history. A search has no task of its own, so it ends with its request.
+
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+
+use futures::{StreamExt as _, stream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::{DurabilityScope, ListingScope, ServiceCall, ServiceError};
+use nomad_core::{
+    access::IdRange,
+    group::RetrievalMode,
+    history::{
+        SampleFormat, Subject,
+        search::{
+            Analyse, Analysis, Candidate, CandidatePage, FENCES_BYTES_MAX, FENCES_MAX, HistoryPage,
+            HistoryQuery, RecordedObject, Scan, Scope, Search, Trip, TripOptions, Trips, Visit,
+            VisitAreas, Visits,
+        },
+    },
+    model::{object::ObjectId, time::MonotonicUs, wire::Feature},
+    register::error::ReplicationError,
+    trigger::{FenceRecord, TriggerError},
+    world::Bounds,
+};
+
+/// Maximum number of searches that a node runs at a time. The others wait.
+const SEARCHES_MAX: usize = 4;
+/// The number of subjects that a search analyses concurrently, and of fences that it reads.
+const SUBJECTS_IN_FLIGHT_MAX: usize = 16;
+const FENCES_IN_FLIGHT_MAX: usize = 32;
+
+#[derive(Debug)]
+pub struct SearchSlots(Arc<Semaphore>);
+
+impl Default for SearchSlots {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(SEARCHES_MAX)))
+    }
+}
+
+/// A search that is valid and authorized, and may run.
+struct Running {
+    search: Search,
+    scopes: Vec<Scope>,
+    /// From this time on, the page ends after the next subject.
+    until: MonotonicUs,
+    _slot: OwnedSemaphorePermit,
+}
+
+/// The scans that a page has yet to finish, in order.
+struct Spans {
+    scans: VecDeque<Scan>,
+    /// A page ends only after its first span, so that each makes progress.
+    has_advanced: bool,
+}
+
+impl Spans {
+    fn new(running: &Running, areas: Option<&[Bounds]>) -> Self {
+        let scan = |scope| {
+            let mut scan = Scan::new(scope, &running.search, areas);
+            scan.limit_pages(nomad_ports::page_len);
+            scan
+        };
+        Self { scans: running.scopes.iter().map(scan).collect(), has_advanced: false }
+    }
+}
+
+impl ServiceCall {
+    /// Divides tracks into trips, stops and gaps.
+    pub async fn trips(
+        &mut self,
+        query: HistoryQuery,
+        options: TripOptions,
+    ) -> Result<HistoryPage<Trip>, ServiceError> {
+        let running = self.begin_search(query).await?;
+        let trips = Trips::new(self.service.view.load().world.geometry, options)?;
+        self.analyse(&running, &trips).await
+    }
+
+    /// Finds the stays of objects in areas.
+    pub async fn visits(
+        &mut self,
+        query: HistoryQuery,
+        areas: VisitAreas,
+        exit_buffer: f64,
+    ) -> Result<HistoryPage<Visit>, ServiceError> {
+        Visits::check_exit_buffer(exit_buffer)?;
+        let running = self.begin_search(query).await?;
+        let geometry = self.service.view.load().world.geometry;
+        let mut warnings = Vec::new();
+        let visits = match areas {
+            VisitAreas::Fences(prefix) => {
+                let records = self.read_fences(&prefix).await?;
+                warnings.extend(
+                    records
+                        .is_empty()
+                        .then(|| format!("there is no fence with the prefix {prefix:?}")),
+                );
+                let parsed = nomad_ports::spawn_blocking(move || {
+                    Visits::of_fences(geometry, records, exit_buffer)
+                });
+                parsed.await.map_err(|_| ReplicationError::NotReady)?
+            }
+            VisitAreas::Fence(id) => {
+                let area = self.geofence(&id, Some(RetrievalMode::Safe)).await?;
+                Visits::of_area(Some(id), area, exit_buffer)
+            }
+            VisitAreas::Area(area) => {
+                Visits::of_area(None, area.in_geometry(geometry)?, exit_buffer)
+            }
+        };
+        let mut page = self.analyse(&running, &visits).await?;
+        page.warnings = [warnings, visits.warnings()].concat();
+        Ok(page)
+    }
+
+    /// Lists the objects that may have positions in a range, without reading those.
+    pub async fn recorded_objects(
+        &mut self,
+        query: HistoryQuery,
+    ) -> Result<HistoryPage<RecordedObject>, ServiceError> {
+        let running = self.begin_search(query).await?;
+        let mut spans = Spans::new(&running, None);
+        let mut page = HistoryPage::default();
+        while let Some(candidates) = self.next_span(&running, &mut spans, &mut page).await? {
+            running.search.fill_with_objects(&mut page, candidates);
+        }
+        Ok(page)
+    }
+
+    async fn begin_search(&mut self, query: HistoryQuery) -> Result<Running, ServiceError> {
+        self.service.await_group(self.cx).await?;
+        let clock = &self.service.system.clock;
+        let search = query.check(self.service.view.load().world.geometry, clock.wall())?;
+        let until = self.scan_end();
+        let wait = Duration::from_micros(until.since(clock.monotonic()));
+        let IdRange { text, is_prefix } = &search.subjects;
+        let granted = match &self.access {
+            Some(access) if *is_prefix => access.histories_under(text)?,
+            _ => vec![search.subjects.clone()],
+        };
+        match is_prefix {
+            true => self.ensure_supported(Feature::SegmentIndex)?,
+            false => drop(self.subject(&ObjectId::parse(text)?).await?),
+        }
+        let mut scopes = self.with_catalog(|catalog| Scope::all(&granted, catalog)).await?;
+        if scopes.is_empty() {
+            return Err(TriggerError::UnrecordedPrefix { prefix: text.clone() }.into());
+        }
+        scopes.retain(|scope| !scope.precedes(&search.start));
+        let slot = tokio::time::timeout(
+            wait,
+            Arc::clone(&self.service.history_searches.0).acquire_owned(),
+        )
+        .await;
+        let slot = slot.ok().and_then(Result::ok).ok_or(ReplicationError::Busy)?;
+        self.scope = DurabilityScope::Quorum;
+        Ok(Running { search, scopes, until, _slot: slot })
+    }
+
+    /// Returns the subjects of the next span; `None` if the page has ended, or ends now since its time is over.
+    async fn next_span<T>(
+        &self,
+        running: &Running,
+        spans: &mut Spans,
+        page: &mut HistoryPage<T>,
+    ) -> Result<Option<Vec<(ObjectId, Candidate)>>, ServiceError> {
+        while page.next.is_none()
+            && let Some(scan) = spans.scans.front_mut()
+        {
+            let Some(query) = scan.query() else {
+                spans.scans.pop_front();
+                continue;
+            };
+            if spans.has_advanced && running.until <= self.service.system.clock.monotonic() {
+                page.next = Some(running.search.cursor_at(query.start.clone()));
+                break;
+            }
+            let named = match scan.is_of_prefix() {
+                true => self.candidates(query).await?,
+                false => CandidatePage::of_one(query),
+            };
+            if let Some(candidates) = scan.advance(named) {
+                spans.has_advanced = true;
+                return Ok(Some(candidates));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn analyse<A: Analysis>(
+        &self,
+        running: &Running,
+        analysis: &A,
+    ) -> Result<HistoryPage<A::Item>, ServiceError> {
+        let Running { search, until, .. } = running;
+        let clock = &self.service.system.clock;
+        let mut spans = Spans::new(running, analysis.areas().as_deref());
+        let mut page = HistoryPage::default();
+        while let Some(candidates) = self.next_span(running, &mut spans, &mut page).await? {
+            let jobs = self.trigger_peers().catalog.with(|catalog| {
+                let job = |(id, candidate): (ObjectId, Candidate)| {
+                    let rule = catalog.history_of(&id).map(|rule| &**rule);
+                    // A search encodes no segment.
+                    let subject =
+                        Subject::new(&id, rule, SampleFormat::Plain, clock.wall()).ok()?;
+                    let mut job = Analyse::new(subject, candidate, search, analysis);
+                    Some(async move { self.run_concurrent_job(&mut job).await })
+                };
+                Vec::from_iter(candidates.into_iter().filter_map(job))
+            });
+            let mut results = stream::iter(jobs).buffered(SUBJECTS_IN_FLIGHT_MAX);
+            let mut is_late = false;
+            while page.next.is_none()
+                && let Some(items) = results.next().await
+            {
+                match is_late {
+                    true => page.next = Some(search.cursor_before(&items?)),
+                    false => search.fill(&mut page, items?),
+                }
+                is_late = *until <= clock.monotonic();
+            }
+        }
+        Ok(page)
+    }
+
+    /// Reads the objects with a prefix that the caller may read.
+    async fn read_fences(&mut self, prefix: &str) -> Result<Vec<FenceRecord>, ServiceError> {
+        if let Err(error) = ObjectId::parse(prefix) {
+            return Err(
+                TriggerError::invalid("fences", format!("cannot start an id: {error}")).into()
+            );
+        }
+        self.omit_history();
+        let mut records = Vec::new();
+        let mut size_bytes = 0;
+        let mut after = None::<ObjectId>;
+        loop {
+            let page = self
+                .list(
+                    &ListingScope::Network,
+                    prefix,
+                    after.as_ref().map(ObjectId::as_str),
+                    FENCES_MAX,
+                )
+                .await?;
+            size_bytes += page.items.iter().map(|item| item.size_bytes as usize).sum::<usize>();
+            if records.len() + page.items.len() > FENCES_MAX || size_bytes > FENCES_BYTES_MAX {
+                let reason = format!(
+                    "is {prefix:?}, which has over {FENCES_MAX} objects or {} MiB; give a longer prefix",
+                    FENCES_BYTES_MAX >> 20
+                );
+                return Err(TriggerError::invalid("fences", reason).into());
+            }
+            let reads = Vec::from_iter(
+                page.items
+                    .iter()
+                    .map(|item| self.service.reads.read_safe(self.from, self.cx, &item.id)),
+            );
+            let mut reads = stream::iter(reads).buffer_unordered(FENCES_IN_FLIGHT_MAX);
+            while let Some(read) = reads.next().await {
+                let (object, _) = read?;
+                records.extend(object.map(|it| FenceRecord {
+                    id: it.id,
+                    version: it.version,
+                    content_type: it.content_type,
+                    value: it.value.into(),
+                }));
+            }
+            after = page.next;
+            if after.is_none() {
+                return Ok(records);
+            }
+        }
+    }
+}

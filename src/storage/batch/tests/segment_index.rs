@@ -1,0 +1,98 @@
+//! The index of the segments.
+
+use super::*;
+use crate::{
+    departures::Departures,
+    segment_index::{self, TAG_SEGMENT},
+};
+use nomad_core::{
+    history::{
+        Hour, Pending, SEGMENT_MEDIA_TYPE, Sample, SampleFormat, TimeRange,
+        search::{CandidateQuery, CandidateSource},
+    },
+    model::position::{Position, Spot},
+    world::Bounds,
+};
+
+const TIME: UnixMs = UnixMs(1_800_000_000_000);
+
+/// Returns the job that stores a van's segment with one sample, or deletes it.
+fn write(van: u32, number: u64, x: Option<f64>) -> StoreJob {
+    let id = ObjectId::parse(&format!("history:van:{van}/{}", Hour::of(TIME))).unwrap();
+    let version = Version { time: number, node: 1 };
+    let value = x.map_or(Value::Tombstone(Tombstone { version }), |x| {
+        let mut list = Pending::default();
+        list.push(
+            &Sample { time: TIME, spot: Spot::of(Position { x, y: 0.0 }) }.into(),
+            SampleFormat::Plain,
+            TIME,
+        );
+        let value = list
+            .into_segments()
+            .into_values()
+            .next()
+            .unwrap()
+            .encode(SampleFormat::newest_if(van.is_multiple_of(2)));
+        let plain = Object::plain(id.clone(), value, version, UnixSecs(1));
+        Value::Live(
+            Object { content_type: Some(SEGMENT_MEDIA_TYPE.into()), ..plain }.with_checksum(),
+        )
+    });
+    let ballot = Ballot { epoch: 1, counter: number, node: 1 };
+    let register = Register { promised: ballot, accepted: ballot, value, ..Register::default() };
+    StoreJob::Registers(RegisterJob::single(
+        ShardWrites::of(id, Some(register)),
+        Box::new(Result::unwrap),
+    ))
+}
+
+fn index_job() -> StoreJob {
+    StoreJob::IndexSegments {
+        prefix: "history:".into(),
+        limit: 2,
+        done: Box::new(|result| assert!(result.is_ok())),
+    }
+}
+
+impl Fixture {
+    /// Returns the vans that have a sample at `x`.
+    fn vans_at(&self, x: f64) -> Option<Vec<String>> {
+        let query = CandidateQuery {
+            source: CandidateSource::Segments,
+            prefix: "van:".into(),
+            start: String::new(),
+            end: None,
+            intos: vec!["history:".into()],
+            range: TimeRange { from: TIME, to: TIME },
+            areas: Some(Vec::from_iter(Bounds::around([Position { x, y: 0.0 }]))),
+            limit: 9,
+        };
+        let now = MonotonicUs(0);
+        let page = segment_index::candidates(&self.records, &query, &Departures::new(now), now)
+            .unwrap()?;
+        Some(
+            page.subjects
+                .into_iter()
+                .filter(|(_, it)| !it.selected.is_empty())
+                .map(|(id, _)| id)
+                .collect(),
+        )
+    }
+}
+
+#[test]
+fn older_segments_are_indexed_before_a_store_names_candidates() {
+    let mut fixture = Fixture::new();
+    fixture.run((1..=4).map(|van| write(van, 1, Some(1.0))).collect());
+    fixture.records.retain(|key, _| key[0] != TAG_SEGMENT);
+    fixture.metadata = StoreMetadata::load(&fixture.records).unwrap();
+    fixture.run(vec![write(2, 2, Some(2.0)), index_job()]);
+    fixture.run(vec![index_job()]);
+    assert_eq!(fixture.vans_at(1.0), None);
+    fixture.run(vec![index_job()]);
+    assert_eq!(fixture.vans_at(1.0).unwrap(), ["van:1", "van:3", "van:4"]);
+    fixture.run(vec![write(1, 2, None), write(3, 2, Some(2.0))]);
+    assert_eq!(fixture.vans_at(1.0).unwrap(), ["van:4"]);
+    assert_eq!(fixture.vans_at(2.0).unwrap(), ["van:2", "van:3"]);
+    assert_eq!(fixture.records.keys().filter(|key| key[0] == TAG_SEGMENT).count(), 3);
+}
