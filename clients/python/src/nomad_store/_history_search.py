@@ -53,7 +53,7 @@ def search_query(
     return {"id": id, "prefix": prefix, **times, "limit": page_size}
 
 
-def decode_trip(item: "_wire.Trip") -> Trip:
+def decode_trip(item: _wire.Trip) -> Trip:
     return Trip(
         id=item["id"],
         kind=item["kind"],
@@ -66,7 +66,7 @@ def decode_trip(item: "_wire.Trip") -> Trip:
     )
 
 
-def decode_visit(item: "_wire.Visit") -> Visit:
+def decode_visit(item: _wire.Visit) -> Visit:
     return Visit(
         id=item["id"],
         fence=item.get("fence"),

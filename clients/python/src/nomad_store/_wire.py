@@ -49,28 +49,43 @@ class BatchHeartbeat(TypedDict):
     upsert: NotRequired[bool | None]
 
 
-class BatchIncrement(TypedDict):
-    by: NotRequired[int | None]
-    id: str
-    max: NotRequired[int | None]
-    min: NotRequired[int | None]
-    mustExist: NotRequired[bool | None]
-    pointer: NotRequired[str | None]
-    ttl: NotRequired[int | None]
-    version: NotRequired[str | None]
+BatchIncrement = TypedDict(
+    'BatchIncrement',
+    {
+        'by': NotRequired[int | None],
+        'id': str,
+        'if': NotRequired[str | None],
+        'max': NotRequired[int | None],
+        'min': NotRequired[int | None],
+        'mustExist': NotRequired[bool | None],
+        'pointer': NotRequired[str | None],
+        'ttl': NotRequired[int | None],
+        'version': NotRequired[str | None],
+    },
+)
 
 
-class BatchPatch(TypedDict):
-    id: str
-    patch: Any
-    ttl: NotRequired[int | None]
-    version: NotRequired[str | None]
+BatchPatch = TypedDict(
+    'BatchPatch',
+    {
+        'id': str,
+        'if': NotRequired[str | None],
+        'patch': Any,
+        'ttl': NotRequired[int | None],
+        'version': NotRequired[str | None],
+    },
+)
 
 
-class BatchTouch(TypedDict):
-    id: str
-    ttl: int
-    version: NotRequired[str | None]
+BatchTouch = TypedDict(
+    'BatchTouch',
+    {
+        'id': str,
+        'if': NotRequired[str | None],
+        'ttl': int,
+        'version': NotRequired[str | None],
+    },
+)
 
 
 class ChangeProgress(TypedDict):
@@ -95,6 +110,16 @@ class Compaction(TypedDict):
     step: str
 
 
+ConditionalDelete = TypedDict(
+    'ConditionalDelete',
+    {
+        'id': str,
+        'if': str,
+        'version': NotRequired[str | None],
+    },
+)
+
+
 class DeletedSubjects(TypedDict):
     ids: list[str]
     next: NotRequired[str | None]
@@ -117,9 +142,14 @@ class Done(TypedDict):
     result: bool
 
 
-class Existence(TypedDict):
-    mustExist: NotRequired[bool | None]
-    mustNotExist: NotRequired[bool | None]
+Existence = TypedDict(
+    'Existence',
+    {
+        'if': NotRequired[str | None],
+        'mustExist': NotRequired[bool | None],
+        'mustNotExist': NotRequired[bool | None],
+    },
+)
 
 
 class FeatureProperties(TypedDict):
@@ -371,18 +401,22 @@ class NewOperation2(TypedDict):
 
 
 class NewOperation4(TypedDict):
-    increment: BatchIncrement
+    deleteIf: ConditionalDelete
 
 
 class NewOperation5(TypedDict):
-    patch: BatchPatch
+    increment: BatchIncrement
 
 
 class NewOperation6(TypedDict):
+    patch: BatchPatch
+
+
+class NewOperation7(TypedDict):
     touch: BatchTouch
 
 
-class NewOperation8(TypedDict):
+class NewOperation9(TypedDict):
     heartbeat: BatchHeartbeat
 
 
@@ -422,7 +456,9 @@ class NewTrigger(TypedDict):
     dwellMs: NotRequired[int | None]
     exitBuffer: NotRequired[float | None]
     fences: NotRequired[str]
+    fields: NotRequired[list[str] | None]
     kinds: NotRequired[list[str] | None]
+    pairBy: NotRequired[str | None]
     retention: NotRequired[str | None]
     secret: NotRequired[str | None]
     secretOverlap: NotRequired[str | None]
@@ -539,6 +575,21 @@ class RecordItem(TypedDict):
     home: HomeItem
     kind: str
     version: str
+
+
+RecordedObject = TypedDict(
+    'RecordedObject',
+    {
+        'from': int,
+        'id': str,
+        'to': int,
+    },
+)
+
+
+class RecordedObjectPage(TypedDict):
+    items: list[RecordedObject]
+    next: NotRequired[str | None]
 
 
 class RepairBegun(TypedDict):
@@ -728,16 +779,21 @@ class TransactionDelete(OldObject, Existence):
     pass
 
 
-class TransactionIncrement(TypedDict):
-    by: NotRequired[int | None]
-    id: str
-    max: NotRequired[int | None]
-    min: NotRequired[int | None]
-    mustExist: NotRequired[bool | None]
-    pointer: NotRequired[str | None]
-    ttl: NotRequired[int | None]
-    version: NotRequired[str | None]
-    mustNotExist: NotRequired[bool | None]
+TransactionIncrement = TypedDict(
+    'TransactionIncrement',
+    {
+        'by': NotRequired[int | None],
+        'id': str,
+        'if': NotRequired[str | None],
+        'max': NotRequired[int | None],
+        'min': NotRequired[int | None],
+        'mustExist': NotRequired[bool | None],
+        'pointer': NotRequired[str | None],
+        'ttl': NotRequired[int | None],
+        'version': NotRequired[str | None],
+        'mustNotExist': NotRequired[bool | None],
+    },
+)
 
 
 class TransactionOperation4(TypedDict):
@@ -748,16 +804,35 @@ class TransactionOperation5(TypedDict):
     increment: TransactionIncrement
 
 
-class TransactionPatch(BatchPatch, Existence):
-    pass
+TransactionPatch = TypedDict(
+    'TransactionPatch',
+    {
+        'id': str,
+        'if': NotRequired[str | None],
+        'patch': Any,
+        'ttl': NotRequired[int | None],
+        'version': NotRequired[str | None],
+        'mustExist': NotRequired[bool | None],
+        'mustNotExist': NotRequired[bool | None],
+    },
+)
 
 
 class TransactionRead(ReadObject, Existence):
     pass
 
 
-class TransactionTouch(BatchTouch, Existence):
-    pass
+TransactionTouch = TypedDict(
+    'TransactionTouch',
+    {
+        'id': str,
+        'if': NotRequired[str | None],
+        'ttl': int,
+        'version': NotRequired[str | None],
+        'mustExist': NotRequired[bool | None],
+        'mustNotExist': NotRequired[bool | None],
+    },
+)
 
 
 class Trigger(TypedDict):
@@ -765,12 +840,14 @@ class Trigger(TypedDict):
     exitBuffer: float
     fenceCount: int
     fences: str
+    fields: NotRequired[list[str] | None]
     invalidFenceCount: int
     invalidFences: list[InvalidFence]
     kinds: list[str]
     lagMs: int
     missing: list[str]
     name: str
+    pairBy: NotRequired[str | None]
     ready: bool
     retention: str
     secret: NotRequired[str | None]
@@ -791,6 +868,8 @@ class TriggerEvent(TypedDict):
     cause: str
     count: NotRequired[int | None]
     fence: NotRequired[str | None]
+    fields: NotRequired[dict[str, Any] | None]
+    fieldsTruncated: NotRequired[bool | None]
     id: str
     kind: str
     position: NotRequired[Point | None]
@@ -810,6 +889,26 @@ class TriggerEvents(TypedDict):
 
 class TriggerList(TypedDict):
     items: list[Trigger]
+
+
+class TripPosition(TypedDict):
+    x: float
+    y: float
+
+
+class Visit(TypedDict):
+    cutAtEnd: bool
+    cutAtStart: bool
+    end: int
+    fence: NotRequired[str | None]
+    id: str
+    start: int
+
+
+class VisitPage(TypedDict):
+    items: list[Visit]
+    next: NotRequired[str | None]
+    warnings: NotRequired[list[str] | None]
 
 
 class WatchStatus(TypedDict):
@@ -1046,7 +1145,7 @@ class NewOperation3(TypedDict):
     delete: OldObject
 
 
-class NewOperation7(TypedDict):
+class NewOperation8(TypedDict):
     move: BatchMove
 
 
@@ -1213,6 +1312,22 @@ class TransactionPut(NewPut, Existence):
     pass
 
 
+class Trip(TypedDict):
+    distance: float
+    end: int
+    first: TripPosition
+    id: str
+    kind: str
+    last: TripPosition
+    maxSpeed: float
+    start: int
+
+
+class TripPage(TypedDict):
+    items: list[Trip]
+    next: NotRequired[str | None]
+
+
 class WatchEvent(TypedDict):
     cause: NotRequired[str]
     code: NotRequired[str]
@@ -1271,6 +1386,7 @@ NewOperation: TypeAlias = (
     | NewOperation6
     | NewOperation7
     | NewOperation8
+    | NewOperation9
 )
 
 
