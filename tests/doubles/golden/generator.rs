@@ -32,6 +32,8 @@ pub struct Generator {
     collection_len: usize,
     float_scale: f64,
     text_suffix: &'static str,
+    /// Whether the sample has reached an enum without variants, which stands for a value that is refused.
+    is_uninhabited: bool,
 }
 
 impl Generator {
@@ -48,6 +50,7 @@ impl Generator {
                 .fold(first, |last, form| last.or_else(|_| self.sample(&choices, form)))
             {
                 Ok(sample) => samples.push(sample),
+                Err(_) if self.is_uninhabited => {}
                 Err(error) => panic!("{} rejects sample {choices:?}: {error}", type_name::<T>()),
             }
         }
@@ -67,6 +70,7 @@ impl Generator {
         self.planned = choices.iter().copied().collect();
         self.chosen.clear();
         self.counter = 0;
+        self.is_uninhabited = false;
         (self.collection_len, self.float_scale, self.text_suffix) = form;
         T::deserialize(self)
     }
@@ -181,6 +185,7 @@ impl<'de> Deserializer<'de> for &mut Generator {
         visitor: V,
     ) -> Result<V::Value, Error> {
         self.names.insert(variants);
+        self.is_uninhabited = variants.is_empty();
         let index = self.choose(type_name::<V::Value>(), variants.len());
         visitor.visit_enum(Variant { index, generator: self })
     }
