@@ -5,6 +5,7 @@ mod history;
 mod isolation;
 mod maps;
 mod routes;
+mod searches;
 mod speed;
 mod trackers;
 mod transactions;

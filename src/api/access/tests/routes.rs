@@ -256,6 +256,8 @@ async fn verbs_admit_no_call_about_the_node() {
         "TriggerEvents",
         "/history",
         "History",
+        "GetTrips",
+        "GetVisits",
         "/backup/pending",
         "/backup/segments",
     ];
