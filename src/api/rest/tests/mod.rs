@@ -31,6 +31,7 @@ mod tiles;
 mod trackers;
 mod unknown_members;
 mod upsert;
+mod value_conditions;
 mod world;
 
 use bytes::Bytes;
