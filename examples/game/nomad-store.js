@@ -223,6 +223,30 @@ function partialTrackOf(id, pages) {
   return { samples: pages.flatMap((page) => samplesOf(id, page)), missingHours: pages.flatMap((page) => page.missingHours ?? []) };
 }
 
+// src/history-search.ts
+function searchQuery(options) {
+  const id = options.id ?? void 0, prefix = options.prefix ?? void 0;
+  const { start, end, maxAccuracy, spikeSpeed, pageSize } = options;
+  if (id === void 0 === (prefix === void 0)) throw new Invalid("give exactly one of id and prefix");
+  const subjects = id === void 0 ? { prefix } : { id: checkId(id) };
+  return { ...subjects, from: start, to: end, maxAccuracy, spikeSpeed, limit: pageSize === void 0 ? void 0 : checkInteger("pageSize", pageSize, 1) };
+}
+function tripsQuery(options) {
+  const { stopMs, stopRadius, gapMs } = options;
+  return { ...searchQuery(options), stopMs, stopRadius, gapMs };
+}
+function visitsQuery(options) {
+  const { area, exitBuffer } = options, fences = options.fences ?? void 0;
+  if (area === void 0 === (fences === void 0)) throw new Invalid("give exactly one of area and fences, the prefix of the fences' ids");
+  return { ...searchQuery(options), fences, exitBuffer };
+}
+function tripOf({ id, kind, start, end, first, last, distance, maxSpeed }) {
+  return { id, kind, start, end, first: decodePoint(first), last: decodePoint(last), distance, maxSpeed };
+}
+function visitOf({ id, fence, start, end, cutAtStart, cutAtEnd }) {
+  return { id, fence: fence ?? void 0, start, end, cutAtStart, cutAtEnd };
+}
+
 // src/objects.ts
 var Item = class {
   text() {
@@ -267,10 +291,10 @@ var decodeSortKey = (sortKey) => typeof sortKey === "number" || typeof sortKey =
 var BATCH_CONDITIONS = {
   get: [],
   put: ["ifVersion", "mustNotExist"],
-  delete: ["ifVersion"],
-  increment: ["ifVersion", "mustExist"],
-  patch: ["ifVersion"],
-  touch: ["ifVersion"]
+  delete: ["if", "ifVersion"],
+  increment: ["if", "ifVersion", "mustExist"],
+  patch: ["if", "ifVersion"],
+  touch: ["if", "ifVersion"]
 };
 function conditionOf({ ifVersion, mustExist, mustNotExist }) {
   const given = [];
@@ -280,6 +304,15 @@ function conditionOf({ ifVersion, mustExist, mustNotExist }) {
   if (given.length > 1) throw new Invalid(`the call has the conditions ${given.join(" and ")}; give only one`);
   return given[0];
 }
+function filterOf({ if: filter }) {
+  if (filter === void 0 || typeof filter === "string") return filter;
+  throw new Invalid(`if is ${String(filter)}, but must be text: a condition on the value, such as state = 'free'`);
+}
+function conditionsOf(given) {
+  const names = [conditionOf(given), filterOf(given) === void 0 ? void 0 : "if"];
+  return names.filter((name) => name !== void 0);
+}
+var conditionThatBatchLacks = (operation) => conditionsOf(operation).find((name) => !BATCH_CONDITIONS[operation.op]?.includes(name));
 function conditionHeaders(condition) {
   switch (conditionOf(condition)) {
     case "ifVersion":
@@ -306,15 +339,15 @@ function moveBody({ position, detail, recordedAt, patch }) {
   return { x, y, z, detail: encodeDetail(detail), recordedAt, patch: patch ?? void 0 };
 }
 function moveOperation(operation) {
-  const { id, ttl, upsert } = operation, condition = conditionOf(operation);
+  const { id, ttl, upsert } = operation, [condition] = conditionsOf(operation);
   if (condition) throw new Invalid(`a move cannot have ${condition}; use a put with a position`);
   return { move: { id: checkId(id), ...moveBody(operation), upsert: upsert || void 0, ttl: ttl === void 0 ? void 0 : expiry(ttl) } };
 }
-var isConditional = (operation) => operation.op !== "move" && conditionOf(operation) !== void 0;
+var isConditional = (operation) => operation.op !== "move" && conditionsOf(operation).length > 0;
 function transactionOperation(operation) {
   const condition = conditionOf(operation);
   const flag = condition && condition !== "ifVersion" ? { [condition]: true } : {};
-  const target = { id: checkId(operation.id), version: operation.ifVersion, ...flag };
+  const target = { id: checkId(operation.id), version: operation.ifVersion, if: filterOf(operation), ...flag };
   const ttlOf = ({ ttl }) => ttl === void 0 ? void 0 : expiry(ttl);
   switch (operation.op) {
     case "get":
@@ -340,16 +373,15 @@ function transactionOperation(operation) {
 }
 function batchOperation(operation) {
   if (operation.op === "move") return moveOperation(operation);
-  const { op } = operation, encoded = transactionOperation(operation), condition = conditionOf(operation), allowed = BATCH_CONDITIONS[op];
-  if (!allowed || condition && !allowed.includes(condition)) {
-    throw new Invalid(`a batch cannot have a ${op}${allowed ? ` with ${condition}` : ""}; use a transaction`);
-  }
-  return "put" in encoded && condition === "mustNotExist" ? { put: { ...encoded.put, mustNotExist: void 0, create: true } } : encoded;
+  const { op } = operation, encoded = transactionOperation(operation), lacking = conditionThatBatchLacks(operation), allowed = BATCH_CONDITIONS[op];
+  if (!allowed || lacking) throw new Invalid(`a batch cannot have a ${op}${allowed ? ` with ${lacking}` : ""}; use a transaction`);
+  if ("delete" in encoded && operation.if !== void 0) return { deleteIf: encoded.delete };
+  return "put" in encoded && operation.mustNotExist ? { put: { ...encoded.put, mustNotExist: void 0, create: true } } : encoded;
 }
 function pipelinedOperation(operation) {
   if (operation.op === "move") return operation.ttl === void 0 ? JSON.stringify(moveOperation(operation)) : void 0;
-  const condition = conditionOf(operation), hasTtl = "ttl" in operation && operation.ttl !== void 0;
-  if (hasTtl || condition && !BATCH_CONDITIONS[operation.op]?.includes(condition)) return void 0;
+  const hasTtl = "ttl" in operation && operation.ttl !== void 0;
+  if (hasTtl || conditionThatBatchLacks(operation)) return void 0;
   if (operation.ifVersion !== void 0 && !/^[0-9a-f]{16}-[0-9a-f]{16}$/.test(operation.ifVersion)) return void 0;
   return JSON.stringify(batchOperation(operation));
 }
@@ -403,13 +435,22 @@ var TYPES = {
   silentMs: "number",
   recordedAt: "number",
   start: "number",
-  end: "number"
+  end: "number",
+  fences: "string",
+  pairBy: "string",
+  stopMs: "number",
+  stopRadius: "number",
+  gapMs: "number",
+  maxAccuracy: "number",
+  spikeSpeed: "number",
+  exitBuffer: "number"
 };
-var CONDITION = ["ifVersion", "mustExist", "mustNotExist"];
+var CONDITION = ["if", "ifVersion", "mustExist", "mustNotExist"];
 var FILTER = ["prefix", "where", "minZ", "maxZ"];
 var QUERY = [...FILTER, "orderBy", "limit", "values", "pageSize"];
 var VIEW = [...FILTER, "ids", "area", "values", "maxHz", "rings", "margin", "dwellMs"];
 var MOVE = ["patch", "ttl", "upsert", "detail", "recordedAt"];
+var SEARCH = ["id", "prefix", "start", "end", "maxAccuracy", "spikeSpeed", "pageSize"];
 var OPTIONS = {
   Client: ["attemptTimeoutMs", "resendWindowMs", "discover", "pipeline", "routeFast", "token", "ca"],
   get: [],
@@ -437,7 +478,7 @@ var OPTIONS = {
   view: [...VIEW, "onChange"],
   positions: ["upsert"],
   send: ["detail", "recordedAt"],
-  putTrigger: ["subjects", "fences", "where", "kinds", "dwellMs", "silentMs", "exitBuffer", "retentionMs", "webhook", "secret", "secretOverlapMs", "webhookTimeoutMs", "webhookConcurrency"],
+  putTrigger: ["subjects", "fences", "pairBy", "where", "fields", "kinds", "dwellMs", "silentMs", "exitBuffer", "retentionMs", "webhook", "secret", "secretOverlapMs", "webhookTimeoutMs", "webhookConcurrency"],
   deleteTrigger: [],
   putHistoryRule: ["subjects", "retentionMs", "minIntervalMs", "into", "fields"],
   deleteHistoryRule: [],
@@ -445,6 +486,8 @@ var OPTIONS = {
   positionAt: [],
   partialHistory: ["start", "end"],
   partialPositionAt: [],
+  trips: [...SEARCH, "stopMs", "stopRadius", "gapMs"],
+  visits: [...SEARCH, "area", "fences", "exitBuffer"],
   eraseHistory: ["start", "end"],
   events: ["pageSize", "leaseMs"]
 };
@@ -1423,13 +1466,26 @@ function triggerPath(name) {
   return `/nomad/v1/triggers/${name}`;
 }
 function encodeTrigger(options) {
-  const { subjects, fences, where, kinds, dwellMs, silentMs, exitBuffer, webhook, secret, webhookConcurrency } = options;
+  const { subjects, fences, pairBy, where, fields, kinds, dwellMs, silentMs, exitBuffer, webhook, secret, webhookConcurrency } = options;
   const duration = (name, min) => options[name] === void 0 ? void 0 : `${checkInteger(name, options[name], min)}ms`;
   const durations = { retention: duration("retentionMs", 1), secretOverlap: duration("secretOverlapMs", 0), webhookTimeout: duration("webhookTimeoutMs", 1) };
-  return { subjects, fences, where, kinds, dwellMs, silentMs, exitBuffer, webhook, secret, webhookConcurrency, ...durations };
+  return { subjects, fences, pairBy, where, fields, kinds, dwellMs, silentMs, exitBuffer, webhook, secret, webhookConcurrency, ...durations };
 }
-function decodeEvent({ id, kind, subject, fence, position, positionDetail, time, cause, sequence, count }) {
-  return { id, kind, subject, fence: fence ?? void 0, position: position ? decodePoint(position) : void 0, ...decodeDetail(positionDetail), time, cause, sequence, count: count ?? void 0 };
+function decodeEvent({ id, kind, subject, fence, position, positionDetail, time, cause, sequence, count, fields, fieldsTruncated }) {
+  return {
+    id,
+    kind,
+    subject,
+    fence: fence ?? void 0,
+    position: position ? decodePoint(position) : void 0,
+    ...decodeDetail(positionDetail),
+    time,
+    cause,
+    sequence,
+    count: count ?? void 0,
+    ...fields && { fields },
+    ...fieldsTruncated && { fieldsTruncated }
+  };
 }
 var Consumer = class {
   /** The events that are not handled yet. The program may have the first. */
@@ -1876,6 +1932,7 @@ function jsonRequest(method, path, body, headers = {}) {
   return { method, path, headers: { "Content-Type": "application/json", ...headers }, body: toBytes(toJson(body)) };
 }
 var ttlHeader = (ttl) => ttl === void 0 ? {} : { "Nomad-Ttl": String(checkInteger("ttl", ttl, 1)) };
+var withFilter = (path, condition) => withQuery(path, { if: filterOf(condition) });
 var resendOf = (mode, { ifVersion } = {}) => mode !== "safe" ? "never" : ifVersion === void 0 ? "withinWindow" : "untilDeadline";
 var ifAbsent = (result) => (error) => {
   if (error instanceof NotFound) return result;
@@ -1902,8 +1959,8 @@ var BaseClient = class {
   /** Returns whether the object existed. */
   async delete(id, options = {}) {
     checkOptions("delete", options);
-    const mode = this.#modeOf(options, conditionOf(options) !== void 0), headers = { "Nomad-Mode": mode, ...conditionHeaders(options) };
-    const request = { method: "DELETE", path: objectPath(id), id, headers, resend: resendOf(mode, options), operation: { ...options, op: "delete", id } };
+    const mode = this.#modeOf(options, conditionsOf(options).length > 0), headers = { "Nomad-Mode": mode, ...conditionHeaders(options) };
+    const request = { method: "DELETE", path: withFilter(objectPath(id), options), id, headers, resend: resendOf(mode, options), operation: { ...options, op: "delete", id } };
     return await this.#call(request, options, () => true).catch(ifAbsent(false));
   }
   async increment(id, options = {}) {
@@ -2044,6 +2101,19 @@ var BaseClient = class {
     const path = historyPath(id, { at: checkInteger("time", time, 0), partial: "allow" });
     return partialTrackOf(id, [await this.#call({ method: "GET", path }, options, parseJson)]);
   }
+  /** Iterates over the trips, stops and gaps of the object `id`, or of all with a `prefix`: by id, and then by start. */
+  async *trips(options) {
+    checkOptions("trips", options);
+    const request = { method: "GET", path: "/nomad/v1/history/trips" };
+    for await (const { items } of this.#pages(request, tripsQuery(options), options)) yield* items.map(tripOf);
+  }
+  /** Iterates over the past visits to an `area` or to `fences`, in the order of `trips`. Fences count as they are now. */
+  async *visits(options) {
+    checkOptions("visits", options);
+    const query = visitsQuery(options), path = "/nomad/v1/history/visits";
+    const request = options.area === void 0 ? { method: "GET", path } : jsonRequest("POST", path, queryArea(options.area));
+    for await (const { items } of this.#pages(request, query, options)) yield* items.map(visitOf);
+  }
   /** Erases an object's positions between two times, by default all, and returns their number. After any error, a part may be erased. */
   async eraseHistory(id, options = {}) {
     checkOptions("eraseHistory", options);
@@ -2136,15 +2206,15 @@ var BaseClient = class {
     return this.#transport.call({ method: "GET", path: objectPath(id), subject: id, headers: { "Nomad-Mode": mode }, operation: { op: "get", id }, decode }, deadline).catch(ifAbsent(void 0));
   }
   #put(id, value, options, expiry2, deadline) {
-    const mode = this.#modeOf(options, conditionOf(options) !== void 0), { bytes, contentType } = encodeValue(value, options.contentType);
+    const mode = this.#modeOf(options, conditionsOf(options).length > 0), { bytes, contentType } = encodeValue(value, options.contentType);
     const position = options.position && { "Nomad-Position": Object.values(toPoint(options.position)).join() };
     const headers = { "Content-Type": contentType, "Nomad-Mode": mode, ...expiry2, ...position, ...conditionHeaders(options) };
     const operation = Object.keys(expiry2).length > 0 ? void 0 : { ...options, op: "put", id, value: bytes, contentType };
-    return this.#transport.call({ method: "PUT", path: objectPath(id), id, headers, body: bytes, operation, resend: resendOf(mode, options), decode: versionOf }, deadline);
+    return this.#transport.call({ method: "PUT", path: withFilter(objectPath(id), options), id, headers, body: bytes, operation, resend: resendOf(mode, options), decode: versionOf }, deadline);
   }
   #edit(id, request, options, decode) {
     const headers = { ...request.headers, "Nomad-Mode": "safe", ...conditionHeaders(options) };
-    return this.#call({ ...request, id, headers, resend: resendOf("safe", options) }, options, decode);
+    return this.#call({ ...request, path: withFilter(request.path, options), id, headers, resend: resendOf("safe", options) }, options, decode);
   }
   #move(id, position, options) {
     const { patch, ttl, upsert, detail, recordedAt } = options;

@@ -3,10 +3,11 @@
 import { Invalid, NotFound, PreconditionFailed, Unavailable, warn } from "./errors.js";
 import { type Area, type Position, asArea, queryArea, toPoint } from "./geometry.js";
 import { type HistoryOptions, type HistoryRuleOptions, type PartialTrack, type Sample, encodeHistoryRule, historyPath, historyRulePath, partialTrackOf, samplesOf } from "./history.js";
+import { type Trip, type TripsOptions, type Visit, type VisitsOptions, tripOf, tripsQuery, visitOf, visitsQuery } from "./history-search.js";
 import { type Hit, type StoredObject, decodeSortKey, hitOf, objectOfResponse, versionOf } from "./objects.js";
 import {
   type BatchOperation, type Condition, type IncrementOptions, type MoveChanges, type MoveOperation, type Operation, type OperationResult, type PutOptions,
-  batchOperation, batchResend, conditionHeaders, conditionOf, decodeResults, incrementBody, isConditional, isWrite, moveBody, transactionOperation,
+  batchOperation, batchResend, conditionHeaders, conditionsOf, decodeResults, filterOf, incrementBody, isConditional, isWrite, moveBody, transactionOperation,
 } from "./operations.js";
 import { checkOperations, checkOptions } from "./options.js";
 import type { HttpResponse, Platform } from "./platform.js";
@@ -14,7 +15,7 @@ import { PositionStream, type PositionStreamOptions } from "./positions.js";
 import { type Deadline, backoffMs } from "./scope.js";
 import { type CallOptions, type Mode, type ModeOptions, type Settings, checkMode } from "./settings.js";
 import { type Call, type Resend, Transport, parseJson } from "./transport.js";
-import { type Events, type EventsOptions, type SilenceOptions, type Trigger, type TriggerOptions, consume, encodeTrigger, triggerPath } from "./triggers.js";
+import { type AlertOptions, type Events, type EventsOptions, type SilenceOptions, type Trigger, type TriggerOptions, consume, encodeTrigger, triggerPath } from "./triggers.js";
 import { type Query, type Value, checkId, checkInteger, encodeValue, objectPath, toBytes, toJson, withQuery } from "./values.js";
 import { View, type ViewOptions } from "./view.js";
 import { Watch, type WatchOptions } from "./watch.js";
@@ -22,7 +23,7 @@ import type { components } from "./wire.js";
 
 type Schemas = components["schemas"];
 type Headers = Record<string, string>;
-type IfVersion = Pick<Condition, "ifVersion">;
+type IfOptions = Pick<Condition, "if" | "ifVersion">;
 type Request = Omit<Call<unknown>, "decode" | "isApplied">;
 
 export type Identity = Schemas["Identity"];
@@ -93,7 +94,9 @@ function jsonRequest(method: string, path: string, body: unknown, headers: Heade
 
 const ttlHeader = (ttl?: number): Headers => ttl === undefined ? {} : { "Nomad-Ttl": String(checkInteger("ttl", ttl, 1)) };
 
-const resendOf = (mode: string, { ifVersion }: IfVersion = {}): Resend => (
+const withFilter = (path: string, condition: Condition) => withQuery(path, { if: filterOf(condition) });
+
+const resendOf = (mode: string, { ifVersion }: IfOptions = {}): Resend => (
   mode !== "safe" ? "never" : ifVersion === undefined ? "withinWindow" : "untilDeadline"
 );
 
@@ -126,10 +129,10 @@ export class BaseClient {
   }
 
   /** Returns whether the object existed. */
-  async delete(id: string, options: IfVersion & ModeOptions = {}): Promise<boolean> {
+  async delete(id: string, options: IfOptions & ModeOptions = {}): Promise<boolean> {
     checkOptions("delete", options);
-    const mode = this.#modeOf(options, conditionOf(options) !== undefined), headers = { "Nomad-Mode": mode, ...conditionHeaders(options) };
-    const request: Request = { method: "DELETE", path: objectPath(id), id, headers, resend: resendOf(mode, options), operation: { ...options, op: "delete", id } };
+    const mode = this.#modeOf(options, conditionsOf(options).length > 0), headers = { "Nomad-Mode": mode, ...conditionHeaders(options) };
+    const request: Request = { method: "DELETE", path: withFilter(objectPath(id), options), id, headers, resend: resendOf(mode, options), operation: { ...options, op: "delete", id } };
     return await this.#call(request, options, () => true).catch(ifAbsent(false));
   }
 
@@ -145,14 +148,14 @@ export class BaseClient {
   }
 
   /** Applies a JSON merge patch (RFC 7396), and returns the new version. */
-  async patch(id: string, patch: Value, options: IfVersion & CallOptions & { ttl?: number } = {}): Promise<string> {
+  async patch(id: string, patch: Value, options: IfOptions & CallOptions & { ttl?: number } = {}): Promise<string> {
     checkOptions("patch", options);
     const headers = { "Content-Type": "application/merge-patch+json", ...ttlHeader(options.ttl) };
     return await this.#edit(id, { ...jsonRequest("PATCH", objectPath(id), patch, headers), operation: { ...options, op: "patch", id, patch } }, options, versionOf);
   }
 
   /** Lets an object expire in `ttl` seconds, or with 0 never. Returns the new version. */
-  async touch(id: string, ttl: number, options: IfVersion & CallOptions = {}): Promise<string> {
+  async touch(id: string, ttl: number, options: IfOptions & CallOptions = {}): Promise<string> {
     checkOptions("touch", options);
     const headers = checkInteger("ttl", ttl, 0) === 0 ? { "Nomad-Expires": "0" } : ttlHeader(ttl);
     return await this.#edit(id, { method: "POST", path: `${objectPath(id)}/touch`, headers }, options, versionOf);
@@ -221,7 +224,7 @@ export class BaseClient {
   }
 
   /** Creates or changes a trigger. The result has its webhook's secret. */
-  async putTrigger(name: string, options: TriggerOptions | SilenceOptions): Promise<Trigger> {
+  async putTrigger(name: string, options: TriggerOptions | SilenceOptions | AlertOptions): Promise<Trigger> {
     checkOptions("putTrigger", options);
     return await this.#call({ ...jsonRequest("PUT", triggerPath(name), encodeTrigger(options)), resend: "untilDeadline" }, options, parseJson<Trigger>);
   }
@@ -291,6 +294,21 @@ export class BaseClient {
     checkOptions("partialPositionAt", options);
     const path = historyPath(id, { at: checkInteger("time", time, 0), partial: "allow" });
     return partialTrackOf(id, [await this.#call({ method: "GET", path }, options, parseJson<Schemas["HistoryPage"]>)]);
+  }
+
+  /** Iterates over the trips, stops and gaps of the object `id`, or of all with a `prefix`: by id, and then by start. */
+  async *trips(options: TripsOptions): AsyncGenerator<Trip, void> {
+    checkOptions("trips", options);
+    const request = { method: "GET", path: "/nomad/v1/history/trips" };
+    for await (const { items } of this.#pages<Schemas["TripPage"]>(request, tripsQuery(options), options)) yield* items.map(tripOf);
+  }
+
+  /** Iterates over the past visits to an `area` or to `fences`, in the order of `trips`. Fences count as they are now. */
+  async *visits(options: VisitsOptions): AsyncGenerator<Visit, void> {
+    checkOptions("visits", options);
+    const query = visitsQuery(options), path = "/nomad/v1/history/visits";
+    const request = options.area === undefined ? { method: "GET", path } : jsonRequest("POST", path, queryArea(options.area));
+    for await (const { items } of this.#pages<Schemas["VisitPage"]>(request, query, options)) yield* items.map(visitOf);
   }
 
   /** Erases an object's positions between two times, by default all, and returns their number. After any error, a part may be erased. */
@@ -402,16 +420,16 @@ export class BaseClient {
   }
 
   #put(id: string, value: Value, options: PutOptions & ModeOptions, expiry: Headers, deadline: Deadline): Promise<string> {
-    const mode = this.#modeOf(options, conditionOf(options) !== undefined), { bytes, contentType } = encodeValue(value, options.contentType);
+    const mode = this.#modeOf(options, conditionsOf(options).length > 0), { bytes, contentType } = encodeValue(value, options.contentType);
     const position = options.position && { "Nomad-Position": Object.values(toPoint(options.position)).join() };
     const headers = { "Content-Type": contentType, "Nomad-Mode": mode, ...expiry, ...position, ...conditionHeaders(options) };
     const operation: Operation | undefined = Object.keys(expiry).length > 0 ? undefined : { ...options, op: "put", id, value: bytes, contentType };
-    return this.#transport.call({ method: "PUT", path: objectPath(id), id, headers, body: bytes, operation, resend: resendOf(mode, options), decode: versionOf }, deadline);
+    return this.#transport.call({ method: "PUT", path: withFilter(objectPath(id), options), id, headers, body: bytes, operation, resend: resendOf(mode, options), decode: versionOf }, deadline);
   }
 
   #edit<T>(id: string, request: Request, options: Condition & CallOptions, decode: Call<T>["decode"]): Promise<T> {
     const headers = { ...request.headers, "Nomad-Mode": "safe", ...conditionHeaders(options) };
-    return this.#call({ ...request, id, headers, resend: resendOf("safe", options) }, options, decode);
+    return this.#call({ ...request, path: withFilter(request.path, options), id, headers, resend: resendOf("safe", options) }, options, decode);
   }
 
   #move(id: string, position: Position, options: MoveOptions): Promise<MoveResult> {

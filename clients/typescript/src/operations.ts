@@ -9,8 +9,10 @@ import type { components } from "./wire.js";
 
 type Schemas = components["schemas"];
 
-/** At most one of these. */
+/** At most one of `ifVersion`, `mustExist` and `mustNotExist`. */
 export interface Condition {
+  /** A filter that the object's value must match, such as `state = 'free'`. See `bind`. */
+  if?: string;
   ifVersion?: string;
   mustExist?: boolean;
   mustNotExist?: boolean;
@@ -83,21 +85,37 @@ export interface OperationResult {
 const BATCH_CONDITIONS: Record<string, readonly string[] | undefined> = {
   get: [],
   put: ["ifVersion", "mustNotExist"],
-  delete: ["ifVersion"],
-  increment: ["ifVersion", "mustExist"],
-  patch: ["ifVersion"],
-  touch: ["ifVersion"],
+  delete: ["if", "ifVersion"],
+  increment: ["if", "ifVersion", "mustExist"],
+  patch: ["if", "ifVersion"],
+  touch: ["if", "ifVersion"],
 };
 
-/** Returns the name of the condition, if there is one. */
-export function conditionOf({ ifVersion, mustExist, mustNotExist }: Condition): keyof Condition | undefined {
-  const given: (keyof Condition)[] = [];
+type VersionCondition = Exclude<keyof Condition, "if">;
+
+/** Returns the name of the condition on the object's version or existence, if there is one. */
+function conditionOf({ ifVersion, mustExist, mustNotExist }: Condition): VersionCondition | undefined {
+  const given: VersionCondition[] = [];
   if (ifVersion !== undefined && checkHeader("ifVersion", ifVersion)) given.push("ifVersion");
   if (mustExist) given.push("mustExist");
   if (mustNotExist) given.push("mustNotExist");
   if (given.length > 1) throw new Invalid(`the call has the conditions ${given.join(" and ")}; give only one`);
   return given[0];
 }
+
+/** Returns the condition on the object's value. A node would take null for none. */
+export function filterOf({ if: filter }: Condition): string | undefined {
+  if (filter === undefined || typeof filter === "string") return filter;
+  throw new Invalid(`if is ${String(filter)}, but must be text: a condition on the value, such as state = 'free'`);
+}
+
+/** Returns the names of all conditions that are given. */
+export function conditionsOf(given: Condition): (keyof Condition)[] {
+  const names = [conditionOf(given), filterOf(given) === undefined ? undefined : "if" as const];
+  return names.filter((name) => name !== undefined);
+}
+
+const conditionThatBatchLacks = (operation: Operation) => conditionsOf(operation).find((name) => !BATCH_CONDITIONS[operation.op]?.includes(name));
 
 export function conditionHeaders(condition: Condition): Record<string, string> {
   switch (conditionOf(condition)) {
@@ -129,17 +147,17 @@ export function moveBody({ position, detail, recordedAt, patch }: MoveOperation)
 }
 
 function moveOperation(operation: MoveOperation): { move: object } {
-  const { id, ttl, upsert } = operation, condition = conditionOf(operation as Condition);
+  const { id, ttl, upsert } = operation, [condition] = conditionsOf(operation as Condition);
   if (condition) throw new Invalid(`a move cannot have ${condition}; use a put with a position`);
   return { move: { id: checkId(id), ...moveBody(operation), upsert: upsert || undefined, ttl: ttl === undefined ? undefined : expiry(ttl) } };
 }
 
-export const isConditional = (operation: BatchOperation): boolean => operation.op !== "move" && conditionOf(operation) !== undefined;
+export const isConditional = (operation: BatchOperation): boolean => operation.op !== "move" && conditionsOf(operation).length > 0;
 
 export function transactionOperation(operation: Operation): Schemas["TransactionOperation"] {
   const condition = conditionOf(operation);
   const flag = condition && condition !== "ifVersion" ? { [condition]: true } : {};
-  const target = { id: checkId(operation.id), version: operation.ifVersion, ...flag };
+  const target = { id: checkId(operation.id), version: operation.ifVersion, if: filterOf(operation), ...flag };
   const ttlOf = ({ ttl }: { ttl?: number }) => ttl === undefined ? undefined : expiry(ttl);
   switch (operation.op) {
     case "get": return { get: target };
@@ -157,20 +175,20 @@ export function transactionOperation(operation: Operation): Schemas["Transaction
   }
 }
 
-export function batchOperation(operation: BatchOperation): Schemas["TransactionOperation"] | { move: object } {
+export function batchOperation(operation: BatchOperation): Schemas["TransactionOperation"] | { move: object } | { deleteIf: object } {
   if (operation.op === "move") return moveOperation(operation);
-  const { op } = operation, encoded = transactionOperation(operation), condition = conditionOf(operation), allowed = BATCH_CONDITIONS[op];
-  if (!allowed || (condition && !allowed.includes(condition))) {
-    throw new Invalid(`a batch cannot have a ${op}${allowed ? ` with ${condition}` : ""}; use a transaction`);
-  }
-  return "put" in encoded && condition === "mustNotExist" ? { put: { ...encoded.put, mustNotExist: undefined, create: true } } : encoded;
+  const { op } = operation, encoded = transactionOperation(operation), lacking = conditionThatBatchLacks(operation), allowed = BATCH_CONDITIONS[op];
+  if (!allowed || lacking) throw new Invalid(`a batch cannot have a ${op}${allowed ? ` with ${lacking}` : ""}; use a transaction`);
+  // Nodes of 0.4.0 ignore an `if` in a batch's `delete`, but refuse this operation.
+  if ("delete" in encoded && operation.if !== undefined) return { deleteIf: encoded.delete };
+  return "put" in encoded && operation.mustNotExist ? { put: { ...encoded.put, mustNotExist: undefined, create: true } } : encoded;
 }
 
 /** Returns a call as an operation of a batch in JSON, if that means the same. */
 export function pipelinedOperation(operation: BatchOperation): string | undefined {
   if (operation.op === "move") return operation.ttl === undefined ? JSON.stringify(moveOperation(operation)) : undefined;
-  const condition = conditionOf(operation), hasTtl = "ttl" in operation && operation.ttl !== undefined;
-  if (hasTtl || (condition && !BATCH_CONDITIONS[operation.op]?.includes(condition))) return undefined;
+  const hasTtl = "ttl" in operation && operation.ttl !== undefined;
+  if (hasTtl || conditionThatBatchLacks(operation)) return undefined;
   if (operation.ifVersion !== undefined && !/^[0-9a-f]{16}-[0-9a-f]{16}$/.test(operation.ifVersion)) return undefined;
   return JSON.stringify(batchOperation(operation));
 }

@@ -8,14 +8,16 @@ const TYPES: Record<string, string | undefined> = {
   routeFast: "boolean",
   prefix: "string", where: "string", orderBy: "string", pointer: "string", resume: "string", onChange: "function",
   radius: "number", minZ: "number", maxZ: "number", maxHz: "number", margin: "number", dwellMs: "number", silentMs: "number", recordedAt: "number",
-  start: "number", end: "number",
+  start: "number", end: "number", fences: "string", pairBy: "string",
+  stopMs: "number", stopRadius: "number", gapMs: "number", maxAccuracy: "number", spikeSpeed: "number", exitBuffer: "number",
 };
 
-const CONDITION = ["ifVersion", "mustExist", "mustNotExist"];
+const CONDITION = ["if", "ifVersion", "mustExist", "mustNotExist"];
 const FILTER = ["prefix", "where", "minZ", "maxZ"];
 const QUERY = [...FILTER, "orderBy", "limit", "values", "pageSize"];
 const VIEW = [...FILTER, "ids", "area", "values", "maxHz", "rings", "margin", "dwellMs"];
 const MOVE = ["patch", "ttl", "upsert", "detail", "recordedAt"];
+const SEARCH = ["id", "prefix", "start", "end", "maxAccuracy", "spikeSpeed", "pageSize"];
 
 /** The options of each call, besides `mode` and `timeoutMs`. */
 const OPTIONS = {
@@ -38,7 +40,7 @@ const OPTIONS = {
   view: [...VIEW, "onChange"],
   positions: ["upsert"],
   send: ["detail", "recordedAt"],
-  putTrigger: ["subjects", "fences", "where", "kinds", "dwellMs", "silentMs", "exitBuffer", "retentionMs", "webhook", "secret", "secretOverlapMs", "webhookTimeoutMs", "webhookConcurrency"],
+  putTrigger: ["subjects", "fences", "pairBy", "where", "fields", "kinds", "dwellMs", "silentMs", "exitBuffer", "retentionMs", "webhook", "secret", "secretOverlapMs", "webhookTimeoutMs", "webhookConcurrency"],
   deleteTrigger: [],
   putHistoryRule: ["subjects", "retentionMs", "minIntervalMs", "into", "fields"],
   deleteHistoryRule: [],
@@ -46,6 +48,8 @@ const OPTIONS = {
   positionAt: [],
   partialHistory: ["start", "end"],
   partialPositionAt: [],
+  trips: [...SEARCH, "stopMs", "stopRadius", "gapMs"],
+  visits: [...SEARCH, "area", "fences", "exitBuffer"],
   eraseHistory: ["start", "end"],
   events: ["pageSize", "leaseMs"],
 } satisfies Record<string, string[]>;

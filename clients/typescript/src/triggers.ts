@@ -18,8 +18,12 @@ export interface TriggerOptions extends CallOptions {
   subjects: string;
   /** The prefix of the objects whose values are the areas. */
   fences: string;
+  /** A property of the fences. Each fence then applies only to the subjects that this property names, as an id or a list of ids. */
+  pairBy?: string;
   /** A condition on a subject's value. One that does not meet it is in no fence. */
   where?: string;
+  /** Up to eight members of a subject's value that its events carry. */
+  fields?: string[];
   kinds?: ("enter" | "exit" | "dwell")[];
   /** The stay after which a visit has a `dwell` event. */
   dwellMs?: number;
@@ -46,6 +50,12 @@ export interface SilenceOptions extends Omit<TriggerOptions, "fences" | "kinds">
   fences?: string;
   kinds?: ("enter" | "exit" | "dwell" | "silent" | "resumed")[];
   silentMs: number;
+}
+
+/** An alert has no fences: a subject enters when its value begins to match `where`, and exits when it ceases to. */
+export interface AlertOptions extends Omit<TriggerOptions, "fences"> {
+  fences?: undefined;
+  where: string;
 }
 
 /** An iterator over a trigger's events. An event is handled once the next one is requested. */
@@ -76,6 +86,10 @@ export interface TriggerEvent {
   sequence: number;
   /** For `dropped`, the number of events. */
   count?: number;
+  /** The trigger's `fields` that the subject's value had, by name; absent if the trigger has none. */
+  fields?: Record<string, unknown>;
+  /** True if some were left out, because the fields may have 512 bytes. */
+  fieldsTruncated?: boolean;
 }
 
 /** A node ends the wait earlier if the attempt has less time. */
@@ -88,16 +102,19 @@ export function triggerPath(name: string): string {
   return `/nomad/v1/triggers/${name}`;
 }
 
-export function encodeTrigger(options: TriggerOptions | SilenceOptions): Schemas["NewTrigger"] {
-  const { subjects, fences, where, kinds, dwellMs, silentMs, exitBuffer, webhook, secret, webhookConcurrency } = options;
+export function encodeTrigger(options: TriggerOptions | SilenceOptions | AlertOptions): Schemas["NewTrigger"] {
+  const { subjects, fences, pairBy, where, fields, kinds, dwellMs, silentMs, exitBuffer, webhook, secret, webhookConcurrency } = options;
   const duration = (name: "retentionMs" | "secretOverlapMs" | "webhookTimeoutMs", min: number) =>
     options[name] === undefined ? undefined : `${checkInteger(name, options[name], min)}ms`;
   const durations = { retention: duration("retentionMs", 1), secretOverlap: duration("secretOverlapMs", 0), webhookTimeout: duration("webhookTimeoutMs", 1) };
-  return { subjects, fences, where, kinds, dwellMs, silentMs, exitBuffer, webhook, secret, webhookConcurrency, ...durations };
+  return { subjects, fences, pairBy, where, fields, kinds, dwellMs, silentMs, exitBuffer, webhook, secret, webhookConcurrency, ...durations };
 }
 
-function decodeEvent({ id, kind, subject, fence, position, positionDetail, time, cause, sequence, count }: Schemas["TriggerEvent"]): TriggerEvent {
-  return { id, kind, subject, fence: fence ?? undefined, position: position ? decodePoint(position) : undefined, ...decodeDetail(positionDetail), time, cause, sequence, count: count ?? undefined };
+function decodeEvent({ id, kind, subject, fence, position, positionDetail, time, cause, sequence, count, fields, fieldsTruncated }: Schemas["TriggerEvent"]): TriggerEvent {
+  return {
+    id, kind, subject, fence: fence ?? undefined, position: position ? decodePoint(position) : undefined, ...decodeDetail(positionDetail), time, cause, sequence, count: count ?? undefined,
+    ...fields && { fields }, ...fieldsTruncated && { fieldsTruncated },
+  };
 }
 
 /** Takes a trigger's events page by page, and acknowledges or releases each. */

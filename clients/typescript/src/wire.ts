@@ -64,6 +64,8 @@ export interface components {
             by?: number | null;
             /** @description The object's id. */
             id: string;
+            /** @description Change the object only if its value meets this condition, as in `where`. That needs the grant `read`. */
+            if?: string | null;
             /**
              * Format: int64
              * @description Refuse a result above this.
@@ -90,6 +92,8 @@ export interface components {
         BatchPatch: {
             /** @description The object's id. */
             id: string;
+            /** @description Change the object only if its value meets this condition, as in `where`. That needs the grant `read`. */
+            if?: string | null;
             /** @description The JSON merge patch (RFC 7396) itself, not in base64. */
             patch: unknown;
             /**
@@ -109,6 +113,8 @@ export interface components {
         BatchTouch: {
             /** @description The object's id. */
             id: string;
+            /** @description Change the object only if its value meets this condition, as in `where`. That needs the grant `read`. */
+            if?: string | null;
             /**
              * Format: int64
              * @description The new expiry time, in Unix seconds; 0 = never.
@@ -149,8 +155,10 @@ export interface components {
             /** @description The id of its super-peer; null during an election, or if it is unknown. */
             superPeer?: string | null;
         };
-        /** @description A condition on an object's existence. */
+        /** @description Conditions on an object's existence and value. */
         Existence: {
+            /** @description Commit only if the object's value meets this condition, as in `where`. That needs the grant `read`. */
+            if?: string | null;
             /** @description Commit only if the object exists; default false. */
             mustExist?: boolean | null;
             /** @description Commit only if the object does not exist; default false. */
@@ -678,15 +686,19 @@ export interface components {
              */
             exitBuffer?: number | null;
             /**
-             * @description The prefix of the objects whose values are the areas, in GeoJSON. It cannot change. With `silentMs`, it may be
+             * @description The prefix of the objects whose values are the areas, in GeoJSON. It cannot change. With `silentMs` or `where`, it may be
              *     omitted or empty.
              */
             fences?: string;
+            /** @description Up to eight members of a subject's value that its events carry. A dot leads to a nested member. */
+            fields?: string[] | null;
             /**
-             * @description The kinds of events, by default all that apply: `enter` and `exit` with `fences`, `dwell` with `dwellMs`, and
+             * @description The kinds of events, by default all that apply: `enter` and `exit` with `fences` and in an alert, `dwell` with `dwellMs`, and
              *     `silent` and `resumed` with `silentMs`.
              */
             kinds?: string[] | null;
+            /** @description A property of the fences. Each fence then applies only to the subjects that this property names, as an id or a list of ids. */
+            pairBy?: string | null;
             /** @description How long an event waits for its acknowledgement, `1s` to `30d`; default `7d`. */
             retention?: string | null;
             /**
@@ -712,7 +724,10 @@ export interface components {
             webhookConcurrency?: number | null;
             /** @description How long the receiver may take for a response, `1s` to `60s`; default `15s`. */
             webhookTimeout?: string | null;
-            /** @description A condition on a subject's value, as in a query. One that does not meet it is in no fence, and does not become silent. */
+            /**
+             * @description A condition on a subject's value, as in a query. One that does not meet it is in no fence, and does not become silent.
+             *     Without `fences` and `silentMs`, the trigger is an alert: a subject enters when it begins to match, and exits when it ceases to.
+             */
             where?: string | null;
         };
         /** @description The metadata of an object. */
@@ -1020,6 +1035,8 @@ export interface components {
             fenceCount: number;
             /** @description The prefix of the objects whose values are the areas; empty if there are none. */
             fences: string;
+            /** @description The members of a subject's value that its events carry; absent if there are none. */
+            fields?: string[] | null;
             /**
              * Format: int64
              * @description The number of objects with the prefix of the fences that are no areas.
@@ -1038,6 +1055,8 @@ export interface components {
             missing: string[];
             /** @description Its name. */
             name: string;
+            /** @description The property by which a fence names its subjects. */
+            pairBy?: string | null;
             /** @description Whether every node has had the trigger and its fences, and none that responds is loading them. */
             ready: boolean;
             /** @description How long an event waits for its acknowledgement. */
@@ -1091,8 +1110,12 @@ export interface components {
              * @description For `dropped`, the number of events.
              */
             count?: number | null;
-            /** @description The id of the fence; only for `enter`, `exit` and `dwell`. */
+            /** @description The id of the fence; only for `enter`, `exit` and `dwell`, and not in an alert. */
             fence?: string | null;
+            /** @description The trigger's `fields` that the subject's value had, by name. */
+            fields?: Record<string, unknown> | null;
+            /** @description True if some were left out, because the fields may have 512 bytes. */
+            fieldsTruncated?: boolean | null;
             /** @description The same in every delivery of this event, and never that of another. */
             id: string;
             /**
@@ -1134,6 +1157,87 @@ export interface components {
              * @description For recent events, the `since` of the next request.
              */
             next?: number | null;
+        };
+        /** @description A trip, a stop or a gap. */
+        Trip: {
+            /**
+             * Format: double
+             * @description The length of a trip, 0 for a stop, and the straight line for a gap. On Earth, in metres.
+             */
+            distance: number;
+            /**
+             * Format: int64
+             * @description The time of the last sample, with which the next item starts.
+             */
+            end: number;
+            /** @description The first position. A stop has its centre as both, which its trips share. */
+            first: components["schemas"]["TripPosition"];
+            /** @description The object's id. */
+            id: string;
+            /** @description `trip`, `stop`, or `gap` if the object has not reported and was elsewhere afterwards. */
+            kind: string;
+            /** @description The last position. */
+            last: components["schemas"]["TripPosition"];
+            /**
+             * Format: double
+             * @description A trip's highest speed over ten seconds or more, per second; else 0.
+             */
+            maxSpeed: number;
+            /**
+             * Format: int64
+             * @description The time of the first sample, in Unix milliseconds.
+             */
+            start: number;
+        };
+        /** @description A page of trips, stops and gaps. */
+        TripPage: {
+            /** @description By object, and then by start. There may be none although another page follows. */
+            items: components["schemas"]["Trip"][];
+            /** @description The `cursor` of the next page; null on the last page. */
+            next?: string | null;
+        };
+        /** @description The first or last position of a part of a track. */
+        TripPosition: {
+            /**
+             * Format: double
+             * @description On Earth, the longitude.
+             */
+            x: number;
+            /**
+             * Format: double
+             * @description On Earth, the latitude.
+             */
+            y: number;
+        };
+        /** @description An object's stay in an area. */
+        Visit: {
+            /** @description Whether the object is still inside at the range's last sample. */
+            cutAtEnd: boolean;
+            /** @description Whether the range has no earlier sample, so that the visit may have begun before. */
+            cutAtStart: boolean;
+            /**
+             * Format: int64
+             * @description The time of the first sample outside after that, or else of the range's last sample.
+             */
+            end: number;
+            /** @description The fence's id; absent for an area that the request has given itself. */
+            fence?: string | null;
+            /** @description The object's id. */
+            id: string;
+            /**
+             * Format: int64
+             * @description The time of the first sample inside, in Unix milliseconds.
+             */
+            start: number;
+        };
+        /** @description A page of visits. */
+        VisitPage: {
+            /** @description By object, then by start, and then by fence. There may be none although another page follows. */
+            items: components["schemas"]["Visit"][];
+            /** @description The `cursor` of the next page; null on the last page. */
+            next?: string | null;
+            /** @description Names the first 20 objects under `fences` that are no areas, or says that there is no object. */
+            warnings?: string[] | null;
         };
         /** @description An event of a watch. */
         WatchEvent: {

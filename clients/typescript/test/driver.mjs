@@ -16,6 +16,7 @@ function areaOf({ box, circle, polygon, geojson, fence, around }) {
 const selector = (request) => ({ ...request, area: request.area && areaOf(request.area), rings: request.rings?.map(([radius, hz]) => ({ radius, hz })) });
 const bytesOf = (text) => text && new TextEncoder().encode(text);
 const moveOf = ({ detail, recordedAtMs, ...others }) => ({ ...others, detail: bytesOf(detail), recordedAt: recordedAtMs });
+const searchOf = ({ startMs, endMs, ...others }) => ({ ...others, start: startMs, end: endMs });
 const operationOf = (request) => request.op === "move" ? moveOf(request) : request;
 const show = (item) => item && { ...item, detail: item.detail && new TextDecoder().decode(item.detail), value: item.value && item.text(), position: item.position && Object.values(item.position) };
 const showSample = (sample) => sample && [sample.time, show(sample).position, show(sample).detail];
@@ -54,6 +55,8 @@ const calls = {
   history: ({ id, startMs, endMs }) => collect(client.history(id, { start: startMs, end: endMs }), showSample),
   historyFields: ({ id }) => collect(client.history(id), (sample) => sample.fields ?? {}),
   positionAt: async ({ id, atMs }) => showSample(await client.positionAt(id, atMs)),
+  trips: (request) => collect(client.trips(searchOf(request)), (trip) => ({ ...trip, first: Object.values(trip.first), last: Object.values(trip.last) })),
+  visits: ({ area, ...request }) => collect(client.visits({ ...searchOf(request), area: area && areaOf(area) }), (visit) => visit),
   eraseHistory: ({ id, startMs, endMs }) => client.eraseHistory(id, { start: startMs, end: endMs }),
   events({ name, ...options }) {
     events = client.events(name, options);
@@ -62,6 +65,10 @@ const calls = {
     const taken = [];
     while (taken.length < count) taken.push((await events.next()).value);
     return taken.map(({ id, kind, subject, fence, time, sequence }) => [id, kind, subject, fence, time, sequence]);
+  },
+  async nextEventWithFields() {
+    const { kind, subject, fence, fields = {}, fieldsTruncated = false } = (await events.next()).value;
+    return { kind, subject, fence, fields, fieldsTruncated };
   },
   async closeEvents() {
     await events.acknowledge();
