@@ -51,6 +51,8 @@ OPERATOR_ROOTS = [
     "RevocationReceipt",
     "Status",
     "TriggerList",
+    "TripPage",
+    "VisitPage",
     "WatchEvent",
     "World",
 ]
@@ -62,6 +64,8 @@ STRICT = {
     "LogLevel",
     "RepairBegun",
     "RevocationReceipt",
+    "TripPage",
+    "VisitPage",
 }
 # The second has all members of the first.
 SUPERSETS = {"NetworkGroup": "GroupSummary"}
@@ -73,11 +77,26 @@ OMITTED = {
     "GroupSummary": ["imported"],
     "MemberAddress": ["state"],
     "NewPosition": ["patch", "recordedAt"],
-    "NewTrigger": ["secretOverlap", "silentMs", "webhookConcurrency", "webhookTimeout"],
+    "NewTrigger": [
+        "fields",
+        "pairBy",
+        "secretOverlap",
+        "silentMs",
+        "webhookConcurrency",
+        "webhookTimeout",
+    ],
     "ObjectPage": ["count", "warnings"],
     "PlaceItem": ["positionTime"],
     "ShownResult": ["ignored", "position"],
+    "TransactionDelete": ["if"],
+    "TransactionIncrement": ["if"],
+    "TransactionPatch": ["if"],
+    "TransactionPut": ["if"],
+    "TransactionRead": ["if"],
+    "TransactionTouch": ["if"],
     "Trigger": [
+        "fields",
+        "pairBy",
         "silentMs",
         "stuck",
         "stuckCount",
@@ -85,6 +104,7 @@ OMITTED = {
         "webhookConcurrency",
         "webhookTimeout",
     ],
+    "TriggerEvent": ["fields", "fieldsTruncated"],
     "WatchedObject": ["positionTime"],
 }
 # These were released as required. An empty text has the meaning of an omitted one.

@@ -13,8 +13,9 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};
 
 use nomad_client::{
-    Area, Client, Entry, Error, EventKind, Events, HistoryRule, Mode, Object, OperationResult,
-    Position, Positions, Query, Sample, Selector, TriggerOptions, View, Watch, WatchBuilder,
+    Area, Client, Entry, Error, EventKind, Events, HistoryRule, HistorySearch, Mode, Object,
+    OperationResult, Position, Positions, Query, Sample, Selector, Subjects, TriggerOptions, Trip,
+    View, Visit, Watch, WatchBuilder,
     op::{self, AnyOperation, Increment, Operation, Put},
     wire::NewTrigger,
 };
@@ -38,6 +39,7 @@ struct Request {
     content_type: Option<String>,
     ttl: Option<u64>,
     position: Option<Coordinates>,
+    r#if: Option<String>,
     if_version: Option<String>,
     must_exist: bool,
     must_not_exist: bool,
@@ -83,6 +85,13 @@ struct Request {
     start_ms: Option<u64>,
     end_ms: Option<u64>,
     at_ms: u64,
+    pair_by: Option<String>,
+    stop_ms: Option<u64>,
+    stop_radius: Option<f64>,
+    gap_ms: Option<u64>,
+    max_accuracy: Option<f64>,
+    spike_speed: Option<f64>,
+    exit_buffer: Option<f64>,
 }
 
 #[derive(Clone, Copy, Deserialize)]
@@ -185,6 +194,7 @@ impl Request {
     }
 
     fn condition<V, T>(&self, operation: Operation<V, T>) -> Operation<V, T> {
+        let operation = operation.optional(self.r#if.clone(), Operation::if_matching);
         match &self.if_version {
             Some(version) => operation.if_version(version),
             None if self.must_exist => operation.must_exist(),
@@ -236,6 +246,19 @@ impl Request {
             .optional(self.order_by.clone(), Query::order_by)
             .optional(self.limit, Query::limit)
             .optional(self.page_size, Query::page_size)
+    }
+
+    fn subjects(&self) -> Subjects {
+        if self.prefix.is_empty() { Subjects::id(&self.id) } else { Subjects::prefix(&self.prefix) }
+    }
+
+    fn search<T: Send + 'static>(&self, search: HistorySearch<T>) -> HistorySearch<T> {
+        search
+            .optional(self.start_ms.map(time), HistorySearch::start)
+            .optional(self.end_ms.map(time), HistorySearch::end)
+            .optional(self.max_accuracy, HistorySearch::max_accuracy)
+            .optional(self.spike_speed, HistorySearch::spike_speed)
+            .optional(self.page_size, HistorySearch::page_size)
     }
 
     fn filter<S>(&self, watch: WatchBuilder<S>) -> WatchBuilder<S> {
@@ -300,14 +323,11 @@ impl Request {
                 let (r#where, dwell_ms) = (self.r#where.clone(), self.dwell_ms);
                 let trigger =
                     NewTrigger { subjects, fences, r#where, dwell_ms, ..NewTrigger::default() };
-                let put = match self.silent_ms.map(Duration::from_millis) {
-                    Some(after) => client.put_trigger_with(
-                        &self.name,
-                        trigger,
-                        TriggerOptions::default().silent(after),
-                    ),
-                    None => client.put_trigger(&self.name, trigger),
-                };
+                let options = TriggerOptions::default()
+                    .fields(&self.fields)
+                    .optional(self.pair_by.clone(), TriggerOptions::pair_by)
+                    .optional(self.silent_ms.map(Duration::from_millis), TriggerOptions::silent);
+                let put = client.put_trigger_with(&self.name, trigger, options);
                 json!({ "fenceCount": put.await?.fence_count })
             }
             "deleteTrigger" => client.delete_trigger(&self.name).await?.into(),
@@ -333,6 +353,23 @@ impl Request {
                 .map(|it| json!(it.fields))
                 .collect(),
             "positionAt" => client.position_at(id, time(self.at_ms)).await?.map(sample).into(),
+            "trips" => {
+                let search = self
+                    .search(client.trips(self.subjects()))
+                    .optional(self.stop_ms.map(Duration::from_millis), HistorySearch::stop)
+                    .optional(self.stop_radius, HistorySearch::stop_radius)
+                    .optional(self.gap_ms.map(Duration::from_millis), HistorySearch::gap);
+                search.await?.into_iter().map(trip).collect()
+            }
+            "visits" => {
+                let search = match self.area {
+                    Some(_) => client.visits(self.subjects(), self.area()),
+                    None => client.visits_to_fences(self.subjects(), &self.fences),
+                };
+                let search =
+                    self.search(search).optional(self.exit_buffer, HistorySearch::exit_buffer);
+                search.await?.into_iter().map(visit).collect()
+            }
             "eraseHistory" => client
                 .erase_history(id, self.start_ms.map(time), self.end_ms.map(time))
                 .await?
@@ -437,6 +474,16 @@ impl Driver {
                 }
                 return Ok(taken.into());
             }
+            "nextEventWithFields" => {
+                let taken = required(self.events.as_mut(), "events").next_with_fields().await?;
+                return Ok(json!({
+                    "kind": taken.event.kind,
+                    "subject": taken.event.subject,
+                    "fence": taken.event.fence,
+                    "fields": taken.fields,
+                    "fieldsTruncated": taken.fields_truncated,
+                }));
+            }
             "views" => {
                 let view = |_| request.filter(client.view(request.selector())).into_future();
                 self.views = try_join_all((0..request.count).map(view)).await?;
@@ -511,6 +558,30 @@ fn entry(entry: Entry) -> Value {
         "detail": entry.detail.as_deref().map(String::from_utf8_lossy),
         "distance": entry.distance,
     "sortKey": entry.sort_key,
+    })
+}
+
+fn trip(trip: Trip) -> Value {
+    json!({
+        "id": trip.id,
+        "kind": trip.kind,
+        "start": unix_ms(trip.start),
+        "end": unix_ms(trip.end),
+        "first": position(trip.first),
+        "last": position(trip.last),
+        "distance": trip.distance,
+        "maxSpeed": trip.max_speed,
+    })
+}
+
+fn visit(visit: Visit) -> Value {
+    json!({
+        "id": visit.id,
+        "fence": visit.fence,
+        "start": unix_ms(visit.start),
+        "end": unix_ms(visit.end),
+        "cutAtStart": visit.cut_at_start,
+        "cutAtEnd": visit.cut_at_end,
     })
 }
 

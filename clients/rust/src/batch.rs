@@ -13,7 +13,7 @@ use crate::{
     object::FinitePosition,
     op::{AnyOperation, Condition, Increment, Operation, Patch, Put, Verb, ttl_secs},
     transport::{Failure, Request, Response},
-    wire::{self, TransactionOperation as Encoded},
+    wire,
 };
 
 /// The result of one operation of a batch or a transaction.
@@ -46,13 +46,37 @@ struct WireResults {
     results: Vec<WireResult>,
 }
 
-/// An operation of a batch: a move, or one that a transaction has too, in the same JSON.
+/// An operation of a batch. Those that a transaction has too have the same JSON.
 #[derive(Serialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "camelCase")]
 pub(crate) enum BatchOperation {
     Move(MoveOperation),
+    /// Nodes of 0.4.0 ignore an `if` in a batch's `delete`, but refuse this operation.
+    DeleteIf(Filtered<wire::TransactionDelete>),
     #[serde(untagged)]
     Common(Encoded),
+}
+
+/// An operation of a transaction. The released [`wire::TransactionOperation`] cannot gain `if`.
+#[derive(Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Encoded {
+    Get(Filtered<wire::TransactionRead>),
+    Check(Filtered<wire::TransactionRead>),
+    Put(Filtered<wire::TransactionPut>),
+    Delete(Filtered<wire::TransactionDelete>),
+    Increment(Filtered<wire::TransactionIncrement>),
+    Patch(Filtered<wire::TransactionPatch>),
+    Touch(Filtered<wire::TransactionTouch>),
+}
+
+/// The members of an operation, with its condition on the value.
+#[derive(Serialize)]
+pub(crate) struct Filtered<T> {
+    #[serde(flatten)]
+    members: T,
+    #[serde(rename = "if", skip_serializing_if = "Option::is_none")]
+    filter: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -77,7 +101,7 @@ impl Client {
         let operations: Vec<_> = operations.into_iter().map(|it| it.0).collect();
         Call::new(self, |target| async move {
             operations.iter().try_for_each(check_for_batch)?;
-            let mode = target.mode(operations.iter().any(|it| it.condition.is_some()));
+            let mode = target.mode(operations.iter().any(Operation::is_conditional));
             let mut ids = HashSet::new();
             let repeats_id = operations.iter().filter(is_write).any(|it| !ids.insert(&it.id));
             let resend = match mode {
@@ -134,7 +158,7 @@ fn is_write(operation: &&Operation<Verb>) -> bool {
 
 /// A batch has fewer conditions than a transaction, and would ignore some of the others.
 pub(crate) fn check_for_batch(operation: &Operation<Verb>) -> Result<(), Error> {
-    if matches!(operation.verb, Verb::Move(_)) && operation.condition.is_some() {
+    if matches!(operation.verb, Verb::Move(_)) && operation.is_conditional() {
         let id = &operation.id;
         return Err(Error::invalid(format!(
             "the move of {id:?} cannot have a condition; use a put with a position"
@@ -142,6 +166,7 @@ pub(crate) fn check_for_batch(operation: &Operation<Verb>) -> Result<(), Error> 
     }
     let is_supported = match (&operation.verb, &operation.condition) {
         (Verb::Check, _) | (Verb::Get, Some(_)) => false,
+        (Verb::Get | Verb::Put(_), _) if operation.filter.is_some() => false,
         (_, None | Some(Condition::Version(_))) => true,
         (verb, Some(Condition::Absent)) => matches!(verb, Verb::Put(_)),
         (verb, Some(Condition::Exists)) => matches!(verb, Verb::Increment(_)),
@@ -206,12 +231,15 @@ pub(crate) fn encode_for_batch(operation: Operation<Verb>) -> Result<BatchOperat
         Operation { id, verb: Verb::Move(verb), ttl, .. } => {
             MoveOperation::new(id, verb, expiry(ttl)?).map(BatchOperation::Move)
         }
-        operation => encode(operation).map(BatchOperation::Common),
+        operation => Ok(match encode(operation)? {
+            Encoded::Delete(delete) if delete.filter.is_some() => BatchOperation::DeleteIf(delete),
+            encoded => BatchOperation::Common(encoded),
+        }),
     }
 }
 
 fn encode(operation: Operation<Verb>) -> Result<Encoded, Error> {
-    let Operation { id, verb, condition, ttl, .. } = operation;
+    let Operation { id, verb, condition, filter, ttl, .. } = operation;
     condition.iter().try_for_each(Condition::check)?;
     let (version, must_exist, must_not_exist) = match condition {
         None => (None, None, None),
@@ -223,17 +251,20 @@ fn encode(operation: Operation<Verb>) -> Result<Encoded, Error> {
     let ttl = expiry(ttl)?;
     Ok(match verb {
         Verb::Get => {
-            Encoded::Get(wire::TransactionRead { id, version, must_exist, must_not_exist })
+            let members = wire::TransactionRead { id, version, must_exist, must_not_exist };
+            Encoded::Get(Filtered { members, filter })
         }
         Verb::Check => {
-            Encoded::Check(wire::TransactionRead { id, version, must_exist, must_not_exist })
+            let members = wire::TransactionRead { id, version, must_exist, must_not_exist };
+            Encoded::Check(Filtered { members, filter })
         }
         Verb::Delete => {
-            Encoded::Delete(wire::TransactionDelete { id, version, must_exist, must_not_exist })
+            let members = wire::TransactionDelete { id, version, must_exist, must_not_exist };
+            Encoded::Delete(Filtered { members, filter })
         }
         Verb::Put(Put { value, position }) => {
             let position = position.map(Position::checked).transpose()?;
-            Encoded::Put(wire::TransactionPut {
+            let members = wire::TransactionPut {
                 id,
                 value: Some(wire::Base64(value.bytes)),
                 content_type: Some(value.content_type),
@@ -243,10 +274,11 @@ fn encode(operation: Operation<Verb>) -> Result<Encoded, Error> {
                 must_exist,
                 create: must_not_exist.is_some(),
                 ..Default::default()
-            })
+            };
+            Encoded::Put(Filtered { members, filter })
         }
         Verb::Increment(Increment(wire::NewIncrement { by, pointer, min, max })) => {
-            Encoded::Increment(wire::TransactionIncrement {
+            let members = wire::TransactionIncrement {
                 id,
                 by,
                 pointer,
@@ -256,19 +288,18 @@ fn encode(operation: Operation<Verb>) -> Result<Encoded, Error> {
                 version,
                 must_exist,
                 must_not_exist,
-            })
+            };
+            Encoded::Increment(Filtered { members, filter })
         }
-        Verb::Patch(Patch(patch)) => Encoded::Patch(wire::TransactionPatch {
-            id,
-            patch,
-            ttl,
-            version,
-            must_exist,
-            must_not_exist,
-        }),
+        Verb::Patch(Patch(patch)) => {
+            let members =
+                wire::TransactionPatch { id, patch, ttl, version, must_exist, must_not_exist };
+            Encoded::Patch(Filtered { members, filter })
+        }
         Verb::Touch => {
             let ttl = ttl.unwrap_or(0);
-            Encoded::Touch(wire::TransactionTouch { id, ttl, version, must_exist, must_not_exist })
+            let members = wire::TransactionTouch { id, ttl, version, must_exist, must_not_exist };
+            Encoded::Touch(Filtered { members, filter })
         }
         Verb::Move(_) => {
             return Err(Error::invalid(format!(

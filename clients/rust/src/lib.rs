@@ -45,6 +45,7 @@ mod event;
 mod filter;
 mod heartbeat;
 mod history;
+mod history_search;
 mod hub;
 mod move_queue;
 mod moves;
@@ -80,11 +81,12 @@ pub use self::{
     filter::bind,
     heartbeat::Heartbeat,
     history::{HistoryRule, PartialTrack, Sample},
+    history_search::{HistorySearch, Subjects, Trip, Visit},
     moves::{Move, MoveResult},
     object::{Entry, Object, Position, Value},
     positions::{Positions, RefusedMove},
     query::{Intersects, List, Nearby, Query, Within},
-    triggers::{Events, TriggerOptions},
+    triggers::{EventWithFields, Events, TriggerOptions},
     view::View,
     watch::{Selector, Watch, WatchBuilder},
 };

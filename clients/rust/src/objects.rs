@@ -156,6 +156,7 @@ impl<V: Sync> Operation<V, Target> {
         decode: fn(&Response) -> Result<T, Failure>,
     ) -> Result<T, Error> {
         self.condition.iter().try_for_each(Condition::check)?;
+        let request = request.query([("if", self.filter.clone())]);
         let any = HeaderValue::from_static("*");
         let request = match &self.condition {
             None => request,
@@ -190,7 +191,7 @@ impl<V: Sync> Operation<V, Target> {
     }
 
     fn write_mode(&self) -> Mode {
-        self.target.mode(self.condition.is_some())
+        self.target.mode(self.is_conditional())
     }
 }
 

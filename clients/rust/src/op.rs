@@ -16,6 +16,8 @@ pub struct Operation<V, T = ()> {
     pub(crate) id: String,
     pub(crate) verb: V,
     pub(crate) condition: Option<Condition>,
+    /// The condition on the object's value.
+    pub(crate) filter: Option<String>,
     pub(crate) ttl: Option<Duration>,
     pub(crate) target: T,
 }
@@ -82,7 +84,7 @@ pub struct MoveTo {
 }
 
 pub(crate) fn new<V>(id: impl Into<String>, verb: V) -> Operation<V> {
-    Operation { id: id.into(), verb, condition: None, ttl: None, target: () }
+    Operation { id: id.into(), verb, condition: None, filter: None, ttl: None, target: () }
 }
 
 /// Reads an object.
@@ -126,8 +128,15 @@ pub fn move_to(id: impl Into<String>, position: impl Into<Position>) -> Operatio
     new(id, MoveTo { position, detail: None, recorded_at: None, patch: None, upsert: false })
 }
 
-/// An operation has one condition: the last one that was set.
+/// An operation has one condition on its object's version or existence: the last one that was set.
+/// It may also have one on the value.
 impl<V, T> Operation<V, T> {
+    /// Only if the object's JSON value matches a filter, such as `state = 'free'`. See
+    /// [`bind`](crate::bind). In a batch, a get and a put take none.
+    pub fn if_matching(self, filter: impl Into<String>) -> Self {
+        Self { filter: Some(filter.into()), ..self }
+    }
+
     /// Only if the object has this version.
     pub fn if_version(self, version: impl Into<String>) -> Self {
         Self { condition: Some(Condition::Version(version.into())), ..self }
@@ -143,9 +152,13 @@ impl<V, T> Operation<V, T> {
         Self { condition: Some(Condition::Absent), ..self }
     }
 
+    pub(crate) fn is_conditional(&self) -> bool {
+        self.condition.is_some() || self.filter.is_some()
+    }
+
     pub(crate) fn with_target<U>(self, target: U) -> Operation<V, U> {
-        let Self { id, verb, condition, ttl, .. } = self;
-        Operation { id, verb, condition, ttl, target }
+        let Self { id, verb, condition, filter, ttl, .. } = self;
+        Operation { id, verb, condition, filter, ttl, target }
     }
 }
 
@@ -283,9 +296,9 @@ pub(crate) enum Verb {
 macro_rules! into_any_operation {
     ($($verb:ty => $convert:expr,)+) => {$(
         impl From<Operation<$verb>> for AnyOperation {
-            fn from(Operation { id, verb, condition, ttl, target }: Operation<$verb>) -> Self {
+            fn from(Operation { id, verb, condition, filter, ttl, target }: Operation<$verb>) -> Self {
                 let convert: fn($verb) -> Verb = $convert;
-                Self(Operation { id, verb: convert(verb), condition, ttl, target })
+                Self(Operation { id, verb: convert(verb), condition, filter, ttl, target })
             }
         }
     )+};

@@ -618,10 +618,10 @@ pub struct NewTrigger {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_buffer: Option<f64>,
     /// The prefix of the objects whose values are the areas, in GeoJSON. It cannot change. With
-    /// `silentMs`, it may be omitted or empty.
+    /// `silentMs` or `where`, it may be omitted or empty.
     pub fences: String,
-    /// The kinds of events, by default all that apply: `enter` and `exit` with `fences`, `dwell`
-    /// with `dwellMs`, and `silent` and `resumed` with `silentMs`.
+    /// The kinds of events, by default all that apply: `enter` and `exit` with `fences` and in an
+    /// alert, `dwell` with `dwellMs`, and `silent` and `resumed` with `silentMs`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kinds: Option<Vec<String>>,
     /// How long an event waits for its acknowledgement, `1s` to `30d`; default `7d`.
@@ -651,7 +651,8 @@ pub struct NewTrigger {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub webhook_timeout: Option<String>,
     /// A condition on a subject's value, as in a query. One that does not meet it is in no fence,
-    /// and does not become silent.
+    /// and does not become silent. Without `fences` and `silentMs`, the trigger is an alert: a
+    /// subject enters when it begins to match, and exits when it ceases to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub r#where: Option<String>,
 }
@@ -1108,6 +1109,9 @@ pub struct Trigger {
     pub fence_count: u64,
     /// The prefix of the objects whose values are the areas; empty if there are none.
     pub fences: String,
+    /// The members of a subject's value that its events carry; absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fields: Option<Vec<String>>,
     /// The number of objects with the prefix of the fences that are no areas.
     pub invalid_fence_count: u64,
     /// The first 20 of them.
@@ -1121,6 +1125,9 @@ pub struct Trigger {
     pub missing: Vec<String>,
     /// Its name.
     pub name: String,
+    /// The property by which a fence names its subjects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pair_by: Option<String>,
     /// Whether every node has had the trigger and its fences, and none that responds is loading
     /// them.
     pub ready: bool,
@@ -1168,6 +1175,84 @@ pub struct Trigger {
 pub struct TriggerList {
     /// Sorted by name.
     pub items: Vec<Trigger>,
+}
+
+/// A trip, a stop or a gap.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Trip {
+    /// The length of a trip, 0 for a stop, and the straight line for a gap. On Earth, in metres.
+    pub distance: f64,
+    /// The time of the last sample, with which the next item starts.
+    pub end: u64,
+    /// The first position. A stop has its centre as both, which its trips share.
+    pub first: TripPosition,
+    /// The object's id.
+    pub id: String,
+    /// `trip`, `stop`, or `gap` if the object has not reported and was elsewhere afterwards.
+    pub kind: String,
+    /// The last position.
+    pub last: TripPosition,
+    /// A trip's highest speed over ten seconds or more, per second; else 0.
+    pub max_speed: f64,
+    /// The time of the first sample, in Unix milliseconds.
+    pub start: u64,
+}
+
+/// A page of trips, stops and gaps.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct TripPage {
+    /// By object, and then by start. There may be none although another page follows.
+    pub items: Vec<Trip>,
+    /// The `cursor` of the next page; null on the last page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+/// The first or last position of a part of a track.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct TripPosition {
+    /// On Earth, the longitude.
+    pub x: f64,
+    /// On Earth, the latitude.
+    pub y: f64,
+}
+
+/// An object's stay in an area.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Visit {
+    /// Whether the object is still inside at the range's last sample.
+    pub cut_at_end: bool,
+    /// Whether the range has no earlier sample, so that the visit may have begun before.
+    pub cut_at_start: bool,
+    /// The time of the first sample outside after that, or else of the range's last sample.
+    pub end: u64,
+    /// The fence's id; absent for an area that the request has given itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fence: Option<String>,
+    /// The object's id.
+    pub id: String,
+    /// The time of the first sample inside, in Unix milliseconds.
+    pub start: u64,
+}
+
+/// A page of visits.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct VisitPage {
+    /// By object, then by start, and then by fence. There may be none although another page
+    /// follows.
+    pub items: Vec<Visit>,
+    /// The `cursor` of the next page; null on the last page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+    /// Names the first 20 objects under `fences` that are no areas, or says that there is no
+    /// object.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warnings: Option<Vec<String>>,
 }
 
 /// An event of a watch.

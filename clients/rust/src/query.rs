@@ -20,7 +20,7 @@ use crate::{
 const PAGE_SIZE_DEFAULT: usize = 100;
 
 /// The items of a page, and the cursor of the next.
-type Page<T> = (Vec<T>, Option<String>);
+pub(crate) type Page<T> = (Vec<T>, Option<String>);
 
 /// A query of the kind `K`. Awaiting it collects all results; `stream()` yields them page by page.
 #[derive(Debug, Clone)]
@@ -105,6 +105,25 @@ impl Client {
 fn area_request(path: &str, area: Area) -> Result<Request, Error> {
     let request = Request::new(Method::POST, format!("/nomad/v1/{path}?partial=refuse"));
     Ok(request.about(area.point().map(Subject::Point)).json(&area.for_query()?))
+}
+
+/// Yields the items of all pages, and requests a page whenever the last one is used up.
+pub(crate) fn paged_items<T: Send + 'static>(
+    request: Result<Request, Error>,
+    target: Target,
+    decode: impl Fn(Response) -> Result<Page<T>, Failure> + Copy + Send + Sync + 'static,
+) -> BoxStream<'static, Result<T, Error>> {
+    // The state is `None` after the last page.
+    let pages = stream::try_unfold(Some(None), move |cursor: Option<Option<String>>| {
+        let (request, target) = (request.clone(), target.clone());
+        async move {
+            let Some(cursor) = cursor else { return Ok::<_, Error>(None) };
+            let request = request?.query([("cursor", cursor)]);
+            let (items, next) = target.client.read(request, target.deadline(), decode).await?;
+            Ok(Some((stream::iter(items).map(Ok), next.map(Some))))
+        }
+    });
+    pages.try_flatten().boxed()
 }
 
 /// The error for an order that has not covered all objects. Repeating it would not help.
@@ -202,18 +221,7 @@ impl<K> Query<K> {
             ("orderBy", order),
             ("limit", Some(size.to_string())),
         ];
-        let request = request.map(|it| it.query(parameters));
-        // The state is `None` after the last page.
-        let pages = stream::try_unfold(Some(None), move |cursor: Option<Option<String>>| {
-            let (request, target) = (request.clone(), target.clone());
-            async move {
-                let Some(cursor) = cursor else { return Ok::<_, Error>(None) };
-                let request = request?.query([("cursor", cursor)]);
-                let (items, next) = target.client.read(request, target.deadline(), decode).await?;
-                Ok(Some((stream::iter(items).map(Ok), next.map(Some))))
-            }
-        });
-        pages.try_flatten().take(limit).boxed()
+        paged_items(request.map(|it| it.query(parameters)), target, decode).take(limit).boxed()
     }
 
     async fn total(self, decode: fn(Response) -> Result<Counted, Failure>) -> Result<u64, Error> {

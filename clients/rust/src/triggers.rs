@@ -1,9 +1,12 @@
 //! Triggers, and the consumer of their events.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 
 use http::Method;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -12,7 +15,7 @@ use crate::{
     attempts::Resend,
     clock::now,
     transport::{Backoff, Request, Response, encode},
-    wire::{NewTrigger, Trigger, TriggerEvent, TriggerEvents},
+    wire::{NewTrigger, Trigger, TriggerEvent},
 };
 
 /// A node ends the wait earlier if the attempt has less time.
@@ -40,9 +43,25 @@ pub struct TriggerOptions {
     webhook_concurrency: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     secret_overlap: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pair_by: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    fields: Vec<String>,
 }
 
 impl TriggerOptions {
+    /// Each fence applies only to the subjects that this property of the fence names, as an id or a list of ids.
+    #[must_use]
+    pub fn pair_by(self, property: impl Into<String>) -> Self {
+        Self { pair_by: Some(property.into()), ..self }
+    }
+
+    /// Up to eight members of a subject's value that its events carry. See [`Events::next_with_fields`].
+    #[must_use]
+    pub fn fields(self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self { fields: names.into_iter().map(Into::into).collect(), ..self }
+    }
+
     /// Reports a subject that has had no new position for this long, and its next position. `fences` may then be empty.
     #[must_use]
     pub fn silent(self, after: Duration) -> Self {
@@ -68,6 +87,27 @@ impl TriggerOptions {
     }
 }
 
+/// An event of a trigger, with the members that [`TriggerEvent`] lacks.
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct EventWithFields {
+    /// The event.
+    #[serde(flatten)]
+    pub event: TriggerEvent,
+    /// The trigger's [fields](TriggerOptions::fields) that the subject's value had, by name.
+    #[serde(default)]
+    pub fields: BTreeMap<String, serde_json::Value>,
+    /// Whether some were left out, because the fields may have 512 bytes.
+    #[serde(default)]
+    pub fields_truncated: bool,
+}
+
+#[derive(Deserialize)]
+struct TakenEvents {
+    events: Vec<EventWithFields>,
+}
+
 #[derive(Serialize)]
 struct Definition {
     #[serde(flatten)]
@@ -78,6 +118,9 @@ struct Definition {
 
 impl Client {
     /// Creates or changes a trigger. The result has its webhook's secret.
+    ///
+    /// With `where` and without `fences`, it is an alert: a subject enters when its value begins to
+    /// match, and exits when it ceases to.
     pub fn put_trigger(
         &self,
         name: impl Into<String>,
@@ -154,8 +197,8 @@ struct Page {
     name: String,
     lease: Duration,
     taken_at: Instant,
-    returned: Vec<TriggerEvent>,
-    unhandled: VecDeque<TriggerEvent>,
+    returned: Vec<EventWithFields>,
+    unhandled: VecDeque<EventWithFields>,
 }
 
 impl Events {
@@ -176,6 +219,11 @@ impl Events {
     /// Waits for the next event. Once a node has responded, it outlasts any outage. Dropping the future loses
     /// no event.
     pub async fn next(&mut self) -> Result<TriggerEvent, Error> {
+        Ok(self.next_with_fields().await?.event)
+    }
+
+    /// Like [`next`](Self::next), with the fields that the event carries.
+    pub async fn next_with_fields(&mut self) -> Result<EventWithFields, Error> {
         self.has_current = false;
         // The next event may take as long as those before it.
         let mut is_fresh = now() - self.page.taken_at < self.page.lease / 2;
@@ -216,7 +264,7 @@ impl Events {
             ("leaseMs", Some(page.lease.as_millis().max(1).to_string())),
             ("waitMs", Some(WAIT_MS.to_string())),
         ]);
-        let decode = |response: Response| response.json::<TriggerEvents>();
+        let decode = |response: Response| response.json::<TakenEvents>();
         let taken = page.target.client.read(request, page.target.deadline(), decode).await?;
         (page.unhandled, page.taken_at) = (taken.events.into(), now());
         Ok(())
@@ -253,11 +301,11 @@ impl Page {
         Ok(())
     }
 
-    async fn post(&self, resource: &str, events: &[TriggerEvent]) -> Result<(), Error> {
+    async fn post(&self, resource: &str, events: &[EventWithFields]) -> Result<(), Error> {
         if events.is_empty() {
             return Ok(());
         }
-        let ids = Vec::from_iter(events.iter().map(|event| &event.id));
+        let ids = Vec::from_iter(events.iter().map(|it| &it.event.id));
         let request = request(Method::POST, &self.name, resource)?.json(&json!({ "ids": ids }));
         // It is idempotent, so it is retried like a read.
         self.target.client.read(request, self.target.deadline(), |_| Ok(())).await

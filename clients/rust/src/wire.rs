@@ -307,10 +307,10 @@ pub struct NewTrigger {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_buffer: Option<f64>,
     /// The prefix of the objects whose values are the areas, in GeoJSON. It cannot change. With
-    /// `silentMs`, it may be omitted or empty.
+    /// `silentMs` or `where`, it may be omitted or empty.
     pub fences: String,
-    /// The kinds of events, by default all that apply: `enter` and `exit` with `fences`, `dwell`
-    /// with `dwellMs`, and `silent` and `resumed` with `silentMs`.
+    /// The kinds of events, by default all that apply: `enter` and `exit` with `fences` and in an
+    /// alert, `dwell` with `dwellMs`, and `silent` and `resumed` with `silentMs`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kinds: Option<Vec<String>>,
     /// How long an event waits for its acknowledgement, `1s` to `30d`; default `7d`.
@@ -326,7 +326,8 @@ pub struct NewTrigger {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub webhook: Option<String>,
     /// A condition on a subject's value, as in a query. One that does not meet it is in no fence,
-    /// and does not become silent.
+    /// and does not become silent. Without `fences` and `silentMs`, the trigger is an alert: a
+    /// subject enters when it begins to match, and exits when it ceases to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub r#where: Option<String>,
 }
@@ -703,7 +704,7 @@ pub struct TriggerEvent {
     /// For `dropped`, the number of events.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
-    /// The id of the fence; only for `enter`, `exit` and `dwell`.
+    /// The id of the fence; only for `enter`, `exit` and `dwell`, and not in an alert.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fence: Option<String>,
     /// The same in every delivery of this event, and never that of another.
