@@ -42,6 +42,8 @@ def arguments(request: Json) -> Json:
         name = re.sub("[A-Z]", lambda upper: "_" + upper[0].lower(), member)
         if name.endswith("_ms"):
             name, value = name.removesuffix("_ms"), value / 1000
+        elif name == "if":
+            name = "if_"
         elif name == "area":
             [(shape, parameters)] = value.items()
             value = AREAS[shape](parameters)
@@ -69,8 +71,9 @@ def encode(value: Any) -> object:
         re.sub("_(.)", lambda lower: lower[1].upper(), field.name): getattr(value, field.name)
         for field in dataclasses.fields(value)
     }
-    if members.get("positionTime"):
-        members["positionTime"] = round(members["positionTime"] * 1000)
+    for name in "positionTime", "start", "end":
+        if members.get(name):
+            members[name] = round(members[name] * 1000)
     return members
 
 
@@ -125,7 +128,7 @@ class Driver:
             case "nearby":
                 centre = given.pop("position", None) or given.pop("id")
                 return await self.collect(client.nearby(centre, **given))
-            case "within" | "intersects":
+            case "within" | "intersects" | "trips" | "visits":
                 return await self.collect(getattr(client, op)(**given))
             case "bind":
                 return nomad.bind(given["where"], *given["parameters"])
@@ -169,6 +172,10 @@ class Driver:
                     [it.id, it.kind, it.subject, it.fence, round(it.time * 1000), it.sequence]
                     for it in taken
                 ]
+            case "nextEventWithFields":
+                event = await self.call(next if self.is_sync else anext, streams["events"])
+                shown = {name: getattr(event, name) for name in ("kind", "subject", "fence")}
+                return {**shown, "fields": event.fields, "fieldsTruncated": event.fields_truncated}
             case "views":
                 views = [self.call(client.view, **given) for _ in range(given.pop("count"))]
                 streams[op] = await asyncio.gather(*views)

@@ -56,6 +56,11 @@ def test_pipelined_calls_have_the_results_of_requests(client, proxy):
         {"op": "put", "value": "x", "position": [99, 99]},
         {"op": "delete"},
         {"op": "delete", "ifVersion": stale},
+        {"op": "delete", "if": "n = 1"},
+        {"op": "delete", "if": "n = 2"},
+        {"op": "increment", "pointer": "/n", "if": "n = 2"},
+        {"op": "patch", "patch": {"m": 1}, "if": "n = 1"},
+        {"op": "patch", "patch": {"m": 1}, "if": "n = 2"},
         {"op": "increment", "pointer": "/n", "by": 2},
         {"op": "increment", "pointer": "/n", "max": 1},
         {"op": "patch", "patch": {"n": None, "m": 1}},
@@ -85,6 +90,7 @@ def test_pipelined_calls_have_the_results_of_requests(client, proxy):
 
 def test_calls_that_a_pipeline_would_change_or_delay_are_requests(client, proxy):
     options = [{"ttl": 100}, {"mustExist": True}, {"ifVersion": "1"}, {"value": "x" * 20_000}]
+    options.append({"if": "n = 1"})
     puts = [
         {"op": "put", "id": client.id(str(n)), "value": "", **it} for n, it in enumerate(options)
     ]

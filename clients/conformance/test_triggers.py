@@ -149,3 +149,35 @@ def test_trigger_without_fences_reports_a_silent_subject_and_its_next_move(clien
     client.move(id=van, position=[1, 1])
     assert client.nextEvents(count=1)[0][1:3] == ["resumed", van]
     assert client.deleteTrigger(name=name) is True
+
+
+def test_paired_fence_has_only_the_events_of_its_own_subject(client: Driver) -> None:
+    name, order, own = client.prefix[:-1], client.id("order:1"), client.id("v2")
+    fence = {"type": "Feature", "geometry": json.loads(SITE), "properties": {"courier": own}}
+    client.put(id=order, value=json.dumps(fence), contentType="application/geo+json")
+    prefixes = {"subjects": client.id("v"), "fences": client.id("order:")}
+    client.putTrigger(name=name, **prefixes, pairBy="courier")
+    enter(client, 3)
+    client.move(id=own, position=[5, 5])
+    client.events(name=name)
+    events = [event[1:4] for event in client.nextEvents(count=2)]
+    assert events == [["enter", own, order], ["exit", own, order]]
+    assert client.deleteTrigger(name=name) is True
+
+
+def test_alert_has_no_fence_and_its_events_carry_the_fields(client: Driver) -> None:
+    name, van = client.prefix[:-1], client.id("v")
+    client.putTrigger(name=name, subjects=van, where="speed > 100", fields=["speed", "note"])
+    client.put(id=van, value='{"speed":120.5,"note":"late","driver":"Ana"}')
+    client.patch(id=van, patch={"speed": 80, "note": "x" * 600})
+    client.events(name=name)
+    assert [client.nextEventWithFields() for _ in range(2)] == [
+        dict(
+            kind="enter",
+            subject=van,
+            fields={"speed": 120.5, "note": "late"},
+            fieldsTruncated=False,
+        ),
+        dict(kind="exit", subject=van, fields={"speed": 80}, fieldsTruncated=True),
+    ]
+    assert client.deleteTrigger(name=name) is True
