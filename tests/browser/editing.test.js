@@ -154,7 +154,7 @@ test("a trigger shows an event's own time, a stuck subject and the webhook's err
 
 test("no view is wider than a phone", async (t) => {
   const page = await open(t, "", { viewport: { width: 360, height: 700 }, colorScheme: "dark" });
-  for (const [view, text] of Object.entries({ Map: "in view", Objects: "trees:0", Triggers: "no history rule", Cluster: "super-peer" })) {
+  for (const [view, text] of Object.entries({ Map: "in view", Objects: "trees:0", Reports: "No history rule", Triggers: "no history rule", Cluster: "super-peer" })) {
     await openView(page, view);
     await shows(page, "main:visible", text);
     assert.deepEqual(await page.locator("html, main:visible").evaluateAll((all) => all.map(({ scrollWidth }) => scrollWidth)), [360, 360], view);

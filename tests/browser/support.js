@@ -136,7 +136,7 @@ function recordFrames() {
   const observe = (name, record) => {
     const original = pen[name];
     pen[name] = function (...args) {
-      if (this.canvas.id !== "base") record(this, ...args);
+      if (!this.canvas.id.endsWith("base")) record(this, ...args);
       return original.apply(this, args);
     };
   };

@@ -35,11 +35,16 @@ files! {
     "address.js" "connection.js" "demo.js" "dom.js" "format.js" "geometry.js" "grants.js" "main.js"
     "session.js" "style.css" "token.js" "topology.js"
     "cluster/health.js" "cluster/page.js" "cluster/rates.js"
+    "follow/follower.js" "follow/link.js" "follow/main.js" "follow/style.css"
     "map/base-map.js" "map/canvas.js" "map/draw.js" "map/earth.json" "map/fence-editor.js"
     "map/gestures.js" "map/graticule.js" "map/inspector.js" "map/labels.js" "map/objects.js"
     "map/page.js" "map/panel.js" "map/probe.js" "map/sample.js" "map/selection.js" "map/shapes.js"
-    "map/street-tiles.js" "map/track.js" "map/triggers.js" "map/view.js"
+    "map/sketch-map.js" "map/street-tiles.js" "map/track.js" "map/triggers.js" "map/view.js"
+    "map/visitors.js"
     "objects/editor.js" "objects/geojson.js" "objects/importer.js" "objects/page.js"
+    "reports/csv.js" "reports/day.js" "reports/fleet.js" "reports/page.js" "reports/paged-table.js"
+    "reports/route.js" "reports/search.js" "reports/speed-chart.js" "reports/style.css"
+    "reports/totals.js"
     "triggers/feed.js" "triggers/page.js" "triggers/tables.js"
 }
 

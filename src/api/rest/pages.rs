@@ -1,4 +1,4 @@
-//! The pages for browsers: the entry page at `/`, and the console.
+//! The pages for browsers: the entry page at `/`, the console, and the page that follows one object.
 //!
 //! Scripts and styles are allowed by a nonce. `script-src 'self'` would not do, because a node also serves whatever its
 //! clients store.
@@ -31,20 +31,25 @@ pub async fn root(request: &RestRequest) -> RestResult {
 
 /// Serves the console. It may connect to this node only, or in the demo to any of its nodes.
 pub async fn console(request: &RestRequest) -> RestResult {
-    let origins = demo_origins(request);
+    Ok(map_page(request, include_str!("console/index.html"), &demo_origins(request)))
+}
+
+/// Serves the page that follows one object. The id and the token are in the link's fragment, so the page is the same for all.
+pub async fn follow(request: &RestRequest) -> RestResult {
+    Ok(map_page(request, include_str!("console/follow/index.html"), ""))
+}
+
+/// Serves a page that may load street tiles, and connect to this node and to `origins`.
+fn map_page(request: &RestRequest, template: &str, origins: &str) -> Response {
     let config = &request.backend().config.console;
     let settings = json!({ "demoOrigins": Vec::from_iter(origins.split_whitespace()), "tileUrl": config.tile_url, "tileCredit": config.tile_credit });
     let settings = utf8_percent_encode(&settings.to_string(), NON_ALPHANUMERIC).to_string();
     let tile_origin = Vec::from_iter(config.tile_url.split('/').take(3)).join("/");
     let sources = format!(
         "connect-src {}; img-src data: {OPEN_STREET_MAP} {tile_origin}",
-        connect_sources(&origins)
+        connect_sources(origins)
     );
-    Ok(page(
-        request,
-        &include_str!("console/index.html").replacen("{settings}", &settings, 1),
-        sources.trim_end(),
-    ))
+    page(request, &template.replacen("{settings}", &settings, 1), sources.trim_end())
 }
 
 /// Returns the origins of the demo's nodes, separated by spaces; none outside the demo.

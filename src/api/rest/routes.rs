@@ -311,6 +311,7 @@ routes! {
 
     "/nomad/demo/{file}".any_query() { GET: Public => demo::file as untraced }
     "/nomad/world".any_query() { GET: Public => pages::console as untraced }
+    "/nomad/follow".any_query() { GET: Public => pages::follow as untraced }
     "/nomad/console/{file}".any_query() { GET: Public => console_files::file as untraced }
     "/swagger/{file}".any_query() { GET: Public => swagger::swagger as untraced }
     "/nomad/swagger-ui/{file}".any_query() { GET: Public => swagger::swagger_under_nomad as untraced }

@@ -23,3 +23,6 @@ export function navigate(changes) {
 
 /** @type {(id: string) => void} */
 export const showOnMap = (id) => navigate({ view: "map", id, at: "" });
+
+/** Shows an object's trips and stops on a day, by default today. @type {(vehicle: string, day?: string) => void} */
+export const showDay = (vehicle, day = "") => navigate({ view: "reports", vehicle, day });

@@ -112,13 +112,14 @@ export class Connection {
 
   /**
    * Sends a request, and throws the node's reason if it fails.
-   * @template T @param {string} path @param {{method?: string, body?: object, mode?: string, origin?: string}} options @returns {Promise<T>}
+   * @template T @param {string} path @param {{method?: string, body?: object, mode?: string, origin?: string, signal?: AbortSignal}} options @returns {Promise<T>}
    */
-  async request(path, { method = "GET", body, mode, origin = this.origin } = {}) {
+  async request(path, { method = "GET", body, mode, origin = this.origin, signal } = {}) {
     const headers = new Headers(this.token ? { Authorization: `Bearer ${this.token}` } : {});
     if (body) headers.set("Content-Type", "application/json");
     if (mode) headers.set("Nomad-Mode", mode);
-    const response = await fetch(origin + path, { method, headers, body: JSON.stringify(body), signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) });
+    const timeout = AbortSignal.timeout(REQUEST_TIMEOUT_MS);
+    const response = await fetch(origin + path, { method, headers, body: JSON.stringify(body), signal: signal ? AbortSignal.any([signal, timeout]) : timeout });
     const result = response.headers.get("Content-Type")?.includes("json") ? await response.json() : {};
     if (!response.ok) throw new Refusal(response.status, result.detail ?? `status ${response.status}`);
     return result;

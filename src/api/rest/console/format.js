@@ -23,6 +23,19 @@ export function formatDuration(ms) {
   return `${Math.floor(Math.max(ms, 0) / unitMs)} ${unit}`;
 }
 
+/** Unlike `formatDuration`, it is exact to the minute. @param {number} ms */
+export function formatSpan(ms) {
+  const minutes = Math.round(ms / 60_000);
+  if (ms > 0 && ms < 59_500) return `${Math.round(ms / 1000)} s`;
+  return minutes < 60 ? `${minutes} min` : `${Math.floor(minutes / 60)} h ${String(minutes % 60).padStart(2, "0")} min`;
+}
+
+/** Returns the local hour and minute. @type {(timeMs: number) => string} */
+export const formatClock = (timeMs) => new Date(timeMs).toTimeString().slice(0, 5);
+
+/** Returns the local date, as in 2026-05-17. @type {(timeMs: number) => string} */
+export const formatDate = (timeMs) => new Date(timeMs).toLocaleDateString("sv");
+
 /** @type {(timeMs: number) => string} */
 export const formatAge = (timeMs) => `${formatDuration(Date.now() - timeMs)} ago`;
 

@@ -61,6 +61,13 @@ export function boxAround(points) {
   return { minX, minY: Math.min(...ys), maxX, maxY: Math.max(...ys) };
 }
 
+/** Returns a box around points in any world. @type {(world: Space, points: Point[]) => Box} */
+export function boxIn(world, points) {
+  if (isEarth(world)) return boxAround(points);
+  const xs = points.map(({ x }) => x), ys = points.map(({ y }) => y);
+  return { minX: Math.min(...xs), minY: Math.min(...ys), maxX: Math.max(...xs), maxY: Math.max(...ys) };
+}
+
 /** @type {(world: Space, point: Point) => string} */
 export function formatPoint(world, { x, y }) {
   return isEarth(world) ? `lon ${+x.toFixed(5)}, lat ${+y.toFixed(5)}` : `${+x.toPrecision(5)}, ${+y.toPrecision(5)}`;
@@ -69,4 +76,19 @@ export function formatPoint(world, { x, y }) {
 /** @type {(world: Space, length: number) => string} */
 export function formatLength(world, length) {
   return !isEarth(world) ? `${length}` : length < 1000 ? `${length} m` : `${length / 1000} km`;
+}
+
+/** Rounds a measured length. @type {(world: Space, length: number) => string} */
+export function formatDistance(world, length) {
+  if (!isEarth(world)) return `${+length.toPrecision(4)}`;
+  return Math.round(length) < 1000 ? `${Math.round(length)} m` : `${(length / 1000).toLocaleString("en", { minimumFractionDigits: 1, maximumFractionDigits: 1 })} km`;
+}
+
+/** Returns the unit in which speeds are shown, and how many of it a length per second is. @type {(world: Space) => {name: string, factor: number}} */
+export const speedUnit = (world) => isEarth(world) ? { name: "km/h", factor: 3.6 } : { name: "units/s", factor: 1 };
+
+/** @type {(world: Space, perSecond: number) => string} */
+export function formatSpeed(world, perSecond) {
+  const { name, factor } = speedUnit(world);
+  return `${isEarth(world) ? Math.round(perSecond * factor).toLocaleString("en") : +perSecond.toPrecision(3)} ${name}`;
 }

@@ -9,6 +9,7 @@ import { MapPage } from "./map/page.js";
 import { ObjectEditor } from "./objects/editor.js";
 import { Importer } from "./objects/importer.js";
 import { ObjectsPage } from "./objects/page.js";
+import { ReportsPage } from "./reports/page.js";
 import { Session } from "./session.js";
 import { isToken, loadToken, switchToken } from "./token.js";
 import { TriggersPage } from "./triggers/page.js";
@@ -45,6 +46,7 @@ const editor = new ObjectEditor(session);
 const pages = {
   map: new MapPage(session, demo, editor),
   objects: new ObjectsPage(session, editor, new Importer(session)),
+  reports: new ReportsPage(session),
   triggers: new TriggersPage(session),
   cluster: new ClusterPage(session, demo),
 };
@@ -66,7 +68,7 @@ for (const link of links) {
   link.addEventListener("click", (event) => {
     if (event.ctrlKey || event.metaKey || event.shiftKey) return;
     event.preventDefault();
-    navigate({ view: viewOf(link), cursor: "" });
+    navigate({ view: viewOf(link), cursor: "", vehicle: "" });
   });
 }
 addEventListener("popstate", showView);

@@ -69,7 +69,20 @@ interface ObjectLocation {
 
 /** `GET /nomad/v1/triggers/{name}/recent`. */
 interface RecentEvents { events: TriggerEvent[]; next: number; missing: string[] }
-interface TriggerEvent { id: string; kind: string; subject: string; fence?: string; cause: string; time: number; count?: number; position?: Point }
+
+interface TriggerEvent {
+  id: string;
+  trigger: string;
+  kind: string;
+  subject: string;
+  fence?: string;
+  cause: string;
+  time: number;
+  count?: number;
+  position?: Point;
+  fields?: Record<string, unknown>;
+  fieldsTruncated?: boolean;
+}
 
 /** `GET /nomad/demo/nodes`. */
 interface Demo { nodes: DemoNode[]; canAddGroup: boolean; hasCrowd: boolean }
@@ -119,7 +132,16 @@ interface StoredObject {
 }
 
 /** `GET /nomad/v1/history`. */
-interface HistoryPage { items: (Point & { time: number })[]; next: number | null; dropped: number }
+interface HistoryPage { items: Fix[]; next: number | null; dropped: number }
+interface Fix extends Point { time: number; fields?: { accuracy?: number } }
+
+/** Both ends are included. */
+interface TimeRange { from: number; to: number }
+
+/** `GET /nomad/v1/history/trips` and `GET /nomad/v1/history/visits`. */
+interface SearchPage<T> { items: T[]; next: string | null }
+interface Trip { id: string; kind: "trip" | "stop" | "gap"; start: number; end: number; first: Point; last: Point; distance: number; maxSpeed: number }
+interface Visit { id: string; start: number; end: number; cutAtStart: boolean; cutAtEnd: boolean }
 
 /** `GET /nomad/v1/history/rules` and `GET /nomad/v1/triggers`. */
 interface Rule { name: string; subjects: string; retention: string; ready: boolean; missing: string[]; waiting: number; lagMs: number }
@@ -129,6 +151,8 @@ interface DeviceProblems { items: { id: string; time: number; status: number; de
 
 interface Trigger extends Rule {
   fences: string;
+  pairBy?: string;
+  fields?: string[];
   fenceCount: number;
   invalidFenceCount: number;
   invalidFences: { id: string; reason: string }[];

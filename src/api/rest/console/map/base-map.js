@@ -32,18 +32,21 @@ export class BaseMap {
   #isRequested = false;
   /** What the canvas shows. */
   #drawn = "";
-  #pen = penOf("base");
+  #pen;
   #view;
   #onChange;
+  #idPrefix;
 
-  /** @param {import("./view.js").View} view @param {() => void} redraw */
-  constructor(view, redraw) {
+  /** @param {import("./view.js").View} view @param {() => void} redraw @param {string} idPrefix that of the map's elements */
+  constructor(view, redraw, idPrefix = "") {
+    this.#pen = penOf(`${idPrefix}base`);
+    this.#idPrefix = idPrefix;
     this.#view = view;
     this.#onChange = () => {
       this.#drawn = "";
       redraw();
     };
-    this.streets = new StreetTiles(this.#onChange);
+    this.streets = new StreetTiles(this.#onChange, idPrefix);
   }
 
   async #load() {
@@ -58,7 +61,7 @@ export class BaseMap {
   /** Updates the canvas, and returns the names of the countries. @param {import("./canvas.js").Theme} theme @returns {import("./labels.js").Label[]} */
   draw(theme) {
     const view = this.#view, { scale } = view, state = JSON.stringify([view.centre, view.zoom, view.screen, theme.sea, devicePixelRatio]);
-    if (!this.#isRequested) this.#load().catch((error) => showText("map-error", `The base map is missing: ${reasonOf(error)}`));
+    if (!this.#isRequested) this.#load().catch((error) => showText(`${this.#idPrefix}map-error`, `The base map is missing: ${reasonOf(error)}`));
     if (state !== this.#drawn) this.#paint(theme);
     this.#drawn = state;
     const named = this.#earth?.countries.filter(({ name, width }) => !this.streets.isOn && width * scale > LETTER_WIDTH_PX * name.length) ?? [];
@@ -84,7 +87,7 @@ export class BaseMap {
     }
     this.streets.draw(pen, view);
     pen.restore();
-    if (!this.streets.isOn) showText("credit", view.scale <= SCALE_MAX ? "Made with Natural Earth" : "At this scale, only street tiles show a map");
+    if (!this.streets.isOn) showText(`${this.#idPrefix}credit`, view.scale <= SCALE_MAX ? "Made with Natural Earth" : "At this scale, only street tiles show a map");
   }
 
   /** Returns the path of the lines in view, without steps of less than a pixel. @param {Line[]} lines */

@@ -40,13 +40,18 @@ export class FenceEditor {
     input("fence-radius").addEventListener("input", map.refresh);
   }
 
-  /** @param {"polygon" | "circle"} kind */
-  begin(kind) {
+  /** Begins an outline, without the form that saves it. @param {"polygon" | "circle"} kind */
+  beginOutline(kind) {
     this.kind = kind;
     this.#points = [];
     this.#stored = null;
-    Object.assign(input("fence-id"), { readOnly: false, value: prefixOf(input("fence-id").value) });
     input("fence-radius").value = "";
+  }
+
+  /** @param {"polygon" | "circle"} kind */
+  begin(kind) {
+    this.beginOutline(kind);
+    Object.assign(input("fence-id"), { readOnly: false, value: prefixOf(input("fence-id").value) });
     showText("fence-hint", kind === "circle" ? "Click the centre, then the border. Drag either to change it." : "Click to add a corner. Drag a corner to move it.");
     showText("fence-unit", isEarth(this.#map.view.world) ? "Radius in metres" : "Radius");
     showText("fence-error", "");
@@ -132,7 +137,8 @@ export class FenceEditor {
     refresh();
   }
 
-  #feature() {
+  /** Returns the outline as GeoJSON, and throws if it is incomplete. */
+  feature() {
     const points = this.#points.map(coordinatesOf), radius = input("fence-radius").valueAsNumber;
     if (this.kind === "circle") {
       if (!points[0] || !(radius > 0)) throw new Error("A circle needs a centre and a radius: click the map twice.");
@@ -143,7 +149,7 @@ export class FenceEditor {
   }
 
   async #save() {
-    const id = input("fence-id").value, feature = this.#feature(), stored = this.#stored, points = this.#points;
+    const id = input("fence-id").value, feature = this.feature(), stored = this.#stored, points = this.#points;
     // A patch leaves the other properties and the expiry as they are.
     const operation = stored
       ? { patch: { id, version: stored.version, patch: stored.isFeature ? feature : feature.geometry } }

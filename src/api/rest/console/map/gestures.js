@@ -84,7 +84,7 @@ export function attachKeys(canvas, view, { onChange, onClick, onFit }) {
   canvas.addEventListener("keydown", ({ key }) => key === "Enter" && onClick(view.project(view.centre)));
   document.addEventListener("keydown", (event) => {
     const action = actions[event.key];
-    const isInPanel = event.target instanceof Element && event.target.closest("aside, dialog");
+    const isInPanel = event.target instanceof Element && event.target.closest("aside, dialog, form");
     if (!action || isInPanel || !canvas.offsetParent || event.ctrlKey || event.metaKey || event.altKey) return;
     event.preventDefault();
     action();

@@ -8,7 +8,7 @@ const SCALE_BAR_MIN_PX = 50;
 /** @typedef {{at: number, label: string}} GridLine A pixel's x or y. */
 
 /** Returns the least of 1, 2 and 5 times a power of ten that reaches `least`. @param {number} least */
-function roundUp(least) {
+export function roundUp(least) {
   const power = 10 ** Math.floor(Math.log10(least));
   return +(power * ([1, 2, 5].find((digit) => digit * power >= least) ?? 10)).toPrecision(1);
 }

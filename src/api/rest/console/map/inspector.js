@@ -1,6 +1,6 @@
 // The details of the selected object, node or group, and what the viewer can do with an object.
 
-import { remember } from "../address.js";
+import { remember, showDay } from "../address.js";
 import { attempt, byId, definitions, onClick, render, restrict, reveal, setShown, showText } from "../dom.js";
 import { continuous } from "../geometry.js";
 import { cellDetails, nodeDetails, objectDetails } from "./panel.js";
@@ -32,8 +32,10 @@ export class Inspector {
       close: () => this.select({}),
       open: (id) => editor.open(id),
       reshape: (id) => map.fence.edit(id).then(() => this.select({})),
+      visited: (id) => map.visitors.openFence(id),
       move: () => this.#beginPlacing(),
       replay: (id) => this.track.open(id),
+      report: (id) => showDay(id),
       remove: (id) => editor.remove(id, this.selected?.put?.object?.version),
     };
     for (const [button, action] of Object.entries(actions)) onClick(button, () => attempt("map-error", async () => action(this.selected?.id ?? "")));
@@ -49,6 +51,7 @@ export class Inspector {
     this.following = follows ? "pending" : "off";
     this.isPlacing = false;
     this.track.close();
+    this.#map.visitors.close();
     remember({ id });
     showText("map-error", "");
     this.show();
@@ -69,9 +72,12 @@ export class Inspector {
   /** Shows the buttons that apply, and returns a note on them. @param {SelectedObject} selected */
   #offerActions({ id, put, marker }) {
     const { session } = this.#map, isShape = put?.object?.contentType?.startsWith("application/geo+json") ?? false;
-    setShown("reshape", isShape);
-    for (const button of ["move", "replay"]) setShown(button, marker !== null || !isShape);
-    const denials = restrict({ reshape: session.denial("write", id), move: session.denial("move", id), replay: session.denial("history", id), remove: session.denial("delete", id) });
+    for (const button of ["reshape", "visited"]) setShown(button, isShape);
+    for (const button of ["move", "replay", "report"]) setShown(button, marker !== null || !isShape);
+    const denials = restrict({
+      reshape: session.denial("write", id), visited: session.denial("history"), move: session.denial("move", id),
+      replay: session.denial("history", id), report: session.denial("history", id), remove: session.denial("delete", id),
+    });
     return this.isPlacing ? "Click the new position." : denials || (marker ? "Drag the object to move it." : "");
   }
 

@@ -18,6 +18,7 @@ import { Probe } from "./probe.js";
 import { ShapeLayer } from "./shapes.js";
 import { TriggerLayer } from "./triggers.js";
 import { View, distance } from "./view.js";
+import { Visitors } from "./visitors.js";
 
 /** The minimum time between two updates of the panel, and of the watched box. */
 const THROTTLE_MS = 150;
@@ -83,6 +84,7 @@ export class MapPage {
     this.inspector = new Inspector(this, editor);
     this.fence = new FenceEditor(this);
     this.probe = new Probe(this);
+    this.visitors = new Visitors(this);
     this.#painter = new Painter(penOf("map"), this, this.#redraw);
     if (isEarth(session.space)) this.#painter.baseMap.streets.offer(session.settings);
     this.#pollNow = session.poll(SLOW_POLL_MS, () => this.#isShown && this.#pollObjects());
@@ -289,7 +291,12 @@ export class MapPage {
 
   #attachPanel() {
     const search = input("search"), denial = this.session.denial("write");
-    const tools = { "draw-polygon": () => this.fence.begin("polygon"), "draw-circle": () => this.fence.begin("circle"), "ask": () => this.probe.begin() };
+    const tools = {
+      "draw-polygon": () => this.fence.begin("polygon"),
+      "draw-circle": () => this.fence.begin("circle"),
+      "ask": () => this.probe.begin(),
+      "ask-visitors": () => this.visitors.openDrawing("polygon"),
+    };
     for (const [id, begin] of Object.entries(tools)) {
       onClick(id, () => {
         this.#closeTools();
@@ -298,7 +305,7 @@ export class MapPage {
         this.#canvas.focus();
       });
     }
-    showText("tools-denied", restrict({ "draw-polygon": denial, "draw-circle": denial, "ask": this.session.denial("read") }));
+    showText("tools-denied", restrict({ "draw-polygon": denial, "draw-circle": denial, "ask": this.session.denial("read"), "ask-visitors": this.session.denial("history") }));
     onClick("pause", () => this.#setPaused(!this.session.isPaused));
     for (const id of ["colour", "show-groups"]) {
       onClick(id, () => {

@@ -16,11 +16,13 @@ export class StreetTiles {
   /** @type {Map<string, HTMLImageElement>} The least recently used comes first. */
   #images = new Map();
   #onChange;
+  #idPrefix;
 
-  /** @param {() => void} onChange */
-  constructor(onChange) {
+  /** @param {() => void} onChange @param {string} idPrefix that of the map's elements */
+  constructor(onChange, idPrefix) {
+    this.#idPrefix = idPrefix;
     this.#onChange = onChange;
-    onClick("streets", onChange);
+    onClick(`${idPrefix}streets`, onChange);
   }
 
   /** The choice is not in the address: a shared link must not make a browser ask a third party. @param {Settings} settings */
@@ -28,13 +30,13 @@ export class StreetTiles {
     const link = Object.assign(element("a", "", "© OpenStreetMap contributors"), { href: "https://www.openstreetmap.org/copyright" });
     this.#url = tileUrl || OPEN_STREET_MAP;
     this.#credit = tileUrl ? new Text(tileCredit) : link;
-    input("streets").checked = tileUrl !== "";
-    showText("streets-name", tileUrl ? "Streets" : "OpenStreetMap");
-    setShown("streets-row", true);
+    input(`${this.#idPrefix}streets`).checked = tileUrl !== "";
+    showText(`${this.#idPrefix}streets-name`, tileUrl ? "Streets" : "OpenStreetMap");
+    setShown(`${this.#idPrefix}streets-row`, true);
   }
 
   get isOn() {
-    return input("streets").checked;
+    return input(`${this.#idPrefix}streets`).checked;
   }
 
   /** @param {CanvasRenderingContext2D} pen @param {import("./view.js").View} view */
@@ -52,7 +54,7 @@ export class StreetTiles {
         else hasFailed ||= image.complete;
       }
     }
-    render("credit", new Text(hasFailed ? `Some tiles of ${new URL(this.#url).host} do not load. ` : ""), this.#credit.cloneNode(true));
+    render(`${this.#idPrefix}credit`, new Text(hasFailed ? `Some tiles of ${new URL(this.#url).host} do not load. ` : ""), this.#credit.cloneNode(true));
   }
 
   /** @param {string} src */

@@ -34,6 +34,6 @@ export class TriggerLayer {
     for (const feed of this.#feeds) events.push(...await feed.poll(connection).catch(() => []));
     const seenAt = performance.now();
     this.shown = [...this.shown.filter((ring) => seenAt - ring.seenAt < RING_MS), ...events.filter(() => hasRings).map((event) => ({ event, seenAt }))];
-    for (const { subject, kind, fence, time } of events.sort((a, b) => a.time - b.time)) log("visits", `${subject}: ${kind} ${fence ?? ""}`, time);
+    for (const { subject, kind, fence, trigger, time } of events.sort((a, b) => a.time - b.time)) log("visits", `${subject}: ${kind} ${fence ?? `(${trigger})`}`, time);
   }
 }

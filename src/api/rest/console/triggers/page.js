@@ -92,9 +92,9 @@ export class TriggersPage {
   }
 
   /** @param {Fields} fields */
-  async #createTrigger({ name = "", dwell, silent, ...others }) {
+  async #createTrigger({ name = "", dwell, silent, fields, ...others }) {
     await this.#checkUnused("triggers", name);
-    const body = { ...others, dwellMs: dwell && 1000 * Number(dwell), silentMs: silent && 1000 * Number(silent) };
+    const body = { ...others, dwellMs: dwell && 1000 * Number(dwell), silentMs: silent && 1000 * Number(silent), fields: fields?.split(",").map((field) => field.trim()).filter(Boolean) };
     /** @type {{secret?: string, warnings?: string[]}} */
     const { secret, warnings } = await this.#session.connection.request(triggerPath(name), { method: "PUT", body });
     navigate({ trigger: name });

@@ -15,16 +15,28 @@ const backlogOf = ({ waiting, lagMs }, noun) => waiting > 0 ? `${counted(waiting
 /** @type {(rule: Rule) => HTMLElement} */
 const readinessOf = ({ ready, missing }) => !ready ? badge("warn", "not ready") : missing.length > 0 ? badge("warn", "incomplete") : badge("good", "ready");
 
+/** @param {Trigger} trigger */
+function fencesOf({ fences, fenceCount, pairBy, silentMs }) {
+  if (!fences) return silentMs ? "" : "none: an alert on values";
+  return `${fences} (${formatCount(fenceCount)})${pairBy ? `, paired by ${pairBy}` : ""}`;
+}
+
+/** @param {TriggerEvent} event */
+function fieldsOf({ fields = {}, fieldsTruncated }) {
+  const members = Object.entries(fields).map(([name, value]) => `${name}: ${JSON.stringify(value)}`);
+  return [...members, ...fieldsTruncated ? ["(some were too large)"] : []].join(", ");
+}
+
 /** @param {Trigger[]} triggers @param {Session} session */
 export function triggerTable(triggers, session) {
   return table(triggers.map((trigger) => ({
     "Name": actionButton(trigger.name, { name: "select", value: trigger.name, className: "link" }),
     "State": trigger.stuckCount ? badge("alert", `${formatCount(trigger.stuckCount)} stuck`) : trigger.webhookError ? badge("alert", "webhook fails") : readinessOf(trigger),
     "Subjects": trigger.subjects,
-    "Fences": trigger.fences && `${trigger.fences} (${formatCount(trigger.fenceCount)})`,
+    "Fences": fencesOf(trigger),
     "Backlog": backlogOf(trigger, "event"),
     "": actionButton("Delete", { name: "delete-trigger", value: trigger.name, className: "alert", denial: session.denial("admin") }),
-  })), session.denial("events") || "There is no trigger. A trigger reports when objects enter or leave fences, and when they stop reporting.");
+  })), session.denial("events") || "There is no trigger. A trigger reports when objects enter or leave fences, when their values meet a condition, and when they stop reporting.");
 }
 
 /** @param {Trigger} trigger @param {TriggerEvent[]} events @param {string[]} missing @param {Session} session */
@@ -33,6 +45,8 @@ export function triggerDetails(trigger, events, missing, session) {
   const facts = definitions({
     "events": trigger.kinds.join(", "),
     "condition": trigger.where,
+    "paired by": trigger.pairBy,
+    "fields": trigger.fields?.join(", "),
     "dwell after": trigger.dwellMs ? formatDuration(trigger.dwellMs) : "",
     "silent after": trigger.silentMs ? formatDuration(trigger.silentMs) : "",
     "retention": trigger.retention,
@@ -45,14 +59,21 @@ export function triggerDetails(trigger, events, missing, session) {
     "Attempts": formatCount(attempts),
     "": actionButton("Discard the event", { name: "discard", value: event }),
   }));
-  const rows = events.map(({ time, kind, subject, fence, cause, position, count }) => ({
-    Time: formatTime(time),
-    Event: badge(["enter", "resumed"].includes(kind) ? "good" : ["exit", "dwell"].includes(kind) ? "soft" : "warn", count ? `${count} ${kind}` : kind),
-    Subject: objectLink(subject),
-    Fence: fence ?? "",
-    Cause: cause,
-    Position: position ? formatPoint(session.space, position) : "",
-  }));
+  const hasFields = events.some(fieldsOf);
+  const rows = events.map((event) => {
+    const { time, kind, subject, fence, cause, position, count } = event;
+    // In an alert, an entry is the bad news.
+    const isGood = kind === "resumed" || (kind === "enter" && trigger.fences !== "");
+    return {
+      Time: formatTime(time),
+      Event: badge(isGood ? "good" : ["exit", "dwell"].includes(kind) ? "soft" : "warn", count ? `${count} ${kind}` : kind),
+      Subject: objectLink(subject),
+      ...trigger.fences ? { Fence: fence ?? "" } : {},
+      Cause: cause,
+      Position: position ? formatPoint(session.space, position) : "",
+      ...hasFields ? { Fields: element("span", "value", fieldsOf(event)) } : {},
+    };
+  });
   return [
     element("h2", "", `Trigger ${trigger.name}`),
     element("dl", "card", ...facts),
