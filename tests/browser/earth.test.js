@@ -109,11 +109,11 @@ test("the map draws shapes, and filters them and the objects by their values", a
   await shows(page, "#trouble", "column 5");
 });
 
-test("the demo on Earth has vehicles between cities, their events and tracks, and the game", async (t) => {
+test("the demo on Earth has vehicles between cities, their events and tracks, vans with a day of trips, and the game", async (t) => {
   const demo = await startDev(["--demo", "--earth"]);
   // Hooks run in order, and a tab that outlives its node logs errors.
   const page = await openTab(t, browser, `${demo.origin}/nomad/world`).finally(() => t.after(() => demo.stop()));
-  await shows(page, "#summary", "321 objects in view, 12 shapes");
+  await shows(page, "#summary", "327 objects in view, 13 shapes");
   await shows(page, "#visits", /vehicle:\d+: enter site:[a-z]+/);
   await shows(page, "#visits", /vehicle:\d+: exit site:[a-z]+/);
   assert.ok(!await page.isChecked("#show-groups"));
@@ -123,6 +123,13 @@ test("the demo on Earth has vehicles between cities, their events and tracks, an
   await submit(page, { "#search": "vehicle:7" });
   await page.click("#replay");
   await shows(page, "#track-note", /[4-9]\d positions/);
+  await page.click("#report");
+  await shows(page, "#day-title", "vehicle:7");
+  await page.click("#day-fleet");
+  await shows(page, "#fleet-title", "vehicle:*");
+  const { items } = await call("GET", `${demo.origin}/nomad/v1/history/trips?id=van:1`);
+  assert.ok(items.length > 50 && items.every(({ kind, maxSpeed }) => kind !== "gap" && maxSpeed < 25), JSON.stringify(items));
+  assert.ok(items.at(-1).end - items[0].start > 23.9 * 3_600_000);
   await page.goto(new URL(await page.getAttribute("#demo a", "href"), page.url()).href);
   await shows(page, "[role=status]", "You are player:");
 });

@@ -4,7 +4,7 @@
 use std::{
     cell::Cell,
     convert::Infallible,
-    net::{Ipv4Addr, TcpListener},
+    net::{Ipv4Addr, SocketAddr, TcpListener},
     path::Path,
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -22,6 +22,7 @@ use super::{
     fleet::{self, REPORT_INTERVAL},
     node::DevNode,
     region::Region,
+    vans::{self, Van},
 };
 use crate::format::print_status;
 use nomad_api::{
@@ -29,7 +30,10 @@ use nomad_api::{
     phone::Phone,
 };
 use nomad_config::{BalanceMode, Config, PortsConfig, Position, SecurityMode};
-use nomad_core::world::Geometry;
+use nomad_core::{
+    model::{object::ObjectId, position::Spot},
+    world::Geometry,
+};
 use nomad_node::{Node, NodeAddresses};
 use nomad_ports::{Clock as _, SystemClock};
 use nomad_security::NetworkKey;
@@ -180,6 +184,8 @@ pub(super) struct DemoRunner<'a> {
     crowd: watch::Sender<Crowd>,
     /// Those of the crowd's vehicles. A phone is locked while it sends.
     phones: Vec<Mutex<Phone>>,
+    /// None on a plane.
+    vans: Vec<Van>,
     /// Which nodes take moves.
     is_ready: Cell<[bool; NODES]>,
 }
@@ -219,11 +225,13 @@ impl<'a> DemoRunner<'a> {
         }
         let phones = fleet::phones(crowd.vehicles.len()).map(Mutex::new).collect();
         let (crowd, is_ready) = (watch::Sender::new(crowd), Cell::new([true; NODES]));
-        Self { plan, dir, demo, crowd, phones, is_ready }
+        let vans = if plan.region().geometry == Geometry::Earth { Van::all() } else { Vec::new() };
+        Self { plan, dir, demo, crowd, phones, vans, is_ready }
     }
 
     /// Runs until a node fails, and returns the reason. The slot of a node that does not run is empty.
     pub(super) async fn run(&self, slots: &mut Vec<Option<DevNode>>) -> String {
+        let first = slots.iter().flatten().next().map(|dev| dev.node.addresses().rest);
         slots.resize_with(NODES_MAX, || None);
         let nodes = slots.iter_mut().enumerate();
         let nodes = nodes.map(|(index, slot)| Box::pin(self.run_node(index, slot)));
@@ -231,7 +239,18 @@ impl<'a> DemoRunner<'a> {
             (reason, ..) = select_all(nodes) => reason,
             never = self.walk() => match never {},
             never = self.take_fixes() => match never {},
+            never = self.create_vans(first) => match never {},
         }
+    }
+
+    /// Runs after the start, which a day of history would delay.
+    async fn create_vans(&self, rest: Option<SocketAddr>) -> Infallible {
+        if let Some(rest) = rest.filter(|_| !self.vans.is_empty())
+            && let Err(error) = vans::create(rest, &self.vans).await
+        {
+            print_status(&format!("a part of the vans' history was not created: {error}"));
+        }
+        std::future::pending().await
     }
 
     async fn walk(&self) -> Infallible {
@@ -278,7 +297,8 @@ impl<'a> DemoRunner<'a> {
                 _ = steps.changed() => {}
             }
             self.set_ready(index, dev.node.backend().unready_reason().is_none());
-            let moves = steps.borrow().moves(index, &self.is_ready.get());
+            let mut moves = steps.borrow().moves(index, &self.is_ready.get());
+            moves.extend(self.van_moves(index));
             let dev = &*dev;
             let walk = async {
                 if !moves.is_empty() {
@@ -290,6 +310,14 @@ impl<'a> DemoRunner<'a> {
                 self.phones_at(index).into_iter().map(|phone| fleet::send_reports(dev, phone));
             let _ = timeout(MOVES_TIMEOUT, join(walk, join_all(reports))).await;
         }
+    }
+
+    /// Returns the positions of the vans that report to a node.
+    fn van_moves(&self, index: usize) -> Vec<(ObjectId, Spot)> {
+        let (crowd, is_ready) = (self.crowd.borrow(), self.is_ready.get());
+        let now = SystemClock::new().wall();
+        let moves = self.vans.iter().map(|van| (van.id.clone(), Spot::of(van.position(now))));
+        moves.filter(|(_, spot)| crowd.reports_to(spot.at, index, &is_ready)).collect()
     }
 
     /// Returns the phones that report to a node.

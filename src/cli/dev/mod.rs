@@ -9,6 +9,7 @@ mod demo;
 mod fleet;
 mod node;
 mod region;
+mod vans;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
