@@ -1,16 +1,18 @@
 """Runs the Python in the documents, and the fleet example."""
 
+import os
 import re
 import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import parse_qs, urlsplit
 
 import httpx
 import pytest
 
-from nodes import BINARY, PATIENCE_S, ROOT
-from nomad_store import Circle, Client
+from nodes import BINARY, PATIENCE_S, ROOT, run_nomad, single_node
+from nomad_store import Circle, Client, PermissionDenied, Position, Unauthenticated
 
 
 def blocks(page, language):
@@ -111,6 +113,21 @@ def test_driver_recipe_gives_each_driver_one_ride(group, capsys):
     assert sorted(filter(None, rides)) == [f"driver:{x}" for x in range(4)]
 
 
+def test_driver_recipe_claims_a_driver_who_reports_meanwhile(group, capsys):
+    dispatch = run_recipe("dispatch", group, capsys)
+
+    class ReportAfterSearch(Client):
+        def nearby(self, *arguments, **options):
+            hits = [*super().nearby(*arguments, **options)]
+            self.move("driver:kim", (2, 2), patch={"speed": 9})
+            return hits
+
+    with ReportAfterSearch(group.address) as store:
+        store.put("driver:kim", {"state": "free", "seats": 9}, position=(1, 2))
+        assert dispatch(store, (0, 0), 9) == "driver:kim"
+        assert store.get("driver:kim").json == {"state": "busy", "seats": 9, "speed": 9}
+
+
 def test_zone_recipe_includes_the_border(group, capsys):
     zone_of = run_recipe("zone_of", group, capsys)
     assert set(race(group, lambda store, _: zone_of(store, (4, 3)))) == {("tariff:centre", 5)}
@@ -148,20 +165,62 @@ def test_bridge_recipe_delivers_to_jetstream(group, capsys, tmp_path):
             server.kill()
 
 
-def test_fleet_enters_and_exits_its_geofence(earth):
-    command = [sys.executable, ROOT / "examples/fleet/fleet.py", earth.address, "--lap", "2"]
-    kinds = {f"vehicle:{number}": [] for number in range(3)}
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as fleet:
-        watchdog = threading.Timer(PATIENCE_S, fleet.kill)
-        watchdog.start()
-        try:
-            while min(map(len, kinds.values())) < 2:
-                id, kind, *_ = fleet.stdout.readline().split()
-                kinds[id].append(kind)
-        finally:
-            watchdog.cancel()
-            fleet.kill()
-    assert all(seen[:2] == ["enters", "exits"] for seen in kinds.values()), kinds
+@pytest.fixture
+def link_node(tmp_path, monkeypatch):
+    """A node with the keys and settings of the recipe's commands, in the current directory."""
+    monkeypatch.chdir(tmp_path)
+    run_nomad("network", "init", "secrets")
+    [script] = blocks("docs/use/recipes.md", "sh")
+    command = ["sh", "-ec", "nomad() { env; }\n" + script]
+    exported = subprocess.check_output(command, env={"PATH": os.environ["PATH"]}, text=True)
+    yield from single_node(tmp_path, dict(it.split("=", 1) for it in exported.splitlines()))
+
+
+def test_link_recipe_reads_one_object_until_it_expires_or_is_revoked(link_node, capsys):
+    follow_link = run_recipe("follow_link", link_node, capsys)
+    admin = ["--url", f"https://{link_node.address}", "--network-key", "secrets/network.key"]
+    run_nomad("put", "van:1", "parcels", "--at", "1,2", *admin)
+
+    def customer(order, **options):
+        fragment = parse_qs(urlsplit(follow_link(order, "van:1", 3, 4, **options)).fragment)
+        assert fragment["id"] == ["van:1"] and fragment["to"] == ["3,4"]
+        return Client(link_node.address, token=fragment["token"][0], ca="secrets/ca.crt")
+
+    with customer("order-1") as store:
+        assert store.get("van:1").position == Position(1, 2)
+        with pytest.raises(PermissionDenied):
+            store.get("van:10")
+        with pytest.raises(PermissionDenied):
+            store.move("van:1", (0, 0))
+        with pytest.raises(PermissionDenied):
+            list(store.history("van:1"))
+        run_nomad("token", "revoke", "order-1", *admin)
+        with pytest.raises(Unauthenticated):
+            store.get("van:1")
+    with customer("order-2", ttl=-3600) as store, pytest.raises(Unauthenticated):
+        store.get("van:1")
+    for id in ["van:*", "van:1 admin"]:
+        with pytest.raises(ValueError):
+            follow_link("order-3", id, 3, 4)
+
+
+@pytest.fixture
+def empty_earth(tmp_path):
+    trackers = {"TRACKERS_OSMAND": "true", "TRACKERS_ATTRIBUTES": "attributes"}
+    yield from single_node(tmp_path, {"NODE_WORLD_KIND": "earth", **trackers})
+
+
+def test_delivery_company_prints_the_morning_of_its_readme(empty_earth):
+    [expected] = blocks("examples/fleet/README.md", "text")
+    command = [sys.executable, "-B", ROOT / "examples/fleet/fleet.py", empty_earth.address]
+    printed = subprocess.check_output(command, text=True, timeout=PATIENCE_S)
+    assert printed == expected.replace("localhost:8080", empty_earth.address)
+    with Client(empty_earth.address) as store:
+        assert [*store.list("order:")] == []
+        assert [it.id for it in store.list("van:", where="state = 'free'")] == ["van:1", "van:2"]
+
+    again = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S)
+    assert again.returncode == 1 and "a new `nomad dev --earth`" in again.stderr, again.stderr
 
 
 def test_fleet_of_the_manual_verifies_its_webhook_with_a_stock_library(earth):
@@ -172,13 +231,19 @@ def test_fleet_of_the_manual_verifies_its_webhook_with_a_stock_library(earth):
     assert subprocess.check_output(command, text=True, timeout=PATIENCE_S) == expected
 
 
-def test_phones_fire_the_trigger_of_the_manual(earth):
-    [script] = blocks("docs/use/trackers.md", "sh")
+def run_script(script, node):
+    """Checks that the output has what the script's comments show, and returns their number."""
     prelude = f'nomad() {{ "{BINARY}" "$@" --url http://localhost:8080; }}\n'
-    command = ["sh", "-ec", (prelude + script).replace("localhost:8080", earth.address)]
+    command = ["sh", "-ec", (prelude + script).replace("localhost:8080", node.address)]
     printed = subprocess.check_output(command, text=True, timeout=PATIENCE_S)
     expected = re.findall(r"^# (?:\.\. )?(.*)", script, re.M)
-    assert len(expected) == 3 and all(line in printed for line in expected), printed
+    assert all(line in printed for line in expected), printed
+    return len(expected)
+
+
+def test_phones_fire_the_trigger_of_the_manual(earth):
+    [script] = blocks("docs/use/trackers.md", "sh")
+    assert run_script(script, earth) == 3
 
     coords = {"latitude": 51.51, "longitude": -0.13}
     reports = {
