@@ -241,8 +241,13 @@ def run_script(script, node):
     return len(expected)
 
 
+def test_alarm_of_the_manual_outlasts_the_next_report(empty_earth):
+    [_, script] = blocks("docs/use/trackers.md", "sh")
+    assert run_script(script, empty_earth) == 1
+
+
 def test_phones_fire_the_trigger_of_the_manual(earth):
-    [script] = blocks("docs/use/trackers.md", "sh")
+    [script, _] = blocks("docs/use/trackers.md", "sh")
     assert run_script(script, earth) == 3
 
     coords = {"latitude": 51.51, "longitude": -0.13}
