@@ -4,7 +4,13 @@ use std::{panic, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 
-use super::{interfaces::Client, model::RESTRICTED, request::Id, speed::SPEED};
+use super::{
+    interfaces::Client,
+    model::RESTRICTED,
+    request::Id,
+    search::{READABLE_FENCE, READABLE_TRACKS},
+    speed::SPEED,
+};
 use crate::{Machine, World, base_config, network::Conditions, until};
 use nomad_config::{Config, SecurityMode};
 use nomad_core::world::Position;
@@ -70,8 +76,12 @@ impl Settings {
         Id(start + &padding)
     }
 
+    pub fn trigger_name(&self) -> String {
+        self.pad("visits", TRIGGER_NAME_BYTES_MAX)
+    }
+
     pub fn trigger_path(&self) -> String {
-        format!("/nomad/v1/triggers/{}", self.pad("visits", TRIGGER_NAME_BYTES_MAX))
+        format!("/nomad/v1/triggers/{}", self.trigger_name())
     }
 
     fn pad(&self, name: &str, bytes_max: usize) -> String {
@@ -191,6 +201,8 @@ fn create_token(
         "read,write,move,delete:item:*".to_owned(),
         "read,write,move,delete:van:own*".to_owned(),
         format!("read,move:{RESTRICTED}*"),
+        format!("history:{READABLE_TRACKS}*"),
+        format!("read:{READABLE_FENCE}"),
     ];
     let spec = TokenSpec {
         subject: settings.pad("writer", TOKEN_SUBJECT_BYTES_MAX),

@@ -5,9 +5,12 @@ use serde_json::{Value, json};
 use super::{
     interfaces::Interface,
     model::{Model, RESTRICTED},
-    request::{Action, COUNTER, Condition, Content, Expiry, Id, Mode, Move, Operation, Request},
+    request::{
+        Action, COUNTER, Condition, Content, Expiry, Id, Mode, Move, Operation, Request,
+        ValueFilter,
+    },
     tracks::FIELD,
-    trigger::Fence,
+    trigger::{Fence, LONG_FIELD, SUBJECTS},
 };
 use crate::Random;
 use nomad_core::world::Position;
@@ -42,7 +45,13 @@ impl Generator {
     /// Fences may overlap.
     pub fn fence(&self) -> Fence {
         let coordinate = || self.random.below(4) as f64;
-        Fence::square(coordinate(), coordinate(), self.pick(&[1.0, 2.0, 3.0]))
+        self.assign(Fence::square(coordinate(), coordinate(), self.pick(&[1.0, 2.0, 3.0])))
+    }
+
+    /// Gives a fence other couriers, or none.
+    pub fn assign(&self, fence: Fence) -> Fence {
+        let subjects = self.ids.iter().filter(|id| id.0.starts_with(SUBJECTS)).cloned();
+        Fence { couriers: self.random.sample(subjects, self.pick(&[0, 1, 1, 2, 2])), ..fence }
     }
 
     pub fn request(&mut self, model: &Model, now_ms: u64) -> Request {
@@ -62,13 +71,12 @@ impl Generator {
             2..5 => (0..2 + self.random.below(4)).map(|_| self.operation(model, mode)).collect(),
             _ => vec![self.operation(model, mode)],
         };
-        let actions: Vec<_> = operations.iter().map(|operation| &operation.action).collect();
         let mut interfaces = Interface::ALL.to_vec();
-        interfaces.retain(|interface| interface.supports(mode, &actions));
+        interfaces.retain(|interface| interface.supports(mode, &operations));
         let interface = *self.random.pick(&interfaces)?;
         // REST and gRPC refuse a single edit in mode `fast`.
-        let is_single_edit =
-            matches!(interface, Interface::Rest | Interface::Grpc) && actions[0].is_edit();
+        let is_single_edit = matches!(interface, Interface::Rest | Interface::Grpc)
+            && operations[0].action.is_edit();
         let mut request =
             Request::new(interface, if is_single_edit { Mode::Safe } else { mode }, operations);
         if !interface.is_library() {
@@ -120,7 +128,23 @@ impl Generator {
             }
             _ => Action::Get,
         };
-        Operation { id, action }
+        let filter_chance = match action {
+            Action::Move(_) => 0.0,
+            Action::Get | Action::Put { .. } => 0.1,
+            _ => 0.3,
+        };
+        let filter = self.random.chance(filter_chance).then(|| self.filter(model, &id));
+        Operation { id, action, filter }
+    }
+
+    /// Prefers a filter that holds, since any other refuses a whole transaction.
+    fn filter(&self, model: &Model, id: &Id) -> ValueFilter {
+        let draw = || match self.random.below(3) {
+            0 => ValueFilter::CounterAbove(self.random.below(3) as i64),
+            _ => ValueFilter::State(self.state()),
+        };
+        let holds = |filter: &ValueFilter| filter.is_met_by(model.record(id).content.as_ref());
+        [draw(), draw()].into_iter().find(holds).unwrap_or_else(draw)
     }
 
     /// Returns moves that share their `upsert` and their expiry.
@@ -145,7 +169,7 @@ impl Generator {
             };
             let Move { to, patch, .. } = self.report(mode);
             let report = Move { to, patch, recorded_ms, ..shared.clone() };
-            track.push(Operation { id, action: Action::Move(report) });
+            track.push(Operation::new(id, Action::Move(report)));
         }
         if is_timed && is_one_object && self.random.chance(0.5) {
             track = self.random.sample(track, length);
@@ -207,6 +231,7 @@ impl Generator {
         match self.random.below(12) {
             0 => Value::Null,
             1 => format!("text {serial}").into(),
+            2 => json!({ "state": self.state(), "serial": serial, LONG_FIELD: "x".repeat(600) }),
             _ => json!({ "state": self.state(), "serial": serial, COUNTER: self.random.below(4) }),
         }
     }
@@ -245,11 +270,11 @@ impl Generator {
 
 /// Returns whether the manual determines the effect of an operation, in the model's state before it.
 fn is_specified(model: &Model, request: &Request, operation: &Operation, now_ms: u64) -> bool {
-    let Operation { id, action } = operation;
+    let Operation { id, action, .. } = operation;
     let record = model.record(id);
-    let mode = request.mode_of(action);
+    let mode = request.mode_of(operation);
     // Only edits, conditions, transactions and the writes of a subject wait for the node's own fast write.
-    let waits = action.is_always_safe()
+    let waits = operation.is_always_safe()
         || *action.condition() != Condition::Any
         || request.interface.is_transaction()
         || model.trigger.is_subject(id);

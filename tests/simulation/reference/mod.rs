@@ -6,6 +6,7 @@
 
 mod backup;
 mod cluster;
+mod drives;
 mod generator;
 mod interfaces;
 mod model;
@@ -15,6 +16,8 @@ mod record;
 mod request;
 mod rotation;
 mod schedules;
+mod search;
+mod search_model;
 mod silence;
 mod speed;
 mod tracks;
@@ -37,7 +40,17 @@ fn random_programs_match_the_model() {
     let counts = check_seeds(seed_count(), run_seed);
     if std::env::var_os("NOMAD_SEED").is_none() && std::env::var_os("NOMAD_SOAK").is_none() {
         let steps = ["fast", "safe", "live", "repeat", "query", "fence", "event", "restored event"];
-        for kind in Interface::ALL.map(Interface::name).into_iter().chain(steps) {
+        let filters = ["filter that holds", "filter that fails", "filter in a commit"];
+        let events = [
+            "paired event",
+            "reassignment",
+            "alert",
+            "field",
+            "truncated field",
+            "event in the library",
+        ];
+        let interfaces = Interface::ALL.map(Interface::name);
+        for kind in interfaces.into_iter().chain(steps).chain(filters).chain(events) {
             assert!(counts.get(kind) > Some(&0), "no program has a {kind}");
         }
     }
@@ -47,7 +60,18 @@ fn random_programs_match_the_model() {
 fn random_programs_with_history_silence_and_a_speed_limit_match_the_model() {
     let counts = check_seeds(seed_count() / 2, run_fleet_seed);
     if std::env::var_os("NOMAD_SEED").is_none() && std::env::var_os("NOMAD_SOAK").is_none() {
-        for kind in ["sample", "segment", "resumed event", "speed limit", "restored event"] {
+        for kind in ["sample", "visit", "segment", "resumed event", "speed limit", "restored event"]
+        {
+            assert!(counts.get(kind) > Some(&0), "no program has a {kind}");
+        }
+    }
+}
+
+#[test]
+fn trips_and_visits_of_random_drives_match_the_model_and_the_events() {
+    let counts = check_seeds(seed_count() / 2, drives::run_seed);
+    if std::env::var_os("NOMAD_SEED").is_none() && std::env::var_os("NOMAD_SOAK").is_none() {
+        for kind in ["trip", "stop", "gap", "visit", "cut visit", "event", "noisy sample"] {
             assert!(counts.get(kind) > Some(&0), "no program has a {kind}");
         }
     }

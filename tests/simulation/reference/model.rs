@@ -83,13 +83,16 @@ impl Model {
             return vec![Reply::of(403)];
         }
         let context = Context {
-            mode: request.mode_of(&operation.action),
+            mode: request.mode_of(operation),
             now_ms,
             is_transaction: request.interface.is_transaction(),
             is_replica: self.is_replica,
         };
-        let replies =
-            self.records.entry(operation.id.clone()).or_default().apply(&operation.action, context);
+        let record = self.records.entry(operation.id.clone()).or_default();
+        if operation.filter.is_some_and(|filter| !filter.is_met_by(record.content.as_ref())) {
+            return vec![Reply::of(412)];
+        }
+        let replies = record.apply(&operation.action, context);
         if !context.is_transaction && replies.iter().any(Reply::is_success) {
             let is_required = context.mode != Mode::Live && replies.iter().all(Reply::is_success);
             self.add_to_track(operation, now_ms, is_required);
@@ -99,7 +102,7 @@ impl Model {
 
     fn add_to_track(
         &mut self,
-        Operation { id, action }: &Operation,
+        Operation { id, action, .. }: &Operation,
         sent_ms: u64,
         is_required: bool,
     ) {
@@ -135,8 +138,8 @@ impl Model {
             // The time of a heartbeat dates no position.
             let recorded_ms =
                 operation.action.recorded_ms().filter(|_| operation.action.sets_position());
-            let is_fast_put =
-                request.mode == Mode::Fast && matches!(operation.action, Action::Put { .. });
+            let is_fast_put = request.mode_of(operation) == Mode::Fast
+                && matches!(operation.action, Action::Put { .. });
             self.observe(
                 &operation.id,
                 Observation { recorded_ms, is_fast_put, ..Observation::of(cause) },
@@ -160,7 +163,8 @@ impl Model {
             if refusal.status == 403 {
                 return Err(vec![refusal]);
             }
-            if operation.action != Action::Get && !replies[0].is_success() {
+            let may_be_absent = operation.action == Action::Get && operation.filter.is_none();
+            if !may_be_absent && !replies[0].is_success() {
                 refusals.entry(&operation.id).or_insert(refusal);
             }
             permitted.push(replies);
@@ -193,7 +197,7 @@ impl Model {
     /// Records the version of each object's last write, which must be above the earlier ones.
     fn learn_versions(&mut self, request: &Request, replies: &[Received]) -> Result<(), String> {
         let mut versions = BTreeMap::new();
-        for (Operation { id, action }, received) in request.operations.iter().zip(replies) {
+        for (Operation { id, action, .. }, received) in request.operations.iter().zip(replies) {
             match action {
                 _ if !received.reply.is_success() => {}
                 Action::Get | Action::Move(Move { expiry: None, patch: None, .. }) => {}

@@ -4,12 +4,14 @@ use serde_json::json;
 
 use super::{
     cluster::{Settings, Topology, simulate},
+    drives,
     interfaces::Interface,
     request::{Action, Condition, Content, Expiry, Id, Mode, Move, Operation, Request},
     trigger::{Fence, Rule},
     writer::Writer,
 };
 use nomad_core::world::Position;
+use nomad_ports::planted::{self, PlantedBug};
 
 const INSIDE: Position = Position { x: 1.5, y: 1.5 };
 const OUTSIDE: Position = Position { x: 3.5, y: 3.5 };
@@ -17,7 +19,7 @@ const OUTSIDE: Position = Position { x: 3.5, y: 3.5 };
 /// Returns the error of a run in which the nodes get `executed`, and the model gets `modelled` with their replies.
 fn error_of(executed: Vec<Action>, modelled: Vec<Action>) -> String {
     let request = |actions: Vec<Action>| {
-        let operation = |action| Operation { id: Id("van:1".to_owned()), action };
+        let operation = |action| Operation::new(Id("van:1".to_owned()), action);
         Request::new(Interface::Pipeline, Mode::Safe, actions.into_iter().map(operation).collect())
     };
     let result = simulate(1, Settings::of(Topology::OneNode), async |cluster| {
@@ -86,7 +88,7 @@ fn lost_and_invented_positions_of_a_track_are_caught() {
                 Request::new(
                     Interface::Rest,
                     Mode::Safe,
-                    vec![Operation { id: Id("van:1".to_owned()), action }],
+                    vec![Operation::new(Id("van:1".to_owned()), action)],
                 )
             };
             writer.send(&request(put(Expiry::Never))).await?;
@@ -104,4 +106,16 @@ fn lost_and_invented_positions_of_a_track_are_caught() {
         });
         assert_starts_with(&result.unwrap_err(), &format!("wrong track: van:1 {symptom}"));
     }
+}
+
+#[test]
+fn search_without_the_pending_positions_is_caught() {
+    if !planted::IS_AVAILABLE {
+        return nomad_doubles::skip_test("a release build has no planted bugs");
+    }
+    planted::plant(Some(PlantedBug::SearchIgnoresPendingLists));
+    // These seeds have one node.
+    let result = (13..16).try_for_each(|seed| drives::run_seed(seed).map(drop));
+    planted::plant(None);
+    assert_starts_with(&result.unwrap_err(), "OneNode: wrong search");
 }

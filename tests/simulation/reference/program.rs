@@ -7,7 +7,7 @@ use super::{
     generator::{Generator, REPORT_WINDOW_MS},
     model::RESTRICTED,
     request::{Action, Id, Mode, Request, Response},
-    trigger::{FENCES, Fence, Rule},
+    trigger::{Coverage, FENCES, Fence, Rule},
     writer::Writer,
 };
 use crate::{Random, fault_sim::Summary};
@@ -33,18 +33,21 @@ pub fn run_fleet_seed(seed: u64) -> Result<Summary, String> {
     run_program(seed, true)
 }
 
-/// With `NOMAD_SEED` and without `NOMAD_SOAK`, it prints the steps.
-fn run_program(seed: u64, is_fleet: bool) -> Result<Summary, String> {
-    // Not the world's generator, so that a change of the nodes changes a program as little as possible.
-    let random = Random::new(!seed);
-    // A run's cost grows with its nodes, so the larger networks get few seeds.
-    let topology = match seed % 32 {
+/// A run's cost grows with its nodes, so the larger networks get few seeds.
+pub fn topology_of(seed: u64) -> Topology {
+    match seed % 32 {
         0 => Topology::TwoGroups { home: 3, second: 3 },
         1..4 => Topology::TwoGroups { home: 3, second: 1 },
         4..16 => Topology::TwoGroups { home: 1, second: 1 },
         16..25 => Topology::Group,
         _ => Topology::OneNode,
-    };
+    }
+}
+
+fn run_program(seed: u64, is_fleet: bool) -> Result<Summary, String> {
+    // Not the world's generator, so that a change of the nodes changes a program as little as possible.
+    let random = Random::new(!seed);
+    let topology = topology_of(seed);
     let settings = Settings {
         topology,
         delay_ms: *random.pick(&[1.0, 1.0, 5.0]).unwrap(),
@@ -59,9 +62,7 @@ fn run_program(seed: u64, is_fleet: bool) -> Result<Summary, String> {
         let writer = Writer::new(cluster);
         let mut program = Program { writer, random, generator, counts: BTreeMap::new() };
         let result = if is_fleet { program.run_fleet().await } else { program.run().await };
-        if std::env::var_os("NOMAD_SEED").is_some() && std::env::var_os("NOMAD_SOAK").is_none() {
-            println!("{settings:?}\n{}", program.writer.log.join("\n"));
-        }
+        program.writer.print_log();
         result.map_err(|error| format!("{topology:?}: {error}"))?;
         let digest = program.writer.cluster.world.network.digest();
         Ok(Summary { digest, counts: program.counts })
@@ -95,8 +96,23 @@ impl Program {
         if self.random.chance(BACKUP_CHANCE) {
             self.change_network().await?;
         }
-        self.counts.insert("event", self.writer.model.trigger.event_count() as u64);
+        self.count_events();
         Ok(())
+    }
+
+    fn count_events(&mut self) {
+        let Some(rule) = self.writer.model.trigger.rule else { return };
+        for event in self.writer.events.values().flatten() {
+            let kinds = [
+                Some("event"),
+                (rule.coverage == Coverage::PairedFences).then_some("paired event"),
+                (rule.coverage == Coverage::NoFences).then_some("alert"),
+                rule.is_embedded.then_some("event in the library"),
+                event.fields.as_object().filter(|it| !it.is_empty()).map(|_| "field"),
+                event.has_truncated_fields.then_some("truncated field"),
+            ];
+            kinds.into_iter().flatten().for_each(|kind| *self.counts.entry(kind).or_default() += 1);
+        }
     }
 
     async fn run_fleet(&mut self) -> Result<(), String> {
@@ -113,6 +129,7 @@ impl Program {
         }
         self.counts.insert("resumed event", self.writer.check_silence().await?);
         self.writer.check_at_rest().await?;
+        self.counts.insert("visit", self.writer.check_visits_of_tracks(&self.random).await?);
         self.counts.insert("segment", self.writer.check_listing().await?);
         self.writer.purge().await?;
         self.counts.insert("sample", self.writer.check_tracks().await?);
@@ -122,7 +139,8 @@ impl Program {
     /// Goes on in a new network, from a backup with waiting events.
     async fn change_network(&mut self) -> Result<(), String> {
         // Most subjects enter this fence.
-        self.writer.set_fence(&self.fence_id(0), Some(Fence::square(0.0, 0.0, 4.0))).await?;
+        let fence = self.generator.assign(Fence::square(0.0, 0.0, 4.0));
+        self.writer.set_fence(&self.fence_id(0), Some(fence)).await?;
         for _ in 0..STEPS_AFTER_RESTART {
             self.step().await?;
         }
@@ -137,6 +155,7 @@ impl Program {
     async fn step(&mut self) -> Result<(), String> {
         match self.random.below(100) {
             0..2 => self.change_fence().await,
+            12..16 if self.is_paired() => self.change_fence().await,
             2..4 if !self.writer.model.records.is_empty() => self.writer.check_at_rest().await,
             4..8 => self.writer.rest().await,
             8..12 => {
@@ -155,6 +174,7 @@ impl Program {
         self.count(request.interface.name());
         self.count(request.mode.name());
         request.operations.iter().for_each(|operation| self.count(operation.action.name()));
+        self.count_filters(&request, &response);
         if is_repeatable(&request, &response) && self.random.chance(0.3) {
             self.count("repeat");
             self.writer.repeat(&request, &response).await?;
@@ -165,6 +185,23 @@ impl Program {
             self.writer.check_query(&id).await?;
         }
         Ok(())
+    }
+
+    fn count_filters(&mut self, request: &Request, response: &Response) {
+        let Response::Replies(replies) = response else { return };
+        for (operation, received) in request.operations.iter().zip(replies) {
+            match received.reply.status {
+                _ if operation.filter.is_none() => {}
+                200..300 if request.interface.is_transaction() => self.count("filter in a commit"),
+                200..300 => self.count("filter that holds"),
+                412 => self.count("filter that fails"),
+                _ => {}
+            }
+        }
+    }
+
+    fn is_paired(&self) -> bool {
+        self.writer.model.trigger.rule.is_some_and(|rule| rule.coverage == Coverage::PairedFences)
     }
 
     /// A replica's queries see its own fast moves. Any other change of a position may take some milliseconds.
@@ -182,8 +219,20 @@ impl Program {
 
     async fn create_trigger(&mut self) -> Result<(), String> {
         self.writer.rest().await?;
-        let exit_buffer = if self.random.chance(0.25) { 0.5 } else { 0.0 };
-        self.writer.create_trigger(Rule { has_filter: self.random.chance(0.5), exit_buffer }).await
+        let coverage = match self.random.below(6) {
+            0 => Coverage::NoFences,
+            1..3 => Coverage::PairedFences,
+            _ => Coverage::AllFences,
+        };
+        let is_alert = coverage == Coverage::NoFences;
+        let rule = Rule {
+            coverage,
+            has_filter: is_alert || self.random.chance(0.5),
+            has_fields: self.random.chance(0.4),
+            exit_buffer: if !is_alert && self.random.chance(0.25) { 0.5 } else { 0.0 },
+            is_embedded: self.random.chance(0.3),
+        };
+        self.writer.create_trigger(rule).await
     }
 
     async fn change_fence(&mut self) -> Result<(), String> {
@@ -192,10 +241,16 @@ impl Program {
         self.writer.await_outbox().await?;
         self.writer.pause(0).await;
         let id = self.fence_id(self.random.below(FENCE_COUNT));
-        let is_deleted =
-            self.writer.model.trigger.fences.contains_key(&id) && self.random.chance(0.3);
+        let fence = match self.writer.model.trigger.fences.get(&id).cloned() {
+            Some(fence) if self.is_paired() && self.random.chance(0.6) => {
+                self.count("reassignment");
+                Some(self.generator.assign(fence))
+            }
+            Some(_) if self.random.chance(0.3) => None,
+            _ => Some(self.generator.fence()),
+        };
         self.count("fence");
-        self.writer.set_fence(&id, (!is_deleted).then(|| self.generator.fence())).await
+        self.writer.set_fence(&id, fence).await
     }
 
     fn fence_id(&self, number: usize) -> Id {

@@ -22,6 +22,13 @@ pub enum Condition {
     Version(String),
 }
 
+/// A condition on the value, which is the `if` of an operation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ValueFilter {
+    State(&'static str),
+    CounterAbove(i64),
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expiry {
     Never,
@@ -83,6 +90,7 @@ pub struct Id(pub String);
 pub struct Operation {
     pub id: Id,
     pub action: Action,
+    pub filter: Option<ValueFilter>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -139,6 +147,23 @@ impl Mode {
             Self::Safe => "safe",
             Self::Live => "live",
         }
+    }
+}
+
+impl ValueFilter {
+    pub fn text(self) -> String {
+        match self {
+            Self::State(state) => format!("state = '{state}'"),
+            Self::CounterAbove(number) => format!("{COUNTER} > {number}"),
+        }
+    }
+
+    /// An absent object meets no filter.
+    pub fn is_met_by(self, content: Option<&Content>) -> bool {
+        content.is_some_and(|Content { value, .. }| match self {
+            Self::State(state) => value["state"] == state,
+            Self::CounterAbove(number) => value[COUNTER].as_i64() > Some(number),
+        })
     }
 }
 
@@ -235,6 +260,17 @@ impl Action {
     }
 }
 
+impl Operation {
+    /// Returns an operation without a filter.
+    pub fn new(id: Id, action: Action) -> Self {
+        Self { id, action, filter: None }
+    }
+
+    pub fn is_always_safe(&self) -> bool {
+        self.filter.is_some() || self.action.is_always_safe()
+    }
+}
+
 impl Request {
     /// Returns a request without a key or a token.
     pub fn new(interface: Interface, mode: Mode, operations: Vec<Operation>) -> Self {
@@ -242,10 +278,10 @@ impl Request {
     }
 
     /// Returns the mode in which an operation of this request runs.
-    pub fn mode_of(&self, action: &Action) -> Mode {
+    pub fn mode_of(&self, operation: &Operation) -> Mode {
         let has_times = || self.operations.iter().any(|it| it.action.recorded_ms().is_some());
         match self.mode {
-            _ if action.is_always_safe() => Mode::Safe,
+            _ if operation.is_always_safe() => Mode::Safe,
             Mode::Live if has_times() => Mode::Fast,
             mode => mode,
         }

@@ -120,7 +120,7 @@ impl Balancer {
     async fn send(&mut self, mode: Mode, id: &Id, action: Action) -> Result<(), String> {
         self.turn = (self.turn + 1) % self.members.len();
         self.writer.switch_to(&self.members[self.turn]);
-        let operation = Operation { id: id.clone(), action: action.clone() };
+        let operation = Operation::new(id.clone(), action.clone());
         let request = Request::new(Interface::Rest, mode, vec![operation]);
         let reply = match self.writer.send_unchecked(&request).await {
             Response::Replies(mut replies) => replies.remove(0).reply,
@@ -174,7 +174,7 @@ impl Balancer {
             || self.members.iter().all(is_empty).then_some(()).ok_or("stuck outbox".into());
         until(DRAIN_TIMEOUT, drained).await?;
         for (id, expected) in &self.objects {
-            let get = Operation { id: id.clone(), action: Action::Get };
+            let get = Operation::new(id.clone(), Action::Get);
             let request = Request::new(Interface::Rest, Mode::Safe, vec![get]);
             let Response::Replies(mut replies) = self.writer.client.send(&request).await else {
                 return Err(format!("{id:?} cannot be read"));

@@ -29,8 +29,8 @@ impl Writer {
             });
             let mode = *random.pick(&[Mode::Fast, Mode::Safe, Mode::Live]).unwrap();
             let mut interfaces = Interface::ALL.to_vec();
-            interfaces.retain(|it| !it.is_library() && it.supports(mode, &[&action]));
-            let operations = vec![Operation { id: id.clone(), action }];
+            let operations = vec![Operation::new(id.clone(), action)];
+            interfaces.retain(|it| !it.is_library() && it.supports(mode, &operations));
             let request = Request {
                 has_token: true,
                 ..Request::new(*random.pick(&interfaces).unwrap(), mode, operations)

@@ -6,8 +6,8 @@ use super::{interfaces::read_position, request::Id, trigger::SUBJECTS, writer::W
 use nomad_core::world::Position;
 
 pub const RULE_PATH: &str = "/nomad/v1/history/rules/tracks";
-/// The member of a patch that the rule records.
-pub const FIELD: &str = "speed";
+/// The member of a patch that the rule records. A search can skip samples by it.
+pub const FIELD: &str = "accuracy";
 const INTERVAL_MS: u64 = 100;
 
 #[derive(Debug, Clone)]
@@ -26,7 +26,7 @@ pub struct Reported {
 impl Writer {
     pub async fn create_history_rule(&mut self) -> Result<(), String> {
         let interval = format!("{INTERVAL_MS}ms");
-        let rule = json!({ "subjects": SUBJECTS, "retention": "1h", "minInterval": interval, "fields": [FIELD] });
+        let rule = json!({ "subjects": SUBJECTS, "retention": "1d", "minInterval": interval, "fields": [FIELD] });
         self.client.call("PUT", RULE_PATH, &rule).await?;
         self.model.tracks = Some(Vec::new());
         self.await_rule(RULE_PATH).await
@@ -63,15 +63,26 @@ impl Writer {
         }
     }
 
+    /// Returns the items of all pages of a track.
+    pub async fn read_track(&self, id: &Id) -> Result<Vec<Value>, String> {
+        let mut items = Vec::new();
+        let mut from = String::new();
+        loop {
+            let page = self.get(&format!("/nomad/v1/history?id={}{from}", id.0)).await?;
+            items.extend_from_slice(page["items"].as_array().unwrap());
+            let Some(next) = page["next"].as_u64() else { return Ok(items) };
+            from = format!("&from={next}");
+        }
+    }
+
     /// Compares the tracks at rest with the reports. Returns the number of their positions.
     pub async fn check_tracks(&self) -> Result<u64, String> {
         let Some(reports) = &self.model.tracks else { return Ok(0) };
         let mut count = 0;
         for id in self.model.subjects() {
-            let page = self.get(&format!("/nomad/v1/history?id={}", id.0)).await?;
-            let items = page["items"].as_array().unwrap();
+            let items = self.read_track(id).await?;
             let own = Vec::from_iter(reports.iter().filter(|report| report.id == *id));
-            check_track(items, &own).map_err(|error| format!("wrong track: {id:?} {error}"))?;
+            check_track(&items, &own).map_err(|error| format!("wrong track: {id:?} {error}"))?;
             count += items.len() as u64;
         }
         Ok(count)

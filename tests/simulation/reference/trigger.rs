@@ -2,27 +2,54 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
-use super::request::{Id, Object};
+use super::{
+    request::{COUNTER, Id, Object, ValueFilter},
+    tracks::FIELD,
+};
 use nomad_core::world::Position;
 
 pub const SUBJECTS: &str = "van:";
 pub const FENCES: &str = "site:";
 /// The `where` of a trigger with a filter.
-pub const FILTER: &str = "state = 'on'";
+pub const FILTER: ValueFilter = ValueFilter::State("on");
+/// The `pairBy` of a paired trigger.
+pub const PAIR_BY: &str = "courier";
+/// A member that is too long for an event.
+pub const LONG_FIELD: &str = "note";
+/// The `fields` of a trigger that has some.
+pub const FIELDS: [&str; 3] = [COUNTER, LONG_FIELD, FIELD];
+/// The visit of an alert has this in place of a fence.
+const NO_FENCE: Id = Id(String::new());
 
 /// A rectangle.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct Fence {
     pub min: Position,
     pub max: Position,
+    /// The subjects that its property [`PAIR_BY`] names.
+    pub couriers: Vec<Id>,
+}
+
+/// The fences that count for a subject.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Coverage {
+    #[default]
+    AllFences,
+    PairedFences,
+    /// The trigger is an alert, which needs a filter.
+    NoFences,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Rule {
+    pub coverage: Coverage,
     pub has_filter: bool,
+    pub has_fields: bool,
     pub exit_buffer: f64,
+    /// Whether the library creates the trigger and takes its events, instead of REST.
+    pub is_embedded: bool,
 }
 
 /// A change that a trigger compares with the fences.
@@ -40,12 +67,24 @@ pub struct Observation {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Event {
     pub kind: String,
+    /// Empty in an alert.
     pub fence: Id,
     pub cause: String,
     /// The model predicts it only for a move. Other events may have an earlier position within the same fences.
     pub position: Option<Position>,
     /// The model predicts it only for a move with `recordedAt`.
     pub time_ms: Option<u64>,
+    /// `Null` if the trigger has none, or the subject is gone.
+    pub fields: Value,
+    pub has_truncated_fields: bool,
+}
+
+/// An event as an interface has returned it.
+#[derive(Debug, Clone)]
+pub struct Delivery {
+    pub id: String,
+    pub subject: Id,
+    pub event: Event,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -71,17 +110,27 @@ struct Prediction {
 
 impl Fence {
     pub fn square(x: f64, y: f64, side: f64) -> Self {
-        Self { min: Position { x, y }, max: Position { x: x + side, y: y + side } }
+        Self {
+            min: Position { x, y },
+            max: Position { x: x + side, y: y + side },
+            couriers: Vec::new(),
+        }
     }
 
-    pub fn geojson(self) -> Value {
-        let Self { min, max } = self;
+    pub fn geojson(&self) -> Value {
+        let Self { min, max, couriers } = self;
         let ring = [[min.x, min.y], [max.x, min.y], [max.x, max.y], [min.x, max.y], [min.x, min.y]];
-        json!({ "type": "Polygon", "coordinates": [ring] })
+        let polygon = json!({ "type": "Polygon", "coordinates": [ring] });
+        let named = match &couriers[..] {
+            [] => return polygon,
+            [only] => json!(only.0),
+            all => all.iter().map(|id| &*id.0).collect(),
+        };
+        json!({ "type": "Feature", "geometry": polygon, "properties": { PAIR_BY: named } })
     }
 
     /// Returns 0 for a position inside.
-    fn distance(self, at: Position) -> f64 {
+    pub fn distance(&self, at: Position) -> f64 {
         let beyond_x = (self.min.x - at.x).max(at.x - self.max.x).max(0.0);
         let beyond_y = (self.min.y - at.y).max(at.y - self.max.y).max(0.0);
         beyond_x.hypot(beyond_y)
@@ -122,26 +171,45 @@ impl Trigger {
         self.subjects.values().flat_map(|subject| &subject.events).map(|it| it.events.len()).sum()
     }
 
+    /// Returns the fences that a subject is in, whatever its value.
+    fn fences_at(&self, id: &Id, at: Position, rule: Rule) -> BTreeSet<Id> {
+        let is_visited = |fence| self.subjects.get(id).is_some_and(|it| it.visits.contains(fence));
+        let inside = self.fences.iter().filter(|(fence_id, fence)| {
+            let buffer = if is_visited(*fence_id) { rule.exit_buffer } else { 0.0 };
+            let counts = rule.coverage == Coverage::AllFences || fence.couriers.contains(id);
+            counts && fence.distance(at) <= buffer
+        });
+        inside.map(|(fence_id, _)| fence_id.clone()).collect()
+    }
+
     /// Compares an object's state with its visits, and records the difference as events.
     pub fn observe(&mut self, id: &Id, object: Option<Object>, observation: Observation) {
         let Some(rule) = self.rule.filter(|_| self.is_subject(id)) else { return };
-        let subject = self.subjects.entry(id.clone()).or_default();
         let position = object.as_ref().and_then(|object| object.position);
-        let is_excluded = rule.has_filter
-            && position.is_some()
-            && object.is_some_and(|object| object.content.value["state"] != "on");
-        let is_inside = |fence_id: &&Id| {
-            let buffer = if subject.visits.contains(fence_id) { rule.exit_buffer } else { 0.0 };
-            !is_excluded && position.is_some_and(|at| self.fences[fence_id].distance(at) <= buffer)
+        let content = object.map(|object| object.content);
+        let matches = !rule.has_filter || FILTER.is_met_by(content.as_ref());
+        let is_alert = rule.coverage == Coverage::NoFences;
+        let visits = match position {
+            _ if !matches => BTreeSet::new(),
+            _ if is_alert => BTreeSet::from([NO_FENCE]),
+            Some(at) => self.fences_at(id, at, rule),
+            None => BTreeSet::new(),
         };
-        let visits: BTreeSet<_> = self.fences.keys().filter(is_inside).cloned().collect();
-        let cause = if is_excluded { "filter" } else { observation.cause };
+        let cause = match observation.cause {
+            "moved" if is_alert => "filter",
+            _ if !is_alert && !matches && position.is_some() => "filter",
+            cause => cause,
+        };
+        let value = content.map(|content| content.value).filter(|_| rule.has_fields);
+        let subject = self.subjects.entry(id.clone()).or_default();
         let event = |fence: &Id| Event {
             kind: if visits.contains(fence) { "enter" } else { "exit" }.to_owned(),
             fence: fence.clone(),
             cause: cause.to_owned(),
             position: position.filter(|_| cause == "moved" && !observation.is_fast_put),
             time_ms: observation.recorded_ms,
+            fields: value.as_ref().map_or(Value::Null, fields_of),
+            has_truncated_fields: value.as_ref().is_some_and(|it| it.get(LONG_FIELD).is_some()),
         };
         let events: Vec<_> = visits.symmetric_difference(&subject.visits).map(event).collect();
         let prediction = Prediction { events, awaits_live_move: observation.awaits_live_move };
@@ -170,4 +238,10 @@ impl Trigger {
         }
         Ok(())
     }
+}
+
+fn fields_of(value: &Value) -> Value {
+    let names = FIELDS.into_iter().filter(|name| *name != LONG_FIELD);
+    let members = names.filter_map(|name| Some((name.to_owned(), value.get(name)?.clone())));
+    Map::from_iter(members).into()
 }

@@ -6,15 +6,15 @@ use std::{
     time::Duration,
 };
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::sleep;
 
 use super::{
     cluster::{Cluster, Topology},
-    interfaces::{Client, Interface, read_position},
+    interfaces::{Client, Interface},
     model::Model,
     request::{Action, Id, Mode, Operation, Reply, Request, Response},
-    trigger::{Event, FENCES, FILTER, Fence, Rule, SUBJECTS},
+    trigger::{Delivery, Event, Fence, Rule},
 };
 use crate::Machine;
 
@@ -34,7 +34,8 @@ pub struct Writer {
     pub client: Client,
     /// The steps so far, for the report of a failure.
     pub log: Vec<String>,
-    events: BTreeMap<Id, Vec<Event>>,
+    /// The events that were delivered, by subject.
+    pub events: BTreeMap<Id, Vec<Event>>,
     event_ids: BTreeSet<String>,
 }
 
@@ -62,6 +63,13 @@ impl Writer {
 
     pub fn note(&mut self, step: String) {
         self.log.push(format!("{:8.3} {step}", self.cluster.world.elapsed().as_secs_f64()));
+    }
+
+    /// Prints the steps with `NOMAD_SEED` and without `NOMAD_SOAK`.
+    pub fn print_log(&self) {
+        if std::env::var_os("NOMAD_SEED").is_some() && std::env::var_os("NOMAD_SOAK").is_none() {
+            println!("{:?}\n{}", self.cluster.settings, self.log.join("\n"));
+        }
     }
 
     /// Sends a request without the model.
@@ -133,12 +141,7 @@ impl Writer {
 
     pub async fn create_trigger(&mut self, rule: Rule) -> Result<(), String> {
         self.note(format!("the trigger is created with {rule:?}"));
-        let path = self.cluster.settings.trigger_path();
-        let filter = rule.has_filter.then_some(FILTER);
-        let body = json!({
-            "subjects": SUBJECTS, "fences": FENCES, "where": filter, "exitBuffer": rule.exit_buffer,
-        });
-        self.client.call("PUT", &path, &body).await?;
+        self.client.put_trigger(&self.cluster.settings, rule).await?;
         self.model.create_trigger(rule);
         self.await_ready().await
     }
@@ -162,7 +165,7 @@ impl Writer {
     /// Writes or deletes a fence. Until that has spread, a node may decide by either version.
     pub async fn write_fence(&mut self, id: &Id, fence: Option<Fence>) -> Result<(), String> {
         self.note(format!("{id:?} becomes {fence:?}"));
-        match fence {
+        match &fence {
             Some(fence) => self.client.call("PUT", &id.path(), &fence.geojson()).await?,
             None => self.client.call("DELETE", &id.path(), &Value::Null).await?,
         };
@@ -207,7 +210,7 @@ impl Writer {
         let ids: Vec<_> = self.model.records.keys().cloned().collect();
         for mode in [Mode::Fast, Mode::Safe] {
             self.pause(0).await;
-            let get = |id: &Id| Operation { id: id.clone(), action: Action::Get };
+            let get = |id: &Id| Operation::new(id.clone(), Action::Get);
             let request = Request::new(Interface::GrpcBatch, mode, ids.iter().map(get).collect());
             match self.client.send(&request).await {
                 Response::Replies(replies) => {
@@ -219,25 +222,20 @@ impl Writer {
                 refused => return Err(format!("the objects cannot be read: {refused:?}")),
             }
         }
-        if self.model.trigger.rule.is_some() {
-            self.take_events().await?;
+        if let Some(rule) = self.model.trigger.rule {
+            self.take_events(rule).await?;
         }
         self.check_tracks().await?;
         self.model.trigger.check(&self.events)
     }
 
     /// Takes and acknowledges events until none waits, and there are as many as the model has.
-    async fn take_events(&mut self) -> Result<(), String> {
+    async fn take_events(&mut self, rule: Rule) -> Result<(), String> {
         let deadline_ms = self.now_ms() + WAIT_MAX_MS;
-        let path = self.cluster.settings.trigger_path();
         while self.now_ms() < deadline_ms {
-            let events_path = format!("{path}/events?limit=1000");
-            let page = self.client.call_json("GET", &events_path, &Value::Null).await?;
-            let events = page["events"].as_array().unwrap();
-            events.iter().for_each(|event| self.receive(event));
-            if !events.is_empty() {
-                let ids: Vec<_> = events.iter().map(|event| &event["id"]).collect();
-                self.client.call("POST", &format!("{path}/acks"), &json!({ "ids": ids })).await?;
+            let deliveries = self.client.consume_events(&self.cluster.settings, rule).await?;
+            if !deliveries.is_empty() {
+                deliveries.into_iter().for_each(|delivery| self.receive(delivery));
             } else if self.event_ids.len() >= self.model.trigger.event_count() {
                 break;
             } else {
@@ -247,17 +245,8 @@ impl Writer {
         Ok(())
     }
 
-    fn receive(&mut self, event: &Value) {
-        let text = |name: &str| event[name].as_str().unwrap_or_default().to_owned();
-        if self.event_ids.insert(text("id")) {
-            let subject = Id(text("subject"));
-            let event = Event {
-                kind: text("kind"),
-                fence: Id(text("fence")),
-                cause: text("cause"),
-                position: read_position(&event["position"]),
-                time_ms: event["time"].as_u64(),
-            };
+    fn receive(&mut self, Delivery { id, subject, event }: Delivery) {
+        if self.event_ids.insert(id) {
             self.note(format!("{subject:?} has {event:?}"));
             self.events.entry(subject).or_default().push(event);
         }

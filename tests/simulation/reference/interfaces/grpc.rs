@@ -10,14 +10,14 @@ use crate::reference::request::{Action, Condition, Operation, Received, Reply, R
 use nomad_proto::{groupstorage as storage, spatial};
 
 const STORAGE: &str = "/grpc.groupstorage.GroupStorageService";
-const SPATIAL: &str = "/nomad.spatial.v1.SpatialService";
+pub const SPATIAL: &str = "/nomad.spatial.v1.SpatialService";
 
 /// A failed call.
-struct Failure {
+pub struct Failure {
     /// The status that REST has for the error.
-    status: u16,
+    pub status: u16,
     index: Option<usize>,
-    message: String,
+    pub message: String,
 }
 
 /// `google.rpc.Status`.
@@ -51,34 +51,43 @@ struct Call<'a> {
     request: &'a Request,
 }
 
+/// Sends all messages, closes the stream, and returns all responses.
+pub async fn stream<R: Message + Default>(
+    client: &Client,
+    head: http::request::Builder,
+    path: String,
+    messages: impl IntoIterator<Item = impl Message>,
+) -> Result<Vec<R>, Failure> {
+    let mut body = Vec::new();
+    for message in messages {
+        body.push(0);
+        body.extend((message.encoded_len() as u32).to_be_bytes());
+        body.extend(message.encode_to_vec());
+    }
+    let head = head.method("POST").uri(path);
+    let head = head.version(http::Version::HTTP_2).header("content-type", "application/grpc");
+    let call = head.header("te", "trailers").body(body.into()).unwrap();
+    let response = client.edges.grpc(call).await.unwrap();
+    if header(&response, "grpc-status") != "0" {
+        return Err(Failure::of(&response));
+    }
+    let mut frames = response.into_body();
+    let mut responses = Vec::new();
+    while frames.has_remaining() {
+        assert_eq!(frames.get_u8(), 0, "a message is compressed");
+        let length = frames.get_u32() as usize;
+        responses.push(R::decode(frames.split_to(length)).unwrap());
+    }
+    Ok(responses)
+}
+
 impl Call<'_> {
-    /// Sends all messages, closes the stream, and returns all responses.
     async fn stream<R: Message + Default>(
         &self,
         path: String,
         messages: impl IntoIterator<Item = impl Message>,
     ) -> Result<Vec<R>, Failure> {
-        let mut body = Vec::new();
-        for message in messages {
-            body.push(0);
-            body.extend((message.encoded_len() as u32).to_be_bytes());
-            body.extend(message.encode_to_vec());
-        }
-        let head = self.client.head(self.request).method("POST").uri(path);
-        let head = head.version(http::Version::HTTP_2).header("content-type", "application/grpc");
-        let call = head.header("te", "trailers").body(body.into()).unwrap();
-        let response = self.client.edges.grpc(call).await.unwrap();
-        if header(&response, "grpc-status") != "0" {
-            return Err(Failure::of(&response));
-        }
-        let mut frames = response.into_body();
-        let mut responses = Vec::new();
-        while frames.has_remaining() {
-            assert_eq!(frames.get_u8(), 0, "a message is compressed");
-            let length = frames.get_u32() as usize;
-            responses.push(R::decode(frames.split_to(length)).unwrap());
-        }
-        Ok(responses)
+        stream(self.client, self.client.head(self.request), path, messages).await
     }
 
     async fn storage<R: Message + Default>(
@@ -90,7 +99,10 @@ impl Call<'_> {
     }
 
     async fn single(&self) -> Result<Received, Failure> {
-        let Operation { id, action } = &self.request.operations[0];
+        let operation @ Operation { id, action, .. } = &self.request.operations[0];
+        if let Some(request) = encode::write_if(operation) {
+            return Ok(encode::read_result(self.storage("writeIf", request).await?));
+        }
         // For a failed condition or an absent object, the status is OK and `result` is false.
         let changed = |result: bool, version: &str| match action.condition() {
             _ if result => Received::new(Reply::of(204), version),

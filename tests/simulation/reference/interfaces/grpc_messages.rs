@@ -10,6 +10,7 @@ use nomad_proto::{
     groupstorage::{
         self as storage, batch_operation::Operation as InBatch, pipeline_operation::Spatial,
         transaction_operation::Operation as InTransaction,
+        write_if_request::Operation as InWriteIf,
     },
     models, spatial,
 };
@@ -81,7 +82,7 @@ pub fn heartbeat(id: &Id, report: &Move) -> storage::HeartbeatRequest {
 
 /// All operations are moves with the same `upsert`.
 pub fn position_batch(operations: &[Operation]) -> spatial::PositionBatch {
-    let encode = |Operation { id, action }: &Operation| spatial::Move {
+    let encode = |Operation { id, action, .. }: &Operation| spatial::Move {
         id: id.0.clone(),
         position: action.as_move().unwrap().to.map(position),
         recorded_at: action.recorded_ms().unwrap_or(0),
@@ -95,8 +96,26 @@ pub fn position_batch(operations: &[Operation]) -> spatial::PositionBatch {
     }
 }
 
-pub fn batch_operation(Operation { id, action }: &Operation) -> storage::BatchOperation {
-    let operation = match action {
+/// Returns `None` for an operation without a filter.
+pub fn write_if(operation: &Operation) -> Option<storage::WriteIfRequest> {
+    let condition = operation.filter?.text();
+    let operation = match without_filter(operation) {
+        InBatch::Delete(delete) => InWriteIf::Delete(delete),
+        InBatch::Patch(patch) => InWriteIf::Patch(patch),
+        InBatch::Increment(increment) => InWriteIf::Increment(increment),
+        InBatch::Touch(touch) => InWriteIf::Touch(touch),
+        _ => unreachable!("only a transaction has another operation with a filter"),
+    };
+    Some(storage::WriteIfRequest { condition, operation: Some(operation) })
+}
+
+pub fn batch_operation(operation: &Operation) -> storage::BatchOperation {
+    let encoded = write_if(operation).map_or_else(|| without_filter(operation), InBatch::WriteIf);
+    storage::BatchOperation { operation: Some(encoded) }
+}
+
+fn without_filter(Operation { id, action, .. }: &Operation) -> InBatch {
+    match action {
         Action::Get => InBatch::Get(get(id)),
         Action::Put { condition, .. } => InBatch::Put(storage::BatchPut {
             object: Some(object(id, action)),
@@ -108,12 +127,11 @@ pub fn batch_operation(Operation { id, action }: &Operation) -> storage::BatchOp
         Action::Touch(expiry) => InBatch::Touch(touch(id, *expiry)),
         Action::Move(report) if report.is_heartbeat => InBatch::Heartbeat(heartbeat(id, report)),
         Action::Move(report) => InBatch::Move(set_position(id, report)),
-    };
-    storage::BatchOperation { operation: Some(operation) }
+    }
 }
 
 pub fn transaction_operation(operation: &Operation) -> storage::TransactionOperation {
-    let encoded = match batch_operation(operation).operation.unwrap() {
+    let encoded = match without_filter(operation) {
         InBatch::Get(get) => {
             InTransaction::Get(storage::TransactionRead { id: get.id, version: String::new() })
         }
@@ -122,13 +140,20 @@ pub fn transaction_operation(operation: &Operation) -> storage::TransactionOpera
         InBatch::Patch(patch) => InTransaction::Patch(patch),
         InBatch::Increment(increment) => InTransaction::Increment(increment),
         InBatch::Touch(touch) => InTransaction::Touch(touch),
-        InBatch::WriteIf(_) => unreachable!("no operation has a filter"),
+        InBatch::WriteIf(_) => unreachable!("the filter is left out"),
         InBatch::Move(_) | InBatch::Heartbeat(_) => unreachable!("a transaction has no moves"),
     };
-    storage::TransactionOperation {
+    let inner = storage::TransactionOperation {
         operation: Some(encoded),
         must_exist: *operation.action.condition() == Condition::Present,
         must_not_exist: false,
+    };
+    let Some(filter) = operation.filter else { return inner };
+    let conditional =
+        storage::ConditionalOperation { condition: filter.text(), operation: Some(inner.into()) };
+    storage::TransactionOperation {
+        operation: Some(InTransaction::Conditional(conditional.into())),
+        ..Default::default()
     }
 }
 

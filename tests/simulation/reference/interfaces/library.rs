@@ -5,14 +5,17 @@ use std::sync::Arc;
 use super::Interface;
 use crate::reference::request::{
     Action, COUNTER, Condition, Content, Expiry, Mode, Move, Object, Operation, Received, Reply,
-    Request, Response,
+    Request, Response, ValueFilter,
 };
-use nomad_core::model::{
-    change,
-    edit::Increment,
-    object::{self, ObjectId, Version},
-    position::Spot,
-    time,
+use nomad_core::{
+    filter::Filter,
+    model::{
+        change::{self, WriteRefusal},
+        edit::Increment,
+        object::{self, ObjectId, Version},
+        position::Spot,
+        time,
+    },
 };
 use nomad_node::{MoveReceipt, Node, OperationReceipt, Transaction, WriteReceipt};
 use nomad_service::{ErrorKind, ReadOptions, ServiceError, WriteOptions};
@@ -24,7 +27,10 @@ pub async fn send(node: Arc<Node>, request: &Request) -> Response {
         Interface::LibraryMoves => moves(&node, request).await,
         Interface::LibraryLiveBatch => live_batch(&node, &request.operations).await,
         _ => {
-            let received = single(&node, first, request.mode).await;
+            let received = match first.filter {
+                Some(filter) => write_if(&node, first, parse(filter), request.mode).await,
+                None => single(&node, first, request.mode).await,
+            };
             Response::Replies(vec![received.unwrap_or_else(|error| failed(&first.action, &error))])
         }
     }
@@ -32,7 +38,7 @@ pub async fn send(node: Arc<Node>, request: &Request) -> Response {
 
 async fn single(
     node: &Node,
-    Operation { id, action }: &Operation,
+    Operation { id, action, .. }: &Operation,
     mode: Mode,
 ) -> Result<Received, ServiceError> {
     let id = &id.0;
@@ -67,6 +73,31 @@ async fn single(
         Action::Touch(expiry) => node.touch(id, expires_at(*expiry), options).await?,
     };
     Ok(received(Reply::written(receipt.created), receipt.version))
+}
+
+async fn write_if(
+    node: &Node,
+    Operation { id, action, .. }: &Operation,
+    filter: Filter,
+    mode: Mode,
+) -> Result<Received, ServiceError> {
+    let id = &id.0;
+    let options = write_options(action, in_mode(mode));
+    let receipt = match action {
+        Action::Increment(by) => {
+            let (number, receipt) = node.increment_if(id, filter, increment(*by), options).await?;
+            return Ok(received(incremented(number, receipt.created), receipt.version));
+        }
+        Action::Delete { .. } => node.delete_if(id, filter, options).await?,
+        Action::Patch(patch) => node.patch_if(id, filter, patch.to_string(), options).await?,
+        Action::Touch(expiry) => node.touch_if(id, filter, expires_at(*expiry), options).await?,
+        _ => unreachable!("only a transaction has another operation with a filter"),
+    };
+    Ok(received(Reply::written(receipt.created), receipt.version))
+}
+
+pub fn parse(filter: ValueFilter) -> Filter {
+    Filter::parse(&filter.text()).unwrap()
 }
 
 async fn move_to(
@@ -109,7 +140,7 @@ fn moved(receipt: MoveReceipt) -> Received {
 
 /// All operations are moves with the same expiry.
 async fn moves(node: &Node, Request { operations, mode, .. }: &Request) -> Response {
-    let encode = |Operation { id, action }: &Operation| {
+    let encode = |Operation { id, action, .. }: &Operation| {
         (ObjectId::parse(&id.0).unwrap(), library_move(action.as_move().unwrap()))
     };
     let decode = |(result, operation): (Result<_, _>, &Operation)| {
@@ -123,7 +154,7 @@ async fn moves(node: &Node, Request { operations, mode, .. }: &Request) -> Respo
 }
 
 async fn live_batch(node: &Node, operations: &[Operation]) -> Response {
-    let encode = |Operation { id, action }: &Operation| {
+    let encode = |Operation { id, action, .. }: &Operation| {
         (ObjectId::parse(&id.0).unwrap(), Spot::of(action.as_move().unwrap().to.unwrap()))
     };
     let action = &operations[0].action;
@@ -138,7 +169,7 @@ async fn live_batch(node: &Node, operations: &[Operation]) -> Response {
 }
 
 async fn transaction(node: &Node, operations: &[Operation]) -> Response {
-    let add = |transaction: Transaction, Operation { id, action }: &Operation| match action {
+    let add = |transaction: Transaction, Operation { id, action, .. }: &Operation| match action {
         Action::Get => transaction.get(&id.0),
         Action::Put { content, .. } => {
             let options = write_options(action, WriteOptions::default());
@@ -150,12 +181,16 @@ async fn transaction(node: &Node, operations: &[Operation]) -> Response {
         Action::Touch(expiry) => transaction.touch(&id.0, expires_at(*expiry)),
         Action::Move(_) => unreachable!("a transaction has no moves"),
     };
+    let add_with_filter = |transaction, operation: &Operation| match operation.filter {
+        Some(filter) => add(transaction, operation).when_matching(parse(filter)),
+        None => add(transaction, operation),
+    };
     let decode = |(result, operation): (OperationReceipt, &Operation)| match result.number {
         _ if operation.action == Action::Get => found(result.object),
         Some(number) => received(incremented(number, result.created), result.version),
         None => received(Reply::written(result.created), result.version),
     };
-    match node.transaction(operations.iter().fold(Transaction::new(), add)).await {
+    match node.transaction(operations.iter().fold(Transaction::new(), add_with_filter)).await {
         Ok(receipt) => {
             Response::Replies(receipt.results.into_iter().zip(operations).map(decode).collect())
         }
@@ -219,7 +254,10 @@ fn found(object: Option<object::Object>) -> Received {
 }
 
 fn failed(action: &Action, error: &ServiceError) -> Received {
+    let cause = if let ServiceError::Operation { cause, .. } = error { cause } else { error };
+    let is_unmatched = matches!(cause, ServiceError::Refused(WriteRefusal::Unmatched { .. }));
     let status = match error.kind() {
+        ErrorKind::Unmet if is_unmatched => 412,
         ErrorKind::Missing if *action.condition() == Condition::Any => 404,
         ErrorKind::Unmet if action.is_always_safe() => 409,
         ErrorKind::Missing | ErrorKind::Exists | ErrorKind::Unmet => 412,

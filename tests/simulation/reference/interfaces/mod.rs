@@ -4,11 +4,13 @@ mod grpc;
 mod grpc_messages;
 mod library;
 mod rest;
+mod searches;
+mod triggers;
 
 use std::sync::Arc;
 
 pub use self::rest::read_position;
-use super::request::{Action, Condition, Expiry, Mode, Move, Request, Response};
+use super::request::{Action, Condition, Expiry, Mode, Move, Operation, Request, Response};
 use crate::Machine;
 use nomad_api::server::in_process::InProcessEdges;
 
@@ -95,11 +97,23 @@ impl Interface {
     }
 
     pub fn reports_creates(self, request: &Request) -> bool {
-        self != Self::PositionStream && request.mode_of(&request.operations[0].action) != Mode::Live
+        self != Self::PositionStream && request.mode_of(&request.operations[0]) != Mode::Live
+    }
+
+    fn takes_filter(self, action: &Action) -> bool {
+        match action {
+            Action::Get => self.is_transaction(),
+            Action::Put { .. } => self.is_transaction() || self == Self::Rest,
+            _ => true,
+        }
     }
 
     /// Returns whether the interface can express these operations in one request.
-    pub fn supports(self, mode: Mode, actions: &[&Action]) -> bool {
+    pub fn supports(self, mode: Mode, operations: &[Operation]) -> bool {
+        if operations.iter().any(|it| it.filter.is_some() && !self.takes_filter(&it.action)) {
+            return false;
+        }
+        let actions = Vec::from_iter(operations.iter().map(|operation| &operation.action));
         let is_single = actions.len() == 1;
         let is_live = mode == Mode::Live;
         let moves: Vec<_> = actions.iter().filter_map(|action| action.as_move()).collect();
@@ -165,17 +179,22 @@ impl Client {
 
     /// Begins an HTTP request with the headers that REST and gRPC share.
     fn head(&self, request: &Request) -> http::request::Builder {
-        let mut head = http::Request::builder().header("host", "localhost");
+        let mut head = self.authorized_head(request.has_token);
         if request.interface != Interface::PositionStream {
             head = head.header("nomad-mode", request.mode.name());
         }
         if let Some(key) = request.key.filter(|_| request.interface != Interface::Pipeline) {
             head = head.header("nomad-request-id", format!("{key:032x}"));
         }
-        if let Some(token) = self.token.as_ref().filter(|_| request.has_token) {
-            head = head.header("authorization", format!("Bearer {token}"));
-        }
         head
+    }
+
+    fn authorized_head(&self, has_token: bool) -> http::request::Builder {
+        let head = http::Request::builder().header("host", "localhost");
+        match self.token.as_ref().filter(|_| has_token) {
+            Some(token) => head.header("authorization", format!("Bearer {token}")),
+            None => head,
+        }
     }
 }
 

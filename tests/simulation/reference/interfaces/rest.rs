@@ -14,8 +14,12 @@ use nomad_core::world::Position;
 
 impl Id {
     pub fn path(&self) -> String {
-        format!("/nomad/v1/objects/{}", utf8_percent_encode(&self.0, NON_ALPHANUMERIC))
+        format!("/nomad/v1/objects/{}", escape(&self.0))
     }
+}
+
+pub fn escape(text: &str) -> String {
+    utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
 }
 
 impl Client {
@@ -48,8 +52,9 @@ impl Client {
 }
 
 pub async fn single(client: &Client, request: &Request) -> Response {
-    let Operation { id, action } = &request.operations[0];
-    let mut head = client.head(request).uri(id.path());
+    let Operation { id, action, filter } = &request.operations[0];
+    let query = filter.map(|it| format!("?if={}", escape(&it.text()))).unwrap_or_default();
+    let mut head = client.head(request).uri(id.path() + &query);
     head = match action.condition() {
         Condition::Any => head,
         Condition::Absent => head.header("if-none-match", "*"),
@@ -68,11 +73,11 @@ pub async fn single(client: &Client, request: &Request) -> Response {
         Action::Delete { .. } => head.method("DELETE").body(Bytes::new()),
         Action::Patch(patch) => head.method("PATCH").body(patch.to_string().into()),
         Action::Increment(by) => {
-            let head = head.method("POST").uri(id.path() + "/increment");
+            let head = head.method("POST").uri(id.path() + "/increment" + &query);
             head.body(increment(*by).to_string().into())
         }
         Action::Touch(expiry) => {
-            let head = head.method("POST").uri(id.path() + "/touch");
+            let head = head.method("POST").uri(id.path() + "/touch" + &query);
             head.header("nomad-expires", expiry.ttl()).body(Bytes::new())
         }
         Action::Move(report) if report.is_heartbeat => {
@@ -119,7 +124,8 @@ pub async fn batch(client: &Client, request: &Request) -> Response {
     } else {
         "/nomad/v1/batch"
     };
-    let operations: Vec<_> = request.operations.iter().map(operation_json).collect();
+    let encode = |operation| operation_json(operation, request.interface.is_transaction());
+    let operations: Vec<_> = request.operations.iter().map(encode).collect();
     post(client, client.head(request).uri(path), json!({ "operations": operations })).await
 }
 
@@ -175,7 +181,7 @@ fn increment(by: i64) -> Value {
     json!({ "by": by, "pointer": format!("/{COUNTER}"), "min": 0 })
 }
 
-fn operation_json(Operation { id, action }: &Operation) -> Value {
+fn operation_json(Operation { id, action, filter }: &Operation, is_transaction: bool) -> Value {
     let mut members = match action {
         Action::Get | Action::Delete { .. } => json!({}),
         Action::Put { content, position, .. } => {
@@ -205,7 +211,14 @@ fn operation_json(Operation { id, action }: &Operation) -> Value {
         Condition::Present => members["mustExist"] = true.into(),
         Condition::Version(version) => members["version"] = version.clone().into(),
     }
-    json!({ action.name(): members })
+    if let Some(filter) = filter {
+        members["if"] = filter.text().into();
+    }
+    let name = match action {
+        Action::Delete { .. } if filter.is_some() && !is_transaction => "deleteIf",
+        _ => action.name(),
+    };
+    json!({ name: members })
 }
 
 fn read_result(result: &Value) -> Received {
@@ -228,10 +241,10 @@ pub fn read_position(point: &Value) -> Option<Position> {
     Some(Position { x: point["x"].as_f64()?, y: point["y"].as_f64()? })
 }
 
-fn parse(body: &[u8]) -> Value {
+pub fn parse(body: &[u8]) -> Value {
     serde_json::from_slice(body).unwrap_or_default()
 }
 
-fn text(value: &Value) -> &str {
+pub fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }

@@ -37,7 +37,7 @@ fn run(
     simulate(seed, settings, async |cluster| {
         let mut writer = Writer::new(cluster);
         writer.write_fence(&id("site:1"), Some(Fence::square(1.0, 1.0, 1.0))).await?;
-        writer.create_trigger(Rule { has_filter: true, exit_buffer: 0.0 }).await?;
+        writer.create_trigger(Rule { has_filter: true, ..Rule::default() }).await?;
         let result = match schedule(&mut writer).await {
             Ok(()) => writer.check_at_rest().await,
             failed => failed,
@@ -57,7 +57,7 @@ fn near(base: Position, number: u64) -> Position {
 }
 
 fn operation(name: &str, action: Action) -> Operation {
-    Operation { id: id(name), action }
+    Operation::new(id(name), action)
 }
 
 /// The value meets the trigger's filter.
