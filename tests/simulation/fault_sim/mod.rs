@@ -12,6 +12,7 @@ mod fast_writes;
 mod full_holders;
 mod heartbeats;
 mod history;
+mod history_searches;
 mod injector;
 mod join;
 mod leaving_reads;
