@@ -126,10 +126,10 @@ commands! {
         /// Print the changes of objects as they happen: by id, by prefix or in an area
         #[command(after_help = watch::args::WATCH_HELP)]
         Watch(Box<watch::args::WatchArgs>) => call(watch::run),
-        /// Create, list, follow and delete triggers, whose events report entries into fences and exits
+        /// Create, list, follow and delete triggers, whose events report entries into fences, exits and alerts
         #[command(subcommand, after_help = trigger::TRIGGER_HELP)]
         Trigger(Box<trigger::TriggerCommand>) => call(trigger::run),
-        /// Record where objects have been, and print, export or erase their tracks
+        /// Record where objects have been, and print, search, export or erase their tracks
         #[command(subcommand, after_help = history::HISTORY_HELP)]
         History(Box<history::HistoryCommand>) => call(history::run),
         /// Show an object's home group, replicas and holders

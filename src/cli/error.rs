@@ -42,6 +42,12 @@ pub(super) enum CliError {
     /// A part of the request cannot be sent.
     #[error("{what} cannot be part of a request: {reason}")]
     InvalidRequest { what: &'static str, reason: String },
+    /// A flag's value does not fit the other flags or the present time.
+    #[error("{flag} {reason}")]
+    BadFlag { flag: &'static str, reason: String },
+    /// A signal has ended `nomad history export`.
+    #[error("the export was interrupted; its file is as it was before")]
+    ExportInterrupted,
     /// The connection to the node failed.
     #[error("no response from the node at {url}: {reason}; check that it runs there")]
     Connection { url: RestBase, reason: String },
@@ -86,6 +92,12 @@ pub(super) enum CliError {
     /// Some of several objects were not found; each has already been reported.
     #[error("{missing} of {count} objects are not there")]
     SomeMissing { missing: usize, count: usize },
+    /// Some of several objects do not meet `--if`; each has already been reported.
+    #[error("{unmatched} of {count} objects are not there or do not meet the condition")]
+    SomeUnmatched { unmatched: usize, count: usize },
+    /// No object with a prefix meets `--if`.
+    #[error("no object whose id begins with {prefix:?} meets the condition")]
+    NoneMatching { prefix: String },
     /// A prefix matches no object.
     #[error("there is no object whose id begins with {prefix:?}")]
     NoneSelected { prefix: String },
@@ -236,6 +248,7 @@ impl CliError {
     pub(super) fn exit_code(&self) -> ExitCode {
         ExitCode::from(match self {
             Self::BadUrl(_)
+            | Self::BadFlag { .. }
             | Self::CaptureWithoutLimit
             | Self::VersionWithMultipleIds
             | Self::NoValue
@@ -247,6 +260,8 @@ impl CliError {
             | Self::Config(_) => USAGE,
             Self::Security(error) if error.is_usage() => USAGE,
             Self::SomeMissing { .. }
+            | Self::SomeUnmatched { .. }
+            | Self::NoneMatching { .. }
             | Self::NoneSelected { .. }
             | Self::NoObject { .. }
             | Self::NotFound { .. } => PRECONDITION_FAILED,
@@ -295,6 +310,11 @@ impl CliError {
     /// Whether the node returned 404.
     pub(super) fn is_not_found(&self) -> bool {
         matches!(self, Self::Refused { refused, .. } if refused.status == StatusCode::NOT_FOUND)
+    }
+
+    /// Whether the node returned 412.
+    pub(super) fn is_precondition_failed(&self) -> bool {
+        matches!(self, Self::Refused { refused, .. } if refused.status == StatusCode::PRECONDITION_FAILED)
     }
 
     /// Whether the reader of the output has gone, which is not a failure: `nomad trace | head -1`.

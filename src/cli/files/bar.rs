@@ -13,7 +13,7 @@ const INTERVAL: Duration = Duration::from_millis(100);
 const WIDTH: usize = 24;
 const ERASE_LINE: &str = "\r\x1b[K";
 
-pub(super) struct Bar {
+pub(crate) struct Bar {
     /// `None` on a terminal.
     lines: Option<Progress>,
     /// Such as `objects exported`.

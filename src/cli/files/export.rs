@@ -1,24 +1,17 @@
 //! `nomad export`: lists the network's objects, reads them in batches and writes them in the order
 //! of their ids.
 
-use std::{
-    fs::{self, Permissions},
-    io::{self, Write, stdout},
-    os::unix::fs::PermissionsExt as _,
-    path::Path,
-    pin::pin,
-};
+use std::{io::Write, pin::pin};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use flate2::{Compression, write::GzEncoder};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::{
-    FileError, Format,
+    Format,
     args::ExportArgs,
     bar::Bar,
     batch::{BATCHES_MAX, Batches},
-    is_gzip_name,
+    destination,
     record::Record,
     writer::Writer,
 };
@@ -27,7 +20,6 @@ use crate::{
     error::CliError,
     format::{pluralize, print_status},
     list::{ObjectsPage, Scope, count_segments, mention_segments},
-    output::FileMark,
     snapshot::{
         self, ListedObject, READS_MAX, SavedObject,
         listing::{list, split},
@@ -42,51 +34,10 @@ use nomad_core::{
 
 /// After a failure, an output file is as it was before.
 pub(crate) async fn export(client: &ApiClient, args: &ExportArgs) -> Result<(), CliError> {
-    let count = match args.file.as_deref().filter(|path| path.as_os_str() != "-") {
-        Some(path) => to_file(client, args, path).await.map_err(|error| match error {
-            CliError::Output(source) => {
-                FileError::Write { path: path.display().to_string(), source }.into()
-            }
-            error => error,
-        }),
-        None => {
-            let mark = FileMark::of(stdout());
-            let written = write_all(client, args, stdout()).await;
-            // What the output still buffers must not follow the roll-back.
-            let _ = stdout().flush();
-            if written.as_ref().is_err_and(|error| !error.is_broken_pipe())
-                && !matches!(mark.map(FileMark::roll_back), Some(Ok(())))
-            {
-                print_status("the output is incomplete");
-            }
-            written
-        }
-    }?;
+    let file = destination::file(args.file.as_deref());
+    let count = destination::write(file, async |into| write_all(client, args, into).await).await?;
     print_status(&format!("{} exported", pluralize(count, "object")));
     Ok(())
-}
-
-/// Writes a temporary file beside `path`, and renames it once it is complete.
-async fn to_file(client: &ApiClient, args: &ExportArgs, path: &Path) -> Result<u64, CliError> {
-    let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
-    let permissions = match fs::metadata(&path) {
-        Ok(existing) if existing.is_file() => existing.permissions(),
-        Ok(_) => Err(io::Error::other("it is not a regular file; use standard output"))?,
-        Err(_) => Permissions::from_mode(0o666),
-    };
-    let directory = path.parent().unwrap_or(&path);
-    let mut builder = tempfile::Builder::new();
-    let file = builder.prefix(".nomad-export-").permissions(permissions).tempfile_in(directory)?;
-    let count = if args.file.as_deref().is_some_and(is_gzip_name) {
-        let mut compressed = GzEncoder::new(file.as_file(), Compression::default());
-        let count = write_all(client, args, &mut compressed).await?;
-        compressed.finish().map(|_| count)?
-    } else {
-        write_all(client, args, file.as_file()).await?
-    };
-    file.as_file().sync_all()?;
-    file.persist(&path).map_err(|error| error.error)?;
-    Ok(count)
 }
 
 async fn write_all(

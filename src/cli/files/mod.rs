@@ -11,6 +11,7 @@ mod csv_header;
 mod csv_reader;
 mod csv_records;
 mod csv_writer;
+pub(crate) mod destination;
 mod distributor;
 mod export;
 mod import;
@@ -39,9 +40,11 @@ use clap::ValueEnum;
 
 pub(super) use self::{
     args::{EXPORT_HELP, ExportArgs, IMPORT_HELP, ImportArgs},
+    bar::Bar,
     cell::of_text as csv_text,
     export::export,
     import::import,
+    times::zone as time_zone,
 };
 use super::format::pluralize;
 use nomad_core::model::truncate::truncate;

@@ -12,7 +12,7 @@ use nomad_core::{
 
 const FORMS: &str = "must be Unix seconds or milliseconds, or a time such as 2026-05-17T09:30:00Z";
 
-pub(super) fn zone(text: &str) -> Result<TimeZone, &'static str> {
+pub(crate) fn zone(text: &str) -> Result<TimeZone, &'static str> {
     DateTimeParser::new()
         .parse_time_zone(text)
         .map_err(|_| "give a name such as Europe/Berlin or UTC, or an offset such as +02:00")

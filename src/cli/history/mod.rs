@@ -1,17 +1,25 @@
-//! `nomad history`: manages history rules, and prints and erases tracks.
+//! `nomad history`: manages history rules, and prints, searches, exports and erases tracks.
 
+mod day_totals;
+mod export;
 mod purge;
+mod range;
+mod search;
+mod table;
 mod track_writer;
-
-use std::time::Duration;
+mod trips;
+mod visits;
 
 use clap::{Args, Subcommand};
 use http::Method;
 use serde_json::json;
 
-use self::track_writer::{TrackFormat, TrackWriter};
+use self::{
+    range::Time,
+    track_writer::{TrackFormat, TrackWriter},
+};
 use super::{
-    args::{ConnectionArgs, ShowArgs, duration},
+    args::{ConnectionArgs, ShowArgs},
     client::{ApiClient, CliRequest, encode},
     commands::{run_and_print, with_client},
     error::CliError,
@@ -22,11 +30,7 @@ use super::{
     world::WorldJson,
 };
 use nomad_client::operator::{HistoryErasure, HistoryPage, HistoryRule, HistoryRuleList};
-use nomad_core::{
-    model::{date_time::parse_unix_ms, time::UnixMs},
-    world::Geometry,
-};
-use nomad_ports::{Clock as _, SystemClock};
+use nomad_core::world::Geometry;
 
 pub(super) const HISTORY_HELP: &str = "\
 Examples:
@@ -34,6 +38,9 @@ Examples:
   nomad history show van:7                                 the last 24 hours
   nomad history show van:7 --at 2026-05-17T09:30:00+02:00  where it was then
   nomad history show van:7 --from 7d --output gpx > van-7.gpx
+  nomad history trips --prefix van: --by-day               today's distance of each van
+  nomad history visits --prefix van: --fences depot:
+  nomad history export --prefix van: fleet.parquet
   nomad history erase van:7 --from 3h --to 1h
   nomad history purge
   nomad history rules
@@ -41,7 +48,7 @@ Examples:
 
 A TIME is one with an offset as above, a date (its start in UTC), Unix milliseconds, or an age such as 90m.
 erase refuses a time before 1973 other than 0, such as one in seconds, and show warns of it.
-With security, show needs the grant history:ID, and erase also delete:ID. record, purge and stop need admin.";
+With security, reading needs the grant history:ID, and erase also delete:ID. record, purge and stop need admin.";
 
 const PATH: &str = "/nomad/v1/history";
 
@@ -54,6 +61,15 @@ pub(super) enum HistoryCommand {
     /// Print or export an object's track, or its position at a time
     #[command(after_help = HISTORY_HELP)]
     Show(TrackArgs),
+    /// Divide tracks into trips, stops and gaps, or total them by day
+    #[command(after_help = trips::TRIPS_HELP)]
+    Trips(trips::TripsArgs),
+    /// Find the past visits to fences or to an area, or total them by fence
+    #[command(after_help = visits::VISITS_HELP)]
+    Visits(visits::VisitsArgs),
+    /// Write the tracks of all objects with a prefix as GeoParquet or CSV
+    #[command(after_help = export::EXPORT_HELP)]
+    Export(export::ExportArgs),
     /// Erase an object's positions
     #[command(after_help = HISTORY_HELP)]
     Erase(EraseArgs),
@@ -142,30 +158,6 @@ pub(super) struct StopArgs {
     connection: ConnectionArgs,
 }
 
-#[derive(Debug, Clone, Copy)]
-enum Time {
-    At(UnixMs),
-    Ago(Duration),
-}
-
-impl Time {
-    fn parse(text: &str) -> Result<Self, &'static str> {
-        let time = parse_unix_ms(text).map(Self::At).or_else(|| duration(text).ok().map(Self::Ago));
-        time.ok_or(
-            "give a time such as 2026-05-17T09:30:00Z, a date, Unix milliseconds, or an age such as 90m",
-        )
-    }
-
-    fn unix_ms(self) -> String {
-        match self {
-            Self::At(time) => time.0.to_string(),
-            Self::Ago(age) => {
-                u128::from(SystemClock::new().wall().0).saturating_sub(age.as_millis()).to_string()
-            }
-        }
-    }
-}
-
 pub(super) fn run(command: Box<HistoryCommand>) -> Result<(), CliError> {
     match *command {
         HistoryCommand::Record(args) => {
@@ -173,6 +165,15 @@ pub(super) fn run(command: Box<HistoryCommand>) -> Result<(), CliError> {
         }
         HistoryCommand::Show(args) => {
             with_client(&args.connection, async |client| show(&client, &args).await)
+        }
+        HistoryCommand::Trips(args) => {
+            with_client(&args.search.connection, async |client| trips::run(&client, &args).await)
+        }
+        HistoryCommand::Visits(args) => {
+            with_client(&args.search.connection, async |client| visits::run(&client, &args).await)
+        }
+        HistoryCommand::Export(args) => {
+            with_client(&args.connection, async |client| export::run(&client, &args).await)
         }
         HistoryCommand::Erase(args) => {
             run_and_print(&args.connection, async |client| erase(&client, &args).await)

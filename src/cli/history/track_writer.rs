@@ -32,9 +32,10 @@ pub(super) enum TrackFormat {
     Gpx,
 }
 
-pub(super) struct TrackWriter<'a> {
+pub(super) struct TrackWriter {
     format: TrackFormat,
-    id: &'a str,
+    /// In CSV, it may change between pages.
+    pub id: String,
     /// What precedes the first position, until it is written.
     header: String,
     /// Whether GeoJSON is cut at the antimeridian.
@@ -47,10 +48,10 @@ pub(super) struct TrackWriter<'a> {
     omitted_fields: BTreeSet<String>,
 }
 
-impl<'a> TrackWriter<'a> {
+impl TrackWriter {
     pub fn new(
         format: TrackFormat,
-        id: &'a str,
+        id: &str,
         is_earth: bool,
         columns: Vec<String>,
     ) -> Result<Self, CliError> {
@@ -77,7 +78,7 @@ impl<'a> TrackWriter<'a> {
         };
         Ok(Self {
             format,
-            id,
+            id: id.to_owned(),
             header,
             is_cut: false,
             samples: Vec::new(),
@@ -117,7 +118,7 @@ impl<'a> TrackWriter<'a> {
                 let cells = String::from_iter(self.columns.iter().map(cell));
                 let names = fields.iter().map(|(name, _)| format::one_line(name));
                 self.omitted_fields.extend(names.filter(|name| !self.columns.contains(name)));
-                format!("{},{time},{x},{y},{height},{detail}{cells}\r\n", csv_text(self.id))
+                format!("{},{time},{x},{y},{height},{detail}{cells}\r\n", csv_text(&self.id))
             }
             TrackFormat::Gpx => {
                 let height = z.map(|z| format!("<ele>{z}</ele>")).unwrap_or_default();
@@ -137,7 +138,7 @@ impl<'a> TrackWriter<'a> {
         match self.format {
             TrackFormat::Gpx => "</trkseg></trk>\n</gpx>\n".to_owned(),
             TrackFormat::Geojson => {
-                format!("{}\n", track_feature(self.id, &self.samples, &self.fields, self.is_cut))
+                format!("{}\n", track_feature(&self.id, &self.samples, &self.fields, self.is_cut))
             }
             TrackFormat::Text | TrackFormat::Json | TrackFormat::Csv => String::new(),
         }

@@ -66,7 +66,7 @@ pub(super) async fn intersects(
     run(client, &args.spatial, request).await
 }
 
-fn in_area(path: &str, action: &str, area: &AreaArgs) -> Result<CliRequest, CliError> {
+pub(super) fn in_area(path: &str, action: &str, area: &AreaArgs) -> Result<CliRequest, CliError> {
     match (&area.polygon, &area.geojson) {
         (Some(file), _) => area_file::post_polygon(path, action, file),
         (None, Some(file)) => area_file::post_geojson(path, action, file, area.long_sides),

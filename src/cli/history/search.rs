@@ -1,0 +1,166 @@
+//! What the searches in the history share: their flags and their pages.
+
+use std::marker::PhantomData;
+
+use clap::{Args, builder::NonEmptyStringValueParser};
+use jiff::tz::TimeZone;
+use serde::{Deserialize, de::DeserializeOwned};
+
+use super::{
+    range::{Range, Time, now_ms},
+    table::{Row, Table, TableFormat},
+};
+use crate::{
+    args::ConnectionArgs,
+    client::{ApiClient, CliRequest},
+    error::CliError,
+    files::time_zone,
+    format::{one_line, print_status},
+    snapshot::send_with_retry,
+    world::WorldJson,
+};
+use nomad_core::history::search::ITEMS_MAX;
+
+#[derive(Debug, Args)]
+pub(super) struct SearchArgs {
+    /// The object's id
+    #[arg(required_unless_present = "prefix", value_parser = NonEmptyStringValueParser::new())]
+    id: Option<String>,
+    /// All objects with this id prefix instead, deleted ones included
+    #[arg(long, conflicts_with = "id", value_parser = NonEmptyStringValueParser::new())]
+    prefix: Option<String>,
+    /// The first time, at most 32 days before the last [default: 24 hours before the last]
+    #[arg(long, value_name = "TIME", value_parser = Time::parse)]
+    from: Option<Time>,
+    /// The last time [default: now]
+    #[arg(long, value_name = "TIME", value_parser = Time::parse)]
+    to: Option<Time>,
+    /// The zone of dates, days and printed times, such as Europe/Berlin or +02:00
+    #[arg(long, value_name = "ZONE", default_value = "UTC", value_parser = time_zone, allow_hyphen_values = true)]
+    pub time_zone: TimeZone,
+    /// Skip the positions whose field accuracy is above this [default on Earth: 100 metres]
+    #[arg(long, value_name = "DISTANCE", allow_negative_numbers = true)]
+    max_accuracy: Option<f64>,
+    /// Skip up to three positions that jump away and back above this speed [default on Earth: 70 metres a second]
+    #[arg(long, value_name = "SPEED", allow_negative_numbers = true)]
+    spike_speed: Option<f64>,
+    /// Print at most this many items [default: all]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    limit: Option<u32>,
+    /// Output format
+    #[arg(long, value_enum, default_value_t)]
+    output: TableFormat,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
+
+impl SearchArgs {
+    pub fn subjects(&self) -> [(&'static str, Option<String>); 2] {
+        [("id", self.id.clone()), ("prefix", self.prefix.clone())]
+    }
+
+    pub fn cleaning(&self) -> [(&'static str, Option<String>); 2] {
+        [
+            ("maxAccuracy", self.max_accuracy.map(|it| it.to_string())),
+            ("spikeSpeed", self.spike_speed.map(|it| it.to_string())),
+        ]
+    }
+
+    pub fn range(&self, now_ms: u64) -> Result<Range, CliError> {
+        // An age is measured on this machine's clock, so the end is too. Otherwise 32d would be too long.
+        let end = matches!(self.from, Some(Time::Ago(_))).then_some(Time::Ago(Default::default()));
+        Range::new(self.from, self.to.or(end), now_ms, &self.time_zone)
+    }
+
+    /// Adds the subjects and the range to a request.
+    pub fn select(&self, request: CliRequest) -> Result<CliRequest, CliError> {
+        Ok(between(request.query(self.subjects()), self.range(now_ms())?))
+    }
+
+    pub async fn table<R: Row>(&self, client: &ApiClient) -> Result<Table<R>, CliError> {
+        let geometry = WorldJson::fetch(client).await?.to_world().geometry;
+        Ok(Table::new(self.output, geometry, self.time_zone.clone()))
+    }
+
+    /// Prints the items of a search, up to `--limit`.
+    pub async fn print<R: Row + DeserializeOwned>(
+        &self,
+        client: &ApiClient,
+        request: CliRequest,
+    ) -> Result<(), CliError> {
+        let mut pages = Pages::<R>::new(client, self.select(request)?);
+        let mut table = self.table(client).await?;
+        let mut left = self.limit.map_or(usize::MAX, |limit| limit as usize);
+        // Only one more item proves that there are more.
+        pages.limit = left.saturating_add(1).min(ITEMS_MAX);
+        while let Some(items) = pages.next().await? {
+            items.iter().take(left).try_for_each(|item| table.add(item))?;
+            if items.len() > left {
+                table.finish()?;
+                print_status("there are more items; a higher --limit, or none, shows them");
+                return Ok(());
+            }
+            left -= items.len();
+        }
+        table.finish()
+    }
+}
+
+pub(super) fn between(request: CliRequest, Range { from, to }: Range) -> CliRequest {
+    request.query([("from", from.map(|ms| ms.to_string())), ("to", to.map(|ms| ms.to_string()))])
+}
+
+#[derive(Deserialize)]
+struct Page<T> {
+    items: Vec<T>,
+    next: Option<String>,
+    #[serde(default)]
+    warnings: Vec<String>,
+}
+
+/// The pages of a search, of which one is in memory at a time.
+pub(super) struct Pages<'a, T> {
+    client: &'a ApiClient,
+    /// `None` after the last page.
+    request: Option<CliRequest>,
+    cursor: Option<String>,
+    limit: usize,
+    item: PhantomData<T>,
+}
+
+impl<'a, T: DeserializeOwned> Pages<'a, T> {
+    pub fn new(client: &'a ApiClient, request: CliRequest) -> Self {
+        Self { client, request: Some(request), cursor: None, limit: ITEMS_MAX, item: PhantomData }
+    }
+
+    /// A page may be empty although another follows.
+    pub async fn next(&mut self) -> Result<Option<Vec<T>>, CliError> {
+        let Some(request) = self.request.take() else { return Ok(None) };
+        let is_first = self.cursor.is_none();
+        let parameters = [("limit", Some(self.limit.to_string())), ("cursor", self.cursor.take())];
+        let response = send_with_retry(self.client, || request.clone().query(parameters)).await;
+        let Page { items, next, warnings } = response.map_err(with_flag)?.json()?;
+        // Each page repeats them.
+        for warning in warnings.iter().filter(|_| is_first) {
+            print_status(&format!("warning: {}", one_line(warning)));
+        }
+        self.request = next.is_some().then_some(request);
+        self.cursor = next;
+        Ok(Some(items))
+    }
+}
+
+/// Names the flag of a refused parameter.
+fn with_flag(error: CliError) -> CliError {
+    let CliError::Refused { what, refused, hint } = error else { return error };
+    let hint = match refused.field.as_deref() {
+        Some("stopMs") => "; its flag is --stop",
+        Some("stopRadius") => "; its flag is --stop-radius",
+        Some("gapMs") => "; its flag is --gap",
+        Some("maxAccuracy") => "; its flag is --max-accuracy",
+        Some("spikeSpeed") => "; its flag is --spike-speed",
+        Some("exitBuffer") => "; its flag is --exit-buffer",
+        _ => hint,
+    };
+    CliError::Refused { what, refused, hint }
+}
