@@ -7,6 +7,7 @@ use super::{
     args::{ConnectionArgs, Output, version},
     client::{ApiClient, CliRequest},
     error::CliError,
+    filter::IfArgs,
     objects::{format_result, path, quoted},
     selection::{Selection, SelectionArgs},
 };
@@ -17,10 +18,12 @@ Examples:
   nomad delete item:99 --if-version \"$VERSION\"
   nomad delete item:1 item:2 item:3
   nomad delete --prefix item: --yes
+  nomad delete --prefix order: --if \"state = 'delivered'\"
   nomad delete --prefix item: --group group-5kAXWHr5
 
 Asks for confirmation before deleting several objects, unless --yes is given. --prefix covers all groups,
-and deletes nothing if one of them does not answer.";
+and deletes nothing if one of them does not answer. With --if, it selects the objects that meet the
+condition, and checks each again as it deletes it.";
 
 /// `nomad delete`.
 #[derive(Debug, Args)]
@@ -30,6 +33,8 @@ pub(super) struct DeleteArgs {
     /// Delete a single object only if it has this version
     #[arg(long, value_name = "VERSION", value_parser = version, conflicts_with = "prefix")]
     pub if_version: Option<String>,
+    #[command(flatten)]
+    pub condition: IfArgs,
     /// Delete multiple objects without asking for confirmation
     #[arg(long)]
     pub yes: bool,
@@ -49,7 +54,7 @@ pub(super) async fn delete(
     if args.if_version.is_some() && args.which.ids.len() > 1 {
         return Err(CliError::VersionWithMultipleIds);
     }
-    let selection = Selection::of(client, &args.which).await?;
+    let selection = Selection::of(client, &args.which, args.condition.text.clone()).await?;
     if !args.yes {
         selection.confirm_deletion()?;
     }
@@ -57,7 +62,8 @@ pub(super) async fn delete(
 }
 
 async fn delete_one(client: &ApiClient, args: &DeleteArgs, id: &str) -> Result<Vec<u8>, CliError> {
-    let mut request = CliRequest::new(Method::DELETE, path(id), format!("delete {id:?}"));
+    let mut request = CliRequest::new(Method::DELETE, path(id), format!("delete {id:?}"))
+        .query([args.condition.parameter()]);
     if let Some(version) = &args.if_version {
         request = request.header(header::IF_MATCH, quoted(version)?);
     }

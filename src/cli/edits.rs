@@ -11,6 +11,7 @@ use super::{
     client::{ApiClient, CliRequest},
     commands::run_and_print,
     error::CliError,
+    filter::IfArgs,
     objects::{check, format_result, path, pretty, quoted, result_document, value, with_expiry},
     transaction_operation::ShortForm,
 };
@@ -30,6 +31,7 @@ pub(super) const PATCH_HELP: &str = "\
 Examples:
   nomad patch player:3 '{\"hp\":9,\"shield\":null}'
   nomad patch player:3 --file changes.json --if-version \"$VERSION\"
+  nomad patch courier:7 '{\"state\":\"busy\"}' --if \"state = 'free'\"
 
 Members of the patch are set, null removes one, and all others stay. The write is safe. If there is no such
 object or its value is not JSON, the exit code is 3. Without --ttl or --expires the expiry stays.";
@@ -56,6 +58,8 @@ pub(super) struct EditArgs {
     /// Change the object only if it has this version
     #[arg(long, value_name = "VERSION", value_parser = version)]
     pub if_version: Option<String>,
+    #[command(flatten)]
+    pub condition: IfArgs,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
@@ -153,7 +157,7 @@ fn request(
     verb: &str,
 ) -> Result<CliRequest, CliError> {
     let request = CliRequest::new(method, path(&edit.id) + suffix, format!("{verb} {:?}", edit.id));
-    let request = with_expiry(request, edit.ttl, edit.expires);
+    let request = with_expiry(request.query([edit.condition.parameter()]), edit.ttl, edit.expires);
     Ok(match &edit.if_version {
         Some(version) => request.header(header::IF_MATCH, quoted(version)?),
         None => request,

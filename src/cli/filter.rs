@@ -1,4 +1,4 @@
-//! The flags `--where` and `--order-by`. They are parsed here too, so that an error can point at its column.
+//! The flags `--where`, `--if` and `--order-by`. They are parsed here too, so that an error can point at its column.
 
 use std::str::FromStr;
 
@@ -18,6 +18,13 @@ pub(crate) struct WhereArgs {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct IfArgs {
+    /// Only if the object's JSON value meets this condition, such as "state = 'free'"; otherwise the exit code is 3
+    #[arg(id = "if", long, value_name = "CONDITION", allow_hyphen_values = true, value_parser = checked::<Filter>)]
+    pub text: Option<String>,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct OrderArgs {
     /// Only the first objects by a member of their JSON value: score, or 'score DESC'; examines all
     #[arg(id = "order_by", long = "order-by", value_name = "MEMBER", allow_hyphen_values = true, value_parser = checked::<Order>)]
@@ -34,13 +41,19 @@ impl WhereArgs {
     }
 }
 
+impl IfArgs {
+    pub fn parameter(&self) -> (&'static str, Option<String>) {
+        ("if", self.text.clone())
+    }
+}
+
 impl OrderArgs {
     pub fn parameter(&self) -> (&'static str, Option<String>) {
         ("orderBy", self.text.clone())
     }
 }
 
-fn checked<T: FromStr<Err = FilterError>>(text: &str) -> Result<String, String> {
+pub(crate) fn checked<T: FromStr<Err = FilterError>>(text: &str) -> Result<String, String> {
     let Err(error) = text.parse::<T>() else { return Ok(text.to_owned()) };
     let skipped = error.column.saturating_sub(40);
     let part = |skip, take| one_line(&String::from_iter(text.chars().skip(skip).take(take)));

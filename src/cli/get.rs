@@ -70,7 +70,7 @@ pub(super) async fn get(
     args: &GetArgs,
     write: impl Fn(&[u8]) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
-    let selection = Selection::of(client, &args.which).await?;
+    let selection = Selection::of(client, &args.which, None).await?;
     selection.each("read", async |id| get_one(client, args, id).await, write).await
 }
 

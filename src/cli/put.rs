@@ -10,6 +10,7 @@ use super::{
     client::{ApiClient, CliRequest},
     commands::run_and_print,
     error::CliError,
+    filter::IfArgs,
     objects::{
         MODE, POSITION, check, format_result, header_value, path, quoted, value, with_expiry,
     },
@@ -24,8 +25,9 @@ Examples:
   nomad put player:3 ada --at 0.5,0.25
   nomad put cafe:1 Zoë --lon -0.12 --lat 51.5
   date | nomad put now --replace
+  nomad put lock:1 '{\"owner\":\"ada\"}' --if \"owner = 'nobody'\"
 
-Fails if the object exists, unless --replace is given. Put values that begin with a dash
+Fails if the object exists, unless --replace or --if is given. Put values that begin with a dash
 after --, as in: nomad put item:1 -- --value";
 
 pub(super) const UPDATE_HELP: &str = "\
@@ -65,6 +67,8 @@ pub(super) struct ContentArgs {
     /// When the write is acknowledged [default: safe; for put --replace, the node's setting]
     #[arg(long, value_parser = storage_mode())]
     pub mode: Option<StorageMode>,
+    #[command(flatten)]
+    pub condition: IfArgs,
 }
 
 /// `nomad put`.
@@ -109,7 +113,8 @@ pub(super) fn run_put(args: PutArgs) -> Result<(), CliError> {
 
 pub(super) async fn put(client: &ApiClient, args: &PutArgs) -> Result<Vec<u8>, CliError> {
     let request = write(&args.content, "put")?;
-    if args.replace {
+    // Only an existing object meets a condition.
+    if args.replace || args.content.condition.text.is_some() {
         let response = client.send(request).await?;
         let what =
             if response.headers.contains_key(header::LOCATION) { "created" } else { "replaced" };
@@ -130,6 +135,7 @@ pub(super) fn run_update(args: UpdateArgs) -> Result<(), CliError> {
 pub(super) async fn update(client: &ApiClient, args: &UpdateArgs) -> Result<Vec<u8>, CliError> {
     let (condition, hint) = match &args.if_version {
         Some(version) => (quoted(version)?, ""),
+        None if args.content.condition.text.is_some() => (HeaderValue::from_static("*"), ""),
         None => (HeaderValue::from_static("*"), "; nomad put creates it"),
     };
     let request = write(&args.content, "update")?.header(header::IF_MATCH, condition);
@@ -140,7 +146,9 @@ pub(super) async fn update(client: &ApiClient, args: &UpdateArgs) -> Result<Vec<
 fn write(content: &ContentArgs, verb: &str) -> Result<CliRequest, CliError> {
     let what = format!("{verb} {:?}", content.id);
     let body = value(content.value.as_deref(), content.file.as_deref())?;
-    let request = CliRequest::new(Method::PUT, path(&content.id), what).body(body);
+    let request = CliRequest::new(Method::PUT, path(&content.id), what)
+        .query([content.condition.parameter()])
+        .body(body);
     let mut request = with_expiry(request, content.ttl, content.expires);
     if let Some(at) = content.lon_lat.or_spot(content.at.as_ref()) {
         request = request.header(POSITION, header_value(&at.to_string())?);

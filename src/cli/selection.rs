@@ -42,6 +42,8 @@ pub(super) struct Selection {
     ids: Vec<String>,
     /// The prefix, if the ids were selected by one.
     prefix: Option<String>,
+    /// Whether the command applies only to the objects that meet a condition.
+    is_conditional: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -59,20 +61,27 @@ pub(super) fn is_confirmed(message: &str) -> Result<bool, CliError> {
 }
 
 impl Selection {
-    /// Resolves the arguments to a list of ids.
-    pub(super) async fn of(client: &ApiClient, args: &SelectionArgs) -> Result<Self, CliError> {
+    /// Resolves the arguments to a list of ids. A prefix selects only the objects that meet `condition`.
+    pub(super) async fn of(
+        client: &ApiClient,
+        args: &SelectionArgs,
+        condition: Option<String>,
+    ) -> Result<Self, CliError> {
+        let is_conditional = condition.is_some();
         let Some(prefix) = args.prefix.clone() else {
-            return Ok(Self { ids: args.ids.clone(), prefix: None });
+            return Ok(Self { ids: args.ids.clone(), prefix: None, is_conditional });
         };
         let scope = Scope::network_or(args.group.as_deref());
+        let request = scope.request(&prefix).query([("where", condition)]);
         let Found { items: found, has_more, .. } =
-            list::find::<ListedId>(client, &scope.request(&prefix), SELECTED_MAX).await?;
+            list::find::<ListedId>(client, &request, SELECTED_MAX).await?;
         match found.len() {
+            0 if is_conditional => Err(CliError::NoneMatching { prefix }),
             0 => Err(CliError::NoneSelected { prefix }),
             _ if has_more => Err(CliError::TooManySelected { prefix, max: SELECTED_MAX }),
             _ => {
                 let ids = found.into_iter().map(|listed| listed.id).collect();
-                Ok(Self { ids, prefix: Some(prefix) })
+                Ok(Self { ids, prefix: Some(prefix), is_conditional })
             }
         }
     }
@@ -80,18 +89,24 @@ impl Selection {
     /// Asks for confirmation, unless a single object was given by id.
     pub(super) fn confirm_deletion(&self) -> Result<(), CliError> {
         let count = self.ids.len();
+        let condition = if self.is_conditional { " that meet the condition" } else { "" };
         let message = match &self.prefix {
             None if count == 1 => return Ok(()),
+            None if self.is_conditional => {
+                format!("delete those of these {count} objects{condition}?")
+            }
             None => format!("delete these {count} objects?"),
             Some(prefix) => {
-                format!("delete the objects whose ids begin with {prefix:?}, {count} of them?")
+                format!(
+                    "delete the objects{condition} whose ids begin with {prefix:?}, {count} of them?"
+                )
             }
         };
         if is_confirmed(&message)? { Ok(()) } else { Err(CliError::NotConfirmed) }
     }
 
-    /// Runs `work` on each object and writes the results in order. One missing object among several
-    /// does not stop the others. `verb` names the work in progress lines.
+    /// Runs `work` on each object and writes the results in order. One missing or unmatched object
+    /// among several does not stop the others. `verb` names the work in progress lines.
     pub(super) async fn each(
         &self,
         verb: &'static str,
@@ -101,19 +116,26 @@ impl Selection {
         let (mut missing, count) = (0, self.ids.len());
         let mut results = stream::iter(&self.ids).map(|id| work(id)).buffered(CONCURRENCY);
         let mut progress = Progress::new(verb, Some(count));
+        let is_skipped = |error: &CliError| {
+            error.is_not_found() || self.is_conditional && error.is_precondition_failed()
+        };
         while let Some(result) = results.next().await {
             progress.add(1);
             match result {
                 Ok(bytes) => write(&bytes)?,
-                // Deleted since it was listed.
-                Err(error) if error.is_not_found() && self.prefix.is_some() => {}
-                Err(error) if error.is_not_found() && count > 1 => {
+                // Deleted or changed since it was listed.
+                Err(error) if is_skipped(&error) && self.prefix.is_some() => {}
+                Err(error) if is_skipped(&error) && count > 1 => {
                     print_status(&error.to_string());
                     missing += 1;
                 }
                 Err(error) => return Err(error),
             }
         }
-        if missing > 0 { Err(CliError::SomeMissing { missing, count }) } else { Ok(()) }
+        match missing {
+            0 => Ok(()),
+            unmatched if self.is_conditional => Err(CliError::SomeUnmatched { unmatched, count }),
+            _ => Err(CliError::SomeMissing { missing, count }),
+        }
     }
 }

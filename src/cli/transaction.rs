@@ -30,6 +30,7 @@ const EXAMPLES: &str = "\
 Examples:
   nomad txn 'increment gold:ada -30 min=0' 'increment gold:bob 30' 'put sword:7 ada'
   nomad txn 'get gold:ada' 'get gold:bob'            a consistent read
+  nomad txn \"check courier:7 if state = 'free'\" 'patch courier:7 {\"state\":\"busy\"}' 'delete offer:3'
   nomad txn --file trade.json
   echo '{\"operations\":[{\"delete\":{\"id\":\"bid:1\",\"mustExist\":true}}]}' | nomad txn
 

@@ -3,8 +3,8 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::json;
 
-use super::edits;
-use nomad_core::model::object::Version;
+use super::{edits, filter::checked};
+use nomad_core::{filter::Filter, model::object::Version};
 
 /// One kind of operation.
 pub(super) struct ShortForm {
@@ -21,7 +21,7 @@ pub(super) struct ShortForm {
 const PLAIN_FORMS: [ShortForm; 4] = [
     ShortForm { usage: "get ID", note: "", past_tense: "read", parse: only_id },
     ShortForm {
-        usage: "check ID VERSION|absent|present",
+        usage: "check ID VERSION|absent|present|if CONDITION",
         note: "",
         past_tense: "checked",
         parse: check,
@@ -58,6 +58,9 @@ fn only_id(id: &str, rest: &str) -> Option<Result<String, String>> {
 }
 
 fn check(id: &str, condition: &str) -> Option<Result<String, String>> {
+    if let ("if" | "--if", filter) = first_word(condition) {
+        return Some(checked::<Filter>(filter).map(|it| json!({ "id": id, "if": it }).to_string()));
+    }
     let members = match condition.trim() {
         "absent" => json!({ "id": id, "mustNotExist": true }),
         "present" => json!({ "id": id, "mustExist": true }),
@@ -92,6 +95,7 @@ mod tests {
             ("delete a", json!({ "delete": { "id": "a" } })),
             ("check a absent", json!({ "check": { "id": "a", "mustNotExist": true } })),
             (&format!("check a {version}"), json!({ "check": { "id": "a", "version": version } })),
+            ("check a if b = 'c d'", json!({ "check": { "id": "a", "if": "b = 'c d'" } })),
             ("put a x y ", json!({ "put": { "id": "a", "value": STANDARD.encode("x y ") } })),
             ("touch a 0", json!({ "touch": { "id": "a", "ttl": 0 } })),
             (r#"patch a" {"b": 1}"#, json!({ "patch": { "id": "a\"", "patch": { "b": 1 } } })),
@@ -112,6 +116,7 @@ mod tests {
             ("move a 1,1", "get ID"),
             ("get a b", "get ID"),
             ("check a", "absent|present"),
+            ("check a if b =", "^"),
             ("increment a 1 2", "twice"),
             ("increment a minimum=0", "minimum"),
             ("increment a 1.5", "integer"),
