@@ -60,6 +60,7 @@ mod trace;
 mod transaction;
 mod transaction_operation;
 mod trigger;
+mod trigger_event;
 mod watch;
 mod world;
 

@@ -4,7 +4,8 @@ use std::{collections::BTreeSet, fmt::Write as _, path::PathBuf, time::Duration}
 
 use clap::{Args, Subcommand};
 use http::Method;
-use serde_json::json;
+use serde::Deserialize;
+use serde_json::{Map, Value, json, value::RawValue};
 
 use super::{
     args::{ConnectionArgs, Output, ShowArgs, duration},
@@ -12,14 +13,12 @@ use super::{
     commands::{run_and_print, with_client},
     error::CliError,
     filter::WhereArgs,
-    format::{self, columns, one_line, pluralize, print_status, time},
+    format::{self, columns, one_line, pluralize, print_status},
     objects::pretty,
     output,
+    trigger_event::Event,
 };
-use nomad_client::{
-    operator::{InvalidFence, NewTrigger, StuckSubject, Trigger, TriggerList},
-    wire::{TriggerEvent, TriggerEvents},
-};
+use nomad_client::operator::{InvalidFence, StuckSubject, Trigger};
 use nomad_core::trigger::EventId;
 
 pub(super) const TRIGGER_HELP: &str = "\
@@ -27,6 +26,8 @@ Examples:
   nomad trigger create visits --subjects vehicle: --fences site:
   nomad trigger create stops --subjects vehicle: --fences site: --dwell 5m --exit-buffer 30
   nomad trigger create offline --subjects vehicle: --silent 10m
+  nomad trigger create arrivals --subjects courier: --fences order: --pair-by courier
+  nomad trigger create speeding --subjects vehicle: --where 'speed > 36' --fields speed,driver
   nomad trigger create billing --subjects vehicle: --fences site: --webhook https://example.com/visits
   nomad trigger list
   nomad trigger tail visits                  show events, and leave them to their consumers
@@ -35,7 +36,9 @@ Examples:
   nomad trigger delete visits
 
 A fence is an object whose value is a GeoJSON area. Each entry and exit is stored with its move, and waits
-until it is acknowledged. A webhook's host must be in the configuration key triggers.webhookHosts.";
+until it is acknowledged. A webhook's host must be in the configuration key triggers.webhookHosts.
+With --where, but without --fences and --silent, the trigger is an alert: a subject enters when its value begins
+to meet the condition, and exits when it ceases to.";
 
 const PATH: &str = "/nomad/v1/triggers";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -48,7 +51,7 @@ const WAIT: Duration = Duration::from_secs(5);
 pub(super) enum TriggerCommand {
     /// Create a trigger, or replace its options
     #[command(after_help = TRIGGER_HELP)]
-    Create(CreateArgs),
+    Create(Box<CreateArgs>),
     /// List the triggers, with their fences and waiting events
     #[command(after_help = TRIGGER_HELP)]
     List(ShowArgs),
@@ -71,8 +74,14 @@ pub(super) struct CreateArgs {
     #[arg(long, value_name = "PREFIX")]
     subjects: String,
     /// The start of the ids of the areas
-    #[arg(long, value_name = "PREFIX", required_unless_present = "silent")]
+    #[arg(long, value_name = "PREFIX", required_unless_present_any = ["silent", "where"])]
     fences: Option<String>,
+    /// Each fence applies only to the subjects that this property of the fence names: an id or a list of ids
+    #[arg(long, value_name = "PROPERTY", requires = "fences")]
+    pair_by: Option<String>,
+    /// Up to eight members of a subject's value that its events carry; a dot leads to a nested member
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    fields: Vec<String>,
     #[command(flatten)]
     condition: WhereArgs,
     /// The kinds of events [default: all that the other options provide for]
@@ -143,6 +152,30 @@ pub(super) struct DeleteArgs {
     connection: ConnectionArgs,
 }
 
+/// A trigger, with the options that nodes of 0.4.0 do not have.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ListedTrigger {
+    pair_by: Option<String>,
+    #[serde(default)]
+    fields: Vec<String>,
+    #[serde(flatten)]
+    trigger: Trigger,
+}
+
+#[derive(Deserialize)]
+struct TriggerList {
+    items: Vec<ListedTrigger>,
+}
+
+#[derive(Deserialize)]
+struct EventPage<'a> {
+    #[serde(borrow)]
+    events: Vec<&'a RawValue>,
+    missing: Vec<String>,
+    next: Option<u64>,
+}
+
 fn event_id(text: &str) -> Result<EventId, &'static str> {
     text.parse().map_err(
         |_| "that is not the id of an event; nomad trigger list names those that are stuck",
@@ -207,21 +240,28 @@ async fn create(client: &ApiClient, args: &CreateArgs) -> Result<Vec<u8>, CliErr
         })?;
         Ok::<_, CliError>(text.trim_start_matches('\u{feff}').trim().to_owned())
     };
-    let rule = NewTrigger {
-        subjects: args.subjects.clone(),
-        fences: args.fences.clone().unwrap_or_default(),
-        r#where: args.condition.parameter().1,
-        kinds: args.kinds.clone(),
-        secret_overlap: args.secret_overlap.clone(),
-        webhook_timeout: args.webhook_timeout.clone(),
-        webhook_concurrency: args.webhook_concurrency,
-        dwell_ms: args.dwell.map(|dwell| dwell.as_millis().try_into().unwrap_or(u64::MAX)),
-        silent_ms: args.silent.map(|time| time.as_millis().try_into().unwrap_or(u64::MAX)),
-        exit_buffer: args.exit_buffer,
-        retention: args.retention.clone(),
-        webhook: args.webhook.clone(),
-        secret: args.secret_file.as_ref().map(read).transpose()?,
-    };
+    let millis =
+        |span: Option<Duration>| span.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
+    let members = [
+        ("subjects", json!(args.subjects)),
+        ("fences", json!(args.fences.as_deref().unwrap_or_default())),
+        ("pairBy", json!(args.pair_by)),
+        ("fields", json!(Some(&args.fields).filter(|names| !names.is_empty()))),
+        ("where", json!(args.condition.parameter().1)),
+        ("kinds", json!(args.kinds)),
+        ("secretOverlap", json!(args.secret_overlap)),
+        ("webhookTimeout", json!(args.webhook_timeout)),
+        ("webhookConcurrency", json!(args.webhook_concurrency)),
+        ("dwellMs", json!(millis(args.dwell))),
+        ("silentMs", json!(millis(args.silent))),
+        ("exitBuffer", json!(args.exit_buffer)),
+        ("retention", json!(args.retention)),
+        ("webhook", json!(args.webhook)),
+        ("secret", json!(args.secret_file.as_ref().map(read).transpose()?)),
+    ];
+    // An older node refuses a member that it does not know, even a null.
+    let given = members.into_iter().filter(|(_, value)| !value.is_null());
+    let rule = Map::from_iter(given.map(|(name, value)| (name.to_owned(), value)));
     // Whatever makes this fail makes the change fail too, with a better message.
     let before =
         client.send(request(Method::GET, &args.name, "", "get")).await.and_then(|it| it.json());
@@ -229,17 +269,21 @@ async fn create(client: &ApiClient, args: &CreateArgs) -> Result<Vec<u8>, CliErr
         .send(request(Method::PUT, &args.name, "", "create").json(json!(rule).to_string()))
         .await?;
     let trigger: Trigger = response.json()?;
-    let lost = before.map(|before| lost_options(&before, &rule, &trigger)).unwrap_or_default();
+    let after = response.json()?;
+    let lost = before.map(|before| lost_options(&before, &rule, &after)).unwrap_or_default();
     for warning in lost.iter().chain(trigger.warnings.iter().flatten()) {
         print_status(&one_line(&format!("warning: {warning}")));
     }
     if args.show.output == Output::Json {
-        return Ok(pretty(&response.json()?));
+        return Ok(pretty(&after));
     }
 
     let mut text = match args.fences {
         Some(_) => {
             format!("the trigger {} has {}\n", args.name, pluralize(trigger.fence_count, "fence"))
+        }
+        None if args.silent.is_none() => {
+            format!("the trigger {} reports the subjects that meet its condition\n", args.name)
         }
         None => format!("the trigger {} reports silent subjects\n", args.name),
     };
@@ -250,11 +294,16 @@ async fn create(client: &ApiClient, args: &CreateArgs) -> Result<Vec<u8>, CliErr
 }
 
 /// Returns a warning for each option that a trigger has lost, because the command did not repeat it.
-fn lost_options(before: &Trigger, given: &NewTrigger, after: &Trigger) -> Vec<String> {
-    let pairs = usize::from(!before.fences.is_empty()) + usize::from(before.silent_ms.is_some());
-    let had_default_kinds = before.kinds.len() == 2 * pairs + usize::from(before.dwell_ms > 0);
-    let (before, given, after) = (json!(before), json!(given), json!(after));
+fn lost_options(before: &Value, given: &Map<String, Value>, after: &Value) -> Vec<String> {
+    let had_default_kinds = Trigger::deserialize(before).is_ok_and(|it| {
+        // An alert has the kinds of a trigger with fences.
+        let pairs =
+            (usize::from(!it.fences.is_empty()) + usize::from(it.silent_ms.is_some())).max(1);
+        it.kinds.len() == 2 * pairs + usize::from(it.dwell_ms > 0)
+    });
     let options = [
+        ("pairBy", "pair-by"),
+        ("fields", "fields"),
         ("where", "where"),
         ("kinds", "kinds"),
         ("dwellMs", "dwell"),
@@ -319,14 +368,17 @@ fn page(TriggerList { items }: &TriggerList) -> String {
     let headings =
         ["trigger", "subjects", "fences", "kinds", "webhook", "valid fences", "waiting", "lag"];
     let mut rows = vec![headings.map(str::to_owned)];
-    for it in items {
+    for ListedTrigger { pair_by, fields, trigger: it } in items {
+        let pairing = pair_by.as_ref().map(|name| format!(" paired by {name}")).unwrap_or_default();
+        let fields =
+            if fields.is_empty() { String::new() } else { format!(" with {}", fields.join(",")) };
         let cells = [
             it.name.clone(),
             it.r#where
                 .as_ref()
                 .map_or(it.subjects.clone(), |text| format!("{} where {text}", it.subjects)),
-            if it.fences.is_empty() { "-".to_owned() } else { it.fences.clone() },
-            it.kinds.join(","),
+            if it.fences.is_empty() { "-".to_owned() } else { it.fences.clone() + &pairing },
+            it.kinds.join(",") + &fields,
             it.webhook.clone().unwrap_or_else(|| "-".to_owned()),
             it.fence_count.to_string(),
             it.waiting.to_string(),
@@ -334,19 +386,7 @@ fn page(TriggerList { items }: &TriggerList) -> String {
         ];
         rows.push(cells.map(|cell| one_line(&cell)));
     }
-    columns(&rows, 5).into_iter().chain(items.iter().map(remarks)).collect()
-}
-
-fn line(event: &TriggerEvent, output: Output) -> String {
-    if output == Output::Json {
-        return format!("{}\n", json!(event));
-    }
-    let TriggerEvent { kind, subject, cause, .. } = event;
-    let mut text = format!("{} {kind:<5} {subject}", time(&event.time.into()));
-    text.extend(event.fence.iter().map(|fence| format!(" {fence}")));
-    text.extend(event.count.map(|count| format!(" {}", pluralize(count, "event"))));
-    text.extend(event.position.iter().map(|at| format!(" at {},{}", at.x, at.y)));
-    format!("{} ({cause})\n", one_line(&text))
+    columns(&rows, 5).into_iter().chain(items.iter().map(|it| remarks(&it.trigger))).collect()
 }
 
 /// The state of `nomad trigger tail`.
@@ -388,14 +428,16 @@ impl Tail {
             ]),
             false => get("/recent").query([("since", self.since.map(|since| since.to_string()))]),
         };
-        let TriggerEvents { events, missing, next, .. } =
-            client.send_long_poll(asked, WAIT).await?.json()?;
+        let response = client.send_long_poll(asked, WAIT).await?;
+        let EventPage { events, missing, next } = response.json()?;
+        let events: Result<Vec<_>, _> = events.into_iter().map(Event::parse).collect();
+        let events = events.map_err(|error| client.unexpected(error))?;
         if missing != self.missing && !missing.is_empty() {
             print_status(&one_line(&format!("events from {} are delayed", missing.join(", "))));
         }
         let new = events.iter().filter(|event| !self.shown.contains(&event.id));
         for event in new.take(usize::try_from(self.left).unwrap_or(usize::MAX)) {
-            output::write(line(event, args.show.output).as_bytes())?;
+            output::write(event.line(args.show.output).as_bytes())?;
             self.left -= 1;
         }
         (self.shown, self.since, self.missing) =

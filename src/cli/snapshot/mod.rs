@@ -86,7 +86,8 @@ pub(crate) struct SnapshotArgs {
 }
 
 /// A snapshot has the lowest format that holds its content, so older releases refuse only what they would
-/// restore in part. The newest format has revocations, and the one before it triggers or history.
+/// restore in part. The newest format has revocations, fields, paired fences or alerts, and the one before it
+/// triggers or history.
 const FORMAT: u32 = 3;
 const FORMAT_OF_RULES: u32 = 2;
 const FORMAT_OF_OBJECTS: u32 = 1;
@@ -232,7 +233,10 @@ async fn write_all(
     let revoked = revoked.unwrap_or_default();
     let format = if contents == Contents::WithoutSegments {
         FORMAT_IN_CHAIN
-    } else if !revoked.is_empty() || history.rules.iter().any(SavedHistoryRule::has_fields) {
+    } else if !revoked.is_empty()
+        || history.rules.iter().any(SavedHistoryRule::has_fields)
+        || triggers.iter().any(SavedTrigger::needs_newest_format)
+    {
         FORMAT
     } else if !triggers.is_empty() || !history.prefixes.is_empty() {
         FORMAT_OF_RULES

@@ -57,6 +57,10 @@ struct Definition {
     webhook_timeout: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     webhook_concurrency: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pair_by: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    fields: Vec<String>,
 }
 
 /// A subject's visits and waiting events for one trigger.
@@ -96,6 +100,12 @@ impl SavedTrigger {
 
     pub fn fences(&self) -> Option<&str> {
         Some(&*self.definition.fences).filter(|prefix| !prefix.is_empty())
+    }
+
+    /// Whether it is paired, has fields or is an alert. Release 0.4.0 would drop those options, or fail half-way.
+    pub fn needs_newest_format(&self) -> bool {
+        let Definition { fences, silent_ms, pair_by, fields, .. } = &self.definition;
+        pair_by.is_some() || !fields.is_empty() || fences.is_empty() && silent_ms.is_none()
     }
 }
 
