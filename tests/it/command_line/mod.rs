@@ -3,10 +3,12 @@
 mod bench;
 mod byte_order_mark;
 mod clients;
+mod conditions;
 mod dev;
 mod earth;
 mod files;
 mod history;
+mod history_search;
 mod keys;
 mod polygon_file;
 mod process;
