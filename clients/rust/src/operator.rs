@@ -620,10 +620,18 @@ pub struct NewTrigger {
     /// The prefix of the objects whose values are the areas, in GeoJSON. It cannot change. With
     /// `silentMs` or `where`, it may be omitted or empty.
     pub fences: String,
+    /// Up to eight members of a subject's value that its events carry. A dot leads to a nested
+    /// member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fields: Option<Vec<String>>,
     /// The kinds of events, by default all that apply: `enter` and `exit` with `fences` and in an
     /// alert, `dwell` with `dwellMs`, and `silent` and `resumed` with `silentMs`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kinds: Option<Vec<String>>,
+    /// A property of the fences. Each fence then applies only to the subjects that this property
+    /// names, as an id or a list of ids.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pair_by: Option<String>,
     /// How long an event waits for its acknowledgement, `1s` to `30d`; default `7d`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<String>,
