@@ -105,8 +105,8 @@ impl Program {
         for event in self.writer.events.values().flatten() {
             let kinds = [
                 Some("event"),
-                (rule.coverage == Coverage::PairedFences).then_some("paired event"),
-                (rule.coverage == Coverage::NoFences).then_some("alert"),
+                (rule.coverage == Coverage::Paired).then_some("paired event"),
+                (rule.coverage == Coverage::Alert).then_some("alert"),
                 rule.is_embedded.then_some("event in the library"),
                 event.fields.as_object().filter(|it| !it.is_empty()).map(|_| "field"),
                 event.has_truncated_fields.then_some("truncated field"),
@@ -201,7 +201,7 @@ impl Program {
     }
 
     fn is_paired(&self) -> bool {
-        self.writer.model.trigger.rule.is_some_and(|rule| rule.coverage == Coverage::PairedFences)
+        self.writer.model.trigger.rule.is_some_and(|rule| rule.coverage == Coverage::Paired)
     }
 
     /// A replica's queries see its own fast moves. Any other change of a position may take some milliseconds.
@@ -220,11 +220,11 @@ impl Program {
     async fn create_trigger(&mut self) -> Result<(), String> {
         self.writer.rest().await?;
         let coverage = match self.random.below(6) {
-            0 => Coverage::NoFences,
-            1..3 => Coverage::PairedFences,
-            _ => Coverage::AllFences,
+            0 => Coverage::Alert,
+            1..3 => Coverage::Paired,
+            _ => Coverage::All,
         };
-        let is_alert = coverage == Coverage::NoFences;
+        let is_alert = coverage == Coverage::Alert;
         let rule = Rule {
             coverage,
             has_filter: is_alert || self.random.chance(0.5),

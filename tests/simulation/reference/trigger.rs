@@ -36,10 +36,10 @@ pub struct Fence {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Coverage {
     #[default]
-    AllFences,
-    PairedFences,
-    /// The trigger is an alert, which needs a filter.
-    NoFences,
+    All,
+    Paired,
+    /// None count. An alert needs a filter.
+    Alert,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -176,7 +176,7 @@ impl Trigger {
         let is_visited = |fence| self.subjects.get(id).is_some_and(|it| it.visits.contains(fence));
         let inside = self.fences.iter().filter(|(fence_id, fence)| {
             let buffer = if is_visited(*fence_id) { rule.exit_buffer } else { 0.0 };
-            let counts = rule.coverage == Coverage::AllFences || fence.couriers.contains(id);
+            let counts = rule.coverage == Coverage::All || fence.couriers.contains(id);
             counts && fence.distance(at) <= buffer
         });
         inside.map(|(fence_id, _)| fence_id.clone()).collect()
@@ -188,7 +188,7 @@ impl Trigger {
         let position = object.as_ref().and_then(|object| object.position);
         let content = object.map(|object| object.content);
         let matches = !rule.has_filter || FILTER.is_met_by(content.as_ref());
-        let is_alert = rule.coverage == Coverage::NoFences;
+        let is_alert = rule.coverage == Coverage::Alert;
         let visits = match position {
             _ if !matches => BTreeSet::new(),
             _ if is_alert => BTreeSet::from([NO_FENCE]),

@@ -51,11 +51,11 @@ fn rule_json(rule: Rule) -> Value {
     let mut members = json!({
         "subjects": SUBJECTS,
         "where": rule.has_filter.then(|| FILTER.text()),
-        "pairBy": (rule.coverage == Coverage::PairedFences).then_some(PAIR_BY),
+        "pairBy": (rule.coverage == Coverage::Paired).then_some(PAIR_BY),
         "fields": rule.has_fields.then_some(FIELDS),
         "exitBuffer": rule.exit_buffer,
     });
-    if rule.coverage != Coverage::NoFences {
+    if rule.coverage != Coverage::Alert {
         members["fences"] = FENCES.into();
     }
     members
@@ -80,11 +80,11 @@ fn read_json(event: &Value) -> Delivery {
 
 fn library_rule(rule: Rule) -> Trigger {
     let mut trigger = match rule.coverage {
-        Coverage::AllFences => Trigger::new(SUBJECTS, FENCES),
-        Coverage::PairedFences => Trigger::new(SUBJECTS, FENCES).pair_by(PAIR_BY),
-        Coverage::NoFences => Trigger::of_values(SUBJECTS, library::parse(FILTER)),
+        Coverage::All => Trigger::new(SUBJECTS, FENCES),
+        Coverage::Paired => Trigger::new(SUBJECTS, FENCES).pair_by(PAIR_BY),
+        Coverage::Alert => Trigger::of_values(SUBJECTS, library::parse(FILTER)),
     };
-    if rule.has_filter && rule.coverage != Coverage::NoFences {
+    if rule.has_filter && rule.coverage != Coverage::Alert {
         trigger = trigger.filter(library::parse(FILTER));
     }
     if rule.has_fields {
