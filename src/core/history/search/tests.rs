@@ -82,8 +82,10 @@ fn parts(track: impl IntoIterator<Item = (u64, i32)>) -> Vec<String> {
 fn track_is_divided_at_the_limits_of_a_stop_and_of_a_gap() {
     assert_eq!(parts([]), [""; 0]);
     assert_eq!(parts([(0, 0), (299, 40)]), [""; 0]);
-    assert_eq!(parts([(0, 0), (300, 50)]), ["stop 0-300 0"]);
-    assert_eq!(parts([(0, 0), (300, 51)]), ["trip 0-300 51"]);
+    assert_eq!(parts([(0, 0), (150, 0), (300, 50)]), ["stop 0-300 0"]);
+    assert_eq!(parts([(0, 0), (150, 0), (300, 51)]), ["trip 0-300 51"]);
+    assert_eq!(parts([(0, 0), (300, 100)]), ["stop 0-300 0"]);
+    assert_eq!(parts([(0, 0), (300, 101)]), ["trip 0-300 101"]);
     assert_eq!(parts([(0, 0), (3_599, 900)]), ["trip 0-3599 900"]);
     assert_eq!(parts([(0, 0), (3_600, 900)]), ["gap 0-3600 900"]);
     assert_eq!(parts([(0, 0), (90_000, 0)]), ["stop 0-90000 0"]);
@@ -97,6 +99,15 @@ fn track_is_divided_at_the_limits_of_a_stop_and_of_a_gap() {
             "trip 5000-5060 100"
         ]
     );
+}
+
+#[test]
+fn device_that_reports_by_distance_has_its_stop_and_a_slow_journey_is_not_one() {
+    let drive = (0..20).map(|n| (8 * n + if n < 10 { 0 } else { 2_400 }, 75 * n as i32));
+    assert_eq!(parts(drive), ["trip 0-72 712.5", "stop 72-2480 0", "trip 2480-2552 712.5"]);
+    let journey = parts((0..30).map(|n| (600 * n, 90 * n as i32)));
+    let lengths = journey.iter().map(|it| it.rsplit(' ').next().unwrap().parse::<f64>().unwrap());
+    assert!(lengths.sum::<f64>() > 2_400.0, "{journey:?}");
 }
 
 #[test]

@@ -28,6 +28,8 @@ const DRIFT_RADII_MAX: f64 = 2.0;
 /// Beyond those radii, the excursion may have this many outliers. Each run of them must lie within this time of a nearer sample.
 const OUTLIERS_MAX: usize = 3;
 const OUTLIERS_MS_MAX: u64 = 60_000;
+/// A silent stop may end this many radii from the mean, which still has the approach. Without a limit, any slow journey would be one stop.
+const SILENT_RADII_MAX: f64 = 3.0;
 /// The shortest time over which a speed is measured.
 const SPEED_WINDOW_MS: u64 = 10_000;
 
@@ -203,6 +205,12 @@ impl Trips {
         cluster.mean.distance(sample.point, self.geometry) > DRIFT_RADII_MAX * self.stop_radius
     }
 
+    /// Returns whether two successive samples are a stop by themselves. Many devices report nothing at rest, and next only after some distance.
+    fn is_silent_stop(&self, from: &End, to: &End) -> bool {
+        to.time.0 - from.time.0 >= self.stop_ms
+            && from.point.distance(to.point, self.geometry) <= 2.0 * self.stop_radius
+    }
+
     /// Returns whether the excursion may end in its cluster. It has just got a sample, which is no outlier if `is_near`.
     fn may_return(&self, state: &TripState, cluster: &Cluster, is_near: bool) -> bool {
         let Some((latest, earlier)) = state.outside.split_last() else { return true };
@@ -229,8 +237,22 @@ impl Trips {
             return;
         };
         let distance = cluster.mean.distance(sample.point, self.geometry);
+        let previous = state.outside.last().unwrap_or(&cluster.last);
+        let has_rested = distance > self.stop_radius && self.is_silent_stop(previous, &sample);
         let is_near = distance <= DRIFT_RADII_MAX * self.stop_radius;
+        // A single sample has no outliers. Otherwise each sample of a drive would be examined four times.
+        if cluster.count == 1 && state.outside.is_empty() && !is_near {
+            state.cluster = Some(self.cluster_after(cluster, sample, items));
+            return;
+        }
         state.outside.push(sample);
+        if has_rested && state.outside.len() > 1 {
+            // The stop belongs to the cluster of the previous sample.
+            return self.leave(state, items);
+        }
+        if has_rested && distance <= SILENT_RADII_MAX * self.stop_radius {
+            return self.join(state);
+        }
         state.outliers += usize::from(!is_near);
         if !self.may_return(state, cluster, is_near) {
             self.leave(state, items);
@@ -266,6 +288,16 @@ impl Trips {
         let Some((cluster, next)) = state.cluster.as_ref().zip(state.queue.pop_front()) else {
             return;
         };
+        state.cluster = Some(self.cluster_after(cluster, next, items));
+    }
+
+    /// Ends a cluster, and returns that of the next sample.
+    fn cluster_after(
+        &self,
+        cluster: &Cluster,
+        next: End,
+        items: &mut SubjectItems<Trip>,
+    ) -> Cluster {
         let Departure { mut path, last } = self.close(cluster, items);
         if next.time.0 - last.time.0 >= self.gap_ms {
             self.interrupt(&path, &last, items);
@@ -273,7 +305,7 @@ impl Trips {
             items.add(Trip { distance, ..part(&items.id, TripKind::Gap, &last, &next) });
             path = Path::starting_at(next);
         }
-        state.cluster = Some(self.cluster_at(path, next));
+        self.cluster_at(path, next)
     }
 
     /// If the cluster is a stop, adds the trip to it and the stop.
