@@ -1,7 +1,5 @@
 //! The subjects and hours that a search must read, as replicas name them (history rules 13 and 14). They exist since wire version 11.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
 use super::{SegmentSummary, query::RANGE_MS_MAX};
@@ -76,7 +74,10 @@ pub struct CandidatePage {
 #[derive(Debug)]
 pub struct CandidateBuilder<'a> {
     query: &'a CandidateQuery,
-    subjects: BTreeMap<String, Candidate>,
+    /// By id.
+    subjects: Vec<(String, Candidate)>,
+    /// The index after the last updated subject. Each hour of an index lists much the same subjects in order, so that is usually the next one.
+    next: usize,
     end: Option<String>,
 }
 
@@ -164,7 +165,7 @@ impl CandidateQuery {
 
 impl<'a> CandidateBuilder<'a> {
     pub fn new(query: &'a CandidateQuery) -> Self {
-        Self { query, subjects: BTreeMap::new(), end: None }
+        Self { query, subjects: Vec::new(), next: 0, end: None }
     }
 
     /// Returns whether a subject belongs on the page. If one from the query's start on does not, no later one does.
@@ -175,17 +176,28 @@ impl<'a> CandidateBuilder<'a> {
     /// Ends the page before a subject that it [wants](Self::wants).
     pub fn end_before(&mut self, subject: &str) {
         self.end = Some(subject.to_owned());
-        self.subjects.split_off(subject);
+        self.subjects.retain(|(known, _)| known.as_str() < subject);
     }
 
     fn update(&mut self, subject: &str, update: impl FnOnce(&mut Candidate)) {
-        if let Some(known) = self.subjects.get_mut(subject) {
-            update(known);
-        } else if self.wants(subject) {
-            update(self.subjects.entry(subject.to_owned()).or_default());
-            if self.subjects.len() > self.query.limit {
-                self.end = self.subjects.pop_last().map(|(subject, _)| subject);
+        let found = match self.subjects.get(self.next) {
+            Some((known, _)) if known == subject => Ok(self.next),
+            _ => self.subjects.binary_search_by(|(known, _)| known.as_str().cmp(subject)),
+        };
+        let index = match found {
+            Ok(index) => index,
+            Err(index) if self.wants(subject) => {
+                self.subjects.insert(index, (subject.to_owned(), Candidate::default()));
+                index
             }
+            Err(_) => return,
+        };
+        self.next = index + 1;
+        if let Some((_, candidate)) = self.subjects.get_mut(index) {
+            update(candidate);
+        }
+        if self.subjects.len() > self.query.limit {
+            self.end = self.subjects.pop().map(|(subject, _)| subject);
         }
     }
 
@@ -233,11 +245,7 @@ impl<'a> CandidateBuilder<'a> {
     }
 
     pub fn finish(self, departures_us: u64) -> CandidatePage {
-        CandidatePage {
-            subjects: self.subjects.into_iter().collect(),
-            end: self.end,
-            departures_us,
-        }
+        CandidatePage { subjects: self.subjects, end: self.end, departures_us }
     }
 }
 

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// Without an area every subject has items, so a page needs about this many times fewer subjects than items.
-const ITEMS_PER_SUBJECT: usize = 8;
+const ITEMS_PER_SUBJECT: usize = 32;
 const SUBJECTS_MIN: usize = 16;
 
 /// Subjects that the caller may read, and that history rules record.
