@@ -61,10 +61,6 @@ pub enum NewOperation<'a> {
     /// Deletes an object. With `version` only that version is deleted.
     #[cfg_attr(test, schema(value_type = OldObject))]
     Delete(Members<'a>),
-    /// Deletes an object whose value meets the condition in `if`. Release 0.4.0 refuses this operation, but ignores an `if` in a `delete`.
-    #[serde(rename = "deleteIf")]
-    #[cfg_attr(test, schema(value_type = ConditionalDelete))]
-    DeleteIf(Members<'a>),
     /// Adds to an integer.
     #[cfg_attr(test, schema(value_type = BatchIncrement))]
     Increment(Members<'a>),
@@ -80,6 +76,10 @@ pub enum NewOperation<'a> {
     /// Reports that an object's device is alive. It counts as a move, and leaves the position alone.
     #[cfg_attr(test, schema(value_type = BatchHeartbeat))]
     Heartbeat(Members<'a>),
+    /// Deletes an object whose value meets the condition in `if`. Release 0.4.0 refuses this operation, but ignores an `if` in a `delete`.
+    #[serde(rename = "deleteIf")]
+    #[cfg_attr(test, schema(value_type = ConditionalDelete))]
+    DeleteIf(Members<'a>),
 }
 
 /// The members of a position that only a response sets.

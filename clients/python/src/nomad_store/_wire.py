@@ -401,23 +401,23 @@ class NewOperation2(TypedDict):
 
 
 class NewOperation4(TypedDict):
-    deleteIf: ConditionalDelete
-
-
-class NewOperation5(TypedDict):
     increment: BatchIncrement
 
 
-class NewOperation6(TypedDict):
+class NewOperation5(TypedDict):
     patch: BatchPatch
 
 
-class NewOperation7(TypedDict):
+class NewOperation6(TypedDict):
     touch: BatchTouch
 
 
-class NewOperation9(TypedDict):
+class NewOperation8(TypedDict):
     heartbeat: BatchHeartbeat
+
+
+class NewOperation9(TypedDict):
+    deleteIf: ConditionalDelete
 
 
 class NewPoint(TypedDict):
@@ -1145,7 +1145,7 @@ class NewOperation3(TypedDict):
     delete: OldObject
 
 
-class NewOperation8(TypedDict):
+class NewOperation7(TypedDict):
     move: BatchMove
 
 
