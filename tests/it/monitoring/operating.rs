@@ -162,12 +162,18 @@ async fn long_healthy_node_logs_no_warnings() {
     }
     for count in [1, 3] {
         let dir = TempDir::new().unwrap();
-        let port = free_port();
+        // The kernel may assign the port of another test's killed node. That node's peers would dial it, and cause a warning.
+        let ports = |_| Vec::from_iter((0..count).map(|_| free_port()));
+        let [overlay_ports, peer_ports] = std::array::from_fn(ports);
+        let port = overlay_ports[0];
         let builder = |number: usize| {
             let dir = dir.path().join(format!("{count}-{number}/data"));
-            let builder = Node::builder().data_dir(&dir);
+            let builder = Node::builder()
+                .data_dir(&dir)
+                .env("NODE_PORTS_OVERLAY", overlay_ports[number])
+                .env("NODE_PORTS_PEER", peer_ports[number]);
             match number {
-                0 => builder.env("NODE_PORTS_OVERLAY", port),
+                0 => builder,
                 // On a busy machine the first node may be slow to respond.
                 _ => builder
                     .env("BOOTSTRAP_DISCOVERYWINDOW", "30s")
