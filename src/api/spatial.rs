@@ -16,10 +16,10 @@ use nomad_core::{
     group::RetrievalMode,
     model::{object::ObjectId, time::UnixMs, truncate::truncate},
     spatial::{GroupState, PlacedObject, SpatialQuery, SpatialSearch, Target},
-    world::{Area, Circle, Position, Shape, World, is_geojson_type},
+    world::{Area, Circle, Position, Shape, World},
 };
 use nomad_proto::spatial::{Filter, area::Shape as WireShape};
-use nomad_service::{ListingScope, ServiceError, SpatialResult};
+use nomad_service::{ServiceError, SpatialResult};
 
 /// Default page size.
 const PAGE_DEFAULT: usize = 100;
@@ -206,7 +206,7 @@ pub async fn find(
     if items.is_empty() && count.unwrap_or(0) == 0 && found.next.is_none() && cursor.is_empty() {
         warnings.extend(search.criteria.filter.iter().flat_map(|filter| filter.hints()));
         if target == Target::Shapes && !search.query.prefix.is_empty() {
-            warnings.extend(Box::pin(shape_hint(call, &search.query.prefix)).await);
+            warnings.extend(call.untyped_shape(&search.query.prefix).await.map(shape_hint));
         }
     }
     let next = found
@@ -222,14 +222,11 @@ pub async fn find(
     Ok(SpatialHits { items, count, next, is_complete, groups, directory_age_ms, warnings })
 }
 
-/// Returns why a search for shapes has found nothing, if the first object of its prefix in this group is none.
-async fn shape_hint(call: &mut Call, prefix: &str) -> Option<String> {
-    let page = call.list(&ListingScope::OwnGroup, prefix, None, 1).await.ok()?;
-    let first = page.items.first().filter(|it| !is_geojson_type(it.content_type.as_deref()))?;
-    Some(format!(
+fn shape_hint(id: ObjectId) -> String {
+    format!(
         "{:?} is no shape, because it lacks the content type application/geo+json; store it with that",
-        first.id.as_str()
-    ))
+        id.as_str()
+    )
 }
 
 /// Reads the values of the items, and drops those that have stopped matching since. If not all fit into a

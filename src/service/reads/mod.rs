@@ -67,6 +67,7 @@ pub struct ReadPath {
     pub report_problems: Arc<parking_lot::Mutex<nomad_core::read::report_problems::ReportProblems>>,
     pub compaction: CompactionSource,
     pub(crate) value_sizes: Arc<parking_lot::Mutex<Option<crate::balance::ValueSizes>>>,
+    pub(crate) shape_hints: Arc<parking_lot::Mutex<crate::spatial::shape_hints::ShapeHints>>,
     hedge: Arc<Hedge>,
     /// The same estimate for the homes of remote objects.
     home_hedge: Arc<Hedge>,
@@ -101,6 +102,7 @@ impl ReadPath {
             report_problems: Arc::default(),
             compaction: Arc::default(),
             value_sizes: Arc::default(),
+            shape_hints: Arc::default(),
             hedge,
             home_hedge,
             hedge_budget: Arc::default(),

@@ -6,4 +6,5 @@ pub(crate) mod group_reports;
 pub(crate) mod network_query;
 mod scan;
 mod shape_extents;
+pub(crate) mod shape_hints;
 pub(crate) mod world_map;

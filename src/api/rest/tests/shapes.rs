@@ -78,6 +78,41 @@ async fn finds_polygons_lines_circles_and_corridors() {
 }
 
 #[tokio::test]
+async fn empty_searches_share_a_few_listings_per_second() {
+    let client = town().await;
+    client.send("PUT /nomad/v1/objects/site:1", &[], "{}").await;
+    let reads = || {
+        let actors = client.node.backend.service.system.registry.read();
+        actors.iter().find(|actor| &*actor.name == "replica_reader").unwrap().handled
+    };
+    let has_hint = async |prefix: &str| {
+        let found = client.get(&format!("/nomad/v1/intersects?x=20&y=20&prefix={prefix}")).await;
+        assert!(found.ids().is_empty());
+        found.json()["warnings"].to_string().contains("is no shape")
+    };
+    let before = reads();
+    assert_eq!(client.shapes("x=3&y=3&prefix=park").await, ["park"]);
+    let search_reads = reads() - before;
+
+    // Prefixes with a shape, with no object, and with an object that is no shape.
+    let before = reads();
+    for _ in 0..10 {
+        let hints = [has_hint("park").await, has_hint("zone:").await, has_hint("site:").await];
+        assert_eq!(hints, [false, false, true]);
+    }
+    assert_eq!(reads() - before, 30 * search_reads + 3);
+    for tenant in 0..30 {
+        assert!(!has_hint(&format!("tenant{tenant}:")).await);
+    }
+    assert_eq!(reads() - before, 60 * search_reads + 8);
+
+    client.send("PUT /nomad/v1/objects/zone:1", &[], "{}").await;
+    client.node.clock.advance_ms(1_000);
+    assert!(has_hint("zone:").await);
+    client.node.stop().await;
+}
+
+#[tokio::test]
 async fn index_follows_replacements_patches_and_deletes() {
     let client = town().await;
     client.send("DELETE /nomad/v1/objects/road", &[], "").await;
