@@ -31,7 +31,7 @@ node:
     maxObjectBytes: 4MiB
     cacheBytes: 32MiB
     cachePercent: 10            # or this much of the memory, if that is more and cacheBytes is unchanged
-    searchCacheBytes: 256MiB    # values and shapes for filters and intersects; a start fills it with positioned JSON
+    searchCacheBytes: 256MiB    # values and shapes for filters and intersects; only what queries use
     minFreeBytes: 64MiB         # below this much free disk space, the only writes accepted are deletions; none are
                                 # accepted below 2MiB plus unflushed data (at most 32MiB), regardless of this key
   networkHostnames:             # advertised host or host:port; empty = the bound address

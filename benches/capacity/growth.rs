@@ -69,6 +69,8 @@ async fn measure_node(dir: &Path, objects: u64) -> Result<Times> {
         op::put(fleet::id(number), serde_json::json!({ "level": number % 100 })).position(at).into()
     };
     fleet::run_batches(&client, 0..objects, put).await?;
+    // A start loads only the values that filtered queries have used before.
+    filtered_query_us(&client).await?;
 
     let begun = now();
     let server = server.restart()?;

@@ -183,7 +183,7 @@ const KEYS: &[ConfigKey] = &[
     key("node.storage.maxObjectBytes", size(KIB, 64 * MIB), "maximum size of an object's value"),
     key("node.storage.cacheBytes", size(MIB, 64 * GIB), "size of the store's read cache. Unless it is set, `node.storage.cachePercent` allows more"),
     derived("node.storage.cachePercent", count(0, 80), "`10`, or `0` if `node.storage.cacheBytes` is set", "percentage of the memory of the machine or container up to which the read cache grows, if that is more than `node.storage.cacheBytes`; ignored unless that has its default, and outside Linux"),
-    key("node.storage.searchCacheBytes", size(MIB, 64 * GIB), "size of the cache of the values and shapes that filters and intersects test; a start fills it with the JSON values of objects that have a position"),
+    key("node.storage.searchCacheBytes", size(MIB, 64 * GIB), "size of the cache of the values and shapes that filters and intersects test; it is filled with the JSON values under the prefixes that filtered queries use, also after a start"),
     key("node.storage.minFreeBytes", size(0, 1024 * GIB), "below this much free disk space, the only writes accepted are deletions; regardless of this key, none are accepted below 2MiB plus the data not yet flushed to tables (at most 32MiB)"),
     key("node.networkHostnames.peerServer", HOST, "advertised address of the peer listener; empty = the one bound"),
     inactive("node.networkHostnames.peerStorageServer", HOST, "advertised address of the storage listener, overlay tier; empty = the one bound"),

@@ -30,13 +30,14 @@ use super::{
     locks::{LockIndex, LockKind},
     reader::{self, StoreMetadata},
     recovery,
-    search::Searcher,
+    search::{Searched, Searcher},
     search_cache::SearchCache,
     segment_index,
     shapes::Shapes,
     spatial_index::SpatialIndex,
     table::RecordSnapshot,
     table_check::TableDamage,
+    warming::FilteredPrefixes,
     writer::{Writer, value_bytes},
 };
 use nomad_core::{
@@ -51,7 +52,7 @@ use nomad_core::{
     },
     read::compaction::CompactionProgress,
     register::{CarriedState, GroupVersionVector, Register, ShardState, Value},
-    spatial::{Density, Effort, Positions, SpatialQuery, SpatialResponse, SpatialSearch},
+    spatial::{Density, Effort, Positions, SpatialQuery, SpatialResponse, SpatialSearch, Target},
     world::{Extent, Geometry, World},
 };
 use nomad_ports::{
@@ -67,6 +68,8 @@ use nomad_ports::{
 const QUEUE_MAX: usize = 16_384;
 /// Maximum bytes of queued values.
 const QUEUE_BYTES_MAX: u64 = 256 << 20;
+/// A search that tests fewer values gains too little from a cache of its whole prefix.
+const WARMING_TESTS_MIN: usize = 32;
 /// The failure reason after a panic of the writer thread.
 pub(super) const WRITER_FAILED: &str = "the store's writer thread has panicked";
 
@@ -110,7 +113,8 @@ pub(super) struct StoreShared {
     pub damage: Arc<TableDamage>,
     pub spatial_index: SpatialIndex,
     pub shapes: Shapes,
-    search_cache: SearchCache,
+    pub search_cache: SearchCache,
+    pub filtered_prefixes: FilteredPrefixes,
     pub locks: LockIndex,
     pub work: WorkMeter,
     /// See [`ObjectStore::last_departure`].
@@ -139,6 +143,7 @@ impl FjallStore {
         let shared = Arc::new(StoreShared {
             cache: RegisterCache::new(options.register_cache_bytes()),
             search_cache: SearchCache::new(options.search_cache_bytes),
+            filtered_prefixes: FilteredPrefixes::load(&engine, options.clock.wall().secs()),
             options,
             damage: Arc::clone(&engine.damage),
             engine: RwLock::new(Some(engine)),
@@ -180,6 +185,11 @@ impl FjallStore {
     /// Returns the options that the store was opened with.
     pub fn options(&self) -> &StoreOptions {
         &self.shared.options
+    }
+
+    /// Returns the number of values and shapes in the search cache.
+    pub fn cached_values(&self) -> usize {
+        self.shared.search_cache.entry_count()
     }
 
     /// Finishes the queued jobs, makes them durable, and closes the database. Later writes get
@@ -420,20 +430,28 @@ impl ObjectStore for FjallStore {
     ) -> (SpatialResponse, Vec<ObjectId>) {
         let StoreShared { spatial_index, shapes, search_cache: cache, .. } = &*self.shared;
         let searcher = Searcher { store: self, positions: spatial_index, shapes, cache };
-        searcher.run(search, (self.shared.latest_ms(now), positions), effort)
+        let Searched { page, unreadable, tested_values } =
+            searcher.run(search, (self.shared.latest_ms(now), positions), effort);
+        let prefix = &search.query.prefix;
+        if search.target != Target::Shapes
+            && tested_values >= WARMING_TESTS_MIN
+            && self.shared.filtered_prefixes.on_use(prefix, now.secs(), |job| self.submit(job))
+        {
+            self.shared.spawn_warming(prefix.clone());
+        }
+        (page, unreadable)
     }
 
     fn index_shapes(&self, geometry: Geometry) {
         let Some(load) = self.shared.shapes.begin_load(geometry) else { return };
         let shared = Arc::clone(&self.shared);
         let run = move || {
-            let read_page = |after| {
-                shared.with_engine(|it| {
-                    listing::shapes(&RecordSnapshot::of(it), after, &shared.search_cache)
-                })
-            };
+            let read_page =
+                |after| shared.with_engine(|it| listing::shapes(&RecordSnapshot::of(it), after));
             match shared.shapes.load((load, geometry), read_page) {
-                Ok(()) | Err(StoreError::Reopening) => {}
+                // After the indexes, without which no query runs at all.
+                Ok(()) => shared.filtered_prefixes.all().iter().for_each(|it| shared.warm(it)),
+                Err(StoreError::Reopening) => {}
                 Err(error) => error!(%error, "cannot index the shapes; trying again"),
             }
         };
@@ -540,7 +558,7 @@ impl LocationStore for FjallStore {
 
 impl StoreShared {
     /// Runs a read, or fails with `Reopening` instead of waiting for a recovery.
-    fn with_engine<T>(
+    pub(super) fn with_engine<T>(
         &self,
         read: impl FnOnce(&Engine) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {

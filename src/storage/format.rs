@@ -13,7 +13,7 @@
 //! 0a id                      -> a location record (see `location_records`)
 //! 0b id                      -> a lock number: index of the registers with an intent
 //! 0c id                      -> a home epoch: index of the sealed registers
-//! 0d name                    -> a rule, a fence or the end of a salvage (see `local_records`)
+//! 0d name                    -> a rule, a fence, the end of a salvage or the filtered prefixes (see `local_records`)
 //! 0e id                      -> the last refresh of a published copy (see `location_records`)
 //! 0f hour(be) id             -> where a segment has samples (see `segment_index`)
 //! ```

@@ -50,6 +50,7 @@ mod spatial_index;
 mod table;
 mod table_check;
 mod unindexed;
+mod warming;
 mod writer;
 
 use std::{

@@ -9,7 +9,6 @@ use super::{
     format::{decode_unchecked, tier_tag},
     reader::{has_inline, key_after, parse_id},
     records::{has_position, inline_object, register_keys},
-    search_cache::SearchCache,
     shapes::ShapePage,
     table::RecordTable,
     unindexed,
@@ -67,36 +66,60 @@ pub fn list(
 
 /// Returns the next objects of the group that claim to be GeoJSON. A corrupt one is left out, and is indexed when
 /// repair rewrites it. No batch may commit meanwhile.
-///
-/// It reads all objects but those of [`unindexed`] prefixes, so it also fills the cache for the first filtered queries after a start.
-pub fn shapes(
+pub fn shapes(table: &impl RecordTable, after: Option<String>) -> Result<ShapePage, StoreError> {
+    let mut found = Vec::new();
+    let next = scan_indexed(table, "", after, |object, _| {
+        if is_geojson_type(object.content_type.as_deref()) && object.is_intact() {
+            found.push(object);
+        }
+    })?;
+    Ok((found, next))
+}
+
+/// Visits the next objects of the group that have a prefix and a position. Returns the id after which more follow.
+pub fn positioned(
     table: &impl RecordTable,
+    prefix: &str,
     after: Option<String>,
-    cache: &SearchCache,
-) -> Result<ShapePage, StoreError> {
+    mut visit: impl FnMut(&Object),
+) -> Result<Option<String>, StoreError> {
+    scan_indexed(table, prefix, after, |object, is_register_positioned| {
+        if is_register_positioned || object.position.as_ref().is_some_and(|it| it.spot.is_some()) {
+            visit(&object);
+        }
+    })
+}
+
+/// Visits a page of the group's objects with a prefix, but for those of [`unindexed`] prefixes. `visit` also gets whether the
+/// object's position is in its register. Returns the id after which more follow.
+fn scan_indexed(
+    table: &impl RecordTable,
+    prefix: &str,
+    after: Option<String>,
+    mut visit: impl FnMut(Object, bool),
+) -> Result<Option<String>, StoreError> {
     let skipped = unindexed::load(table)?;
-    let query = ListingQuery { prefix: String::new(), after, limit: SHAPE_SCAN_MAX };
-    let (mut entries, mut found, mut scanned, mut bytes) =
-        (merged(table, Tier::Group, &query)?, Vec::new(), 0, 0);
-    while let Some(Entry { id, object: record, is_register_positioned }) = entries()? {
+    let query = ListingQuery { prefix: prefix.to_owned(), after, limit: SHAPE_SCAN_MAX };
+    let mut entries = merged(table, Tier::Group, &query)?;
+    let mut scanned = 0;
+    let mut bytes = 0;
+    while let Some(Entry { id, object: record, is_register_positioned }) =
+        entries()?.filter(|entry| entry.id.starts_with(prefix.as_bytes()))
+    {
         let Ok(id) = parse_id(&id, 0) else { continue };
         if skipped.covers(&id) {
-            return Ok((found, Some(skipped.skip(id).to_string())));
+            return Ok(Some(skipped.skip(id).to_string()));
         }
-        (scanned, bytes) = (scanned + 1, bytes + record.as_ref().map_or(0, Bytes::len));
-        let object = record.and_then(|record| decode_unchecked(&id, record).ok());
-        let is_positioned = |object: &&Object| {
-            is_register_positioned || object.position.as_ref().is_some_and(|it| it.spot.is_some())
-        };
-        object.iter().filter(is_positioned).for_each(|object| cache.warm(object));
-        found.extend(
-            object.filter(|it| is_geojson_type(it.content_type.as_deref()) && it.is_intact()),
-        );
+        scanned += 1;
+        bytes += record.as_ref().map_or(0, Bytes::len);
+        if let Some(object) = record.and_then(|record| decode_unchecked(&id, record).ok()) {
+            visit(object, is_register_positioned);
+        }
         if scanned == query.limit || bytes >= SHAPE_BYTES_MAX {
-            return Ok((found, Some(id.to_string())));
+            return Ok(Some(id.to_string()));
         }
     }
-    Ok((found, None))
+    Ok(None)
 }
 
 /// Searches up to `limit` objects with a prefix for one that belongs in an index. No batch may commit meanwhile.

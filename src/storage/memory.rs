@@ -20,7 +20,7 @@ use super::{
     reader::{self, StoreMetadata},
     records::{inline_object, register_key},
     recovery,
-    search::Searcher,
+    search::{Searched, Searcher},
     search_cache::SearchCache,
     segment_index,
     shapes::Shapes,
@@ -422,19 +422,17 @@ impl ObjectStore for MemoryStore {
     ) -> (SpatialResponse, Vec<ObjectId>) {
         let now = self.state().latest(now);
         let Self { spatial_index, shapes, search_cache: cache, .. } = self;
-        Searcher { store: self, positions: spatial_index, shapes, cache }.run(
-            search,
-            (now, positions),
-            effort,
-        )
+        let searcher = Searcher { store: self, positions: spatial_index, shapes, cache };
+        let Searched { page, unreadable, .. } = searcher.run(search, (now, positions), effort);
+        (page, unreadable)
     }
 
     fn index_shapes(&self, geometry: Geometry) {
         if let Some(load) = self.shapes.begin_load(geometry) {
             // A map can always be read.
-            let _ = self.shapes.load((load, geometry), |after| {
-                listing::shapes(&self.state().records, after, &self.search_cache)
-            });
+            let _ = self
+                .shapes
+                .load((load, geometry), |after| listing::shapes(&self.state().records, after));
         }
     }
 

@@ -39,6 +39,15 @@ pub struct Searcher<'a> {
     pub cache: &'a SearchCache,
 }
 
+/// The result of a search.
+pub struct Searched {
+    pub page: SpatialResponse,
+    /// The candidates that could not be read or tested.
+    pub unreadable: Vec<ObjectId>,
+    /// The number of candidates whose values were tested.
+    pub tested_values: usize,
+}
+
 impl Searcher<'_> {
     /// See [`ObjectStore::search`].
     pub fn run(
@@ -46,7 +55,7 @@ impl Searcher<'_> {
         search: &SpatialSearch,
         (now, positions): (UnixMs, Positions),
         effort: Effort,
-    ) -> (SpatialResponse, Vec<ObjectId>) {
+    ) -> Searched {
         let area = search.query.area.clone().filter(|_| search.target == Target::Shapes);
         let is_costly = |area: &&Area| search.target != Target::Shapes && area.is_costly();
         let costly_area = search.query.area.as_ref().filter(is_costly);
@@ -60,8 +69,10 @@ impl Searcher<'_> {
             positions,
             unyielded_work: (effort == Effort::Full).then_some(0),
             unreadable: Vec::new(),
+            tested_values: 0,
         };
-        (filtered_page(&search.query, effort, &mut run), run.unreadable)
+        let page = filtered_page(&search.query, effort, &mut run);
+        Searched { page, unreadable: run.unreadable, tested_values: run.tested_values }
     }
 }
 
@@ -78,6 +89,7 @@ struct Run<'a> {
     /// `None` unless the search has a thread of its own.
     unyielded_work: Option<usize>,
     unreadable: Vec<ObjectId>,
+    tested_values: usize,
 }
 
 impl CandidateSource for Run<'_> {
@@ -122,6 +134,7 @@ impl Run<'_> {
         candidate: &PlacedObject,
         work_max: usize,
     ) -> (usize, Option<PlacedObject>) {
+        self.tested_values += 1;
         let cached = self.searcher.cache.get(&candidate.id, candidate.version);
         match cached.filter(|it| it.shape.is_some() || self.area.is_none()) {
             Some(tested) => {

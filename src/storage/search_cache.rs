@@ -105,6 +105,15 @@ impl SearchCache {
         }
     }
 
+    pub fn entry_count(&self) -> usize {
+        self.state.read().tables.iter().map(FxHashMap::len).sum()
+    }
+
+    /// Whether less than a hundredth of the capacity is free.
+    pub fn is_nearly_full(&self) -> bool {
+        self.state.read().bytes >= self.capacity_bytes - self.capacity_bytes / 100
+    }
+
     /// Stores an object's value, if that is JSON and evicts nothing.
     pub fn warm(&self, object: &Object) {
         let bytes = (ENTRY_BYTES + object.value.len()) as u64;
@@ -179,6 +188,7 @@ mod tests {
         let taken: Vec<_> = (0..20).map(|number| is_taken(&format!("o{number}"), "{}")).collect();
         assert_eq!(taken, [[true; 15].as_slice(), &[false; 5]].concat());
         assert!(is_taken("o0", "{}"));
+        assert_eq!(cache.entry_count(), 15);
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! The index of shapes follows the registers, and is rebuilt after a restart.
+//! The index of shapes follows the registers, and is rebuilt after a restart. The search cache gets only the values that
+//! filters use.
 
 use std::{thread, time::Duration};
 
@@ -61,29 +62,71 @@ fn index_follows_the_registers_across_a_restart() {
     }
 }
 
+/// Returns a store with 100 buses and 200 vans, which have positions and JSON values.
+fn fleet(padding: usize) -> TestStore {
+    let vehicle = |kind: &str, number: u32| {
+        let id = id(&format!("{kind}{number}"));
+        let plain = object(&id, 1, None);
+        let spot = Spot::of(Position { x: 1.0, y: f64::from(number) });
+        let position = Some(Box::new(ObjectPosition::new(&id, Some(spot), plain.version)));
+        let value = format!(r#"{{"level":1}}{}"#, " ".repeat(padding)).into();
+        let value = Value::Live(Object { value, position, ..plain }.with_checksum());
+        let register = Register { value, ..live(&id, 1, None) };
+        (id, Some(register))
+    };
+    let store = TestStore::fjall(|_| {});
+    let buses = (0..100).map(|number| vehicle("bus", number));
+    store.persist_all(buses.chain((0..200).map(|number| vehicle("van", number))).collect());
+    store
+}
+
+/// Runs a filtered query that tests the values of `count` objects.
+fn test_values(store: &TestStore, prefix: &str, count: usize) {
+    let query =
+        SpatialQuery { prefix: prefix.into(), ..SpatialQuery::near(Position::default(), count) };
+    let search = SpatialSearch::from(query).matching(Filter::parse("level = 1").unwrap());
+    assert_eq!(wait_for_page(store, &search).items.len(), count);
+}
+
+#[allow(clippy::disallowed_methods, reason = "the store fills the cache on a thread of its own")]
+fn assert_cache_reaches(store: &TestStore, count: usize) {
+    for _ in 0..3_000 {
+        if store.cached_values() >= count {
+            break;
+        }
+        thread::sleep(Duration::from_millis(10));
+    }
+    assert_eq!(store.cached_values(), count);
+}
+
 #[test]
-fn search_for_shapes_after_a_restart_caches_the_values_for_filters() {
+fn cache_gets_only_the_prefixes_that_filters_use_also_after_a_restart() {
     // A small value is stored within its register, and a larger one apart.
     for padding in [0, 300] {
-        for mut store in TestStore::both() {
-            for number in 0..200 {
-                let van = id(&format!("van{number}"));
-                let plain = object(&van, 1, None);
-                let spot = Spot::of(Position { x: 1.0, y: f64::from(number) });
-                let position = Some(Box::new(ObjectPosition::new(&van, Some(spot), plain.version)));
-                let value = format!(r#"{{"level":1}}{}"#, " ".repeat(padding)).into();
-                let value = Value::Live(Object { value, position, ..plain }.with_checksum());
-                store.persist_one(&van, Some(Register { value, ..live(&van, 1, None) })).unwrap();
-            }
-            store.restart();
-            assert_eq!(found(&store), "");
-            let nearest = SpatialSearch::from(SpatialQuery::near(Position::default(), 10));
-            assert_eq!(wait_for_page(&store, &nearest).items.len(), 10);
-            let search = nearest.matching(Filter::parse("level = 2").unwrap());
-            // A brief effort does not suffice to read the values from the store.
-            let (page, _) =
-                store.store.search(&search, store.wall(), Positions::Persisted, Effort::Brief);
-            assert!(page.is_some_and(|page| page.items.is_empty()), "{}", store.name);
-        }
+        let mut store = fleet(padding);
+        store.restart();
+        assert_eq!(found(&store), "");
+        assert_eq!(store.cached_values(), 0);
+        test_values(&store, "bus", 5);
+        test_values(&store, "van", 40);
+        assert_cache_reaches(&store, 5 + 200);
+        store.restart();
+        assert_eq!(found(&store), "");
+        assert_cache_reaches(&store, 200);
     }
+}
+
+#[test]
+fn prefix_is_forgotten_a_week_after_its_last_use() {
+    const FOUR_DAYS_MS: u64 = 4 * 86_400_000;
+    let mut store = fleet(0);
+    test_values(&store, "bus", 40);
+    test_values(&store, "van", 40);
+    store.clock.advance_ms(FOUR_DAYS_MS);
+    test_values(&store, "van", 40);
+    store.clock.advance_ms(FOUR_DAYS_MS);
+    store.restart();
+    assert_eq!(found(&store), "");
+    // The buses sort first, so they would be cached by now.
+    assert_cache_reaches(&store, 200);
 }

@@ -76,6 +76,10 @@ impl TestStore {
         &self.disk.as_ref().unwrap().options.dir
     }
 
+    pub fn cached_values(&self) -> usize {
+        self.disk.as_ref().unwrap().store.cached_values()
+    }
+
     /// Closes the store, changes its options, and reopens it. A no-op for the memory store.
     pub fn restart_with(&mut self, change: impl FnOnce(&mut StoreOptions)) {
         let Some(disk) = &mut self.disk else { return };

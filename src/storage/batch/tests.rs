@@ -363,11 +363,10 @@ impl Fixture {
         let table = CountingTable { records: &self.records, count: 0.into() };
         let positions = crate::spatial_index::SpatialIndex::default();
         positions.load_in_order(&table).unwrap();
-        let cache = crate::search_cache::SearchCache::new(0);
         let mut shapes = Vec::new();
         let mut after = Some(String::new());
         while after.is_some() {
-            let (found, next) = crate::listing::shapes(&table, after, &cache).unwrap();
+            let (found, next) = crate::listing::shapes(&table, after).unwrap();
             shapes.extend(found.into_iter().map(|object| object.id));
             after = next;
         }
