@@ -322,7 +322,7 @@ impl Worker for HomesActor {
                     op,
                     id,
                     operation,
-                    idempotency_key: cx.request.trace.idempotency_key,
+                    trace: cx.request.trace,
                     ownership,
                     hint,
                     deadline,
@@ -441,11 +441,12 @@ impl HomesActor {
                 self.driver.spawn(cx, read, event);
             }
             HomeEffect::CheckGroup(group) => self.args.network.report_unreachable(&group),
-            HomeEffect::AskGroup { ticket, group, request, deadline } => {
+            HomeEffect::AskGroup { ticket, group, request, deadline, trace } => {
                 self.stats.group_requests += 1;
-                self.ask_group(cx, (ticket, group, request), deadline);
+                self.ask_group(&in_trace(cx, trace), (ticket, group, request), deadline);
             }
-            HomeEffect::Execute { ticket, id, operation, idempotency_key, deadline } => {
+            HomeEffect::Execute { ticket, id, operation, idempotency_key, deadline, trace } => {
+                let cx = &in_trace(cx, trace);
                 let (router, from) = (self.args.router.clone(), Arc::clone(cx.me.name()));
                 let trace = TraceContext { idempotency_key, ..cx.request.trace };
                 let round_cx = RequestContext { trace, deadline: Some(deadline) };
@@ -538,10 +539,7 @@ impl HomesActor {
         deadline: MonotonicUs,
     ) {
         let groups = self.args.groups.clone();
-        // A batch belongs to no single request.
-        let is_batch = matches!(*request, GroupRequest::Batch(_));
-        let trace = if is_batch { TraceContext::default() } else { cx.request.trace };
-        let request_cx = RequestContext { trace, deadline: Some(deadline) };
+        let request_cx = RequestContext { deadline: Some(deadline), ..cx.request };
         let asked = async move {
             let mut response = groups.ask(request_cx, &group, &*request).await;
             // A node that has just left that group still has links that its former peers are
@@ -582,6 +580,11 @@ impl HomesActor {
             self.step(cx, HomeEvent::Abandon { op });
         }
     }
+}
+
+/// Returns the context of an effect, which may have another trace than the step.
+fn in_trace<'a>(cx: &'a HomesCx<'_>, trace: Option<TraceContext>) -> HomesCx<'a> {
+    cx.with_request(RequestContext { trace: trace.unwrap_or(cx.request.trace), ..cx.request })
 }
 
 /// Resumes the transfers whose seals outlast a check: their initiators may have stopped (home rule 4).

@@ -13,7 +13,7 @@ use crate::{
         node_id::NodeId,
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},
-        trace::{IdempotencyKey, Traceable},
+        trace::{IdempotencyKey, TraceContext, Traceable},
     },
     network::{NetworkFaults, TableVersion, table::NetworkTable},
     register::{
@@ -34,7 +34,8 @@ pub enum HomeEvent {
         op: OpId,
         id: ObjectId,
         operation: ObjectOp,
-        idempotency_key: Option<IdempotencyKey>,
+        /// Includes the idempotency key.
+        trace: TraceContext,
         /// The state that the local register reported in [`RegisterOutcome::NotHome`], if it was
         /// tried already.
         ownership: Option<Box<Ownership>>,
@@ -136,7 +137,14 @@ pub enum HomeEffect {
     CheckGroup(GroupName),
     /// Send a request to any member of another group, trying the next member if it is not
     /// delivered. Completes with [`HomeEvent::GroupResponded`].
-    AskGroup { ticket: Ticket, group: GroupName, request: Box<GroupRequest>, deadline: MonotonicUs },
+    AskGroup {
+        ticket: Ticket,
+        group: GroupName,
+        request: Box<GroupRequest>,
+        deadline: MonotonicUs,
+        /// `None` for the trace of the event.
+        trace: Option<TraceContext>,
+    },
     /// Run an operation on the object's register in this group. Completes with
     /// [`HomeEvent::Executed`].
     Execute {
@@ -145,6 +153,8 @@ pub enum HomeEffect {
         operation: RegisterOp,
         idempotency_key: Option<IdempotencyKey>,
         deadline: MonotonicUs,
+        /// `None` for the trace of the event.
+        trace: Option<TraceContext>,
     },
     /// Persist this group's value of an object as a conflict loser. Completes with
     /// [`HomeEvent::Persisted`].

@@ -43,4 +43,6 @@ pub struct HomeFaults {
     pub drops_fork_loser: bool,
     /// Home rule 22: a request of a batch gets the response to another one.
     pub swaps_responses: bool,
+    /// Home rule 22: if the request for a batch's further responses fails, its reports count as not delivered.
+    pub lost_rest_means_undelivered: bool,
 }

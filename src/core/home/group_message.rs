@@ -8,7 +8,7 @@ use thiserror::Error;
 
 use super::{
     GroupName, HomeEpoch, Ownership, OwnershipPhase, OwnershipState, TransferReceipt,
-    batching::{RequestBatch, ResponseBatch},
+    batching::{BatchKind, BatchToken, RequestBatch, ResponseBatch},
     directory::{DirectoryOp, DirectoryRequest, DirectoryResponse, LISTED_CLAIMS_MAX},
     holder::is_plausible_version,
     holder_message::HomeClaim,
@@ -97,6 +97,9 @@ pub enum GroupRequest {
     /// Like `InstallWithVector`, with the write log (rule 29). Since wire version 11.
     #[strum(serialize = "Install")]
     InstallWithLog(Box<TransferPayload>, GroupVersionVector, Tracking, Box<WriteLog>),
+    /// Send the responses that a [`GroupResponse::PartialBatch`] has lacked. Response: as for `Batch`. Since wire
+    /// version 11.
+    RestOfBatch(BatchToken),
 }
 
 /// An object in transfer between groups. Its source register is sealed.
@@ -138,6 +141,8 @@ pub enum GroupResponse {
     Directory(DirectoryResponse),
     /// Since wire version 10.
     Batch(ResponseBatch),
+    /// Some responses to a batch of reports, whose other requests are still running. Since wire version 11.
+    PartialBatch(ResponseBatch, BatchToken),
 }
 
 /// A register's ownership as reported to other groups.
@@ -249,6 +254,11 @@ impl ObjectOp {
             Self::Change(Change::Move { version, .. }) => version.is_some(),
             _ => matches!(self, Self::Merge(_) | Self::MergeAfter(..) | Self::Salvage(_)),
         }
+    }
+
+    /// Returns whether the operation consists of safe moves or heartbeats, for which a client waits.
+    pub(super) fn is_report(&self) -> bool {
+        matches!(self, Self::Change(Change::Moves(moves)) if !moves.are_accepted())
     }
 
     /// Returns the value that the operation delivers to the home.
@@ -384,14 +394,13 @@ impl GroupRequest {
             Self::Execute { operation, .. } | Self::ExecuteOrCreate { operation, .. } => {
                 operation.is_repeatable()
             }
-            Self::QueryOwnership { .. }
-            | Self::Directory(_)
-            | Self::Pin { .. }
-            | Self::Batch(_) => true,
+            Self::QueryOwnership { .. } | Self::Directory(_) | Self::Pin { .. } => true,
+            Self::Batch(batch) => batch.kind != BatchKind::Reports,
             Self::Install(_)
             | Self::InstallWithVector(..)
             | Self::InstallWithLog(..)
             | Self::Release { .. }
+            | Self::RestOfBatch(_)
             | Self::ResolveFork { .. } => false,
         }
     }
@@ -409,7 +418,7 @@ impl GroupRequest {
             Self::Install(payload)
             | Self::InstallWithVector(payload, ..)
             | Self::InstallWithLog(payload, ..) => Some(&payload.id),
-            Self::Directory(_) | Self::Batch(_) => None,
+            Self::Directory(_) | Self::Batch(_) | Self::RestOfBatch(_) => None,
         }
     }
 
@@ -456,7 +465,9 @@ impl GroupRequest {
             Self::Release { receipt, .. } => *receipt.from == *from,
             Self::Directory(request) => request.is_valid(now, from),
             // Each request of a batch is checked by itself.
-            Self::ResolveFork { .. } | Self::Pin { .. } | Self::Batch(_) => true,
+            Self::ResolveFork { .. } | Self::Pin { .. } | Self::Batch(_) | Self::RestOfBatch(_) => {
+                true
+            }
         };
         if is_consistent { Ok(()) } else { Err("its fields are inconsistent") }
     }

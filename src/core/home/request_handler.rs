@@ -24,6 +24,7 @@ pub(super) fn register_op(request: &GroupRequest, faults: HomeFaults) -> Option<
         | GroupRequest::ExecuteOrCreate { .. }
         | GroupRequest::Directory(_)
         | GroupRequest::Batch(_)
+        | GroupRequest::RestOfBatch(_)
         | GroupRequest::ResolveFork { .. } => None,
     }
 }

@@ -133,6 +133,8 @@ pub enum Feature {
     FleetTriggers,
     /// A store indexes its segments by hour and place, and a replica names the candidates of a search in the history.
     SegmentIndex,
+    /// Safe moves to another group share a message, and their responses may return in parts.
+    ReportBatches,
 }
 
 impl Feature {
@@ -173,6 +175,7 @@ impl Feature {
             | Self::HistoryRefusals
             | Self::Reachability
             | Self::ReplacingPatches
+            | Self::ReportBatches
             | Self::ReportProblems
             | Self::RequestedCompactions
             | Self::RuleLineage

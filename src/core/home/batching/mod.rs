@@ -12,13 +12,17 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub(super) use self::{
-    receiver::{BatchPart, BatchReceiver},
+    receiver::{BatchPart, BatchReceiver, ReceivedBatch},
     sender::{BatchSender, QueuedRequest},
 };
 use super::{
     HomeEpoch,
     directory::{DirectoryOp, DirectoryRequest},
     group_message::{GroupRequest, ObjectOp},
+};
+use crate::model::{
+    trace::{SpanId, TraceContext, TraceId},
+    wire::Feature,
 };
 
 /// Limits of a batch.
@@ -27,8 +31,8 @@ const BATCH_BYTES_MAX: usize = 256 << 10;
 /// A larger request is sent by itself.
 const REQUEST_BYTES_MAX: usize = 16 << 10;
 
-/// The requests that may share a batch. Those of one kind take about equally long, may be repeated, and have small
-/// responses.
+/// The requests that may share a batch. Those of one kind take about equally long, and have small responses. All but
+/// reports may be repeated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum BatchKind {
     /// Claims, lookups and other operations on single directory entries.
@@ -39,6 +43,33 @@ pub enum BatchKind {
     Releases,
     /// Fast writes on their way to the home.
     Deliveries,
+    /// Safe moves and heartbeats. Each is encoded with its trace. Since wire version 11.
+    Reports,
+}
+
+/// Names a running batch of reports at the member that has received it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BatchToken {
+    /// The tag of that member's coordinator, which a restart changes.
+    coordinator: u64,
+    number: u64,
+}
+
+/// A request that has arrived in a batch.
+#[derive(Debug, PartialEq)]
+pub(super) struct BatchedRequest {
+    pub request: GroupRequest,
+    /// Only reports have one.
+    pub trace: Option<TraceContext>,
+}
+
+/// What a link's frame says about the trace of a single request.
+#[derive(Serialize, Deserialize)]
+struct EncodedTrace {
+    trace: [u8; 16],
+    span: [u8; 8],
+    is_sampled: bool,
+    is_client_request: bool,
 }
 
 /// Several requests to one group. Each is encoded by itself, so that decoding a message never recurses.
@@ -48,7 +79,8 @@ pub struct RequestBatch {
     requests: Vec<Encoded>,
 }
 
-/// The encoded responses, in the order of the requests; `None` for a request that is still running.
+/// The encoded responses, in the order of the requests; `None` for a request that is still running, or whose response
+/// was in an earlier part.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResponseBatch(Vec<Option<Encoded>>);
 
@@ -69,11 +101,45 @@ impl BatchKind {
             GroupRequest::Release { .. } => Some(Self::Releases),
             // Its response may have a value.
             GroupRequest::Execute { operation: ObjectOp::Salvage(_), .. } => None,
+            GroupRequest::Execute { operation, .. } if operation.is_report() => Some(Self::Reports),
             GroupRequest::Execute { operation, .. } => {
                 (operation.is_delivery() && operation.is_repeatable()).then_some(Self::Deliveries)
             }
             _ => None,
         }
+    }
+
+    /// Returns what all nodes must understand before such a batch is sent.
+    pub fn feature(self) -> Feature {
+        if self == Self::Reports { Feature::ReportBatches } else { Feature::RequestBatches }
+    }
+
+    fn encode(self, request: &GroupRequest, trace: TraceContext) -> Option<Encoded> {
+        if self != Self::Reports {
+            return encode(request);
+        }
+        let trace = EncodedTrace {
+            trace: trace.trace.0.to_be_bytes(),
+            span: trace.span.0.to_be_bytes(),
+            is_sampled: trace.sampled,
+            is_client_request: trace.is_client_request,
+        };
+        encode(&(request, trace))
+    }
+
+    fn decode(self, bytes: &Encoded) -> Option<BatchedRequest> {
+        if self != Self::Reports {
+            return Some(BatchedRequest { request: decode(bytes)?, trace: None });
+        }
+        let (request, trace): (GroupRequest, EncodedTrace) = decode(bytes)?;
+        let trace = TraceContext {
+            trace: TraceId(u128::from_be_bytes(trace.trace)),
+            span: SpanId(u64::from_be_bytes(trace.span)),
+            sampled: trace.is_sampled,
+            idempotency_key: None,
+            is_client_request: trace.is_client_request,
+        };
+        Some(BatchedRequest { request, trace: Some(trace) })
     }
 }
 
@@ -84,10 +150,10 @@ impl RequestBatch {
     }
 
     /// Returns `None` unless the batch has a valid number of requests, all of its kind.
-    pub(super) fn decode(&self) -> Option<Vec<GroupRequest>> {
+    pub(super) fn decode(&self) -> Option<Vec<BatchedRequest>> {
         let requests = Some(&self.requests).filter(|it| (1..=REQUESTS_MAX).contains(&it.len()))?;
-        let is_of_kind = |request: &GroupRequest| BatchKind::of(request) == Some(self.kind);
-        requests.iter().map(|bytes| decode(bytes).filter(is_of_kind)).collect()
+        let is_of_kind = |it: &BatchedRequest| BatchKind::of(&it.request) == Some(self.kind);
+        requests.iter().map(|bytes| self.kind.decode(bytes).filter(is_of_kind)).collect()
     }
 }
 

@@ -4,13 +4,14 @@ use super::{Caller, CoordinatorStep, DirectoryCaller, PendingRequest};
 use crate::{
     home::{
         GroupName, OwnershipPhase,
-        batching::{BatchPart, RequestBatch},
+        batching::{BatchPart, BatchedRequest, ReceivedBatch, RequestBatch},
         event::HomeEffect,
         group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp, TransferPayload},
         operation::{HomeOp, HomeOpKind, Transfer},
         request_handler,
     },
     model::time::MonotonicUs,
+    model::trace::TraceContext,
     model::wire::Feature,
     register::{OpId, RegisterOutcome},
 };
@@ -29,12 +30,16 @@ impl CoordinatorStep<'_> {
         from: &GroupName,
         request: Box<GroupRequest>,
         deadline: MonotonicUs,
+        trace: Option<TraceContext>,
     ) {
         if let Err(reason) = request.check(self.now.wall, from) {
             return self.reject(requester, reason);
         }
         if let (Requester::Single(op), GroupRequest::Batch(batch)) = (requester, &*request) {
             return self.on_batch(op, from, batch, deadline);
+        }
+        if let (Requester::Single(op), GroupRequest::RestOfBatch(token)) = (requester, &*request) {
+            return self.out.extend(self.coordinator.received_batches.resume(op, from, *token));
         }
         if let GroupRequest::Directory(request) = *request {
             return self.serve_directory(DirectoryCaller::Group(requester), request);
@@ -58,6 +63,7 @@ impl CoordinatorStep<'_> {
                 operation,
                 idempotency_key,
                 deadline,
+                trace,
             });
         }
         let hops = match *request {
@@ -116,12 +122,19 @@ impl CoordinatorStep<'_> {
         // The responses so far must reach the sender before it stops waiting.
         let respond_at =
             self.now.monotonic.plus_us(self.coordinator.options.response_timeout_us * 3 / 4);
-        let Some(parts) = self.coordinator.received_batches.begin(op, requests.len(), respond_at)
+        let received = ReceivedBatch {
+            op,
+            from: from.clone(),
+            kind: batch.kind,
+            count: requests.len(),
+            deadline: respond_at,
+        };
+        let Some(parts) = self.coordinator.received_batches.begin(self.now.monotonic, received)
         else {
             return self.respond(Requester::Single(op), GroupResponse::Failed(HomeError::Busy));
         };
-        for (part, request) in parts.zip(requests) {
-            self.on_group_request(Requester::Part(part), from, Box::new(request), deadline);
+        for (part, BatchedRequest { request, trace }) in parts.zip(requests) {
+            self.on_group_request(Requester::Part(part), from, Box::new(request), deadline, trace);
         }
     }
 

@@ -94,6 +94,7 @@ impl HomeCoordinator {
     pub fn new(options: HomeOptions) -> Self {
         Self {
             clock: HybridClock::new(options.tag, None),
+            received_batches: BatchReceiver::new(options.tag),
             options,
             tickets: Ticket::default(),
             last_home_op_id: 0,
@@ -106,7 +107,6 @@ impl HomeCoordinator {
             unreachable: UnreachableGroups::default(),
             directory: DirectoryServer::default(),
             sent_batches: BatchSender::default(),
-            received_batches: BatchReceiver::default(),
             stats: HomeOpStats::default(),
         }
     }
@@ -139,15 +139,16 @@ impl StateMachine for HomeCoordinator {
     fn step(&mut self, now: Now, event: HomeEvent, env: &Self::Env<'_>) -> Vec<HomeEffect> {
         let mut coordinator = CoordinatorStep { coordinator: self, now, env, out: Vec::new() };
         match event {
-            HomeEvent::Begin { op, id, operation, idempotency_key, ownership, hint, deadline } => {
+            HomeEvent::Begin { op, id, operation, trace, ownership, hint, deadline } => {
                 let known = hint.filter(|group| *group != coordinator.coordinator.options.group);
                 let home_op = HomeOp::new(
                     id,
                     HomeOpKind::Object(operation),
-                    idempotency_key,
+                    trace.idempotency_key,
                     known,
                     deadline,
                 )
+                .with_trace(trace)
                 .with_retries_until(
                     now.monotonic.plus_us(coordinator.coordinator.options.retry_for_us),
                 );
@@ -158,7 +159,7 @@ impl StateMachine for HomeCoordinator {
             }
             HomeEvent::Abandon { op } => coordinator.abandon(op),
             HomeEvent::GroupRequest { op, from, request, deadline } => {
-                coordinator.on_group_request(Requester::Single(op), &from, request, deadline);
+                coordinator.on_group_request(Requester::Single(op), &from, request, deadline, None);
             }
             HomeEvent::UnfinishedTransfers { transfers } => {
                 let queues = &mut coordinator.coordinator.resume_queues;
@@ -225,7 +226,7 @@ impl CoordinatorStep<'_> {
             &mut *self.coordinator;
         let now = self.now.monotonic;
         self.out.extend(iter::from_fn(|| sent_batches.take_due(now, tickets)));
-        self.out.extend(iter::from_fn(|| received_batches.take_overdue(now)));
+        self.out.extend(iter::from_fn(|| received_batches.take_due(now)));
     }
 
     fn on_group_response(
@@ -233,10 +234,11 @@ impl CoordinatorStep<'_> {
         ticket: Ticket,
         response: Result<GroupResponse, GroupRpcError>,
     ) {
+        let faults = self.coordinator.options.faults();
         let mut completions =
-            self.coordinator.sent_batches.complete(self.now.monotonic, ticket, response);
+            self.coordinator.sent_batches.complete(self.now.monotonic, ticket, response, faults);
         if let [first, .., last] = &mut completions[..]
-            && self.coordinator.options.faults().swaps_responses
+            && faults.swaps_responses
         {
             mem::swap(&mut first.ticket, &mut last.ticket);
         }
@@ -291,6 +293,7 @@ impl CoordinatorStep<'_> {
                         operation,
                         idempotency_key,
                         deadline,
+                        trace: None,
                     });
                 }
                 DirectoryEffect::Respond { caller, response } => {

@@ -137,7 +137,7 @@ impl HomeOp {
             let request = Box::new(GroupRequest::Directory(DirectoryRequest { floor, op }));
             let (ticket, group) = (cx.tickets.issue(), group.clone());
             let deadline = cx.now.monotonic.plus_us(cx.options.response_timeout_us);
-            cx.out.push(HomeEffect::AskGroup { ticket, group, request, deadline });
+            cx.out.push(HomeEffect::AskGroup { ticket, group, request, deadline, trace: None });
         }
     }
 
@@ -290,7 +290,7 @@ impl HomeOp {
             let (ticket, id) = (self.ticket(cx), self.id.clone());
             let request = Box::new(GroupRequest::QueryOwnership { id, refuse: HomeEpoch::NONE });
             search.waiting.insert(ticket, group.clone());
-            cx.out.push(HomeEffect::AskGroup { ticket, group, request, deadline });
+            cx.out.push(HomeEffect::AskGroup { ticket, group, request, deadline, trace: None });
         }
         self.continue_search(cx, search)
     }

@@ -171,7 +171,8 @@ impl HomeOp {
                 GroupResponse::Installed
                 | GroupResponse::Refused
                 | GroupResponse::Directory(_)
-                | GroupResponse::Batch(_),
+                | GroupResponse::Batch(_)
+                | GroupResponse::PartialBatch(..),
             ) => self.on_no_response(cx, group, cursor, GroupRpcError::NoResponse),
             Err(silence) => self.on_no_response(cx, group, cursor, silence),
         }

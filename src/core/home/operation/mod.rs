@@ -38,7 +38,7 @@ use crate::{
         node_id::NodeId,
         object::{ObjectId, Version},
         time::MonotonicUs,
-        trace::IdempotencyKey,
+        trace::{IdempotencyKey, TraceContext},
         wire::Feature,
     },
     register::{RegisterOp, RegisterOutcome},
@@ -53,6 +53,8 @@ pub(super) struct HomeOp {
     id: ObjectId,
     kind: HomeOpKind,
     idempotency_key: Option<IdempotencyKey>,
+    /// Set for a report, whose steps may run within those of other requests (home rule 22).
+    trace: Option<TraceContext>,
     deadline: MonotonicUs,
     state: HomeOpState,
     /// Tickets of the requests whose responses are still wanted.
@@ -209,6 +211,7 @@ impl HomeOp {
             id,
             kind,
             idempotency_key,
+            trace: None,
             deadline,
             state: HomeOpState::Idle,
             pending: BTreeSet::new(),
@@ -235,6 +238,12 @@ impl HomeOp {
     /// Lets the operation wait for a directory that is briefly unavailable.
     pub fn with_retries_until(self, retry_until: MonotonicUs) -> Self {
         Self { retry_until, ..self }
+    }
+
+    /// Lets a report retain its trace.
+    pub fn with_trace(self, trace: TraceContext) -> Self {
+        let is_report = matches!(&self.kind, HomeOpKind::Object(it) if it.is_report());
+        Self { trace: is_report.then_some(trace), ..self }
     }
 
     pub fn id(&self) -> &ObjectId {
@@ -488,7 +497,14 @@ impl HomeOp {
         self.transition(state);
         let (ticket, deadline) = (self.ticket(cx), self.deadline);
         let (id, idempotency_key) = (self.id.clone(), self.idempotency_key);
-        cx.out.push(HomeEffect::Execute { ticket, id, operation, idempotency_key, deadline });
+        cx.out.push(HomeEffect::Execute {
+            ticket,
+            id,
+            operation,
+            idempotency_key,
+            deadline,
+            trace: self.trace,
+        });
         None
     }
 
@@ -514,14 +530,19 @@ impl HomeOp {
         let soon = cx.now.monotonic.plus_us(cx.options.response_timeout_us);
         let deadline = if is_long { self.deadline } else { self.deadline.min(soon) };
         // The receiver paces a batch of probes, so a client's lookup must not be part of one.
-        let is_lookup = BatchKind::of(&request) == Some(BatchKind::Probes)
-            && !matches!(self.kind, HomeOpKind::TransferOut(_));
-        let may_wait = !is_lookup
-            && group != cx.options.group
-            && cx
-                .table()
-                .is_some_and(|it| it.supports(Feature::RequestBatches) && it.is_live(&group));
-        let queued = QueuedRequest { ticket, group, request: Box::new(request), deadline };
+        let is_transfer = matches!(self.kind, HomeOpKind::TransferOut(_));
+        let batch = BatchKind::of(&request).filter(|it| *it != BatchKind::Probes || is_transfer);
+        let may_wait = group != cx.options.group
+            && batch.zip(cx.table()).is_some_and(|(kind, table)| {
+                table.supports(kind.feature()) && table.is_live(&group)
+            });
+        let queued = QueuedRequest {
+            ticket,
+            group,
+            request: Box::new(request),
+            deadline,
+            trace: self.trace,
+        };
         cx.out.extend(match may_wait {
             true => cx.batches.push(cx.now.monotonic, cx.tickets, queued),
             false => Some(queued.into_effect()),

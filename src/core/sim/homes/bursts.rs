@@ -47,6 +47,10 @@ impl World {
             self.begin(home.unwrap_or(group), id.clone(), operation, PendingRequest::Transfer);
         }
         self.serving_member = serving_member;
+        self.cut_burst();
+    }
+
+    pub fn cut_burst(&mut self) {
         let cut = match self.rng.random_range(0..4) {
             0 => WorldEvent::Partition,
             1 => WorldEvent::Pause,

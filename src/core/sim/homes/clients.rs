@@ -29,6 +29,11 @@ pub enum PendingRequest {
         id: ObjectId,
         index: usize,
     },
+    Report {
+        id: ObjectId,
+        index: usize,
+        token: Token,
+    },
     Drain(usize),
     Transfer,
     /// The record of a delete, after which its group purges the tombstone.
@@ -56,7 +61,7 @@ pub struct OutboxEntry {
     pub is_done: bool,
 }
 
-fn content(token: Token) -> Content {
+pub fn content(token: Token) -> Content {
     let value = Bytes::copy_from_slice(&token.to_le_bytes());
     // Every second value has a position.
     let spot =
@@ -117,7 +122,7 @@ impl World {
             hint,
             id,
             operation,
-            idempotency_key: None,
+            trace: Default::default(),
             ownership: None,
             deadline,
         };
@@ -258,6 +263,10 @@ impl World {
         let Some(pending) = self.requests.remove(&op) else { return };
         match pending {
             PendingRequest::Client { id, index } => self.oracle.on_complete(&id, index, end),
+            PendingRequest::Report { id, index, token } => {
+                self.reports.on_complete(token, end);
+                self.oracle.on_complete(&id, index, end);
+            }
             PendingRequest::Drain(n) => {
                 if let (Ok(RegisterOutcome::Concurrent(found)), ObjectOp::Salvage(salvaged)) =
                     (&end.result, &mut self.outbox[n].operation)

@@ -14,7 +14,7 @@ use crate::{
         group_message::{GroupRequest, GroupResponse, ObjectOp},
         holder::ADOPTION_WINDOW_MS,
     },
-    model::{object::ObjectId, time::MonotonicUs, trace::IdempotencyKey, wire::CommonVersion},
+    model::{change::Change, object::ObjectId, time::MonotonicUs, trace::IdempotencyKey},
     network_node::{
         event::NetworkEvent,
         message::{NetworkRequest, Peer},
@@ -105,6 +105,9 @@ impl World {
         operation: &RegisterOp,
         idempotency_key: Option<IdempotencyKey>,
     ) -> RegisterOutcome {
+        if let RegisterOp::Change(Change::Moves(moves)) = operation {
+            return self.run_report(n, id, moves);
+        }
         let now = self.clock_reading(n);
         let group = &mut self.groups[n];
         let register = group.registers.entry(id.clone()).or_default();
@@ -238,12 +241,12 @@ impl World {
                     SimEvent::Network { to, event: NetworkEvent::Check { group } },
                 );
             }
-            HomeEffect::AskGroup { ticket, group, request, deadline } => {
+            HomeEffect::AskGroup { ticket, group, request, deadline, .. } => {
                 self.send_group_request(Sender { ticket, ..of }, &group, request, deadline.0);
             }
             HomeEffect::Execute { ticket, id, operation, idempotency_key, .. } => {
                 let by = Sender { ticket, ..of };
-                let at = self.now + self.delay() / 4;
+                let at = self.now + self.delay() / 4 + self.report_delay(&operation);
                 self.schedule(at, SimEvent::Register { by, id, operation, idempotency_key });
             }
             HomeEffect::PersistLoser { ticket, id, value, .. } => {
@@ -286,9 +289,12 @@ impl World {
     ) {
         let n = self.index_of(group);
         if let GroupRequest::Batch(batch) = &*request {
-            assert_eq!(self.wire_version(n), CommonVersion::NEWEST, "{group} cannot read a batch");
+            let is_readable = self.wire_version(n).supports(batch.kind.feature());
+            assert!(is_readable, "{group} cannot read a batch");
             *self.batches.entry(batch.kind).or_default() += 1;
         }
+        self.reports.partial_responses +=
+            u64::from(matches!(*request, GroupRequest::RestOfBatch(_)));
         let is_cut_off =
             self.groups[n].side != self.groups[by.group].side && self.rng.random_bool(0.5);
         let is_undelivered =
@@ -309,6 +315,10 @@ impl World {
                 ..
             } | GroupRequest::ExecuteOrCreate { operation: ObjectOp::Change(_), .. }
         );
+        let may_duplicate = match &*request {
+            GroupRequest::Batch(_) => request.is_repeatable() || self.bugs.repeats_reports,
+            _ => may_duplicate,
+        };
         let message = || SimEvent::Group { n, request: request.clone(), by };
         self.send((by.group, n), message, may_duplicate);
     }

@@ -139,6 +139,7 @@ impl World {
         match world_event {
             WorldEvent::Client => self.client(),
             WorldEvent::Transfer => self.transfer_object(),
+            WorldEvent::Burst if self.plan.has_reports => self.report_burst(member),
             WorldEvent::Burst => self.burst(member),
             WorldEvent::Drain(n) => self.drain_again(n),
             WorldEvent::Publish { group, id, is_regular } => self.publish(group, &id, is_regular),

@@ -17,6 +17,7 @@ mod network_schedules;
 mod oracle;
 mod overlay;
 mod register;
+mod reports;
 mod schedules;
 mod tests;
 
@@ -91,6 +92,8 @@ pub struct PlantedBugs {
     pub ends_early: bool,
     /// Home rule 19: a draining group creates objects.
     pub creates_while_draining: bool,
+    /// Home rule 22: a batch of reports is sent again, as other batches are.
+    pub repeats_reports: bool,
     /// No bug: the seed of the delays in a directed schedule.
     pub timing: u64,
 }
@@ -125,6 +128,8 @@ struct Scenario {
     fast: f64,
     /// Whether a third of the requests get a random hint.
     has_wrong_hints: bool,
+    /// Whether the bursts consist of reports instead of transfers.
+    has_reports: bool,
     /// Whether forks are possible from the start. The run then checks only that one home yields and
     /// that no value is silently lost (home rule 18).
     has_forks: bool,
@@ -172,6 +177,7 @@ pub struct World {
     pub steps: u64,
     /// The number of batches sent, by kind.
     batches: BTreeMap<BatchKind, u64>,
+    reports: reports::ReportLog,
     is_healed: bool,
     has_long_delays: bool,
 }
@@ -314,6 +320,7 @@ impl World {
             has_late_group: count > 2 && rng.random_bool(0.3),
             fast: if rng.random_bool(0.4) { 0.3 } else { 0.0 },
             has_wrong_hints: false,
+            has_reports: false,
             has_forks: false,
         };
         Self::with_plan(seed, rng, plan, count, bugs).with_schedule()
@@ -405,6 +412,7 @@ impl World {
             oracle: Oracle::new(has_forks),
             steps: 0,
             batches: BTreeMap::new(),
+            reports: reports::ReportLog::default(),
             is_healed: false,
             has_long_delays: true,
         };

@@ -72,6 +72,7 @@ impl World {
         let step = if self.plan.is_long { 6 * HOUR } else { 2 * S };
         let is_old = self.seed % 4 == 3 && !self.is_healed && self.now < (n as u64 + 1) * step;
         let old = if self.seed % 8 == 3 { CommonVersion::OLDEST } else { CommonVersion(9) };
+        let old = if self.plan.has_reports { CommonVersion(10) } else { old };
         if is_old { old } else { CommonVersion::NEWEST }
     }
 

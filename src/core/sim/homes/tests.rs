@@ -15,7 +15,7 @@ const SEEDS: u64 = 2_000;
 fn run(mut world: World) -> Counts {
     world.run_until(world.now + world.length());
     world.heal_and_check();
-    let World { steps, oracle, tables, batches, .. } = world;
+    let World { steps, oracle, tables, batches, reports, .. } = world;
     let batches_of = |kind| batches.get(&kind).copied().unwrap_or(0);
     let handovers = tables.values().flat_map(|table| table.groups().values());
     let fences = handovers.filter_map(|entry| entry.handover.as_ref()?.fenced_at);
@@ -31,6 +31,8 @@ fn run(mut world: World) -> Counts {
         ("batches of probes", batches_of(BatchKind::Probes)),
         ("batches of installs", batches_of(BatchKind::Installs)),
         ("batches of releases", batches_of(BatchKind::Releases)),
+        ("report batches", batches_of(BatchKind::Reports)),
+        ("partial responses", reports.partial_responses),
         ("completed", oracle.completed),
         ("unknown", oracle.unknown),
         ("failed", oracle.failed),
@@ -68,6 +70,26 @@ fn batched_transfers_survive_a_cut_at_any_step() {
 fn detects_swapped_responses() {
     let bugs = planted(|bugs: &mut PlantedBugs| bugs.faults.swaps_responses = true);
     assert_some_seed_fails(452, 2_000, &[""], |seed| run(World::with_bursts(seed, bugs)));
+}
+
+#[test]
+fn batched_reports_are_executed_at_most_once() {
+    let seeds = seeds(SEEDS / 2, 0, 1);
+    let is_range = seeds.len() >= 100;
+    let counts = assert_pass(seeds, |seed| run(World::with_reports(seed, PlantedBugs::default())));
+    for kind in ["report batches", "partial responses"].into_iter().filter(|_| is_range) {
+        assert!(counts[kind] > 0, "there are no {kind}");
+    }
+}
+
+fn assert_detected_in_reports(likely: u64, plant: fn(&mut PlantedBugs)) {
+    let run = |seed| run(World::with_reports(seed, planted(plant)));
+    assert_some_seed_fails(likely, 1_000, &["executed twice", "executed and refused"], run);
+}
+
+cases! {
+    fn detects_repeated_batch_of_reports: assert_detected_in_reports(0, |bugs| bugs.repeats_reports = true);
+    fn detects_lost_rest_taken_as_undelivered: assert_detected_in_reports(0, |bugs| bugs.faults.lost_rest_means_undelivered = true);
 }
 
 cases! {
