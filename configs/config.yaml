@@ -102,6 +102,7 @@ trackers:                       # endpoints for phones, under /nomad/v1/trackers
 
 overlay:                        # publication of objects to nodes of other groups, once there are any
   mode: full                    # full | pointer | off
+  deferReports: false           # publish the patches of reports within 30 s, as positions, instead of 1 s
   inlineBytes: 64KiB            # largest value that is published within a batch
   maxBytes: 256MiB              # stored on this node for other groups
   diskPercent: 25               # or this much of the free disk, if that is more and maxBytes is unchanged

@@ -133,11 +133,7 @@ impl ChangeFeed {
 
     /// Reports the end of a round to the publisher and the subscribers.
     pub fn report(&self, from: &Arc<str>, change: Box<RegisterChange>) {
-        if change.is_write {
-            self.publisher.changed(from, &change.id, change.committed);
-        } else {
-            self.publisher.moved(from, &change);
-        }
+        self.publisher.round_ended(from, &change);
         if change.chosen.is_none() || self.flags.is_recording.load(SeqCst) {
             self.tell(from, FeedMsg::Changed(change));
         }

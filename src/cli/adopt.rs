@@ -140,7 +140,7 @@ fn inventory_text(lost: &LostGroup) -> String {
             let _ = writeln!(text, "{more}{count} {what}");
         }
     }
-    text.push_str("writes of its last seconds and moves of its last 30 s are missing from these copies; a few may be of objects that have left the group\n");
+    text.push_str("writes of its last seconds and moves of its last 30 s (with overlay.deferReports, their patches too) are missing from these copies; a few may be of objects that have left the group\n");
     if lost.counted_by < lost.nodes {
         let silent = lost.nodes - lost.counted_by;
         let _ = writeln!(

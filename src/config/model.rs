@@ -196,6 +196,8 @@ sections! {
     pub struct OverlayConfig {
         /// What this node publishes of its group's objects.
         pub mode: OverlayMode = OverlayMode::Full,
+        /// Whether the patches of moves and heartbeats are published within 30 seconds, as positions are, instead of one.
+        pub defer_reports: bool,
         /// Largest value that is published within a batch, up to 1 MiB. Larger ones follow in chunks.
         #[serde(with = "unit::size")]
         pub inline_bytes: u64 = 64 * unit::KIB,

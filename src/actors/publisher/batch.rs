@@ -40,6 +40,8 @@ pub(super) type Results = Vec<(ObjectId, PublishResult)>;
 struct LocalState {
     /// The replica, if it is known to be decided.
     committed: Option<OwnershipState>,
+    /// Whether the replica has a later change, whose author publishes it in time (home rule 23).
+    is_superseded: bool,
     /// The home of the copy that this node stores as a holder.
     other_home: Option<HomeClaim>,
 }
@@ -188,8 +190,11 @@ impl PublisherArgs {
         clock: &dyn Clock,
         group: &GroupName,
         PublishTask { id, cause }: &PublishTask,
-        LocalState { committed, other_home }: LocalState,
+        LocalState { committed, is_superseded, other_home }: LocalState,
     ) -> Result<Publication, PublishResult> {
+        if is_superseded {
+            return Err(PublishResult::Superseded);
+        }
         let state = match committed {
             Some(state) => state,
             None => self.read_quorum(clock, id).await.ok_or(PublishResult::Failed)?,
@@ -242,13 +247,22 @@ impl PublisherArgs {
 
 /// Reads the local store. What is unreadable here is left to the quorum read.
 fn read_local(store: &dyn LocationStore, PublishTask { id, cause }: &PublishTask) -> LocalState {
+    let decided = match cause {
+        PublishCause::Committed(version) => Some((version, None)),
+        PublishCause::Moved([version, moved])
+        | PublishCause::Reported { versions: [version, moved], .. } => {
+            Some((version, Some(*moved)))
+        }
+        PublishCause::Unknown | PublishCause::Sweep | PublishCause::Handoff(_) => None,
+    };
+    let register = decided.and_then(|_| store.register(id).ok()?);
+    let stored = register.as_ref().and_then(|register| register.value.version());
+    if stored.is_some_and(|stored| cause.is_superseded_by(stored)) {
+        return LocalState { is_superseded: true, ..LocalState::default() };
+    }
     let committed = || {
-        let (version, moved) = match cause {
-            PublishCause::Committed(version) => (version, None),
-            PublishCause::Moved([version, moved]) => (version, Some(*moved)),
-            PublishCause::Unknown | PublishCause::Sweep | PublishCause::Handoff(_) => return None,
-        };
-        let Register { value, history, .. } = store.register(id).ok()??;
+        let (version, moved) = decided?;
+        let Register { value, history, .. } = register?;
         let ownership = history.ownership().cloned().unwrap_or_else(|| Ownership::implicit(&value));
         let position = value.object().and_then(|object| object.position.as_ref());
         let is_decided = value.is_readable()
@@ -258,5 +272,5 @@ fn read_local(store: &dyn LocationStore, PublishTask { id, cause }: &PublishTask
             .then(|| OwnershipState::of(value, ownership, &history))
     };
     let other_home = || Some(store.location_record(id).ok()??.record?.payload.claim);
-    LocalState { committed: committed(), other_home: other_home() }
+    LocalState { committed: committed(), is_superseded: false, other_home: other_home() }
 }

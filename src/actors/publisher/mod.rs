@@ -44,7 +44,7 @@ use nomad_core::{
         object::{ObjectId, Version},
         work_budget::Work,
     },
-    register::RegisterChange,
+    register::{ChangeKind, RegisterChange},
 };
 use nomad_ports::{
     Holders, LocationStore, PeerTransport, RegisterClient,
@@ -66,6 +66,8 @@ pub enum PublisherMsg {
     Changed { id: ObjectId, committed: Option<Version> },
     /// Tell: this node has moved an object. The versions are those of its value and of the move.
     Moved { id: ObjectId, committed: Version, version: Version },
+    /// Tell: this node has applied a report with a patch. The versions are those of the value and of the position.
+    Reported { id: ObjectId, versions: [Version; 2] },
     /// Ask: publishes an object that has arrived. Replies whether its holders have the copy.
     Arrived { id: ObjectId, state: Box<OwnershipState>, reply: Reply<bool> },
     /// Tell: a batch of those has ended.
@@ -92,6 +94,7 @@ impl Traceable for PublisherMsg {
         match self {
             Self::Changed { id, .. }
             | Self::Moved { id, .. }
+            | Self::Reported { id, .. }
             | Self::Arrived { id, .. }
             | Self::Confirm { id, .. } => Some(id),
             Self::ArrivalsSent { .. } | Self::Uptime { .. } | Self::PeersChanged(_) => None,
@@ -150,14 +153,19 @@ impl PublisherHandle {
         }
     }
 
-    /// Reports a change that may be a move, which leaves the object's version as it is.
-    pub(crate) fn moved(&self, from: &Arc<str>, change: &RegisterChange) {
-        if let Some((committed, version)) = change.as_move()
-            && let Some(publisher) = self.publisher(&change.id)
-        {
-            let moved = PublisherMsg::Moved { id: change.id.clone(), committed, version };
-            publisher.tell(from, RequestContext::default(), moved);
-        }
+    /// Reports the end of a round.
+    pub(crate) fn round_ended(&self, from: &Arc<str>, change: &RegisterChange) {
+        let Some(publisher) = self.publisher(&change.id) else { return };
+        let message = if let Some(versions) = change.as_report() {
+            PublisherMsg::Reported { id: change.id.clone(), versions }
+        } else if change.kind > ChangeKind::Move {
+            return self.changed(from, &change.id, change.committed);
+        } else if let Some((committed, version)) = change.as_move() {
+            PublisherMsg::Moved { id: change.id.clone(), committed, version }
+        } else {
+            return;
+        };
+        publisher.tell(from, RequestContext::default(), message);
     }
 
     /// Publishes an object that has arrived. Returns whether its holders have the copy (home rule 4).
@@ -194,6 +202,8 @@ pub struct PublisherArgs {
     /// Tells the zones of other groups' members.
     pub tables: Arc<crate::network_table::TableStore>,
     pub mode: OverlayMode,
+    /// Whether reports wait as moves do (home rule 23).
+    pub defers_reports: bool,
     /// Size of the largest value that is published within a batch.
     pub inline_bytes: u64,
     /// Send limit in bytes per second.
@@ -230,7 +240,8 @@ impl Worker for PublisherActor {
         let checkpoint = args.store.publish_checkpoint().unwrap_or_default();
         let tag = args.own.view.load().this.node.tag();
         let last_stored = args.store.latest_version();
-        let publisher = Publisher::new(args.mode, args.bandwidth, tag, checkpoint, last_stored);
+        let publisher = Publisher::new(args.mode, args.bandwidth, tag, checkpoint, last_stored)
+            .with_deferred_reports(args.defers_reports);
         let mut driver = Driver::new(cx, publisher);
         driver.watch_view(cx, args.own.view.watch());
         let mut nodes = args.holders.known_peers();
@@ -266,6 +277,7 @@ impl Worker for PublisherActor {
             PublisherMsg::Moved { id, committed, version } => {
                 PublisherEvent::Moved { id, versions: [committed, version] }
             }
+            PublisherMsg::Reported { id, versions } => PublisherEvent::Reported { id, versions },
             PublisherMsg::Arrived { id, state, reply } => {
                 match self.args.arrival_record(&*cx.system.clock, &id, *state) {
                     Some(record) => self.arrivals.push(record, reply),

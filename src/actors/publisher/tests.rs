@@ -252,6 +252,7 @@ impl Harness {
             registers: registers.clone(),
             own: LocalGroup { view: Arc::clone(&view), log: watch::channel(log).1 },
             mode: OverlayMode::Full,
+            defers_reports: false,
             inline_bytes: 10,
             bandwidth: 1 << 20,
             status: Arc::clone(&status_cell),

@@ -45,4 +45,6 @@ pub struct HomeFaults {
     pub swaps_responses: bool,
     /// Home rule 22: if the request for a batch's further responses fails, its reports count as not delivered.
     pub lost_rest_means_undelivered: bool,
+    /// Home rule 23: a member leaves its reports to the author of a later one, even if that is in a later period.
+    pub leaves_reports_to_any_period: bool,
 }

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     model::change::Change,
+    model::moves::Move,
     model::object::{ObjectId, Version},
     world::Position,
 };
@@ -23,16 +24,32 @@ pub struct RegisterChange {
     pub chosen: Option<Value>,
     /// The chosen value that the round started from; `None` if the replicas differed.
     pub prior: Option<PriorState>,
-    /// Whether the round may have changed more than the position.
-    pub is_write: bool,
+    /// The most that the round may have changed.
+    pub kind: ChangeKind,
     /// The version that a write has decided, if it identifies the register's content.
     pub committed: Option<Version>,
 }
 
+/// What a round has changed, in ascending order of the urgency of its publication (home rule 15).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ChangeKind {
+    /// At most the position.
+    Move,
+    /// Moves or heartbeats have patched an existing object, and have set no expiry.
+    Report,
+    Write,
+}
+
 impl RegisterChange {
     /// Returns the change for a round with an unknown outcome.
-    pub fn unknown(id: ObjectId, is_write: bool) -> Self {
-        Self { id, chosen: None, prior: None, is_write, committed: None }
+    pub fn unknown(id: ObjectId, kind: ChangeKind) -> Self {
+        Self { id, chosen: None, prior: None, kind, committed: None }
+    }
+
+    /// Returns the versions of the value and of the position, if the round has decided a report.
+    pub fn as_report(&self) -> Option<[Version; 2]> {
+        let version = self.committed.filter(|_| self.kind == ChangeKind::Report)?;
+        Some([version, self.chosen.as_ref()?.position_version()?])
     }
 
     /// Returns the versions of the value and of the position, if the round may have moved the object.
@@ -70,8 +87,29 @@ impl PriorState {
 type Results<'a> = &'a [(OpId, RegisterOutcome)];
 
 impl RoundTask {
-    /// Returns whether the task may have changed more than the position. Moves are published
-    /// later than such writes (home rule 15).
+    fn kind_of_change(&self, results: Results<'_>) -> ChangeKind {
+        if !self.is_write(results) {
+            return ChangeKind::Move;
+        }
+        let Self::Changes(changes) = self else { return ChangeKind::Write };
+        let sets_expiry = |it: &Move| it.edit.as_ref().is_some_and(|edit| edit.expiry.is_some());
+        let is_report = |change: &Change| match change {
+            Change::Moves(moves) => !moves.list.iter().any(sets_expiry),
+            _ => false,
+        };
+        let may_create = |outcome: &RegisterOutcome| match outcome {
+            RegisterOutcome::Moved(applied) => {
+                applied.results.iter().chain(&applied.value).any(|it| it.is_created())
+            }
+            other => other.may_have_changed(),
+        };
+        let has_only_reports = !results.is_empty()
+            && changes.iter().all(|(_, change)| is_report(change))
+            && !results.iter().any(|(_, outcome)| may_create(outcome));
+        if has_only_reports { ChangeKind::Report } else { ChangeKind::Write }
+    }
+
+    /// Returns whether the task may have changed more than the position.
     fn is_write(&self, results: Results<'_>) -> bool {
         let may_write = match self {
             Self::Changes(changes) => {
@@ -101,9 +139,9 @@ impl RoundTask {
         found: &Value,
         written: Option<&Value>,
     ) -> Option<OnDurable> {
-        let (is_write, prior) = (self.is_write(results), Some(PriorState::of(found)));
-        ((written.is_some() || is_write) && !id.is_hidden())
-            .then(|| OnDurable::Report(self.change(id, written.unwrap_or(found), prior, is_write)))
+        let (kind, prior) = (self.kind_of_change(results), Some(PriorState::of(found)));
+        ((written.is_some() || kind > ChangeKind::Move) && !id.is_hidden())
+            .then(|| OnDurable::Report(self.change(id, written.unwrap_or(found), prior, kind)))
     }
 
     fn change(
@@ -111,7 +149,7 @@ impl RoundTask {
         id: &ObjectId,
         value: &Value,
         prior: Option<PriorState>,
-        is_write: bool,
+        kind: ChangeKind,
     ) -> Box<RegisterChange> {
         // An expiry or a change of ownership leaves the version as it is.
         let committed = match (self, value) {
@@ -122,7 +160,7 @@ impl RoundTask {
             _ => None,
         };
         let (id, chosen) = (id.clone(), Some(value.clone()));
-        Box::new(RegisterChange { id, chosen, prior, is_write, committed })
+        Box::new(RegisterChange { id, chosen, prior, kind, committed })
     }
 }
 
@@ -153,13 +191,17 @@ impl Registers {
         if id.is_hidden() || is_rescan || !may_differ {
             return;
         }
-        let is_write = round.task.is_write(results);
+        let kind = round.task.kind_of_change(results);
         if self.options.faults().reports_on_accept {
-            let change = round.task.change(id, value, round.prior, is_write);
+            let change = round.task.change(id, value, round.prior, kind);
             self.out.push(RegisterEffect::Changed(change));
         }
         let unreported = &mut self.queues.entry(id.clone()).or_default().unreported;
-        *unreported = Some(is_write || *unreported == Some(true));
+        *unreported = Some(match *unreported {
+            // Other members may have seen the earlier proposal, and rely on its period (home rule 23).
+            Some(ChangeKind::Report | ChangeKind::Write) => ChangeKind::Write,
+            Some(ChangeKind::Move) | None => kind,
+        });
     }
 
     /// Returns the state that a round builds on, if its subscribers are known to have that one.
@@ -176,9 +218,9 @@ impl Registers {
         (value, results): (&Value, Results<'_>),
     ) {
         let unreported = self.queues.get_mut(id).and_then(|queue| queue.unreported.take());
-        let is_write = unreported == Some(true) || round.task.is_write(results);
-        if (unreported.is_some() || is_write) && !id.is_hidden() {
-            let change = round.task.change(id, value, round.prior, is_write);
+        let kind = round.task.kind_of_change(results).max(unreported.unwrap_or(ChangeKind::Move));
+        if (unreported.is_some() || kind > ChangeKind::Move) && !id.is_hidden() {
+            let change = round.task.change(id, value, round.prior, kind);
             self.out.push(RegisterEffect::Changed(change));
         }
     }
@@ -186,8 +228,8 @@ impl Registers {
     /// Reports an unknown outcome if an object's last round has ended without a report.
     pub(super) fn report_abandoned(&mut self, id: &ObjectId) {
         let idle = self.queues.get_mut(id).filter(|queue| queue.round.is_none());
-        if let Some(is_write) = idle.and_then(|queue| queue.unreported.take()) {
-            let change = RegisterChange::unknown(id.clone(), is_write);
+        if let Some(kind) = idle.and_then(|queue| queue.unreported.take()) {
+            let change = RegisterChange::unknown(id.clone(), kind);
             self.out.push(RegisterEffect::Changed(Box::new(change)));
         }
     }
@@ -195,8 +237,8 @@ impl Registers {
     /// Returns the reports to make if the shard stops now.
     pub fn unreported_changes(&self) -> Vec<RegisterChange> {
         let proposed = self.queues.iter().filter_map(|(id, queue)| Some((id, queue.unreported?)));
-        let pending = self.pending_writes.reports().map(|change| (&change.id, change.is_write));
+        let pending = self.pending_writes.reports().map(|change| (&change.id, change.kind));
         let all = proposed.chain(pending);
-        all.map(|(id, is_write)| RegisterChange::unknown(id.clone(), is_write)).collect()
+        all.map(|(id, kind)| RegisterChange::unknown(id.clone(), kind)).collect()
     }
 }

@@ -90,7 +90,7 @@ pub use cursor::RegisterCursor;
 pub use event::{
     OpId, RegisterEffect, RegisterEnv, RegisterEvent, RegisterOp, RegisterOutcome, RegisterWrites,
 };
-pub use feed::{PriorState, RegisterChange};
+pub use feed::{ChangeKind, PriorState, RegisterChange};
 pub(crate) use history::IDEMPOTENCY_RECORDS_MAX;
 pub use history::{Contents, History, IdempotencyRecord, RecordedEffect};
 pub use message::{Declined, PaxosMessage, RegisterMessage};

@@ -244,8 +244,8 @@ pub(super) struct ObjectQueue {
     pub round_readers: Vec<OpId>,
     /// Number of conflicts that the rounds for these reads have had.
     pub read_conflicts: u32,
-    /// Set from a proposal until its report to the change feed: whether it is a write.
-    pub unreported: Option<bool>,
+    /// Set from a proposal until its report to the change feed.
+    pub unreported: Option<super::ChangeKind>,
 }
 
 impl PendingOp {

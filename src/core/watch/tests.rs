@@ -19,7 +19,7 @@ use crate::{
         position::Spot,
         time::{Expiry, UnixMs},
     },
-    register::{PriorState, RegisterChange, Tombstone, Value},
+    register::{ChangeKind, PriorState, RegisterChange, Tombstone, Value},
     world::{Area, Circle, Extent, Geometry, Position, Shape, World},
 };
 
@@ -231,7 +231,7 @@ impl Harness {
         let change = RegisterChange {
             chosen: Some(value),
             prior: Some(PriorState::of(&found)),
-            ..RegisterChange::unknown(id, true)
+            ..RegisterChange::unknown(id, ChangeKind::Write)
         };
         let responses = self.step_feed(FeedEvent::Changed(Box::new(change)));
         self.step(responses);

@@ -186,6 +186,7 @@ impl NetworkActors {
             own: own.clone(),
             tables: Arc::clone(&node.tables),
             mode: config.mode,
+            defers_reports: config.defer_reports,
             inline_bytes: config.inline_bytes,
             bandwidth: config.bandwidth,
             status: Arc::clone(&self.publisher_status),

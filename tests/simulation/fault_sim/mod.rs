@@ -23,6 +23,7 @@ mod phones;
 mod pods;
 mod refreshes;
 mod registers;
+mod reports;
 mod resends;
 mod restarts;
 mod returns;

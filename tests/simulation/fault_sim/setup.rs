@@ -19,11 +19,20 @@ pub fn random_position(random: &Random) -> Position {
 
 /// Starts 3 to 6 groups of 3 to 5 nodes, and returns their configuration once they have settled.
 pub async fn start_network(world: &World) -> Result<Config, String> {
+    start_network_with(world, |_| {}).await
+}
+
+/// Like [`start_network`], with a change of the configuration.
+pub async fn start_network_with(
+    world: &World,
+    configure: fn(&mut Config),
+) -> Result<Config, String> {
     let random = &world.random;
     // Small networks are quicker, and so get more of the seeds.
     let up_to = |limit| random.below(limit).min(random.below(limit));
     let (groups, size) = (3 + up_to(4), 3 + up_to(3));
     let mut config = base_config();
+    configure(&mut config);
     config.group.remove_after = Duration::from_secs([10, 30, 300][random.below(3)]);
     config.node.storage.replication_factor = if random.chance(0.2) { size } else { 3 };
     config.node.max_peers = size;

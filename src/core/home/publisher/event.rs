@@ -91,6 +91,12 @@ pub enum PublisherEvent {
         /// The versions of its value and of the move.
         versions: [Version; 2],
     },
+    /// This node has applied moves or heartbeats with a patch.
+    Reported {
+        id: ObjectId,
+        /// The versions of its value and of its position.
+        versions: [Version; 2],
+    },
     /// The members that are present, including this node.
     Members(Vec<NodeId>),
     /// Another member's [`PublisherEffect::ReportUptime`].

@@ -31,13 +31,15 @@ pub use self::{
 use self::{
     backlog::{BacklogSearches, LOOKBACK_MS},
     bandwidth::Bandwidth,
-    moves::{MOVE_DELAY_US, PendingMoves},
+    moves::{PendingMove, PendingMoves},
     queue::{COALESCE_US, PublishQueue},
     recent::RecentPublications,
     sweep::Sweep,
     uncopied::Uncopied,
 };
-use super::{holder::RECORD_TTL_MS, known_peers::KnownPeers, signed_batch::BATCH_RECORDS_MAX};
+use super::{
+    HomeFaults, holder::RECORD_TTL_MS, known_peers::KnownPeers, signed_batch::BATCH_RECORDS_MAX,
+};
 use crate::{
     model::{
         hlc,
@@ -84,6 +86,10 @@ const LAG_RECOVERED_US: u64 = 5_000_000;
 #[derive(Debug)]
 pub struct Publisher {
     mode: OverlayMode,
+    /// Whether reports wait as moves do (home rule 23).
+    defers_reports: bool,
+    /// Only tests set any.
+    faults: HomeFaults,
     /// This node's tag in versions and ballots.
     tag: u64,
     group: Option<FederatedGroup>,
@@ -181,6 +187,8 @@ impl Publisher {
     ) -> Self {
         Self {
             mode,
+            defers_reports: false,
+            faults: HomeFaults::default(),
             tag,
             group: None,
             restored: checkpoint.filter(|checkpoint| checkpoint.mode == mode),
@@ -210,6 +218,11 @@ impl Publisher {
         }
     }
 
+    #[must_use]
+    pub fn with_deferred_reports(self, defers_reports: bool) -> Self {
+        Self { defers_reports, ..self }
+    }
+
     pub fn stats(&self) -> PublisherStats {
         let waiting = (self.queue.len() + self.moves.len()) as u64;
         let oldest = self.queue.oldest().into_iter().chain(self.moves.oldest()).min();
@@ -228,11 +241,15 @@ impl Publisher {
         match event {
             PublisherEvent::Group(group) => self.on_group(now, group),
             PublisherEvent::Changed { id, committed } => self.on_changed(now, id, committed),
-            PublisherEvent::Moved { id, versions } if self.group.is_some() => {
-                if !self.moves.push(at, id, versions) {
-                    self.sweep_at = Some(at);
-                }
-                self.on_progress(at);
+            PublisherEvent::Moved { id, versions } => {
+                self.defer(at, id, PendingMove::of_move(at, versions));
+            }
+            PublisherEvent::Reported { id, versions } if self.defers_reports => {
+                let report = PendingMove::of_report(now, &id, versions, self.faults);
+                self.defer(at, id, report);
+            }
+            PublisherEvent::Reported { id, versions: [version, _] } => {
+                self.on_changed(now, id, Some(version));
             }
             PublisherEvent::Members(members) if self.group.is_some() => {
                 let new = self.searches.on_members(at, now.wall, members);
@@ -281,7 +298,7 @@ impl Publisher {
             PublisherEvent::Cleaned { next, .. } => {
                 self.out.push(PublisherEffect::Cleanup { after: next });
             }
-            PublisherEvent::Moved { .. } | PublisherEvent::Members(_) | PublisherEvent::Tick => {}
+            PublisherEvent::Members(_) | PublisherEvent::Tick => {}
         }
     }
 
@@ -301,8 +318,18 @@ impl Publisher {
         self.on_progress(now);
     }
 
+    fn defer(&mut self, now: MonotonicUs, id: ObjectId, pending: PendingMove) {
+        if self.group.is_none() {
+            return;
+        }
+        if !self.moves.push(id, pending) {
+            self.sweep_at = Some(now);
+        }
+        self.on_progress(now);
+    }
+
     fn moves_due(&self) -> Option<MonotonicUs> {
-        Some(self.moves.oldest().filter(|_| self.may_enqueue_moves())?.plus_us(MOVE_DELAY_US))
+        self.moves.next_due().filter(|_| self.may_enqueue_moves())
     }
 
     /// Large values that wait for bandwidth delay no move.
@@ -316,9 +343,9 @@ impl Publisher {
             return;
         }
         while self.may_enqueue_moves()
-            && let Some((since, at, task)) = self.moves.pop(now.plus_us(COALESCE_US))
+            && let Some((id, pending)) = self.moves.pop(now.plus_us(COALESCE_US))
         {
-            self.queue.push(since, task, Some(at));
+            self.queue.push(pending.since, pending.into_task(id), Some(pending.changed_at));
         }
     }
 
@@ -340,7 +367,8 @@ impl Publisher {
             PublishResult::NoSpace
             | PublishResult::NoHolders
             | PublishResult::Deferred
-            | PublishResult::Large => {}
+            | PublishResult::Large
+            | PublishResult::Superseded => {}
         }
         if result.is_settled() && self.distributed_among.is_none() {
             self.distributed_among = self.outsiders.as_ref().map(|(nodes, _)| Arc::clone(nodes));
@@ -636,5 +664,7 @@ fn round_start(now: Now) -> UnixMs {
     UnixMs(now.wall.0.saturating_sub(ROUND_US / 1_000))
 }
 
+#[cfg(test)]
+mod report_tests;
 #[cfg(test)]
 mod tests;

@@ -1,58 +1,133 @@
-//! Objects that have only moved. They wait longer than other changes, so that an object which moves all
-//! the time is published seldom (home rule 15).
+//! Objects that have only moved or reported. They wait longer than other changes, so that an object which moves all
+//! the time is published seldom (home rules 15 and 23).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
+
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{PublishCause, PublishTask};
-use crate::model::{
-    hlc,
-    object::{ObjectId, Version},
-    time::{MonotonicUs, UnixMs},
+use crate::{
+    home::HomeFaults,
+    model::{
+        hlc,
+        object::{ObjectId, Version},
+        time::{MonotonicUs, UnixMs},
+    },
+    state_machine::Now,
 };
 
 /// Time from an object's first unpublished move to its publication.
-pub(super) const MOVE_DELAY_US: u64 = 20_000_000;
+const MOVE_DELAY_US: u64 = 20_000_000;
+/// The length of the periods at whose ends deferred reports are published.
+const PERIOD_MS: u64 = MOVE_DELAY_US / 1_000;
 /// Further objects are left to a sweep.
 const OBJECTS_MAX: usize = 262_144;
 
+/// The unpublished moves and reports of one object.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PendingMove {
+    /// When the publisher learned of the first one.
+    pub since: MonotonicUs,
+    /// The time of the first one's version.
+    pub changed_at: UnixMs,
+    due: MonotonicUs,
+    /// The versions of the value and of the position after the last one.
+    versions: [Version; 2],
+    /// The end of the first one's period, if all are reports.
+    period_end: Option<UnixMs>,
+}
+
+impl PendingMove {
+    pub fn of_move(now: MonotonicUs, versions: [Version; 2]) -> Self {
+        let changed_at = hlc::to_wall(versions[1]);
+        Self { since: now, changed_at, due: now.plus_us(MOVE_DELAY_US), versions, period_end: None }
+    }
+
+    /// All members compute the same periods for an object. Their phase depends on the id, which spreads the load.
+    pub fn of_report(now: Now, id: &ObjectId, versions: [Version; 2], faults: HomeFaults) -> Self {
+        let changed_at = hlc::to_wall(versions[0]);
+        let phase_ms = xxh3_64(id.as_str().as_bytes()) % PERIOD_MS;
+        let end_ms = changed_at.0 + PERIOD_MS - (changed_at.0 + phase_ms) % PERIOD_MS;
+        let wait_ms = end_ms.saturating_sub(now.wall.0).min(PERIOD_MS);
+        let period_end =
+            UnixMs(if faults.leaves_reports_to_any_period { u64::MAX } else { end_ms });
+        Self {
+            since: now.monotonic,
+            changed_at,
+            due: now.monotonic.plus_us(wait_ms * 1_000),
+            versions,
+            period_end: Some(period_end),
+        }
+    }
+
+    fn followed_by(self, next: Self) -> Self {
+        Self {
+            due: self.due.min(next.due),
+            versions: next.versions,
+            period_end: self.period_end.zip(next.period_end).map(|(one, other)| one.min(other)),
+            ..self
+        }
+    }
+
+    pub fn into_task(self, id: ObjectId) -> PublishTask {
+        let cause = match self.period_end {
+            Some(period_end) => PublishCause::Reported { versions: self.versions, period_end },
+            None => PublishCause::Moved(self.versions),
+        };
+        PublishTask { id, cause }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct PendingMoves {
-    /// The versions of each object's value and position.
-    versions: BTreeMap<ObjectId, [Version; 2]>,
-    /// Each object's first move, oldest first: when it was reported, and the time of its version.
-    order: VecDeque<(MonotonicUs, UnixMs, ObjectId)>,
+    objects: BTreeMap<ObjectId, PendingMove>,
+    due: BTreeSet<(MonotonicUs, ObjectId)>,
+    since: BTreeSet<(MonotonicUs, ObjectId)>,
 }
 
 impl PendingMoves {
-    /// Records a move. Returns `false` if there is no space.
-    pub fn push(&mut self, now: MonotonicUs, id: ObjectId, versions: [Version; 2]) -> bool {
-        if self.len() >= OBJECTS_MAX && !self.versions.contains_key(&id) {
+    /// Records a move or a report. Returns `false` if there is no space.
+    pub fn push(&mut self, id: ObjectId, next: PendingMove) -> bool {
+        if let Some(pending) = self.objects.get_mut(&id) {
+            if next.due < pending.due {
+                self.due.remove(&(pending.due, id.clone()));
+                self.due.insert((next.due, id));
+            }
+            *pending = pending.followed_by(next);
+            return true;
+        }
+        if self.len() >= OBJECTS_MAX {
             return false;
         }
-        if self.versions.insert(id.clone(), versions).is_none() {
-            self.order.push_back((now, hlc::to_wall(versions[1]), id));
-        }
+        self.due.insert((next.due, id.clone()));
+        self.since.insert((next.since, id.clone()));
+        self.objects.insert(id, next);
         true
     }
 
-    /// Takes the oldest object if it is due, with both times of its first move.
-    pub fn pop(&mut self, now: MonotonicUs) -> Option<(MonotonicUs, UnixMs, PublishTask)> {
-        let (since, at, id) =
-            self.order.pop_front_if(|(since, ..)| now.since(*since) >= MOVE_DELAY_US)?;
-        let cause = PublishCause::Moved(self.versions.remove(&id)?);
-        Some((since, at, PublishTask { id, cause }))
+    /// Takes the object that is due first, if it is due by `now`.
+    pub fn pop(&mut self, now: MonotonicUs) -> Option<(ObjectId, PendingMove)> {
+        self.next_due().filter(|due| *due <= now)?;
+        let (_, id) = self.due.pop_first()?;
+        let pending = self.objects.remove(&id)?;
+        self.since.remove(&(pending.since, id.clone()));
+        Some((id, pending))
     }
 
     pub fn len(&self) -> usize {
-        self.order.len()
+        self.objects.len()
+    }
+
+    pub fn next_due(&self) -> Option<MonotonicUs> {
+        self.due.first().map(|(due, _)| *due)
     }
 
     pub fn oldest(&self) -> Option<MonotonicUs> {
-        self.order.front().map(|(since, ..)| *since)
+        self.since.first().map(|(since, _)| *since)
     }
 
     /// Returns the time of the oldest unpublished move. Scans the queue.
     pub fn oldest_change(&self) -> Option<UnixMs> {
-        self.order.iter().map(|(_, at, _)| *at).min()
+        self.objects.values().map(|pending| pending.changed_at).min()
     }
 }

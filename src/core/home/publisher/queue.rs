@@ -8,7 +8,7 @@ use std::{
 use crate::{
     home::known_peers::KnownPeers,
     model::{
-        backoff,
+        backoff, hlc,
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},
     },
@@ -30,6 +30,8 @@ pub enum PublishCause {
     Committed(Version),
     /// The same for a move: the versions of the value and of the position.
     Moved([Version; 2]),
+    /// The same for deferred reports, of which the first was in the period with this end (home rule 23).
+    Reported { versions: [Version; 2], period_end: UnixMs },
     /// Only a quorum can tell the object's state.
     Unknown,
     /// A sweep has reached the object. Holders that have its current copy need only a refresh.
@@ -39,6 +41,12 @@ pub enum PublishCause {
 }
 
 impl PublishCause {
+    /// Returns whether the publication is left to the author of the value that the local replica has (home rule 23).
+    pub fn is_superseded_by(&self, stored: Version) -> bool {
+        matches!(self, Self::Reported { versions: [own, _], period_end }
+            if stored > *own && hlc::to_wall(stored) < *period_end)
+    }
+
     /// Returns a cause that covers both.
     fn merged(&self, other: Self) -> Self {
         match (self, other) {
@@ -70,12 +78,14 @@ pub enum PublishResult {
     Deferred,
     /// Not sent: the value is too large for a batch.
     Large,
+    /// Not sent: the author of a later change publishes the object.
+    Superseded,
 }
 
 impl PublishResult {
     /// Returns whether nothing needs to wait for the publication any longer. A full holder delays nothing.
     pub fn is_settled(self) -> bool {
-        matches!(self, Self::Done | Self::NoSpace)
+        matches!(self, Self::Done | Self::NoSpace | Self::Superseded)
     }
 }
 
@@ -189,11 +199,20 @@ impl PublishQueue {
         let Some(mut waiting) = self.remove(&id) else { return };
         let again = waiting.again.take();
         waiting.stage = match (result, again) {
-            (PublishResult::Done | PublishResult::NoSpace | PublishResult::NoHolders, None) => {
+            (
+                PublishResult::Done
+                | PublishResult::NoSpace
+                | PublishResult::NoHolders
+                | PublishResult::Superseded,
+                None,
+            ) => {
                 return;
             }
             (
-                PublishResult::Done | PublishResult::NoSpace | PublishResult::NoHolders,
+                PublishResult::Done
+                | PublishResult::NoSpace
+                | PublishResult::NoHolders
+                | PublishResult::Superseded,
                 Some((cause, changed_at)),
             ) => {
                 return self.insert(id, Waiting::new(now, cause, changed_at));
@@ -204,7 +223,12 @@ impl PublishQueue {
                 let backoff_us = backoff::exponential(BACKOFF_US, waiting.failures, BACKOFF_MAX_US);
                 waiting.failures = waiting.failures.saturating_add(1);
                 // The local replica may be the reason.
-                if matches!(waiting.cause, PublishCause::Committed(_) | PublishCause::Moved(_)) {
+                if matches!(
+                    waiting.cause,
+                    PublishCause::Committed(_)
+                        | PublishCause::Moved(_)
+                        | PublishCause::Reported { .. }
+                ) {
                     waiting.cause = PublishCause::Unknown;
                 }
                 Stage::Due(now.plus_us(backoff_us / 2 + entropy % (backoff_us / 2 + 1)))
