@@ -5,7 +5,6 @@
 //! mailbox. No read waits for the store's writer. Reading from other members and merging their
 //! responses is in the `service` crate.
 
-mod inline_pause;
 mod rpc;
 #[cfg(test)]
 mod tests;

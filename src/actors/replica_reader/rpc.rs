@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
-use super::{ReplicaReaderMsg, inline_pause::InlinePause};
+use super::ReplicaReaderMsg;
 use crate::{
     repair_sweeper::RepairStatusCell,
     rpc::codec,
@@ -35,7 +35,7 @@ use nomad_core::{
     spatial::{Effort, LONG_PAGE_MAX, Positions, SpatialSearch, Target, fit_into_message},
     world::AREA_BYTES_MAX,
 };
-use nomad_ports::{ObjectStore, PeerHandler};
+use nomad_ports::{InlinePause, ObjectStore, PeerHandler};
 use nomad_runtime::{ActorSystem, Address, Outcome, RequestContext, StepGuard, Traceable};
 
 /// Deadline of a request; its sender waits no longer.
@@ -75,6 +75,7 @@ pub struct ListingRpcHandler {
     store: Arc<dyn ObjectStore>,
     repair: Arc<RepairStatusCell>,
     from: Arc<str>,
+    /// Limits the time that queries take on a link's task, which also reads the frames of replication.
     inline_pause: InlinePause,
     pub summary: SummarySource,
     pub compaction: CompactionSource,
@@ -167,7 +168,7 @@ impl ListingRpcHandler {
             (Positions::Live, Effort::Brief),
         );
         step.end(Outcome::Done("queried"));
-        inline_pause.on_query(start, system.clock.monotonic());
+        inline_pause.on_work(start, system.clock.monotonic());
         found.page.is_some().then_some(found)
     }
 }
