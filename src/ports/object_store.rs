@@ -451,8 +451,8 @@ pub trait LiveIndex {
 
 /// An object store with a single writer. Cheap to share.
 pub trait ObjectStore: Send + Sync + 'static {
-    /// Queues a job for the writer and returns immediately. Jobs complete in submission order; if
-    /// the queue is full, the job fails before this returns.
+    /// Passes a job to the writer, without waiting for other jobs or an fsync. Jobs complete in submission order. A job may
+    /// complete before this returns: if it is small and the writer is idle, or if the queue is full.
     fn submit(&self, job: StoreJob);
 
     /// Returns the object, unless it is absent or expired at `now`.

@@ -17,8 +17,10 @@ const UNFLUSHED_BYTES_MAX: u64 = 32 << 20;
 /// Cap on the space reserved for the output of a compaction. The engine's own compactions of a larger
 /// store rewrite less than this at a time.
 const REWRITE_RESERVE_BYTES_MAX: u64 = 1 << 30;
-/// Maximum age of a cached result for health queries.
+/// Maximum age of a cached result.
 const AGE_US_MAX: u64 = 10_000;
+/// Free space beyond the configured minimum that covers all reserves, and far more than a disk takes in [`AGE_US_MAX`].
+const AMPLE_BYTES: u64 = 2 * REWRITE_RESERVE_BYTES_MAX;
 
 /// The writes that the free space allows.
 pub(super) enum DiskSpace {
@@ -90,6 +92,20 @@ impl StoreShared {
         space
     }
 
+    /// Like [`check_space`](Self::check_space), without a system call if a recent check has found ample space.
+    pub fn space_for_batch(&self, batch_bytes: u64) -> DiskSpace {
+        let ample = self.options.min_free_bytes.saturating_add(AMPLE_BYTES + batch_bytes);
+        match self.checked_free_bytes.load(Relaxed) >= ample && self.is_check_recent() {
+            true => DiskSpace::Enough,
+            false => self.check_space(batch_bytes),
+        }
+    }
+
+    fn is_check_recent(&self) -> bool {
+        let checked_at = MonotonicUs(self.space_checked_at_us.load(Relaxed));
+        self.options.clock.monotonic().since(checked_at) <= AGE_US_MAX
+    }
+
     fn publish_shortage(&self, shortage: StoreHealth) {
         if shortage != StoreHealth::Up || self.is_low_on_space() {
             *self.shortage.write() = shortage;
@@ -103,8 +119,7 @@ impl StoreShared {
 
     /// Returns the health implied by the free space, rechecking unless the last check is recent.
     pub fn shortage(&self) -> StoreHealth {
-        let checked_at = MonotonicUs(self.space_checked_at_us.load(Relaxed));
-        if self.options.clock.monotonic().since(checked_at) > AGE_US_MAX {
+        if !self.is_check_recent() {
             self.check_space(0);
         }
         self.shortage.read().clone()

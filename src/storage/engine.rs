@@ -19,13 +19,16 @@ use thiserror::Error;
 
 use super::{
     FaultInjector, FaultPoint, Sequence, batch::StagedBatch, commit_record, format,
-    journal_check::journals, table::RecordChanges, table_check::TableDamage,
+    journal_check::journals, recovery::MEMTABLE_BYTES, table::RecordChanges,
+    table_check::TableDamage,
 };
 use nomad_core::model::{hlc::HybridClock, time::UnixMs};
 
 /// Maximum number of sealed memtables at the start of a commit. From four on, the engine itself
 /// stalls until they are flushed, even if the flush has failed.
 const SEALED_MAX: usize = 2;
+/// From this many runs in the first level on, the engine delays each commit. A run has at least one table.
+const STALLING_RUNS: usize = 20;
 /// Interval and number of polls for a flush: one minute in total.
 const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const FLUSH_POLLS_MAX: u32 = 6_000;
@@ -90,6 +93,13 @@ impl Engine {
         let committed = batch.commit();
         *self.before_batch.lock() = None;
         committed.inspect(|()| self.is_format_old.store(false, Relaxed))
+    }
+
+    /// Whether a commit may have to wait for a compaction, or for a flush, which begins with an fsync under the journal's lock.
+    pub(super) fn may_stall(&self) -> bool {
+        self.db.write_buffer_size() >= MEMTABLE_BYTES
+            || self.objects.sealed_memtable_count() > 0
+            || self.objects.l0_table_count() >= STALLING_RUNS
     }
 
     /// Waits until at most `sealed_max` memtables await flushing.

@@ -1,4 +1,4 @@
-//! The fjall-backed store: a queue to the single writer thread (see `writer`), and concurrent
+//! The fjall-backed store: a queue to the single writer (see `shared_writer`), and concurrent
 //! reads.
 //!
 //! Nothing here waits for the writer, an fsync or a reopen.
@@ -34,6 +34,7 @@ use super::{
     search_cache::SearchCache,
     segment_index,
     shapes::Shapes,
+    shared_writer::{InlineCommit, SharedWriter},
     spatial_index::SpatialIndex,
     table::RecordSnapshot,
     table_check::TableDamage,
@@ -79,7 +80,8 @@ pub(super) const WRITER_FAILED: &str = "the store's writer thread has panicked";
 pub struct FjallStore {
     shared: Arc<StoreShared>,
     queue: Mutex<Option<SyncSender<QueuedJob>>>,
-    writer: Mutex<Option<JoinHandle<()>>>,
+    writer: Arc<SharedWriter>,
+    thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 /// State shared by the writer and the readers.
@@ -175,11 +177,18 @@ impl FjallStore {
         let mut writer = Writer::new(Arc::clone(&shared), clock, indexer);
         writer.measure();
         writer.load_spatial_index();
-        let writer = thread::Builder::new()
+        let writer = Arc::new(SharedWriter::new(Arc::clone(&shared), writer));
+        let own = Arc::clone(&writer);
+        let thread = thread::Builder::new()
             .name("nomad-writer".into())
-            .spawn(move || writer.run(&jobs))
+            .spawn(move || own.run(&jobs))
             .map_err(no_thread)?;
-        Ok(Self { shared, queue: Mutex::new(Some(queue)), writer: Mutex::new(Some(writer)) })
+        Ok(Self {
+            shared,
+            queue: Mutex::new(Some(queue)),
+            writer,
+            thread: Mutex::new(Some(thread)),
+        })
     }
 
     /// Returns the options that the store was opened with.
@@ -197,13 +206,38 @@ impl FjallStore {
     pub fn close(&self) {
         self.queue.lock().take();
         // Release the lock before joining, so that other callers do not block on it.
-        let writer = self.writer.lock().take();
-        if let Some(writer) = writer
-            && writer.join().is_err()
+        let thread = self.thread.lock().take();
+        if let Some(thread) = thread
+            && thread.join().is_err()
         {
             error!("the writer thread ended in a panic");
         }
         *self.shared.engine.write() = None;
+    }
+
+    /// Queues a job for the writer thread.
+    fn enqueue(&self, job: StoreJob) {
+        let at = self.shared.options.clock.monotonic();
+        let queue = self.queue.lock();
+        let Some(queue) = queue.as_ref() else {
+            return job.refuse(StoreError::Closed);
+        };
+        let QueueDepth { jobs, bytes: all_bytes } = &self.shared.queue_depth;
+        let bytes = value_bytes(&job) as u64;
+        let waiting = jobs.fetch_add(1, Relaxed);
+        let waiting_bytes = all_bytes.fetch_add(bytes, Relaxed);
+        let sent = if waiting > 0 && waiting_bytes.saturating_add(bytes) > QUEUE_BYTES_MAX {
+            Err(TrySendError::Full(QueuedJob { job, at }))
+        } else {
+            queue.try_send(QueuedJob { job, at })
+        };
+        let Err(error) = sent else { return };
+        jobs.fetch_sub(1, Relaxed);
+        all_bytes.fetch_sub(bytes, Relaxed);
+        match error {
+            TrySendError::Full(QueuedJob { job, .. }) => job.refuse(StoreError::Full { waiting }),
+            TrySendError::Disconnected(QueuedJob { job, .. }) => job.refuse(StoreError::Closed),
+        }
     }
 }
 
@@ -239,26 +273,10 @@ impl Drop for FjallStore {
 
 impl ObjectStore for FjallStore {
     fn submit(&self, job: StoreJob) {
-        let at = self.shared.options.clock.monotonic();
-        let queue = self.queue.lock();
-        let Some(queue) = queue.as_ref() else {
-            return job.refuse(StoreError::Closed);
-        };
-        let QueueDepth { jobs, bytes: all_bytes } = &self.shared.queue_depth;
-        let bytes = value_bytes(&job) as u64;
-        let waiting = jobs.fetch_add(1, Relaxed);
-        let waiting_bytes = all_bytes.fetch_add(bytes, Relaxed);
-        let sent = if waiting > 0 && waiting_bytes.saturating_add(bytes) > QUEUE_BYTES_MAX {
-            Err(TrySendError::Full(QueuedJob { job, at }))
-        } else {
-            queue.try_send(QueuedJob { job, at })
-        };
-        let Err(error) = sent else { return };
-        jobs.fetch_sub(1, Relaxed);
-        all_bytes.fetch_sub(bytes, Relaxed);
-        match error {
-            TrySendError::Full(QueuedJob { job, .. }) => job.refuse(StoreError::Full { waiting }),
-            TrySendError::Disconnected(QueuedJob { job, .. }) => job.refuse(StoreError::Closed),
+        match self.writer.try_commit(job) {
+            InlineCommit::Done => {}
+            InlineCommit::Failed => self.enqueue(StoreJob::Flush(Box::new(drop))),
+            InlineCommit::Declined(job) => self.enqueue(job),
         }
     }
 

@@ -17,12 +17,12 @@ use std::{
     thread::{self, JoinHandle},
 };
 
-use super::{batch::StagedBatch, fjall_store::StoreShared, writer::PanicGuard};
+use super::{batch::StagedBatch, fjall_store::StoreShared};
 
 /// Maximum number of batches that wait. The writer then waits too.
 const QUEUE_MAX: usize = 4;
 /// Up to this many moves take less time than waking the thread.
-const INLINE_MOVES_MAX: usize = 2;
+pub const INLINE_MOVES_MAX: usize = 2;
 
 #[expect(clippy::large_enum_variant, reason = "nearly every task is a batch")]
 enum Task {
@@ -30,6 +30,17 @@ enum Task {
     Finish(StagedBatch, u64),
     /// Dropped once the batches before it have finished.
     Signal(SyncSender<()>),
+}
+
+/// Marks the store as failed if the thread panics.
+struct PanicGuard(Arc<StoreShared>);
+
+impl Drop for PanicGuard {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            self.0.writer_failed.store(true, Relaxed);
+        }
+    }
 }
 
 /// The writer's handle of the thread. Dropping it finishes the queued batches.
@@ -71,7 +82,7 @@ impl Indexer {
         }
     }
 
-    fn is_idle(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.pending.load(Acquire) == 0
     }
 

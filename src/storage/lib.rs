@@ -1,6 +1,6 @@
 //! The local store: [`ObjectStore`](nomad_ports::ObjectStore) on fjall, and on a map for tests.
 //!
-//! Invariants: one writer thread per store stages and commits all writes; a write is acknowledged
+//! Invariants: one writer per store stages and commits all writes; a write is acknowledged
 //! only after the fsync that covers it (unless the store has an fsync interval); readers see only
 //! whole batches; on-disk records carry a format version. `storage` depends on `core` and `ports`,
 //! not on actors or APIs.
@@ -46,6 +46,7 @@ mod search_cache;
 mod segment_index;
 mod sequence;
 mod shapes;
+mod shared_writer;
 mod spatial_index;
 mod table;
 mod table_check;

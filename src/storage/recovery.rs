@@ -39,7 +39,7 @@ use nomad_core::model::{
 use nomad_ports::object_store::StoreError;
 
 /// Memory for writes not yet in a sorted table. Small, so that a node with a million objects stays small.
-const MEMTABLE_BYTES: u64 = 16 << 20;
+pub const MEMTABLE_BYTES: u64 = 16 << 20;
 /// Journals on disk before the engine forces a flush; the engine allows no less than 64 MiB.
 const JOURNAL_BYTES: u64 = 128 << 20;
 

@@ -1,4 +1,4 @@
-//! The writer thread, which stages and commits all writes.
+//! The writer, which stages and commits all writes. `shared_writer` says on which thread.
 //!
 //! Group commit: all jobs queued when it becomes free form one batch with one fsync. After a failed
 //! write the store is read-only: it refuses writes with the reason, and keeps trying to reopen the
@@ -7,11 +7,7 @@
 use std::{
     collections::BTreeMap,
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
-    sync::{
-        Arc,
-        atomic::Ordering::Relaxed,
-        mpsc::{Receiver, RecvTimeoutError},
-    },
+    sync::{Arc, atomic::Ordering::Relaxed},
     thread::{self, JoinHandle},
     time::Duration,
 };
@@ -30,25 +26,17 @@ use super::{
     recovery,
     table::RecordSnapshot,
 };
-use nomad_core::{
-    model::{
-        backoff,
-        durability::Durability,
-        hlc::HybridClock,
-        time::{MonotonicUs, UnixMs},
-    },
-    register::Register,
+use nomad_core::model::{
+    backoff,
+    durability::Durability,
+    hlc::HybridClock,
+    time::{MonotonicUs, UnixMs},
 };
-use nomad_ports::object_store::{OutboxChange, ShardWrites, StoreError, StoreHealth, StoreJob};
+use nomad_ports::object_store::{StoreError, StoreHealth, StoreJob};
 
-/// Limits of one batch: jobs, and bytes of values.
-const BATCH_MAX: usize = 1_024;
-const BATCH_BYTES_MAX: usize = 16 << 20;
 /// Initial and maximum exponential backoff between recovery attempts.
 const RECOVERY_BACKOFF_US: u64 = 250_000;
 const RECOVERY_BACKOFF_US_MAX: u64 = 8_000_000;
-/// Time a batch of background jobs waits to share an fsync with a client's job.
-const LINGER_US: u64 = 2_000;
 /// Per-record overhead in addition to its value.
 const RECORD_BYTES: usize = 128;
 /// Time that changed boot records wait to be piggybacked on a batch.
@@ -56,7 +44,6 @@ const BOOT_FLUSH_INTERVAL_US: u64 = 1_000_000;
 /// Interval for measuring free and used disk space.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The state of the writer thread.
 pub(super) struct Writer {
     shared: Arc<StoreShared>,
     clock: HybridClock,
@@ -81,17 +68,6 @@ pub(super) struct Writer {
     boots_persisted_at: MonotonicUs,
 }
 
-/// Marks the store as failed if the writer or the indexer panics.
-pub(super) struct PanicGuard(pub Arc<StoreShared>);
-
-impl Drop for PanicGuard {
-    fn drop(&mut self) {
-        if thread::panicking() {
-            self.0.writer_failed.store(true, Relaxed);
-        }
-    }
-}
-
 impl Writer {
     pub fn new(shared: Arc<StoreShared>, clock: HybridClock, indexer: Indexer) -> Self {
         Self {
@@ -111,26 +87,49 @@ impl Writer {
         }
     }
 
-    pub fn run(mut self, jobs: &Receiver<QueuedJob>) {
-        let _on_panic = PanicGuard(Arc::clone(&self.shared));
-        loop {
-            match jobs.recv_timeout(self.idle_timeout()) {
-                Ok(first) => {
-                    let batch = self.gather(first, jobs);
-                    self.on_batch(batch);
-                }
-                Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => break,
-            }
-            self.sync_when_due();
-            self.recover_when_needed();
-            self.check_disk();
-            if self.shared.options.clock.monotonic().since(self.boots_persisted_at)
-                >= BOOT_FLUSH_INTERVAL_US
-            {
-                self.persist_boots();
+    /// Commits the jobs that were taken from the queue, if any, and does the periodic work that is due.
+    pub fn run_turn(&mut self, batch: Vec<QueuedJob>) {
+        if !batch.is_empty() {
+            let bytes = batch.iter().map(|queued| value_bytes(&queued.job) as u64).sum();
+            self.shared.queue_depth.jobs.fetch_sub(batch.len() as u64, Relaxed);
+            self.shared.queue_depth.bytes.fetch_sub(bytes, Relaxed);
+            self.on_batch(batch, bytes);
+            if self.is_measurement_due(self.shared.options.clock.monotonic()) {
+                self.measure();
             }
         }
+        self.sync_when_due();
+        self.recover_when_needed();
+        self.check_disk();
+        if self.shared.options.clock.monotonic().since(self.boots_persisted_at)
+            >= BOOT_FLUSH_INTERVAL_US
+        {
+            self.persist_boots();
+        }
+    }
+
+    /// Whether a small batch needs no fsync, no wait, and nothing of the writer thread afterwards.
+    pub fn can_commit_at_once(&self, now: MonotonicUs) -> bool {
+        // Only after the first write of an interval is the thread's timer set for the fsync.
+        self.unsynced_since.is_some()
+            && !self.is_measurement_due(now)
+            && self.indexer.is_idle()
+            && !self.is_compacting()
+            && !self.is_read_only()
+            && !self.shared.is_low_on_space()
+            && self.shared.with_engine(|engine| Ok(!engine.may_stall())).unwrap_or(false)
+    }
+
+    fn is_measurement_due(&self, now: MonotonicUs) -> bool {
+        Duration::from_micros(now.since(self.measured_at)) >= MEASURE_INTERVAL
+    }
+
+    fn is_compacting(&self) -> bool {
+        self.compaction.as_ref().is_some_and(|thread| !thread.is_finished())
+    }
+
+    /// Makes all writes durable, and waits for the threads that the writer has started.
+    pub fn close(&mut self) {
         self.persist_boots();
         self.sync();
         if let Some(loading) = self.loading.take() {
@@ -144,7 +143,7 @@ impl Writer {
     }
 
     /// Time to wait for a job before periodic work is due.
-    fn idle_timeout(&self) -> Duration {
+    pub fn idle_timeout(&self) -> Duration {
         let now = self.shared.options.clock.monotonic();
         if self.shared.damage.reason().is_some() {
             return self.shared.options.health_check;
@@ -174,42 +173,17 @@ impl Writer {
         Some(interval.saturating_sub(passed))
     }
 
-    fn is_read_only(&self) -> bool {
+    pub fn is_read_only(&self) -> bool {
         matches!(self.shared.failure(), StoreHealth::ReadOnly { .. })
     }
 
-    /// Collects queued jobs up to the batch limits. A batch of only background jobs lingers to
-    /// share an fsync with the next job.
-    fn gather(&self, first: QueuedJob, jobs: &Receiver<QueuedJob>) -> Vec<QueuedJob> {
-        let clock = &self.shared.options.clock;
-        let until = clock.monotonic().plus_us(LINGER_US);
-        let (mut bytes, mut lingers) = (value_bytes(&first.job), can_linger(&first.job));
-        let waiting = self.shared.queue_depth.jobs.load(Relaxed) as usize;
-        let mut batch = Vec::with_capacity(waiting.min(BATCH_MAX));
-        batch.push(first);
-        while batch.len() < BATCH_MAX && bytes < BATCH_BYTES_MAX {
-            let wait_us = if lingers { until.since(clock.monotonic()) } else { 0 };
-            let next = match wait_us {
-                0 => jobs.try_recv().ok(),
-                wait_us => jobs.recv_timeout(Duration::from_micros(wait_us)).ok(),
-            };
-            let Some(queued) = next else { break };
-            bytes += value_bytes(&queued.job);
-            lingers &= can_linger(&queued.job);
-            batch.push(queued);
-        }
-        batch
-    }
-
-    fn on_batch(&mut self, batch: Vec<QueuedJob>) {
+    /// Commits jobs as one batch. `bytes` is the sum of their [`value_bytes`].
+    pub fn on_batch(&mut self, batch: Vec<QueuedJob>, bytes: u64) {
         let shared = Arc::clone(&self.shared);
-        let bytes = batch.iter().map(|queued| value_bytes(&queued.job) as u64).sum();
-        shared.queue_depth.jobs.fetch_sub(batch.len() as u64, Relaxed);
-        shared.queue_depth.bytes.fetch_sub(bytes, Relaxed);
         if let StoreHealth::ReadOnly { reason } = shared.failure() {
             return self.refuse_all(batch, &StoreError::ReadOnly { reason });
         }
-        let no_space_reason = match shared.check_space(bytes) {
+        let no_space_reason = match shared.space_for_batch(bytes) {
             DiskSpace::Enough => None,
             DiskSpace::ForDeletions(reason) => Some(reason),
             DiskSpace::None(reason) => {
@@ -319,9 +293,6 @@ impl Writer {
             self.unsynced_since.get_or_insert(now);
         }
         self.indexer.finish(staged, now.since(start));
-        if Duration::from_micros(now.since(self.measured_at)) >= MEASURE_INTERVAL {
-            self.measure();
-        }
     }
 
     /// Persists boot records that no batch has piggybacked. The write is unnumbered, or two idle
@@ -370,8 +341,7 @@ impl Writer {
 
     /// Starts a background compaction if it is worthwhile.
     fn start_compaction(&mut self) {
-        let is_compacting = self.compaction.as_ref().is_some_and(|thread| !thread.is_finished());
-        if is_compacting || !self.shared.needs_compaction() {
+        if self.is_compacting() || !self.shared.needs_compaction() {
             return;
         }
         let shared = Arc::clone(&self.shared);
@@ -495,31 +465,6 @@ impl Writer {
             backoff::exponential(RECOVERY_BACKOFF_US, self.attempts, RECOVERY_BACKOFF_US_MAX);
         self.attempt_at = now.plus_us(backoff_us);
         self.attempts += 1;
-    }
-}
-
-/// Whether no client waits for the job: the removal of a finished outbox entry, which is merely
-/// merged again if it stays, a replica's copy of a fast write, which another disk already has, or
-/// the work of a publisher.
-fn can_linger(job: &StoreJob) -> bool {
-    match job {
-        StoreJob::Outbox(job) => {
-            let OutboxChange { put, version_vectors: salvaged, carried: _, remove: _, watermark } =
-                &job.change;
-            put.is_empty() && salvaged.is_empty() && watermark.is_none()
-        }
-        StoreJob::Registers(job) => {
-            let is_fast = |register: &Option<Register>| {
-                // A transaction waits for its intent, whatever the object's last write was.
-                let unlocked = register.as_ref().filter(|it| it.history.intent().is_none());
-                unlocked.and_then(|it| it.value.latest_version()).is_some_and(HybridClock::is_fast)
-            };
-            job.commits.iter().all(|ShardWrites { state, writes, .. }| {
-                state.is_none() && !writes.is_empty() && writes.iter().all(|(_, it)| is_fast(it))
-            })
-        }
-        StoreJob::Holder(_) | StoreJob::Refresh(_) | StoreJob::Checkpoint(_) => true,
-        _ => false,
     }
 }
 

@@ -11,6 +11,7 @@ mod corruption;
 mod damaged_tables;
 mod disk_space;
 mod holders;
+mod inline_commits;
 mod lookups;
 mod objects;
 mod outbox;
