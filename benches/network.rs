@@ -10,7 +10,7 @@ mod support;
 
 use std::{fs, path::Path, process::ExitCode, time::Duration};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use capacity::{
     Capacity, Comparisons, Scale,
@@ -19,21 +19,19 @@ use capacity::{
 use clap::Parser;
 use peers::{
     load::{self, Client as _, Kind, Plan, Request},
+    network::{GROUP_SIZE, start, wait_until_drained},
     nodes::{Mode, NodeClient, Nodes},
-    now, retry_until_ok, subdir,
+    subdir,
 };
 use serde::Serialize;
-use serde_json::Value;
 use support::{
     args::{RowArgs, record_failure},
-    counters,
     processor::Meter,
     stats::{Spread, pass_label, short, table},
 };
 
 /// The networks' numbers of groups. The first is the baseline.
 const GROUPS: [usize; 3] = [1, 3, 9];
-const GROUP_SIZE: usize = 3;
 const VALUE_BYTES: usize = 100;
 const CLIENTS: usize = 16;
 /// Creates run this many times as long as other rows, so that the wait for the end of their
@@ -44,8 +42,6 @@ const ROUTED_DURATION_FACTOR: u32 = 3;
 /// Target for the CPU time of a safe create in three groups, relative to one group, with equally many clients per group.
 const CREATE_CPU_RATIO_MAX: f64 = 3.0;
 const CREATE_ROW: &str = "safe-create-16-per-group";
-const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(250);
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Prints the cost of requests in networks of several groups.
 #[derive(Debug, Clone, Parser)]
@@ -316,71 +312,6 @@ async fn measure(network: &Nodes, clients: Vec<NodeClient>, plan: &Plan) -> Resu
         bytes: bytes as f64 / run.done as f64,
         errors: run.errors,
     })
-}
-
-/// Starts the nodes one by one, so that each group is full before the next is founded.
-async fn start(groups: usize, mut network: Nodes) -> Result<Nodes> {
-    eprintln!("starting {} nodes ...", groups * GROUP_SIZE);
-    for _ in 0..groups * GROUP_SIZE {
-        network.add()?;
-    }
-    retry_until_ok("a settled network", async || {
-        for node in &network.nodes {
-            ensure_settled(&node.rest, groups).await.context(node.rest.clone())?;
-        }
-        Ok(())
-    })
-    .await?;
-    Ok(network)
-}
-
-/// Fails unless a node is in a full group, and knows `groups` active groups that all have slots.
-async fn ensure_settled(rest: &str, groups: usize) -> Result<()> {
-    let get = async |path| anyhow::Ok(serde_json::from_str(&counters::get(rest, path).await?)?);
-    let status: Value = get("/nomad/v1/status").await?;
-    let is_set = |key| status.get(key).and_then(Value::as_bool) == Some(true);
-    let members = status.get("members").and_then(Value::as_array).map_or(0, Vec::len);
-    ensure!(is_set("ready") && members == GROUP_SIZE, "{members} members, or not ready");
-    ensure!(status.get("change").is_none_or(Value::is_null), "the members are changing");
-    if groups == 1 {
-        return Ok(());
-    }
-    let known: Value = get("/nomad/v1/groups").await?;
-    let entries = known.get("groups").and_then(Value::as_array).context("no groups")?;
-    let is_active = |entry: &&Value| match entry.get("slots").and_then(Value::as_u64) {
-        Some(slots) => slots > 0 && entry.get("state").is_some_and(|state| state == "active"),
-        // Releases without a directory have no slots.
-        None => is_set("open"),
-    };
-    let active = entries.iter().filter(is_active).count();
-    ensure!(active == groups, "{active} of {groups} groups are active");
-    Ok(())
-}
-
-/// Waits until no node has a write to forward or publish, in two polls in a row: a write that
-/// leaves one node's outbox enters another's publication queue. Returns the bytes of the polls.
-async fn wait_until_drained(network: &Nodes) -> Result<u64> {
-    let (begin, mut bytes, mut was_drained) = (now(), 0, false);
-    while begin.elapsed() < DRAIN_TIMEOUT {
-        let mut is_drained = true;
-        for node in &network.nodes {
-            let text = counters::get(&node.rest, "/metrics").await?;
-            bytes += text.len() as u64;
-            for name in ["nomad_outbox_entries", "nomad_overlay_waiting_objects"] {
-                let count = counters::sample(&text, name);
-                is_drained &= count.with_context(|| format!("{} has no {name}", node.rest))? == 0;
-            }
-            if !is_drained {
-                break;
-            }
-        }
-        if is_drained && was_drained {
-            return Ok(bytes);
-        }
-        was_drained = is_drained;
-        tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
-    }
-    bail!("writes still await replication or publication after {DRAIN_TIMEOUT:?}")
 }
 
 /// All bytes sent over this machine's loopback interface so far, with their IP headers.

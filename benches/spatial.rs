@@ -8,6 +8,7 @@
 
 #[allow(dead_code, reason = "each bench uses its own part")]
 mod peers;
+#[allow(dead_code, reason = "each bench uses its own part")]
 mod positions;
 #[allow(dead_code, reason = "each bench uses its own part")]
 mod support;

@@ -9,7 +9,7 @@ use crate::{
     peers::{nodes::Nodes, now},
     support::{
         processor::Meter,
-        stats::{Spread, pass_label, short, table},
+        stats::{Spread, Target, short, table},
     },
 };
 
@@ -81,13 +81,6 @@ impl Cost {
     }
 }
 
-#[derive(Debug, Clone, Copy, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Target {
-    AtMost(f64),
-    AtLeast(f64),
-}
-
 #[derive(Debug, Serialize)]
 struct Ratio {
     name: String,
@@ -144,12 +137,8 @@ impl Comparisons {
 impl Ratio {
     fn cells(&self) -> Vec<String> {
         let ratio = self.value / self.baseline;
-        let (target, is_met) = match self.target {
-            Target::AtMost(max) => (format!("at most {max}"), ratio <= max),
-            Target::AtLeast(min) => (format!("at least {min}"), ratio >= min),
-        };
         let numbers = [self.value, self.baseline, ratio].map(|it| format!("{it:.2}"));
-        let verdict = [target, pass_label(is_met).to_owned()];
+        let verdict = self.target.cells(ratio);
         [self.name.clone()].into_iter().chain(numbers).chain(verdict).collect()
     }
 }

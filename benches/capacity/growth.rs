@@ -7,17 +7,14 @@ use nomad_client::{Client, op};
 use rand::{SeedableRng as _, rngs::SmallRng};
 use tokio::time::{sleep, sleep_until};
 
-use super::{
-    Scale,
-    cost::{Comparisons, Target},
-    fleet,
-};
+use super::{Scale, cost::Comparisons, fleet};
 use crate::{
     peers::{now, retry_until_ok},
     support::{
         counters,
         processor::Meter,
         server::{Kind, Server},
+        stats::Target,
     },
 };
 

@@ -7,12 +7,13 @@ use nomad_client::{Client, Position};
 
 use super::{
     Scale,
-    cost::{Comparisons, Cost, Target},
+    cost::{Comparisons, Cost},
     fleet::{self, Work},
 };
 use crate::{
     GROUP_SIZE,
     peers::nodes::{Node, Nodes},
+    support::stats::Target,
 };
 
 pub const NAME: &str = "misrouted";

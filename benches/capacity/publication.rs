@@ -7,12 +7,13 @@ use nomad_client::Client;
 
 use super::{
     Scale, WORKERS_PER_GROUP,
-    cost::{Comparisons, Cost, Target},
+    cost::{Comparisons, Cost},
     fleet::{self, Load, Work},
 };
 use crate::{
     GROUP_SIZE,
     peers::{nodes::Nodes, subdir},
+    support::stats::Target,
 };
 
 pub const NAME: &str = "publication";

@@ -10,13 +10,13 @@ use tokio::time::sleep;
 
 use super::{
     Scale,
-    cost::{Comparisons, Cost, Target, Window},
+    cost::{Comparisons, Cost, Window},
     fleet::{self, Balance},
 };
 use crate::{
     GROUP_SIZE,
     peers::{nodes::Nodes, now, subdir},
-    support::resident::resident,
+    support::{counters, resident::resident, stats::Target},
 };
 
 pub const NAME: &str = "transfer";
@@ -109,8 +109,8 @@ async fn wait_for_transfers(
 
 async fn print_size(network: &Nodes) -> Result<()> {
     for (node, pid) in network.nodes.iter().zip(network.pids()) {
-        let text = crate::counters::get(&node.rest, "/metrics").await?;
-        let mib = |name| crate::counters::sample(&text, name).unwrap_or(0) as f64 / MIB;
+        let text = counters::get(&node.rest, "/metrics").await?;
+        let mib = |name| counters::sample(&text, name).unwrap_or(0) as f64 / MIB;
         eprintln!(
             "{}: {:.0} MiB resident, {:.0} MiB on disk; {:.0} MiB of records, {:.0} MiB of copies",
             node.rest,

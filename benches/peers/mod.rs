@@ -7,6 +7,7 @@ pub mod etcd;
 pub mod growth;
 pub mod load;
 pub mod nats;
+pub mod network;
 pub mod nodes;
 pub mod pipeline;
 pub mod plot;

@@ -89,7 +89,7 @@ pub struct Nodes {
     network_key: Option<String>,
     credentials: Credentials,
     /// Environment variables, which override the others.
-    settings: &'static [(&'static str, &'static str)],
+    settings: Vec<(String, String)>,
     /// The positions of the first groups' nodes. The others have none.
     sites: &'static [[f64; 2]],
     /// The running nodes.
@@ -124,8 +124,7 @@ impl Nodes {
 
     /// Like [`start`](Self::start), with another binary.
     pub async fn start_binary(count: usize, dir: &Path, binary: &Path) -> Result<Self> {
-        let binary = binary.canonicalize().with_context(|| binary.display().to_string())?;
-        Self { binary, ..Self::empty(GROUP_SIZE, dir)? }.with_members(count).await
+        Self::empty(GROUP_SIZE, dir)?.with_binary(binary)?.with_members(count).await
     }
 
     /// Stops the nodes and returns their total number of allocations.
@@ -154,14 +153,21 @@ impl Nodes {
             delay: Duration::ZERO,
             network_key: None,
             credentials: Credentials::default(),
-            settings: &[],
+            settings: Vec::new(),
             sites: &[],
             nodes: Vec::new(),
         })
     }
 
-    pub fn with_settings(self, settings: &'static [(&'static str, &'static str)]) -> Self {
-        Self { settings, ..self }
+    /// Adds environment variables.
+    pub fn with_settings(mut self, settings: &[(&str, &str)]) -> Self {
+        self.settings.extend(settings.iter().map(|&(name, value)| (name.into(), value.into())));
+        self
+    }
+
+    pub fn with_binary(self, binary: &Path) -> Result<Self> {
+        let binary = binary.canonicalize().with_context(|| binary.display().to_string())?;
+        Ok(Self { binary, ..self })
     }
 
     pub fn with_sites(self, sites: &'static [[f64; 2]]) -> Self {
@@ -195,7 +201,7 @@ impl Nodes {
         command.env("BOOTSTRAP_DISCOVERYWINDOW", "1s").env("GROUP_REMOVEAFTER", remove_after);
         command.env("SCHEDULE_HEALTHCHECK", "1s");
         command.envs(self.network_key.iter().map(|key| ("SECURITY_NETWORKKEY", key)));
-        command.envs(self.settings.iter().copied());
+        command.envs(self.settings.iter().cloned());
         if let Some([x, y]) = self.sites.get(self.started / self.group_size) {
             command.env("NODE_POSITION_X", x.to_string()).env("NODE_POSITION_Y", y.to_string());
         }

@@ -35,7 +35,7 @@ pub async fn fill(storage: &str, objects: u64, position: fn(u64) -> (f64, f64)) 
     fill_with(storage, objects, object).await
 }
 
-/// Puts objects into a node, and gives them their ids.
+/// Puts objects into a node, and gives an id to each that has none.
 pub async fn fill_with(
     storage: &str,
     objects: u64,
@@ -43,7 +43,10 @@ pub async fn fill_with(
 ) -> Result<()> {
     let client = GroupStorageServiceClient::connect(format!("http://{storage}")).await?;
     let put = |number| {
-        let object = GameObjectGrpc { id: name(number), ..object(number) };
+        let mut object = object(number);
+        if object.id.is_empty() {
+            object.id = name(number);
+        }
         let put = BatchPut { object: Some(object), create: true };
         BatchOperation { operation: Some(Operation::Put(put)) }
     };

@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use super::{
-    Query,
+    Query, ZONE_PREFIX,
     http2::{self, DATA, END_HEADERS, END_STREAM, Frame, GRANT, HEADERS, WINDOW_UPDATE, frame},
     name,
 };
@@ -73,9 +73,11 @@ impl GrpcClient {
                 self.find(query, &NearbyRequest { x, y, limit: 10, filter, ..Default::default() })
                     .await
             }
-            Query::Containing((x, y)) => {
+            Query::Containing((x, y)) | Query::Zones((x, y)) => {
                 let area = Some(Area { shape: Some(Shape::Circle(Circle { x, y, radius: 0.0 })) });
-                self.find(query, &WithinRequest { area, ..Default::default() }).await
+                let filter = matches!(query, Query::Zones(_))
+                    .then(|| Filter { prefix: ZONE_PREFIX.into(), ..Filter::default() });
+                self.find(query, &WithinRequest { area, filter, ..Default::default() }).await
             }
             Query::Move(number, (x, y)) => {
                 let position = Some(Position { x, y, z: None });
@@ -102,7 +104,7 @@ impl GrpcClient {
         self.next_id += 2;
         let head = match query {
             Query::Near { .. } | Query::Matching(..) => &self.nearby,
-            Query::Containing(_) => &self.intersects,
+            Query::Containing(_) | Query::Zones(_) => &self.intersects,
             Query::Move(..) => &self.set_position,
         };
         frame(&mut self.out, (HEADERS, END_HEADERS), id, head);

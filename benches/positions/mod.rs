@@ -23,6 +23,7 @@ use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 pub const SIDE: f64 = 10.0;
 /// Minimum distance of a query from the border, so that it has objects on all sides.
 const BORDER_MARGIN: f64 = 0.5;
+pub const ZONE_PREFIX: &str = "zone:";
 
 /// Returns the id of an object.
 pub fn name(number: u64) -> String {
@@ -47,6 +48,8 @@ pub enum Kind {
     Matching(u8),
     /// The shapes that contain a point.
     Containing,
+    /// Likewise, of those with [`ZONE_PREFIX`].
+    Zones,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -65,6 +68,8 @@ pub enum Query {
     Matching((f64, f64), u8),
     /// The shapes that contain a point.
     Containing((f64, f64)),
+    /// Likewise, of those with [`ZONE_PREFIX`].
+    Zones((f64, f64)),
 }
 
 impl Query {
@@ -91,6 +96,7 @@ impl Kind {
             Self::Radius => Query::Near { at: at(BORDER_MARGIN), radius: with(100.0), limit: 0 },
             Self::Matching(percent) => Query::Matching(at(BORDER_MARGIN), percent),
             Self::Containing => Query::Containing(at(BORDER_MARGIN)),
+            Self::Zones => Query::Zones(at(BORDER_MARGIN)),
             Self::Move => {
                 let to = at(0.0);
                 Query::Move(rng.random_range(0..objects), to)

@@ -3,7 +3,7 @@
 use std::{
     fs,
     os::unix::{fs::PermissionsExt as _, process::CommandExt as _},
-    path::Path,
+    path::{Path, PathBuf},
     process::Command,
 };
 
@@ -55,35 +55,47 @@ pub struct Postgis {
 impl Postgis {
     /// Starts a server with the empty tables `points` and `shapes`.
     pub async fn start(programs: &Programs, parent: &Path) -> Result<Self> {
-        let dir = subdir(parent, "postgis")?;
-        let command = |program| -> Result<Command> {
-            let missing = || format!("{program} is missing: run benches/peers/install.sh");
-            let mut command = programs.command(program).with_context(missing)?;
-            if geteuid().is_root() {
-                fs::set_permissions(parent, fs::Permissions::from_mode(0o755))?;
-                std::os::unix::fs::chown(&dir, Some(NOBODY), Some(NOBODY))?;
-                command.uid(NOBODY).gid(NOBODY);
-            }
-            command.current_dir(&dir).args(["-D", "data"]);
-            Ok(command)
-        };
-        let created = command("initdb")?
+        let dir = Self::create(programs, parent, "postgis")?;
+        let this = Self::run(programs, &dir, &SETTINGS)?;
+        this.first_client().await?.execute(SCHEMA).await?;
+        Ok(this)
+    }
+
+    /// Creates a server's directory with an empty database in `data`.
+    pub fn create(programs: &Programs, parent: &Path, name: &str) -> Result<PathBuf> {
+        let dir = subdir(parent, name)?;
+        if geteuid().is_root() {
+            fs::set_permissions(parent, fs::Permissions::from_mode(0o755))?;
+            std::os::unix::fs::chown(&dir, Some(NOBODY), Some(NOBODY))?;
+        }
+        let created = command(programs, "initdb", &dir)?
             .args(["--auth=trust", "--username=postgres", "--no-sync"])
             .output()?;
         ensure!(created.status.success(), "initdb: {}", String::from_utf8_lossy(&created.stderr));
-        let (mut server, port) = (command("postgres")?, free_port()?.to_string());
+        Ok(dir)
+    }
+
+    /// Starts a server in a directory of [`create`](Self::create).
+    pub fn run(programs: &Programs, dir: &Path, settings: &[&str]) -> Result<Self> {
+        let port = free_port()?.to_string();
+        let mut server = command(programs, "postgres", dir)?;
         server
             .args(["-h", "127.0.0.1", "-p", &port])
-            .args(SETTINGS.iter().flat_map(|it| ["-c", it]));
-        let this = Self {
-            process: Some(start("postgres", server, &dir)?),
+            .args(settings.iter().flat_map(|it| ["-c", it]));
+        Ok(Self {
+            process: Some(start("postgres", server, dir)?),
             address: format!("127.0.0.1:{port}"),
-        };
-        retry_until_ok("postgres", async || PostgresClient::open(&this.address).await)
-            .await?
-            .execute(SCHEMA)
-            .await?;
-        Ok(this)
+        })
+    }
+
+    /// Connects once the server has started.
+    pub async fn first_client(&self) -> Result<PostgresClient> {
+        retry_until_ok("postgres", async || PostgresClient::open(&self.address).await).await
+    }
+
+    /// Returns the id of the process whose children are the server's other processes.
+    pub fn pid(&self) -> Option<u32> {
+        self.process.as_ref().map(Process::pid)
     }
 
     /// Inserts rows of an id, a geometry as WKT and a JSON value, and indexes the geometries.
@@ -101,6 +113,16 @@ impl Postgis {
         client.execute(&format!("VACUUM (FREEZE, ANALYZE) {table}")).await?;
         client.execute("CHECKPOINT").await
     }
+}
+
+fn command(programs: &Programs, program: &str, dir: &Path) -> Result<Command> {
+    let missing = || format!("{program} is missing: run benches/peers/install.sh");
+    let mut command = programs.command(program).with_context(missing)?;
+    if geteuid().is_root() {
+        command.uid(NOBODY).gid(NOBODY);
+    }
+    command.current_dir(dir).args(["-D", "data"]);
+    Ok(command)
 }
 
 impl Drop for Postgis {
@@ -128,14 +150,20 @@ impl PostgresClient {
         Ok(client)
     }
 
-    /// Connects, and prepares the statements.
-    pub async fn connect(address: &str) -> Result<Self> {
+    /// Connects, and prepares statements, each of which has a name and a text.
+    pub async fn prepared(address: &str, statements: &[(&str, &str)]) -> Result<Self> {
         let mut client = Self::open(address).await?;
-        for (name, text) in STATEMENTS {
+        for (name, text) in statements {
             client.push(b'P', &[name.as_bytes(), b"\0", text.as_bytes(), b"\0\0\0"]);
         }
         client.push(b'S', &[]);
         client.exchange().await?;
+        Ok(client)
+    }
+
+    /// Connects for [`ask`](Self::ask).
+    pub async fn connect(address: &str) -> Result<Self> {
+        let mut client = Self::prepared(address, &STATEMENTS).await?;
         // The first execution makes the plan.
         client.ask(Query::Matching((0.0, 0.0), 100)).await?;
         client.ask(Query::Containing((0.0, 0.0))).await?;
@@ -149,8 +177,13 @@ impl PostgresClient {
             Query::Containing((x, y)) => ("containing", &[x, y][..]),
             _ => bail!("no row sends {query:?} to PostGIS"),
         };
+        self.call(name, parameters).await
+    }
+
+    /// Runs a prepared statement and returns the number of rows.
+    pub async fn call(&mut self, name: &str, parameters: &[impl ToString]) -> Result<usize> {
         let mut values = (parameters.len() as u16).to_be_bytes().to_vec();
-        for text in parameters.iter().map(f64::to_string) {
+        for text in parameters.iter().map(ToString::to_string) {
             values.extend((text.len() as u32).to_be_bytes());
             values.extend(text.bytes());
         }
@@ -161,9 +194,13 @@ impl PostgresClient {
         self.exchange().await
     }
 
-    async fn execute(&mut self, statements: &str) -> Result<()> {
+    pub async fn execute(&mut self, statements: &str) -> Result<()> {
+        self.count_rows(statements).await.map(drop)
+    }
+
+    pub async fn count_rows(&mut self, statements: &str) -> Result<usize> {
         self.push(b'Q', &[statements.as_bytes(), b"\0"]);
-        self.exchange().await.map(drop)
+        self.exchange().await
     }
 
     fn push(&mut self, kind: u8, parts: &[&[u8]]) {

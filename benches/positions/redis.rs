@@ -123,7 +123,9 @@ impl RedisClient {
             Query::Move(number, (x, y)) => {
                 self.call(&["GEOADD", KEY, &x.to_string(), &y.to_string(), &name(number)]).await
             }
-            Query::Matching(..) | Query::Containing(_) => bail!("no row sends {query:?} to Redis"),
+            Query::Matching(..) | Query::Containing(_) | Query::Zones(_) => {
+                bail!("no row sends {query:?} to Redis")
+            }
         }
     }
 

@@ -26,7 +26,7 @@ use crate::{
         args::{RowArgs, RowFilter},
         resident::resident,
         server::{self, Server},
-        stats::{Spread, pass_label, short, table},
+        stats::{Spread, Target, short, table},
     },
 };
 
@@ -43,13 +43,6 @@ const CLIENTS: u64 = 16;
 const PAGE_CANDIDATES_MAX: u64 = 50_000;
 /// Before a row, both systems must find as many objects for each of this many queries.
 const COMPARED_QUERIES: u64 = 500;
-
-#[derive(Debug, Clone, Copy, Serialize)]
-#[serde(rename_all = "camelCase")]
-enum Target {
-    AtLeast(f64),
-    AtMost(f64),
-}
 
 #[derive(Debug, Serialize)]
 struct Row {
@@ -82,7 +75,7 @@ pub fn is_wanted(only: &RowFilter) -> bool {
 }
 
 /// Returns the value of a point. Its `grade`, from 0 to 99, is independent of its position.
-fn point_value(number: u64) -> String {
+pub fn point_value(number: u64) -> String {
     let grade = number % 100;
     format!(
         r#"{{"kind":"van","driver":"driver {number}","load":{{"kg":{},"fragile":false}},"grade":{grade}}}"#,
@@ -365,10 +358,7 @@ impl Searches {
         let mut cells = vec![head.map(str::to_owned).to_vec()];
         cells.extend(self.0.iter().map(|row| {
             let ratio = row.value.median / row.baseline.median;
-            let (target, is_met) = match row.target {
-                Target::AtLeast(min) => (format!("≥ {min}"), ratio >= min),
-                Target::AtMost(max) => (format!("≤ {max}"), ratio <= max),
-            };
+            let [target, verdict] = row.target.cells(ratio);
             vec![
                 row.name.to_owned(),
                 row.measure.to_owned(),
@@ -377,7 +367,7 @@ impl Searches {
                 row.against.to_owned(),
                 format!("{ratio:.2}"),
                 target,
-                pass_label(is_met).to_owned(),
+                verdict,
                 format!("{:.1}", row.hits),
             ]
         }));

@@ -1,6 +1,6 @@
 //! CPU time of the server, of the load generator and idle, read from `/proc`.
 
-use std::fs;
+use std::{fs, ops::RangeInclusive};
 
 use anyhow::{Context as _, Result};
 use serde::Serialize;
@@ -96,10 +96,17 @@ impl Ticks {
     }
 }
 
-/// Returns a process's user plus system time in ticks; see `proc_pid_stat(5)`.
+/// Returns a process's user plus system time in ticks.
 fn ticks_of(pid: u32) -> Result<u64> {
+    sum_of_stat(pid, 14..=15)
+}
+
+/// Sums fields of `/proc/PID/stat`, from the third on, by their numbers in `proc_pid_stat(5)`.
+pub fn sum_of_stat(pid: u32, numbers: RangeInclusive<usize>) -> Result<u64> {
     let path = format!("/proc/{pid}/stat");
     let stat = fs::read_to_string(&path).with_context(|| format!("{path}: the server ended"))?;
     let (_, fields) = stat.rsplit_once(')').with_context(|| format!("{path} has no name"))?;
-    fields.split_whitespace().skip(11).take(2).map(|ticks| Ok(ticks.parse::<u64>()?)).sum()
+    let wanted =
+        (3..).zip(fields.split_whitespace()).filter(|(number, _)| numbers.contains(number));
+    wanted.map(|(_, field)| Ok(field.parse::<u64>()?)).sum()
 }

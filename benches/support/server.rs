@@ -51,10 +51,13 @@ pub struct NodeOptions {
     pub is_earth: bool,
     /// Whether the read cache has a fixed size, so that memory does not depend on the machine.
     pub has_fixed_cache: bool,
+    /// Replaces the default of `node.storage.durability`.
+    pub durability: Option<&'static str>,
 }
 
 impl NodeOptions {
-    pub const EARTH: Self = Self { binary: None, is_earth: true, has_fixed_cache: false };
+    pub const EARTH: Self =
+        Self { binary: None, is_earth: true, has_fixed_cache: false, durability: None };
 }
 
 /// A running server, killed on drop.
@@ -121,6 +124,13 @@ impl Server {
         Server::start_in(dir, kind, options, false)
     }
 
+    /// Lets a node shut down, and restarts it on the same data.
+    pub fn restart_gracefully(self) -> Result<Server> {
+        let Server { kind, options, process, dir, .. } = self;
+        process.end(Some(Signal::TERM))?;
+        Server::start_in(dir, kind, options, false)
+    }
+
     fn start_in(
         dir: TempDir,
         kind: Kind,
@@ -149,6 +159,7 @@ impl Server {
         if options.is_earth {
             command.env("NODE_WORLD_KIND", "earth");
         }
+        command.envs(options.durability.map(|it| ("NODE_STORAGE_DURABILITY", it)));
         if counts_allocations {
             allocations::count(&mut command, dir.path())?;
         }

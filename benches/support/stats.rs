@@ -1,5 +1,7 @@
 //! Medians, spreads, ratios, and tables of them.
 
+use std::fmt;
+
 use serde::Serialize;
 
 /// Median and range of repeated measurements.
@@ -59,11 +61,51 @@ impl Comparison {
         Self { spread: Spread::of(sorted), interval }
     }
 
+    pub fn median(self) -> f64 {
+        self.spread.median
+    }
+
+    /// Whether the whole confidence interval misses the target; `None` without an interval.
+    pub fn surely_misses(self, target: Target) -> Option<bool> {
+        self.interval.map(|(low, high)| !target.is_met(low) && !target.is_met(high))
+    }
+
     /// Formats the median with its interval in brackets, or else with its range in parentheses.
     pub fn text(self) -> String {
         match self.interval {
             Some((low, high)) => format!("{:.2} [{low:.2}, {high:.2}]", self.spread.median),
             None => self.spread.ratio_text(),
+        }
+    }
+}
+
+/// The bound on a ratio.
+#[derive(Debug, Clone, Copy, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Target {
+    AtLeast(f64),
+    AtMost(f64),
+}
+
+impl Target {
+    pub fn is_met(self, ratio: f64) -> bool {
+        match self {
+            Self::AtLeast(min) => ratio >= min,
+            Self::AtMost(max) => ratio <= max,
+        }
+    }
+
+    /// Formats the target, and whether `ratio` meets it.
+    pub fn cells(self, ratio: f64) -> [String; 2] {
+        [self.to_string(), pass_label(self.is_met(ratio)).to_owned()]
+    }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::AtLeast(min) => write!(out, "≥ {min:.2}"),
+            Self::AtMost(max) => write!(out, "≤ {max:.2}"),
         }
     }
 }
