@@ -252,9 +252,11 @@ impl TcpProxy {
         Self { address, accepting: accepting.abort_handle(), connections, is_cut }
     }
 
-    fn cut(&self) {
+    /// Returns once the sockets are closed. The nodes notice that later.
+    async fn cut(&self) {
         self.is_cut.store(true, SeqCst);
-        self.connections.lock().unwrap().abort_all();
+        let mut connections = std::mem::take(&mut *self.connections.lock().unwrap());
+        connections.shutdown().await;
     }
 
     fn restore(&self) {
@@ -264,7 +266,8 @@ impl TcpProxy {
 
 impl Drop for TcpProxy {
     fn drop(&mut self) {
-        self.cut();
+        self.is_cut.store(true, SeqCst);
+        self.connections.lock().unwrap().abort_all();
         self.accepting.abort();
     }
 }

@@ -127,7 +127,7 @@ async fn pending_requests_fail_when_link_breaks() {
     let asks: Vec<_> = (0..100).map(|_| a.ask(b.node, b"wait")).collect();
     let asks = tokio::spawn(futures::future::join_all(asks));
     until("all are in flight", || b.echo.requests.load(SeqCst) == 100).await;
-    proxy.cut();
+    proxy.cut().await;
     let to = b.node.to_string();
     for response in with_timeout("the end of the requests", asks).await.unwrap() {
         assert_eq!(response, Err(LinkError::Broken { to: to.clone() }));

@@ -101,6 +101,16 @@ impl Storm {
         self.proxies.keys().copied().collect()
     }
 
+    /// Sends a request on each link. Until a node reads from a closed connection, its link counts as open.
+    async fn expose_broken_links(&self) {
+        for (from, to) in self.pairs() {
+            match self.peers[from].ask(self.peers[to].node, b"probe").await {
+                Ok(_) | Err(LinkError::Unreachable { .. } | LinkError::Broken { .. }) => {}
+                Err(other) => panic!("from {from} to {to}: {other}"),
+            }
+        }
+    }
+
     fn is_converged(&self) -> bool {
         let is_one = |&(from, to): &(usize, usize)| {
             let (near, remote) = (&self.peers[from], &self.peers[to]);
@@ -123,7 +133,7 @@ async fn storm(seed: u64) {
         let &(from, to) = pairs.choose(&mut rng).unwrap();
         let proxy = rng.random_range(0..2);
         match rng.random_range(0..10) {
-            0 | 1 => storm.proxies[&(from, to)][proxy].cut(),
+            0 | 1 => storm.proxies[&(from, to)][proxy].cut().await,
             2 | 3 => storm.proxies[&(from, to)][proxy].restore(),
             4 => storm.maintain(from, proxy),
             5 => storm.hold(from, to),
@@ -149,6 +159,10 @@ async fn storm(seed: u64) {
             tokio::task::yield_now().await;
         }
     }
+    // No request follows the last fault, so the nodes may not have noticed it when the network heals.
+    for proxy in &storm.proxies[pairs.choose(&mut rng).unwrap()] {
+        proxy.cut().await;
+    }
     storm.proxies.values().flatten().for_each(TcpProxy::restore);
     let ends = async {
         while let Some(end) = asks.join_next().await {
@@ -156,6 +170,7 @@ async fn storm(seed: u64) {
         }
     };
     with_timeout(&format!("NOMAD_SEED={seed}: the end of every request"), ends).await;
+    storm.expose_broken_links().await;
     until(&format!("NOMAD_SEED={seed}: one link per pair"), || storm.is_converged()).await;
     for (from, to) in pairs {
         let remote = storm.peers[to].node;
