@@ -39,6 +39,7 @@ impl Traceable for LocalStoreMsg {
                     Change::Write { .. }
                     | Change::Edit(_)
                     | Change::If(_)
+                    | Change::MergeSegment(_)
                     | Change::CreateAt { .. }
                     | Change::Restore(_),
                 ..

@@ -288,6 +288,7 @@ impl ServiceCall {
             Change::Edit(edit) => check_edit(edit),
             Change::If(conditional) => self.validate(&mut conditional.change),
             Change::Restore(_) => unreachable!("a restore is validated as a write"),
+            Change::MergeSegment(_) => unreachable!("only a flush merges a segment"),
             Change::Moves(moves) => moves
                 .list
                 .iter_mut()

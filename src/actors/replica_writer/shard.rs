@@ -348,6 +348,7 @@ impl Shard {
                 }
             }
             RegisterEffect::Changed(change) => self.args.feed.report(&self.name, change),
+            RegisterEffect::Learned(chosen) => self.args.catalog.on_chosen(chosen),
             RegisterEffect::Missed { id, value_bytes } => {
                 let missed = RepairSweeperMsg::Missed { id, value_bytes };
                 self.args.sweeper.tell(cx.me.name(), RequestContext::default(), missed);

@@ -5,19 +5,21 @@ use std::sync::{
     atomic::{AtomicBool, Ordering::SeqCst},
 };
 
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use super::TriggersMsg;
 use nomad_core::{
     history::SegmentPrefixes,
     model::object::ObjectId,
     register::Register,
-    trigger::{Catalog, DispatcherEvent},
+    trigger::{Catalog, ChosenTracking, DispatcherEvent},
 };
 use nomad_runtime::{Address, RequestContext};
 
 /// The mailbox length at which events are dropped, and the actor sweeps instead.
 const MAILBOX_LEN_MAX: u64 = 10_000;
+/// The same for the subjects that wait for the actor's poll.
+const UNPOLLED_MAX: usize = 100_000;
 
 /// Cheap to clone. It outlives the actor's generations. The default has no actor, and stays empty.
 #[derive(Clone, Default)]
@@ -29,6 +31,8 @@ struct Shared {
     /// Spares a node without triggers the lock.
     is_used: AtomicBool,
     has_dropped: AtomicBool,
+    /// The written subjects that are not urgent, while the actor polls for them. Under load, that saves a message for each commit.
+    unpolled: Mutex<Option<Vec<(ObjectId, bool)>>>,
     actor: Option<Address<TriggersMsg>>,
 }
 
@@ -81,12 +85,37 @@ impl SharedCatalog {
         writes: impl Iterator<Item = &'a (ObjectId, Option<Register>)>,
     ) -> Option<Box<dyn FnOnce() + Send>> {
         let catalog = self.read()?;
-        let is_urgent = |register: &Register| register.history.tracking().is_urgent();
         let subjects = writes.filter(|(id, _)| catalog.is_subject(id));
-        let subjects: Vec<_> =
-            subjects.map(|(id, it)| (id.clone(), it.as_ref().is_some_and(is_urgent))).collect();
+        let subjects: Vec<_> = subjects
+            .map(|(id, it)| (id.clone(), it.as_ref().is_some_and(Register::is_urgent)))
+            .collect();
         let shared = (!subjects.is_empty()).then(|| self.clone())?;
-        Some(Box::new(move || shared.notify(DispatcherEvent::Stored(subjects))))
+        Some(Box::new(move || shared.report_written(subjects)))
+    }
+
+    fn report_written(&self, subjects: Vec<(ObjectId, bool)>) {
+        if !subjects.iter().any(|(_, is_urgent)| *is_urgent)
+            && let Some(unpolled) = self.0.unpolled.lock().as_mut()
+        {
+            return match unpolled.len() < UNPOLLED_MAX {
+                true => unpolled.extend(subjects),
+                false => self.0.has_dropped.store(true, SeqCst),
+            };
+        }
+        self.notify(DispatcherEvent::Stored(subjects));
+    }
+
+    /// Returns the subjects that were written since the last call. If there are some, or `polls_again` is set, further ones wait for another call.
+    pub(super) fn poll_written(&self, polls_again: bool) -> Vec<(ObjectId, bool)> {
+        let mut unpolled = self.0.unpolled.lock();
+        let subjects = unpolled.take().unwrap_or_default();
+        *unpolled = (polls_again || !subjects.is_empty()).then(Vec::new);
+        subjects
+    }
+
+    /// Passes on a tracking that has just been chosen.
+    pub(crate) fn on_chosen(&self, chosen: ChosenTracking) {
+        self.notify(DispatcherEvent::Chosen(chosen));
     }
 
     /// Sends the dispatcher an event. An actor that is down sweeps when it starts.

@@ -26,7 +26,7 @@ use crate::{
     shared::store_job::submit,
 };
 use nomad_core::{
-    history::{Subject, Update},
+    history::{Pending, Subject, Update},
     model::{
         node_id::NodeId,
         object::{Object, ObjectId, Version},
@@ -53,11 +53,13 @@ use nomad_runtime::{
 const WAIT_MS_MAX: u64 = 1_000;
 const WAITERS_MAX: usize = 4_096;
 const STATUS_INTERVAL_US: u64 = 1_000_000;
+/// While subjects keep being written, the actor looks for them at this interval.
+const POLL_INTERVAL_US: u64 = 20_000;
 const FLUSH_TIMEOUT_US: u64 = 15_000_000;
 
 #[derive(Debug)]
 pub enum TriggersMsg {
-    /// Tell: subjects were stored, or rules or fences have changed.
+    /// Tell: subjects were stored or chosen, or rules or fences have changed.
     Changed(DispatcherEvent),
     /// Ask: a request of this node or another. The response is `None` if it has failed.
     Request { request: TriggerRequest, reply: Reply<Option<TriggerResponse>> },
@@ -161,6 +163,8 @@ pub struct TriggersActor {
     /// The epoch and the live members, as the dispatcher knows them.
     members: (u64, Vec<Peer>),
     status_at: MonotonicUs,
+    /// Set while written subjects wait for the actor's poll.
+    poll_at: Option<MonotonicUs>,
 }
 
 type TriggersCx<'a> = ActorContext<'a, TriggersMsg>;
@@ -180,7 +184,10 @@ impl Worker for TriggersActor {
             retention::Extender { args: args.clone(), system: cx.system.clone(), from }.run(),
         );
         let (waiters, members, status_at) = Default::default();
-        let mut actor = Self { driver, args: args.clone(), waiters, members, status_at };
+        let mut actor =
+            Self { driver, args: args.clone(), waiters, members, status_at, poll_at: None };
+        actor.poll_written(cx, false);
+        actor.arm_poll(cx);
         actor.update_availability(cx);
         actor.sweep_all(cx);
         Ok(actor)
@@ -190,6 +197,7 @@ impl Worker for TriggersActor {
         if self.args.peers.catalog.take_dropped() {
             self.sweep_all(cx);
         }
+        self.poll_written(cx, matches!(message, TriggersMsg::Changed(DispatcherEvent::Stored(_))));
         match message {
             TriggersMsg::Changed(event) => self.step(cx, event),
             TriggersMsg::Request { request, reply } => self.on_request(cx, request, reply),
@@ -200,6 +208,7 @@ impl Worker for TriggersActor {
                 Ok(DriverEvent::ViewChanged) => self.on_view_changed(cx),
             },
         }
+        self.arm_poll(cx);
         self.wake_waiters(cx);
         self.update_status(cx);
         Ok(Outcome::Done("stepped"))
@@ -207,6 +216,26 @@ impl Worker for TriggersActor {
 }
 
 impl TriggersActor {
+    /// Examines the subjects that wait for a poll. The polling ends after an interval without a write.
+    fn poll_written(&mut self, cx: &TriggersCx<'_>, expects_writes: bool) {
+        let now = cx.system.clock.monotonic();
+        self.poll_at.take_if(|at| *at <= now);
+        let subjects =
+            self.args.peers.catalog.poll_written(expects_writes || self.poll_at.is_some());
+        if expects_writes || !subjects.is_empty() {
+            self.poll_at.get_or_insert(now.plus_us(POLL_INTERVAL_US));
+        }
+        if !subjects.is_empty() {
+            self.step(cx, DispatcherEvent::Stored(subjects));
+        }
+    }
+
+    fn arm_poll(&mut self, cx: &TriggersCx<'_>) {
+        if let Some(at) = self.poll_at {
+            self.driver.wake_after(cx, at.since(cx.system.clock.monotonic()));
+        }
+    }
+
     fn sweep_all(&mut self, cx: &TriggersCx<'_>) {
         let rules =
             self.args.peers.catalog.with(|catalog| Vec::from_iter(catalog.active_rules().cloned()));
@@ -370,7 +399,9 @@ impl TriggersActor {
                 }
                 DispatcherEffect::Confirm(id, doubt) => self.confirm(cx, id, doubt),
                 DispatcherEffect::CatchUp(id) => self.catch_up(cx, id),
-                DispatcherEffect::Flush { rule, id } => self.flush_list(cx, &rule, id),
+                DispatcherEffect::Flush { rule, id, chosen } => {
+                    self.flush_list(cx, &rule, id, chosen)
+                }
                 DispatcherEffect::Post { rule, id, events } => self.post(cx, rule, id, events),
             }
         }
@@ -416,7 +447,7 @@ impl TriggersActor {
         });
     }
 
-    fn flush_list(&self, cx: &TriggersCx<'_>, rule: &Rule, id: ObjectId) {
+    fn flush_list(&self, cx: &TriggersCx<'_>, rule: &Rule, id: ObjectId, chosen: Option<Pending>) {
         let clock = &cx.system.clock;
         // A wrong clock would take samples for expired.
         let subject = match clock.fault() {
@@ -430,7 +461,7 @@ impl TriggersActor {
         let me = cx.me.clone();
         let flushed = async move {
             homes
-                .run_job(me.name(), request, &mut Update::flush(subject?))
+                .run_job(me.name(), request, &mut Update::flush(subject?).with_chosen(chosen))
                 .await
                 .map_err(|error| error.to_string())
         };

@@ -81,6 +81,12 @@ impl Home {
                 self.segments.remove(&id);
                 return RegisterOutcome::Written { version: Some(version(2)), created: false };
             }
+            ObjectOp::Change(Change::MergeSegment(merge)) => {
+                return match Segment::resolve_merge(&id, self.segments.get(&id), &merge) {
+                    Ok(write) => self.serve(Request { id, operation: ObjectOp::Change(write) }),
+                    Err(refusal) => RegisterOutcome::Refused(refusal),
+                };
+            }
             ObjectOp::Change(change) => {
                 let WriteDecision::Store { object, created } =
                     change.apply(&id, None, UnixMs(NOW).secs(), version(2))
@@ -254,6 +260,34 @@ fn erasure_beyond_the_markers_of_an_hour_is_refused_unless_it_joins_some() {
     (1..=MARKERS_MAX as u64).for_each(|n| assert_eq!(erase(10 * n), Ok(Updated::default())));
     assert!(erase(1).unwrap_err().to_string().contains("64 separate erased ranges"));
     assert!(erase(11).is_ok());
+}
+
+#[test]
+fn flush_of_a_chosen_list_is_one_merge_and_one_removal_and_leaves_later_samples() {
+    let mut home = Home::with([NOW - 9_000]);
+    home.run(Update::flush(home.subject())).unwrap();
+    assert!(home.record(NOW - 5_000));
+    let chosen = home.tracking.pending(version(1)).cloned();
+    assert!(home.record(NOW - 2_000));
+    let mut job = Update::flush(home.subject()).with_chosen(chosen);
+    let mut outcomes = Vec::new();
+    let mut operations = Vec::new();
+    while let Progress::Run(requests) = job.advance(outcomes).unwrap() {
+        operations.extend(requests.iter().map(|it| it.operation.clone()));
+        outcomes = requests.into_iter().map(|it| home.serve(it)).collect();
+    }
+    assert!(
+        matches!(
+            operations[..],
+            [
+                ObjectOp::Change(Change::MergeSegment(_)),
+                ObjectOp::Trigger(TriggerStep::Flushed { .. })
+            ]
+        ),
+        "{operations:?}"
+    );
+    assert_eq!(home.tracking.pending(version(1)).unwrap().len(), 1);
+    assert_eq!(home.times(10), [NOW - 9_000, NOW - 5_000, NOW - 2_000]);
 }
 
 #[test]

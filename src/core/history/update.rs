@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{
-    Hour, Job, JobError, Progress, Request, SEGMENT_MEDIA_TYPE, SampleFormat, Segment,
-    StoredSample, Subject, TimeRange,
+    Hour, Job, JobError, Pending, Progress, Request, SampleFormat, Segment, StoredSample, Subject,
+    TimeRange,
     markers::{MARKERS_MAX, Marker},
     segment::HOUR_MS,
     spec::RETENTION_MAX_MS,
@@ -12,7 +12,7 @@ use super::{
 use crate::{
     home::group_message::ObjectOp,
     model::{
-        change::{Change, Condition, Content},
+        change::{Change, Condition, SegmentMerge},
         object::{Object, ObjectId, Version},
         time::{Expiry, UnixMs, UnixSecs},
     },
@@ -36,7 +36,10 @@ pub struct Updated {
 #[derive(Debug)]
 enum Phase {
     Start,
+    /// Like `Start`, with a chosen list.
+    Chosen(Pending),
     Pending,
+    Merging(Vec<Hour>),
     Reading(Vec<Hour>),
     Writing(Vec<SegmentWrite>),
     Removing,
@@ -58,6 +61,8 @@ pub struct Update {
     replacement: BTreeMap<Hour, Vec<StoredSample>>,
     ignores_pending: bool,
     deletes_segments: bool,
+    /// The segments into which a round is still to merge their samples.
+    merges: VecDeque<Hour>,
     /// The segments that are still to be read.
     hours: VecDeque<Hour>,
     /// The pending samples whose segments are stored.
@@ -79,6 +84,7 @@ impl Update {
             replacement: BTreeMap::new(),
             ignores_pending: false,
             deletes_segments: false,
+            merges: VecDeque::new(),
             hours: VecDeque::new(),
             stored: Vec::new(),
             conflicts: 0,
@@ -87,6 +93,13 @@ impl Update {
             phase: Phase::Start,
             result: Updated::default(),
         }
+    }
+
+    /// Lets a flush store a list that was chosen a moment ago, instead of learning the list by a round.
+    #[must_use]
+    pub fn with_chosen(self, list: Option<Pending>) -> Self {
+        debug_assert!(self.erasure.is_none() && !self.ignores_pending);
+        Self { phase: list.map_or(Phase::Start, Phase::Chosen), ..self }
     }
 
     /// The default range has all that is stored.
@@ -192,6 +205,9 @@ impl Update {
 
     /// Begins the next step after the last one's segments are complete.
     fn proceed(&mut self) -> Result<Progress<Updated>, JobError> {
+        if !self.merges.is_empty() && self.failure.is_none() {
+            return Ok(Progress::Run(self.start_merges()));
+        }
         if !self.hours.is_empty() && self.failure.is_none() {
             let count = self.hours.len().min(self.subject.step_hours());
             let hours = Vec::from_iter(self.hours.drain(..count));
@@ -204,6 +220,58 @@ impl Update {
             return Ok(Progress::Run(vec![self.removal()]));
         }
         self.failure.take().map_or(Ok(Progress::Done(self.result)), Err)
+    }
+
+    fn on_pending(&mut self, list: Pending) {
+        self.added = list.into_segments();
+        if self.erasure.is_some() {
+            return;
+        }
+        let Subject { spec, now, format, .. } = &self.subject;
+        // The nodes that read the compact format also merge. No flush creates a segment whose retention is over.
+        let is_mergeable = |hour: &Hour| {
+            *format == SampleFormat::Compact && !Expiry::from(spec.expiry_of(*hour)).is_over(*now)
+        };
+        (self.merges, self.hours) = self.added.keys().copied().partition(is_mergeable);
+    }
+
+    fn start_merges(&mut self) -> Vec<Request> {
+        let count = self.merges.len().min(self.subject.step_hours());
+        let hours = Vec::from_iter(self.merges.drain(..count));
+        let mut requests = Vec::from_iter(hours.iter().map(|hour| self.merge_request(*hour)));
+        if self.subject.faults.removes_first {
+            hours.iter().for_each(|hour| self.on_stored(*hour));
+            requests.push(self.removal());
+        }
+        self.has_written = true;
+        self.phase = Phase::Merging(hours);
+        requests
+    }
+
+    fn merge_request(&self, hour: Hour) -> Request {
+        let spec = &self.subject.spec;
+        let mut segment = Segment::default();
+        segment.merge(self.added.get(&hour).cloned().unwrap_or_default(), spec);
+        let merge = SegmentMerge {
+            samples: segment.encode(SampleFormat::Compact),
+            min_interval_ms: spec.min_interval_ms,
+            expires_at: spec.expiry_of(hour).into(),
+        };
+        Request {
+            id: self.subject.segment_id(hour),
+            operation: ObjectOp::Change(Change::MergeSegment(Box::new(merge))),
+        }
+    }
+
+    fn on_merged(&mut self, hours: Vec<Hour>, outcomes: Vec<RegisterOutcome>) {
+        for (hour, outcome) in hours.into_iter().zip(outcomes) {
+            match outcome.written() {
+                Ok(Ok(_)) => self.on_stored(hour),
+                // A read finds the cause.
+                Ok(Err(_)) => self.hours.push_back(hour),
+                Err(error) => self.fail(error),
+            }
+        }
     }
 
     fn removal(&mut self) -> Request {
@@ -306,19 +374,12 @@ impl Update {
             Some(object) => Condition::Version(object.version),
             None => Condition::Absent,
         };
-        // The retention may be lengthened again, so a shorter one must not end the stored samples (history rule 2).
-        let expires_at = match found {
-            Some(object) => object.expires_at.map(|stored| stored.max(expiry)),
-            None => Some(expiry),
-        };
-        if found.is_some_and(|object| object.value == value && object.expires_at == expires_at) {
+        let content = Segment::content(value, found, expiry);
+        if found.is_some_and(|object| {
+            object.value == content.value && object.expires_at == content.expires_at
+        }) {
             return Ok(None);
         }
-        let content = Content {
-            expires_at,
-            content_type: Some(SEGMENT_MEDIA_TYPE.into()),
-            ..Content::of(value)
-        };
         Ok(Some(write(Change::Write { content, condition })))
     }
 
@@ -365,12 +426,9 @@ impl Job for Update {
             Phase::Start => {
                 return Ok(Progress::Run(vec![self.subject.request(TriggerStep::Read)]));
             }
-            Phase::Pending => {
-                self.added = self.subject.pending(outcomes)?.into_segments();
-                if self.erasure.is_none() {
-                    self.hours = self.added.keys().copied().collect();
-                }
-            }
+            Phase::Chosen(list) => self.on_pending(list),
+            Phase::Pending => self.on_pending(self.subject.pending(outcomes)?),
+            Phase::Merging(hours) => self.on_merged(hours, outcomes),
             Phase::Reading(hours) => return self.on_read(hours, outcomes),
             Phase::Writing(writes) => self.on_written(writes, outcomes),
             Phase::Removing => drop(self.subject.pending(outcomes)?),

@@ -94,6 +94,20 @@ pub enum Change {
     Restore(Box<Restored>),
     /// Apply a change if the object's value matches a filter. Since wire version 11.
     If(Box<ConditionalChange>),
+    /// Add samples to a segment of history, or create it. Only a round can do that. Since wire version 11.
+    MergeSegment(Box<SegmentMerge>),
+}
+
+/// The samples of one subject and hour that a flush stores (history rule 2).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SegmentMerge {
+    /// An encoded segment without markers.
+    #[serde(with = "plain_bytes")]
+    pub samples: Bytes,
+    /// The length of the thinning's intervals.
+    pub min_interval_ms: u64,
+    /// The segment's expiry, unless it has a later one.
+    pub expires_at: Expiry,
 }
 
 /// An object of a snapshot (trigger rule 12).
@@ -343,6 +357,7 @@ impl Change {
                 moves.list.iter().filter_map(|it| it.edit.as_ref()?.expiry?).next_back()
             }
             Self::If(conditional) => conditional.change.expires_at(),
+            Self::MergeSegment(merge) => Some(merge.expires_at),
             Self::Delete { .. } | Self::Move { .. } => None,
         }
     }
@@ -352,6 +367,7 @@ impl Change {
         match self {
             Self::Write { condition, .. } | Self::Delete { condition } => *condition,
             Self::Moves(moves) if moves.creates() => Condition::Any,
+            Self::MergeSegment(_) => Condition::Any,
             Self::Move { .. } | Self::Moves(_) => Condition::Present,
             Self::CreateAt { .. } | Self::Restore(_) => Condition::Absent,
             Self::Edit(edit) => edit.condition,
@@ -376,13 +392,14 @@ impl Change {
             Self::Restore(restored) => restored.content.as_ref()?.spot.as_ref(),
             Self::Moves(moves) => moves.last_with_position()?.spot(),
             Self::If(conditional) => conditional.change.spot(),
-            Self::Delete { .. } | Self::Edit(_) => None,
+            Self::Delete { .. } | Self::Edit(_) | Self::MergeSegment(_) => None,
         }
     }
 
     /// Returns whether the outcome depends on the current value or version.
     pub fn reads_value(&self) -> bool {
-        !self.is_unconditional() || matches!(self, Self::Edit(_) | Self::Moves(_))
+        !self.is_unconditional()
+            || matches!(self, Self::Edit(_) | Self::Moves(_) | Self::MergeSegment(_))
     }
 
     /// Returns whether the change consists of moves.
@@ -402,7 +419,7 @@ impl Change {
 
     /// Returns whether applying the change twice is harmless.
     pub fn is_repeatable(&self) -> bool {
-        matches!(self, Self::Move { version: Some(_), .. })
+        matches!(self, Self::Move { version: Some(_), .. } | Self::MergeSegment(_))
             || matches!(self, Self::Moves(moves) if moves.is_repeatable())
     }
 
@@ -419,6 +436,7 @@ impl Change {
                 restored.content.as_ref().map_or(0, |it| it.value.len()) + restored.tracking.len()
             }
             Self::If(conditional) => conditional.filter.len() + conditional.change.value_bytes(),
+            Self::MergeSegment(merge) => merge.samples.len(),
             Self::Delete { .. } | Self::Move { .. } | Self::CreateAt { .. } => 0,
         }
     }
@@ -444,6 +462,10 @@ impl Change {
     /// Fails if the edit does not apply to the `current` object.
     pub fn resolve(&self, current: Option<&Object>) -> Result<(Self, Option<i64>), WriteRefusal> {
         let change = self.without_filter();
+        if matches!(change, Self::MergeSegment(_)) {
+            // Its round resolves it, and it is no part of a transaction or of another change.
+            return Err(WriteRefusal::Unmatched { exists: current.is_some() });
+        }
         let Self::Edit(edit) = change else { return Ok((change.clone(), None)) };
         let (content, number) = edit.evaluate(current)?;
         Ok((Self::Write { content, condition: edit.condition }, number))
@@ -480,7 +502,9 @@ impl Change {
                 return WriteDecision::Store { object, created: false };
             }
             (Self::Delete { .. } | Self::Move { .. }, _) => return WriteDecision::Remove,
-            (Self::Edit(_) | Self::If(_), _) => unreachable!("such a change is resolved first"),
+            (Self::Edit(_) | Self::If(_) | Self::MergeSegment(_), _) => {
+                unreachable!("such a change is resolved first")
+            }
             (Self::Moves(_), _) => unreachable!("moves are applied one by one"),
         };
         let creation_time =

@@ -111,7 +111,7 @@ pub enum Feature {
     Reachability,
     /// A store records the prefixes that its indexes skip. An older release would write under them without a check.
     UnindexedPrefixes,
-    /// Segments and pending lists have format 2, and a history rule has fields.
+    /// Segments and pending lists have format 2, a history rule has fields, and a round merges samples into a segment.
     CompactHistory,
     /// A sweep refreshes the published copies that have not changed, without their values.
     CopyRefreshes,
@@ -133,6 +133,10 @@ pub enum Feature {
     FleetTriggers,
     /// A store indexes its segments by hour and place, and a replica names the candidates of a search in the history.
     SegmentIndex,
+    /// A proposal for an existing object is sent as its differences from the last value.
+    ValueDeltas,
+    /// A proposer tells a replica that its value is chosen.
+    ChosenNotices,
     /// Safe moves to another group share a message, and their responses may return in parts.
     ReportBatches,
 }
@@ -168,6 +172,7 @@ impl Feature {
             | Self::TriggerDelivery
             | Self::VersionedEnlisting => 10,
             Self::CarriedState
+            | Self::ChosenNotices
             | Self::CompactHistory
             | Self::CopyRefreshes
             | Self::FleetTriggers
@@ -184,6 +189,7 @@ impl Feature {
             | Self::SplitPrevention
             | Self::UnindexedPrefixes
             | Self::ValueConditions
+            | Self::ValueDeltas
             | Self::WriteLogs => 11,
         })
     }

@@ -7,7 +7,6 @@ use super::{
     Ballot, History, PaxosMessage, Register, Registers, StepContext, Ticket, Value,
     message::{COUNTER_MAX, VERSION_TIME_MAX},
     pending_writes::OnDurable,
-    position_delta::DeltaExtension,
     promises, refused_values,
     round::ReadResponse,
 };
@@ -99,18 +98,22 @@ impl Registers {
                 self.serve_accept(step, id, ballot, (value, history))
             }
             PaxosMessage::Move { id, ballot, base, step: moved } => {
-                self.serve_move(step, (id, ballot), (base, moved), DeltaExtension::default())
+                self.serve_delta(step, id, ballot, base, |value, history| {
+                    moved.apply(value, history, ballot, None)
+                })
             }
-            PaxosMessage::RecordedMove { id, ballot, base, step: moved, appended } => {
-                let extension = DeltaExtension { appended: Some(&appended), writes: None };
-                self.serve_move(step, (id, ballot), (base, moved), extension)
+            PaxosMessage::RecordedMove { id, ballot, base, step: moved, appended } => self
+                .serve_delta(step, id, ballot, base, |value, history| {
+                    moved.apply(value, history, ballot, Some(&appended))
+                }),
+            PaxosMessage::AcceptDelta { id, ballot, base, delta } => {
+                self.serve_delta(step, id, ballot, base, |value, history| {
+                    delta.apply(value, history, ballot)
+                })
             }
-            PaxosMessage::LoggedMove { id, ballot, base, step: moved, appended, writes } => {
-                let extension =
-                    DeltaExtension { appended: appended.as_ref(), writes: Some(&writes) };
-                self.serve_move(step, (id, ballot), (base, moved), extension)
+            PaxosMessage::PrepareAccept { .. } | PaxosMessage::PrepareAcceptDelta { .. } => {
+                self.serve_combined(step, (from, trace), body)
             }
-            PaxosMessage::PrepareAccept { .. } => self.serve_combined(step, (from, trace), body),
             PaxosMessage::Query { id, query } => self.serve_query(step, id, query),
             PaxosMessage::Drop { id, ballot } => {
                 self.serve_drop(step, &id, ballot);
@@ -315,7 +318,8 @@ impl Registers {
             | PaxosMessage::PrepareAccept { id, .. }
             | PaxosMessage::Move { id, .. }
             | PaxosMessage::RecordedMove { id, .. }
-            | PaxosMessage::LoggedMove { id, .. }
+            | PaxosMessage::AcceptDelta { id, .. }
+            | PaxosMessage::PrepareAcceptDelta { id, .. }
             | PaxosMessage::Query { id, .. }
             | PaxosMessage::Drop { id, .. } => id,
             _ => return true,
@@ -325,7 +329,12 @@ impl Registers {
         }
         let ballot = match body {
             PaxosMessage::Prepare { ballot, .. } | PaxosMessage::Drop { ballot, .. } => *ballot,
-            PaxosMessage::PrepareAccept { ballot, base, .. } if base >= ballot => return false,
+            PaxosMessage::PrepareAccept { ballot, base, .. }
+            | PaxosMessage::PrepareAcceptDelta { ballot, base, .. }
+                if base >= ballot =>
+            {
+                return false;
+            }
             PaxosMessage::Accept { id, ballot, value, history }
             | PaxosMessage::PrepareAccept { id, ballot, value, history, .. }
                 if value.is_valid_for(id) && !value.is_damaged() && history.is_valid(epoch) =>
@@ -333,20 +342,11 @@ impl Registers {
                 *ballot
             }
             PaxosMessage::Accept { .. } | PaxosMessage::PrepareAccept { .. } => return false,
-            PaxosMessage::Move { id, ballot, step, .. }
-            | PaxosMessage::RecordedMove { id, ballot, step, .. }
-                if step.is_valid_for(id) =>
-            {
-                *ballot
-            }
-            PaxosMessage::LoggedMove { id, ballot, step, writes, .. }
-                if step.is_valid_for(id) && writes.is_valid() =>
-            {
-                *ballot
-            }
-            PaxosMessage::Move { .. }
-            | PaxosMessage::RecordedMove { .. }
-            | PaxosMessage::LoggedMove { .. } => return false,
+            // `PaxosMessage::is_intact` has checked these.
+            PaxosMessage::Move { ballot, .. }
+            | PaxosMessage::RecordedMove { ballot, .. }
+            | PaxosMessage::AcceptDelta { ballot, .. }
+            | PaxosMessage::PrepareAcceptDelta { ballot, .. } => *ballot,
             _ => return true,
         };
         let faults = self.options.faults();

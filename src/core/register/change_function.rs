@@ -8,7 +8,7 @@ use super::{
     round::{Outcomes, PendingOp, RoundTask},
     tracker::Tracker,
 };
-use crate::trigger::samples::SampleFormat;
+use crate::trigger::samples::{SampleFormat, Segment};
 use crate::{
     model::{
         change::{Change, WriteDecision, WriteRefusal, Written},
@@ -335,7 +335,15 @@ impl Registers {
                 evaluation.results.push((*op, ended));
                 continue;
             }
-            let (resolved, number) = match change.resolve(current) {
+            let resolved = match change {
+                Change::MergeSegment(merge) => {
+                    let stored =
+                        current.filter(|_| !self.options.faults().triggers.merge_ignores_segment);
+                    Segment::resolve_merge(id, stored, merge).map(|write| (write, None))
+                }
+                _ => change.resolve(current),
+            };
+            let (resolved, number) = match resolved {
                 Ok(resolved) => resolved,
                 Err(refusal) => {
                     evaluation.results.push((*op, RegisterOutcome::Refused(refusal)));

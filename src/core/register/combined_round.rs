@@ -9,6 +9,7 @@ use super::{
     acceptor::ReplicaResponse,
     change_function::TaskTime,
     pending_writes::OnDurable,
+    position_delta::Base,
     round::{Round, RoundPhase, RoundTask},
 };
 use crate::model::{node_id::NodeId, object::ObjectId, trace::TraceContext};
@@ -60,8 +61,12 @@ impl Registers {
         self.counts.prepares += 1;
         self.counts.combined += 1;
         round.ballot = ballot;
-        round.base = None;
         round.prior = self.prior_state(id, &value);
+        round.base = value.object().is_some().then(|| Base {
+            ballot: base,
+            value,
+            history: history.clone(),
+        });
         round.started_at = step.now.monotonic;
         round.combined = Some(CombinedAttempt { base, local, is_prepared: false });
         round.is_unpurged = true;
@@ -118,13 +123,25 @@ impl Registers {
         else {
             return;
         };
-        let body = PaxosMessage::PrepareAccept {
-            id: id.clone(),
-            ballot: round.ballot,
-            base: attempt.base,
-            value: value.clone(),
-            history: history.clone(),
-            wants_promise: matches!(round.task, RoundTask::Changes(_)),
+        let ballot = round.ballot;
+        let base = attempt.base;
+        let wants_promise = matches!(round.task, RoundTask::Changes(_));
+        let body = match self.value_delta(round) {
+            Some(delta) => PaxosMessage::PrepareAcceptDelta {
+                id: id.clone(),
+                ballot,
+                base,
+                delta,
+                wants_promise,
+            },
+            None => PaxosMessage::PrepareAccept {
+                id: id.clone(),
+                ballot,
+                base,
+                value: value.clone(),
+                history: history.clone(),
+                wants_promise,
+            },
         };
         self.send_to_replicas(step, &round.set, &body, attempt.local, round.trace);
         if self.options.faults().combined_accepts_first {
@@ -140,22 +157,37 @@ impl Registers {
         (from, trace): (NodeId, TraceContext),
         body: PaxosMessage,
     ) -> Option<ReplicaResponse> {
-        let PaxosMessage::PrepareAccept { id, ballot, base, value, history, wants_promise } = body
+        let (PaxosMessage::PrepareAccept { ballot, base, wants_promise, .. }
+        | PaxosMessage::PrepareAcceptDelta { ballot, base, wants_promise, .. }) = body
         else {
             return None;
         };
+        let id = body.object().clone();
         let held = self.register(step, &id).ok()?;
         let promised = self.promised(&id, held.as_ref());
         if ballot <= promised {
             return Some((PaxosMessage::Conflict { id, ballot, promised }, None));
         }
-        let Register { accepted, value: found, .. } = held.unwrap_or_default();
-        let accepted = if self.options.faults().combines_any_base { base } else { accepted };
-        if accepted > base || found.is_damaged() {
+        let held = held.unwrap_or_default();
+        let accepted = if self.options.faults().combines_any_base { base } else { held.accepted };
+        let proposal = match body {
+            _ if held.value.is_damaged() => None,
+            PaxosMessage::PrepareAccept { value, history, .. } if accepted <= base => {
+                Some((value, history))
+            }
+            PaxosMessage::PrepareAcceptDelta { delta, .. }
+                if accepted == base
+                    || accepted < base && self.options.faults().combines_delta_on_older_base =>
+            {
+                delta.apply(&held.value, &held.history, ballot)
+            }
+            _ => None,
+        };
+        let Some(proposal) = proposal else {
             return Some((PaxosMessage::MissingBase { id, ballot }, None));
-        }
+        };
         let base_ticket = self.pending_writes.pending(&id);
-        let response = self.serve_accept(step, id.clone(), ballot, (value, history))?;
+        let response = self.serve_accept(step, id.clone(), ballot, proposal)?;
         if accepted < base {
             // It has caught up, but the change feed relies on a base that a quorum has.
             return Some((PaxosMessage::MissingBase { id, ballot }, None));

@@ -23,7 +23,7 @@ use crate::{
         wire::CommonVersion,
     },
     state_machine::{NoResponse, Ticket},
-    trigger::{Catalog, Tracking, TriggerStep},
+    trigger::{Catalog, ChosenTracking, Tracking, TriggerStep},
 };
 
 /// Identifies a local operation within one shard.
@@ -237,6 +237,8 @@ pub enum RegisterEffect {
     End { op: OpId, ended: RegisterOutcome },
     /// Pass this to the change feed.
     Changed(Box<RegisterChange>),
+    /// Pass this to the dispatcher of triggers.
+    Learned(ChosenTracking),
     /// This replica has refused a value that may be chosen without it, and no newer one has followed
     /// (rule 2). It needs a repair.
     Missed { id: ObjectId, value_bytes: u64 },

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
 use super::{
-    Ballot, BulkEntry, BulkState, History, Ownership, PositionDelta, Value, WriteLog,
+    Ballot, BulkEntry, BulkState, History, Ownership, PositionDelta, Value, ValueDelta,
     intent::LockedObject,
 };
 use crate::{
@@ -101,7 +101,7 @@ pub enum PaxosMessage {
         base: Ballot,
         step: PositionDelta,
     },
-    /// The sender's value is not the base of a move or a combined round. It needs a plain accept.
+    /// The sender's value is not the base of a delta or a combined round. It needs a plain accept.
     MissingBase { id: ObjectId, ballot: Ballot },
     /// A promise without the value, from a replica that has accepted the same one as the proposer
     /// (rule 24).
@@ -150,15 +150,19 @@ pub enum PaxosMessage {
         step: PositionDelta,
         appended: Pending,
     },
-    /// Either of these moves, with the new write log (rule 29). Since wire version 11.
-    LoggedMove {
+    /// Phase 2a as the differences from the value accepted under `base` (rule 24). Since wire version 11.
+    AcceptDelta { id: ObjectId, ballot: Ballot, base: Ballot, delta: Box<ValueDelta> },
+    /// A [`PrepareAccept`](Self::PrepareAccept) in that form. Since wire version 11.
+    PrepareAcceptDelta {
         id: ObjectId,
         ballot: Ballot,
         base: Ballot,
-        step: PositionDelta,
-        appended: Option<Pending>,
-        writes: Box<WriteLog>,
+        delta: Box<ValueDelta>,
+        wants_promise: bool,
     },
+    /// A quorum has accepted the value of this ballot (trigger rule 5). With `wants_flush`, the sender
+    /// is no replica, and leaves a list that is due to the receiver (history rule 2). Since wire version 11.
+    Chosen { id: ObjectId, ballot: Ballot, wants_flush: bool },
 }
 
 /// The kind of write that a replica refuses because its store is full or failing.
@@ -191,7 +195,9 @@ impl PaxosMessage {
             | Self::Locked { id, .. }
             | Self::Move { id, .. }
             | Self::RecordedMove { id, .. }
-            | Self::LoggedMove { id, .. }
+            | Self::AcceptDelta { id, .. }
+            | Self::PrepareAcceptDelta { id, .. }
+            | Self::Chosen { id, .. }
             | Self::MissingBase { id, .. }
             | Self::Bulk { id, .. }
             | Self::BulkResponse { id, .. }
@@ -223,15 +229,23 @@ impl PaxosMessage {
     }
 
     pub fn value_bytes(&self) -> usize {
-        self.values().map(Value::len_bytes).sum()
+        match self {
+            Self::AcceptDelta { delta, .. } | Self::PrepareAcceptDelta { delta, .. } => {
+                delta.value_bytes()
+            }
+            _ => self.values().map(Value::len_bytes).sum(),
+        }
     }
 
     /// Returns whether the payload matches its checksum.
     pub(super) fn is_intact(&self) -> bool {
         match self {
-            Self::Move { id, step, .. }
-            | Self::RecordedMove { id, step, .. }
-            | Self::LoggedMove { id, step, .. } => step.is_valid_for(id),
+            Self::Move { id, step, .. } | Self::RecordedMove { id, step, .. } => {
+                step.is_valid_for(id)
+            }
+            Self::AcceptDelta { id, delta, .. } | Self::PrepareAcceptDelta { id, delta, .. } => {
+                delta.is_valid_for(id)
+            }
             _ => self.values().all(|it| !matches!(it, Value::Live(object) if !object.is_intact())),
         }
     }
@@ -246,8 +260,8 @@ impl PaxosMessage {
                 Some(value.len_bytes() + history.payload_bytes())
             }
             Self::RecordedMove { appended, .. } => Some(appended.size_bytes()),
-            Self::LoggedMove { appended, .. } => {
-                Some(appended.as_ref().map_or(0, Pending::size_bytes))
+            Self::AcceptDelta { delta, .. } | Self::PrepareAcceptDelta { delta, .. } => {
+                Some(delta.size_bytes())
             }
             Self::Bulk { .. } => Some(self.value_bytes()),
             _ => None,

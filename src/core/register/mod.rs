@@ -31,7 +31,8 @@
 //! | `eligibility` | boot acknowledgements and the lease |
 //! | `ownership_state`, `ownership` | whether this group is the object's home |
 //! | `feed` | reports chosen values and unknown outcomes |
-//! | `position_delta` | sends moves without their values |
+//! | `position_delta`, `value_delta` | send a proposal as its differences from the last value |
+//! | `learner` | tells the dispatcher of triggers what is chosen |
 //! | `invariants` | assertions that debug builds check |
 //!
 #![doc = include_str!("protocol.md")]
@@ -51,6 +52,7 @@ pub mod history;
 pub mod intent;
 mod invariants;
 mod last_written;
+mod learner;
 mod merge;
 pub mod message;
 pub mod moves;
@@ -81,6 +83,7 @@ mod test_status;
 mod thrifty;
 mod tracker;
 mod transaction_step;
+mod value_delta;
 pub mod version_vector;
 mod write_log;
 
@@ -106,6 +109,7 @@ pub use position_delta::PositionDelta;
 pub use salvage::CarriedState;
 pub use state::{Register, ShardState, Tombstone, Value};
 pub use status::ShardStats;
+pub use value_delta::ValueDelta;
 pub(crate) use version_vector::SalvageOutcome;
 pub use version_vector::{GroupVersionVector, SalvagedValue};
 pub use write_log::{PutRange, ReplacedWrites, WriteLog};

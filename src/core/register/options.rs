@@ -191,7 +191,7 @@ pub struct RegisterFaults {
     pub any_deadline: bool,
     /// Rule 23: future versions are accepted.
     pub versions_of_any_time: bool,
-    /// Rule 24: a move is applied to any accepted value, regardless of its base.
+    /// Rule 24: a delta is applied to any accepted value, regardless of its base.
     pub moves_any_base: bool,
     /// Rule 24: a replica reports the same value as the proposer's without comparing ballots.
     pub same_value_unchecked: bool,
@@ -205,6 +205,8 @@ pub struct RegisterFaults {
     pub combines_without_promise: bool,
     /// Rule 26: a replica accepts although it has a newer value than the base.
     pub combines_any_base: bool,
+    /// Rule 26: a replica applies a delta to a value that is older than the base.
+    pub combines_delta_on_older_base: bool,
     /// Rule 26: rounds are combined where two replicas are no quorum.
     pub combines_any_size: bool,
     /// Rule 26: a retry assumes that no tombstone was purged.

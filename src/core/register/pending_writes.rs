@@ -10,7 +10,10 @@ use super::{
     Ballot, OpId, PaxosMessage, Register, RegisterChange, RegisterEffect, RegisterMessage,
     RegisterOutcome, ShardState, Ticket,
 };
-use crate::model::{node_id::NodeId, object::ObjectId, trace::TraceContext};
+use crate::{
+    model::{node_id::NodeId, object::ObjectId, trace::TraceContext},
+    trigger::ChosenTracking,
+};
 
 /// Maximum number of spare batches, and of the entries that one has room for.
 const SPARE_MAX: usize = 16;
@@ -27,6 +30,8 @@ pub(super) enum OnDurable {
     End { op: OpId, ended: RegisterOutcome },
     /// Report a sole replica's value to the change feed.
     Report(Box<RegisterChange>),
+    /// Pass a chosen tracking to the dispatcher.
+    Learn(ChosenTracking),
 }
 
 /// An object's state that is not durable yet.

@@ -1,12 +1,13 @@
-//! Delta encoding of moves (rule 24): a value that both proposer and replica have is not sent. In
+//! Rounds with deltas (rule 24): a value that both proposer and replica have is not sent. In
 //! phase 1 the replica reports that it has the same value. Phase 2 sends the base ballot and the
-//! new position. A replica without the base requests the full value.
+//! differences, which before wire version 11 can only be those of a move. A replica without the
+//! base requests the full value.
 
 use serde::{Deserialize, Serialize};
 
 use super::{
     Ballot, History, IdempotencyRecord, PaxosMessage, Register, Registers, StepContext, Value,
-    WriteLog,
+    ValueDelta,
     acceptor::ReplicaResponse,
     history::IDEMPOTENCY_RECORDS_MAX,
     pending_writes::OnDurable,
@@ -17,8 +18,9 @@ use crate::{
         node_id::NodeId,
         object::{Object, ObjectId},
         position::ObjectPosition,
+        wire::Feature,
     },
-    trigger::samples::Pending,
+    trigger::{Tracking, samples::Pending},
 };
 
 /// The changes that a move makes to a register.
@@ -28,14 +30,6 @@ pub struct PositionDelta {
     position: Box<ObjectPosition>,
     /// Records of the moves that have an idempotency key.
     idempotency_records: Vec<IdempotencyRecord>,
-}
-
-/// The changes of a move that only later wire versions have.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct DeltaExtension<'a> {
-    /// The samples that follow the pending list.
-    pub appended: Option<&'a Pending>,
-    pub writes: Option<&'a WriteLog>,
 }
 
 /// An accepted value, with its ballot and history.
@@ -53,7 +47,7 @@ impl PositionDelta {
         base: &Base,
         (value, history): (&Value, &History),
         ballot: Ballot,
-        extension: DeltaExtension<'_>,
+        appended: Option<&Pending>,
     ) -> Option<Self> {
         let (Value::Live(before), Value::Live(after)) = (&base.value, value) else { return None };
         let position = after.position.clone().filter(|_| before.position != after.position)?;
@@ -65,7 +59,7 @@ impl PositionDelta {
         // Compare by pointer: a move shares the base's buffer.
         let is_same = before.value.as_ptr_range() == after.value.as_ptr_range();
         let (Value::Live(moved), next_history) =
-            step.apply((&base.value, &base.history), ballot, extension)
+            step.apply(&base.value, &base.history, ballot, appended)?
         else {
             return None;
         };
@@ -73,13 +67,14 @@ impl PositionDelta {
         (is_same && next_history == *history && bare(moved) == bare(after.clone())).then_some(step)
     }
 
-    /// Applies the delta to an accepted value.
-    fn apply(
+    /// Applies the delta, and the samples that follow the pending list. Returns `None` if the result is invalid.
+    pub(super) fn apply(
         &self,
-        (value, history): (&Value, &History),
+        value: &Value,
+        history: &History,
         ballot: Ballot,
-        extension: DeltaExtension<'_>,
-    ) -> (Value, History) {
+        appended: Option<&Pending>,
+    ) -> Option<(Value, History)> {
         let (mut value, mut history) = (value.clone(), history.clone());
         if let Value::Live(object) = &mut value {
             object.position = Some(self.position.clone());
@@ -87,18 +82,25 @@ impl PositionDelta {
         history.add(ballot);
         history.add_idempotency_records(self.idempotency_records.iter().copied());
         history.record_change(&value, None);
-        if let Some(tail) = extension.appended {
-            history.set_tracking(history.tracking().with_appended(tail));
+        if let Some(tail) = appended {
+            // Appended samples are differences to the earlier ones, so only the whole list can be checked.
+            history.set_tracking(
+                Some(history.tracking().with_appended(tail)).filter(Tracking::is_valid)?,
+            );
         }
-        if let Some(writes) = extension.writes {
-            history.set_writes(writes.clone());
-        }
-        (value, history)
+        Some((value, history))
     }
 
     /// Validates a delta received from another member.
     pub(super) fn is_valid_for(&self, id: &ObjectId) -> bool {
         self.position.is_intact(id) && self.idempotency_records.len() <= IDEMPOTENCY_RECORDS_MAX
+    }
+}
+
+impl Round {
+    /// Objects stored without a register all share one ballot, which identifies no value.
+    fn identified_base(&self) -> Option<&Base> {
+        self.base.as_ref().filter(|base| base.ballot.epoch > 0)
     }
 }
 
@@ -158,46 +160,54 @@ impl Registers {
         );
     }
 
-    /// Returns the phase 2 message for a round that only moves its object.
+    /// Returns the differences between a round's proposal and its base, if all replicas can apply them.
+    pub(super) fn value_delta(&self, round: &Round) -> Option<Box<ValueDelta>> {
+        let RoundPhase::Accept { value, history, .. } = &round.phase else { return None };
+        let base = round
+            .identified_base()
+            .filter(|_| self.options.wire_version.supports(Feature::ValueDeltas))?;
+        ValueDelta::between(base, value, history, round.ballot).map(Box::new)
+    }
+
+    /// Returns the phase 2 message for a round whose proposal can be sent as a delta.
     pub(super) fn delta_accept(&self, id: &ObjectId, round: &Round) -> Option<PaxosMessage> {
         let RoundPhase::Accept { value, history, .. } = &round.phase else { return None };
-        // Objects stored without a register all share one ballot, which identifies no value.
-        let base = round.base.as_ref().filter(|base| base.ballot.epoch > 0)?;
-        let appended = history.tracking().appended_to(base.history.tracking());
+        let base = round.identified_base()?;
         let ballot = round.ballot;
-        let writes = Some(history.writes()).filter(|writes| *writes != base.history.writes());
-        let extension = DeltaExtension { appended: appended.as_ref(), writes };
-        let step = PositionDelta::between(base, (value, history), ballot, extension)?;
+        if self.options.wire_version.supports(Feature::ValueDeltas) {
+            let delta = self.value_delta(round)?;
+            return Some(PaxosMessage::AcceptDelta {
+                id: id.clone(),
+                ballot,
+                base: base.ballot,
+                delta,
+            });
+        }
+        let appended = history.tracking().appended_to(base.history.tracking());
+        let step = PositionDelta::between(base, (value, history), ballot, appended.as_ref())?;
         let (id, base) = (id.clone(), base.ballot);
-        Some(match (writes.cloned().map(Box::new), appended) {
-            (Some(writes), appended) => {
-                PaxosMessage::LoggedMove { id, ballot, base, step, appended, writes }
-            }
-            (None, Some(appended)) => {
-                PaxosMessage::RecordedMove { id, ballot, base, step, appended }
-            }
-            (None, None) => PaxosMessage::Move { id, ballot, base, step },
+        Some(match appended {
+            Some(appended) => PaxosMessage::RecordedMove { id, ballot, base, step, appended },
+            None => PaxosMessage::Move { id, ballot, base, step },
         })
     }
 
-    /// Accepts a move if its base is the last value accepted here.
-    pub(super) fn serve_move(
+    /// Accepts the result of `apply` if `base` is the ballot of the last value accepted here.
+    pub(super) fn serve_delta(
         &mut self,
         step: StepContext<'_>,
-        (id, ballot): (ObjectId, Ballot),
-        (base, moved): (Ballot, PositionDelta),
-        extension: DeltaExtension<'_>,
+        id: ObjectId,
+        ballot: Ballot,
+        base: Ballot,
+        apply: impl FnOnce(&Value, &History) -> Option<(Value, History)>,
     ) -> Option<ReplicaResponse> {
         let held = self.register(step, &id).ok()?.unwrap_or_default();
         let is_base = held.accepted == base || self.options.faults().moves_any_base;
-        if is_base && matches!(held.value, Value::Live(_)) {
-            let (value, history) = moved.apply((&held.value, &held.history), ballot, extension);
-            // Appended samples are differences to the earlier ones, so only the whole list can be checked.
-            if extension.appended.is_some() && !history.tracking().is_valid() {
-                self.counts.dropped += 1;
-                return None;
-            }
-            return self.serve_accept(step, id, ballot, (value, history));
+        if is_base
+            && matches!(held.value, Value::Live(_))
+            && let Some(proposal) = apply(&held.value, &held.history)
+        {
+            return self.serve_accept(step, id, ballot, proposal);
         }
         if held.accepted == ballot && held.value.is_readable() {
             let pending = self.pending_writes.pending(&id);

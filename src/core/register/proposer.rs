@@ -481,7 +481,7 @@ impl Registers {
         round.quorum_since = None;
         round.sent_full_value = ReplicaMask::default();
         round.due = self.resend_at(step, 0);
-        match self.delta_accept(id, &round) {
+        match round.combined.is_none().then(|| self.delta_accept(id, &round)).flatten() {
             None if round.combined.is_some() => self.send_combined(step, id, &round),
             None => {
                 self.send_to_replicas(step, &round.set, &body, ReplicaMask::default(), round.trace)
@@ -495,6 +495,11 @@ impl Registers {
                     self.serve(step, self.owner.node, body, round.trace);
                 }
             }
+        }
+        if self.options.faults().triggers.announces_on_accept
+            && let RoundPhase::Accept { history, .. } = &round.phase
+        {
+            self.announce_chosen(step, id, &round, history.tracking());
         }
         self.put_round(id, round);
     }
@@ -538,6 +543,7 @@ impl Registers {
         };
         self.assert_chosen(id, &round, accepted);
         self.report_chosen(id, &round, (&value, &results));
+        self.announce_chosen(step, id, &round, history.tracking());
         self.combine_until = step.now.monotonic.plus_us(self.options.combine_window_us);
         let here = round.set.index_of(self.owner.node);
         if let Some(index) = here {

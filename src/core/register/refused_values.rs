@@ -27,7 +27,8 @@ pub(super) fn proposed_bytes(request: &PaxosMessage) -> Option<usize> {
         }
         PaxosMessage::Move { .. }
         | PaxosMessage::RecordedMove { .. }
-        | PaxosMessage::LoggedMove { .. } => Some(0),
+        | PaxosMessage::AcceptDelta { .. }
+        | PaxosMessage::PrepareAcceptDelta { .. } => Some(request.value_bytes()),
         _ => None,
     }
 }

@@ -111,7 +111,7 @@ pub(super) struct Round {
     pub prior: Option<PriorState>,
     /// Replicas outside the thrifty quorum, which have not been sent the prepare.
     pub skipped: ReplicaMask,
-    /// Replicas that got a move's full value since the last transmission (rule 24).
+    /// Replicas that got a delta's full value since the last transmission (rule 24).
     pub sent_full_value: ReplicaMask,
     /// Every ballot under which this round has proposed a change (rule 6).
     pub proposals: SmallVec<[Proposal; 1]>,

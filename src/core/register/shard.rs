@@ -359,6 +359,9 @@ impl Registers {
             PaxosMessage::Conflict { id, ballot, promised } => {
                 self.on_conflict(step, from, &id, (ballot, promised));
             }
+            PaxosMessage::Chosen { id, ballot, wants_flush } => {
+                self.learn(step, &id, ballot, wants_flush)
+            }
             PaxosMessage::MissingBase { id, ballot } => {
                 self.on_missing_base(step, from, &id, ballot)
             }
@@ -500,6 +503,7 @@ impl Registers {
             OnDurable::Reply(body) => self.local_responses.push_back(body),
             OnDurable::End { op, ended } => self.end(op, ended),
             OnDurable::Report(change) => self.out.push(RegisterEffect::Changed(change)),
+            OnDurable::Learn(chosen) => self.out.push(RegisterEffect::Learned(chosen)),
         }
     }
 

@@ -85,9 +85,12 @@ impl Registers {
             // There is no other proposer and the round ends here, so the history does not need its
             // ballot.
             let value = value.unwrap_or(found);
+            let before = history.tracking().clone();
             evaluation.record_in(&mut history, &value);
+            let written = history.tracking().clone();
             let register = self.accepted_register(ballot, value, history);
             self.pending_writes.write(id, Some(register));
+            self.announce_written(step, id, &before, &written);
             if is_purge {
                 self.serve_drop(step, id, ballot);
             }

@@ -72,6 +72,12 @@ pub struct ShardState {
 }
 
 impl Register {
+    /// Returns whether the dispatcher should examine this subject at once: it has events, or it is deleted and has samples.
+    pub fn is_urgent(&self) -> bool {
+        let tracking = self.history.tracking();
+        tracking.has_events() || self.value.object().is_none() && tracking.has_backlog()
+    }
+
     /// Returns the state of a subject of triggers; `None` unless this group is its home.
     pub fn into_subject(self) -> Option<Replica> {
         let Self { value, history, .. } = self;

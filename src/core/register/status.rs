@@ -35,7 +35,7 @@ pub struct ShardStats {
     pub agreed: u64,
     /// Rounds that backed off after a conflict.
     pub conflicts: u64,
-    /// Full values sent to replicas that lacked a move's base (rule 24).
+    /// Full values sent to replicas that lacked a delta's base (rule 24).
     pub missing_base: u64,
     /// Retransmissions.
     pub resends: u64,

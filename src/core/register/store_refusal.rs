@@ -54,6 +54,7 @@ impl Registers {
                     self.when_durable(later, OnDurable::Report(change));
                 }
             }
+            OnDurable::Learn(_) => {}
             OnDurable::Reply(body) => {
                 self.undo_response(step, self.owner.node, body, TraceContext::default(), reason);
             }
@@ -152,7 +153,8 @@ impl Registers {
             | PaxosMessage::PrepareAccept { id, ballot, .. }
             | PaxosMessage::Move { id, ballot, .. }
             | PaxosMessage::RecordedMove { id, ballot, .. }
-            | PaxosMessage::LoggedMove { id, ballot, .. } => {
+            | PaxosMessage::AcceptDelta { id, ballot, .. }
+            | PaxosMessage::PrepareAcceptDelta { id, ballot, .. } => {
                 let round = self.queues.get(&id).and_then(|queue| queue.round.as_ref());
                 // After a resend, or once a combined round is confirmed, an earlier copy may have gone out.
                 let is_first = |round: &Round| {

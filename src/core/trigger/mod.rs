@@ -11,6 +11,7 @@
 //! | `follower` | keeps them equal to their objects |
 //! | `catalog` | the rules and their fences, as an input of rounds |
 //! | `event`, `tracking` | what a subject's register stores |
+//! | `tracking_delta` | what a round changes in that |
 //! | `event_fields` | the members of a value that an event carries |
 //! | `evaluation` | the events that follow from a subject's state |
 //! | `union` | unites the logs that a subject has had in two places |
@@ -44,6 +45,7 @@ mod spec_format;
 #[cfg(test)]
 mod tests;
 mod tracking;
+mod tracking_delta;
 mod union;
 mod webhook;
 
@@ -51,8 +53,8 @@ pub use self::{
     catalog::{Catalog, CatalogWait, JoinRecord},
     coverage::{Coverage, READY_REPORTS},
     dispatcher::{
-        Dispatcher, DispatcherEffect, DispatcherEnv, DispatcherEvent, QueueStatus, Replica,
-        ScanCursor, StuckSubject, Sweep, WebhookProblems,
+        ChosenTracking, Dispatcher, DispatcherEffect, DispatcherEnv, DispatcherEvent, QueueStatus,
+        Replica, ScanCursor, StuckSubject, Sweep, WebhookProblems,
     },
     evaluation::{Advance, Doubt, Observation},
     event::{Cause, Event, EventId, EventKind, SubjectEvent},
@@ -66,6 +68,7 @@ pub use self::{
         TRIGGERS_MAX, TriggerError, TriggerSpec, check_name,
     },
     tracking::{EVENTS_MAX, Tracking, TriggerLog, TriggerStep},
+    tracking_delta::TrackingDelta,
     union::{Arrival, Union},
     webhook::{PostFailure, SECRET_OVERLAP_DEFAULT_MS, Webhook, WebhookOptions},
 };
@@ -87,6 +90,10 @@ pub struct TriggerFaults {
     pub no_sweep: bool,
     /// Trigger rule 4: only the last change of a round is evaluated.
     pub coalesces_visits: bool,
+    /// Trigger rule 5: a value is announced as chosen when it is proposed.
+    pub announces_on_accept: bool,
     /// Trigger rule 6: a tombstone is purged with its events.
     pub purges_events: bool,
+    /// History rule 2: the round that merges samples into a segment discards the stored ones.
+    pub merge_ignores_segment: bool,
 }

@@ -12,9 +12,7 @@ use crate::{
         object::{ObjectId, Version},
         time::UnixMs,
     },
-    trigger::samples::{
-        FLUSH_LEN, HistorySpec, Hour, PENDING_MAX, Pending, SampleFormat, StoredSample,
-    },
+    trigger::samples::{HistorySpec, Hour, PENDING_MAX, Pending, SampleFormat, StoredSample},
 };
 
 /// Maximum number of history rules in a network.
@@ -203,9 +201,9 @@ impl Tracking {
         self.has_events() || self.lists().any(|list| !list.is_empty())
     }
 
-    /// Returns whether the dispatcher has work that should not wait.
-    pub fn is_urgent(&self) -> bool {
-        self.has_events() || self.lists().any(|list| list.len() >= FLUSH_LEN)
+    /// See [`Pending::is_due`].
+    pub(crate) fn is_flush_due(&self, now: UnixMs) -> bool {
+        self.lists().any(|list| list.is_due(now))
     }
 
     /// Adds a subject's sample, unless it is too old or thinned. Returns `false` if it is dropped at a limit.

@@ -149,6 +149,36 @@ impl TriggerLog {
         Self { name, created, sequence: 0, visits, exits, state: SubjectState::default(), events }
     }
 
+    /// Returns the log with other events.
+    pub(super) fn with_events(&self, events: Vec<Event>) -> Self {
+        Self {
+            name: Arc::clone(&self.name),
+            visits: self.visits.clone(),
+            exits: self.exits.clone(),
+            state: self.state.clone(),
+            events,
+            ..*self
+        }
+    }
+
+    /// Returns an upper bound on the encoded size.
+    pub(super) fn size_bytes(&self) -> usize {
+        let fences =
+            self.visits.iter().map(|it| &it.fence).chain(self.exits.iter().map(|it| &it.0));
+        72 + self.name.len()
+            + fences.map(Visit::size_bytes).sum::<usize>()
+            + self.event_bytes()
+            + self.state.pending.as_ref().map_or(0, Pending::size_bytes)
+    }
+
+    /// Checks a log from another node.
+    pub(super) fn is_valid(&self) -> bool {
+        self.sequence < u64::MAX / 2
+            && self.state.pending.as_ref().is_none_or(Pending::is_valid)
+            && self.events.iter().flat_map(|event| &event.fields).all(EventFields::is_valid)
+            && self.events.iter().flat_map(|event| &event.spot).all(Spot::is_valid)
+    }
+
     pub(super) fn event_bytes(&self) -> usize {
         self.events.iter().map(Event::size_bytes).sum()
     }
@@ -195,6 +225,14 @@ impl Tracking {
 
     pub fn has_events(&self) -> bool {
         self.logs().iter().any(|log| !log.events.is_empty())
+    }
+
+    /// Returns whether the same events wait in both.
+    pub(crate) fn has_events_of(&self, other: &Self) -> bool {
+        fn keys(tracking: &Tracking) -> impl Iterator<Item = u64> {
+            tracking.logs().iter().flat_map(|log| &log.events).map(|event| event.key)
+        }
+        keys(self).eq(keys(other))
     }
 
     pub fn has_visits(&self) -> bool {
@@ -246,24 +284,15 @@ impl Tracking {
 
     /// Returns an upper bound on the encoded size.
     pub fn size_bytes(&self) -> usize {
-        let size = |log: &TriggerLog| {
-            let fences =
-                log.visits.iter().map(|it| &it.fence).chain(log.exits.iter().map(|it| &it.0));
-            72 + log.name.len()
-                + fences.map(Visit::size_bytes).sum::<usize>()
-                + log.event_bytes()
-                + log.state.pending.as_ref().map_or(0, Pending::size_bytes)
-        };
-        self.logs().iter().map(size).sum()
+        self.logs().iter().map(TriggerLog::size_bytes).sum()
+    }
+
+    pub(super) fn is_within_size_limit(&self) -> bool {
+        self.size_bytes() <= TRACKING_BYTES_MAX
     }
 
     /// Checks a tracking from another node.
     pub fn is_valid(&self) -> bool {
-        let events = self.logs().iter().flat_map(|log| &log.events);
-        self.size_bytes() <= TRACKING_BYTES_MAX
-            && self.logs().iter().all(|log| log.sequence < u64::MAX / 2)
-            && self.logs().iter().flat_map(|log| &log.state.pending).all(Pending::is_valid)
-            && events.clone().flat_map(|event| &event.fields).all(EventFields::is_valid)
-            && events.flat_map(|event| &event.spot).all(Spot::is_valid)
+        self.is_within_size_limit() && self.logs().iter().all(TriggerLog::is_valid)
     }
 }

@@ -344,13 +344,13 @@ async fn metrics_count_what_waits_is_late_or_is_dropped() {
         assert_eq!(reaches(&format!("trigger_{name}"), count).await, count);
     }
     assert_eq!(reaches("late_moves", 1).await, 1);
-    reaches("trigger_rounds", 1).await;
     reaches("trigger_lag_seconds", 1).await;
 
     http.put(TRIGGER, &json!({ "subjects": "van:", "fences": "site:", "retention": "1s" }))
         .await
         .ok();
     assert_eq!(reaches("trigger_dropped", 3).await, 3);
+    reaches("trigger_rounds", 1).await;
     wait_for_state(&http, TRIGGER, "waiting", 1.into()).await;
     let events = consume(&http, 1).await;
     assert_eq!(

@@ -30,7 +30,7 @@ pub fn call(node: &Node) -> ServiceCall {
     ServiceCall::begin(&node.backend().service, Frontend::Embedded, "trigger", None, None)
 }
 
-async fn create_trigger(group: &Group) {
+pub async fn create_trigger(group: &Group) {
     group.put(&["site:1".into()], FENCE, None).await;
     let create = async |node: Arc<Node>| {
         call(&node)

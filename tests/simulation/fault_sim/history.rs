@@ -6,7 +6,7 @@ use futures::future::{join, join_all};
 
 use super::{
     SETTLE_TIMEOUT,
-    crossings::call,
+    crossings::{call, create_trigger, take_all},
     scenario::{Group, heal, ids, retry, run, seconds},
 };
 use crate::{Machine, until};
@@ -98,6 +98,51 @@ fn tracks_are_complete_through_crashes_transfers_and_a_delete() {
                 for id in &vans {
                     assert_eq!(track(&home.members[0], id).await, expected, "{id}");
                 }
+            }
+        },
+    );
+}
+
+#[test]
+fn events_and_flushes_leave_the_promise_with_the_node_that_takes_the_reports() {
+    const REPORTS: usize = 60;
+    run(
+        |_| {},
+        async |world, [home]: [Group; 1]| {
+            let vans = ids("van", 9);
+            create_trigger(&home).await;
+            create_rule(&home.members[0]).await;
+            let count = |name: &str| {
+                let name = format!("nomad_rounds_{name}_total");
+                home.members.iter().map(|it| it.metric(&name)).sum::<f64>() as usize
+            };
+            // Each report enters or leaves the fence. A list is due by its age before it has 32 samples.
+            let drive = async || {
+                for x in [2.5, 3.5].into_iter().cycle().take(REPORTS) {
+                    let sample = sample(world.wall().0, Position { x, y: 1.0 });
+                    for (id, sender) in vans.iter().zip(home.members.iter().cycle()) {
+                        retry(sender, async |node| {
+                            report(node, id, &sample, WriteMode::Safe).await
+                        })
+                        .await;
+                    }
+                    seconds(10).await;
+                }
+            };
+            drive().await;
+            let before = ["prepares", "accepts"].map(count);
+            drive().await;
+            let prepares = count("prepares") - before[0];
+            let rounds_of_flushes = count("accepts") - before[1] - REPORTS * vans.len();
+            // Only a new hour's segment is created with phase 1.
+            assert!(prepares <= vans.len(), "{prepares}");
+            assert!(
+                (4 * vans.len()..=6 * vans.len()).contains(&rounds_of_flushes),
+                "{rounds_of_flushes}"
+            );
+            assert_eq!(take_all(&home.members[0]).await.len(), 2 * REPORTS * vans.len());
+            for id in &vans {
+                assert_eq!(track(&home.members[0], id).await.len(), 2 * REPORTS, "{id}");
             }
         },
     );

@@ -8,8 +8,12 @@ use super::{
     },
 };
 use crate::{
-    model::object::ObjectId,
-    register::{Declined, OpId, RegisterFaults, RegisterOptions, RegisterOutcome},
+    model::{
+        change::{self, Change, Content},
+        object::ObjectId,
+        position::{Position, Spot},
+    },
+    register::{Declined, OpId, RegisterFaults, RegisterOp, RegisterOptions, RegisterOutcome},
     sim::linearizability::{Action, Condition, Verdict},
 };
 
@@ -90,6 +94,48 @@ fn lagging_replica_catches_up_but_does_not_confirm_the_base() {
     assert!(scenario.held(2).is_some() && scenario.held(2) != scenario.held(1));
     scenario.deliver_all();
     assert!(scenario.is_written(1, op) && scenario.held(2) == scenario.held(1));
+}
+
+/// Writes 4 KiB that differ only in their last byte.
+fn edit(last: u8) -> RegisterOp {
+    let content = Content::of([&[7; 4_096][..], &[last]].concat().into());
+    RegisterOp::Change(Change::Write { content, condition: change::Condition::Any })
+}
+
+#[test]
+fn small_edit_of_a_large_value_is_sent_as_a_delta_by_any_replica() {
+    let mut scenario = scenario(RegisterFaults::default());
+    scenario.run_op(0, edit(0));
+    // The first round is piggybacked, and the others are combined.
+    for n in 0..3 {
+        let op = scenario.submit(n, edit(n as u8 + 1));
+        while let Some((from, to, message)) = scenario.net.pop_front() {
+            assert!(postcard::to_allocvec(&message).unwrap().len() <= 200, "{message:?}");
+            scenario.receive(from, to, message);
+        }
+        assert!(scenario.is_written(n, op) && scenario.counts(n).combined == 1, "{n}");
+        assert!((0..3).all(|other| scenario.actors[other].disk[&scenario.id]
+            == scenario.actors[n].disk[&scenario.id]));
+    }
+}
+
+#[test]
+fn detects_combined_delta_on_an_older_base() {
+    for has_bug in [false, true] {
+        let mut scenario = scenario(RegisterFaults {
+            combines_delta_on_older_base: has_bug,
+            ..RegisterFaults::default()
+        });
+        scenario.run_op(0, edit(0));
+        let spot = Some(Spot::of(Position { x: 1.0, y: 0.0 }));
+        scenario.submit(0, RegisterOp::Change(Change::Move { spot, version: None }));
+        scenario.deliver_only_among(&[0, 1]);
+        let op = scenario.submit(1, edit(1));
+        scenario.round_trip(1, 2, PrepareAccept);
+        scenario.deliver_all();
+        assert!(scenario.is_written(1, op));
+        assert_eq!(scenario.held(2) != scenario.held(1), has_bug);
+    }
 }
 
 #[test]

@@ -126,7 +126,7 @@ fn move_sends_no_value() {
     while let Some((from, to, message)) = scenario.net.pop_front() {
         assert!(postcard::to_allocvec(&message).unwrap().len() <= 300, "from {from} to {to}");
         same_value += usize::from(matches!(message.body, PaxosMessage::PromiseSameValue { .. }));
-        moved += usize::from(matches!(message.body, PaxosMessage::Move { .. }));
+        moved += usize::from(matches!(message.body, PaxosMessage::AcceptDelta { .. }));
         scenario.receive(from, to, message);
     }
     assert_eq!((same_value, moved), (2, 2));

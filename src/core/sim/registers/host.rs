@@ -357,7 +357,9 @@ impl World {
             }
             RegisterEffect::End { op, ended } => self.end(n, op, ended),
             // `sweep` repairs any object at any time.
-            RegisterEffect::Changed(_) | RegisterEffect::Missed { .. } => {}
+            RegisterEffect::Changed(_)
+            | RegisterEffect::Learned(_)
+            | RegisterEffect::Missed { .. } => {}
             RegisterEffect::ListRescan { epoch, after } => {
                 let wait = self.rng.random_range(0..30 * MS);
                 let generation = Some(self.machines[n].generation);
@@ -386,7 +388,8 @@ impl World {
         let is_durable = match body {
             PaxosMessage::Promise { id, ballot, .. }
             | PaxosMessage::PromiseSameValue { id, ballot, .. }
-            | PaxosMessage::PrepareAccept { id, ballot, .. } => {
+            | PaxosMessage::PrepareAccept { id, ballot, .. }
+            | PaxosMessage::PrepareAcceptDelta { id, ballot, .. } => {
                 let ceiling = disk.state.as_ref().map_or(Ballot::NONE, |state| state.ceiling);
                 held(id).map_or(floor, |held| held.promised).max(ceiling) >= *ballot
             }

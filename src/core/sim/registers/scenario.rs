@@ -44,6 +44,7 @@ pub enum Kind {
     MissingBase,
     Bulk,
     BulkResponse,
+    Chosen,
 }
 
 fn message_kind(body: &PaxosMessage) -> Kind {
@@ -51,7 +52,9 @@ fn message_kind(body: &PaxosMessage) -> Kind {
         PaxosMessage::Prepare { .. } => Kind::Prepare,
         PaxosMessage::Promise { .. } | PaxosMessage::PromiseSameValue { .. } => Kind::Promise,
         PaxosMessage::Accept { .. } => Kind::Accept,
-        PaxosMessage::PrepareAccept { .. } => Kind::PrepareAccept,
+        PaxosMessage::PrepareAccept { .. } | PaxosMessage::PrepareAcceptDelta { .. } => {
+            Kind::PrepareAccept
+        }
         PaxosMessage::Accepted { .. } => Kind::Accepted,
         PaxosMessage::Conflict { .. } => Kind::Conflict,
         PaxosMessage::Query { .. } => Kind::Query,
@@ -62,7 +65,8 @@ fn message_kind(body: &PaxosMessage) -> Kind {
         PaxosMessage::Declined { .. } => Kind::Declined,
         PaxosMessage::Move { .. }
         | PaxosMessage::RecordedMove { .. }
-        | PaxosMessage::LoggedMove { .. } => Kind::Move,
+        | PaxosMessage::AcceptDelta { .. } => Kind::Move,
+        PaxosMessage::Chosen { .. } => Kind::Chosen,
         PaxosMessage::MissingBase { .. } => Kind::MissingBase,
         PaxosMessage::Bulk { .. } => Kind::Bulk,
         PaxosMessage::BulkResponse { .. } => Kind::BulkResponse,
@@ -320,7 +324,7 @@ impl Scenario {
                 self.net.push_back((n, to, message));
             }
             RegisterEffect::End { op, ended } => self.end(n, op, ended),
-            RegisterEffect::Changed(_) => {}
+            RegisterEffect::Changed(_) | RegisterEffect::Learned(_) => {}
             RegisterEffect::Missed { .. } => self.missed.push(n),
             RegisterEffect::ListRescan { .. } => unreachable!("the rescan has one page"),
             RegisterEffect::Rescanned { epoch } => {

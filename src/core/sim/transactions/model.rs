@@ -235,7 +235,9 @@ impl Slot {
             Some(Change::CreateAt { .. } | Change::Moves(_) | Change::Restore(_)) => {
                 panic!("no transaction has a recorded move")
             }
-            Some(Change::If(_)) => panic!("no operation has a filter"),
+            Some(Change::If(_) | Change::MergeSegment(_)) => {
+                panic!("no operation has a filter or samples")
+            }
             Some(Change::Delete { .. }) => None,
             Some(Change::Write { content, .. }) => Some(Stored {
                 number: number_of(&content.value),

@@ -180,7 +180,9 @@ impl World {
                     self.send(n, self.origin(to), self.plan.loss, event);
                 }
                 RegisterEffect::End { op, ended } => self.on_ended(n, op, ended),
-                RegisterEffect::Changed(_) | RegisterEffect::Missed { .. } => {}
+                RegisterEffect::Changed(_)
+                | RegisterEffect::Learned(_)
+                | RegisterEffect::Missed { .. } => {}
                 job => {
                     self.nodes[n].disk.jobs.push_back(job);
                     let delay_us = self.rng.random_range(0..2 * MS);

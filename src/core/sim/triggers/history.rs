@@ -13,8 +13,8 @@ use super::{Purpose, START_MS, SimEvent, World};
 use crate::{
     fixtures::id,
     history::{
-        HistoryFaults, HistorySpec, Job, JobError, PAGE_LEN_MAX, Progress, Read, Request, Sample,
-        SampleFormat, Subject, TimeRange, TrackPage, TrackQuery, Update,
+        HistoryFaults, HistorySpec, Job, JobError, PAGE_LEN_MAX, Pending, Progress, Read, Request,
+        Sample, SampleFormat, Subject, TimeRange, TrackPage, TrackQuery, Update,
     },
     model::{
         change::{Change, Condition},
@@ -208,11 +208,14 @@ impl World {
         self.start_job(subject, Work::Read(Read::new(self.subject(subject), query).unwrap()));
     }
 
-    pub(super) fn flush(&mut self, n: usize, subject: &ObjectId) {
-        self.start_job(
-            subject,
-            Work::Flush(Update::flush(self.subject(subject)), n, self.nodes[n].generation),
-        );
+    pub(super) fn flush(&mut self, n: usize, subject: &ObjectId, chosen: Option<Pending>) {
+        self.count(if chosen.is_some() {
+            "flushes of a chosen list"
+        } else {
+            "flushes by a timer"
+        });
+        let job = Update::flush(self.subject(subject)).with_chosen(chosen);
+        self.start_job(subject, Work::Flush(job, n, self.nodes[n].generation));
     }
 
     fn start_job(&mut self, subject: &ObjectId, work: Work) {

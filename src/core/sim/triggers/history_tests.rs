@@ -25,6 +25,7 @@ fn assert_seeds_pass(part: u64) {
     let sums = assert_pass(seeds(SEEDS, part, 2), |seed| run(seed, HistoryFaults::default()));
     assert_occurred(&sums, &["crashes", "partitions", "transfers", "purges", "joins"]);
     assert_occurred(&sums, &["flushes", "failed flushes", "abandoned flushes", "erasures"]);
+    assert_occurred(&sums, &["flushes of a chosen list", "flushes by a timer"]);
 }
 
 /// Asserts that some seed fails with this text under the bug, and passes without it.
@@ -46,4 +47,12 @@ cases! {
         assert_detected(LOST, |bugs| bugs.reads_segments_first = true);
     fn detects_flush_that_undoes_an_erasure:
         assert_detected("has the erased", |bugs| bugs.omits_marker = true);
+}
+
+#[test]
+fn detects_merge_that_ignores_the_stored_segment() {
+    assert_some_seed_fails(0, SEARCHED_SEEDS, &[LOST], |seed| {
+        let bugs = TriggerFaults { merge_ignores_segment: true, ..TriggerFaults::default() };
+        World::new(seed, bugs, &[history::rule()]).run_history(HistoryFaults::default());
+    });
 }

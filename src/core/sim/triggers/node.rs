@@ -259,10 +259,9 @@ impl World {
         match job {
             RegisterEffect::Persist { ticket, state, writes } => {
                 node.state = state.or(node.state.take());
-                let is_urgent = |it: &Register| it.history.tracking().is_urgent();
                 let ids = writes
                     .iter()
-                    .map(|(id, it)| (id.clone(), it.as_ref().is_some_and(is_urgent)))
+                    .map(|(id, it)| (id.clone(), it.as_ref().is_some_and(Register::is_urgent)))
                     .collect();
                 for (id, register) in writes {
                     match register {
@@ -310,6 +309,10 @@ impl World {
                     self.send(n, to, SimEvent::Register(n, message));
                 }
                 RegisterEffect::End { op, ended } => self.on_end(n, op, ended),
+                RegisterEffect::Learned(chosen) => {
+                    self.count("notices");
+                    self.post(2 * MS, n, SimEvent::Dispatcher(DispatcherEvent::Chosen(chosen)));
+                }
                 _ => {}
             }
         }
@@ -356,7 +359,7 @@ impl World {
                 DispatcherEffect::CatchUp(id) => {
                     self.begin(n, &id, RegisterOp::Repair, Purpose::Nobody)
                 }
-                DispatcherEffect::Flush { id, .. } => self.flush(n, &id),
+                DispatcherEffect::Flush { id, chosen, .. } => self.flush(n, &id, chosen),
                 DispatcherEffect::Post { rule, id, events } => {
                     let accepted = self.consume(&id, events);
                     let status = [None, Some(400)][self.rng.random_range(0..2)];

@@ -33,7 +33,10 @@ fn assert_seeds_pass(part: u64) {
         &sums,
         &["joins", "changes of rules", "outages of the fences", "checked visits"],
     );
-    assert_occurred(&sums, &["moved", "filter", "area", "deleted", "expired", "confirmations"]);
+    assert_occurred(
+        &sums,
+        &["moved", "filter", "area", "deleted", "expired", "confirmations", "notices"],
+    );
 }
 
 /// Asserts that some seed fails with one of these texts under the bug, and passes without it.
@@ -60,6 +63,8 @@ cases! {
         assert_detected(0, &[OF_CHANGE], |bugs| bugs.serves_after_join = true);
     fn detects_visit_to_a_fence_that_was_deleted_while_the_node_was_down:
         assert_detected(223, &["enters the deleted"], |bugs| bugs.trusts_stored_fences = true);
+    fn detects_value_announced_before_it_is_chosen:
+        assert_detected(0, &[OF_CHANGE, AT_REST], |bugs| bugs.announces_on_accept = true);
     fn detects_missing_sweep: assert_detected(0, &[AT_REST], |bugs| bugs.no_sweep = true);
     fn detects_coalesced_visit: assert_detected(0, &[OF_CHANGE], |bugs| bugs.coalesces_visits = true);
     fn detects_tombstone_purged_with_its_events:

@@ -293,7 +293,7 @@ impl World {
                         self.step_feed(n, FeedEvent::Changed(change));
                     }
                 }
-                RegisterEffect::Missed { .. } => {}
+                RegisterEffect::Learned(_) | RegisterEffect::Missed { .. } => {}
                 job => {
                     self.nodes[n].disk.jobs.push_back(job);
                     let delay_us = self.rng.random_range(0..5 * MS);

@@ -10,7 +10,7 @@ use crate::{
         time::UnixMs,
     },
     state_machine::NoResponse,
-    trigger::{Catalog, Doubt, Event, PostFailure, Rule, Tracking, TriggerStep},
+    trigger::{Catalog, Doubt, Event, PostFailure, Rule, Tracking, TriggerStep, samples::Pending},
     world::Bounds,
 };
 
@@ -54,10 +54,20 @@ pub struct Sweep {
 /// Where a sweep continues: a shard, and the last id seen there.
 pub type ScanCursor = (u8, Option<ObjectId>);
 
+/// A subject's tracking that a quorum has accepted a moment ago, and that the store has written.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ChosenTracking {
+    pub id: ObjectId,
+    pub tracking: Tracking,
+    /// Whether the pending list is due, and this node is the one to flush it.
+    pub wants_flush: bool,
+}
+
 #[derive(Debug, strum::IntoStaticStr)]
 pub enum DispatcherEvent {
-    /// The store has written the registers of these subjects. Each comes with whether its tracking is urgent.
+    /// The store has written the registers of these subjects. Each comes with whether it is urgent.
     Stored(Vec<(ObjectId, bool)>),
+    Chosen(ChosenTracking),
     /// These rules have changed, their fences are loaded, or writes of their subjects were not reported.
     Rules(Vec<Arc<Rule>>),
     /// Fences under a prefix have changed within these rectangles.
@@ -104,8 +114,8 @@ pub enum DispatcherEffect {
     Confirm(ObjectId, Doubt),
     /// Send a subject's events to a webhook, in order, until one fails.
     Post { rule: Arc<Rule>, id: ObjectId, events: Vec<Event> },
-    /// Run [`Update::flush`](crate::history::Update::flush).
-    Flush { rule: Arc<Rule>, id: ObjectId },
+    /// Run [`Update::flush`](crate::history::Update::flush), for the `chosen` list if that is known.
+    Flush { rule: Arc<Rule>, id: ObjectId, chosen: Option<Pending> },
     /// Write a subject back to its replicas, without a completion.
     CatchUp(ObjectId),
 }

@@ -3,6 +3,7 @@
 //!
 //! It has no durable state. After a start, a sweep finds everything again.
 
+mod checks;
 mod event;
 mod pacing;
 mod queue;
@@ -17,14 +18,14 @@ use std::{
     sync::Arc,
 };
 
-use indexmap::IndexSet;
-use rustc_hash::FxBuildHasher;
-
+use self::{checks::Checks, queue::Queue, sweeps::Sweeps};
 pub use self::{
-    event::{DispatcherEffect, DispatcherEnv, DispatcherEvent, Replica, ScanCursor, Sweep},
+    event::{
+        ChosenTracking, DispatcherEffect, DispatcherEnv, DispatcherEvent, Replica, ScanCursor,
+        Sweep,
+    },
     status::{QueueStatus, StuckSubject, WebhookProblems},
 };
-use self::{queue::Queue, sweeps::Sweeps};
 use super::{
     Catalog, Cause, Doubt, EventId, Observation, PAGE_EVENTS_MAX, Rule, SubjectEvent, Tracking,
     TriggerFaults, TriggerStep, fences::widened,
@@ -37,7 +38,7 @@ use crate::{
         time::{Expiry, MonotonicUs, UnixMs},
     },
     state_machine::{NoResponse, Now, StateMachine},
-    trigger::samples::{FlushSchedule, WaitingList},
+    trigger::samples::{DueFlush, FlushSchedule, WaitingList},
     world::Bounds,
 };
 
@@ -48,9 +49,8 @@ const STEP_SUBJECTS_MAX: usize = 512;
 const FIRST_DELAY_US: u64 = 2_000;
 /// The others leave it this much time.
 const OTHERS_DELAY_US: u64 = 3_000_000;
-/// A write without events only has to be checked against this node's fences. Those of this period are examined
-/// together, so that a subject which keeps moving costs one examination in it.
-const CHECK_DELAY_US: u64 = 2_000_000;
+/// After a write, the time for the proposer's notice that it is chosen.
+const NOTICE_DELAY_US: u64 = 100_000;
 /// The time for a fence's change to arrive by itself.
 const DOUBT_DELAY_US: u64 = 1_000_000;
 /// How often a subject is examined while its live position is on its way to the register.
@@ -97,10 +97,7 @@ pub struct Dispatcher {
     running: usize,
     /// The subjects whose responsible replica may have changed, until that replica is known to have their events.
     handovers: BTreeSet<ObjectId>,
-    /// The subjects that wait for [`CHECK_DELAY_US`], the end of that wait, and those for which it has ended.
-    unchecked: IndexSet<ObjectId, FxBuildHasher>,
-    check_at: Option<MonotonicUs>,
-    checking: Vec<ObjectId>,
+    checks: Checks,
     /// By [`Rule::created`].
     queues: BTreeMap<Version, Queue>,
     histories: Vec<Version>,
@@ -134,7 +131,9 @@ impl StateMachine for Dispatcher {
             let Some((_, id)) = due.cloned() else { break };
             self.examine(now, &id, env);
         }
-        self.run_checks(now, env);
+        for id in self.checks.take(now.monotonic, STEP_SUBJECTS_MAX) {
+            self.examine(now, &id, env);
+        }
         self.start_flushes(now, env);
         for rule in env.catalog().triggers() {
             if let Some(queue) = self.queues.get_mut(&rule.created) {
@@ -148,10 +147,9 @@ impl StateMachine for Dispatcher {
     fn next_due(&self) -> Option<MonotonicUs> {
         let subject = self.timers.first().filter(|_| self.running < RUNNING_MAX).map(|(at, _)| *at);
         let queues = self.queues.values().filter_map(Queue::next_due);
-        let checks = if self.checking.is_empty() { self.check_at } else { Some(MonotonicUs(0)) };
         queues
             .chain(subject)
-            .chain(checks)
+            .chain(self.checks.next_due())
             .chain(self.sweeps.next_due())
             .chain(self.flushes.next_due())
             .min()
@@ -252,13 +250,14 @@ impl Dispatcher {
                         || self.flushes.is_urgent(&id)
                         || self.subjects.get(&id).is_some_and(|it| !it.is_idle)
                     {
-                        self.examine(now, &id, env);
+                        self.examine_with(now, &id, NOTICE_DELAY_US, env);
                     } else {
-                        self.unchecked.insert(id);
-                        self.check_at.get_or_insert(now.monotonic.plus_us(CHECK_DELAY_US));
+                        let is_responsible = env.is_responsible(&id);
+                        self.checks.add(now.monotonic, id, is_responsible);
                     }
                 }
             }
+            DispatcherEvent::Chosen(notice) => self.on_notice(now, &notice, env),
             DispatcherEvent::Rules(rules) => {
                 for prefix in rules.iter().map(|rule| rule.spec.subjects.clone()) {
                     self.sweeps.push(Sweep { prefix, within: None });
@@ -269,6 +268,7 @@ impl Dispatcher {
                 self.on_fences(env.catalog(), &prefix, &changed)
             }
             DispatcherEvent::Members => {
+                self.checks.reassign(now.monotonic);
                 self.flushes.reassign(now, |id| env.is_responsible(id));
                 self.subjects.values_mut().for_each(|subject| subject.repaired = None);
                 let active = self.subjects.iter().filter(|(_, subject)| !subject.is_idle);
@@ -309,19 +309,12 @@ impl Dispatcher {
         }
     }
 
-    fn run_checks(&mut self, now: Now, env: &dyn DispatcherEnv) {
-        if self.checking.is_empty() && self.check_at.take_if(|at| *at <= now.monotonic).is_some() {
-            self.checking = std::mem::take(&mut self.unchecked).into_iter().collect();
-        }
-        for id in self.checking.split_off(self.checking.len().saturating_sub(STEP_SUBJECTS_MAX)) {
-            self.examine(now, &id, env);
-        }
-    }
-
     fn start_flushes(&mut self, now: Now, env: &dyn DispatcherEnv) {
-        while let Some((id, created)) = self.flushes.start(now.monotonic) {
+        while let Some(DueFlush { id, rule: created, chosen }) = self.flushes.start(now.monotonic) {
             match env.catalog().histories().iter().find(|rule| rule.created == created) {
-                Some(rule) => self.out.push(DispatcherEffect::Flush { rule: Arc::clone(rule), id }),
+                Some(rule) => {
+                    self.out.push(DispatcherEffect::Flush { rule: Arc::clone(rule), id, chosen })
+                }
                 None => {
                     self.flushes.finish(now.monotonic, &id, None);
                     self.flushes.set(now, &id, None);
@@ -369,8 +362,36 @@ impl Dispatcher {
         self.examine(now, id, env);
     }
 
+    fn on_notice(&mut self, now: Now, notice: &ChosenTracking, env: &dyn DispatcherEnv) {
+        let ChosenTracking { id, tracking: chosen, wants_flush } = notice;
+        if env.is_responsible(id) {
+            // The notice may precede the store's report of the write.
+            if chosen.has_events() && !self.subjects.contains_key(id) {
+                self.examine_with(now, id, NOTICE_DELAY_US, env);
+            }
+            if self.subjects.contains_key(id) {
+                self.queues.values_mut().for_each(|queue| queue.set(now.monotonic, id, chosen));
+            }
+        }
+        self.examine_with(now, id, NOTICE_DELAY_US, env);
+        if *wants_flush {
+            self.flushes.expedite(now, id, |rule| chosen.pending(rule));
+        }
+    }
+
     /// Finds what a subject needs, and starts that or sets its timer.
     fn examine(&mut self, now: Now, id: &ObjectId, env: &dyn DispatcherEnv) {
+        self.examine_with(now, id, FIRST_DELAY_US, env);
+    }
+
+    /// Like [`examine`](Self::examine). A round that only learns the chosen events waits for `fetch_delay_us`.
+    fn examine_with(
+        &mut self,
+        now: Now,
+        id: &ObjectId,
+        fetch_delay_us: u64,
+        env: &dyn DispatcherEnv,
+    ) {
         let (mut ending, mut expires_at) = (Tracking::default(), None);
         let mut is_idle = false;
         let (task, deadline) = match env.replica(id) {
@@ -381,7 +402,7 @@ impl Dispatcher {
                     ending.clone_from(&replica.tracking);
                 }
                 is_idle = !replica.tracking.has_events() && !replica.tracking.has_visits();
-                self.assess(now, id, &replica, env)
+                self.assess(now, id, &replica, fetch_delay_us, env)
             }
             Ok(None) => {
                 self.flushes.set(now, id, None);
@@ -432,6 +453,7 @@ impl Dispatcher {
         now: Now,
         id: &ObjectId,
         Replica { object, tracking }: &Replica,
+        fetch_delay_us: u64,
         env: &dyn DispatcherEnv,
     ) -> (Option<(Task, MonotonicUs)>, Option<MonotonicUs>) {
         let (catalog, time) = (env.catalog(), now.wall);
@@ -465,9 +487,10 @@ impl Dispatcher {
             }
         }
         let task = match advance.doubt {
-            _ if is_responsible && (is_stale || !is_current) => {
-                Some((Task::Fetch(count, newest), FIRST_DELAY_US))
-            }
+            _ if is_responsible && (is_stale || !is_current) => Some((
+                Task::Fetch(count, newest),
+                if is_stale { FIRST_DELAY_US } else { fetch_delay_us },
+            )),
             _ if is_stale => Some((Task::Evaluate, OTHERS_DELAY_US)),
             _ if !is_responsible && count > 0 && known.flatten() != Some(oldest) => responsible
                 .map(|responsible| (Task::Repair { key: oldest, responsible }, OTHERS_DELAY_US)),

@@ -28,10 +28,10 @@ pub(crate) mod spec;
 pub use self::{
     fields::{FIELDS_MAX, FieldValue, SampleFields},
     fix::Fix,
-    pending::{FLUSH_LEN, PENDING_MAX, Pending},
+    pending::{PENDING_MAX, Pending},
     prefixes::SegmentPrefixes,
     sample::{Sample, StoredSample, TimeRange},
-    schedule::{Backlog, FlushSchedule, WaitingList},
+    schedule::{Backlog, DueFlush, FlushSchedule, WaitingList},
     segment::{Hour, SEGMENT_MEDIA_TYPE, Segment},
     segment_format::SampleFormat,
     spec::HistorySpec,

@@ -20,6 +20,8 @@ use crate::model::{
 
 /// The length at which a list is flushed.
 pub const FLUSH_LEN: usize = 32;
+/// The age at which the proposer of a round flushes a list. That is before the timer of any replica.
+const FLUSH_AGE_MS: u64 = 270_000;
 /// The length at which rounds decline positions.
 const FULL_LEN: usize = 4 * ROUND_MOVES_MAX;
 /// The length at which the positions that cannot be declined are dropped.
@@ -60,6 +62,20 @@ impl Iterator for Reader<'_> {
     }
 }
 
+impl Reader<'_> {
+    fn next_fix(&mut self) -> Option<Fix> {
+        match self.format {
+            SampleFormat::Plain => self.next().as_ref().map(Fix::from),
+            SampleFormat::Compact => self.codec.take_fix(&mut self.rest),
+        }
+    }
+
+    /// Advances without building the samples.
+    fn skip_samples(&mut self, count: usize) {
+        std::iter::from_fn(|| self.next_fix()).take(count).for_each(drop);
+    }
+}
+
 impl Pending {
     fn reader(&self) -> Reader<'_> {
         Reader { rest: &self.encoded, format: self.format, codec: SampleCodec::default() }
@@ -72,10 +88,7 @@ impl Pending {
     /// Like [`samples`](Self::samples), in a fraction of the time.
     pub fn fixes(&self) -> impl Iterator<Item = Fix> {
         let mut reader = self.reader();
-        std::iter::from_fn(move || match reader.format {
-            SampleFormat::Plain => reader.next().as_ref().map(Fix::from),
-            SampleFormat::Compact => reader.codec.take_fix(&mut reader.rest),
-        })
+        std::iter::from_fn(move || reader.next_fix())
     }
 
     fn append(&mut self, samples: &[StoredSample]) {
@@ -86,7 +99,7 @@ impl Pending {
             }
             SampleFormat::Compact => {
                 let mut reader = self.reader();
-                reader.by_ref().for_each(drop);
+                reader.skip_samples(self.len());
                 samples.iter().for_each(|sample| reader.codec.put(&mut out, sample));
             }
         }
@@ -118,6 +131,12 @@ impl Pending {
 
     pub fn is_empty(&self) -> bool {
         self.len == 0
+    }
+
+    /// Returns whether the node that has just written the list should flush it.
+    pub fn is_due(&self, now: UnixMs) -> bool {
+        self.len() >= FLUSH_LEN
+            || !self.is_empty() && now.0.saturating_sub(self.since.0) >= FLUSH_AGE_MS
     }
 
     pub fn is_full(&self) -> bool {
@@ -204,9 +223,15 @@ impl Pending {
 
     /// Checks a list from another node.
     pub fn is_valid(&self) -> bool {
+        self.ends_validly(self.len())
+    }
+
+    /// Checks the last `count` samples of a list whose others are valid.
+    pub fn ends_validly(&self, count: usize) -> bool {
         let mut reader = self.reader();
+        reader.skip_samples(self.len().saturating_sub(count));
         self.len() <= PENDING_MAX
-            && (0..self.len).all(|_| reader.next().is_some_and(|it| it.spot.is_valid()))
+            && (0..count).all(|_| reader.next().is_some_and(|it| it.spot.is_valid()))
             && reader.rest.is_empty()
     }
 }

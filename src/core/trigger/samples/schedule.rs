@@ -5,7 +5,7 @@ use std::{
     ops::Bound,
 };
 
-use super::FLUSH_LEN;
+use super::{Pending, pending::FLUSH_LEN};
 use crate::{
     model::{
         backoff,
@@ -17,6 +17,10 @@ use crate::{
 
 /// The longest wait of a short list.
 const WAIT_MS: u64 = 300_000;
+/// The time for the proposer's flush of a long list.
+const PROPOSER_WAIT_MS: u64 = 3_000;
+/// A chosen list that has waited longer for its flush is read again. Its segments may have been deleted since.
+const CHOSEN_AGE_MAX_US: u64 = 5_000_000;
 /// The responsible replica lets the round that it has just accepted end first.
 const FIRST_DELAY_US: u64 = 2_000;
 /// The other replicas leave it this much time.
@@ -54,6 +58,16 @@ struct Entry {
     due: MonotonicUs,
     /// The flushes that have left the local list as it was.
     attempts: u32,
+    /// The list as a round has chosen it, no earlier than `due`.
+    chosen: Option<Pending>,
+}
+
+#[derive(Debug)]
+pub struct DueFlush {
+    pub id: ObjectId,
+    pub rule: Version,
+    /// The chosen list, if no round is needed to learn it.
+    pub chosen: Option<Pending>,
 }
 
 #[derive(Debug, Default)]
@@ -70,7 +84,7 @@ pub struct FlushSchedule {
 impl FlushSchedule {
     /// Returns whether a subject's flush is near, so that each write of its register may cancel it.
     pub fn is_urgent(&self, id: &ObjectId) -> bool {
-        self.entries.get(id).is_some_and(|entry| entry.list.len >= FLUSH_LEN)
+        self.entries.get(id).is_some_and(|entry| entry.list.len >= FLUSH_LEN || entry.attempts > 0)
     }
 
     /// Takes a subject's present list.
@@ -80,21 +94,42 @@ impl FlushSchedule {
             self.timers.remove(&(before.due, id.clone()));
         }
         let Some(list) = list else { return };
-        let wait_ms = match list.len >= FLUSH_LEN || list.is_deleted {
-            true => 0,
+        let wait_ms = match list.len >= FLUSH_LEN {
+            _ if list.is_deleted => 0,
+            true => PROPOSER_WAIT_MS,
             false => WAIT_MS.saturating_sub(now.wall.0.saturating_sub(list.since.0)),
         };
         let delay_us = if list.is_responsible { FIRST_DELAY_US } else { OTHERS_DELAY_US };
         let due = now.monotonic.plus_us(wait_ms * 1_000 + delay_us);
         let entry = match before.filter(|before| before.list.since == list.since) {
             Some(before) if before.attempts > 0 => Entry { list, ..before },
-            Some(before) => Entry { list, due: due.min(before.due), attempts: 0 },
-            None => Entry { list, due, attempts: 0 },
+            Some(before) => Entry { list, due: due.min(before.due), ..before },
+            None => Entry { list, due, attempts: 0, chosen: None },
         };
         if !self.running.contains_key(id) {
             self.timers.insert((entry.due, id.clone()));
         }
         self.entries.insert(id.clone(), entry);
+    }
+
+    /// Flushes a subject at once if the list that has just been chosen is due, unless a flush runs or has failed.
+    pub fn expedite<'a>(
+        &mut self,
+        now: Now,
+        id: &ObjectId,
+        chosen_list: impl FnOnce(Version) -> Option<&'a Pending>,
+    ) {
+        let Some(entry) = self.entries.get_mut(id).filter(|entry| entry.attempts == 0) else {
+            return;
+        };
+        let is_due = |list: &&Pending| list.since == entry.list.since && list.is_due(now.wall);
+        if let Some(list) = chosen_list(entry.list.rule).filter(is_due)
+            && self.timers.remove(&(entry.due, id.clone()))
+        {
+            entry.chosen = Some(list.clone());
+            entry.due = entry.due.min(now.monotonic);
+            self.timers.insert((entry.due, id.clone()));
+        }
     }
 
     /// Reconsiders for which subjects this node is responsible.
@@ -112,13 +147,14 @@ impl FlushSchedule {
         self.timers.first().filter(|_| self.running.len() < RUNNING_MAX).map(|(due, _)| *due)
     }
 
-    /// Returns the next subject to flush, with its rule.
-    pub fn start(&mut self, now: MonotonicUs) -> Option<(ObjectId, Version)> {
+    /// Returns the next flush to run.
+    pub fn start(&mut self, now: MonotonicUs) -> Option<DueFlush> {
         self.next_due().filter(|due| *due <= now)?;
-        let (_, id) = self.timers.pop_first()?;
-        let list = self.entries.get(&id)?.list;
-        self.running.insert(id.clone(), list);
-        Some((id, list.rule))
+        let (due, id) = self.timers.pop_first()?;
+        let entry = self.entries.get_mut(&id)?;
+        self.running.insert(id.clone(), entry.list);
+        let chosen = entry.chosen.take().filter(|_| now.since(due) <= CHOSEN_AGE_MAX_US);
+        Some(DueFlush { id, rule: entry.list.rule, chosen })
     }
 
     /// Ends a flush. It is repeated until [`set`](Self::set) reports another list.

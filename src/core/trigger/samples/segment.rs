@@ -2,14 +2,21 @@
 
 use std::fmt;
 
+use bytes::Bytes;
 use time::OffsetDateTime;
 
 use super::{
     HistorySpec, SampleFormat, StoredSample, TimeRange,
     markers::{MARKERS_MAX, Marker, closest_join, normalized},
     sample::thin,
+    spec::INTERVALS_MS,
 };
-use crate::model::{date_time::parse_unix_ms, object::Object, time::UnixMs};
+use crate::model::{
+    change::{Change, Condition, Content, SegmentMerge, WriteRefusal},
+    date_time::parse_unix_ms,
+    object::{Object, ObjectId},
+    time::{Expiry, UnixMs},
+};
 
 pub const SEGMENT_MEDIA_TYPE: &str = "application/vnd.nomad.history";
 pub(crate) const HOUR_MS: u64 = 3_600_000;
@@ -72,6 +79,38 @@ impl Segment {
     pub(crate) fn merge(&mut self, other: Self, spec: &HistorySpec) {
         self.add(other);
         thin(&mut self.samples, spec);
+    }
+
+    /// Returns the write that a merge amounts to (history rule 2). It is refused unless both sides are segments.
+    pub(crate) fn resolve_merge(
+        id: &ObjectId,
+        stored: Option<&Object>,
+        merge: &SegmentMerge,
+    ) -> Result<Change, WriteRefusal> {
+        let merged = || {
+            let (_, hour) = Hour::split(id.as_str())
+                .filter(|_| INTERVALS_MS.contains(&merge.min_interval_ms))?;
+            let added = Self::decode(&merge.samples, hour).filter(|it| it.erased.is_empty())?;
+            let mut segment =
+                stored.map_or(Some(Self::default()), |it| Self::decode(&it.value, hour))?;
+            segment.merge(
+                added,
+                &HistorySpec { min_interval_ms: merge.min_interval_ms, ..HistorySpec::new("", 0) },
+            );
+            Some(segment)
+        };
+        let segment = merged().ok_or(WriteRefusal::Unmatched { exists: stored.is_some() })?;
+        let content =
+            Self::content(segment.encode(SampleFormat::Compact), stored, merge.expires_at);
+        Ok(Change::Write { content, condition: Condition::Any })
+    }
+
+    /// Returns an encoded segment with its metadata, to replace the `stored` one.
+    pub(crate) fn content(value: Bytes, stored: Option<&Object>, expiry: Expiry) -> Content {
+        // The retention may be lengthened again, so a shorter one must not end the stored samples (history rule 2).
+        let expires_at =
+            stored.map_or(Some(expiry), |object| object.expires_at.map(|at| at.max(expiry)));
+        Content { expires_at, content_type: Some(SEGMENT_MEDIA_TYPE.into()), ..Content::of(value) }
     }
 
     /// Returns the union of two objects, if both are segments (history rule 8). It has the version of `own`.

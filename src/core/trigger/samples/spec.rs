@@ -1,6 +1,6 @@
 //! The definition of a history rule.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +20,7 @@ use crate::{
 
 const RETENTION_MIN_MS: u64 = 60_000;
 pub(crate) const RETENTION_MAX_MS: u64 = 3_660 * 24 * HOUR_MS;
-const INTERVAL_MIN_MS: u64 = 100;
+pub(super) const INTERVALS_MS: RangeInclusive<u64> = 100..=HOUR_MS;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistorySpec {
@@ -70,7 +70,7 @@ impl HistorySpec {
         if !(RETENTION_MIN_MS..=RETENTION_MAX_MS).contains(retention_ms) {
             return invalid("retention", format!("is {retention_ms} ms; give 1m to 3660d"));
         }
-        if !(INTERVAL_MIN_MS..=HOUR_MS).contains(min_interval_ms) {
+        if !INTERVALS_MS.contains(min_interval_ms) {
             return invalid("minInterval", format!("is {min_interval_ms} ms; give 100ms to 1h"));
         }
         check_names(&self.fields)

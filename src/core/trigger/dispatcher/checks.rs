@@ -1,0 +1,86 @@
+//! The subjects that were written without events, until they are checked against this node's fences (trigger rule 3).
+
+use indexmap::IndexSet;
+use rustc_hash::FxBuildHasher;
+
+use crate::model::{object::ObjectId, time::MonotonicUs};
+
+/// The writes of such a period are examined together, so that a subject which keeps moving costs one examination in it.
+const PERIOD_US: u64 = 2_000_000;
+/// The checks of the other replicas matter only if the responsible one has missed a write. The period is shorter than
+/// their delay of a flush, so that they see the responsible one's flush first.
+const OTHERS_PERIOD_US: u64 = 20_000_000;
+
+#[derive(Debug, Default)]
+struct Period {
+    subjects: IndexSet<ObjectId, FxBuildHasher>,
+    end: Option<MonotonicUs>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Checks {
+    /// The subjects for which this node is responsible, and the others.
+    own: Period,
+    others: Period,
+    /// The subjects whose period has ended.
+    due: Vec<ObjectId>,
+}
+
+impl Checks {
+    pub fn add(&mut self, now: MonotonicUs, id: ObjectId, is_responsible: bool) {
+        let period = if is_responsible { &mut self.own } else { &mut self.others };
+        period.subjects.insert(id);
+        period.end.get_or_insert(now.plus_us(if is_responsible {
+            PERIOD_US
+        } else {
+            OTHERS_PERIOD_US
+        }));
+    }
+
+    /// Ends the longer period, because this node may have become responsible for its subjects.
+    pub fn reassign(&mut self, now: MonotonicUs) {
+        self.others.end = self.others.end.map(|end| end.min(now));
+    }
+
+    pub fn next_due(&self) -> Option<MonotonicUs> {
+        match self.due.is_empty() {
+            true => self.own.end.into_iter().chain(self.others.end).min(),
+            false => Some(MonotonicUs(0)),
+        }
+    }
+
+    /// Returns up to `limit` subjects to examine now.
+    pub fn take(&mut self, now: MonotonicUs, limit: usize) -> Vec<ObjectId> {
+        if self.due.is_empty() {
+            for period in [&mut self.others, &mut self.own] {
+                if period.end.take_if(|end| *end <= now).is_some() {
+                    self.due.extend(std::mem::take(&mut period.subjects));
+                }
+            }
+        }
+        self.due.split_off(self.due.len().saturating_sub(limit))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::id;
+
+    #[test]
+    fn other_replica_checks_a_subject_once_in_its_period_or_when_the_members_change() {
+        let mut checks = Checks::default();
+        let mut counts = [0, 0];
+        for second in 0..=63 {
+            let now = MonotonicUs(second * 1_000_000);
+            checks.add(now, id("own"), true);
+            checks.add(now, id("other"), false);
+            checks.take(now, 10).iter().for_each(|it| counts[usize::from(*it == id("other"))] += 1);
+        }
+        assert_eq!(counts, [21, 3]);
+        let now = MonotonicUs(64_000_000);
+        checks.reassign(now);
+        assert_eq!(checks.next_due(), Some(now));
+        assert_eq!(checks.take(now, 10), [id("other")]);
+    }
+}
