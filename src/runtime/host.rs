@@ -14,7 +14,7 @@ use tokio_util::sync::DropGuard;
 use crate::{
     ActorContext, ActorMessage, ActorSystem, Address, Outcome, RequestContext, StepGuard,
     TaskScope, Traceable as _, address::Mailbox, message::Envelope, restart::RestartIntensity,
-    supervisor::ChildSpec,
+    supervisor::ChildSpec, yield_backoff::YieldBackoff,
 };
 
 /// Maximum number of messages that are handled between buffering output and flushing it.
@@ -84,8 +84,9 @@ struct Generation<W: Worker> {
     mailbox: Arc<Mailbox<W::Msg>>,
     /// The messages that were handled while output was buffered.
     unflushed: u32,
-    /// Whether the other tasks have had a turn since then.
+    /// Whether the other tasks have had a turn since then, or the backoff has denied it.
     has_yielded: bool,
+    backoff: YieldBackoff,
     tasks: TaskScope,
     _cancel_tasks: DropGuard,
 }
@@ -111,6 +112,7 @@ impl<W: Worker> Actor for WorkerHost<W> {
             mailbox,
             unflushed: 0,
             has_yielded: false,
+            backoff: YieldBackoff::default(),
             tasks,
             _cancel_tasks: cancel_tasks,
         })
@@ -124,15 +126,16 @@ impl<W: Worker> Actor for WorkerHost<W> {
     ) -> Result<(), ActorProcessingErr> {
         generation.mailbox.queued.fetch_sub(1, Relaxed);
         self.deliver(generation, envelope)?;
-        let Generation { worker, mailbox, unflushed, has_yielded, tasks, .. } = generation;
+        let Generation { worker, mailbox, unflushed, has_yielded, backoff, tasks, .. } = generation;
         if !worker.has_buffered() {
             return Ok(());
         }
         *unflushed += 1;
         let is_drained = || mailbox.queued.load(Relaxed) == 0;
-        if is_drained() && !std::mem::replace(has_yielded, true) {
+        if is_drained() && !std::mem::replace(has_yielded, true) && backoff.should_yield() {
             // tokio runs an actor right after the task that woke it, ahead of others that have messages for it too.
             tokio::task::yield_now().await;
+            backoff.on_yielded(!is_drained());
         }
         if is_drained() || *unflushed >= UNFLUSHED_MAX {
             worker.flush(&self.context(RequestContext::default(), tasks));

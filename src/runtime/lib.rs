@@ -20,6 +20,7 @@ mod task;
 #[doc(hidden)]
 pub mod testing;
 pub mod trace_recorder;
+mod yield_backoff;
 
 pub use address::{Address, AskError};
 pub use context::{ActorContext, ActorSystem};
