@@ -7,13 +7,13 @@ use nomad_config::{Config, StorageConfig};
 /// The largest value of `node.storage.cacheBytes`.
 const CACHE_BYTES_MAX: u64 = 64 << 30;
 
-/// Returns the size of the store's read cache.
-pub fn cache_bytes(config: &StorageConfig) -> u64 {
+/// Returns what `node.storage.cachePercent` adds to the store's read cache.
+pub fn extra_cache_bytes(config: &StorageConfig) -> u64 {
     // A program that embeds a node sets the field, and the loader's rule does not apply.
     let is_size_set = config.cache_bytes != Config::default().node.storage.cache_bytes;
     let memory = memory_bytes(|path| fs::read_to_string(path).ok()).filter(|_| !is_size_set);
     let share = memory.unwrap_or(0) / 100 * config.cache_percent;
-    config.cache_bytes.max(share.min(CACHE_BYTES_MAX))
+    share.min(CACHE_BYTES_MAX).saturating_sub(config.cache_bytes)
 }
 
 /// Returns the least of the machine's memory and the limits of the process's control groups; `None` outside Linux.
@@ -69,9 +69,9 @@ mod tests {
     fn size_that_is_set_is_the_limit() {
         let default = Config::default().node.storage;
         assert_eq!(
-            cache_bytes(&StorageConfig { cache_bytes: 1 << 20, ..default.clone() }),
-            1 << 20
+            extra_cache_bytes(&StorageConfig { cache_bytes: 1 << 20, ..default.clone() }),
+            0
         );
-        assert_eq!(cache_bytes(&StorageConfig { cache_percent: 0, ..default }), 32 << 20);
+        assert_eq!(extra_cache_bytes(&StorageConfig { cache_percent: 0, ..default }), 0);
     }
 }

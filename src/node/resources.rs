@@ -252,7 +252,8 @@ fn store_options(
     StoreOptions {
         sequence: Arc::clone(&sequences.store),
         durability: config.node.storage.durability,
-        cache_bytes: crate::memory_limit::cache_bytes(&config.node.storage),
+        cache_bytes: config.node.storage.cache_bytes,
+        extra_cache_bytes: crate::memory_limit::extra_cache_bytes(&config.node.storage),
         search_cache_bytes: config.node.storage.search_cache_bytes,
         min_free_bytes: config.node.storage.min_free_bytes,
         health_check: config.schedule.health_check,

@@ -100,6 +100,8 @@ pub struct StoreOptions {
     pub durability: Durability,
     /// Size of the register and block caches together, in bytes.
     pub cache_bytes: u64,
+    /// Further memory for the register cache. The block cache gets none of it, since every scan would fill that.
+    pub extra_cache_bytes: u64,
     /// Size of the cache of the values and shapes that searches have tested, in bytes.
     pub search_cache_bytes: u64,
     /// Writes are refused while the disk has less free space than this. Deletes are allowed down to
@@ -124,9 +126,12 @@ pub struct StoreOptions {
 }
 
 impl StoreOptions {
-    /// The register cache's share of `cache_bytes`. The rest is the engine's block cache.
-    fn register_cache_bytes(&self) -> u64 {
+    fn block_cache_bytes(&self) -> u64 {
         self.cache_bytes / 2
+    }
+
+    fn register_cache_bytes(&self) -> u64 {
+        self.cache_bytes - self.block_cache_bytes() + self.extra_cache_bytes
     }
 
     /// Default options for `dir`: every write durable, 32 MiB of cache, 64 MiB of disk reserved,
@@ -136,6 +141,7 @@ impl StoreOptions {
             dir: dir.into(),
             durability: Durability::Always,
             cache_bytes: 32 << 20,
+            extra_cache_bytes: 0,
             search_cache_bytes: 256 << 20,
             min_free_bytes: 64 << 20,
             health_check: Duration::from_secs(20),

@@ -80,7 +80,7 @@ fn engine_options(options: &StoreOptions) -> EngineOptions {
         dir: options.dir.clone(),
         keyspace: "nomad",
         durable: options.durability == Durability::Always,
-        cache_bytes: options.cache_bytes - options.register_cache_bytes(),
+        cache_bytes: options.block_cache_bytes(),
         memtable_bytes: MEMTABLE_BYTES,
         // The engine's first worker never compacts, but requeues the request. With only one other,
         // it would spin for as long as that one is busy.
@@ -325,4 +325,16 @@ fn check_format(engine: &Engine, dir: &Path) -> Result<(), StoreOpenError> {
     }
     batch.insert(&engine.objects, KEY_FORMAT, [FORMAT]);
     batch.durability(Some(PersistMode::SyncAll)).commit().map_err(failed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn extra_cache_memory_goes_to_the_register_cache_which_no_scan_fills() {
+        let options = StoreOptions { extra_cache_bytes: 1 << 30, ..StoreOptions::new("") };
+        assert_eq!(engine_options(&options).cache_bytes, 16 << 20);
+        assert_eq!(options.register_cache_bytes(), (1 << 30) + (16 << 20));
+    }
 }
