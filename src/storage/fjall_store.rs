@@ -464,12 +464,14 @@ impl ObjectStore for FjallStore {
         let Some(load) = self.shared.shapes.begin_load(geometry) else { return };
         let shared = Arc::clone(&self.shared);
         let run = move || {
-            let read_page =
-                |after| shared.with_engine(|it| listing::shapes(&RecordSnapshot::of(it), after));
+            // This scan reads every object anyway, so it also fills the search cache.
+            let prefixes = shared.filtered_prefixes.all();
+            let warm = |object: &_| shared.warm_if_filtered(object, &prefixes);
+            let read_page = |after| {
+                shared.with_engine(|it| listing::shapes(&RecordSnapshot::of(it), after, warm))
+            };
             match shared.shapes.load((load, geometry), read_page) {
-                // After the indexes, without which no query runs at all.
-                Ok(()) => shared.filtered_prefixes.all().iter().for_each(|it| shared.warm(it)),
-                Err(StoreError::Reopening) => {}
+                Ok(()) | Err(StoreError::Reopening) => {}
                 Err(error) => error!(%error, "cannot index the shapes; trying again"),
             }
         };

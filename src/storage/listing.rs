@@ -66,9 +66,17 @@ pub fn list(
 
 /// Returns the next objects of the group that claim to be GeoJSON. A corrupt one is left out, and is indexed when
 /// repair rewrites it. No batch may commit meanwhile.
-pub fn shapes(table: &impl RecordTable, after: Option<String>) -> Result<ShapePage, StoreError> {
+/// `visit` gets the page's objects that have a position.
+pub fn shapes(
+    table: &impl RecordTable,
+    after: Option<String>,
+    mut visit: impl FnMut(&Object),
+) -> Result<ShapePage, StoreError> {
     let mut found = Vec::new();
-    let next = scan_indexed(table, "", after, |object, _| {
+    let next = scan_indexed(table, "", after, |object, is_positioned| {
+        if is_positioned {
+            visit(&object);
+        }
         if is_geojson_type(object.content_type.as_deref()) && object.is_intact() {
             found.push(object);
         }
@@ -83,15 +91,15 @@ pub fn positioned(
     after: Option<String>,
     mut visit: impl FnMut(&Object),
 ) -> Result<Option<String>, StoreError> {
-    scan_indexed(table, prefix, after, |object, is_register_positioned| {
-        if is_register_positioned || object.position.as_ref().is_some_and(|it| it.spot.is_some()) {
+    scan_indexed(table, prefix, after, |object, is_positioned| {
+        if is_positioned {
             visit(&object);
         }
     })
 }
 
 /// Visits a page of the group's objects with a prefix, but for those of [`unindexed`] prefixes. `visit` also gets whether the
-/// object's position is in its register. Returns the id after which more follow.
+/// object has a position, which may be in its register alone. Returns the id after which more follow.
 fn scan_indexed(
     table: &impl RecordTable,
     prefix: &str,
@@ -113,7 +121,8 @@ fn scan_indexed(
         scanned += 1;
         bytes += record.as_ref().map_or(0, Bytes::len);
         if let Some(object) = record.and_then(|record| decode_unchecked(&id, record).ok()) {
-            visit(object, is_register_positioned);
+            let is_positioned = is_register_positioned || object.spot().is_some();
+            visit(object, is_positioned);
         }
         if scanned == query.limit || bytes >= SHAPE_BYTES_MAX {
             return Ok(Some(id.to_string()));

@@ -430,9 +430,9 @@ impl ObjectStore for MemoryStore {
     fn index_shapes(&self, geometry: Geometry) {
         if let Some(load) = self.shapes.begin_load(geometry) {
             // A map can always be read.
-            let _ = self
-                .shapes
-                .load((load, geometry), |after| listing::shapes(&self.state().records, after));
+            let _ = self.shapes.load((load, geometry), |after| {
+                listing::shapes(&self.state().records, after, |_| {})
+            });
         }
     }
 

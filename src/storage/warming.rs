@@ -15,7 +15,7 @@ use super::{
     location_records::{decode_checked, encode_checked},
     table::{RecordSnapshot, RecordTable},
 };
-use nomad_core::model::time::UnixSecs;
+use nomad_core::model::{object::Object, time::UnixSecs};
 use nomad_ports::object_store::{StoreError, StoreJob};
 
 const RECORD_NAME: &str = "filtered-prefixes";
@@ -84,8 +84,15 @@ impl StoreShared {
         }
     }
 
+    /// Caches an object's value if it has one of the prefixes, and the cache has room.
+    pub(super) fn warm_if_filtered(&self, object: &Object, prefixes: &[String]) {
+        if prefixes.iter().any(|prefix| object.id.as_str().starts_with(prefix)) {
+            self.search_cache.warm(object);
+        }
+    }
+
     /// Caches the values of a prefix's objects that have a position, until the cache is full.
-    pub(super) fn warm(&self, prefix: &str) {
+    fn warm(&self, prefix: &str) {
         let _pass = self.filtered_prefixes.pass.lock();
         if let Err(error) = self.warm_pages(prefix) {
             debug!(%error, prefix, "cannot fill the search cache; queries fill it");

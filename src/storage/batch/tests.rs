@@ -366,7 +366,7 @@ impl Fixture {
         let mut shapes = Vec::new();
         let mut after = Some(String::new());
         while after.is_some() {
-            let (found, next) = crate::listing::shapes(&table, after).unwrap();
+            let (found, next) = crate::listing::shapes(&table, after, |_| {}).unwrap();
             shapes.extend(found.into_iter().map(|object| object.id));
             after = next;
         }
