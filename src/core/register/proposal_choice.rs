@@ -45,11 +45,14 @@ impl Registers {
         let Base { ballot: highest, value, mut history } =
             self.take_newest(&mut found, is_unrecoverable);
         round.prior = self.prior_state(id, &value).filter(|_| !found.is_mixed);
+        // Nothing would start a rescan again, so it ends only with success. Its mark of a forced change is idempotent.
+        let is_rescan = matches!(round.task, RoundTask::Rescan);
         match self.earlier_proposals(id, &mut round, &history, is_unrecoverable) {
             EarlierProposals::Undecided => {}
             EarlierProposals::Included(results) => {
                 return self.accept(step, id, round, (value, history), results, false);
             }
+            EarlierProposals::Unknown if is_rescan => {}
             EarlierProposals::Unknown => return self.give_up(id, round),
         }
         if self.is_purge_skipped(step, &round.task, (&value, &history)) {
@@ -78,7 +81,7 @@ impl Registers {
             let unwritable = unwritable(&found, (&value, &history), (&changed, &evaluation));
             if !round.set.is_write_quorum(round.set.all().without(unwritable)) {
                 // Do not propose what no quorum would accept, so that the outcome stays known.
-                return match round.proposals.is_empty() {
+                return match round.proposals.is_empty() && !is_rescan {
                     true => self.decline(id, round),
                     false => self.back_off(step, id, round),
                 };

@@ -61,6 +61,28 @@ fn write_without_writable_quorum_is_declined_before_proposal() {
     }
 }
 
+/// The rescan of a forced change marks each value (rule 28), which is a write.
+#[test]
+fn forced_change_ends_once_a_full_store_has_space_again() {
+    let mut scenario = Scenario::new(4, &[0, 1, 2], RegisterFaults::default());
+    scenario.run(0, put(1));
+    scenario.enter_joint(&[0, 3]);
+    scenario.force(&[1, 2]);
+    scenario.fill_stores(&[3], Declined::Writes, true);
+    scenario.configure_all([0, 3]);
+    let run = |scenario: &mut Scenario| {
+        for _ in 0..10 {
+            scenario.deliver_only_among(&[0, 3]);
+            scenario.advance(0, super::S);
+        }
+        scenario.rescanned.contains(&(0, 3))
+    };
+    assert!(!run(&mut scenario));
+    scenario.full.clear();
+    assert!(run(&mut scenario));
+    assert_eq!(scenario.held(3), scenario.held(0));
+}
+
 /// The first promises come from full stores. The round waits for the replica that has space.
 #[test]
 fn round_waits_for_writable_store() {
