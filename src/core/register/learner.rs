@@ -3,7 +3,8 @@
 //! Invariant: a tracking is passed on only with the proposer's knowledge that a quorum has accepted its ballot. After a lost notice, the dispatcher runs that round.
 
 use super::{
-    Ballot, PaxosMessage, Registers, StepContext, pending_writes::OnDurable, round::Round,
+    Ballot, PaxosMessage, RegisterEffect, Registers, StepContext, pending_writes::OnDurable,
+    round::Round,
 };
 use crate::{
     model::{node_id::NodeId, object::ObjectId, wire::Feature},
@@ -77,5 +78,16 @@ impl Registers {
     fn learn_when_durable(&mut self, id: &ObjectId, tracking: &Tracking, wants_flush: bool) {
         let chosen = ChosenTracking { id: id.clone(), tracking: tracking.clone(), wants_flush };
         self.when_durable(self.pending_writes.pending(id), OnDurable::Learn(chosen));
+    }
+
+    /// Passes a durable tracking to the dispatcher, unless a later write has other events. The disk may have been so
+    /// slow that the tracking's events are acknowledged already.
+    pub(super) fn pass_on(&mut self, chosen: ChosenTracking) {
+        let is_current = self.pending_writes.newest(&chosen.id).is_none_or(|(newest, _)| {
+            newest.is_some_and(|it| it.history.tracking().has_events_of(&chosen.tracking))
+        });
+        if is_current {
+            self.out.push(RegisterEffect::Learned(chosen));
+        }
     }
 }

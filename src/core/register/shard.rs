@@ -503,7 +503,7 @@ impl Registers {
             OnDurable::Reply(body) => self.local_responses.push_back(body),
             OnDurable::End { op, ended } => self.end(op, ended),
             OnDurable::Report(change) => self.out.push(RegisterEffect::Changed(change)),
-            OnDurable::Learn(chosen) => self.out.push(RegisterEffect::Learned(chosen)),
+            OnDurable::Learn(chosen) => self.pass_on(chosen),
         }
     }
 

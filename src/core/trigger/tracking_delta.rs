@@ -125,6 +125,18 @@ mod tests {
         }
     }
 
+    impl Tracking {
+        /// Returns the tracking of one trigger, whose events have these keys and sequence numbers.
+        pub(crate) fn with_events(keys: &[u64]) -> Self {
+            let trigger = RuleSet::default().put("t", TriggerSpec::new("s", "f"), TRIGGER).unwrap();
+            let mut tracking = Self::default();
+            let log = tracking.log_mut(&trigger);
+            log.events = keys.iter().copied().map(event).collect();
+            log.sequence = keys.last().copied().unwrap_or_default();
+            tracking
+        }
+    }
+
     #[test]
     fn delta_rebuilds_each_change_and_its_size_does_not_grow_with_the_backlog() {
         let trigger = RuleSet::default().put("t", TriggerSpec::new("s", "f"), TRIGGER).unwrap();

@@ -18,6 +18,7 @@ mod homes;
 pub mod host;
 mod increments;
 mod moves;
+mod notices;
 pub mod oracle;
 pub mod rounds;
 pub mod scenario;

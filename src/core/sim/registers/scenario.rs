@@ -20,6 +20,7 @@ use crate::{
     },
     sim::disk::store,
     state_machine::{Now, StateMachine},
+    trigger::Tracking,
 };
 use bytes::Bytes;
 
@@ -107,6 +108,10 @@ pub struct Scenario {
     pub chain: Vec<Configuration>,
     /// The nodes that have reported a missed write.
     pub missed: Vec<usize>,
+    /// What the nodes have passed to their dispatchers.
+    pub learned: Vec<Tracking>,
+    /// While this is set, no node is told that a write is durable.
+    pub withheld_completions: Option<Vec<RegisterEvent>>,
     pub ended: BTreeMap<(usize, OpId), RegisterOutcome>,
     pub rescanned: BTreeSet<(usize, u64)>,
     pub left_behind: BTreeSet<usize>,
@@ -177,7 +182,16 @@ impl Scenario {
     }
 
     pub fn with_options(count: usize, members: &[usize], options: RegisterOptions) -> Self {
-        let first = Configuration::stable(1, nodes(members), 3);
+        Self::with_replication_factor(count, members, 3, options)
+    }
+
+    pub fn with_replication_factor(
+        count: usize,
+        members: &[usize],
+        factor: u32,
+        options: RegisterOptions,
+    ) -> Self {
+        let first = Configuration::stable(1, nodes(members), factor);
         let actors = (0..count).map(|n| Actor {
             registers: Registers::new(owner(n), None, None, options.clone()),
             disk: BTreeMap::new(),
@@ -188,6 +202,8 @@ impl Scenario {
             net: VecDeque::new(),
             chain: vec![first],
             missed: Vec::new(),
+            learned: Vec::new(),
+            withheld_completions: None,
             ended: BTreeMap::new(),
             rescanned: BTreeSet::new(),
             left_behind: BTreeSet::new(),
@@ -304,7 +320,10 @@ impl Scenario {
                     actor.state = state;
                 }
                 store(&mut actor.disk, writes);
-                self.step(n, RegisterEvent::Persisted { ticket });
+                match &mut self.withheld_completions {
+                    Some(events) => events.push(RegisterEvent::Persisted { ticket }),
+                    None => self.step(n, RegisterEvent::Persisted { ticket }),
+                }
             }
             RegisterEffect::InstallConfiguration { state } => {
                 let actor = &mut self.actors[n];
@@ -324,7 +343,8 @@ impl Scenario {
                 self.net.push_back((n, to, message));
             }
             RegisterEffect::End { op, ended } => self.end(n, op, ended),
-            RegisterEffect::Changed(_) | RegisterEffect::Learned(_) => {}
+            RegisterEffect::Changed(_) => {}
+            RegisterEffect::Learned(chosen) => self.learned.push(chosen.tracking),
             RegisterEffect::Missed { .. } => self.missed.push(n),
             RegisterEffect::ListRescan { .. } => unreachable!("the rescan has one page"),
             RegisterEffect::Rescanned { epoch } => {
