@@ -3,6 +3,7 @@
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::*;
+use crate::sim::seeds::seeds;
 
 const STEP_MS: u64 = 100;
 const START_MS: u64 = 1_000_000_000;
@@ -131,18 +132,15 @@ fn reports_of_one_period_share_a_publication_whichever_members_take_them() {
 }
 
 /// Returns the longest wait of a change, with clocks that are up to two seconds apart.
-fn window_ms(faults: HomeFaults) -> u64 {
-    let window_ms = |seed: u64| {
-        let scenario = Scenario {
-            defers_reports: true,
-            report_interval_ms: [200, 700, 3_000, 13_000][seed as usize % 4],
-            skew_ms: 1_000,
-            has_moves: seed >= 8,
-            faults,
-        };
-        run(seed, scenario).window_ms
+fn window_ms(seed: u64, faults: HomeFaults) -> u64 {
+    let scenario = Scenario {
+        defers_reports: true,
+        report_interval_ms: [200, 700, 3_000, 13_000][seed as usize % 4],
+        skew_ms: 1_000,
+        has_moves: seed % 16 >= 8,
+        faults,
     };
-    (0..16).map(window_ms).max().unwrap()
+    run(seed, scenario).window_ms
 }
 
 /// A period, the skew of the clocks, and the delay of a batch.
@@ -150,12 +148,14 @@ const WINDOW_MS_MAX: u64 = 23_000;
 
 #[test]
 fn no_report_waits_beyond_its_period() {
-    let window_ms = window_ms(HomeFaults::default());
-    assert!(window_ms <= WINDOW_MS_MAX, "{window_ms}");
+    for seed in seeds(160, 0, 1) {
+        let window_ms = window_ms(seed, HomeFaults::default());
+        assert!(window_ms <= WINDOW_MS_MAX, "NOMAD_SEED={seed}: {window_ms}");
+    }
 }
 
 #[test]
 fn detects_report_left_to_a_later_period() {
     let faults = HomeFaults { leaves_reports_to_any_period: true, ..HomeFaults::default() };
-    assert!(window_ms(faults) > WINDOW_MS_MAX);
+    assert!((0..16).any(|seed| window_ms(seed, faults) > WINDOW_MS_MAX));
 }
