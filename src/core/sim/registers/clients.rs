@@ -145,6 +145,22 @@ impl World {
         }
     }
 
+    /// Records that a promise may end an object early. If its sender is the sole replica, any round replaces the object with a
+    /// tombstone by that one clock (rule 21), and the tombstone outlasts the clock's correction.
+    pub fn on_promised(&mut self, n: usize, id: &ObjectId) {
+        let wall = self.wall_bounds();
+        if !self.has_wrong_clock(n) || !can_expire(id) || wall.1 != self.wall_ms(n) / 1_000 {
+            return;
+        }
+        let Some(history) = self.oracle.histories.get(id) else { return };
+        let is_recorded = history.operations.iter().any(|it| {
+            it.action == Action::Expire && it.client == n && it.ended.is_none() && it.wall == wall
+        });
+        if !is_recorded {
+            self.oracle.on_invoked(id, n, Action::Expire, self.now, wall);
+        }
+    }
+
     pub fn abandon(&mut self, n: usize, op: u64) {
         let Some(process) = &mut self.machines[n].process else { return };
         if process.ops.remove(&op).is_some() {

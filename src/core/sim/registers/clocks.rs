@@ -11,8 +11,8 @@ use crate::{
         time::UnixSecs,
     },
     register::{
-        Ballot, History, PaxosMessage, RegisterFaults, RegisterOp, RegisterOutcome, Tombstone,
-        Value,
+        Ballot, History, PaxosMessage, RegisterFaults, RegisterOp, RegisterOptions,
+        RegisterOutcome, Tombstone, Value,
     },
 };
 
@@ -72,6 +72,23 @@ fn object_expires_only_by_quorum_clocks() {
     // Setting the clocks back does not resurrect it.
     scenario.wall_s = 1_000;
     assert_eq!(scenario.read_object(2), None);
+}
+
+/// The only promise has the only clock, whichever member runs the round.
+#[test]
+fn clock_of_a_sole_replica_expires_an_object_for_good() {
+    let mut scenario = Scenario::with_replication_factor(2, &[0, 1], 1, RegisterOptions::default());
+    scenario.run_to_outcome(0, write(Some(1_600)));
+    let replica = usize::from(scenario.held(0).is_none());
+    scenario.ahead_s.insert(replica, HOUR);
+    let op = scenario
+        .run_op(1 - replica, RegisterOp::Change(Change::Move { spot: None, version: None }));
+    // The first ballot may conflict with the replica's own.
+    scenario.advance(1 - replica, S);
+    scenario.deliver_all();
+    assert!(matches!(scenario.ended[&(1 - replica, op)], RegisterOutcome::Refused(_)));
+    scenario.ahead_s.clear();
+    assert_eq!(scenario.read_object(replica), None);
 }
 
 /// Queued changes share a round. Each sees the previous one's write, unless a quorum's clocks

@@ -121,6 +121,15 @@ impl BootRecords {
     }
 }
 
+impl Machine {
+    fn has_acknowledged_clone_of(&self, original: &Self) -> bool {
+        let Some(BootRecords { own, .. }) = &original.disk.boots else { return false };
+        let is_own = |boot| own.boot == boot || own.history.iter().any(|it| it.boot == boot);
+        let known = self.disk.boots.as_ref().and_then(|records| records.ideal.get(&original.id));
+        known.is_some_and(|known| known.incarnation == own.incarnation && !is_own(known.boot))
+    }
+}
+
 fn durable_seq(store_seq: u64) -> DurableSeq {
     DurableSeq { store: store_seq, log: 0 }
 }
@@ -502,11 +511,16 @@ impl World {
     /// Returns whether some member has acknowledged a clone of this machine. The machine is then
     /// refused when they meet, and its records are wiped with its disk.
     fn will_be_refused(&self, machine: &Machine) -> bool {
-        let Some(BootRecords { own, .. }) = &machine.disk.boots else { return false };
-        let is_own = |boot| own.boot == boot || own.history.iter().any(|it| it.boot == boot);
-        let records = self.machines.iter().filter_map(|other| other.disk.boots.as_ref());
-        let mut known = records.filter_map(|records| records.ideal.get(&machine.id));
-        known.any(|known| known.incarnation == own.incarnation && !is_own(known.boot))
+        self.machines.iter().any(|other| other.has_acknowledged_clone_of(machine))
+    }
+
+    /// Returns whether all other members have acknowledged a clone of this machine, so that none takes its messages.
+    pub fn is_refused_by_all(&self, n: usize) -> bool {
+        let machine = &self.machines[n];
+        let members = &self.table.configuration().members;
+        let is_other = |other: &&Machine| other.id != machine.id && members.contains(&other.id);
+        self.will_be_refused(machine)
+            && self.machines.iter().filter(is_other).all(|it| it.has_acknowledged_clone_of(machine))
     }
 
     /// Returns whether no other rollback, clone, disk loss or membership change is in progress.

@@ -226,10 +226,11 @@ impl World {
         self.print_trace(n, || format!("crashes, {persisted} pending jobs survive"));
         let no_purge = self.bugs.no_purge;
         let forgets = self.bugs.epoch_is_not_durable && self.rng.random_bool(0.5);
+        let is_refused = self.is_refused_by_all(n);
         let machine = &mut self.machines[n];
         let jobs = std::mem::take(&mut machine.jobs);
         for job in jobs.iter().take(persisted) {
-            self.oracle.on_persisted(job);
+            self.oracle.on_persisted(job, is_refused);
             machine.apply(job, no_purge, self.bugs.boots);
         }
         if let (true, Some(state), Some(first)) =
@@ -265,6 +266,7 @@ impl World {
 
     /// Completes a machine's oldest job.
     pub fn on_stored(&mut self, n: usize) {
+        let is_refused = self.is_refused_by_all(n);
         if let Some(ticket) = self.refuses_next(n) {
             self.machines[n].jobs.pop_front();
             return self.on_persist_refused(n, ticket);
@@ -286,7 +288,7 @@ impl World {
                 }
             }
         }
-        self.oracle.on_persisted(&job);
+        self.oracle.on_persisted(&job, is_refused);
         machine.apply(&job, no_purge, self.bugs.boots);
         match job {
             Job::Persist(ticket, ..) => self.step(n, RegisterEvent::Persisted { ticket }),
@@ -353,6 +355,11 @@ impl World {
                 if !self.bugs.blind {
                     self.assert_durable(n, &message.body);
                 }
+                if let PaxosMessage::Promise { id, .. }
+                | PaxosMessage::PromiseSameValue { id, .. } = &message.body
+                {
+                    self.on_promised(n, id);
+                }
                 self.send(n, to, &message);
             }
             RegisterEffect::End { op, ended } => self.end(n, op, ended),
@@ -367,7 +374,7 @@ impl World {
             }
             RegisterEffect::Rescanned { epoch } => {
                 self.print_trace(n, || format!("has rescanned {epoch}"));
-                if self.is_unrecognized_clone(n) {
+                if self.is_unrecognized_clone(n) || self.is_refused_by_all(n) {
                     return;
                 }
                 let (wait, incarnation) =

@@ -102,7 +102,10 @@ impl World {
                     None => matches!(did.action, Action::Write { .. }),
                 })
         };
-        let is_retained = moved >= Some(*done) || (moved.is_none() && was_gone()) || is_recreated();
+        // Once a newer tombstone is purged, a clock that is behind can create and move the object with older versions.
+        let is_deleted = self.oracle.dropped.get(id).is_some_and(|tombstone| tombstone > done);
+        let is_retained =
+            moved >= Some(*done) || (moved.is_none() && was_gone()) || is_recreated() || is_deleted;
         assert!(
             is_retained || self.oracle.broken.contains(id),
             "the move {done} of {id} is lost: {object:?}"

@@ -208,23 +208,26 @@ impl Oracle {
     }
 
     /// Records a durable job. Values that never became durable do not count.
-    pub fn on_persisted(&mut self, job: &Job) {
+    pub fn on_persisted(&mut self, job: &Job, is_refused_by_all: bool) {
         let Job::Persist(_, _, writes) = job else { return };
         for (id, register) in writes {
             if let Some(register) = register {
-                self.accepts(id, register);
+                self.accepts(id, register, is_refused_by_all);
             }
         }
     }
 
-    fn accepts(&mut self, id: &ObjectId, register: &Register) {
+    fn accepts(&mut self, id: &ObjectId, register: &Register, is_refused_by_all: bool) {
         if register.accepted == Ballot::NONE || register.value.is_damaged() {
             return;
         }
         let key = (id.clone(), register.accepted);
         let known = self.values.entry(key).or_insert_with(|| register.value.clone());
         assert_eq!(*known, register.value, "{id} has two values for {:?}", register.accepted);
-        if let Value::Live(object) = &register.value {
+        // With a clock that is behind, a node and its clone derive the same version from one base. Only one value is ever read.
+        if let Value::Live(object) = &register.value
+            && !is_refused_by_all
+        {
             let token = token_of(&object.value);
             let known = *self.tokens.entry((id.clone(), object.version)).or_insert(token);
             assert_eq!(known, token, "{id} has two writes of version {}", object.version);

@@ -72,9 +72,9 @@ cases! {
     fn refused_write_commits_with_later_write: assert_variant_passes(World::new, [9_587, 17_425]);
 }
 
-/// During an upgrade, moves are sent in the older messages (rule 24).
+/// A node that restarts sends its moves in the messages of wire version 10, among the others' deltas (rule 24).
 #[test]
-fn moves_are_durable_and_preserve_value_in_wire_version_10() {
+fn moves_are_durable_and_preserve_value_with_older_messages() {
     let variant = |seed, bugs| {
         let mut world = World::with_moves(seed, bugs);
         world.plan.options.wire_version = CommonVersion(10);
@@ -115,11 +115,14 @@ fn combined_rounds_preserve_linearizability() {
 ///   original must report the rescan again.
 /// - 3125987051297807444 (simulation): a disk must not be rolled back while the only member that
 ///   can detect it is about to be refused. That would lose two disks of three.
+/// - 2956189566451144785 (simulation): an original that all members refuse must not report a rescan.
+/// - 17162583320684867816 (oracle): the versions on such an original's disk may repeat its clone's.
 ///
 /// With moves:
 /// - 10682151746151551870 and 2856325318265504434 (oracle): see `check_moves` and `renewed`.
 /// - 15415762205411138740: while a group grows from one member, an object that a new member holds
 ///   must not count as unrecoverable (rule 13).
+/// - 12373191419815949153 and 12965824762847217588 (oracle): see `on_promised` and `check_moves`.
 ///
 /// With transfers:
 /// - 9781440326599336136 (oracle): see `on_ownership_changed`.
@@ -127,8 +130,14 @@ fn combined_rounds_preserve_linearizability() {
 fn regression_seeds_pass() {
     let seeds = [7_251_859_332_449_502_542, 2_525_256_277_026_807_358, 3_125_987_051_297_807_444];
     assert_variant_passes(World::with_clones, seeds);
+    let seeds = [2_956_189_566_451_144_785, 17_162_583_320_684_867_816];
+    assert_variant_passes(World::with_clones, seeds);
     let seeds = [10_682_151_746_151_551_870, 2_856_325_318_265_504_434, 15_415_762_205_411_138_740];
     assert_variant_passes(World::with_moves, seeds);
+    assert_variant_passes(
+        World::with_moves,
+        [12_373_191_419_815_949_153, 12_965_824_762_847_217_588],
+    );
     assert_variant_passes(World::with_transfers, [9_781_440_326_599_336_136]);
 }
 
