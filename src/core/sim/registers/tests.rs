@@ -125,7 +125,8 @@ fn combined_rounds_preserve_linearizability() {
 /// - 12373191419815949153 and 12965824762847217588 (oracle): see `on_promised` and `check_moves`.
 ///
 /// With transfers:
-/// - 9781440326599336136 (oracle): see `on_ownership_changed`.
+/// - 9781440326599336136 and 6161022015488121552 (oracle): see `on_ownership_changed`.
+/// - 4552254491410344759 (simulation): see `with_create_epoch`.
 #[test]
 fn regression_seeds_pass() {
     let seeds = [7_251_859_332_449_502_542, 2_525_256_277_026_807_358, 3_125_987_051_297_807_444];
@@ -138,7 +139,8 @@ fn regression_seeds_pass() {
         World::with_moves,
         [12_373_191_419_815_949_153, 12_965_824_762_847_217_588],
     );
-    assert_variant_passes(World::with_transfers, [9_781_440_326_599_336_136]);
+    let seeds = [9_781_440_326_599_336_136, 6_161_022_015_488_121_552, 4_552_254_491_410_344_759];
+    assert_variant_passes(World::with_transfers, seeds);
 }
 
 /// Asserts that one of the first `within` seeds fails with this text, which names the broken guarantee.

@@ -34,6 +34,8 @@ pub struct Transfers {
     objects: BTreeMap<ObjectId, Transfer>,
     /// Every ownership change ever issued.
     issued: Vec<(ObjectId, OwnershipChange)>,
+    /// The first epoch under which each object may have been created.
+    first_grants: BTreeMap<ObjectId, HomeEpoch>,
     pub completed: u64,
 }
 
@@ -68,7 +70,14 @@ impl World {
         let clock = HybridClock::new(77, None);
         let rng = SmallRng::seed_from_u64(seed.wrapping_mul(37) ^ 0x6a6f);
         let (objects, issued) = (BTreeMap::new(), Vec::new());
-        world.transfers = Some(Transfers { rng, clock, objects, issued, completed: 0 });
+        world.transfers = Some(Transfers {
+            rng,
+            clock,
+            objects,
+            issued,
+            first_grants: BTreeMap::new(),
+            completed: 0,
+        });
         world
     }
 
@@ -77,14 +86,25 @@ impl World {
         let is_here = |transfer: &Transfer| {
             matches!(transfer.location, Location::Here) && transfer.step.is_none()
         };
-        let is_granted = match &self.transfers {
-            Some(transfers) => transfers.objects.get(id).is_none_or(is_here),
-            None => false,
+        // A seal that has found nothing may arrive again, after a create. A later epoch would then outrank the transfer, which
+        // the directory rules out: it would deny one of the two claims (home rule 5).
+        let may_be_sealed = |transfers: &Transfers, transfer: &Transfer| {
+            transfers.issued.iter().any(|(of, step)| {
+                of == id
+                    && matches!(step, OwnershipChange::Seal { next, .. }
+                        if *next > transfer.top && transfers.first_grants.get(id).is_some_and(|grant| grant < next))
+            })
         };
+        let is_granted = self.transfers.as_ref().is_some_and(|transfers| {
+            transfers.objects.get(id).is_none_or(|it| is_here(it) && !may_be_sealed(transfers, it))
+        });
         if !is_granted || !matches!(operation, RegisterOp::Change(_)) {
             return operation;
         }
-        RegisterOp::Create { epoch: self.next_home_epoch(), operation: Box::new(operation) }
+        let epoch = self.next_home_epoch();
+        let transfers = self.transfers.as_mut().unwrap();
+        transfers.first_grants.entry(id.clone()).or_insert(epoch);
+        RegisterOp::Create { epoch, operation: Box::new(operation) }
     }
 
     fn true_wall(&self) -> UnixMs {
@@ -249,9 +269,13 @@ impl World {
             return self.record_sealed_read(id, began, &value);
         }
         match step {
-            OwnershipChange::Leave { .. } => {
+            OwnershipChange::Leave { next, .. } => {
+                // An earlier duplicate may have left a record, which has been purged since.
+                let is_purged = value == Value::Absent
+                    && ownership.top >= *next
+                    && self.oracle.purges.contains_key(id);
                 assert!(
-                    matches!(ownership.phase, OwnershipPhase::Transferred { .. }),
+                    is_purged || matches!(ownership.phase, OwnershipPhase::Transferred { .. }),
                     "{id}: {ownership:?}"
                 );
                 transfers.completed += 1;
