@@ -1,6 +1,12 @@
 //! A Byzantine holder that lies about objects in every supported way.
 
+use std::iter::repeat_with;
+
 use futures::future::join_all;
+use nomad_core::{
+    home::known_peers::closest_among,
+    model::{node_id::NodeId, object::ObjectId},
+};
 
 use crate::{
     network::homes::{
@@ -17,6 +23,7 @@ use crate::{
 };
 
 const OBJECTS: usize = 6;
+const HOLDERS: usize = 3;
 
 /// Sums, over all nodes, the invalid statements of this kind and fault.
 async fn fault_count(nodes: &[Http], kind: &str, fault: &str) -> u64 {
@@ -45,7 +52,14 @@ async fn long_byzantine_holder_is_tolerated_and_counted() {
     })
     .await;
 
-    let ids: Vec<_> = (0..OBJECTS).map(|_| unique("true")).collect();
+    // The liar can only forge the objects of which it is a holder, and its share of random ids may be small.
+    let overlay = cluster.running().into_iter().map(|n| cluster.id(n).parse().unwrap());
+    let overlay: Vec<NodeId> = overlay.chain([liar.id]).collect();
+    let is_held = |id: &String| {
+        closest_among(&ObjectId::parse(id).unwrap(), overlay.iter().copied(), HOLDERS)
+            .contains(&liar.id)
+    };
+    let ids: Vec<_> = repeat_with(|| unique("true")).filter(is_held).take(OBJECTS).collect();
     let gone: Vec<_> = (0..OBJECTS).map(|_| unique("gone")).collect();
     for (number, id) in ids.iter().chain(&gone).enumerate() {
         let http = &clients[number % GROUPS];
