@@ -44,4 +44,4 @@ mod trigger;
 mod watch;
 pub mod webhook;
 mod world;
-pub use self::rest::{history::track_feature, trackers::take_from_phone};
+pub use self::rest::{history::tracks::track_feature, trackers::take_from_phone};

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use crate::rest::object_json::{AsText, Base64, PointJson};
+use crate::rest::objects::object_json::{AsText, Base64, PointJson};
 use nomad_core::trigger::{EventId, SubjectEvent};
 
 /// An event of a trigger.

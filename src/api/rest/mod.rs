@@ -4,81 +4,26 @@
 //! - Every request gets a response, and every error is a problem document.
 //! - Only `body` reads request bodies.
 
-mod actors;
-mod adopt;
-mod adoption_report;
-mod antimeridian;
-mod area_json;
-mod backup;
-mod balance;
-mod batch;
-mod body;
-mod common;
-mod compat;
-mod compression;
-mod conflicts;
-#[cfg(feature = "web")]
-mod console_files;
-mod coordinates;
-mod cors;
-mod demo;
-mod edits;
-mod etag;
-mod feature_search;
-mod fields;
-mod groups;
-mod header_check;
-mod heartbeats;
 pub(crate) mod history;
-mod history_backup;
-mod history_purge;
-mod history_replacement;
-mod history_rules;
-mod history_search;
-mod json;
-mod listing;
-mod location;
-mod log_level;
-mod members;
-mod nearby;
-mod nodes;
-pub(crate) mod object_json;
-mod objects;
-mod ogc;
+mod network;
+mod node;
+pub(crate) mod objects;
 mod openapi;
-mod operation;
-mod origin;
-#[cfg(feature = "web")]
-mod pages;
-mod pipeline;
-mod pipeline_spatial;
-mod positions;
-mod preconditions;
-mod proxy;
-mod range;
-mod recovery;
-mod repair;
+mod parsing;
+mod protocol;
 mod request;
 pub(crate) mod response;
 mod route;
 mod router;
 mod routes;
-mod security;
-mod settings;
-mod spatial_page;
-mod status;
-#[cfg(feature = "web")]
-mod swagger;
+mod spatial;
 #[cfg(test)]
 mod tests;
-mod tiles;
-mod trace;
 pub(crate) mod trackers;
-mod transaction;
 mod triggers;
 mod watch;
-mod websocket;
-mod world;
+#[cfg(feature = "web")]
+mod web;
 
 use std::{
     error::Error,
@@ -95,7 +40,7 @@ use tower_service::Service as _;
 use warp::{filters::BoxedFilter, reply::Response};
 
 use self::{
-    proxy::PublicUrl,
+    protocol::proxy::PublicUrl,
     request::{RestContext, RestState},
     router::RawQuery,
 };
@@ -139,7 +84,7 @@ pub fn is_liveness(path: &str) -> bool {
 
 /// Builds the response to the liveness probe.
 pub fn alive(node: NodeId, request: TraceId) -> Response {
-    let mut response = status::alive(node);
+    let mut response = node::status::alive(node);
     response::set_request_id(&mut response, request);
     response
 }
@@ -159,12 +104,12 @@ impl Edge for RestEdge {
     const PROTOCOL: HttpProtocol = HttpProtocol::Http1;
 
     fn body_bytes_max(&self) -> u64 {
-        body::saved_bytes_max(self.shared.backend.config.node.storage.max_object_bytes)
+        protocol::body::saved_bytes_max(self.shared.backend.config.node.storage.max_object_bytes)
     }
 
     fn undo_forwarding(&self, request: &mut Request<Incoming>, sender: IpAddr) -> Option<IpAddr> {
         let config = &self.shared.backend.config;
-        header_check::set_host_from_authority(request);
+        protocol::header_check::set_host_from_authority(request);
         PublicUrl::of(&config.rest).strip_path(request);
         self.shared.proxies.apply(request.headers_mut(), sender, config)
     }
@@ -181,7 +126,12 @@ impl Edge for RestEdge {
 
     async fn call(&self, request: Request<LimitedBody<Incoming>>) -> Response {
         let max_bytes = self.shared.backend.config.limits.header_bytes;
-        match header_check::check(request.version(), request.uri(), request.headers(), max_bytes) {
+        match protocol::header_check::check(
+            request.version(),
+            request.uri(),
+            request.headers(),
+            max_bytes,
+        ) {
             Ok(()) => self.handle_request(request).await,
             Err(error) => {
                 let trace = request_id::trace(request.headers());
@@ -238,7 +188,7 @@ impl ClientNeeds {
         if self.asks_to_retain {
             trackers::url::retain(&mut response);
         }
-        cors::set_headers(origins, self.origin, &mut response);
+        protocol::cors::set_headers(origins, self.origin, &mut response);
         response
     }
 }
@@ -263,7 +213,7 @@ impl RestEdge {
     {
         let origins = &self.shared.backend.config.rest.cors.origins;
         let (headers, needs) = (request.headers(), ClientNeeds::of(&request));
-        let response = match cors::preflight(origins, request.method(), headers) {
+        let response = match protocol::cors::preflight(origins, request.method(), headers) {
             Some(response) => {
                 record(&self.shared, "a preflight", request_id::trace(headers), response)
             }
@@ -281,14 +231,14 @@ impl RestEdge {
             return self.refuse_without_path(&request);
         }
         let (headers, config) = (request.headers(), &self.shared.backend.config);
-        if let Err(error) = origin::check(request.method(), headers, config) {
+        if let Err(error) = protocol::origin::check(request.method(), headers, config) {
             let trace = request_id::trace(headers);
             return refuse(&self.shared, "a request from elsewhere", trace, error);
         }
         if let Err(error) = request_id::check(headers) {
             return refuse(&self.shared, "a request with a broken id", None, error);
         }
-        if let Err(error) = header_check::timeout(headers) {
+        if let Err(error) = protocol::header_check::timeout(headers) {
             return refuse(
                 &self.shared,
                 "a request that breaks HTTP",
@@ -302,15 +252,15 @@ impl RestEdge {
         if let Some(query) = request.uri().query().map(str::to_owned) {
             request.extensions_mut().insert(RawQuery(query));
         }
-        if let Some(uri) = objects::escaped_uri(request.method(), request.uri()) {
+        if let Some(uri) = objects::resource::escaped_uri(request.method(), request.uri()) {
             *request.uri_mut() = uri;
         }
-        let accepts_gzip = compression::accepts_gzip(request.headers());
+        let accepts_gzip = protocol::compression::accepts_gzip(request.headers());
         let mut service = warp::service(self.filter.clone());
         let Ok(mut response) = service.call(request).await;
         PublicUrl::of(&config.rest).extend_location(&mut response);
-        if compression::is_worthwhile(&response) {
-            return Box::pin(compression::negotiate(response, accepts_gzip)).await;
+        if protocol::compression::is_worthwhile(&response) {
+            return Box::pin(protocol::compression::negotiate(response, accepts_gzip)).await;
         }
         response
     }

@@ -13,10 +13,12 @@ use tokio::{
 use warp::reply::Response;
 
 use super::{
-    body,
-    json::{decimal, shorten},
     objects,
-    proxy::{FORWARDED_PROTO, TrustedProxies},
+    parsing::json::{decimal, shorten},
+    protocol::{
+        body,
+        proxy::{FORWARDED_PROTO, TrustedProxies},
+    },
     response,
     route::{Endpoint, MatchedPath, Route},
     trackers,
@@ -371,7 +373,8 @@ impl RestRequest {
             return pending_call;
         }
         let KeyHeaders { trace, resend } = KeyHeaders::read(&self.head.headers);
-        let timeout = super::header_check::timeout(&self.head.headers).unwrap_or_default();
+        let timeout =
+            super::protocol::header_check::timeout(&self.head.headers).unwrap_or_default();
         let mut call =
             Call::begin(self.backend(), Frontend::Rest, self.head.endpoint.call, trace, timeout);
         call.set_caller(self.caller.clone());
@@ -418,7 +421,7 @@ impl RestRequest {
         let (mut result, may_be_object) = work(&mut call, &self).await;
         if may_be_object && Box::pin(self.is_object_path(&mut call)).await {
             self.matched_path.extend_parameter();
-            result = Box::pin(objects::dispatch(&mut call, &self)).await;
+            result = Box::pin(objects::resource::dispatch(&mut call, &self)).await;
         }
         end(call, result)
     }

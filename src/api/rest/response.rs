@@ -4,7 +4,7 @@ use http::{HeaderName, HeaderValue, StatusCode, header};
 use serde::Serialize;
 use warp::reply::Response;
 
-use super::object_json::PointJson;
+use super::objects::object_json::PointJson;
 use crate::{
     backend::durability_header,
     error::{ApiError, ErrorCode, FailedOperation},

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use http::{HeaderMap, Method};
 use warp::{path::FullPath, reply::Response};
 
-use super::{json::shorten, request::RestRequest};
+use super::{parsing::json::shorten, request::RestRequest};
 use crate::{
     access::{bearer::Fallback, need::Need},
     error::ApiError,

@@ -8,8 +8,8 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use warp::{Filter as _, filters::BoxedFilter, path::FullPath, reply::Response};
 
 use super::{
-    body,
-    json::shorten,
+    parsing::json::shorten,
+    protocol::body,
     refuse,
     request::{RequestHead, RestContext, RestRequest},
     route::{Endpoint, MatchedPath, Route},

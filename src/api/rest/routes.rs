@@ -5,29 +5,34 @@
 
 use futures::FutureExt as _;
 
+#[cfg(feature = "web")]
+use super::web::{console_files, pages, swagger};
 use super::{
-    actors, adopt, adoption_report,
-    antimeridian::AntimeridianQuery,
-    backup, balance, batch, compat, conflicts, demo, edits, groups, heartbeats, history,
-    history_backup, history_purge, history_replacement, history_rules,
-    history_search::{self, BufferQuery, CleaningQuery, FencesQuery, SearchQuery, TripsQuery},
-    listing, location, log_level, members,
-    nearby::{self, FilterQuery},
-    nodes, objects,
-    ogc::{self, collections, items},
-    openapi, pipeline, positions,
-    preconditions::IfQuery,
-    recovery, repair,
+    history::{
+        self,
+        search::{BufferQuery, CleaningQuery, FencesQuery, SearchQuery, TripsQuery},
+    },
+    network::{adopt, adoption_report, balance, groups, members, recovery, repair, world},
+    node::{actors, demo, log_level, nodes, security, settings, status, trace},
+    objects::{
+        self, backup, batch, compat, conflicts, edits, listing, location, pipeline, transaction,
+    },
+    openapi,
+    protocol::preconditions::IfQuery,
     route::{
         BodyKind::{Area, Batch, Object, Raw, Saved, Small, SmallOrRaw},
         Endpoint, Route,
     },
-    security, settings, status, tiles, trace,
+    spatial::{
+        antimeridian::AntimeridianQuery,
+        heartbeats,
+        nearby::{self, FilterQuery},
+        ogc::{self, collections, items},
+        positions, tiles,
+    },
     trackers::{self, problems},
-    transaction, triggers, watch, world,
+    triggers, watch,
 };
-#[cfg(feature = "web")]
-use super::{console_files, pages, swagger};
 use crate::access::{
     bearer::Fallback,
     need::{
@@ -42,7 +47,7 @@ use crate::access::{
 macro_rules! routes {
     ($(#[$meta:meta])* $table:ident $(describes $document:ident)?: $(
         $path:literal $(.$option:ident($($argument:expr)?))* {
-            $($method:ident: $need:ident => $module:ident::$handler:ident $(as $kind:ident)?),+ $(,)?
+            $($method:ident: $need:ident => $($handler:ident)::+ $(as $kind:ident)?),+ $(,)?
         }
     )+) => {
         $(#[$meta])*
@@ -51,20 +56,20 @@ macro_rules! routes {
                 method: stringify!($method),
                 call: concat!(stringify!($method), " ", $path),
                 need: $need,
-                handler: handler!($module::$handler $(as $kind)?),
+                handler: handler!($($handler)::+ $(as $kind)?),
             }),+])$(.$option($($argument)?))*
         ),+];
 
-        operations!($($document)?: $($($module::$handler)+)+);
+        operations!($($document)?: $($($($handler)::+,)+)+);
     };
 }
 
 macro_rules! operations {
     (: $($ignored:tt)+) => {};
-    ($document:ident: $($module:ident::$handler:ident)+) => {
+    ($document:ident: $($($handler:ident)::+,)+) => {
         #[cfg(test)]
         #[derive(utoipa::OpenApi)]
-        #[openapi(paths($($module::$handler),+))]
+        #[openapi(paths($($($handler)::+),+))]
         pub struct $document;
     };
 }
@@ -85,14 +90,14 @@ macro_rules! allow {
 /// A handler gets the call and the request. One that is `untraced` gets only the request, and leaves no record, so
 /// that monitoring does not show up in traces. A `sub_resource` also says whether the path may be an object's id.
 macro_rules! handler {
-    ($module:ident::$handler:ident) => {
-        |request| request.respond($module::$handler).boxed()
+    ($($handler:ident)::+) => {
+        |request| request.respond($($handler)::+).boxed()
     };
-    ($module:ident::$handler:ident as untraced) => {
-        |request| async move { request.respond_untraced($module::$handler(&request).await) }.boxed()
+    ($($handler:ident)::+ as untraced) => {
+        |request| async move { request.respond_untraced($($handler)::+(&request).await) }.boxed()
     };
-    ($module:ident::$handler:ident as sub_resource) => {
-        |request| request.respond_or_serve_object($module::$handler).boxed()
+    ($($handler:ident)::+ as sub_resource) => {
+        |request| request.respond_or_serve_object($($handler)::+).boxed()
     };
 }
 
@@ -100,11 +105,11 @@ routes! {
     API describes Operations:
 
     "/nomad/v1/objects/{id}".body(Raw).query(&[IfQuery::NAMES]).except_suffixes(&["/location", "/home", "/position"]) {
-        GET: READ => objects::get,
-        HEAD: READ => objects::head,
-        PUT: WRITE => objects::put,
+        GET: READ => objects::resource::get,
+        HEAD: READ => objects::resource::head,
+        PUT: WRITE => objects::resource::put,
         PATCH: WRITE => edits::patch,
-        DELETE: DELETE => objects::delete,
+        DELETE: DELETE => objects::resource::delete,
     }
     "/nomad/storage/get/{id}".except_values(&["health", "peer-ledger", "object-ledger"]) { GET: READ => compat::get }
     "/nomad/v1/objects/{id}/increment".body(Small).query(&[IfQuery::NAMES]) { POST: WRITE => edits::increment }
@@ -150,25 +155,25 @@ routes! {
         DELETE: AdminChange => triggers::delete,
     }
     "/nomad/v1/triggers" { GET: Credential => triggers::list }
-    "/nomad/v1/history".body(Batch).query(&[history::RangeQuery::NAMES, history::PageQuery::NAMES, AntimeridianQuery::NAMES]) {
-        GET: History => history::get,
-        PUT: History => history_replacement::replace,
-        DELETE: History => history::erase,
+    "/nomad/v1/history".body(Batch).query(&[history::tracks::RangeQuery::NAMES, history::tracks::PageQuery::NAMES, AntimeridianQuery::NAMES]) {
+        GET: History => history::tracks::get,
+        PUT: History => history::replacement::replace,
+        DELETE: History => history::tracks::erase,
     }
-    "/nomad/v1/history/trips".query(&[SearchQuery::NAMES, TripsQuery::NAMES, CleaningQuery::NAMES]) { GET: History => history_search::trips }
+    "/nomad/v1/history/trips".query(&[SearchQuery::NAMES, TripsQuery::NAMES, CleaningQuery::NAMES]) { GET: History => history::search::trips }
     "/nomad/v1/history/visits".body(Area)
         .query(&[SearchQuery::NAMES, FencesQuery::NAMES, nearby::AreaQuery::NAMES, BufferQuery::NAMES, CleaningQuery::NAMES]) {
-        GET: History => history_search::visits,
-        POST: History => history_search::visits_to_area,
+        GET: History => history::search::visits,
+        POST: History => history::search::visits_to_area,
     }
-    "/nomad/v1/history/objects".query(&[SearchQuery::NAMES]) { GET: History => history_search::objects }
+    "/nomad/v1/history/objects".query(&[SearchQuery::NAMES]) { GET: History => history::search::objects }
     "/nomad/v1/history/rules/{name}".body(Small) {
-        GET: History => history_rules::get,
-        PUT: AdminChange => history_rules::put,
-        DELETE: AdminChange => history_rules::delete,
+        GET: History => history::rules::get,
+        PUT: AdminChange => history::rules::put,
+        DELETE: AdminChange => history::rules::delete,
     }
-    "/nomad/v1/history/purge".query(&[history_purge::PurgeQuery::NAMES]) { POST: AdminChange => history_purge::purge }
-    "/nomad/v1/history/rules" { GET: Credential => history_rules::list }
+    "/nomad/v1/history/purge".query(&[history::purge::PurgeQuery::NAMES]) { POST: AdminChange => history::purge::purge }
+    "/nomad/v1/history/rules" { GET: Credential => history::rules::list }
     "/nomad/v1/trackers/osmand".body(Raw).for_devices() {
         GET: Report => trackers::osmand_query,
         POST: Report => trackers::osmand_body,
@@ -191,10 +196,10 @@ routes! {
     "/nomad/v1/backup/objects/{id}".body(Saved) { GET: READ => backup::object, PUT: WRITE => backup::restore }
     "/nomad/v1/backup/triggers" { GET: Credential => backup::triggers }
     "/nomad/v1/backup/triggers/{name}/deleted".query(&[backup::DeletedQuery::NAMES]) { GET: Events => backup::deleted }
-    "/nomad/v1/backup/history" { GET: Credential => history_backup::rules }
-    "/nomad/v1/backup/history/{name}/deleted".query(&[backup::DeletedQuery::NAMES]) { GET: History => history_backup::deleted }
-    "/nomad/v1/backup/pending/{id}" { GET: History => history_backup::pending }
-    "/nomad/v1/backup/segments".body(Saved) { POST: Admin => history_backup::restore }
+    "/nomad/v1/backup/history" { GET: Credential => history::backup::rules }
+    "/nomad/v1/backup/history/{name}/deleted".query(&[backup::DeletedQuery::NAMES]) { GET: History => history::backup::deleted }
+    "/nomad/v1/backup/pending/{id}" { GET: History => history::backup::pending }
+    "/nomad/v1/backup/segments".body(Saved) { POST: Admin => history::backup::restore }
     "/nomad/v1/backup/revocations".body(Saved) { POST: AdminChange => security::restore }
     "/nomad/v1/conflicts".query(&[conflicts::PageQuery::NAMES]) { GET: READ => conflicts::conflicts }
     "/nomad/v1/conflicts/{key}" {
@@ -242,7 +247,7 @@ routes! {
         PUT: AdminChange => log_level::set,
     }
     "/nomad/v1/repair" { POST: AdminChange => repair::repair }
-    "/nomad/v1/compaction".query(&[history_purge::CompactionQuery::NAMES]) { POST: AdminChange => history_purge::compact }
+    "/nomad/v1/compaction".query(&[history::purge::CompactionQuery::NAMES]) { POST: AdminChange => history::purge::compact }
     "/nomad/v1/revocations".body(Small).query(&[security::PageQuery::NAMES]) {
         GET: Admin => security::list,
         POST: AdminChange => security::revoke,

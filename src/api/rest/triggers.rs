@@ -6,9 +6,8 @@ use http::{Method, StatusCode};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
-    fields::parameters,
-    json::shorten,
-    operation::malformed,
+    objects::operation::malformed,
+    parsing::{fields::parameters, json::shorten},
     request::{RestRequest, RestResult},
     response,
 };

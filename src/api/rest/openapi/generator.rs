@@ -16,7 +16,7 @@ use crate::{
     rest::{
         response::Problem,
         routes::{API, Operations},
-        spatial_page::FeatureCollection,
+        spatial::spatial_page::FeatureCollection,
     },
 };
 

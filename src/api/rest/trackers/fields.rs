@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt::Display};
 
 use serde_json::{Value, value::RawValue};
 
-use crate::{error::ApiError, rest::json::shorten};
+use crate::{error::ApiError, rest::parsing::json::shorten};
 use nomad_core::{
     model::{date_time::DateTime, json::find_members, time::UnixMs},
     world::Position,

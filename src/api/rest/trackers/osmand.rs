@@ -12,7 +12,7 @@ use super::{
 use crate::{
     error::{ApiError, ErrorCode},
     moves::MOVES_MAX,
-    rest::batch::operations,
+    rest::objects::batch::operations,
 };
 use nomad_core::{
     model::{json::members, position::Spot},

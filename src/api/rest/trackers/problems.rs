@@ -11,7 +11,7 @@ use crate::{
     error::ApiError,
     groups::NetworkGroup,
     rest::{
-        fields::parameters,
+        parsing::fields::parameters,
         request::{RestRequest, RestResult},
         response,
     },

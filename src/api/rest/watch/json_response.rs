@@ -6,7 +6,7 @@ use serde::{Serialize, Serializer};
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::{
-    rest::object_json::{AsText, Base64, PointJson},
+    rest::objects::object_json::{AsText, Base64, PointJson},
     watch::{EventView, ObjectView, Response},
 };
 use nomad_core::{model::object::Version, watch::ResumeToken};

@@ -12,10 +12,10 @@ use http::{HeaderMap, Method};
 use self::json_response::EventJson;
 pub use self::query::{OptionsQuery, SelectorQuery};
 #[cfg(test)]
-use super::{area_json::AskedArea, nearby::FilterQuery};
+use super::{parsing::area_json::AskedArea, spatial::nearby::FilterQuery};
 use super::{
+    protocol::websocket::is_requested as is_websocket_requested,
     request::{RestRequest, RestResult},
-    websocket::is_requested as is_websocket_requested,
 };
 use crate::{access::bearer::Fallback, area, backend::Call};
 use nomad_proto::spatial::area::Shape;

@@ -5,7 +5,11 @@ use http::Method;
 use super::json_request;
 use crate::{
     error::ApiError,
-    rest::{area_json, fields::parameters, nearby::FilterQuery, request::RestRequest},
+    rest::{
+        parsing::{area_json, fields::parameters},
+        request::RestRequest,
+        spatial::nearby::FilterQuery,
+    },
 };
 use nomad_proto::spatial::{Area, Around, Circle, Corner, Polygon, Ring, Start, area::Shape};
 

@@ -13,8 +13,8 @@ use super::{json_request, json_response};
 use crate::{
     error::ApiError,
     rest::{
+        protocol::websocket::{self, Reader},
         request::{RestRequest, RestResult},
-        websocket::{self, Reader},
     },
     server::session::UpgradedSocket,
     watch::{self, RequestHandler, Responses},

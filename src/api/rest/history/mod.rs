@@ -1,0 +1,8 @@
+//! Endpoints for the history of positions.
+
+pub(super) mod backup;
+pub(super) mod purge;
+pub(super) mod replacement;
+pub(super) mod rules;
+pub(super) mod search;
+pub(crate) mod tracks;

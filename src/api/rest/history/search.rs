@@ -1,0 +1,292 @@
+//! Endpoints that search the history: trips and visits.
+
+use http::Method;
+use serde::Serialize;
+
+#[cfg(test)]
+use crate::rest::parsing::area_json::AskedArea;
+use crate::{
+    backend::Call,
+    error::ApiError,
+    history_search,
+    rest::{
+        parsing::fields::parameters,
+        request::{RestRequest, RestResult},
+        response,
+        spatial::nearby::{self, AreaQuery},
+    },
+};
+use nomad_core::{
+    history::search::{self, HistoryPage, HistoryQuery, ITEMS_MAX, TripOptions},
+    model::{position::Position, time::UnixMs},
+};
+
+parameters! {
+    pub struct SearchQuery in Query {
+        /// One object. Give this or `prefix`.
+        #[cfg_attr(test, param(min_length = 1, max_length = 1024))]
+        "id" => id: Option<String> = query,
+        /// The start of the objects' ids. It covers those whose history the caller may read, deleted ones included.
+        #[cfg_attr(test, param(min_length = 1, max_length = 1024, example = "van:"))]
+        "prefix" => prefix: Option<String> = query,
+        /// The first time of the range, in Unix milliseconds or in RFC 3339; by default 24 hours before its end. A range has at most 32 days.
+        #[cfg_attr(test, param(value_type = Option<String>))]
+        "from" => from: Option<UnixMs> = query_time,
+        /// The last time of the range; by default now.
+        #[cfg_attr(test, param(value_type = Option<String>))]
+        "to" => to: Option<UnixMs> = query_time,
+        /// Maximum number of items; default 1000.
+        #[cfg_attr(test, param(value_type = Option<u32>, minimum = 1, maximum = 10_000))]
+        "limit" => limit: Option<usize> = query_limit(ITEMS_MAX),
+        /// The `next` of the previous page.
+        "cursor" => cursor: Option<String> = query_cursor,
+    }
+}
+
+parameters! {
+    pub struct CleaningQuery in Query {
+        /// Skip the samples whose field `accuracy` is above this. On Earth, by default 100 metres; on a plane, none are skipped.
+        "maxAccuracy" => max_accuracy: Option<f64> = query_float,
+        /// Skip up to three samples that jump away and back above this speed. On Earth, by default 70 metres a second; on a plane, none are skipped.
+        "spikeSpeed" => spike_speed: Option<f64> = query_float,
+    }
+}
+
+parameters! {
+    pub struct TripsQuery in Query {
+        /// The shortest stop; default 300000.
+        #[cfg_attr(test, param(minimum = 1_000, maximum = 86_400_000))]
+        "stopMs" => stop_ms: Option<u64> = query_number(0..=u64::MAX),
+        /// The radius of a stop. On Earth, by default 50 metres; on a plane, it is required.
+        "stopRadius" => stop_radius: Option<f64> = query_float,
+        /// The time without a sample that is a gap, unless the object is still at the same place; default 3600000.
+        #[cfg_attr(test, param(minimum = 1_000, maximum = 2_764_800_000_u64))]
+        "gapMs" => gap_ms: Option<u64> = query_number(0..=u64::MAX),
+    }
+}
+
+parameters! {
+    pub struct FencesQuery in Query {
+        /// Instead of one area: the start of the ids of up to 10,000 fences. It covers those that the caller may read.
+        #[cfg_attr(test, param(min_length = 1, max_length = 1024))]
+        "fences" => fences: Option<String> = query,
+    }
+}
+
+parameters! {
+    pub struct BufferQuery in Query {
+        /// How far an object must be from an area to have left it; default 0. On Earth, in metres.
+        #[cfg_attr(test, param(minimum = 0))]
+        "exitBuffer" => exit_buffer: Option<f64> = query_float,
+    }
+}
+
+/// The first or last position of a part of a track.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct TripPosition {
+    /// On Earth, the longitude.
+    x: f64,
+    /// On Earth, the latitude.
+    y: f64,
+}
+
+/// A trip, a stop or a gap.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct Trip<'a> {
+    /// The object's id.
+    id: &'a str,
+    /// `trip`, `stop`, or `gap` if the object has not reported and was elsewhere afterwards.
+    kind: &'static str,
+    /// The time of the first sample, in Unix milliseconds.
+    start: u64,
+    /// The time of the last sample, with which the next item starts.
+    end: u64,
+    /// The first position. A stop has its centre as both, which its trips share.
+    first: TripPosition,
+    /// The last position.
+    last: TripPosition,
+    /// The length of a trip, 0 for a stop, and the straight line for a gap. On Earth, in metres.
+    distance: f64,
+    /// A trip's highest speed over ten seconds or more, per second; else 0.
+    max_speed: f64,
+}
+
+/// A page of trips, stops and gaps.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct TripPage<'a> {
+    /// By object, and then by start. There may be none although another page follows.
+    items: Vec<Trip<'a>>,
+    /// The `cursor` of the next page; null on the last page.
+    next: Option<&'a str>,
+}
+
+/// An object's stay in an area.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct Visit<'a> {
+    /// The object's id.
+    id: &'a str,
+    /// The fence's id; absent for an area that the request has given itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fence: Option<&'a str>,
+    /// The time of the first sample inside, in Unix milliseconds.
+    start: u64,
+    /// The time of the first sample outside after that, or else of the range's last sample.
+    end: u64,
+    /// Whether the range has no earlier sample, so that the visit may have begun before.
+    cut_at_start: bool,
+    /// Whether the object is still inside at the range's last sample.
+    cut_at_end: bool,
+}
+
+/// A page of visits.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct VisitPage<'a> {
+    /// By object, then by start, and then by fence. There may be none although another page follows.
+    items: Vec<Visit<'a>>,
+    /// The `cursor` of the next page; null on the last page.
+    next: Option<&'a str>,
+    /// Names the first 20 objects under `fences` that are no areas, or says that there is no object.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warnings: Option<&'a [String]>,
+}
+
+/// An object that may have positions in a range.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct RecordedObject<'a> {
+    /// Its id.
+    id: &'a str,
+    /// None of those positions is earlier, in Unix milliseconds.
+    from: u64,
+    /// None is later.
+    to: u64,
+}
+
+/// A page of the objects that may have positions in a range.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct RecordedObjectPage<'a> {
+    /// By id. There may be none although another page follows.
+    items: Vec<RecordedObject<'a>>,
+    /// The `cursor` of the next page; null on the last page.
+    next: Option<&'a str>,
+}
+
+impl<'a> Trip<'a> {
+    fn of(trip: &'a search::Trip) -> Self {
+        let position = |Position { x, y }| TripPosition { x, y };
+        Self {
+            id: trip.id.as_str(),
+            kind: trip.kind.into(),
+            start: trip.start.0,
+            end: trip.end.0,
+            first: position(trip.first),
+            last: position(trip.last),
+            distance: trip.distance,
+            max_speed: trip.max_speed,
+        }
+    }
+}
+
+impl<'a> Visit<'a> {
+    fn of(visit: &'a search::Visit) -> Self {
+        Self {
+            id: visit.id.as_str(),
+            fence: visit.fence.as_ref().map(|fence| fence.as_str()),
+            start: visit.start.0,
+            end: visit.end.0,
+            cut_at_start: visit.is_cut_at_start,
+            cut_at_end: visit.is_cut_at_end,
+        }
+    }
+}
+
+fn history_query(request: &RestRequest) -> Result<HistoryQuery, ApiError> {
+    let SearchQuery { id, prefix, from, to, limit, cursor } = SearchQuery::read(request)?;
+    let CleaningQuery { max_accuracy, spike_speed } = CleaningQuery::read(request)?;
+    let mut query = history_search::subjects(id, prefix)?;
+    query.from = from;
+    query.to = to;
+    query.limit = limit;
+    query.cursor = cursor;
+    query.max_accuracy = max_accuracy;
+    query.spike_speed = spike_speed;
+    Ok(query)
+}
+
+/// Divides tracks into trips, stops and gaps.
+///
+/// The result is a function of the positions in the range. It reflects every safe report that was acknowledged before the request.
+#[cfg_attr(test, utoipa::path(
+    get, path = "/nomad/v1/history/trips", operation_id = "getTrips", tag = "history", params(SearchQuery, TripsQuery, CleaningQuery),
+    responses((status = 200, description = "A page", body = TripPage), (status = 400), (status = 404), (status = 503))
+))]
+pub async fn trips(call: &mut Call, request: &RestRequest) -> RestResult {
+    let TripsQuery { stop_ms, stop_radius, gap_ms } = TripsQuery::read(request)?;
+    let mut options = TripOptions::default();
+    options.stop_ms = stop_ms;
+    options.stop_radius = stop_radius;
+    options.gap_ms = gap_ms;
+    let HistoryPage { items, next, .. } = call.trips(history_query(request)?, options).await?;
+    Ok(response::ok(&TripPage {
+        items: items.iter().map(Trip::of).collect(),
+        next: next.as_deref(),
+    }))
+}
+
+/// Finds the past visits to fences, to one fence or to a rectangle.
+///
+/// Give `fences`, `geofence` or `bbox`. The fences count as they are now.
+#[cfg_attr(test, utoipa::path(
+    get, path = "/nomad/v1/history/visits", operation_id = "getVisits", tag = "history",
+    params(SearchQuery, FencesQuery, AreaQuery, BufferQuery, CleaningQuery),
+    responses((status = 200, description = "A page", body = VisitPage), (status = 400), (status = 404), (status = 503))
+))]
+pub async fn visits(call: &mut Call, request: &RestRequest) -> RestResult {
+    let query = history_query(request)?;
+    let exit_buffer = BufferQuery::read(request)?.exit_buffer.unwrap_or_default();
+    let has_area = *request.method() == Method::POST
+        || AreaQuery::NAMES.iter().any(|name| request.has_query(name));
+    let shape = if has_area { Some(nearby::shape(request).await?) } else { None };
+    let areas = history_search::areas(call, FencesQuery::read(request)?.fences, shape).await?;
+    let HistoryPage { items, next, warnings, .. } = call.visits(query, areas, exit_buffer).await?;
+    Ok(response::ok(&VisitPage {
+        items: items.iter().map(Visit::of).collect(),
+        next: next.as_deref(),
+        warnings: (!warnings.is_empty()).then_some(&warnings),
+    }))
+}
+
+/// Finds the past visits to a polygon, a circle, a rectangle, a GeoJSON shape or a fence.
+#[cfg_attr(test, utoipa::path(
+    post, path = "/nomad/v1/history/visits", operation_id = "getVisitsToArea", tag = "history",
+    params(SearchQuery, BufferQuery, CleaningQuery), request_body = AskedArea,
+    responses((status = 200, description = "A page", body = VisitPage), (status = 400), (status = 404), (status = 413), (status = 415), (status = 503))
+))]
+pub async fn visits_to_area(call: &mut Call, request: &RestRequest) -> RestResult {
+    visits(call, request).await
+}
+
+/// Lists the objects that may have positions in a range, deleted ones included.
+///
+/// This is for an export, which then reads each track. It leaves out no object that has such positions, but may name others.
+#[cfg_attr(test, utoipa::path(
+    get, path = "/nomad/v1/history/objects", operation_id = "listRecordedObjects", tag = "history", params(SearchQuery),
+    responses((status = 200, description = "A page", body = RecordedObjectPage), (status = 400), (status = 404), (status = 503))
+))]
+pub async fn objects(call: &mut Call, request: &RestRequest) -> RestResult {
+    let HistoryPage { items, next, .. } = call.recorded_objects(history_query(request)?).await?;
+    let items = items.iter().map(|it| RecordedObject {
+        id: it.id.as_str(),
+        from: it.range.from.0,
+        to: it.range.to.0,
+    });
+    Ok(response::ok(&RecordedObjectPage { items: items.collect(), next: next.as_deref() }))
+}

@@ -1,0 +1,183 @@
+//! The four endpoints that change a setting at runtime. Older clients pass the value in the query.
+
+use serde::Serialize;
+
+use crate::{
+    backend::Call,
+    error::ApiError,
+    rest::{
+        parsing::{
+            fields::members,
+            json::{Members, decimal, shorten},
+        },
+        request::{RestRequest, RestResult},
+        response,
+    },
+};
+use nomad_core::group::SettingChange;
+
+/// The default write mode.
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct StorageModeSet {
+    /// `fast` or `safe`.
+    storage_mode: &'static str,
+}
+
+/// The default read mode.
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct RetrievalModeSet {
+    /// `fast`, `safe` or `parallel`.
+    retrieval_mode: &'static str,
+}
+
+/// Whether nodes migrate to the group of their cell.
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct Migration {
+    /// True if migration is enabled.
+    migration: bool,
+}
+
+/// The number of replicas per object.
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct ReplicationFactor {
+    /// Replicas per object, provided that the group has that many members.
+    #[cfg_attr(test, schema(minimum = 1, maximum = 64))]
+    replication_factor: u32,
+}
+
+members! {
+    /// A write mode.
+    pub struct NewStorageMode {
+        /// `fast` or `safe`.
+        #[cfg_attr(test, schema(value_type = String, pattern = "^(fast|safe)$", example = "safe"))]
+        "mode" => mode: Option<String> = string,
+    }
+}
+
+members! {
+    /// A read mode.
+    pub struct NewRetrievalMode {
+        /// `fast`, `safe` or `parallel`.
+        #[cfg_attr(test, schema(value_type = String, pattern = "^(fast|safe|parallel)$", example = "parallel"))]
+        "mode" => mode: Option<String> = string,
+    }
+}
+
+/// Sets the default write mode.
+///
+/// Older clients pass `storageMode` in the query instead of a body.
+#[cfg_attr(test, utoipa::path(
+    post, path = "/nomad/config/storage", operation_id = "setStorageMode", tag = "config",
+    request_body = NewStorageMode,
+    responses((status = 200, description = "The new mode", body = StorageModeSet), (status = 400), (status = 415))
+))]
+pub async fn storage(call: &mut Call, request: &RestRequest) -> RestResult {
+    let in_body = |members: &Members<'_>, _| Ok(NewStorageMode::read(members)?.mode);
+    let mode = value(request, "mode", "storageMode", in_body, |text| Some(text.to_owned()))?;
+    set(call, SettingChange::StorageMode(mode.parse()?)).await
+}
+
+/// Sets the default read mode.
+///
+/// Older clients pass `retrievalMode` in the query instead of a body.
+#[cfg_attr(test, utoipa::path(
+    post, path = "/nomad/config/retrieval", operation_id = "setRetrievalMode", tag = "config",
+    request_body = NewRetrievalMode,
+    responses((status = 200, description = "The new mode", body = RetrievalModeSet), (status = 400), (status = 415))
+))]
+pub async fn retrieval(call: &mut Call, request: &RestRequest) -> RestResult {
+    let in_body = |members: &Members<'_>, _| Ok(NewRetrievalMode::read(members)?.mode);
+    let mode = value(request, "mode", "retrievalMode", in_body, |text| Some(text.to_owned()))?;
+    set(call, SettingChange::RetrievalMode(mode.parse()?)).await
+}
+
+/// Sets whether nodes migrate to the group of their cell.
+///
+/// Older clients pass `enabled` in the query instead of a body.
+#[cfg_attr(test, utoipa::path(
+    post, path = "/nomad/config/groups/migration", operation_id = "setMigration", tag = "config",
+    request_body = Migration,
+    responses((status = 200, description = "The new setting", body = Migration), (status = 400), (status = 415))
+))]
+pub async fn migration(call: &mut Call, request: &RestRequest) -> RestResult {
+    let on = value(
+        request,
+        "migration",
+        "enabled",
+        |members, name| members.flag(name),
+        |text| text.parse().ok(),
+    )?;
+    set(call, SettingChange::Migration(on)).await
+}
+
+/// Sets the replication factor of the whole group.
+///
+/// Any member accepts the request and forwards it to the super-peer. During a membership change, or
+/// without a super-peer, the response is 503 and the request should be retried.
+///
+/// Older clients pass `rf` in the query instead of a body.
+#[cfg_attr(test, utoipa::path(
+    post, path = "/nomad/config/groups/replication-factor", operation_id = "setReplicationFactor", tag = "config",
+    request_body = ReplicationFactor,
+    responses((status = 200, description = "The new setting", body = ReplicationFactor), (status = 400), (status = 415))
+))]
+pub async fn replication_factor(call: &mut Call, request: &RestRequest) -> RestResult {
+    let factor =
+        value(request, "replicationFactor", "rf", |members, name| members.number(name), decimal)?;
+    set(call, SettingChange::ReplicationFactor(factor)).await
+}
+
+async fn set(call: &mut Call, change: SettingChange) -> RestResult {
+    let settings = call.set(change).await?;
+    Ok(match change {
+        SettingChange::StorageMode(_) => {
+            response::ok(&StorageModeSet { storage_mode: settings.storage_mode.as_str() })
+        }
+        SettingChange::RetrievalMode(_) => {
+            response::ok(&RetrievalModeSet { retrieval_mode: settings.retrieval_mode.as_str() })
+        }
+        SettingChange::Migration(_) => response::ok(&Migration { migration: settings.migration }),
+        SettingChange::ReplicationFactor(_) => {
+            response::ok(&ReplicationFactor { replication_factor: settings.replication_factor })
+        }
+    })
+}
+
+/// Reads the setting's value from either a body member or a query parameter, but not both.
+fn value<T>(
+    request: &RestRequest,
+    member: &'static str,
+    parameter: &'static str,
+    in_body: impl Fn(&Members<'_>, &'static str) -> Result<Option<T>, ApiError>,
+    in_query: impl Fn(&str) -> Option<T>,
+) -> Result<T, ApiError> {
+    let body = request.body()?;
+    let from_body = if body.is_empty() { None } else { in_body(&Members::read(&body)?, member)? };
+    match (from_body, request.query(parameter)?) {
+        (Some(value), None) => Ok(value),
+        (None, Some(text)) => in_query(&text).ok_or_else(|| {
+            let text = shorten(&text);
+            ApiError::invalid(
+                parameter,
+                format!("{parameter} is {text:?}, which is not valid for this setting"),
+            )
+        }),
+        (None, None) => {
+            let detail =
+                format!("{member} is missing: give it in a JSON body, as {{\"{member}\": ...}}");
+            Err(ApiError::invalid(member, detail))
+        }
+        (Some(_), Some(_)) => {
+            let detail =
+                format!("{member} is in the body and {parameter} in the query; give one of them");
+            Err(ApiError::invalid(member, detail))
+        }
+    }
+}

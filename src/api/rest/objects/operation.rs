@@ -1,0 +1,541 @@
+//! The JSON form of an operation in a batch, a pipeline or a transaction.
+//!
+//! Edits and transactions refuse unknown members, since a misspelt bound or condition must not be ignored.
+
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+#[cfg(test)]
+use utoipa::{
+    PartialSchema, ToSchema,
+    openapi::{
+        AllOfBuilder, ObjectBuilder, Ref, RefOr,
+        schema::{Schema, Type},
+    },
+};
+
+use super::object_json::{NewObject, RestObject};
+use crate::{
+    batch::{self, Item, WarnedItem},
+    edit::{self, EditRequest},
+    error::ApiError,
+    filter,
+    rest::{
+        parsing::{coordinates::POINT_MEMBERS, fields::members, json::Members},
+        spatial::positions::{MOVE_MEMBERS, NewMove},
+    },
+    transaction,
+};
+use nomad_core::{
+    filter::Filter,
+    model::{
+        change::Condition,
+        edit::ValueEdit,
+        object::{ObjectId, Version},
+        time::UnixMs,
+        truncate::truncate,
+    },
+    write::{ExpiryChange, Op, Write},
+};
+
+pub const WANTED: &str = r#"{"put":{"id":..,"value":..}}, {"get":{"id":..}}, or likewise delete, deleteIf, increment, patch, touch, move or heartbeat"#;
+
+/// Maximum characters of a parser's message, which may quote the body.
+const REASON_CHARS_MAX: usize = 200;
+
+/// One operation.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum NewOperation<'a> {
+    /// Creates or replaces an object. With `version` only that version is replaced.
+    #[serde(borrow)]
+    #[cfg_attr(test, schema(value_type = NewPut))]
+    Put(Members<'a>),
+    /// Reads an object.
+    #[cfg_attr(test, schema(value_type = NamedObject))]
+    Get(Members<'a>),
+    /// Deletes an object. With `version` only that version is deleted.
+    #[cfg_attr(test, schema(value_type = OldObject))]
+    Delete(Members<'a>),
+    /// Adds to an integer.
+    #[cfg_attr(test, schema(value_type = BatchIncrement))]
+    Increment(Members<'a>),
+    /// Applies a JSON merge patch.
+    #[cfg_attr(test, schema(value_type = BatchPatch))]
+    Patch(&'a RawValue),
+    /// Sets or removes an object's expiry.
+    #[cfg_attr(test, schema(value_type = BatchTouch))]
+    Touch(Members<'a>),
+    /// Moves an object. The `version` in its result is that of the position.
+    #[cfg_attr(test, schema(value_type = BatchMove))]
+    Move(Members<'a>),
+    /// Reports that an object's device is alive. It counts as a move, and leaves the position alone.
+    #[cfg_attr(test, schema(value_type = BatchHeartbeat))]
+    Heartbeat(Members<'a>),
+    /// Deletes an object whose value meets the condition in `if`. Release 0.4.0 refuses this operation, but ignores an `if` in a `delete`.
+    #[serde(rename = "deleteIf")]
+    #[cfg_attr(test, schema(value_type = ConditionalDelete))]
+    DeleteIf(Members<'a>),
+}
+
+/// The members of a position that only a response sets.
+const READ_ONLY_MEMBERS: [&str; 2] = ["positionVersion", "positionTime"];
+
+/// The members of a put: those of an object that was read, and `create`.
+static PUT_MEMBERS: LazyLock<Vec<&str>> =
+    LazyLock::new(|| [NewObject::NAMES, &READ_ONLY_MEMBERS, &["create"]].concat());
+
+static BATCH_MOVE_MEMBERS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let names = MOVE_MEMBERS.iter().filter(|name| !READ_ONLY_MEMBERS.contains(name));
+    names.chain(MoveOptions::NAMES).copied().collect()
+});
+
+impl NewOperation<'_> {
+    pub fn check_and_read(&self) -> Result<WarnedItem, ApiError> {
+        let mut warnings = Vec::new();
+        if let Self::Get(members) | Self::Put(members) | Self::Delete(members) = self
+            && !matches!(members.string("if"), Ok(None))
+        {
+            let detail = "in a batch, only deleteIf, increment, patch and touch take if; use one of those, or a transaction";
+            return Err(ApiError::invalid("if", detail));
+        }
+        let write = match self {
+            Self::Get(members) => {
+                let warnings = members.check_names(NamedObject::NAMES)?;
+                return Ok(((NamedObject::read(members)?.id, Op::Get(Condition::Any)), warnings));
+            }
+            Self::Put(members) => {
+                warnings = members.check_names(&PUT_MEMBERS)?;
+                if let Some(point) = members.object("position")? {
+                    warnings.extend(point.check_names(&POINT_MEMBERS)?);
+                }
+                NewPut::read(members)?.into_write()
+            }
+            Self::Delete(members) => {
+                warnings = members.check_names(OldObject::NAMES)?;
+                OldObject::read(members)?.into_write()
+            }
+            Self::DeleteIf(members) => {
+                members.refuse_unknown(ConditionalDelete::NAMES)?;
+                let ConditionalDelete { id, filter, version } = ConditionalDelete::read(members)?;
+                Ok(batch::with_filter(batch::delete(id, version), Some(filter)))
+            }
+            Self::Increment(members) => {
+                members.refuse_unknown(BatchIncrement::NAMES)?;
+                BatchIncrement::read(members)?.into_write()
+            }
+            Self::Patch(text) => {
+                let members = Members::read(text.get().as_bytes())?;
+                members.refuse_unknown(BatchPatch::NAMES)?;
+                BatchPatch::read(&members)?.into_write()
+            }
+            Self::Touch(members) => {
+                members.refuse_unknown(BatchTouch::NAMES)?;
+                BatchTouch::read(members)?.into_write()
+            }
+            Self::Move(members) => {
+                members.refuse_unknown(&BATCH_MOVE_MEMBERS)?;
+                BatchMove::read(members)
+            }
+            Self::Heartbeat(members) => {
+                members.refuse_unknown(BatchHeartbeat::NAMES)?;
+                let BatchHeartbeat { id, recorded_at, patch, upsert, ttl } =
+                    BatchHeartbeat::read(members)?;
+                let write = Write::heartbeat(
+                    recorded_at,
+                    patch,
+                    ExpiryChange::from_secs(ttl),
+                    upsert == Some(true),
+                );
+                Ok((id, write.into()))
+            }
+        };
+        Ok((write?, warnings))
+    }
+}
+
+/// One operation of a transaction.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum TransactionOperation<'a> {
+    /// Reads an object.
+    #[serde(borrow)]
+    #[cfg_attr(test, schema(value_type = TransactionRead))]
+    Get(Members<'a>),
+    /// Only checks a condition.
+    #[cfg_attr(test, schema(value_type = TransactionRead))]
+    Check(Members<'a>),
+    /// Creates or replaces an object.
+    #[cfg_attr(test, schema(value_type = TransactionPut))]
+    Put(Members<'a>),
+    /// Deletes an object. Without a condition, it may be absent.
+    #[cfg_attr(test, schema(value_type = TransactionDelete))]
+    Delete(Members<'a>),
+    /// Adds to an integer.
+    #[cfg_attr(test, schema(value_type = TransactionIncrement))]
+    Increment(Members<'a>),
+    /// Applies a JSON merge patch.
+    #[cfg_attr(test, schema(value_type = TransactionPatch))]
+    Patch(&'a RawValue),
+    /// Sets or removes an object's expiry.
+    #[cfg_attr(test, schema(value_type = TransactionTouch))]
+    Touch(Members<'a>),
+}
+
+pub fn read_in_transaction(text: &RawValue) -> Result<Item, ApiError> {
+    let operation = serde_json::from_str(text.get()).map_err(|error| {
+        let advice = "Send {\"get\":{\"id\":..}}, or likewise check, put, delete, increment, patch \
+                      or touch. There is no move, but a put may have a position";
+        malformed(&error, advice)
+    })?;
+    let read = |object: ReadObject, operation: fn(Condition) -> Op| {
+        Ok((object.id, operation(transaction::version_condition(object.version))))
+    };
+    match operation {
+        TransactionOperation::Get(members) => {
+            TransactionRead::read(&members)?.into_item(|it| read(it, Op::Get))
+        }
+        TransactionOperation::Check(members) => {
+            TransactionRead::read(&members)?.into_item(|it| read(it, Op::Check))
+        }
+        TransactionOperation::Put(members) => {
+            if let Some(point) = members.object("position")? {
+                point.refuse_unknown(&POINT_MEMBERS)?;
+            }
+            TransactionPut::read(&members)?.into_item(|it| it.into_write())
+        }
+        TransactionOperation::Delete(members) => {
+            TransactionDelete::read(&members)?.into_item(|it| it.into_write())
+        }
+        TransactionOperation::Increment(members) => {
+            TransactionIncrement::read(&members)?.into_item(|it| it.into_write())
+        }
+        TransactionOperation::Patch(text) => {
+            TransactionPatch::read(&Members::read(text.get().as_bytes())?)?
+                .into_item(|it| it.into_write())
+        }
+        TransactionOperation::Touch(members) => {
+            TransactionTouch::read(&members)?.into_item(|it| it.into_write())
+        }
+    }
+}
+
+pub fn malformed(error: &serde_json::Error, advice: &str) -> ApiError {
+    let reason = error.to_string();
+    ApiError::invalid("body", format!("{}. {advice}", truncate(&reason, REASON_CHARS_MAX)))
+}
+
+impl Members<'_> {
+    fn value_condition(&self, name: &'static str) -> Result<Option<Filter>, ApiError> {
+        self.string(name)?.map(|text| filter::value_condition(name, &text)).transpose()
+    }
+
+    fn required_value_condition(&self, name: &'static str) -> Result<Filter, ApiError> {
+        filter::value_condition(name, &self.string(name)?.unwrap_or_default())
+    }
+
+    /// Unlike in an object, 0 differs from absent.
+    fn expiry(&self, name: &'static str) -> Result<Option<u64>, ApiError> {
+        self.integer(name)?.map(|_| self.unsigned(name)).transpose()
+    }
+}
+
+members! {
+    /// An increment in a batch. Its integers may also be given as strings of digits.
+    pub struct BatchIncrement {
+        /// The object's id.
+        #[cfg_attr(test, schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$"))]
+        "id" => id: ObjectId = id,
+        /// The amount to add, which may be negative; default 1.
+        "by" => by: Option<i64> = signed,
+        /// A JSON Pointer (RFC 6901) to the member to change; absent = the whole value.
+        "pointer" => pointer: Option<String> = string,
+        /// Refuse a result below this.
+        "min" => min: Option<i64> = signed,
+        /// Refuse a result above this.
+        "max" => max: Option<i64> = signed,
+        /// Do not create the object; default false.
+        "mustExist" => must_exist: Option<bool> = flag,
+        /// Change only this version.
+        #[cfg_attr(test, schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$"))]
+        "version" => version: Option<Version> = version,
+        /// The new expiry time, in Unix seconds; 0 = never, absent = unchanged.
+        "ttl" => ttl: Option<u64> = expiry,
+        /// Change the object only if its value meets this condition, as in `where`. That needs the grant `read`.
+        #[cfg_attr(test, schema(value_type = Option<String>, min_length = 1, max_length = 4096))]
+        "if" => filter: Option<Filter> = value_condition,
+    }
+}
+
+impl BatchIncrement {
+    fn into_write(self) -> Result<Item, ApiError> {
+        let Self { id, by, pointer, min, max, must_exist, version, ttl, filter } = self;
+        let (value, must_exist) =
+            (edit::increment(by, pointer, min, max), must_exist == Some(true));
+        EditRequest { id, value, ttl, version, must_exist, filter }.into_item()
+    }
+}
+
+members! {
+    /// A merge patch in a batch.
+    pub struct BatchPatch {
+        /// The object's id.
+        #[cfg_attr(test, schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$"))]
+        "id" => id: ObjectId = id,
+        /// The JSON merge patch (RFC 7396) itself, not in base64.
+        #[cfg_attr(test, schema(value_type = serde_json::Value))]
+        "patch" => patch: Bytes = required_patch,
+        /// Change only this version.
+        #[cfg_attr(test, schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$"))]
+        "version" => version: Option<Version> = version,
+        /// The new expiry time, in Unix seconds; 0 = never, absent = unchanged.
+        "ttl" => ttl: Option<u64> = expiry,
+        /// Change the object only if its value meets this condition, as in `where`. That needs the grant `read`.
+        #[cfg_attr(test, schema(value_type = Option<String>, min_length = 1, max_length = 4096))]
+        "if" => filter: Option<Filter> = value_condition,
+    }
+}
+
+impl BatchPatch {
+    fn into_write(self) -> Result<Item, ApiError> {
+        let Self { id, patch, version, ttl, filter } = self;
+        let value = ValueEdit::Patch(patch);
+        EditRequest { id, value, ttl, version, must_exist: false, filter }.into_item()
+    }
+}
+
+members! {
+    /// A touch in a batch.
+    pub struct BatchTouch {
+        /// The object's id.
+        #[cfg_attr(test, schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$"))]
+        "id" => id: ObjectId = id,
+        /// The new expiry time, in Unix seconds; 0 = never.
+        #[cfg_attr(test, schema(value_type = u64))]
+        "ttl" => ttl: Option<u64> = expiry,
+        /// Change only this version.
+        #[cfg_attr(test, schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$"))]
+        "version" => version: Option<Version> = version,
+        /// Change the object only if its value meets this condition, as in `where`. That needs the grant `read`.
+        #[cfg_attr(test, schema(value_type = Option<String>, min_length = 1, max_length = 4096))]
+        "if" => filter: Option<Filter> = value_condition,
+    }
+}
+
+impl BatchTouch {
+    fn into_write(self) -> Result<Item, ApiError> {
+        let Self { id, ttl, version, filter } = self;
+        EditRequest { id, value: ValueEdit::Keep, ttl, version, must_exist: false, filter }
+            .into_item()
+    }
+}
+
+members! {
+    /// What a move in a batch has in place of headers and query parameters.
+    pub struct MoveOptions {
+        /// Create a missing object, with an empty value; default false. That needs the grant `write`.
+        "upsert" => upsert: Option<bool> = flag,
+        /// The new expiry time, in Unix seconds; 0 = never, absent = unchanged. It makes the move a safe write.
+        "ttl" => ttl: Option<u64> = expiry,
+    }
+}
+
+members! {
+    /// A heartbeat in a batch.
+    pub struct BatchHeartbeat {
+        /// The object's id.
+        #[cfg_attr(test, schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$"))]
+        "id" => id: ObjectId = id,
+        /// When the device has made the report, as in a single heartbeat.
+        #[cfg_attr(test, schema(value_type = Option<u64>))]
+        "recordedAt" => recorded_at: Option<UnixMs> = instant,
+        /// A JSON merge patch (RFC 7396) of the value, not in base64.
+        #[cfg_attr(test, schema(value_type = Option<serde_json::Value>))]
+        "patch" => patch: Option<Bytes> = merge_patch,
+        /// Create a missing object; default false. That needs the grant `write`.
+        "upsert" => upsert: Option<bool> = flag,
+        /// The new expiry time, in Unix seconds; 0 = never, absent = unchanged.
+        "ttl" => ttl: Option<u64> = expiry,
+    }
+}
+
+/// A move in a batch.
+pub struct BatchMove;
+
+impl BatchMove {
+    fn read(members: &Members<'_>) -> Result<Item, ApiError> {
+        let (moved, options) = (NewMove::read(members)?, MoveOptions::read(members)?);
+        let (id, write) =
+            moved.into_write(ExpiryChange::from_secs(options.ttl), options.upsert == Some(true));
+        Ok((id, write.into()))
+    }
+}
+
+#[cfg(test)]
+impl PartialSchema for BatchMove {
+    fn schema() -> RefOr<Schema> {
+        let [moved, options] = [NewMove::name(), MoveOptions::name()].map(Ref::from_schema_name);
+        AllOfBuilder::new().item(moved).item(options).into()
+    }
+}
+
+#[cfg(test)]
+impl ToSchema for BatchMove {
+    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+        schemas.push((MoveOptions::name().into(), MoveOptions::schema()));
+    }
+}
+
+/// An object to store, with the `create` flag.
+pub struct NewPut {
+    object: NewObject,
+    create: bool,
+}
+
+impl NewPut {
+    fn read(members: &Members<'_>) -> Result<Self, ApiError> {
+        Ok(Self {
+            object: NewObject::read(members)?,
+            create: members.flag("create")? == Some(true),
+        })
+    }
+
+    fn into_write(self) -> Result<Item, ApiError> {
+        let RestObject { id, content, version } = self.object.into();
+        batch::put(id, content, version, self.create)
+    }
+}
+
+#[cfg(test)]
+impl PartialSchema for NewPut {
+    fn schema() -> RefOr<Schema> {
+        let create = ObjectBuilder::new()
+            .schema_type(Type::Boolean)
+            .description(Some("Store the object only if it does not exist; default false"));
+        let more = ObjectBuilder::new().property("create", create);
+        AllOfBuilder::new().item(Ref::from_schema_name("NewObject")).item(more).into()
+    }
+}
+
+#[cfg(test)]
+impl ToSchema for NewPut {}
+
+members! {
+    /// An object to read.
+    pub struct NamedObject {
+        /// The object's id.
+        #[cfg_attr(test, schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$"))]
+        "id" => id: ObjectId = id,
+    }
+}
+
+members! {
+    /// An object to delete.
+    pub struct OldObject {
+        /// The object's id.
+        #[cfg_attr(test, schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$"))]
+        "id" => id: ObjectId = id,
+        /// Delete only this version.
+        #[cfg_attr(test, schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$"))]
+        "version" => version: Option<Version> = version,
+    }
+}
+
+impl OldObject {
+    fn into_write(self) -> Result<Item, ApiError> {
+        Ok(batch::delete(self.id, self.version))
+    }
+}
+
+members! {
+    /// An object to delete if its value meets a condition.
+    pub struct ConditionalDelete {
+        /// The object's id.
+        #[cfg_attr(test, schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$"))]
+        "id" => id: ObjectId = id,
+        /// The condition, as in `where`. It needs the grant `read`.
+        #[cfg_attr(test, schema(value_type = String, min_length = 1, max_length = 4096))]
+        "if" => filter: Filter = required_value_condition,
+        /// Delete only this version.
+        #[cfg_attr(test, schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$"))]
+        "version" => version: Option<Version> = version,
+    }
+}
+
+members! {
+    /// Conditions on an object's existence and value.
+    pub struct Existence {
+        /// Commit only if the object's value meets this condition, as in `where`. That needs the grant `read`.
+        #[cfg_attr(test, schema(value_type = Option<String>, min_length = 1, max_length = 4096))]
+        "if" => filter: Option<Filter> = value_condition,
+        /// Commit only if the object exists; default false.
+        "mustExist" => must_exist: Option<bool> = flag,
+        /// Commit only if the object does not exist; default false.
+        "mustNotExist" => must_not_exist: Option<bool> = flag,
+    }
+}
+
+members! {
+    /// An object to read or to check.
+    pub struct ReadObject {
+        /// The object's id.
+        #[cfg_attr(test, schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$"))]
+        "id" => id: ObjectId = id,
+        /// Commit only if the object has this version.
+        #[cfg_attr(test, schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$"))]
+        "version" => version: Option<Version> = version,
+    }
+}
+
+/// Defines each operation of a transaction as another one with the members of [`Existence`].
+macro_rules! with_existence {
+    ($($name:ident: $base:ty, $names:expr;)+) => {$(
+        pub struct $name($base, Existence);
+
+        impl $name {
+            fn read(members: &Members<'_>) -> Result<Self, ApiError> {
+                let more = Existence::NAMES.iter().filter(|name| !$names.contains(name));
+                members.refuse_unknown(&Vec::from_iter($names.iter().chain(more).copied()))?;
+                Ok(Self(<$base>::read(members)?, Existence::read(members)?))
+            }
+
+            fn into_item(
+                self,
+                convert: impl FnOnce($base) -> Result<Item, ApiError>,
+            ) -> Result<Item, ApiError> {
+                let Self(operation, Existence { filter, must_exist, must_not_exist }) = self;
+                let item = batch::with_filter(convert(operation)?, filter);
+                transaction::with_existence(item, must_exist == Some(true), must_not_exist == Some(true))
+            }
+        }
+
+        #[cfg(test)]
+        impl PartialSchema for $name {
+            fn schema() -> RefOr<Schema> {
+                let [base, existence] = [<$base>::name(), Existence::name()].map(Ref::from_schema_name);
+                AllOfBuilder::new().item(base).item(existence).into()
+            }
+        }
+
+        #[cfg(test)]
+        impl ToSchema for $name {
+            fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+                schemas.push((<$base>::name().into(), <$base>::schema()));
+                schemas.push((Existence::name().into(), Existence::schema()));
+            }
+        }
+    )+};
+}
+
+with_existence! {
+    TransactionRead: ReadObject, ReadObject::NAMES;
+    TransactionPut: NewPut, PUT_MEMBERS;
+    TransactionDelete: OldObject, OldObject::NAMES;
+    TransactionIncrement: BatchIncrement, BatchIncrement::NAMES;
+    TransactionPatch: BatchPatch, BatchPatch::NAMES;
+    TransactionTouch: BatchTouch, BatchTouch::NAMES;
+}

@@ -1,0 +1,355 @@
+//! Spatial query endpoints: objects near a point or within an area, and shapes that meet an area.
+//!
+//! The OpenAPI operations list only the JSON page, because generators decode every response as the
+//! first media type. The GeoJSON page is among the document's schemas.
+
+use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
+use serde::Deserialize;
+
+use super::{
+    antimeridian,
+    spatial_page::{Feature, FeatureCollection, GEOJSON, PlacePage},
+};
+#[cfg(test)]
+use crate::rest::parsing::{area_json::AskedArea, common::ReadModeHeader};
+use crate::{
+    area,
+    backend::Call,
+    error::ApiError,
+    rest::{
+        parsing::{area_json, coordinates, fields::parameters},
+        request::{RestRequest, RestResult},
+        response,
+    },
+    spatial::{self, Search, SpatialParams},
+};
+use nomad_proto::spatial::{Circle, Filter, area::Shape};
+
+/// States whether the result is complete.
+pub(crate) const COMPLETE: HeaderName = HeaderName::from_static("nomad-complete");
+
+parameters! {
+    /// The point of `nearby`.
+    pub struct NearQuery in Query {
+        /// The x of the point.
+        "x" => x: Option<f64> = query_float,
+        /// The y of the point.
+        "y" => y: Option<f64> = query_float,
+        /// Another name of x.
+        "lon" => lon: Option<f64> = query_alias,
+        /// Another name of y.
+        "lat" => lat: Option<f64> = query_alias,
+        /// The id of an object whose position is the point, and which is left out. The cursor retains the point.
+        "around" => around: Option<String> = query,
+        /// Maximum distance from the point; on Earth, in metres.
+        #[cfg_attr(test, param(minimum = 0))]
+        "radius" => radius: Option<f64> = query_float,
+    }
+}
+
+parameters! {
+    /// The area of `within` and `intersects`, unless that is in the body.
+    pub struct AreaQuery in Query {
+        /// minX,minY,maxX,maxY; the boundary is included. On Earth, it crosses the antimeridian if minX is above maxX.
+        #[cfg_attr(test, param(example = "0,0,0.5,0.5"))]
+        "bbox" => bbox: Option<String> = query,
+        /// The id of an object whose value is a GeoJSON shape.
+        "geofence" => geofence: Option<String> = query,
+    }
+}
+
+parameters! {
+    /// The point or circle of `intersects`.
+    pub struct PointQuery in Query {
+        /// The x of the point.
+        "x" => x: Option<f64> = query_float,
+        /// The y of the point.
+        "y" => y: Option<f64> = query_float,
+        /// Another name of x.
+        "lon" => lon: Option<f64> = query_alias,
+        /// Another name of y.
+        "lat" => lat: Option<f64> = query_alias,
+        /// Also the shapes within this distance of the point; on Earth, in metres.
+        #[cfg_attr(test, param(minimum = 0))]
+        "radius" => radius: Option<f64> = query_float,
+    }
+}
+
+parameters! {
+    /// What queries and watches select from their area. A WebSocket has it as JSON.
+    #[derive(Default, Deserialize)]
+    #[serde(rename_all = "camelCase", deny_unknown_fields)]
+    pub struct FilterQuery in Query {
+        /// Only ids with this prefix.
+        "prefix" => prefix: Option<String> = query,
+        /// Only objects whose JSON value meets this condition, in a subset of CQL2 text. Of a GeoJSON Feature,
+        /// it tests the properties.
+        #[cfg_attr(test, param(example = "state = 'free' AND load.kg > 100", max_length = 4096))]
+        "where" => r#where: Option<String> = query,
+        /// Minimum height.
+        "minZ" => min_z: Option<f64> = query_float,
+        /// Maximum height.
+        "maxZ" => max_z: Option<f64> = query_float,
+        /// Include the values, in a watch those of up to 16 KiB; default false.
+        "value" => value: Option<bool> = query_flag,
+    }
+}
+
+impl FilterQuery {
+    pub fn into_proto(self) -> Filter {
+        let Self { prefix, r#where, min_z, max_z, value } = self;
+        let (prefix, value) = (prefix.unwrap_or_default(), value.unwrap_or_default());
+        Filter {
+            prefix,
+            r#where: r#where.unwrap_or_default(),
+            min_z,
+            max_z,
+            value,
+            ..Filter::default()
+        }
+    }
+}
+
+parameters! {
+    /// What only queries for positions select.
+    pub struct AgeQuery in Query {
+        /// Only objects whose position is at most this old, such as `90s` or `5m`. A page may then be short or empty
+        /// although it has a `next`.
+        "maxAge" => max_age: Option<String> = query,
+    }
+}
+
+parameters! {
+    /// The form of a query's result.
+    pub struct PageQuery in Query {
+        /// Maximum objects per page; default 100, at most limits.pageSize.
+        #[cfg_attr(test, param(value_type = Option<u32>, minimum = 1, maximum = 1000))]
+        "limit" => limit: Option<usize> = query_page_size,
+        /// The `next` of the previous page.
+        "cursor" => cursor: Option<String> = query,
+        /// Return a single page, with the first objects of the area by a member of their values. Not with `cursor`.
+        #[cfg_attr(test, param(example = "score DESC", max_length = 4096))]
+        "orderBy" => order_by: Option<String> = query,
+        /// If too few nodes respond: allow = return a partial result, refuse = 503. Default: allow in fast mode,
+        /// refuse in safe mode.
+        #[cfg_attr(test, param(value_type = Option<String>, pattern = "^(allow|refuse)$"))]
+        "partial" => partial: Option<bool> = query_choice("allow", "refuse"),
+        /// Return the number of objects instead of the objects; default false. Not with `limit` or
+        /// `value`.
+        "count" => count: Option<bool> = query_flag,
+        /// `geojson` returns a `FeatureCollection`. Default: `json`, unless `Accept` prefers
+        /// `application/geo+json`.
+        #[cfg_attr(test, param(value_type = Option<String>, pattern = "^(json|geojson)$"))]
+        "format" => is_geojson: Option<bool> = query_choice("geojson", "json"),
+    }
+}
+
+impl RestRequest {
+    /// Parses `lon` or `lat`. Beside `x` and `y` they are ignored, whatever they hold.
+    fn query_alias(&self, name: &'static str) -> Result<Option<f64>, ApiError> {
+        if self.has_query("x") && self.has_query("y") { Ok(None) } else { self.query_float(name) }
+    }
+}
+
+/// Finds the objects near a point or another object, nearest first.
+///
+/// Give `x` and `y`, `lon` and `lat`, or `around`; and a `radius`, a `limit`, or both. The circle
+/// includes its boundary. Each page continues after the last object of the previous one, so an
+/// object that does not move meanwhile appears exactly once.
+#[cfg_attr(test, utoipa::path(
+    get, path = "/nomad/v1/nearby", operation_id = "nearby", tag = "objects",
+    params(ReadModeHeader, NearQuery, FilterQuery, AgeQuery, PageQuery),
+    responses(
+        (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
+        (status = 400), (status = 404), (status = 503)
+    )
+))]
+pub async fn nearby(call: &mut Call, request: &RestRequest) -> RestResult {
+    run_query(call, request, near(request)?).await
+}
+
+fn near(request: &RestRequest) -> Result<Search, ApiError> {
+    let NearQuery { x, y, lon, lat, around, radius } = NearQuery::read(request)?;
+    let search = match around {
+        None => Search::Near { point: coordinates::point((x, y), (lon, lat))?, radius },
+        Some(_) if x.or(y).or(lon).or(lat).is_some() => {
+            return Err(ApiError::invalid("around", "around and a point are both given; give one"));
+        }
+        Some(id) => Search::Around { id: area::id("around", &id)?, radius },
+    };
+    let is_bounded = ["radius", "limit", "cursor"].iter().any(|name| request.has_query(name));
+    if !is_bounded && request.query_flag("count")? != Some(true) {
+        let detail = "neither a radius nor a limit is given; give at least one";
+        return Err(ApiError::invalid("radius", detail));
+    }
+    Ok(search)
+}
+
+/// Finds the objects in a rectangle or a geofence, ordered by id.
+///
+/// Give `bbox` or `geofence`.
+#[cfg_attr(test, utoipa::path(
+    get, path = "/nomad/v1/within", operation_id = "withinBox", tag = "objects",
+    params(ReadModeHeader, AreaQuery, FilterQuery, AgeQuery, PageQuery),
+    responses(
+        (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
+        (status = 400), (status = 404), (status = 503)
+    )
+))]
+pub async fn within_box(call: &mut Call, request: &RestRequest) -> RestResult {
+    within(call, request).await
+}
+
+/// Finds the objects in a polygon, a circle, a rectangle, a GeoJSON shape or a geofence, ordered by
+/// id.
+#[cfg_attr(test, utoipa::path(
+    post, path = "/nomad/v1/within", operation_id = "within", tag = "objects",
+    params(ReadModeHeader, FilterQuery, AgeQuery, PageQuery),
+    request_body = AskedArea,
+    responses(
+        (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
+        (status = 400), (status = 404), (status = 413), (status = 415), (status = 503)
+    )
+))]
+pub async fn within(call: &mut Call, request: &RestRequest) -> RestResult {
+    run_query(call, request, Search::Within(shape(request).await?)).await
+}
+
+/// Finds the shapes that contain a point, or meet a circle, a rectangle or a geofence, ordered by id.
+///
+/// A shape is an object with the content type `application/geo+json` and a valid geometry. Give `x` and `y`,
+/// `lon` and `lat`, `bbox`, or `geofence`. Borders count.
+#[cfg_attr(test, utoipa::path(
+    get, path = "/nomad/v1/intersects", operation_id = "intersectsPoint", tag = "objects",
+    params(ReadModeHeader, PointQuery, AreaQuery, FilterQuery, PageQuery, antimeridian::AntimeridianQuery),
+    responses(
+        (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
+        (status = 400), (status = 404), (status = 503)
+    )
+))]
+pub async fn intersects_point(call: &mut Call, request: &RestRequest) -> RestResult {
+    intersects(call, request).await
+}
+
+/// Finds the shapes that meet a polygon, a circle, a rectangle, a GeoJSON shape or a geofence, ordered by id.
+#[cfg_attr(test, utoipa::path(
+    post, path = "/nomad/v1/intersects", operation_id = "intersects", tag = "objects",
+    params(ReadModeHeader, FilterQuery, PageQuery, antimeridian::AntimeridianQuery),
+    request_body = AskedArea,
+    responses(
+        (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
+        (status = 400), (status = 404), (status = 413), (status = 415), (status = 503)
+    )
+))]
+pub async fn intersects(call: &mut Call, request: &RestRequest) -> RestResult {
+    let has_area = *request.method() == Method::POST
+        || AreaQuery::NAMES.iter().any(|it| request.has_query(it));
+    let shape = match (PointQuery::NAMES.iter().find(|it| request.has_query(it)), has_area) {
+        (Some(name), true) => {
+            return Err(ApiError::invalid(
+                name,
+                format!("{name} and an area are both given; give one"),
+            ));
+        }
+        (None, true) => shape(request).await?,
+        (None, false) => {
+            return Err(ApiError::invalid(
+                "x",
+                "no place is given; give x and y, lon and lat, bbox, or geofence",
+            ));
+        }
+        (Some(_), false) => {
+            let PointQuery { x, y, lon, lat, radius } = PointQuery::read(request)?;
+            let at = coordinates::point((x, y), (lon, lat))?;
+            Shape::Circle(Circle { x: at.x, y: at.y, radius: radius.unwrap_or_default() })
+        }
+    };
+    run_query(call, request, Search::Intersects(shape)).await
+}
+
+pub async fn shape(request: &RestRequest) -> Result<Shape, ApiError> {
+    let is_post = *request.method() == Method::POST;
+    let AreaQuery { bbox, geofence } = AreaQuery::read(request)?;
+    match geofence {
+        Some(_) if is_post || bbox.is_some() => {
+            let other = if is_post { "a body" } else { "bbox" };
+            let detail = format!("geofence and {other} are both given; a query has one area");
+            Err(ApiError::invalid("geofence", detail))
+        }
+        Some(id) => Ok(Shape::Geofence(id)),
+        None if is_post => area_json::parse_body(request.body()?).await,
+        None => rectangle(&bbox.unwrap_or_default()),
+    }
+}
+
+fn rectangle(text: &str) -> Result<Shape, ApiError> {
+    let numbers: Result<Vec<f64>, _> = text.split(',').map(|part| part.trim().parse()).collect();
+    let corners = numbers.ok().and_then(|numbers| <[f64; 4]>::try_from(numbers).ok());
+    corners.map(area_json::rectangle).ok_or_else(|| {
+        let text = crate::rest::parsing::json::shorten(text);
+        let detail = format!("bbox is {text:?}, but must be four numbers: minX,minY,maxX,maxY");
+        ApiError::invalid("bbox", detail)
+    })
+}
+
+/// Returns whether `Accept` names GeoJSON, and gives JSON no higher weight.
+fn prefers_geojson(headers: &HeaderMap) -> bool {
+    let weight = |wanted: &str| {
+        let lists = headers.get_all(header::ACCEPT).into_iter().filter_map(|it| it.to_str().ok());
+        let found = lists.flat_map(|list| list.split(',')).find_map(|range| {
+            let mut parts = range.split(';').map(str::trim);
+            parts.next().filter(|kind| kind.eq_ignore_ascii_case(wanted))?;
+            Some(parts.find_map(|part| part.strip_prefix("q=")?.parse().ok()).unwrap_or(1.0))
+        });
+        found.unwrap_or(0.0_f32)
+    };
+    let geojson = weight(GEOJSON);
+    geojson > 0.0 && geojson >= weight("application/json")
+}
+
+async fn run_query(call: &mut Call, request: &RestRequest, search: Search) -> RestResult {
+    let filter = FilterQuery::read(request)?.into_proto();
+    let PageQuery { limit, cursor, order_by, partial, count, is_geojson } =
+        PageQuery::read(request)?;
+    let is_geojson = is_geojson.unwrap_or_else(|| prefers_geojson(request.headers()));
+    let (cursor, count, order_by) =
+        (cursor.unwrap_or_default(), count.unwrap_or_default(), order_by.unwrap_or_default());
+    // The geometry of a shape is in its value.
+    let (with_values, has_shapes) = (filter.value, matches!(search, Search::Intersects(_)));
+    let is_cut = has_shapes && antimeridian::is_requested(request)?;
+    let value = with_values || is_geojson && has_shapes && !count;
+    let filter = Filter {
+        cursor,
+        count,
+        order_by,
+        value,
+        refuse_partial: partial.map(|allow| !allow),
+        max_age_ms: spatial::max_age_ms(AgeQuery::read(request)?.max_age.as_deref())?,
+        ..filter
+    };
+    let params = SpatialParams { search, limit, filter };
+    let mut found = spatial::find(call, params, request.retrieval_mode()?).await?;
+    found.warnings.extend(area_json::warning(request.body().unwrap_or_default()).await);
+    let feature = |item| {
+        if has_shapes {
+            Feature::of_shape(item, with_values).cut_if(is_cut)
+        } else {
+            Feature::of_position(item)
+        }
+    };
+    let mut response = match is_geojson {
+        true => response::ok(&FeatureCollection::of(PlacePage::of(&found), feature, |next| {
+            request.page_url(next)
+        })),
+        false => response::ok(&PlacePage::of(&found)),
+    };
+    let headers = response.headers_mut();
+    if is_geojson {
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(GEOJSON));
+    }
+    let complete = if found.is_complete { "true" } else { "false" };
+    headers.insert(COMPLETE, HeaderValue::from_static(complete));
+    request.set_world(headers);
+    headers.insert(header::VARY, HeaderValue::from_static("Accept"));
+    Ok(response)
+}
