@@ -6,15 +6,18 @@ use clap::{Parser, Subcommand};
 use tokio::runtime::Builder;
 
 use super::{
-    actors, adopt,
     args::{ConnectionArgs, ShowArgs},
-    balance, bench,
+    bench,
     client::ApiClient,
-    configuration, cwd, debug, delete, dev, edits,
+    cwd, dev,
     error::CliError,
-    files, get, groups, history, init, leave, list, location, log_level, lost, manual, move_to,
-    nearby, node_address, output, put, recover, remove, repair, reset, runtime, security, snapshot,
-    start, status, trace, transaction, trigger, watch, world,
+    files, history, manual, nearby, output, runtime, security, snapshot, trigger, watch,
+};
+use crate::{
+    client::node_address,
+    network::{adopt, balance, groups, init, leave, recover, remove, repair, world},
+    node::{actors, configuration, debug, log_level, reset, start, status, trace},
+    objects::{delete, edits, get, list, location, lost, move_to, put, transaction},
 };
 
 /// A geo-spatial peer-to-peer object store.
@@ -112,8 +115,8 @@ commands! {
         #[command(after_help = move_to::MOVE_HELP)]
         Move(move_to::MoveArgs) => print(move_to::move_to, connection),
         /// Report that an object's device is alive, without a position
-        #[command(after_help = super::heartbeat::HEARTBEAT_HELP)]
-        Heartbeat(super::heartbeat::HeartbeatArgs) => print(super::heartbeat::heartbeat, connection),
+        #[command(after_help = crate::objects::heartbeat::HEARTBEAT_HELP)]
+        Heartbeat(crate::objects::heartbeat::HeartbeatArgs) => print(crate::objects::heartbeat::heartbeat, connection),
         /// List the objects near a point, nearest first
         #[command(after_help = nearby::args::NEARBY_HELP)]
         Nearby(nearby::args::NearbyArgs) => print(nearby::nearby, spatial.connection),

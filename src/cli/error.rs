@@ -7,11 +7,10 @@ use http::StatusCode;
 use super::{
     bench::{BenchError, RestBase},
     client::CliRefusal,
-    credentials::CredentialError,
     files::FileError,
-    format::one_line,
     security::SecurityCommandError,
 };
+use crate::{client::credentials::CredentialError, output::format::one_line};
 use nomad_config::ConfigErrors;
 use nomad_core::model::trace::TraceId;
 

@@ -4,65 +4,25 @@
 //! Invariants: a closed standard output never causes a panic; each error has its exit code in
 //! `error.rs`; a command prints only its result on standard output.
 
-mod actors;
-mod adopt;
-mod adoption_report;
-mod area_file;
 mod args;
-mod balance;
 pub mod bench;
 mod client;
 mod commands;
-mod configuration;
-mod connector;
-mod credentials;
-mod debug;
-mod delete;
 mod dev;
-mod edits;
 mod error;
 mod files;
-mod filter;
-mod format;
-mod get;
-mod groups;
-mod heartbeat;
 mod help;
 mod history;
-mod init;
-mod leave;
-mod list;
-mod location;
-mod log_level;
-mod lost;
 mod manual;
-mod move_to;
 mod nearby;
-mod node_address;
+mod network;
+mod node;
 mod objects;
 mod output;
-mod point;
-mod progress;
-mod put;
-mod recover;
-mod remove;
-mod repair;
-mod reset;
 mod security;
-mod selection;
-mod signals;
 mod snapshot;
-mod start;
-mod stateful_set;
-mod status;
-mod systemd;
-mod trace;
-mod transaction;
-mod transaction_operation;
 mod trigger;
-mod trigger_event;
 mod watch;
-mod world;
 
 use std::{
     io::{Write as _, stderr},
@@ -72,11 +32,11 @@ use std::{
 use clap::FromArgMatches as _;
 use tokio::runtime::{Builder, Runtime};
 
-use self::{commands::Cli, error::CliError};
-pub use self::{
+pub use self::client::{
     connector::Connector,
     credentials::{CredentialError, Credentials},
 };
+use self::{commands::Cli, error::CliError};
 pub use nomad_client::transport::ClientStream;
 use nomad_config::redact;
 

@@ -6,9 +6,11 @@ use super::*;
 use crate::{
     commands::{Cli, Command},
     help,
-    put::PutArgs,
-    start::RoleArg,
-    trace::args::{TraceCommand, TraceFilter},
+    node::{
+        start::RoleArg,
+        trace::args::{TraceCommand, TraceFilter},
+    },
+    objects::put::PutArgs,
 };
 
 fn parse(line: &[&str]) -> Result<Command, String> {

@@ -7,10 +7,8 @@ use super::{BenchArgs, OutputFormat, workload::is_bench_key};
 use crate::{
     client::{ApiClient, CliRefusal, CliRequest},
     error::CliError,
-    format::pluralize,
-    list::Scope,
-    objects::pretty,
-    progress::Progress,
+    objects::{list::Scope, pretty},
+    output::{format::pluralize, progress::Progress},
     snapshot::send_with_retry,
 };
 use nomad_client::wire::{BatchResults, ObjectPage};

@@ -13,7 +13,7 @@ use super::{
     report::{LatencyKind, LatencyReport, OpReport},
     run_until,
 };
-use crate::format::pluralize;
+use crate::output::format::pluralize;
 
 /// Runs the load that `args` describe and writes the report to `out`. `find` supplies the address
 /// if the flags name none (see [`BenchArgs::plan`]). If `stop` completes (Ctrl-C), the report

@@ -9,11 +9,11 @@ use crate::{
     Connector,
     args::ConnectionArgs,
     bench::{self, BenchArgs, BenchProtocol, Scheme, grpc},
-    client::ApiClient,
-    credentials::CredentialArgs,
+    client::{ApiClient, credentials::CredentialArgs, node_address},
     cwd,
     error::CliError,
-    node_address, output, runtime, status,
+    node::status,
+    output, runtime,
 };
 use nomad_client::operator::Status;
 

@@ -5,7 +5,7 @@ use std::io;
 use super::{client::error_chain, plan_error::PlanError};
 use crate::{
     CredentialError,
-    connector::{handshake_hint, tls_problem},
+    client::connector::{handshake_hint, tls_problem},
 };
 
 /// A load run failed to start or to finish.

@@ -18,7 +18,7 @@ use super::{
     target::StorageAddress,
     workload::BenchOperation,
 };
-use crate::{Connector, credentials::Credentials};
+use crate::{Connector, client::credentials::Credentials};
 use nomad_proto::{
     groupstorage::{
         DeleteObjectRequest, GetObjectRequest, PutObjectRequest, UpdateObjectRequest,

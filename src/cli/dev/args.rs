@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::configuration::ConfigFile;
+use crate::node::configuration::ConfigFile;
 
 pub(crate) const DEV_HELP: &str = "\
 Examples:

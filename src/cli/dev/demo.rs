@@ -24,7 +24,7 @@ use super::{
     region::Region,
     vans::{self, Van},
 };
-use crate::format::print_status;
+use crate::output::format::print_status;
 use nomad_api::{
     demo::{Demo, DemoFile, DemoNode, DemoState, GROUP_SIZE, Game},
     phone::Phone,

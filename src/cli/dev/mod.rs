@@ -25,15 +25,11 @@ use std::{
 use futures::future::{join_all, select_all};
 
 use self::{args::DevArgs, demo::DemoRunner, node::DevNode, region::Region};
-use super::{
-    configuration::load_config,
-    error::CliError,
-    format::{self, print_status},
-    node_address::DevLink,
-    output,
-    security::SecurityCommandError,
-    signals::Signals,
-    start,
+use super::{error::CliError, output, security::SecurityCommandError};
+use crate::{
+    client::node_address::DevLink,
+    node::{configuration::load_config, signals::Signals, start},
+    output::format::{self, print_status},
 };
 use nomad_config::{Config, Loaded, Origin, PortsConfig, Position};
 use nomad_core::world::{Geometry, World};

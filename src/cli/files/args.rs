@@ -7,10 +7,7 @@ use encoding_rs::Encoding;
 use jiff::tz::TimeZone;
 
 use super::{Format, InputFormat, cell::DecimalMark, times};
-use crate::{
-    area_file::LongSides,
-    args::{ConnectionArgs, storage_mode},
-};
+use crate::args::{ConnectionArgs, area_file::LongSides, storage_mode};
 use nomad_core::group::StorageMode;
 
 pub(crate) const IMPORT_HELP: &str = "\
@@ -181,9 +178,9 @@ pub(crate) struct ExportArgs {
     #[arg(long)]
     pub(super) prefix: Option<String>,
     #[command(flatten)]
-    pub(super) condition: crate::filter::WhereArgs,
+    pub(super) condition: crate::args::filter::WhereArgs,
     #[command(flatten)]
-    pub(super) history: crate::list::HistoryArgs,
+    pub(super) history: crate::objects::list::HistoryArgs,
     #[command(flatten)]
     pub(super) write: WriteOptions,
     /// Add the column nomad:positionTime, with the time of each position

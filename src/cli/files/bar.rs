@@ -7,7 +7,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::{bench::clock::now, progress::Progress};
+use crate::{bench::clock::now, output::progress::Progress};
 
 const INTERVAL: Duration = Duration::from_millis(100);
 const WIDTH: usize = 24;

@@ -13,7 +13,7 @@ use super::{
     roles::Role,
     text::Text,
 };
-use crate::format::pluralize;
+use crate::output::format::pluralize;
 
 /// The number of line ends in the sample; CRLF counts twice.
 const SAMPLE_LINES: usize = 400;

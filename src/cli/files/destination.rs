@@ -10,7 +10,10 @@ use std::{
 use flate2::{Compression, write::GzEncoder};
 
 use super::{FileError, is_gzip_name};
-use crate::{error::CliError, format::print_status, output::FileMark};
+use crate::{
+    error::CliError,
+    output::{FileMark, format::print_status},
+};
 
 /// Returns `None` if the argument stands for standard output.
 pub(crate) fn file(argument: Option<&Path>) -> Option<&Path> {

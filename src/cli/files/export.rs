@@ -18,8 +18,8 @@ use super::{
 use crate::{
     client::ApiClient,
     error::CliError,
-    format::{pluralize, print_status},
-    list::{ObjectsPage, Scope, count_segments, mention_segments},
+    objects::list::{ObjectsPage, Scope, count_segments, mention_segments},
+    output::format::{pluralize, print_status},
     snapshot::{
         self, ListedObject, READS_MAX, SavedObject,
         listing::{list, split},

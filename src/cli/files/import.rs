@@ -24,8 +24,8 @@ use super::{
     tracks::history::Histories,
 };
 use crate::{
-    client::ApiClient, commands::find_client, error::CliError, format::print_status, runtime,
-    world::WorldJson,
+    client::ApiClient, commands::find_client, error::CliError, network::world::WorldJson,
+    output::format::print_status, runtime,
 };
 
 /// How often the progress of sorting is examined.

@@ -46,7 +46,7 @@ pub(super) use self::{
     import::import,
     times::zone as time_zone,
 };
-use super::format::pluralize;
+use crate::output::format::pluralize;
 use nomad_core::model::truncate::truncate;
 
 /// Maximum size of a row: the largest object in base64, plus its metadata.

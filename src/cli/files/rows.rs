@@ -17,7 +17,7 @@ use super::{
     reader::Reader,
     record::{Findings, GEOJSON, JSON, Parsed, Record},
 };
-use crate::format::{one_line, pluralize};
+use crate::output::format::{one_line, pluralize};
 use nomad_core::{
     model::object::ObjectId,
     world::{Area, Geometry},

@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use super::FileError;
 use crate::{
     error::CliError,
-    format::{one_line, pluralize, print_status},
-    output,
+    output::{
+        self,
+        format::{one_line, pluralize, print_status},
+    },
 };
 use nomad_core::model::truncate::truncate;
 

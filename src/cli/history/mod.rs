@@ -23,11 +23,15 @@ use super::{
     client::{ApiClient, CliRequest, encode},
     commands::{run_and_print, with_client},
     error::CliError,
-    format::{self, columns, one_line, pluralize, print_status},
     output,
-    progress::Progress,
     snapshot::send_with_retry,
-    world::WorldJson,
+};
+use crate::{
+    network::world::WorldJson,
+    output::{
+        format::{self, columns, one_line, pluralize, print_status},
+        progress::Progress,
+    },
 };
 use nomad_client::operator::{HistoryErasure, HistoryPage, HistoryRule, HistoryRuleList};
 use nomad_core::world::Geometry;

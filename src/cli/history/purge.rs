@@ -10,8 +10,10 @@ use super::{PATH, rules_request};
 use crate::{
     client::{ApiClient, CliRequest},
     error::CliError,
-    format::{one_line, pluralize},
-    progress::{Progress, Waiting},
+    output::{
+        format::{one_line, pluralize},
+        progress::{Progress, Waiting},
+    },
     snapshot::send_with_retry,
 };
 use nomad_client::operator::HistoryRuleList;

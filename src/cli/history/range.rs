@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::{Timestamp, civil::Date, tz::TimeZone};
 
-use crate::{args::duration, error::CliError, format};
+use crate::{args::duration, error::CliError, output::format};
 use nomad_core::model::{date_time::parse_unix_ms, time::UnixMs};
 use nomad_ports::{Clock as _, SystemClock};
 

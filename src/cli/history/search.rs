@@ -15,9 +15,9 @@ use crate::{
     client::{ApiClient, CliRequest},
     error::CliError,
     files::time_zone,
-    format::{one_line, print_status},
+    network::world::WorldJson,
+    output::format::{one_line, print_status},
     snapshot::send_with_retry,
-    world::WorldJson,
 };
 use nomad_core::history::search::ITEMS_MAX;
 

@@ -10,8 +10,10 @@ use super::range::local_time;
 use crate::{
     error::CliError,
     files::csv_text,
-    format::{columns, one_line, print_status},
-    output,
+    output::{
+        self,
+        format::{columns, one_line, print_status},
+    },
 };
 use nomad_core::world::Geometry;
 

@@ -6,7 +6,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::ValueEnum;
 use serde_json::json;
 
-use crate::{error::CliError, files::csv_text, format};
+use crate::{error::CliError, files::csv_text, output::format};
 use nomad_api::track_feature;
 use nomad_client::operator::HistoryPosition;
 use nomad_core::{

@@ -8,10 +8,12 @@ use clap::{
 };
 
 use crate::{
-    args::{ConnectionArgs, duration},
+    args::{
+        ConnectionArgs, duration,
+        filter::{OrderArgs, WhereArgs},
+        point::{LonLatArgs, PointArg},
+    },
     client::CliRequest,
-    filter::{OrderArgs, WhereArgs},
-    point::{LonLatArgs, PointArg},
 };
 use nomad_core::group::RetrievalMode;
 
@@ -166,7 +168,7 @@ pub(crate) struct AreaArgs {
     pub geojson: Option<PathBuf>,
     /// On Earth, how a side of that GeoJSON runs that spans more than 180 degrees [default: across]
     #[arg(long, value_enum, conflicts_with_all = ["bbox", "polygon", "geofence"])]
-    pub long_sides: Option<crate::area_file::LongSides>,
+    pub long_sides: Option<crate::args::area_file::LongSides>,
     /// The object whose value is such GeoJSON
     #[arg(long, value_name = "ID", group = "area", value_parser = NonEmptyStringValueParser::new())]
     pub geofence: Option<String>,

@@ -10,11 +10,13 @@ use serde_json::{Value, json};
 
 use self::args::{AreaArgs, IntersectsArgs, NearbyArgs, SpatialArgs, SpatialOutput, WithinArgs};
 use super::{
-    area_file,
     client::{ApiClient, CliRequest},
     error::CliError,
-    format::{one_line, pluralize, print_status},
     objects::{MODE, pretty},
+};
+use crate::{
+    args::area_file,
+    output::format::{one_line, pluralize, print_status},
 };
 use nomad_client::wire::{Base64, Hit, HitPage, Point};
 use nomad_core::world::Geometry;
@@ -178,7 +180,7 @@ async fn list(
         print_status(&format!("there are more than these {limit} objects; --limit N shows more"));
     }
     if !is_complete {
-        print_status(if is_ordered { crate::filter::INCOMPLETE_ORDER } else { INCOMPLETE });
+        print_status(if is_ordered { crate::args::filter::INCOMPLETE_ORDER } else { INCOMPLETE });
     }
     Ok(match args.output {
         SpatialOutput::Json => pretty(&Value::Array(shown)),

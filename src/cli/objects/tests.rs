@@ -10,15 +10,17 @@ use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use tokio::{net::TcpListener, sync::Mutex, task::JoinHandle};
 
-use super::*;
+use super::{
+    delete::delete,
+    get::get,
+    move_to::move_to,
+    put::{put, update},
+    *,
+};
 use crate::{
     client::ApiClient,
     commands::{Cli, Command},
-    delete::delete,
-    get::get,
     help,
-    move_to::move_to,
-    put::{put, update},
 };
 
 /// Method and path, headers as `name: value`, and body.

@@ -17,8 +17,10 @@ pub(super) use self::{
     status::{summary, warning},
     token::TokenCommand,
 };
-use crate::credentials::{CredentialError, Secret, load_network_key};
-use crate::format::{one_line, print_status};
+use crate::{
+    client::credentials::{CredentialError, Secret, load_network_key},
+    output::format::{one_line, print_status},
+};
 use nomad_config::redact;
 use nomad_core::access::{Access, Grant, GrantError};
 use nomad_security::{NetworkKey, SecurityError, token::TokenError};
@@ -49,7 +51,7 @@ pub(super) enum SecurityCommandError {
     Credentials(#[from] CredentialError),
     #[error(transparent)]
     Key(#[from] SecurityError),
-    #[error("{}", crate::format::one_line(&.0.to_string()))]
+    #[error("{}", crate::output::format::one_line(&.0.to_string()))]
     Token(#[from] TokenError),
 }
 

@@ -16,8 +16,7 @@ use crate::{
     args::{ConnectionArgs, duration},
     commands::run_and_print,
     error::CliError,
-    format::one_line,
-    output,
+    output::{self, format::one_line},
 };
 use nomad_core::access::check_subject;
 use nomad_security::{NetworkKey, RotationStep};

@@ -8,8 +8,8 @@ use crate::{
     args::Output,
     client::{ApiClient, CliRequest},
     error::CliError,
-    format::{columns, one_line, pluralize, print_status, time},
     objects::pretty,
+    output::format::{columns, one_line, pluralize, print_status, time},
 };
 use nomad_client::operator::RevocationReceipt;
 

@@ -1,6 +1,6 @@
 //! The security section of `nomad status`.
 
-use crate::format::{pluralize, time};
+use crate::output::format::{pluralize, time};
 use nomad_client::operator::SecurityStatus;
 
 pub(crate) fn summary(status: &SecurityStatus) -> String {

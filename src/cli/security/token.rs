@@ -13,12 +13,11 @@ use serde_json::{Value, json};
 use super::{KeyArg, PermissionArgs, SecurityCommandError, files, revocation};
 use crate::{
     args::{ConnectionArgs, Output, ShowArgs, duration},
+    client::credentials::{Secret, load_network_key, read_token, variable},
     commands::run_and_print,
-    credentials::{Secret, load_network_key, read_token, variable},
     error::CliError,
-    format::one_line,
     objects::pretty,
-    output,
+    output::{self, format::one_line},
 };
 use nomad_security::token::{self, TokenContents, TokenError, TokenSpec, rfc3339};
 

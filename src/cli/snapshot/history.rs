@@ -16,8 +16,8 @@ use crate::{
     client::{ApiClient, CliRequest, encode},
     error::CliError,
     history::rule_request,
-    list::{ObjectsPage, Scope},
-    progress::Progress,
+    objects::list::{ObjectsPage, Scope},
+    output::progress::Progress,
 };
 use nomad_core::history::HistorySpec;
 

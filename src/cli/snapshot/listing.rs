@@ -9,7 +9,7 @@ use crate::{
     client::{ApiClient, CliRequest},
     error::CliError,
     files::batch::{BATCH_BYTES_MAX, BATCHES_MAX, Batches, OPERATIONS_MAX},
-    list::ObjectsPage,
+    objects::list::ObjectsPage,
 };
 use nomad_client::wire::GameObject;
 use nomad_core::group::StorageMode;

@@ -40,13 +40,17 @@ use super::{
     args::ConnectionArgs,
     client::{ApiClient, CliRequest, CliResponse, encode},
     error::CliError,
-    format::{pluralize, print_status},
-    list::{HistoryArgs, ObjectsPage, Scope},
     objects::{CREATION_TIME, MODE, POSITION, POSITION_DETAIL},
     output::FileMark,
-    progress::Progress,
-    status,
-    world::WorldJson,
+};
+use crate::{
+    network::world::WorldJson,
+    node::status,
+    objects::list::{HistoryArgs, ObjectsPage, Scope},
+    output::{
+        format::{pluralize, print_status},
+        progress::Progress,
+    },
 };
 use nomad_client::{operator::Status, transport::Retry};
 use nomad_core::{

@@ -8,7 +8,7 @@ use super::{
     DeletedSubject, FORMAT_IN_CHAIN, FORMAT_OF_OBJECTS, GZIP_MAGIC, SavedHistoryRule, SavedObject,
     SavedRevocation, SavedSegment, SavedTrigger, SnapshotLine,
 };
-use crate::{error::CliError, world::WorldJson};
+use crate::{error::CliError, network::world::WorldJson};
 use nomad_core::model::byte_order_mark;
 
 /// Maximum line length: the largest object in base64, plus its metadata.

@@ -30,11 +30,13 @@ use crate::{
     args::ConnectionArgs,
     client::{ApiClient, CliRequest, encode},
     error::CliError,
-    format::{one_line, pluralize, print_status},
+    network::world::WorldJson,
+    node::status,
     objects::{CREATION_TIME, MODE, POSITION, POSITION_DETAIL},
-    progress::Progress,
-    status,
-    world::WorldJson,
+    output::{
+        format::{one_line, pluralize, print_status},
+        progress::Progress,
+    },
 };
 use nomad_client::operator::Status;
 

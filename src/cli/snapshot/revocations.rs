@@ -8,7 +8,7 @@ use super::{Identity, send_with_retry, triggers::warn};
 use crate::{
     client::{ApiClient, CliRequest},
     error::CliError,
-    format::pluralize,
+    output::format::pluralize,
 };
 use nomad_core::revocation::RESTORED_MAX;
 

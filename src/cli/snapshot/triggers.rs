@@ -14,8 +14,10 @@ use crate::{
     bench::clock::now,
     client::{ApiClient, CliRequest, encode},
     error::CliError,
-    format::{one_line, pluralize, print_status},
-    progress::Waiting,
+    output::{
+        format::{one_line, pluralize, print_status},
+        progress::Waiting,
+    },
     trigger,
 };
 use nomad_client::{operator::Trigger, transport::Retry};

@@ -5,8 +5,11 @@ use std::{path::PathBuf, time::Duration};
 use clap::{ArgGroup, Args, builder::NonEmptyStringValueParser};
 
 use crate::{
-    area_file::{LongSides, post_geojson, read_polygon},
-    args::{ConnectionArgs, Output, duration},
+    args::{
+        ConnectionArgs, Output,
+        area_file::{LongSides, post_geojson, read_polygon},
+        duration,
+    },
     client::CliRequest,
     error::CliError,
 };
@@ -105,7 +108,7 @@ pub(crate) struct WatchArgs {
     dwell: Option<Duration>,
 
     #[command(flatten)]
-    condition: crate::filter::WhereArgs,
+    condition: crate::args::filter::WhereArgs,
     /// Continue an earlier watch with the same selection, at any node
     #[arg(long, value_name = "TOKEN", allow_hyphen_values = true, value_parser = NonEmptyStringValueParser::new())]
     pub resume: Option<String>,

@@ -1,8 +1,8 @@
 //! The text form of an event.
 
 use crate::{
-    format::one_line,
     nearby::{distance_text, point_text, value_text},
+    output::format::one_line,
 };
 use nomad_client::wire::WatchEvent;
 use nomad_core::world::Geometry;

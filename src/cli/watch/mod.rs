@@ -12,13 +12,12 @@ use tokio::runtime::Builder;
 
 use self::{args::WatchArgs, sse::SseDecoder, transcript::Transcript};
 use super::{
-    client::CliRequest,
-    commands::find_client,
-    error::CliError,
-    format::{one_line, print_status},
-    nearby::geometry_of,
-    output, runtime,
-    signals::Signals,
+    client::CliRequest, commands::find_client, error::CliError, nearby::geometry_of, output,
+    runtime,
+};
+use crate::{
+    node::signals::Signals,
+    output::format::{one_line, print_status},
 };
 use nomad_client::transport::Backoff;
 use nomad_ports::{Clock as _, SystemClock};

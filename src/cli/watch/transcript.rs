@@ -5,7 +5,7 @@
 use super::{args::WatchArgs, event::line};
 use crate::{
     args::Output,
-    format::{one_line, print_status},
+    output::format::{one_line, print_status},
 };
 use nomad_client::wire::WatchEvent;
 use nomad_core::world::Geometry;

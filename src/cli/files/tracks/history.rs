@@ -18,7 +18,7 @@ use crate::{
     client::{ApiClient, CliRequest},
     error::CliError,
     files::{quoted, tally::Outcome},
-    format::{one_line, pluralize},
+    output::format::{one_line, pluralize},
     snapshot::send_with_retry,
 };
 use nomad_client::operator::{HistoryPage, HistoryPosition, HistoryRule, HistoryRuleList};

@@ -166,7 +166,7 @@ impl<R: Read> Xml<R> {
 
 /// The parser's messages quote the input.
 fn quoted_error(error: &quick_xml::Error) -> String {
-    crate::format::one_line(&nomad_core::model::truncate::truncate(&error.to_string(), 200))
+    crate::output::format::one_line(&nomad_core::model::truncate::truncate(&error.to_string(), 200))
 }
 
 fn attributes(start: &BytesStart<'_>) -> Result<Attributes, quick_xml::Error> {

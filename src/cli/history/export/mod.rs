@@ -25,9 +25,9 @@ use crate::{
     client::ApiClient,
     error::CliError,
     files::{Bar, destination},
-    format::{one_line, pluralize, print_status},
+    network::world::WorldJson,
+    output::format::{one_line, pluralize, print_status},
     snapshot::send_with_retry,
-    world::WorldJson,
 };
 use nomad_client::operator::HistoryRuleList;
 use nomad_core::world::Geometry;

@@ -7,12 +7,12 @@ use crate::{
     client::{ApiClient, CliRequest},
     error::CliError,
     files::Bar,
-    format::{one_line, print_status},
     history::{
         PATH,
         range::{DAY_MS, RANGE_MS_MAX, Range},
         search::{Pages, between},
     },
+    output::format::{one_line, print_status},
     snapshot::send_with_retry,
 };
 use nomad_client::operator::{HistoryPage, HistoryPosition};

@@ -16,9 +16,11 @@ use super::{
 use crate::{
     client::ApiClient,
     error::CliError,
-    format::{pluralize, print_status},
-    list::{ObjectsPage, Scope},
-    progress::Progress,
+    objects::list::{ObjectsPage, Scope},
+    output::{
+        format::{pluralize, print_status},
+        progress::Progress,
+    },
     snapshot::{
         Contents,
         history::SavedHistory,

@@ -1,0 +1,68 @@
+//! `nomad init`: lets a node start a new network, and waits until it has a group.
+
+use std::time::Duration;
+
+use clap::Args;
+use http::Method;
+
+use super::{leave::POLL_INTERVAL, world::WorldJson};
+use crate::{
+    args::{ConnectionArgs, duration},
+    bench::clock::now,
+    client::{ApiClient, CliRequest},
+    error::CliError,
+    node::status::status_request,
+    output::{format::one_line, progress::Waiting},
+};
+use nomad_client::operator::Status;
+
+pub(crate) const INIT_HELP: &str = "\
+Examples:
+  nomad init
+  nomad init --url http://10.0.0.1:8080 --within 5m
+
+With node.preset: production, group.quorumLossGrace: never or bootstrap.requireInit, a node that reaches no group
+waits: it may only be cut off from its network. Run this once, against one node, when you set a network up. The other nodes then join.
+The command changes nothing if the node has a group or finds one. Do not run it at every start.";
+
+/// `nomad init`.
+#[derive(Debug, Args)]
+pub(crate) struct InitArgs {
+    /// Maximum time to wait until the node responds and has a group
+    #[arg(long, default_value = "2m", value_parser = duration, value_name = "DURATION")]
+    within: Duration,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
+
+pub(crate) async fn run(client: &ApiClient, args: &InitArgs) -> Result<Vec<u8>, CliError> {
+    let (deadline, mut progress) = (now() + args.within, Waiting::new());
+    loop {
+        let reason = match attempt(client).await {
+            Ok(Status { group: Some(group), world, .. }) => {
+                let (group, world) = (one_line(&group), WorldJson::from(&world));
+                return Ok(format!("the node is in {group}; the world is {world}\n").into_bytes());
+            }
+            Ok(Status { reason, .. }) => one_line(&reason.unwrap_or_default()),
+            Err(error) if now() < deadline && (error.is_unreachable() || error.is_transient()) => {
+                error.to_string()
+            }
+            Err(error) => return Err(error),
+        };
+        if now() >= deadline {
+            return Err(CliError::NotFinished {
+                what: "the search for a group",
+                within: args.within,
+                reason,
+            });
+        }
+        progress.show(reason);
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Repeats the permission, which a restart of the node cancels.
+async fn attempt(client: &ApiClient) -> Result<Status, CliError> {
+    client.send(CliRequest::new(Method::POST, "/nomad/v1/init", "start a network")).await?;
+    client.send(status_request()).await?.json()
+}
