@@ -20,7 +20,7 @@ def blocks(page, language):
 
 
 def test_tutorial_game_goes_on_when_its_node_is_killed(group, monkeypatch):
-    [game], [expected] = (blocks("docs/use/tutorial.md", it) for it in ["python", "text"])
+    [game], [expected] = (blocks("docs/use/game.md", it) for it in ["python", "text"])
     assert len(game.splitlines()) <= 60
     printed = []
 
