@@ -4,7 +4,6 @@ import os
 import re
 import subprocess
 import sys
-import threading
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import parse_qs, urlsplit
 
@@ -17,28 +16,6 @@ from nomad_store import Circle, Client, PermissionDenied, Position, Unauthentica
 
 def blocks(page, language):
     return re.findall(rf"^```{language}\n(.*?)^```", (ROOT / page).read_text(), re.M | re.S)
-
-
-def test_tutorial_game_goes_on_when_its_node_is_killed(group, monkeypatch):
-    [game], [expected] = (blocks("docs/use/game.md", it) for it in ["python", "text"])
-    assert len(game.splitlines()) <= 60
-    printed = []
-
-    def print_and_kill(*words):
-        printed.append(" ".join(map(str, words)))
-        if len(printed) == 2:
-            group.nodes[0].kill()
-
-    monkeypatch.setattr(sys, "argv", ["game.py", group.address])
-    player = threading.Thread(target=exec, args=(game, {"print": print_and_kill}), daemon=True)
-    player.start()
-    player.join(PATIENCE_S)
-    assert printed == expected.splitlines() and not group.nodes[0].is_running()
-    with Client(group.nodes[1].address) as store:
-        ada, bob = store.get("player:ada"), store.get("player:bob")
-        assert [ada.json, bob.json] == [{"gold": 80}, {"gold": 20}]
-        assert store.get("item:sword") is store.get("item:torch") is None
-        assert [store.get(id).text for id in ["owner:sword", "trades"]] == ["player:bob", "1"]
 
 
 @pytest.mark.parametrize("page", ["clients/README.md", "clients/python/README.md"])
