@@ -29,7 +29,7 @@ use nomad_core::{
     },
     network::table::NetworkTable,
     read::listing::ListingQuery,
-    register::intent::Intent,
+    register::state::intent::Intent,
     trigger::Tracking,
 };
 use nomad_network::link::Frames;

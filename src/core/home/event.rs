@@ -18,7 +18,7 @@ use crate::{
     network::{NetworkFaults, TableVersion, table::NetworkTable},
     register::{
         OpId, RegisterOp, RegisterOutcome, Value,
-        ownership_state::{Ownership, OwnershipState},
+        state::ownership::{Ownership, OwnershipState},
     },
     state_machine::Ticket,
     trigger::Tracking,

@@ -24,7 +24,7 @@ use crate::{
     register::{
         GroupVersionVector, History, IDEMPOTENCY_RECORDS_MAX, IdempotencyRecord, RecordedEffect,
         RegisterOp, RegisterOutcome, ReplacedWrites, SalvagedValue, Value, WriteLog,
-        intent::TransactionStep,
+        state::intent::TransactionStep,
     },
     trigger::{EVENTS_MAX, Tracking, TriggerStep, samples::PENDING_MAX},
     world::Position,

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{
     RegisterOutcome, Registers, StepContext, Timer,
     placement::is_acked_for_all,
-    round::{Round, RoundPhase, RoundTask},
+    proposer::round::{Round, RoundPhase, RoundTask},
 };
 use crate::model::{node_id::NodeId, object::ObjectId, time::MonotonicUs};
 

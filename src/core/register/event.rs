@@ -9,7 +9,7 @@ use super::{
     Ballot, Declined, Ownership, OwnershipChange, OwnershipState, Register, RegisterChange,
     RegisterMessage, ReplacedWrites, SalvagedValue, ShardState, Value,
     error::HistoryFull,
-    intent::{LockedObject, StepOutcome, TransactionStep},
+    state::intent::{LockedObject, StepOutcome, TransactionStep},
 };
 use crate::{
     group::table::Configuration,

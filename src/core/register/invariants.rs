@@ -5,7 +5,7 @@
 use super::{
     Ballot, Register, RegisterEffect, RegisterFaults, Registers, ShardState, Value,
     placement::ReplicaMask,
-    round::{Round, RoundTask},
+    proposer::round::{Round, RoundTask},
 };
 use crate::model::object::ObjectId;
 

@@ -6,7 +6,7 @@ use strum::IntoStaticStr;
 
 use super::{
     Ballot, BulkEntry, BulkState, History, Ownership, PositionDelta, Value, ValueDelta,
-    intent::LockedObject,
+    state::intent::LockedObject,
 };
 use crate::{
     model::{GroupName, object::ObjectId, time::UnixMs},

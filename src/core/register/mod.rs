@@ -38,93 +38,62 @@
 #![doc = include_str!("protocol.md")]
 
 mod acceptor;
-pub mod ballot;
-mod bulk_copy;
-mod change_function;
-mod combined_round;
-mod counters;
+pub mod change_function;
 mod cursor;
+mod delta;
 mod eligibility;
 pub mod error;
 pub mod event;
-mod feed;
-pub mod history;
-pub mod intent;
 mod invariants;
-mod last_written;
-mod learner;
-mod merge;
 pub mod message;
-pub mod moves;
 mod options;
-mod own_record;
-mod ownership;
-pub mod ownership_state;
-mod pending_ops;
-mod pending_writes;
 pub mod placement;
-mod position_delta;
-mod promises;
-mod proposal_choice;
 mod proposer;
-mod quorum_read;
 mod reconfiguration;
-mod refused_values;
-mod rescan;
-mod round;
-mod salvage;
 mod shard;
-mod sole_replica;
 pub mod state;
 pub mod status;
-mod store_refusal;
 #[cfg(test)]
 mod test_status;
-mod thrifty;
-mod tracker;
-mod transaction_step;
-mod value_delta;
-pub mod version_vector;
-mod write_log;
 
-pub use ballot::Ballot;
-pub use bulk_copy::{BulkEntry, BulkState};
+pub use change_function::salvage::CarriedState;
 pub use cursor::RegisterCursor;
+pub use delta::position::PositionDelta;
+pub use delta::value::ValueDelta;
 pub use event::{
     OpId, RegisterEffect, RegisterEnv, RegisterEvent, RegisterOp, RegisterOutcome, RegisterWrites,
 };
-pub use feed::{ChangeKind, PriorState, RegisterChange};
-pub(crate) use history::IDEMPOTENCY_RECORDS_MAX;
-pub use history::{Contents, History, IdempotencyRecord, RecordedEffect};
 pub use message::{Declined, PaxosMessage, RegisterMessage};
 pub use options::{RegisterFaults, RegisterOptions, ShardOwner};
-pub use ownership_state::{
-    Adopted, Ownership, OwnershipChange, OwnershipPhase, OwnershipState, TransferReceipt,
-};
 pub use placement::{
     RegisterFate, ReplicaMask, ReplicaSet, fate, is_forced, is_replica, is_rescanned, replicas,
     rescan_order,
 };
-pub use position_delta::PositionDelta;
-pub use salvage::CarriedState;
+pub use proposer::feed::{ChangeKind, PriorState, RegisterChange};
+pub use reconfiguration::bulk_copy::{BulkEntry, BulkState};
+pub use state::ballot::Ballot;
+pub(crate) use state::history::IDEMPOTENCY_RECORDS_MAX;
+pub use state::history::{Contents, History, IdempotencyRecord, RecordedEffect};
+pub use state::ownership::{
+    Adopted, Ownership, OwnershipChange, OwnershipPhase, OwnershipState, TransferReceipt,
+};
+pub(crate) use state::version_vector::SalvageOutcome;
+pub use state::version_vector::{GroupVersionVector, SalvagedValue};
+pub use state::write_log::{PutRange, ReplacedWrites, WriteLog};
 pub use state::{Register, ShardState, Tombstone, Value};
 pub use status::ShardStats;
-pub use value_delta::ValueDelta;
-pub(crate) use version_vector::SalvageOutcome;
-pub use version_vector::{GroupVersionVector, SalvagedValue};
-pub use write_log::{PutRange, ReplacedWrites, WriteLog};
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use counters::ReservedCounters;
+use acceptor::{pending_writes::PendingWrites, promises::Promises};
 use eligibility::{BootAcks, Lease};
-use last_written::LastWritten;
-use own_record::UnconfirmedProposals;
-use pending_writes::PendingWrites;
-use promises::Promises;
-use reconfiguration::Reconfiguration;
-use rescan::ShardRescan;
-use round::{ObjectQueue, PendingOp};
+use proposer::{
+    counters::ReservedCounters,
+    last_written::LastWritten,
+    own_record::UnconfirmedProposals,
+    round::{ObjectQueue, PendingOp},
+};
+use reconfiguration::{Reconfiguration, rescan::ShardRescan};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
@@ -167,13 +136,13 @@ pub struct Registers {
     timers: BTreeSet<(MonotonicUs, Timer)>,
     unconfirmed: UnconfirmedProposals,
     last_written: LastWritten,
-    refused_values: BTreeMap<ObjectId, refused_values::RefusedValue>,
+    refused_values: BTreeMap<ObjectId, acceptor::refused_values::RefusedValue>,
     /// Members whose stores recently refused a write, and when each entry expires.
     unwritable: BTreeMap<NodeId, MonotonicUs>,
     /// Until when the last successful round allows combined ones (rule 26).
     combine_until: MonotonicUs,
-    thrifty_reads: thrifty::ThriftyQuorum,
-    thrifty_prepares: thrifty::ThriftyQuorum,
+    thrifty_reads: proposer::thrifty::ThriftyQuorum,
+    thrifty_prepares: proposer::thrifty::ThriftyQuorum,
     counts: ShardStats,
     /// Random seed of this step.
     entropy: u64,

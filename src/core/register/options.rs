@@ -1,6 +1,6 @@
 //! Options of a register shard: owner, limits, timing and fault flags.
 
-use super::intent::TransactionFaults;
+use super::state::intent::TransactionFaults;
 use crate::{
     model::{GroupName, node_id::NodeId, wire::CommonVersion},
     trigger::TriggerFaults,

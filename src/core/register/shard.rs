@@ -9,15 +9,19 @@ use super::{
     Ballot, Now, OpId, OwnershipChange, PaxosMessage, RegisterEffect, RegisterEnv, RegisterEvent,
     RegisterMessage, RegisterOp, RegisterOptions, RegisterOutcome, Registers, ReplacedWrites,
     ReplicaMask, ShardOwner, ShardState, ShardStats, StepContext, Ticket, Timer, Value,
-    counters::ReservedCounters,
+    acceptor::{
+        pending_writes::{OnDurable, PendingWrites},
+        promises::Promises,
+    },
     eligibility::{BootAcks, Lease},
-    last_written::LastWritten,
-    own_record::UnconfirmedProposals,
-    pending_writes::{OnDurable, PendingWrites},
     placement::is_participant,
-    promises::Promises,
+    proposer::{
+        counters::ReservedCounters,
+        last_written::LastWritten,
+        own_record::UnconfirmedProposals,
+        round::{PendingOp, QueuedTask, RoundTask},
+    },
     reconfiguration::Reconfiguration,
-    round::{PendingOp, QueuedTask, RoundTask},
 };
 use crate::{
     model::{

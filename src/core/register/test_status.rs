@@ -37,7 +37,10 @@ impl Registers {
             queries: self.queues.values().filter(|queue| queue.query.is_some()).count(),
             in_flight: self.pending_ops.len(),
             dirty: self.pending_writes.dirty().0,
-            rescan_left: self.rescan.as_ref().map(super::rescan::ShardRescan::remaining),
+            rescan_left: self
+                .rescan
+                .as_ref()
+                .map(super::reconfiguration::rescan::ShardRescan::remaining),
             is_eligible: self.is_eligible_for_all(),
             counts: self.counts,
         }

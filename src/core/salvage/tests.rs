@@ -23,7 +23,7 @@ use crate::{
     read::conflict::ConflictCause::{Merged, Outdated, RolledBack},
     register::{
         Ballot, GroupVersionVector, Register, ShardState, Tombstone,
-        intent::{Intent, Priority, TransactionId},
+        state::intent::{Intent, Priority, TransactionId},
     },
 };
 

@@ -21,4 +21,4 @@ pub use self::{
         TransactionOptions, TransactionStats, WaitOutcome,
     },
 };
-pub use crate::register::intent::*;
+pub use crate::register::state::intent::*;

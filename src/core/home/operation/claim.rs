@@ -13,7 +13,7 @@ use crate::{
         holder_message::HomeClaim,
     },
     model::{change::Change, object::ObjectId},
-    register::{RegisterOp, RegisterOutcome, Value, intent::TransactionStep},
+    register::{RegisterOp, RegisterOutcome, Value, state::intent::TransactionStep},
 };
 
 /// Number of attempts to find a group that creates an object for this one.

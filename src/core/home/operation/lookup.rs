@@ -23,7 +23,7 @@ use crate::{
     model::{change::WriteRefusal, hlc},
     register::{
         RegisterOp, RegisterOutcome, Tombstone, Value,
-        intent::{OperationRefusal, RefusalCause, StepOutcome, TransactionStep},
+        state::intent::{OperationRefusal, RefusalCause, StepOutcome, TransactionStep},
     },
 };
 

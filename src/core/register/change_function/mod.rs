@@ -1,0 +1,494 @@
+//! The CASPaxos change function: applies a task to the value that phase 1 found.
+
+pub(super) mod merge;
+pub mod moves;
+pub(super) mod ownership;
+pub(super) mod salvage;
+pub(super) mod tracker;
+pub(super) mod transaction_step;
+
+use self::{moves::MoveTarget, tracker::Tracker};
+use super::{
+    GroupVersionVector, History, IdempotencyRecord, OpId, Ownership, RecordedEffect,
+    RegisterOutcome, Registers, StepContext, Tombstone, Value, WriteLog,
+    proposer::round::{Outcomes, PendingOp, RoundTask},
+    state::intent::Intent,
+};
+use crate::trigger::samples::{SampleFormat, Segment};
+use crate::{
+    model::{
+        change::{Change, WriteDecision, WriteRefusal, Written},
+        hlc::{self, Skew},
+        object::{ObjectId, Version},
+        time::UnixMs,
+        trace::IdempotencyKey,
+        wire::Feature,
+    },
+    trigger::Tracking,
+};
+
+/// The clocks used to evaluate a task.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct TaskTime {
+    /// The clock for new versions.
+    pub now: UnixMs,
+    pub skew: Skew,
+    /// The clock for expiry: the earliest among the replicas that promised (rule 21).
+    pub earliest: UnixMs,
+}
+
+impl TaskTime {
+    /// Uses only this node's clock.
+    pub fn local(step: StepContext<'_>) -> Self {
+        Self { now: step.now.wall, skew: step.now.skew, earliest: step.now.wall }
+    }
+}
+
+/// The result of applying a task.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Evaluation {
+    /// The new value; `None` = unchanged.
+    pub value: Option<Value>,
+    /// The outcome of each operation, once the value is decided.
+    pub results: Outcomes,
+    /// Records for the operations that have an idempotency key.
+    pub idempotency_records: Vec<IdempotencyRecord>,
+    /// Version vector entries to merge into the history.
+    pub version_vector: GroupVersionVector,
+    /// The new ownership, if it changes.
+    pub ownership: Option<Ownership>,
+    /// The new intent, if it changes.
+    pub intent: Option<Option<Intent>>,
+    /// The new tracking, if it changes.
+    pub tracking: Option<Tracking>,
+    /// The new write log, if it may have changed.
+    pub writes: Option<WriteLog>,
+}
+
+impl Evaluation {
+    /// Returns an evaluation that only completes `op`.
+    pub fn no_change(op: OpId, ended: RegisterOutcome) -> Self {
+        Self { results: [(op, ended)].into(), ..Self::default() }
+    }
+
+    /// Records this evaluation in the history of the new value.
+    pub fn record_in(self, history: &mut History, value: &Value) {
+        history.add_idempotency_records(self.idempotency_records);
+        history.merge_version_vector(&self.version_vector);
+        history.record_change(value, self.ownership);
+        if let Some(intent) = self.intent {
+            history.set_intent(intent);
+        }
+        if let Some(tracking) = self.tracking {
+            history.set_tracking(tracking);
+        }
+        if let Some(writes) = self.writes {
+            history.set_writes(writes);
+        }
+    }
+
+    /// Returns the write log after the changes so far.
+    pub fn writes_mut(&mut self, history: &History) -> &mut WriteLog {
+        self.writes.get_or_insert_with(|| history.writes().clone())
+    }
+
+    /// Returns the outcome of a change whose idempotency key was seen before: the original outcome,
+    /// or a refusal if the request differs.
+    fn replayed_outcome(
+        &self,
+        key: IdempotencyKey,
+        change: &Change,
+        history: &History,
+    ) -> Option<RegisterOutcome> {
+        let here = self
+            .idempotency_records
+            .iter()
+            .find(|record| record.key.id_hash() == key.id_hash())
+            .copied();
+        let IdempotencyRecord { key: known, version, effect } =
+            here.or_else(|| history.find(key))?;
+        if known != key.digest {
+            let first = version.map(hlc::to_wall).unwrap_or_default();
+            return Some(RegisterOutcome::Refused(WriteRefusal::IdempotencyKeyReused { first }));
+        }
+        let outcome = effect.outcome(version.filter(|_| !change.is_delete()));
+        Some(match (change, outcome) {
+            (
+                Change::Moves(moves),
+                RegisterOutcome::Written { version: Some(version), created },
+            ) => RegisterOutcome::Moved(moves.replayed(Written::Stored { version, created })),
+            (_, outcome) => outcome,
+        })
+    }
+}
+
+impl Registers {
+    /// Applies a task. The caller has already replaced an expired object with its
+    /// [`expiry_tombstone`](Self::expiry_tombstone).
+    pub(super) fn evaluate(
+        &mut self,
+        (step, time): (StepContext<'_>, TaskTime),
+        id: &ObjectId,
+        task: &RoundTask,
+        (found, history): (&Value, &History),
+    ) -> Evaluation {
+        let format =
+            SampleFormat::newest_if(self.options.wire_version.supports(Feature::CompactHistory));
+        let mut tracker = Tracker::new((step, time), id, (found, history), format);
+        let mut evaluation = self.apply_task((time, &mut tracker), id, task, (found, history));
+        if let (RoundTask::Step(..) | RoundTask::Salvage(..), Some(mut value)) =
+            (task, evaluation.value.clone())
+        {
+            evaluation.writes_mut(history).record(found, &mut value);
+            evaluation.value = Some(value);
+        }
+        match (task, &evaluation.value) {
+            (RoundTask::Changes(_), _) if !self.options.faults().triggers.coalesces_visits => {}
+            (RoundTask::ChangeOwnership(..) | RoundTask::Salvage(..), _) | (_, None) => {}
+            (_, Some(value)) => {
+                tracker.observe(found, value, None);
+                tracker.record_change(found, value);
+            }
+        }
+        let is_ahead = |it: &IdempotencyRecord| it.effect == RecordedEffect::ReportedAhead;
+        let is_created =
+            found.object().is_none() && evaluation.value.as_ref().and_then(Value::object).is_some();
+        if is_created && history.idempotency_records().iter().any(is_ahead) {
+            // The new object may have another device (trigger rule 8).
+            evaluation
+                .idempotency_records
+                .insert(0, IdempotencyRecord::of_report_ahead(Version::default()));
+        }
+        self.mark_if_forced(&mut evaluation, id, task, (found, history));
+        self.counts.dropped_events += tracker.dropped;
+        self.counts.dropped_samples += tracker.dropped_samples;
+        evaluation.tracking = Some(tracker.tracking).filter(|it| it != history.tracking());
+        evaluation.writes.take_if(|writes| writes == history.writes() || !self.has_write_logs());
+        evaluation
+    }
+
+    pub(super) fn has_write_logs(&self) -> bool {
+        self.options.wire_version.supports(Feature::WriteLogs)
+    }
+
+    /// Returns the version that a round's write must exceed. Without a write log, that is also a device's time.
+    pub(super) fn last_write(&self, value: &Value, writes: &WriteLog) -> Option<Version> {
+        match self.has_write_logs() {
+            true => value.clock_version().max(value.object().and_then(|it| writes.clock_rank(it))),
+            false => value.latest_version(),
+        }
+    }
+
+    /// Marks the value that a forced change takes over, or else the first one written afterwards (rule 28).
+    fn mark_if_forced(
+        &self,
+        evaluation: &mut Evaluation,
+        id: &ObjectId,
+        task: &RoundTask,
+        (found, history): (&Value, &History),
+    ) {
+        let group = &self.owner.group;
+        if !self.reconfiguration.has_forced(id) || history.version_vector().is_forced(group) {
+            return;
+        }
+        if matches!((task, found), (RoundTask::Rescan, Value::Live(_) | Value::Tombstone(_))) {
+            evaluation.value = Some(found.clone());
+        }
+        if let Some(version) = evaluation.value.as_ref().and_then(Value::version) {
+            evaluation.version_vector.mark_forced(group, version);
+        }
+    }
+
+    fn apply_task(
+        &mut self,
+        (time, tracker): (TaskTime, &mut Tracker<'_>),
+        id: &ObjectId,
+        task: &RoundTask,
+        (found, history): (&Value, &History),
+    ) -> Evaluation {
+        // Reads can keep a round running after its operation was reported as not done.
+        if let RoundTask::Merge(op, ..)
+        | RoundTask::Salvage(op, _)
+        | RoundTask::Step(op, _)
+        | RoundTask::ChangeOwnership(op, _) = task
+            && !self.pending_ops.contains_key(op)
+        {
+            return Evaluation::default();
+        }
+        if let RoundTask::Merge(op, ..)
+        | RoundTask::Salvage(op, _)
+        | RoundTask::Step(op, _)
+        | RoundTask::Trigger(op, _) = task
+            && let Some(ownership) =
+                self.ownership_if_not_home(id, (found, history), self.create_epoch(*op))
+        {
+            return Evaluation::no_change(*op, RegisterOutcome::NotHome(Box::new(ownership)));
+        }
+        match task {
+            RoundTask::Changes(changes) => {
+                self.evaluate_changes((time, tracker), id, changes, (found, history))
+            }
+            RoundTask::Trigger(op, step) => tracker.step(*op, step, (found, history)),
+            RoundTask::Step(op, step) => {
+                self.evaluate_step(time, (*op, id), step, (found, history))
+            }
+            RoundTask::Merge(op, ..) | RoundTask::Salvage(op, _)
+                if self.blocking_intent(history).is_some() =>
+            {
+                Evaluation::no_change(*op, RegisterOutcome::Blocked)
+            }
+            RoundTask::Merge(op, value, replaced) => {
+                // The unrecoverable value itself may still be in an outbox.
+                let is_unrecoverable_one =
+                    matches!(found, Value::Unrecoverable(_)) && value.version() == found.version();
+                let mut writes = history.writes().clone();
+                let merged = match value.clone() {
+                    value if is_unrecoverable_one => value,
+                    value if self.has_write_logs() => writes.merge(found, value, *replaced),
+                    value => found.clone().merged(value),
+                };
+                let ownership = self.ownership_on_create((found, history), self.create_epoch(*op));
+                let value =
+                    (merged.differs_from(found) || writes != *history.writes()).then_some(merged);
+                Evaluation { value, ownership, writes: Some(writes), ..Evaluation::default() }
+            }
+            RoundTask::Salvage(op, salvaged) => {
+                self.evaluate_salvage(time, tracker, *op, salvaged, (found, history))
+            }
+            RoundTask::ChangeOwnership(op, step) => {
+                self.evaluate_ownership_change((*op, tracker), step, (found, history))
+            }
+            RoundTask::Expire
+            | RoundTask::Identity
+            | RoundTask::PurgeTombstone(_)
+            | RoundTask::Repair { .. }
+            | RoundTask::Rescan => Evaluation::default(),
+        }
+    }
+
+    /// Applies a batch of changes in order. No read observes the intermediate values, as if none
+    /// had arrived between them.
+    fn evaluate_changes(
+        &mut self,
+        (time, tracker): (TaskTime, &mut Tracker<'_>),
+        id: &ObjectId,
+        changes: &[(OpId, Change)],
+        (found, history): (&Value, &History),
+    ) -> Evaluation {
+        let TaskTime { now, skew, earliest } = time;
+        let mut evaluation = Evaluation::default();
+        for (op, change) in changes {
+            let create_epoch = self.create_epoch(*op);
+            if evaluation.value.is_none()
+                && let Some(ownership) =
+                    self.ownership_if_not_home(id, (found, history), create_epoch)
+            {
+                evaluation.results.push((*op, RegisterOutcome::NotHome(Box::new(ownership))));
+                continue;
+            }
+            let key = self.pending_ops.get(op).and_then(PendingOp::idempotency_key);
+            if let Some(ended) =
+                key.and_then(|key| evaluation.replayed_outcome(key, change, history))
+            {
+                evaluation.results.push((*op, ended));
+                continue;
+            }
+            let intent = self.blocking_intent(history);
+            let blocked = intent.and_then(|it| tracker.meet_intent(change, found, it));
+            if let Some(ended) = blocked.or_else(|| tracker.decline_if_full(change)) {
+                evaluation.results.push((*op, ended));
+                continue;
+            }
+            let value = evaluation.value.as_ref().unwrap_or(found);
+            // An earlier change in this batch may have been queued for longer than its ttl.
+            let current = match &evaluation.value {
+                Some(moved) if intent.is_some() => moved.object(),
+                Some(written) => written.live(earliest),
+                None => found.object(),
+            };
+            // An unrecoverable value can be overwritten or deleted, but no condition can be checked
+            // against it.
+            let is_unrecoverable = matches!(value, Value::Unrecoverable(_));
+            if is_unrecoverable && change.reads_value() {
+                evaluation.results.push((*op, RegisterOutcome::Unrecoverable));
+                continue;
+            }
+            if let Change::Moves(moves) = change {
+                let (value, exists) = (value.clone(), current.is_some());
+                let target = MoveTarget {
+                    op: *op,
+                    id,
+                    key,
+                    value,
+                    exists,
+                    history,
+                    speed: moves.speed.as_deref(),
+                    last_delete: moves.last_delete,
+                };
+                let ended = self.evaluate_moves(time, tracker, target, moves, &mut evaluation);
+                evaluation.results.push((*op, ended));
+                continue;
+            }
+            if let Err(refusal) = change.check_with_filter(current)
+                && !is_unrecoverable
+            {
+                evaluation.results.push((*op, RegisterOutcome::Refused(refusal)));
+                continue;
+            }
+            if let Change::Move { version: Some(given), .. } = change
+                && let Some(ended) = self.move_precheck((now, skew), *given, value)
+            {
+                evaluation.results.push((*op, ended));
+                continue;
+            }
+            let resolved = match change {
+                Change::MergeSegment(merge) => {
+                    let stored =
+                        current.filter(|_| !self.options.faults().triggers.merge_ignores_segment);
+                    Segment::resolve_merge(id, stored, merge).map(|write| (write, None))
+                }
+                _ => change.resolve(current),
+            };
+            let (resolved, number) = match resolved {
+                Ok(resolved) => resolved,
+                Err(refusal) => {
+                    evaluation.results.push((*op, RegisterOutcome::Refused(refusal)));
+                    continue;
+                }
+            };
+            if key.is_some_and(|key| {
+                history.may_have_evicted(key, RecordedEffect::new(false, number))
+            }) {
+                evaluation.results.push((*op, RegisterOutcome::Refused(WriteRefusal::LateResend)));
+                continue;
+            }
+            // A new home's versions must be above those of the previous home, and above its own
+            // home epoch.
+            let new_ownership = self.ownership_on_create((value, history), create_epoch);
+            let writes = evaluation.writes.get_or_insert_with(|| history.writes().clone());
+            let least = self
+                .last_write(value, writes)
+                .max(new_ownership.as_ref().map(|ownership| ownership.epoch.0));
+            let version = match change {
+                Change::Move { version: Some(given), .. } => *given,
+                _ => self.counters.next_version(now, least, skew),
+            };
+            evaluation.ownership = evaluation.ownership.or(new_ownership);
+            let (mut next, written, created) =
+                match resolved.apply(id, current, now.secs(), version) {
+                    WriteDecision::Store { object, created } => {
+                        let is_recreated = created && *value != Value::Absent;
+                        let object = if is_recreated { object.begun_anew() } else { object };
+                        (Value::Live(object), Some(version), created && !is_unrecoverable)
+                    }
+                    WriteDecision::Remove => (Value::Tombstone(Tombstone { version }), None, false),
+                };
+            writes.record(value, &mut next);
+            match change {
+                Change::Restore(restored) => tracker.restore(&restored.tracking, &next),
+                _ => {
+                    self.observe_change(tracker, value, &next, None);
+                    tracker.record_change(value, &next);
+                }
+            }
+            evaluation.value = Some(next);
+            let effect = self.recorded_effect(key, created, number);
+            let record = key.map(|key| IdempotencyRecord {
+                key: key.digest,
+                version: Some(version),
+                effect,
+            });
+            evaluation.idempotency_records.extend(record);
+            evaluation.results.push((*op, effect.outcome(written)));
+        }
+        evaluation
+    }
+
+    /// Adds the events of one change in a batch.
+    pub(super) fn observe_change(
+        &self,
+        tracker: &mut Tracker<'_>,
+        before: &Value,
+        after: &Value,
+        position_time: Option<Version>,
+    ) {
+        let faults = self.options.faults().triggers;
+        if !faults.events_apart && !faults.coalesces_visits {
+            tracker.observe(before, after, position_time);
+        }
+    }
+
+    pub(super) fn recorded_effect(
+        &self,
+        key: Option<IdempotencyKey>,
+        created: bool,
+        number: Option<i64>,
+    ) -> RecordedEffect {
+        let is_resent = key.is_some_and(|key| key.resend.is_some());
+        match is_resent && self.options.wire_version.supports(Feature::ResendRecords) {
+            true => RecordedEffect::Resent { created, number },
+            false => RecordedEffect::new(created, number),
+        }
+    }
+
+    /// Returns the outcome of a fast move that changes nothing: a newer position exists, whose
+    /// version it then has, or its version is in the future (rule 23).
+    fn move_precheck(
+        &mut self,
+        (now, skew): (UnixMs, Skew),
+        given: Version,
+        value: &Value,
+    ) -> Option<RegisterOutcome> {
+        if self.is_future_version(now, skew, Some(given), value.latest_version()) {
+            self.counts.future_versions += 1;
+            return Some(RegisterOutcome::FutureVersion { here: value.latest_version() });
+        }
+        let held = value.position_version().filter(|held| *held >= given)?;
+        self.counts.late_moves += u64::from(held > given);
+        Some(RegisterOutcome::Written { version: Some(held), created: false })
+    }
+
+    /// Returns the tombstone for an object that has expired by `clock`. It has the object's own
+    /// version, so a newer fast write in flight (rule 12) wins over it, but the object itself does
+    /// not. A locked object does not expire: see [`may_expire`](Self::may_expire).
+    pub(super) fn expiry_tombstone(
+        &mut self,
+        step: StepContext<'_>,
+        found: &Value,
+        clock: UnixMs,
+    ) -> Option<Value> {
+        let object = found.object().filter(|object| object.is_expired(clock))?;
+        let version = if self.options.faults().expire_as_newest {
+            self.counters.next_version(step.now.wall, Some(object.version), step.now.skew)
+        } else {
+            object.version
+        };
+        Some(Value::Tombstone(Tombstone { version }))
+    }
+
+    /// Returns whether this group may let a register's object expire.
+    pub(super) fn may_expire(&self, id: &ObjectId, (value, history): (&Value, &History)) -> bool {
+        (history.intent().is_none() || self.options.faults().transactions.locked_object_expires)
+            && self.ownership_if_not_home(id, (value, history), None).is_none()
+    }
+
+    /// Returns whether a purge task must be skipped: it found another value, or a register that has
+    /// to stay.
+    pub(super) fn is_purge_skipped(
+        &self,
+        step: StepContext<'_>,
+        task: &RoundTask,
+        (found, history): (&Value, &History),
+    ) -> bool {
+        let RoundTask::PurgeTombstone(version) = task else { return false };
+        let is_it = match found {
+            Value::Tombstone(tombstone) => tombstone.version == *version,
+            Value::Absent => *version == Version::default(),
+            Value::Live(_) | Value::Unrecoverable(_) | Value::Damaged(_) => false,
+        };
+        !is_it
+            || !self.may_purge(history)
+            || history.intent().is_some()
+            || self.has_events(step, history)
+    }
+}

@@ -1,0 +1,284 @@
+//! The part of the change function that writes a subject's events and samples with its change (trigger rule 1,
+//! history rule 1).
+
+use super::{Evaluation, TaskTime};
+use crate::{
+    model::{
+        change::Change,
+        hlc,
+        object::{ObjectId, Version},
+        position::Spot,
+        time::UnixMs,
+    },
+    register::{
+        Contents, History, OpId, RegisterOp, RegisterOutcome, Registers, StepContext, Value,
+        state::intent::{Intent, LockedObject},
+    },
+    trigger::{
+        Advance, Arrival, Catalog, CatalogWait, Cause, Observation, Tracking, TriggerStep, Union,
+        samples::{HistorySpec, Pending, SampleFields, SampleFormat, StoredSample},
+    },
+};
+
+/// A subject's tracking while a task is applied.
+pub(in crate::register) struct Tracker<'a> {
+    catalog: Option<&'a Catalog>,
+    id: &'a ObjectId,
+    pub tracking: Tracking,
+    now: UnixMs,
+    entropy: u64,
+    /// That of the pending lists.
+    format: SampleFormat,
+    pub dropped: u64,
+    pub dropped_samples: u64,
+}
+
+impl<'a> Tracker<'a> {
+    /// Starts from the value that a round has found. If that replaces an expired object, its visits end.
+    pub fn new(
+        (step, time): (StepContext<'a>, TaskTime),
+        id: &'a ObjectId,
+        (found, history): (&Value, &History),
+        format: SampleFormat,
+    ) -> Self {
+        let (catalog, tracking) = (step.env.catalog(), history.tracking().clone());
+        let (now, entropy) = (time.earliest, step.now.entropy);
+        let mut tracker =
+            Self { catalog, id, tracking, now, entropy, format, dropped: 0, dropped_samples: 0 };
+        if let Some(union) = catalog.and_then(|it| it.take_over(id, &tracker.tracking)) {
+            tracker.take(union, found);
+        }
+        if matches!(found, Value::Tombstone(_)) && tracker.tracking.has_subject_state() {
+            tracker.apply(found, (Cause::Expired, now), Catalog::advance);
+        }
+        tracker
+    }
+
+    /// Adds the logs of another register (trigger rule 15). Returns `false` if the pending list has no room.
+    pub fn unite(&mut self, brought: &Tracking, arrival: Arrival<'_>, value: &Value) -> bool {
+        // The logs may come from a group that was upgraded before this one.
+        let plain = (self.format == SampleFormat::Plain).then(|| brought.in_plain_formats());
+        let brought = plain.as_ref().unwrap_or(brought);
+        self.tracking.united(brought, arrival).map(|union| self.take(union, value)).is_some()
+    }
+
+    fn take(&mut self, union: Union, value: &Value) {
+        let Self { id, now, entropy, .. } = *self;
+        let seen = Observation {
+            id,
+            object: value.object(),
+            cause: Cause::Merged,
+            time: now,
+            now,
+            entropy,
+        };
+        let (tracking, dropped) = union.announced(&seen);
+        self.tracking = tracking;
+        self.dropped += dropped;
+    }
+
+    /// Returns the history rule of which the object is a segment, if this node knows it.
+    pub fn spec_of_segment(&self) -> Option<&HistorySpec> {
+        let (subject, _) = self
+            .catalog?
+            .histories()
+            .iter()
+            .find_map(|rule| rule.spec.history.as_ref()?.parse_segment_id(self.id))?;
+        self.catalog?.history_of(&subject)?.spec.history.as_ref()
+    }
+
+    /// Adds the events of a change. Those of a move are dated by `position_time`, or else by the position's version.
+    pub fn observe(&mut self, before: &Value, after: &Value, position_time: Option<Version>) {
+        if self.catalog.is_none() {
+            return;
+        }
+        let (cause, version) = match (after.position_version(), after.object()) {
+            (_, None) if before.object().is_some() => (Cause::Deleted, after.version()),
+            (moved @ Some(_), _) if moved != before.position_version() => {
+                (Cause::Moved, position_time.or(moved))
+            }
+            (_, Some(_)) if after.version() != before.version() => (Cause::Filter, after.version()),
+            _ => return,
+        };
+        self.apply(after, (cause, version.map_or(self.now, hlc::to_wall)), Catalog::advance);
+    }
+
+    /// Adds a position to the pending list, if a history rule covers the object. `patch` is that of its report.
+    pub fn record(&mut self, spot: &Spot, time: UnixMs, patch: Option<&[u8]>) {
+        let Some(rule) = self.catalog.and_then(|catalog| catalog.history_of(self.id)) else {
+            return;
+        };
+        let fields = patch.zip(rule.spec.history.as_ref());
+        let fields = fields.map(|(patch, spec)| SampleFields::of_json(patch, &spec.fields));
+        let sample = StoredSample {
+            time,
+            spot: spot.clone(),
+            fields: fields.unwrap_or_default(),
+            generation: 0,
+        };
+        let is_recorded = self.tracking.record(rule, self.id, sample, self.format, self.now);
+        self.dropped_samples += u64::from(!is_recorded);
+    }
+
+    /// Records the position that a change other than moves has set.
+    pub fn record_change(&mut self, before: &Value, after: &Value) {
+        let moved = after.position_version().filter(|it| Some(*it) != before.position_version());
+        if let Some((version, spot)) = moved.zip(after.object().and_then(|object| object.spot())) {
+            self.record(spot, hlc::to_wall(version), None);
+        }
+    }
+
+    /// Returns the outcome of a change whose position the pending list has no room for (history rule 4).
+    pub fn decline_if_full(&self, change: &Change) -> Option<RegisterOutcome> {
+        let rule = self.catalog?.history_of(self.id)?;
+        let is_full = self.tracking.pending(rule.created).is_some_and(Pending::is_full);
+        let has_position = match change {
+            Change::Moves(moves) => moves.list.iter().any(|moved| moved.spot().is_some()),
+            _ => change.spot().is_some(),
+        };
+        (is_full && has_position).then_some(RegisterOutcome::HistoryFull)
+    }
+
+    /// Returns the outcome of a change that cannot pass an intent. Moves pass it if it leaves them their
+    /// object, but not unasked if it would change whether a trigger applies (trigger rule 9).
+    pub fn meet_intent(
+        &self,
+        change: &Change,
+        found: &Value,
+        intent: &Intent,
+    ) -> Option<RegisterOutcome> {
+        if !change.is_move() || !intent.allows_moves(found) {
+            return Some(RegisterOutcome::Blocked);
+        }
+        let Change::Moves(moves) = change else { return None };
+        if moves.has_edit() || moves.creates() && found.object().is_none() {
+            return Some(RegisterOutcome::Blocked);
+        }
+        let next = intent.next.as_ref().filter(|_| moves.passed_lock != Some(intent.lock))?;
+        let is_same = self.catalog?.matches_alike(self.id, found.object(), next.object());
+        let locked = || LockedObject { value: found.clone(), intent: intent.clone() };
+        (!is_same).then(|| RegisterOutcome::Locked(Box::new(locked())))
+    }
+
+    /// Takes the logs of a restored subject, and adds the events of what differs from them (trigger rule 12).
+    pub fn restore(&mut self, encoded: &[u8], value: &Value) {
+        let Self { id, now, entropy, .. } = *self;
+        // A delete would have ended the visits.
+        let cause = if value.object().is_some() { Cause::Moved } else { Cause::Expired };
+        let seen = Observation { id, object: value.object(), cause, time: now, now, entropy };
+        self.dropped += self.tracking.restore(encoded, &seen);
+        self.apply(value, (cause, now), Catalog::advance);
+    }
+
+    /// Ends or postpones the subject's silences (trigger rule 16).
+    pub fn add_heartbeat(&mut self, value: &Value) {
+        self.apply(value, (Cause::Moved, self.now), Catalog::add_heartbeat);
+    }
+
+    /// Announces that the subject has come without all its events, and evaluates it.
+    pub fn add_gap(&mut self, value: &Value, cause: Cause) {
+        self.apply(value, (cause, self.now), Catalog::add_gap);
+        self.evaluate(value);
+    }
+
+    pub fn evaluate(&mut self, value: &Value) {
+        let cause = if value.object().is_some() { Cause::Area } else { Cause::Deleted };
+        // This node's clock may be behind the one that has dated the position.
+        let time = value.position_version().map_or(self.now, hlc::to_wall).max(self.now);
+        self.apply(value, (cause, time), Catalog::advance);
+    }
+
+    fn apply(
+        &mut self,
+        value: &Value,
+        (cause, time): (Cause, UnixMs),
+        update: fn(&Catalog, &Tracking, Observation<'_>) -> Advance,
+    ) {
+        let is_known = matches!(value, Value::Live(_) | Value::Tombstone(_));
+        let Some(catalog) = self.catalog.filter(|_| is_known) else { return };
+        let Self { id, now, entropy, .. } = *self;
+        let seen = Observation { id, object: value.object(), cause, time, now, entropy };
+        let Advance { tracking, dropped, .. } = update(catalog, &self.tracking, seen);
+        self.dropped += dropped;
+        if let Some(tracking) = tracking {
+            self.tracking = tracking;
+        }
+    }
+
+    /// Applies a step. The value is written again only if the tracking changes.
+    pub fn step(
+        &mut self,
+        op: OpId,
+        step: &TriggerStep,
+        (found, history): (&Value, &History),
+    ) -> Evaluation {
+        // A snapshot has the value and what this step returns (rule 30).
+        let Contents {
+            idempotency_records: _,
+            version_vector: _,
+            ownership: _,
+            intent,
+            tracking: stored,
+            writes: _,
+        } = history.contents();
+        let sets_position = |intent: &Intent| {
+            intent.next.as_ref().is_some_and(|next| next.position_version() == Some(intent.lock))
+        };
+        match step {
+            TriggerStep::Evaluate => self.evaluate(found),
+            // A transaction that was acknowledged has its sample only once its intent is resolved (history rule 3).
+            TriggerStep::Read if intent.is_some_and(sets_position) => {
+                return Evaluation::no_change(op, RegisterOutcome::Blocked);
+            }
+            TriggerStep::Read => {}
+            TriggerStep::Flushed { rule, keys } => {
+                self.tracking.remove_flushed(*rule, keys, self.now)
+            }
+            TriggerStep::Acknowledge { trigger, keys } => {
+                if let Some(rest) = self.tracking.acknowledged(*trigger, keys) {
+                    self.tracking = rest;
+                }
+            }
+        }
+        let is_changed = self.tracking != *stored && found.is_readable();
+        let outcome = RegisterOutcome::Tracked(self.tracking.clone());
+        Evaluation {
+            value: is_changed.then(|| found.clone()),
+            ..Evaluation::no_change(op, outcome)
+        }
+    }
+}
+
+impl RegisterOp {
+    /// Returns why the operation must wait for this node's catalog (trigger rule 2).
+    pub fn wait(&self, catalog: &Catalog, id: &ObjectId) -> Option<CatalogWait> {
+        match self {
+            Self::Change(_) | Self::Merge(_) | Self::MergeAfter(..) | Self::Salvage(_) => {
+                catalog.wait(id)
+            }
+            Self::Transaction(step) if step.may_write() => catalog.wait(id),
+            Self::Create { operation, .. } | Self::Granted { operation, .. } => {
+                operation.wait(catalog, id)
+            }
+            _ => None,
+        }
+    }
+}
+
+impl From<CatalogWait> for RegisterOutcome {
+    fn from(wait: CatalogWait) -> Self {
+        match wait {
+            CatalogWait::Rules => Self::NotReady,
+            wait => Self::Declined { reason: wait.to_string() },
+        }
+    }
+}
+
+impl Registers {
+    /// Returns whether a tombstone must stay for its events (trigger rule 6).
+    pub(in crate::register) fn has_events(&self, step: StepContext<'_>, history: &History) -> bool {
+        let tracking = history.tracking();
+        !self.options.faults().triggers.purges_events
+            && step.env.catalog().unwrap_or(&Catalog::default()).has_events(tracking)
+    }
+}

@@ -1,0 +1,249 @@
+//! Rounds with deltas (rule 24): a value that both proposer and replica have is not sent. In
+//! phase 1 the replica reports that it has the same value. Phase 2 sends the base ballot and the
+//! differences, which before wire version 11 can only be those of a move. A replica without the
+//! base requests the full value.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    model::{
+        node_id::NodeId,
+        object::{Object, ObjectId},
+        position::ObjectPosition,
+        wire::Feature,
+    },
+    register::{
+        Ballot, History, IdempotencyRecord, PaxosMessage, Register, Registers, StepContext, Value,
+        ValueDelta,
+        acceptor::{ReplicaResponse, pending_writes::OnDurable},
+        proposer::round::{Round, RoundPhase},
+        state::history::IDEMPOTENCY_RECORDS_MAX,
+    },
+    trigger::{Tracking, samples::Pending},
+};
+
+/// The changes that a move makes to a register.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PositionDelta {
+    /// The new position.
+    position: Box<ObjectPosition>,
+    /// Records of the moves that have an idempotency key.
+    idempotency_records: Vec<IdempotencyRecord>,
+}
+
+/// An accepted value, with its ballot and history.
+#[derive(Debug, Clone)]
+pub(in crate::register) struct Base {
+    pub ballot: Ballot,
+    pub value: Value,
+    pub history: History,
+}
+
+impl PositionDelta {
+    /// Returns the delta from `base` to the value proposed under `ballot`; `None` = the change is
+    /// not purely one of position.
+    fn between(
+        base: &Base,
+        (value, history): (&Value, &History),
+        ballot: Ballot,
+        appended: Option<&Pending>,
+    ) -> Option<Self> {
+        let (Value::Live(before), Value::Live(after)) = (&base.value, value) else { return None };
+        let position = after.position.clone().filter(|_| before.position != after.position)?;
+        let idempotency_records =
+            history.idempotency_records().iter().filter(|idempotency_records| {
+                !base.history.idempotency_records().contains(*idempotency_records)
+            });
+        let step = Self { position, idempotency_records: idempotency_records.copied().collect() };
+        // Compare by pointer: a move shares the base's buffer.
+        let is_same = before.value.as_ptr_range() == after.value.as_ptr_range();
+        let (Value::Live(moved), next_history) =
+            step.apply(&base.value, &base.history, ballot, appended)?
+        else {
+            return None;
+        };
+        let bare = |object: Object| Object { value: bytes::Bytes::new(), ..object };
+        (is_same && next_history == *history && bare(moved) == bare(after.clone())).then_some(step)
+    }
+
+    /// Applies the delta, and the samples that follow the pending list. Returns `None` if the result is invalid.
+    pub(in crate::register) fn apply(
+        &self,
+        value: &Value,
+        history: &History,
+        ballot: Ballot,
+        appended: Option<&Pending>,
+    ) -> Option<(Value, History)> {
+        let (mut value, mut history) = (value.clone(), history.clone());
+        if let Value::Live(object) = &mut value {
+            object.position = Some(self.position.clone());
+        }
+        history.add(ballot);
+        history.add_idempotency_records(self.idempotency_records.iter().copied());
+        history.record_change(&value, None);
+        if let Some(tail) = appended {
+            // Appended samples are differences to the earlier ones, so only the whole list can be checked.
+            history.set_tracking(
+                Some(history.tracking().with_appended(tail)).filter(Tracking::is_valid)?,
+            );
+        }
+        Some((value, history))
+    }
+
+    /// Validates a delta received from another member.
+    pub(in crate::register) fn is_valid_for(&self, id: &ObjectId) -> bool {
+        self.position.is_intact(id) && self.idempotency_records.len() <= IDEMPOTENCY_RECORDS_MAX
+    }
+}
+
+impl Round {
+    /// Objects stored without a register all share one ballot, which identifies no value.
+    fn identified_base(&self) -> Option<&Base> {
+        self.base.as_ref().filter(|base| base.ballot.epoch > 0)
+    }
+}
+
+impl Registers {
+    /// Returns the locally accepted value as a base, so that replicas need not send it.
+    pub(in crate::register) fn local_base(held: Option<Register>) -> Option<Base> {
+        let Register { accepted: ballot, value, history, .. } = held?;
+        // Objects stored without a register all share one ballot, which identifies no value.
+        let is_known = ballot.epoch > 0 && matches!(value, Value::Live(_));
+        is_known.then_some(Base { ballot, value, history })
+    }
+
+    /// Omits the value from a promise if the proposer already has it.
+    pub(in crate::register) fn elide_known_value(
+        &self,
+        held: Ballot,
+        response: PaxosMessage,
+    ) -> PaxosMessage {
+        match response {
+            PaxosMessage::Promise {
+                id,
+                ballot,
+                accepted,
+                value: Value::Live(_),
+                floor,
+                now,
+                ..
+            } if held != Ballot::NONE
+                && (accepted == held || self.options.faults().same_value_unchecked) =>
+            {
+                PaxosMessage::PromiseSameValue { id, ballot, floor, now }
+            }
+            response => response,
+        }
+    }
+
+    /// Handles a promise from a replica that has accepted the round's base.
+    pub(in crate::register) fn on_promise_same_value(
+        &mut self,
+        step: StepContext<'_>,
+        from: NodeId,
+        body: PaxosMessage,
+    ) {
+        let PaxosMessage::PromiseSameValue { id, ballot, floor, now } = body else { return };
+        let round = self.queues.get(&id).and_then(|queue| queue.round.as_ref());
+        let round = round.filter(|round| round.ballot == ballot);
+        if round.is_some_and(|round| round.withheld().is_some()) {
+            let Some((mut round, _)) = self.take_matching_round(&id, from, ballot) else { return };
+            self.on_base_confirmed(step, &id, &mut round);
+            return self.put_round(&id, round);
+        }
+        let Some(Base { ballot: accepted, value, history }) =
+            round.and_then(|round| round.base.clone())
+        else {
+            return;
+        };
+        self.on_promise(
+            step,
+            from,
+            PaxosMessage::Promise { id, ballot, accepted, value, history, floor, now },
+        );
+    }
+
+    /// Returns the differences between a round's proposal and its base, if all replicas can apply them.
+    pub(in crate::register) fn value_delta(&self, round: &Round) -> Option<Box<ValueDelta>> {
+        let RoundPhase::Accept { value, history, .. } = &round.phase else { return None };
+        let base = round
+            .identified_base()
+            .filter(|_| self.options.wire_version.supports(Feature::ValueDeltas))?;
+        ValueDelta::between(base, value, history, round.ballot).map(Box::new)
+    }
+
+    /// Returns the phase 2 message for a round whose proposal can be sent as a delta.
+    pub(in crate::register) fn delta_accept(
+        &self,
+        id: &ObjectId,
+        round: &Round,
+    ) -> Option<PaxosMessage> {
+        let RoundPhase::Accept { value, history, .. } = &round.phase else { return None };
+        let base = round.identified_base()?;
+        let ballot = round.ballot;
+        if self.options.wire_version.supports(Feature::ValueDeltas) {
+            let delta = self.value_delta(round)?;
+            return Some(PaxosMessage::AcceptDelta {
+                id: id.clone(),
+                ballot,
+                base: base.ballot,
+                delta,
+            });
+        }
+        let appended = history.tracking().appended_to(base.history.tracking());
+        let step = PositionDelta::between(base, (value, history), ballot, appended.as_ref())?;
+        let (id, base) = (id.clone(), base.ballot);
+        Some(match appended {
+            Some(appended) => PaxosMessage::RecordedMove { id, ballot, base, step, appended },
+            None => PaxosMessage::Move { id, ballot, base, step },
+        })
+    }
+
+    /// Accepts the result of `apply` if `base` is the ballot of the last value accepted here.
+    pub(in crate::register) fn serve_delta(
+        &mut self,
+        step: StepContext<'_>,
+        id: ObjectId,
+        ballot: Ballot,
+        base: Ballot,
+        apply: impl FnOnce(&Value, &History) -> Option<(Value, History)>,
+    ) -> Option<ReplicaResponse> {
+        let held = self.register(step, &id).ok()?.unwrap_or_default();
+        let is_base = held.accepted == base || self.options.faults().moves_any_base;
+        if is_base
+            && matches!(held.value, Value::Live(_))
+            && let Some(proposal) = apply(&held.value, &held.history)
+        {
+            return self.serve_accept(step, id, ballot, proposal);
+        }
+        if held.accepted == ballot && held.value.is_readable() {
+            let pending = self.pending_writes.pending(&id);
+            return Some((PaxosMessage::Accepted { id, ballot }, pending));
+        }
+        Some((PaxosMessage::MissingBase { id, ballot }, None))
+    }
+
+    /// Sends the full value to a replica that lacks the base, at most once per transmission.
+    pub(in crate::register) fn on_missing_base(
+        &mut self,
+        step: StepContext<'_>,
+        from: NodeId,
+        id: &ObjectId,
+        ballot: Ballot,
+    ) {
+        let Some((mut round, index)) = self.take_matching_round(id, from, ballot) else { return };
+        if round.withheld().is_some() {
+            return self.on_base_refused(step, id, (round, index));
+        }
+        if !round.sent_full_value.contains(index)
+            && let Some(body) = round.accept_request(id)
+        {
+            let message = self.message(body);
+            let ticket = self.reserve();
+            self.when_durable(ticket, OnDurable::Send { to: from, message, trace: round.trace });
+            round.sent_full_value = round.sent_full_value.with(index);
+            self.counts.missing_base += 1;
+        }
+        self.put_round(id, round);
+    }
+}
