@@ -600,7 +600,7 @@ async fn resume_old_seals(args: HomesArgs, homes: Address<HomesMsg>) {
         let (view, store) = (args.own.view.load_full(), Arc::clone(&args.store));
         let check = nomad_ports::spawn_blocking(move || {
             let read_target =
-                |id: &_| store.register(id).ok()??.history.ownership()?.sealed_for().cloned();
+                |id: &_| store.register(id).ok()??.lineage.ownership()?.sealed_for().cloned();
             let transfers = earlier.check(seals, |id| is_primary(&view, id), read_target);
             (earlier, transfers)
         });

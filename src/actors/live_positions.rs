@@ -162,7 +162,7 @@ impl LiveEnv for StoreEnv<'_> {
     fn read_waypoint(&self, id: &ObjectId) -> Option<Waypoint> {
         let register = self.store.register(id).ok()??;
         let position = register.value.object()?.position.as_ref()?;
-        let recorded = register.history.reached_at_ns(position.version);
+        let recorded = register.lineage.reached_at_ns(position.version);
         Some(Waypoint::new(position.spot.clone()?, position.version).with_record(recorded))
     }
 

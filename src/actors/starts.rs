@@ -27,7 +27,7 @@ use nomad_core::{
     model::{node_id::NodeId, time::MonotonicUs},
 };
 use nomad_ports::{
-    BootTracker, ObjectStore, PeerTransport,
+    BootVerifier, ObjectStore, PeerTransport,
     boot_registry::BootUpdate,
     object_store::{BootChangeSource, StoreJob},
 };
@@ -254,7 +254,7 @@ fn current_acks(registry: &BootRegistry) -> BootAcks {
     registry.acknowledgers().cloned().map(Arc::new)
 }
 
-impl BootTracker for SharedBootRegistry {
+impl BootVerifier for SharedBootRegistry {
     fn introduce(&self) -> BootIntroduction {
         let durable_seq = (self.durable_seq)();
         self.registry().introduce(durable_seq)

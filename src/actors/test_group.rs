@@ -158,7 +158,7 @@ pub fn persist_transaction(store: &MemoryStore, is_committed: bool) -> [ObjectId
             value,
             ..Register::default()
         };
-        register.history.set_intent(Some(Intent {
+        register.lineage.set_intent(Some(Intent {
             transaction: transaction.clone(),
             lock,
             priority: Priority { started_at: UnixMs(0), tiebreak: 0 },

@@ -19,8 +19,8 @@ pub struct BootUpdate {
     pub revision: u64,
 }
 
-/// Tracks boots. All calls except [`acknowledge`](Self::acknowledge) return immediately.
-pub trait BootTracker: Send + Sync + 'static {
+/// Records and verifies boots. All calls except [`acknowledge`](Self::acknowledge) return immediately.
+pub trait BootVerifier: Send + Sync + 'static {
     /// Returns this node's introduction, with its current durable sequence numbers.
     fn introduce(&self) -> BootIntroduction;
 

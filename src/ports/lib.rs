@@ -26,7 +26,7 @@ pub mod task_yield;
 mod work_meter;
 
 pub use blocking::spawn_blocking;
-pub use boot_registry::BootTracker;
+pub use boot_registry::BootVerifier;
 pub use clock::{Clock, GroupClock, SystemClock};
 pub use consensus::Consensus;
 pub use entropy::{Entropy, OsEntropy};

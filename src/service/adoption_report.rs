@@ -45,7 +45,7 @@ impl ReadPath {
         let is_running = self.store.intents(&all).iter().any(|(id, _)| {
             let register = self.store.register(id).ok().flatten();
             register.is_some_and(|it| {
-                it.history.intent().is_some_and(|it| *it.transaction.group == *lost)
+                it.lineage.intent().is_some_and(|it| *it.transaction.group == *lost)
             })
         });
         let (counts, _) =

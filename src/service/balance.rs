@@ -102,7 +102,7 @@ fn find(store: &dyn ObjectStore, id: &ObjectId, now: UnixMs) -> Option<SampledOb
         Some(known) => (known.at, false),
         None => {
             let register = store.register(id).ok()?.filter(|it| it.value.object().is_some())?;
-            (None, register.history.ownership().is_some_and(|ownership| ownership.is_pinned))
+            (None, register.lineage.ownership().is_some_and(|ownership| ownership.is_pinned))
         }
     };
     Some(SampledObject { hash: id_hash(id), position, is_pinned, size_bytes: 0 })

@@ -71,7 +71,8 @@ impl ServiceCall {
 
     async fn run_step(&self, request: CompactionRequest) -> Result<CompactionReport, ServiceError> {
         let roster = self.trigger_peers().client.roster();
-        let own = roster.tenure.filter(|_| roster.is_complete).ok_or(ReplicationError::NotReady)?;
+        let own =
+            roster.membership.filter(|_| roster.is_complete).ok_or(ReplicationError::NotReady)?;
         let others = roster.peers.into_keys().filter_map(|peer| match peer {
             Peer::Group(group) => Some(group),
             Peer::Member(_) => None,

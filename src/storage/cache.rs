@@ -84,9 +84,9 @@ impl CachedRegister {
                 return None;
             }
             copy_bytes(&id, &mut register.value);
-            if let Some(mut intent) = register.history.intent().cloned() {
+            if let Some(mut intent) = register.lineage.intent().cloned() {
                 intent.next.iter_mut().for_each(|next| copy_bytes(&id, next));
-                register.history.set_intent(Some(intent));
+                register.lineage.set_intent(Some(intent));
             }
         }
         Some(Self(id, stored))
@@ -108,14 +108,14 @@ struct ByBytes;
 impl Weighter<u64, CachedRegister> for ByBytes {
     fn weight(&self, _: &u64, CachedRegister(id, stored): &CachedRegister) -> u64 {
         let register_bytes = stored.as_ref().map_or(0, |stored| {
-            let Register { value, history, .. } = &stored.register;
+            let Register { value, lineage, .. } = &stored.register;
             let object_bytes = value.object().map_or(0, |object| {
                 let position = object.position.as_ref().map(|_| 2 * size_of::<ObjectPosition>());
                 let content_type = object.content_type.as_deref().map_or(0, str::len);
                 object.value.len() + content_type + position.unwrap_or(0)
             });
             let intent_bytes = size_of::<Intent>() + stored.record_len.unwrap_or(0) as usize;
-            object_bytes + history.memory_bytes() + history.intent().map_or(0, |_| intent_bytes)
+            object_bytes + lineage.memory_bytes() + lineage.intent().map_or(0, |_| intent_bytes)
         });
         (ENTRY_BYTES + id.as_str().len() + register_bytes) as u64
     }

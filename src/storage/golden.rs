@@ -17,7 +17,7 @@ use nomad_core::{
         object::{Object, ObjectId, Tier, Version},
         time::{UnixMs, UnixSecs},
     },
-    register::{Ballot, CarriedState, GroupVersionVector, History, Register, ShardState, Value},
+    register::{Ballot, CarriedState, GroupVersionVector, Lineage, Register, ShardState, Value},
 };
 use nomad_doubles::golden::{all_versions, check_bytes, check_type, samples};
 use nomad_ports::{holders::LocationUsage, object_store::BootChangeSource};
@@ -77,12 +77,12 @@ fn objects_match_and_decode() {
 fn registers_match_and_decode() {
     let encode = |register: Register| RegisterRecord::of(&register).encoded();
     check_type("store-register", FORMAT, encode);
-    let without_history = samples::<Value>().into_iter().map(|value| {
+    let without_lineage = samples::<Value>().into_iter().map(|value| {
         let promised = Ballot { epoch: 1, counter: 2, node: 3 };
         let accepted = Ballot { epoch: 4, counter: 5, node: 6 };
-        encode(Register { promised, accepted, value, history: History::default() })
+        encode(Register { promised, accepted, value, lineage: Lineage::default() })
     });
-    check_bytes("store-register-no-history", FORMAT, without_history);
+    check_bytes("store-register-no-history", FORMAT, without_lineage);
     for record in ["store-register", "store-register-no-history"].into_iter().flat_map(all_versions)
     {
         RegisterRecord::decode(&id(), &record).unwrap();

@@ -13,7 +13,7 @@ use super::{
 use nomad_core::{
     home::OwnershipPhase,
     model::object::{ObjectId, Version},
-    register::History,
+    register::Lineage,
 };
 use nomad_ports::object_store::{ListingQuery, StoreError};
 
@@ -38,9 +38,9 @@ impl LockKind {
     }
 
     /// Returns the lock number of a register's intent, or the home epoch for which it is sealed.
-    pub fn number_in(self, history: &History) -> Option<Version> {
-        match (self, history.ownership().map(|ownership| &ownership.phase)) {
-            (Self::Intent, _) => history.intent().map(|intent| intent.lock),
+    pub fn number_in(self, lineage: &Lineage) -> Option<Version> {
+        match (self, lineage.ownership().map(|ownership| &ownership.phase)) {
+            (Self::Intent, _) => lineage.intent().map(|intent| intent.lock),
             (Self::Seal, Some(OwnershipPhase::Sealed { next, .. })) => Some(next.0),
             (Self::Seal, _) => None,
         }
@@ -60,7 +60,7 @@ impl LockIndex {
                 let record = table.get(&register_key(&id))?;
                 let record = record.map(|record| RegisterRecord::decode(&id, &record));
                 let number = match record {
-                    Some(Ok(record)) => kind.number_in(&record.history),
+                    Some(Ok(record)) => kind.number_in(&record.lineage),
                     Some(Err(_)) => decode_version(&number),
                     None => None,
                 };

@@ -1,7 +1,7 @@
 //! Record formats of replication: registers, shard states and outbox entries.
 //!
 //! ```text
-//! register      02 kind promised accepted [version] [expires_at checksum] [history [vector]] check
+//! register      02 kind promised accepted [version] [expires_at checksum] [lineage [vector]] check
 //!                  kind: 0 absent, 1 object, 2 tombstone, 3 unrecoverable, 4 damaged
 //!               03 the same, with the object's position after the checksum
 //!               01 the same, without checksum and check (older directories)
@@ -10,9 +10,9 @@
 //! outbox entry  01 kind [vector] (the object's record | version)
 //! ```
 //!
-//! A ballot is epoch, counter, node; all numbers are big-endian. The history and the version vector
-//! are postcard. 128 is added to the kind if there is a history, and 64 if it has a version vector,
-//! an ownership or an intent (see [`History`]). A small object is inline, without its position, so that
+//! A ballot is epoch, counter, node; all numbers are big-endian. The lineage and the version vector
+//! are postcard. 128 is added to the kind if there is a lineage, and 64 if it has a version vector,
+//! an ownership or an intent (see [`Lineage`]). A small object is inline, without its position, so that
 //! a write is one record. A larger one is a separate record, so that a promise or a move does not rewrite it.
 //! The register stores the object's version and checksum (0 if
 //! none), which reveals a mismatch when one of the two is corrupt. The check is the XXH3 of all
@@ -40,7 +40,7 @@ use nomad_core::{
         time::{Expiry, UnixSecs},
     },
     register::{
-        Ballot, CarriedState, GroupVersionVector, History, Register, ShardState, Tombstone, Value,
+        Ballot, CarriedState, GroupVersionVector, Lineage, Register, ShardState, Tombstone, Value,
         shard_of,
     },
     spatial::PlacedObject,
@@ -67,7 +67,7 @@ const KIND_LIVE: u8 = 1;
 const KIND_TOMBSTONE: u8 = 2;
 const KIND_UNRECOVERABLE: u8 = 3;
 const KIND_DAMAGED: u8 = 4;
-/// Kind flag: the register has a history.
+/// Kind flag: the register has a lineage record.
 const HAS_HISTORY: u8 = 0x80;
 /// Kind flag: the register or outbox entry has cross-group data.
 const HAS_VERSION_VECTOR: u8 = 0x40;
@@ -83,7 +83,7 @@ pub struct RegisterRecord {
     pub promised: Ballot,
     pub accepted: Ballot,
     pub value: RecordedValue,
-    pub history: History,
+    pub lineage: Lineage,
 }
 
 /// A register's value, without the object's bytes.
@@ -156,20 +156,20 @@ impl RegisterRecord {
             promised: register.promised,
             accepted: register.accepted,
             value,
-            history: register.history.clone(),
+            lineage: register.lineage.clone(),
         }
     }
 
     /// The implied record of an object stored without a register.
     pub fn loose(object: &Object) -> Self {
         let value = RecordedValue::of(object);
-        Self { promised: LOOSE, accepted: LOOSE, value, history: History::default() }
+        Self { promised: LOOSE, accepted: LOOSE, value, lineage: Lineage::default() }
     }
 
     /// The implied register of a corrupt object stored without one.
     pub fn loose_without_object() -> Register {
         let value = Value::Damaged(Version::default());
-        Register { promised: LOOSE, accepted: LOOSE, value, history: History::default() }
+        Register { promised: LOOSE, accepted: LOOSE, value, lineage: Lineage::default() }
     }
 
     pub fn is_live(&self) -> bool {
@@ -207,7 +207,7 @@ impl RegisterRecord {
             self.value,
             RecordedValue::Unrecoverable { .. } | RecordedValue::Damaged { .. }
         );
-        let home_epoch = match self.history.ownership() {
+        let home_epoch = match self.lineage.ownership() {
             None => Some(HomeEpoch::FIRST),
             Some(ownership) => (ownership.phase == OwnershipPhase::Open).then_some(ownership.epoch),
         };
@@ -218,16 +218,16 @@ impl RegisterRecord {
             version: self.version(),
             position_version: self.position_version(),
             position: self.position().and_then(|position| Some(position.spot.as_ref()?.at)),
-            is_pinned: self.history.ownership().is_some_and(|ownership| ownership.is_pinned),
+            is_pinned: self.lineage.ownership().is_some_and(|ownership| ownership.is_pinned),
             is_live: self.is_live(),
             expires_at,
             checksum,
             is_damaged,
-            forgotten_from: match self.history.ownership() {
+            forgotten_from: match self.lineage.ownership() {
                 None => Some(HomeEpoch::NONE),
                 Some(ownership) => ownership.gc_floor(),
             },
-            copy_epoch: home_epoch.filter(|_| self.is_live() && self.history.tracking().is_empty()),
+            copy_epoch: home_epoch.filter(|_| self.is_live() && self.lineage.tracking().is_empty()),
         }
     }
 
@@ -258,8 +258,8 @@ impl RegisterRecord {
             RecordedValue::Unrecoverable { .. } => KIND_UNRECOVERABLE,
             RecordedValue::Damaged { .. } => KIND_DAMAGED,
         };
-        let is_of_one_group = !self.history.is_extended();
-        let flags = match (self.history.is_empty(), is_of_one_group) {
+        let is_of_one_group = !self.lineage.is_extended();
+        let flags = match (self.lineage.is_empty(), is_of_one_group) {
             (true, _) => 0,
             (false, true) => HAS_HISTORY,
             (false, false) => HAS_HISTORY | HAS_VERSION_VECTOR,
@@ -288,12 +288,12 @@ impl RegisterRecord {
                 out.extend_from_slice(&encode_version(*version));
             }
         }
-        if !self.history.is_empty() {
-            postcard::to_io(&self.history, &mut *out).map_err(|error| {
-                StoreError::Engine(format!("cannot encode a register's history: {error}"))
+        if !self.lineage.is_empty() {
+            postcard::to_io(&self.lineage, &mut *out).map_err(|error| {
+                StoreError::Engine(format!("cannot encode a register's lineage: {error}"))
             })?;
         }
-        if is_of_one_group && !self.history.is_empty() {
+        if is_of_one_group && !self.lineage.is_empty() {
             // Omit the final byte, which marks the absence of cross-group data, so that
             // single-group registers keep the older layout.
             out.pop();
@@ -317,7 +317,7 @@ impl RegisterRecord {
             .ok_or_else(|| damaged(id, &format!("{} bytes for kind {kind}", record.len())))
     }
 
-    /// Decodes only the position, skipping the slower history. `None` if there is none or the
+    /// Decodes only the position, skipping the slower lineage record. `None` if there is none or the
     /// record is corrupt.
     pub fn read_position(id: &ObjectId, record: &[u8]) -> Option<PlacedObject> {
         let (kind, mut rest, parts) = open_register(id, record).ok()?;
@@ -330,14 +330,14 @@ impl RegisterRecord {
         let promised = take_ballot(&mut rest)?;
         let accepted = take_ballot(&mut rest)?;
         let value = take_value(kind, &mut rest, parts)?;
-        let history = match (kind & HAS_HISTORY, kind & HAS_VERSION_VECTOR) {
-            (0, 0) => rest.is_empty().then(History::default)?,
+        let lineage = match (kind & HAS_HISTORY, kind & HAS_VERSION_VECTOR) {
+            (0, 0) => rest.is_empty().then(Lineage::default)?,
             (0, _) => return None,
             // Restore the byte that `encode` omitted.
             (_, 0) => read_history(&[rest, &[0]].concat())?,
             _ => read_history(rest)?,
         };
-        Some(Self { promised, accepted, value, history })
+        Some(Self { promised, accepted, value, lineage })
     }
 
     /// Combines the record with its object.
@@ -349,7 +349,7 @@ impl RegisterRecord {
         id: &ObjectId,
         object: Option<Object>,
     ) -> Result<Register, StoreError> {
-        let Self { promised, accepted, value: held, history } = self;
+        let Self { promised, accepted, value: held, lineage } = self;
         let value = match (held, object) {
             (RecordedValue::Absent, _) => Value::Absent,
             (RecordedValue::Tombstone { version }, _) => Value::Tombstone(Tombstone { version }),
@@ -370,14 +370,14 @@ impl RegisterRecord {
                 return Err(damaged(id, &reason));
             }
         };
-        Ok(Register { promised, accepted, value, history })
+        Ok(Register { promised, accepted, value, lineage })
     }
 
     /// Converts the record to a register whose object is corrupt.
     pub fn without_object(self) -> Register {
-        let Self { promised, accepted, history, .. } = self;
+        let Self { promised, accepted, lineage, .. } = self;
         let value = Value::Damaged(self.value.version().unwrap_or_default());
-        Register { promised, accepted, value, history }
+        Register { promised, accepted, value, lineage }
     }
 }
 
@@ -653,9 +653,9 @@ fn damaged(id: &ObjectId, reason: &str) -> StoreError {
     StoreError::Damaged { id: id.to_string(), reason: reason.into() }
 }
 
-fn read_history(bytes: &[u8]) -> Option<History> {
-    let (history, rest) = postcard::take_from_bytes(bytes).ok()?;
-    rest.is_empty().then_some(history)
+fn read_history(bytes: &[u8]) -> Option<Lineage> {
+    let (lineage, rest) = postcard::take_from_bytes(bytes).ok()?;
+    rest.is_empty().then_some(lineage)
 }
 
 fn take_number(bytes: &mut &[u8]) -> Option<u64> {
@@ -705,11 +705,11 @@ mod tests {
                 3 => RecordedValue::Unrecoverable { version },
                 _ => RecordedValue::Damaged { version },
             };
-            let mut history = last.map(|last| History::begin(1, ballot(last))).unwrap_or_default();
+            let mut lineage = last.map(|last| Lineage::begin(1, ballot(last))).unwrap_or_default();
             let top = top.map(|time| HomeEpoch(Version { time, node: 9 }));
-            history.record_change(&Value::Absent, top.map(|top| Ownership { top, ..Ownership::default() }));
+            lineage.record_change(&Value::Absent, top.map(|top| Ownership { top, ..Ownership::default() }));
             let (promised, accepted) = (ballot(promised), ballot(accepted));
-            let record = RegisterRecord { promised, accepted, value, history };
+            let record = RegisterRecord { promised, accepted, value, lineage };
             let bytes = record.encoded();
             prop_assert_eq!(RegisterRecord::decode(&id, &bytes), Ok(record));
             for at in 0..bytes.len() {
@@ -751,24 +751,24 @@ mod tests {
             checksum: Checksum::from_number(checksum),
             position: None,
         };
-        let history = History::begin(3, ballot((3, 200, 5)));
+        let lineage = Lineage::begin(3, ballot((3, 200, 5)));
         let numbers = |numbers: &[u64]| -> Vec<u8> {
             numbers.iter().flat_map(|number| number.to_be_bytes()).collect()
         };
-        for (value, history, kind, rest, check) in [
-            (live(10), History::default(), 1, numbers(&[7, 8, 9, 10]), 0x0b98_0863_d4c3_9cf5),
+        for (value, lineage, kind, rest, check) in [
+            (live(10), Lineage::default(), 1, numbers(&[7, 8, 9, 10]), 0x0b98_0863_d4c3_9cf5),
             (
                 RecordedValue::Tombstone { version },
-                History::default(),
+                Lineage::default(),
                 2,
                 numbers(&[7, 8]),
                 0x8397_e033_16b1_a82c,
             ),
-            (RecordedValue::Absent, History::default(), 0, Vec::new(), 0xd408_cf22_51d4_8bcb),
-            (RecordedValue::Absent, history, 0x80, vec![3, 200, 1, 5, 0, 0], 0xbc88_26d3_b0fc_d3e5),
+            (RecordedValue::Absent, Lineage::default(), 0, Vec::new(), 0xd408_cf22_51d4_8bcb),
+            (RecordedValue::Absent, lineage, 0x80, vec![3, 200, 1, 5, 0, 0], 0xbc88_26d3_b0fc_d3e5),
         ] {
             let (promised, accepted) = (ballot((1, 2, 3)), ballot((4, 5, 6)));
-            let mut record = RegisterRecord { promised, accepted, value, history };
+            let mut record = RegisterRecord { promised, accepted, value, lineage };
             let start = [&[2, kind][..], &numbers(&[1, 2, 3, 4, 5, 6]), &rest].concat();
             let expected = [&start[..], &u64::to_be_bytes(check)].concat();
             assert_eq!(record.encoded(), expected);
@@ -799,9 +799,9 @@ mod tests {
         assert_eq!(decode_salvaged(&id, &entry), Ok(parts));
         assert_eq!(decode_outbox(&id, &entry.into()), Ok(gone));
         let (promised, accepted) = (ballot((1, 2, 3)), ballot((4, 5, 6)));
-        let (value, mut history) = (RecordedValue::Absent, History::default());
-        history.merge_version_vector(&version_vector);
-        let record = RegisterRecord { promised, accepted, value, history };
+        let (value, mut lineage) = (RecordedValue::Absent, Lineage::default());
+        lineage.merge_version_vector(&version_vector);
+        let record = RegisterRecord { promised, accepted, value, lineage };
         let bytes = record.encoded();
         assert_eq!((bytes[1], RegisterRecord::decode(&id, &bytes)), (0xc0, Ok(record)));
     }

@@ -139,7 +139,7 @@ fn add_registers(
             break;
         }
         let register = RegisterRecord::decode(&id, &record).ok();
-        page.add_register(id.as_str(), register.as_ref().map(|it| &it.history));
+        page.add_register(id.as_str(), register.as_ref().map(|it| &it.lineage));
         consumed = index..index + 1;
     }
     Ok(())

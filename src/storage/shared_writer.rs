@@ -168,7 +168,7 @@ fn can_linger(job: &StoreJob) -> bool {
         StoreJob::Registers(job) => {
             let is_fast = |register: &Option<Register>| {
                 // A transaction waits for its intent, whatever the object's last write was.
-                let unlocked = register.as_ref().filter(|it| it.history.intent().is_none());
+                let unlocked = register.as_ref().filter(|it| it.lineage.intent().is_none());
                 unlocked.and_then(|it| it.value.latest_version()).is_some_and(HybridClock::is_fast)
             };
             job.commits.iter().all(|ShardWrites { state, writes, .. }| {

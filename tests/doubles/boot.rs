@@ -1,4 +1,4 @@
-//! A stub `BootTracker` that introduces a fixed boot and accepts every peer's.
+//! A stub `BootVerifier` that introduces a fixed boot and accepts every peer's.
 
 use futures::future::BoxFuture;
 
@@ -6,7 +6,7 @@ use nomad_core::{
     boot::{BootHistory, BootIntroduction, BootRecord, BootRejection, BootVerdict, DurableSeq},
     model::node_id::NodeId,
 };
-use nomad_ports::{BootTracker, boot_registry::BootUpdate};
+use nomad_ports::{BootVerifier, boot_registry::BootUpdate};
 
 /// A stateless boot registry that introduces the given boot.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ impl StubBootRegistry {
     }
 }
 
-impl BootTracker for StubBootRegistry {
+impl BootVerifier for StubBootRegistry {
     fn introduce(&self) -> BootIntroduction {
         self.own.clone()
     }

@@ -282,7 +282,7 @@ impl Machine {
     /// Returns the events and the pending positions in the node's replica of an object.
     pub fn tracking(&self, id: &str) -> Option<Tracking> {
         let register = self.store()?.register(&ObjectId::parse(id).unwrap()).unwrap()?;
-        Some(register.history.tracking().clone())
+        Some(register.lineage.tracking().clone())
     }
 
     /// Returns whether one of the node's replicas is locked by a transaction.
@@ -303,7 +303,7 @@ impl Machine {
 
     fn intent(&self, id: &str) -> Option<Intent> {
         let register = self.store()?.register(&ObjectId::parse(id).unwrap()).unwrap()?;
-        register.history.intent().cloned()
+        register.lineage.intent().cloned()
     }
 
     /// Returns the ids with this prefix whose replicas on the node are sealed for a transfer.

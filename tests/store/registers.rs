@@ -63,7 +63,7 @@ fn intents_are_indexed_until_removed_or_wiped() {
             let priority = Priority { started_at: UnixMs(1), tiebreak: 0 };
             let next = Some(live(id, 9, None).value);
             let mut register = live(id, 1, None);
-            register.history.set_intent(Some(Intent {
+            register.lineage.set_intent(Some(Intent {
                 transaction,
                 lock,
                 priority,

@@ -36,8 +36,8 @@ use nomad_core::{
         Tombstone, Value, shard_of,
     },
     salvage::{
-        CopyStatus, Decision, Evidence, Fact, FormerCopy, GroupState, Lineage, Origin, PATIENCE_US,
-        QueuedCopy, decide,
+        CopyStatus, Decision, Evidence, Fact, FormerCopy, GroupState, IncludedVersions, Origin,
+        PATIENCE_US, QueuedCopy, decide,
     },
     transaction::TransactionEnv as _,
 };
@@ -86,7 +86,7 @@ const YIELD_WAIT_MS: u64 = 60_000;
 
 /// A decision that needs no further evidence.
 enum Verdict {
-    Merge(Lineage),
+    Merge(IncludedVersions),
     /// The value is in the lost-and-found, or the home has it.
     MergeLogs,
     End(MergeOutcome),
@@ -185,14 +185,14 @@ impl ConflictResolver {
         }
         let replaced = ReplacedWrites::unknown(value.version().unwrap_or_default());
         if let Some(queued) = QueuedCopy::parse(node, &self.group(), key, &value, &stored) {
-            let lineage = match self.settle(cx, queued.as_copy(), Some(&queued.origin)).await {
-                Verdict::Merge(lineage) => lineage,
+            let included = match self.settle(cx, queued.as_copy(), Some(&queued.origin)).await {
+                Verdict::Merge(included) => included,
                 Verdict::MergeLogs => return self.merge_logs(cx, &queued.id, carried, false).await,
                 Verdict::End(end) => return end,
             };
             let QueuedCopy { id, value, origin, .. } = queued;
-            let version_vector = origin.lineage(lineage, &value, &stored);
-            let from_lost_group = lineage == Lineage::Lost;
+            let version_vector = origin.included(included, &value, &stored);
+            let from_lost_group = included == IncludedVersions::Lost;
             let salvaged = SalvagedValue {
                 value,
                 version_vector,
@@ -249,7 +249,7 @@ impl ConflictResolver {
                     return Verdict::MergeLogs;
                 }
                 Decision::Discard => return Verdict::End(MergeOutcome::Done),
-                Decision::Merge(lineage) => return Verdict::Merge(lineage),
+                Decision::Merge(included) => return Verdict::Merge(included),
                 Decision::Wait if evidence.group == Some(GroupState::Unreachable) => {
                     return Verdict::End(MergeOutcome::Stalled(source));
                 }

@@ -153,7 +153,7 @@ impl PageReader<'_> {
         for id in heads.iter().filter(is_wanted).map(|head| &head.id).collect::<Vec<_>>() {
             let Some(register) = self.store.register(id)? else { continue };
             let implicit = Ownership::implicit(&register.value);
-            let ownership = register.history.ownership().unwrap_or(&implicit);
+            let ownership = register.lineage.ownership().unwrap_or(&implicit);
             if let ScanKind::Homes { lost, .. } = self.kind {
                 let (of, register) = ((self.group, &lost[..]), (&register.value, ownership));
                 self.items.extend(ScanItem::of_register(

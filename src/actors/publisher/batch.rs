@@ -262,14 +262,14 @@ fn read_local(store: &dyn LocationStore, PublishTask { id, cause }: &PublishTask
     }
     let committed = || {
         let (version, moved) = decided?;
-        let Register { value, history, .. } = register?;
-        let ownership = history.ownership().cloned().unwrap_or_else(|| Ownership::implicit(&value));
+        let Register { value, lineage, .. } = register?;
+        let ownership = lineage.ownership().cloned().unwrap_or_else(|| Ownership::implicit(&value));
         let position = value.object().and_then(|object| object.position.as_ref());
         let is_decided = value.is_readable()
             && value.version() == Some(*version)
             && (moved.is_none() || moved == position.map(|position| position.version));
         (is_decided && ownership.is_home(&value))
-            .then(|| OwnershipState::of(value, ownership, &history))
+            .then(|| OwnershipState::of(value, ownership, &lineage))
     };
     let other_home = || Some(store.location_record(id).ok()??.record?.payload.claim);
     LocalState { committed: committed(), is_superseded: false, other_home: other_home() }

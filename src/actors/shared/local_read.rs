@@ -107,7 +107,7 @@ pub fn find(store: &dyn ObjectStore, id: &ObjectId, now: UnixMs) -> Result<Fetch
         return Ok(Fetched::Live(object));
     }
     let register = store.register(id)?.unwrap_or_default();
-    let gone_to = register.history.ownership().and_then(|ownership| match &ownership.phase {
+    let gone_to = register.lineage.ownership().and_then(|ownership| match &ownership.phase {
         OwnershipPhase::Transferred { to, .. } => Some(GroupName::clone(to)),
         OwnershipPhase::Open | OwnershipPhase::Sealed { .. } => None,
     });
@@ -208,12 +208,12 @@ pub fn query(
     };
     let matters = |(id, lock): &(ObjectId, Version)| {
         let Ok(Some(register)) = store.register(id) else { return true };
-        let phase = register.history.ownership().map(|ownership| &ownership.phase);
+        let phase = register.lineage.ownership().map(|ownership| &ownership.phase);
         if matches!(phase, Some(OwnershipPhase::Sealed { next, .. }) if next.0 == *lock) {
             return is_match(&register.value);
         }
         // A lock that has just gone may not show in the spatial index yet.
-        register.history.intent().filter(|intent| intent.lock == *lock).is_none_or(|intent| {
+        register.lineage.intent().filter(|intent| intent.lock == *lock).is_none_or(|intent| {
             intent.next.is_some()
                 && (is_match(&register.value) || is_match(&intent.applied_to(&register.value)))
         })

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! "rules"                     -> all rules
-//! "joined"                    -> the tenure in which the node has learned them
+//! "joined"                    -> the membership in which the node has learned them
 //! "prefix" 00 prefix          -> whether the prefix's fences are complete
 //! "fence" 00 prefix 00 id     -> a fence
 //! ```
@@ -17,7 +17,7 @@ use tracing::warn;
 
 use crate::{rpc::codec, shared::store_job::submit};
 use nomad_core::{
-    replicated_set::Tenure,
+    replicated_set::MembershipId,
     trigger::{Catalog, JoinRecord, Rule},
 };
 use nomad_ports::{
@@ -64,12 +64,13 @@ pub fn load_catalog(store: &dyn ObjectStore) -> Catalog {
         return Catalog::restore(Vec::new(), JoinRecord::default());
     };
     let joined = joined.map(|(_, it)| decode(&it).unwrap_or_default()).unwrap_or_else(|| {
-        // Releases before 0.4.0 have no such record. Their registers name the tenure.
+        // Releases before 0.4.0 have no such record. Their registers name the membership.
         let state = store.shard_state(0).ok().flatten();
-        let tenure = state.map(|it| Tenure { group: it.group.into(), incarnation: it.incarnation });
+        let membership =
+            state.map(|it| MembershipId { group: it.group.into(), incarnation: it.incarnation });
         let record =
-            JoinRecord { tenure, inherited: rules.iter().map(|rule| rule.created).collect() };
-        // It precedes the registers of a later tenure.
+            JoinRecord { membership, inherited: rules.iter().map(|rule| rule.created).collect() };
+        // It precedes the registers of a later membership.
         drop(write(store, vec![put(JOINED.into(), &record)]));
         record
     });

@@ -22,7 +22,7 @@ use crate::{
         wire::Feature,
     },
     register::{
-        GroupVersionVector, History, IDEMPOTENCY_RECORDS_MAX, IdempotencyRecord, RecordedEffect,
+        GroupVersionVector, IDEMPOTENCY_RECORDS_MAX, IdempotencyRecord, Lineage, RecordedEffect,
         RegisterOp, RegisterOutcome, ReplacedWrites, SalvagedValue, Value, WriteLog,
         state::intent::TransactionStep,
     },
@@ -365,7 +365,7 @@ impl GroupRequest {
             return Self::InstallWithVector(payload, version_vector, tracking);
         }
         let records = payload.idempotency_records.iter().filter_map(|it| it.downgraded());
-        payload.idempotency_records = History::retained_records(records);
+        payload.idempotency_records = Lineage::retained_records(records);
         Self::Install(payload)
     }
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
 use super::{
-    Ballot, BulkEntry, BulkState, History, Ownership, PositionDelta, Value, ValueDelta,
+    Ballot, BulkEntry, BulkState, Lineage, Ownership, PositionDelta, Value, ValueDelta,
     state::intent::LockedObject,
 };
 use crate::{
@@ -47,14 +47,14 @@ pub enum PaxosMessage {
         /// The ballot of `value`.
         accepted: Ballot,
         value: Value,
-        history: History,
+        lineage: Lineage,
         /// The sender's floor: its promise for objects without a register.
         floor: Ballot,
         /// The sender's wall clock (rules 21 and 23).
         now: UnixMs,
     },
     /// Phase 2a: proposes a value.
-    Accept { id: ObjectId, ballot: Ballot, value: Value, history: History },
+    Accept { id: ObjectId, ballot: Ballot, value: Value, lineage: Lineage },
     /// Phase 2b: the value is accepted.
     Accepted { id: ObjectId, ballot: Ballot },
     /// Rejection: the sender has promised a higher ballot.
@@ -138,7 +138,7 @@ pub enum PaxosMessage {
         /// The sender's accepted ballot. The proposal derives from its value.
         base: Ballot,
         value: Value,
-        history: History,
+        lineage: Lineage,
         /// Asks for a promise ahead of the acceptance, so that the sender can write meanwhile.
         wants_promise: bool,
     },
@@ -256,8 +256,8 @@ impl PaxosMessage {
             Self::Prepare { .. } | Self::Query { .. } | Self::Drop { .. } | Self::Move { .. } => {
                 Some(0)
             }
-            Self::Accept { value, history, .. } | Self::PrepareAccept { value, history, .. } => {
-                Some(value.len_bytes() + history.payload_bytes())
+            Self::Accept { value, lineage, .. } | Self::PrepareAccept { value, lineage, .. } => {
+                Some(value.len_bytes() + lineage.payload_bytes())
             }
             Self::RecordedMove { appended, .. } => Some(appended.size_bytes()),
             Self::AcceptDelta { delta, .. } | Self::PrepareAcceptDelta { delta, .. } => {

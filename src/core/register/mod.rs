@@ -6,33 +6,15 @@
 //!
 //! | module | job |
 //! |---|---|
+//! | `state` | what is stored: ballots, values, and the lineage record with its parts |
 //! | `acceptor` | serves the rounds of all members |
-//! | `proposer` | runs this node's rounds |
-//! | `proposal_choice` | decides what phase 2 proposes |
-//! | `sole_replica` | runs the rounds of an object that has one replica |
-//! | `own_record` | lets a replica skip phase 1 |
-//! | `combined_round` | runs both phases in one round trip |
+//! | `proposer` | runs this node's rounds and linearizable reads |
 //! | `change_function` | applies an operation to a value |
-//! | `intent`, `transaction_step` | the locks of transactions, and the steps that change them |
-//! | `tracker` | adds the events of triggers to a change |
-//! | `quorum_read` | linearizable reads |
-//! | `history` | tells a preempted write whether it was decided |
-//! | `version_vector` | detects concurrent changes in two groups |
-//! | `merge` | last-writer-wins merge of two copies |
-//! | `write_log` | applies fast writes in the order of their acknowledgement |
-//! | `salvage` | merges what a register of another group has held |
-//! | `promises` | promises without a disk write |
-//! | `pending_writes` | holds back responses until their state is durable |
-//! | `refused_values` | detects writes that were chosen without this replica |
-//! | `store_refusal` | handles full or failing stores |
-//! | `reconfiguration` | installs the group's configurations in order |
-//! | `rescan` | re-replicates objects for the next configuration |
-//! | `bulk_copy` | copies decided values during a rescan, without rounds |
+//! | `delta` | sends a proposal as its differences from the last value |
+//! | `reconfiguration` | installs the group's configurations in order, and re-replicates objects for them |
+//! | `placement` | replica sets and quorums |
 //! | `eligibility` | boot acknowledgements and the lease |
-//! | `ownership_state`, `ownership` | whether this group is the object's home |
-//! | `feed` | reports chosen values and unknown outcomes |
-//! | `position_delta`, `value_delta` | send a proposal as its differences from the last value |
-//! | `learner` | tells the dispatcher of triggers what is chosen |
+//! | `shard` | the step function, which dispatches an event |
 //! | `invariants` | assertions that debug builds check |
 //!
 #![doc = include_str!("protocol.md")]
@@ -72,8 +54,8 @@ pub use placement::{
 pub use proposer::feed::{ChangeKind, PriorState, RegisterChange};
 pub use reconfiguration::bulk_copy::{BulkEntry, BulkState};
 pub use state::ballot::Ballot;
-pub(crate) use state::history::IDEMPOTENCY_RECORDS_MAX;
-pub use state::history::{Contents, History, IdempotencyRecord, RecordedEffect};
+pub(crate) use state::lineage::IDEMPOTENCY_RECORDS_MAX;
+pub use state::lineage::{Contents, IdempotencyRecord, Lineage, RecordedEffect};
 pub use state::ownership::{
     Adopted, Ownership, OwnershipChange, OwnershipPhase, OwnershipState, TransferReceipt,
 };

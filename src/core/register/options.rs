@@ -143,10 +143,10 @@ pub struct RegisterFaults {
     pub forget_proposals: bool,
     /// Rule 6: an absent value is assumed to have been absent in earlier epochs too.
     pub proposals_of_any_epoch: bool,
-    /// Rule 6: an effect missing from the history is assumed never to have happened.
-    pub history_assumed_complete: bool,
-    /// Rule 6: the history of a value written by another proposer is not passed on.
-    pub history_is_lost: bool,
+    /// Rule 6: an effect missing from the lineage record is assumed never to have happened.
+    pub lineage_assumed_complete: bool,
+    /// Rule 6: the lineage record of a value written by another proposer is not passed on.
+    pub lineage_is_lost: bool,
     /// Rule 7: a refusal is not confirmed.
     pub unconfirmed_refusal: bool,
     /// Rule 7: a refusal skips phase 2 although the round has an outstanding proposal.

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Peer, Roster, SetOptions, SetPhase, Tenure, pick};
+use super::{MembershipId, Peer, Roster, SetOptions, SetPhase, pick};
 use crate::{
     model::{backoff, time::MonotonicUs},
     state_machine::Now,
@@ -17,7 +17,7 @@ const RETRY_MAX_US: u64 = 500_000;
 
 pub(super) struct CatchUp {
     pub phase: SetPhase,
-    pub joined: Option<Tenure>,
+    pub joined: Option<MembershipId>,
     options: SetOptions,
     /// The peers that have responded, each with whether it had joined.
     compared: BTreeMap<Peer, bool>,
@@ -29,7 +29,7 @@ pub(super) struct CatchUp {
 }
 
 impl CatchUp {
-    pub fn new(joined: Option<Tenure>, options: SetOptions) -> Self {
+    pub fn new(joined: Option<MembershipId>, options: SetOptions) -> Self {
         let is_new = options.has_joins && joined.is_none();
         Self {
             phase: if is_new { SetPhase::Joining } else { SetPhase::Starting },
@@ -48,11 +48,11 @@ impl CatchUp {
     }
 
     /// The exchanges in flight no longer count.
-    pub fn on_tenure(&mut self, now: Now, tenure: Option<&Tenure>) {
+    pub fn on_membership(&mut self, now: Now, membership: Option<&MembershipId>) {
         *self = Self { phase: self.phase, ..Self::new(self.joined.take(), self.options) };
-        if self.options.has_joins && tenure.is_some_and(|it| self.joined.as_ref() != Some(it)) {
+        if self.options.has_joins && membership.is_some_and(|it| self.joined.as_ref() != Some(it)) {
             self.phase = SetPhase::Joining;
-        } else if self.phase == SetPhase::Starting && tenure.is_some() {
+        } else if self.phase == SetPhase::Starting && membership.is_some() {
             self.deadline = Some(now.monotonic.plus_us(self.options.majority_wait_us));
         }
     }
@@ -81,7 +81,7 @@ impl CatchUp {
         self.retry_at.take_if(|at| *at <= now.monotonic);
         if self.is_over(now, roster) {
             if self.phase == SetPhase::Joining {
-                self.joined.clone_from(&roster.tenure);
+                self.joined.clone_from(&roster.membership);
             }
             (self.phase, self.retry_at, self.deadline) = (SetPhase::Current, None, None);
         }
@@ -113,7 +113,7 @@ impl CatchUp {
         match self.phase {
             SetPhase::Current => true,
             SetPhase::Starting if self.deadline.is_some_and(|at| at <= now.monotonic) => true,
-            _ if roster.tenure.is_none() => false,
+            _ if roster.membership.is_none() => false,
             // If all are joining, the network is new.
             SetPhase::Joining => {
                 self.compared.values().any(|has_joined| *has_joined)

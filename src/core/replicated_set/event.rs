@@ -2,7 +2,7 @@
 
 use std::{fmt::Debug, sync::Arc};
 
-use super::{Peer, Roster, Tenure};
+use super::{MembershipId, Peer, Roster};
 use crate::state_machine::{NoResponse, Ticket};
 
 /// A set whose copies merge in any order, with the messages that compare two copies.
@@ -53,8 +53,8 @@ pub enum SetPhase {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SetStatus {
     pub phase: SetPhase,
-    /// The tenure in which the node has last ended [`SetPhase::Joining`].
-    pub joined: Option<Tenure>,
+    /// The membership in which the node has last ended [`SetPhase::Joining`].
+    pub joined: Option<MembershipId>,
     /// Whether the disk lacks something that is in force.
     pub is_dirty: bool,
 }

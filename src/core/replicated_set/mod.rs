@@ -22,7 +22,7 @@ pub use self::{
     event::{
         Difference, Receipt, SetContent, SetEffect, SetEvent, SetOptions, SetPhase, SetStatus,
     },
-    roster::{Peer, Roster, RosterDigest, Tenure},
+    roster::{MembershipId, Peer, Roster, RosterDigest},
 };
 use crate::{
     model::time::MonotonicUs,
@@ -114,7 +114,7 @@ impl<C: SetContent> StateMachine for ReplicatedSet<C> {
 
 impl<C: SetContent> ReplicatedSet<C> {
     /// Starts from a copy that may not be on disk yet. The first event must be the roster.
-    pub fn new(content: Arc<C>, joined: Option<Tenure>, options: SetOptions) -> Self {
+    pub fn new(content: Arc<C>, joined: Option<MembershipId>, options: SetOptions) -> Self {
         Self {
             revision: u64::from(!content.is_empty()),
             content,
@@ -142,8 +142,8 @@ impl<C: SetContent> ReplicatedSet<C> {
 
     fn on_roster(&mut self, now: Now, roster: Roster) {
         let before = std::mem::replace(&mut self.roster, roster);
-        if before.tenure != self.roster.tenure {
-            self.catch_up.on_tenure(now, self.roster.tenure.as_ref());
+        if before.membership != self.roster.membership {
+            self.catch_up.on_membership(now, self.roster.membership.as_ref());
             for exchange in self.exchanges.values_mut().filter(|it| it.purpose == Purpose::CatchUp)
             {
                 exchange.purpose = Purpose::AntiEntropy;

@@ -18,9 +18,9 @@ pub enum Peer {
     Group(GroupName),
 }
 
-/// A node's stay in a group. It lasts across restarts.
+/// Identifies one membership of a node in a group, which lasts across restarts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tenure {
+pub struct MembershipId {
     pub group: GroupName,
     pub incarnation: u64,
 }
@@ -35,7 +35,7 @@ pub struct RosterDigest {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Roster {
     /// `None` without a group.
-    pub tenure: Option<Tenure>,
+    pub membership: Option<MembershipId>,
     /// Each with whether it is reachable.
     pub peers: BTreeMap<Peer, bool>,
     /// Whether the group is standalone, or the network table lists it.
@@ -80,7 +80,7 @@ impl Roster {
         }
         let leads_group = view.state.leads();
         Self {
-            tenure: Some(Tenure {
+            membership: Some(MembershipId {
                 group: group.name.as_str().into(),
                 incarnation: entry.incarnation,
             }),
@@ -110,7 +110,7 @@ impl Roster {
     pub fn name(&self, peer: &Peer) -> String {
         match peer {
             Peer::Member(node) => {
-                format!("{}/{node}", self.tenure.as_ref().map_or("", |it| &it.group))
+                format!("{}/{node}", self.membership.as_ref().map_or("", |it| &it.group))
             }
             Peer::Group(group) => group.to_string(),
         }

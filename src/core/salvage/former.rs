@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Commit, CopyStatus, Decision, DepartureCause, Evidence, FormerCopy, GroupState, Lineage,
-    Origin, Witness, WitnessKind, decide, is_merge_recent,
+    Commit, CopyStatus, Decision, DepartureCause, Evidence, FormerCopy, GroupState,
+    IncludedVersions, Origin, Witness, WitnessKind, decide, is_merge_recent,
 };
 use crate::{
     group::{
@@ -14,7 +14,7 @@ use crate::{
     model::{GroupName, node_id::NodeId, object::ObjectId, time::UnixMs, wire::Feature},
     outbox,
     register::{
-        Ballot, CarriedState, Contents, GroupVersionVector, History, OwnershipPhase, Register,
+        Ballot, CarriedState, Contents, GroupVersionVector, Lineage, OwnershipPhase, Register,
         ShardState, Value, is_forced,
     },
 };
@@ -96,16 +96,16 @@ impl FormerMembership {
         register: &Register,
         read: impl Fn(&ObjectId) -> Result<Register, E>,
     ) -> Result<Vec<OutboxItem>, E> {
-        let Register { accepted, value, history, .. } = register;
+        let Register { accepted, value, lineage, .. } = register;
         let mut items = self.commit_items(id, register, read)?;
         // The transfer of a sealed object may not have completed.
-        let is_home = history.ownership().is_none_or(|ownership| {
+        let is_home = lineage.ownership().is_none_or(|ownership| {
             ownership.is_home(value) || matches!(ownership.phase, OwnershipPhase::Sealed { .. })
         });
         let has_value = matches!(value, Value::Live(_) | Value::Tombstone(_));
         // The network's state has moved to other groups, or is rebuilt.
         if is_home && has_value && *accepted != Ballot::NONE && !id.is_network_state() {
-            items.extend(self.item(id, value, history, None));
+            items.extend(self.item(id, value, lineage, None));
         }
         Ok(items)
     }
@@ -226,7 +226,7 @@ impl FormerMembership {
         &self,
         id: &ObjectId,
         value: &Value,
-        history: &History,
+        lineage: &Lineage,
         commit: Option<&Commit>,
     ) -> Option<OutboxItem> {
         // The callers have decided about the ownership and the intent. Fast writes of the former group arrive as salvaged
@@ -238,7 +238,7 @@ impl FormerMembership {
             intent: _,
             tracking,
             writes: _,
-        } = history.contents();
+        } = lineage.contents();
         let (mut origin, mut version_vector) = (self.own_origin(id), stored.clone());
         if id.is_hidden() {
             // The lost-and-found and the like are the group's own, and no delete of them matters.
@@ -274,8 +274,10 @@ impl FormerMembership {
         match decide(copy, &evidence) {
             Decision::Discard => None,
             // Under the object's own key, this node's fast reads and writes see it at once.
-            Decision::Merge(lineage @ (Lineage::Confirmed | Lineage::Unconfirmed)) => {
-                let version_vector = origin.lineage(lineage, value, &version_vector);
+            Decision::Merge(
+                included @ (IncludedVersions::Confirmed | IncludedVersions::Unconfirmed),
+            ) => {
+                let version_vector = origin.included(included, value, &version_vector);
                 Some(OutboxItem { key: id.clone(), value: value.clone(), version_vector, carried })
             }
             _ => {
@@ -300,10 +302,10 @@ impl FormerMembership {
         locked: &Register,
         read: impl Fn(&ObjectId) -> Result<Register, E>,
     ) -> Result<Vec<OutboxItem>, E> {
-        let Some(own) = locked.history.intent() else { return Ok(Vec::new()) };
+        let Some(own) = locked.lineage.intent() else { return Ok(Vec::new()) };
         let transaction = &own.transaction;
         let primary = read(&transaction.primary)?;
-        let intent = primary.history.intent().filter(|intent| intent.transaction == *transaction);
+        let intent = primary.lineage.intent().filter(|intent| intent.transaction == *transaction);
         let Some(secondaries) = intent.and_then(|intent| intent.committed.clone()) else {
             if *id == transaction.primary || own.next.is_none() {
                 return Ok(Vec::new());
@@ -312,7 +314,7 @@ impl FormerMembership {
             let commit =
                 Commit { witnesses: vec![Witness { id: transaction.primary.clone(), lock, kind }] };
             let value = own.applied_to(&locked.value);
-            return Ok(Vec::from_iter(self.item(id, &value, &locked.history, Some(&commit))));
+            return Ok(Vec::from_iter(self.item(id, &value, &locked.lineage, Some(&commit))));
         };
         let mut registers = vec![(transaction.primary.clone(), transaction.lock, primary)];
         let (mut commit, mut is_applied) = (Commit::default(), false);
@@ -330,9 +332,9 @@ impl FormerMembership {
         commit.witnesses.sort_by_key(|witness| witness.kind);
         // A secondary that has its new value is a witness already.
         commit.witnesses.truncate(if is_applied { 0 } else { Commit::WITNESSES_MAX });
-        let items = registers.iter().filter_map(|(id, lock, Register { value, history, .. })| {
-            let intent = history.intent().filter(|it| it.lock == *lock && it.next.is_some())?;
-            self.item(id, &intent.applied_to(value), history, Some(&commit))
+        let items = registers.iter().filter_map(|(id, lock, Register { value, lineage, .. })| {
+            let intent = lineage.intent().filter(|it| it.lock == *lock && it.next.is_some())?;
+            self.item(id, &intent.applied_to(value), lineage, Some(&commit))
         });
         Ok(items.collect())
     }

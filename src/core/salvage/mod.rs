@@ -63,7 +63,7 @@ pub struct FormerCopy<'a> {
 pub enum Decision {
     Discard,
     /// Merge the copy into its object's home, under the rules for conflicts.
-    Merge(Lineage),
+    Merge(IncludedVersions),
     /// Put the copy into the lost-and-found.
     Report(ConflictCause),
     /// Decide again later.
@@ -74,7 +74,7 @@ pub enum Decision {
 
 /// Which of its former group's versions a merged copy includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lineage {
+pub enum IncludedVersions {
     /// All up to its own.
     Confirmed,
     /// The same, unless no quorum has accepted the copy and the group has continued.
@@ -98,7 +98,7 @@ pub fn decide(copy: FormerCopy<'_>, evidence: &Evidence) -> Decision {
     match decide_with_commit(copy, evidence) {
         // A union loses nothing of either segment (history rule 8).
         Decision::Report(_) if evidence.is_home_segment && evidence::is_segment(copy.value) => {
-            Decision::Merge(Lineage::Unconfirmed)
+            Decision::Merge(IncludedVersions::Unconfirmed)
         }
         decision => decision,
     }
@@ -110,13 +110,18 @@ fn decide_with_commit(copy: FormerCopy<'_>, evidence: &Evidence) -> Decision {
     let Some(commit) = copy.commit else { return decision };
     match decision {
         // Unless a change was forced, the members that have the commit have the lock too.
-        Decision::Merge(lineage) if commit.is_pending() && lineage != Lineage::Excluded => {
+        Decision::Merge(included)
+            if commit.is_pending() && included != IncludedVersions::Excluded =>
+        {
             Decision::Discard
         }
-        Decision::Merge(lineage) if commit.needs_witness(lineage) => {
+        Decision::Merge(included) if commit.needs_witness(included) => {
             let rolled_back = Decision::Report(ConflictCause::RolledBack);
-            let if_older =
-                if lineage == Lineage::Excluded { rolled_back } else { Decision::Discard };
+            let if_older = if included == IncludedVersions::Excluded {
+                rolled_back
+            } else {
+                Decision::Discard
+            };
             match evidence.is_commit_witnessed {
                 None => Decision::Need(Fact::Witnesses),
                 Some(true) => decision,
@@ -131,8 +136,10 @@ fn decide_with_commit(copy: FormerCopy<'_>, evidence: &Evidence) -> Decision {
 fn decide_value(copy: FormerCopy<'_>, evidence: &Evidence) -> Decision {
     match copy.status {
         CopyStatus::HandedOff => return Decision::Discard,
-        CopyStatus::Dissolved => return Decision::Merge(Lineage::Confirmed),
-        CopyStatus::RemovedWrite => return merge_if_present(copy, evidence, Lineage::Confirmed),
+        CopyStatus::Dissolved => return Decision::Merge(IncludedVersions::Confirmed),
+        CopyStatus::RemovedWrite => {
+            return merge_if_present(copy, evidence, IncludedVersions::Confirmed);
+        }
         _ => {}
     }
     let Some(group) = &evidence.group else { return Decision::Need(Fact::Group) };
@@ -157,16 +164,18 @@ fn decide_value(copy: FormerCopy<'_>, evidence: &Evidence) -> Decision {
             _,
         )
         | (GroupState::Unlisted, CopyStatus::Redundant)
-        | (_, CopyStatus::Removed) => doubt(Decision::Merge(Lineage::Excluded)),
-        (GroupState::Lost, _) => Decision::Merge(Lineage::Lost),
-        (GroupState::Unlisted, CopyStatus::Lagging) => doubt(Decision::Merge(Lineage::Unconfirmed)),
+        | (_, CopyStatus::Removed) => doubt(Decision::Merge(IncludedVersions::Excluded)),
+        (GroupState::Lost, _) => Decision::Merge(IncludedVersions::Lost),
+        (GroupState::Unlisted, CopyStatus::Lagging) => {
+            doubt(Decision::Merge(IncludedVersions::Unconfirmed))
+        }
         (GroupState::Unlisted, CopyStatus::Later) => {
-            match merge_if_present(copy, evidence, Lineage::Unconfirmed) {
+            match merge_if_present(copy, evidence, IncludedVersions::Unconfirmed) {
                 Decision::Report(_) => report(copy, evidence),
                 decision => decision,
             }
         }
-        (GroupState::Unlisted, _) => Decision::Merge(Lineage::Unconfirmed),
+        (GroupState::Unlisted, _) => Decision::Merge(IncludedVersions::Unconfirmed),
     }
 }
 
@@ -190,19 +199,23 @@ fn decide_after_removal(
     // A delete of such an object is remembered for a day.
     let written_at = hlc::to_wall(copy.value.version().unwrap_or_default());
     if has_survivor && written_at.0.saturating_add(RECORD_TTL_MS) <= evidence.now.0 {
-        merge_if_present(copy, evidence, Lineage::Excluded)
+        merge_if_present(copy, evidence, IncludedVersions::Excluded)
     } else {
-        Decision::Merge(Lineage::Excluded)
+        Decision::Merge(IncludedVersions::Excluded)
     }
 }
 
 /// Merges the copy, unless that would create an object that may have been deleted.
-fn merge_if_present(copy: FormerCopy<'_>, evidence: &Evidence, lineage: Lineage) -> Decision {
+fn merge_if_present(
+    copy: FormerCopy<'_>,
+    evidence: &Evidence,
+    included: IncludedVersions,
+) -> Decision {
     match evidence.home {
-        _ if copy.value.live(evidence.now).is_none() => Decision::Merge(lineage),
+        _ if copy.value.live(evidence.now).is_none() => Decision::Merge(included),
         None => Decision::Need(Fact::Home),
         Some(HomeValue::Absent) => Decision::Report(ConflictCause::Outdated),
-        Some(HomeValue::Present(_) | HomeValue::Unrecoverable) => Decision::Merge(lineage),
+        Some(HomeValue::Present(_) | HomeValue::Unrecoverable) => Decision::Merge(included),
     }
 }
 
@@ -218,7 +231,7 @@ fn compare(
     match evidence.home {
         None => Decision::Need(Fact::Home),
         // The home has no value that the copy could replace.
-        Some(HomeValue::Unrecoverable) => Decision::Merge(Lineage::Excluded),
+        Some(HomeValue::Unrecoverable) => Decision::Merge(IncludedVersions::Excluded),
         Some(HomeValue::Present(found)) if version > Some(found) => if_newer,
         Some(HomeValue::Present(found)) if version < Some(found) && is_live => if_older,
         Some(HomeValue::Absent) if is_live => if_newer,

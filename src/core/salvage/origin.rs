@@ -1,7 +1,7 @@
 //! The origin of a copy. It is stored as marks in the copy's version vector, so that it lasts as long
 //! as the copy, and older releases can read the record.
 
-use super::{CopyStatus, FormerCopy, Lineage};
+use super::{CopyStatus, FormerCopy, IncludedVersions};
 use crate::{
     model::{
         GroupName,
@@ -89,9 +89,10 @@ impl Commit {
 
     /// Returns whether a part of the transaction may have been rolled back: by another group, or by the
     /// members that a forced change has left.
-    pub(super) fn needs_witness(&self, lineage: Lineage) -> bool {
-        let matters =
-            |it: &Witness| it.kind == WitnessKind::Foreign || lineage == Lineage::Excluded;
+    pub(super) fn needs_witness(&self, included: IncludedVersions) -> bool {
+        let matters = |it: &Witness| {
+            it.kind == WitnessKind::Foreign || included == IncludedVersions::Excluded
+        };
         self.witnesses.iter().any(matters)
     }
 
@@ -155,22 +156,22 @@ impl Origin {
     }
 
     /// Returns the version vector with which a copy is merged.
-    pub fn lineage(
+    pub fn included(
         &self,
-        lineage: Lineage,
+        included: IncludedVersions,
         value: &Value,
         stored: &GroupVersionVector,
     ) -> GroupVersionVector {
         let mut version_vector = stored.without_marks_of(&self.group).without_removal();
         let version = value.version().unwrap_or_default();
-        match lineage {
-            Lineage::Unconfirmed => self.mark(value, &mut version_vector),
+        match included {
+            IncludedVersions::Unconfirmed => self.mark(value, &mut version_vector),
             // A group that has stored the copy meanwhile has taken it for part of the lineage.
-            Lineage::Excluded => version_vector.forget(&self.group),
-            Lineage::Confirmed | Lineage::Lost => {}
+            IncludedVersions::Excluded => version_vector.forget(&self.group),
+            IncludedVersions::Confirmed | IncludedVersions::Lost => {}
         }
-        match lineage {
-            Lineage::Excluded => version_vector.observe_lost_member(&self.group, version),
+        match included {
+            IncludedVersions::Excluded => version_vector.observe_lost_member(&self.group, version),
             _ => version_vector.observe(&self.group, version),
         }
         version_vector

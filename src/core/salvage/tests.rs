@@ -83,33 +83,48 @@ fn decide_value(value: &Value, status: CopyStatus, evidence: &Evidence) -> Decis
 #[test]
 fn every_case_is_decided_as_the_rule_says() {
     let doubt = |if_older| [Report(Outdated), Report(Merged), if_older];
-    let doubtful = doubt(Merge(Lineage::Excluded));
-    let merged = |lineage| [Merge(lineage); 3];
-    let if_present = |lineage| [Report(Outdated), Merge(lineage), Merge(lineage)];
+    let doubtful = doubt(Merge(IncludedVersions::Excluded));
+    let merged = |included| [Merge(included); 3];
+    let if_present = |included| [Report(Outdated), Merge(included), Merge(included)];
     let cases = [
         (HandedOff, GroupState::Lost, 5, [Discard; 3]),
-        (Dissolved, GroupState::Unlisted, 5, merged(Lineage::Confirmed)),
-        (RemovedWrite, GroupState::Unlisted, 5, if_present(Lineage::Confirmed)),
+        (Dissolved, GroupState::Unlisted, 5, merged(IncludedVersions::Confirmed)),
+        (RemovedWrite, GroupState::Unlisted, 5, if_present(IncludedVersions::Confirmed)),
         (First, GroupState::Unreachable, 5, [Wait; 3]),
         (First, GroupState::Live(Exclusion::Pending), 5, [Wait; 3]),
         (First, live(Vec::new()), 5, [Discard; 3]),
         (Removed, live(vec![forced(2, &[1])]), 5, [Discard; 3]),
-        (Removed, live(vec![forced(2, &[1, 2])]), 5, merged(Lineage::Excluded)),
-        (Removed, live(vec![forced(2, &[1, 2])]), RECORD_TTL_MS - 1, merged(Lineage::Excluded)),
-        (Removed, live(vec![forced(2, &[1, 2])]), RECORD_TTL_MS, if_present(Lineage::Excluded)),
-        (Removed, live(vec![forced(2, &[1, 2, 3])]), RECORD_TTL_MS, merged(Lineage::Excluded)),
+        (Removed, live(vec![forced(2, &[1, 2])]), 5, merged(IncludedVersions::Excluded)),
+        (
+            Removed,
+            live(vec![forced(2, &[1, 2])]),
+            RECORD_TTL_MS - 1,
+            merged(IncludedVersions::Excluded),
+        ),
+        (
+            Removed,
+            live(vec![forced(2, &[1, 2])]),
+            RECORD_TTL_MS,
+            if_present(IncludedVersions::Excluded),
+        ),
+        (
+            Removed,
+            live(vec![forced(2, &[1, 2, 3])]),
+            RECORD_TTL_MS,
+            merged(IncludedVersions::Excluded),
+        ),
         (First, GroupState::Live(Exclusion::Unknown), 5, doubtful),
         (First, GroupState::Ended { may_have_forced: false }, 5, [Discard; 3]),
         (First, GroupState::Ended { may_have_forced: true }, 5, doubtful),
         (First, GroupState::Undisclosed { may_have_forced: false }, 5, doubt(Discard)),
         (First, GroupState::Undisclosed { may_have_forced: true }, 5, doubtful),
-        (Lagging, GroupState::Unlisted, 5, doubt(Merge(Lineage::Unconfirmed))),
+        (Lagging, GroupState::Unlisted, 5, doubt(Merge(IncludedVersions::Unconfirmed))),
         (Removed, GroupState::Lost, 5, doubtful),
         (Removed, GroupState::Unlisted, 5, doubtful),
         (Redundant, GroupState::Unlisted, 5, doubtful),
-        (Redundant, GroupState::Lost, 5, merged(Lineage::Lost)),
-        (Later, GroupState::Unlisted, 5, if_present(Lineage::Unconfirmed)),
-        (First, GroupState::Unlisted, 5, merged(Lineage::Unconfirmed)),
+        (Redundant, GroupState::Lost, 5, merged(IncludedVersions::Lost)),
+        (Later, GroupState::Unlisted, 5, if_present(IncludedVersions::Unconfirmed)),
+        (First, GroupState::Unlisted, 5, merged(IncludedVersions::Unconfirmed)),
     ];
     for (status, group, age_ms, expected) in cases {
         let value = object("a", version(age_ms));
@@ -134,7 +149,7 @@ fn doubtful_copy_asks_for_evidence_and_waits_before_it_is_reported() {
     known.home = Some(Present(version(5)));
     assert_eq!(decide_value(&value, Removed, &known), Discard);
     known.home = Some(Unrecoverable);
-    assert_eq!(decide_value(&value, Removed, &known), Merge(Lineage::Excluded));
+    assert_eq!(decide_value(&value, Removed, &known), Merge(IncludedVersions::Excluded));
 }
 
 #[test]
@@ -146,7 +161,7 @@ fn doubtful_segment_is_united_with_a_segment_and_reported_beside_another_object(
     };
     let mut known = evidence(GroupState::Unlisted, Absent);
     known.set_home(&segment(9));
-    assert_eq!(decide_value(&segment(5), Removed, &known), Merge(Lineage::Unconfirmed));
+    assert_eq!(decide_value(&segment(5), Removed, &known), Merge(IncludedVersions::Unconfirmed));
     assert_eq!(decide_value(&object("a", version(5)), Removed, &known), Report(Merged));
     known.set_home(&object("a", version(9)));
     assert_eq!(decide_value(&segment(5), Removed, &known), Report(Merged));
@@ -156,15 +171,15 @@ fn doubtful_segment_is_united_with_a_segment_and_reported_beside_another_object(
 fn commit_is_merged_only_with_a_witness_if_a_part_may_be_rolled_back() {
     let excluded = || live(vec![forced(2, &[1, 2])]);
     let cases = [
-        (GroupState::Lost, Local, None, Merge(Lineage::Lost)),
+        (GroupState::Lost, Local, None, Merge(IncludedVersions::Lost)),
         (GroupState::Lost, Foreign, None, Need(Fact::Witnesses)),
-        (GroupState::Lost, Foreign, Some(true), Merge(Lineage::Lost)),
+        (GroupState::Lost, Foreign, Some(true), Merge(IncludedVersions::Lost)),
         (GroupState::Lost, Foreign, Some(false), Report(RolledBack)),
         (excluded(), Local, Some(false), Report(RolledBack)),
-        (excluded(), Local, Some(true), Merge(Lineage::Excluded)),
+        (excluded(), Local, Some(true), Merge(IncludedVersions::Excluded)),
         (live(Vec::new()), Local, None, Report(RolledBack)),
         (GroupState::Ended { may_have_forced: true }, Local, None, Report(RolledBack)),
-        (excluded(), Primary, Some(true), Merge(Lineage::Excluded)),
+        (excluded(), Primary, Some(true), Merge(IncludedVersions::Excluded)),
         (excluded(), Primary, Some(false), Report(RolledBack)),
         (live(Vec::new()), Primary, None, Discard),
         (GroupState::Lost, Primary, None, Discard),
@@ -265,7 +280,7 @@ fn copy_that_a_minority_has_only_stored_is_discarded_when_it_merges_back() {
     let OutboxItem { value, version_vector, .. } =
         items(&split, &accepted(object("a", version(5)))).remove(0);
     let mut register = accepted(value);
-    register.history.merge_version_vector(&version_vector);
+    register.lineage.merge_version_vector(&version_vector);
 
     let chain = vec![stable(1, &[1, 2, 3]), stable(3, &[2, 3]), stable(5, &[1, 2, 3])];
     let cause = DepartureCause::Dissolved(NOW.secs());
@@ -282,7 +297,7 @@ fn either_register_of_a_committed_transaction_queues_all_its_values() {
     let locked = |name: &str, is_committed: bool| {
         let mut register = accepted(object(name, version(9)));
         let secondaries = vec![(id("b"), lock), (foreign.id.clone(), foreign.lock)];
-        register.history.set_intent(Some(Intent {
+        register.lineage.set_intent(Some(Intent {
             transaction: TransactionId { primary: id("a"), lock, group: "g".into() },
             lock,
             priority: Priority { started_at: UnixMs(0), tiebreak: 0 },

@@ -19,7 +19,7 @@ use crate::{
         position::Position,
         time::UnixMs,
     },
-    replicated_set::{SetContent as _, SetPhase, SetStatus, Tenure},
+    replicated_set::{MembershipId, SetContent as _, SetPhase, SetStatus},
 };
 
 #[derive(Debug, Default)]
@@ -40,7 +40,7 @@ pub struct Catalog {
 /// What a node stores beside the rules.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinRecord {
-    pub tenure: Option<Tenure>,
+    pub membership: Option<MembershipId>,
     /// The triggers that existed when the node joined. They may have become ready without it.
     pub inherited: BTreeSet<Version>,
 }
@@ -61,9 +61,12 @@ pub enum CatalogWait {
 
 impl Catalog {
     /// Creates the catalog of a node that starts, from its disk.
-    pub fn restore(rules: Vec<Arc<Rule>>, JoinRecord { tenure, inherited }: JoinRecord) -> Self {
-        let phase = if tenure.is_some() { SetPhase::Starting } else { SetPhase::Joining };
-        let status = SetStatus { phase, joined: tenure, is_dirty: false };
+    pub fn restore(
+        rules: Vec<Arc<Rule>>,
+        JoinRecord { membership, inherited }: JoinRecord,
+    ) -> Self {
+        let phase = if membership.is_some() { SetPhase::Starting } else { SetPhase::Joining };
+        let status = SetStatus { phase, joined: membership, is_dirty: false };
         let availability = Availability::Unavailable;
         let mut catalog = Self { status, inherited, availability, ..Self::default() };
         catalog.merge(rules);
@@ -102,7 +105,7 @@ impl Catalog {
     }
 
     pub fn join_record(&self) -> JoinRecord {
-        JoinRecord { tenure: self.status.joined.clone(), inherited: self.inherited.clone() }
+        JoinRecord { membership: self.status.joined.clone(), inherited: self.inherited.clone() }
     }
 
     /// Returns whether the node has yet to catch up, after a start or a join.

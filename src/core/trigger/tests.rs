@@ -14,7 +14,7 @@ use crate::{
         position::{ObjectPosition, Position, Spot},
         time::{UnixMs, UnixSecs},
     },
-    replicated_set::{Peer, Roster, SetStatus, Tenure},
+    replicated_set::{MembershipId, Peer, Roster, SetStatus},
     world::Geometry,
 };
 
@@ -228,19 +228,21 @@ fn log_of_a_deleted_trigger_is_dropped_and_that_of_an_unknown_one_stays() {
 #[test]
 fn subjects_wait_for_the_fences_of_a_trigger_that_may_be_ready_without_this_node() {
     let created = RuleSet::default().put("t", spec(), version(1)).unwrap();
-    let joined = Some(Tenure { group: "g".into(), incarnation: 1 });
+    let joined = Some(MembershipId { group: "g".into(), incarnation: 1 });
     let current = SetStatus { joined: joined.clone(), ..SetStatus::default() };
     let (trigger, missing) = (Arc::<str>::from("t"), vec!["home".to_owned()]);
     let unreachable =
         CatalogWait::Unreachable { trigger: trigger.clone(), missing: missing.clone() };
     assert!(unreachable.to_string().contains(r#""t", because it has no response from home"#));
-    for (rule, tenure, expected) in [
+    for (rule, membership, expected) in [
         (created.clone(), joined.clone(), None),
         (created.clone(), None, Some(unreachable.clone())),
         (created.marked_ready(), joined, Some(unreachable)),
     ] {
-        let mut catalog =
-            Catalog::restore(vec![Arc::new(rule)], JoinRecord { tenure, ..JoinRecord::default() });
+        let mut catalog = Catalog::restore(
+            vec![Arc::new(rule)],
+            JoinRecord { membership, ..JoinRecord::default() },
+        );
         assert_eq!(catalog.wait(&id("other")), Some(CatalogWait::Rules));
         catalog.update(&RuleSet::default(), current.clone());
         assert_eq!(

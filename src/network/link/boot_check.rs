@@ -24,7 +24,7 @@ use nomad_core::{
     boot::{BootIntroduction, BootRecord, BootRejection, BootVerdict, DurableSeq, EndedBoot},
     model::node_id::NodeId,
 };
-use nomad_ports::{BootTracker, peer_transport::Service};
+use nomad_ports::{BootVerifier, peer_transport::Service};
 use nomad_proto::link::{Ended, Frame, Frames, Known, Refusal, Start, refusal};
 
 /// Time a node has to show that it is still running.
@@ -171,7 +171,7 @@ impl LinksInner {
 
 /// Boot information exchanged on one link.
 pub(super) struct LinkBoots {
-    registry: Option<Arc<dyn BootTracker>>,
+    registry: Option<Arc<dyn BootVerifier>>,
     /// The peer's boot.
     boot: BootId,
     /// Registry revisions sent to the peer: of boot changes, and of all changes.
@@ -182,7 +182,7 @@ pub(super) struct LinkBoots {
 }
 
 impl LinkBoots {
-    pub(super) fn new(registry: Option<Arc<dyn BootTracker>>, boot: BootId) -> Self {
+    pub(super) fn new(registry: Option<Arc<dyn BootVerifier>>, boot: BootId) -> Self {
         Self { registry, boot, sent_revisions: Default::default(), is_reporting: false.into() }
     }
 
@@ -300,7 +300,7 @@ mod tests {
         let mut registry = StubBootRegistry::new(7);
         registry.own.durable_seq.store = 5;
         registry.others.push(registry.own.to_record(NodeId::from_key([3; 32])));
-        let registry: Arc<dyn BootTracker> = Arc::new(registry);
+        let registry: Arc<dyn BootVerifier> = Arc::new(registry);
         let link = || LinkBoots::new(Some(Arc::clone(&registry)), (1, 1));
         let frames = |service: Service| vec![Frame { service: service as u32, ..Frame::default() }];
         let records_sent = |link: &LinkBoots, frames| {

@@ -74,7 +74,7 @@ use nomad_core::model::{
     wire::CommonVersion,
 };
 use nomad_ports::{
-    BootTracker, Clock as _, Entropy, GroupClock, LinkAcceptor, LinkConnector, LinkDialer,
+    BootVerifier, Clock as _, Entropy, GroupClock, LinkAcceptor, LinkConnector, LinkDialer,
     PeerHandler, PeerTransport,
     peer_transport::{LinkEnd, LinkError, LinkStats, Service},
 };
@@ -100,7 +100,7 @@ struct LinksInner {
     skew_log: SkewLog,
     entropy: Arc<dyn Entropy>,
     /// The boot registry; set at most once.
-    boots: OnceLock<Arc<dyn BootTracker>>,
+    boots: OnceLock<Arc<dyn BootVerifier>>,
     /// Set at most once; never in open mode.
     security: OnceLock<Arc<NodeSecurity>>,
     /// Set at most once; only in a simulation.
@@ -180,7 +180,7 @@ impl Links {
     }
 
     /// Enables boot checks in every handshake and batch. Call before the first link, or not at all.
-    pub fn set_boot_registry(&self, registry: Arc<dyn BootTracker>) {
+    pub fn set_boot_registry(&self, registry: Arc<dyn BootVerifier>) {
         let _ = self.inner.boots.set(registry);
     }
 

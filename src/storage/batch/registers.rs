@@ -21,7 +21,7 @@ use nomad_core::{
         object::{Object, ObjectId, Tier},
         position::ObjectPosition,
     },
-    register::{History, Register, Value, shard_of},
+    register::{Lineage, Register, Value, shard_of},
     world::is_geojson_type,
 };
 use nomad_ports::object_store::{ShardWrites, StoreError};
@@ -313,18 +313,18 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         if record.position().is_some() || before.had_position() {
             self.staged.position_changes.insert(id.clone(), record.positioned(id));
         }
-        let phase = record.history.ownership().map(|ownership| &ownership.phase);
+        let phase = record.lineage.ownership().map(|ownership| &ownership.phase);
         if !id.is_hidden() && matches!(phase, Some(OwnershipPhase::Transferred { .. })) {
             if before.may_be_live() {
                 self.staged.departed_at = self.now;
             }
             if before.may_be_live()
-                || before.record.as_ref().is_some_and(|it| it.history.tracking().has_backlog())
+                || before.record.as_ref().is_some_and(|it| it.lineage.tracking().has_backlog())
             {
                 self.staged.departed.push(id.clone());
             }
         }
-        self.index_locks(id, before, Some(&record.history));
+        self.index_locks(id, before, Some(&record.lineage));
         let latest = |record: &RegisterRecord| record.version().max(record.position_version());
         // A device's time that is ahead advances no clock (rule 29).
         let is_plausible = |it: &&ObjectPosition| {
@@ -365,12 +365,12 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         }
     }
 
-    /// Updates the index of the locks. `history` is `None` for a register that is removed.
-    fn index_locks(&mut self, id: &ObjectId, before: &Footprint, history: Option<&History>) {
+    /// Updates the index of the locks. `lineage` is `None` for a register that is removed.
+    fn index_locks(&mut self, id: &ObjectId, before: &Footprint, lineage: Option<&Lineage>) {
         for kind in LockKind::ALL {
-            let number = history.and_then(|history| kind.number_in(history));
+            let number = lineage.and_then(|lineage| kind.number_in(lineage));
             let is_same = match &before.record {
-                Some(record) => kind.number_in(&record.history) == number,
+                Some(record) => kind.number_in(&record.lineage) == number,
                 // A corrupt record may have had a lock.
                 None => before.record_len.is_none() && number.is_none(),
             };

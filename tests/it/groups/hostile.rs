@@ -15,7 +15,7 @@ use nomad_core::{
         object::{Object, ObjectId, Version},
         time::UnixSecs,
     },
-    register::{Ballot, History, PaxosMessage, RegisterMessage, SHARDS, Value, shard_of},
+    register::{Ballot, Lineage, PaxosMessage, RegisterMessage, SHARDS, Value, shard_of},
 };
 use nomad_ports::peer_transport::Service;
 use xxhash_rust::xxh3::xxh3_64;
@@ -80,9 +80,9 @@ fn future_accept(view: &View, from: NodeId, id: &ObjectId) -> Vec<u8> {
         position: None,
     };
     let ballot = Ballot { epoch: view.epoch, counter: 1 << 40, node: from.tag() };
-    let (id, value, history) =
-        (id.clone(), Value::Live(object.with_checksum()), History::default());
-    let body = PaxosMessage::Accept { id, ballot, value, history };
+    let (id, value, lineage) =
+        (id.clone(), Value::Live(object.with_checksum()), Lineage::default());
+    let body = PaxosMessage::Accept { id, ballot, value, lineage };
     let message = RegisterMessage { group: view.group.as_str().into(), epoch: view.epoch, body };
     let shard = shard_of(message.body.object());
     postcard::to_extend(&message, vec![codec::ENCODING, shard]).unwrap()

@@ -6,7 +6,7 @@ use super::{SegmentSummary, query::RANGE_MS_MAX};
 use crate::{
     history::{Fix, Hour, Pending, TimeRange, segment::HOUR_MS},
     model::{hlc, object::ObjectId},
-    register::History,
+    register::Lineage,
     world::Bounds,
 };
 
@@ -208,15 +208,15 @@ impl<'a> CandidateBuilder<'a> {
     }
 
     /// Takes a subject's register; `None` if it cannot be read. The hours are named too, since a flush may empty the list before it is read.
-    pub fn add_register(&mut self, subject: &str, history: Option<&History>) {
+    pub fn add_register(&mut self, subject: &str, lineage: Option<&Lineage>) {
         let query = self.query;
-        let Some(history) = history else {
+        let Some(lineage) = lineage else {
             return self.update(subject, |candidate| *candidate = Candidate::whole(query.range));
         };
-        let waiting = history.tracking().lists().flat_map(Pending::fixes);
+        let waiting = lineage.tracking().lists().flat_map(Pending::fixes);
         // The position of a committed transaction joins the list when its intent is resolved (history rule 3).
         let intended =
-            history.intent().and_then(|it| it.next.as_ref()?.object()?.position.as_ref());
+            lineage.intent().and_then(|it| it.next.as_ref()?.object()?.position.as_ref());
         let intended = intended.and_then(|it| {
             Some(Fix { time: hlc::to_wall(it.version), at: it.spot.as_ref()?.at, accuracy: 0.0 })
         });

@@ -274,7 +274,7 @@ impl Stored {
         assert!(query.is_valid());
         let mut page = CandidateBuilder::new(query);
         if query.source == CandidateSource::Lists {
-            let mut history = crate::register::History::default();
+            let mut history = crate::register::Lineage::default();
             history.set_tracking(self.tracking.clone());
             page.add_register("van:1", Some(&history));
         } else {

@@ -10,7 +10,7 @@ pub(super) mod store_refusal;
 
 use self::pending_writes::OnDurable;
 use super::{
-    Ballot, History, PaxosMessage, Register, Registers, StepContext, Ticket, Value,
+    Ballot, Lineage, PaxosMessage, Register, Registers, StepContext, Ticket, Value,
     message::{COUNTER_MAX, VERSION_TIME_MAX},
     proposer::round::ReadResponse,
 };
@@ -27,9 +27,9 @@ use crate::model::{
 const COUNTER_LEAD_MAX: u64 = 1 << 48;
 
 /// Returns whether a value is arriving from another group, which issued its version.
-fn is_transferred_in(held: Option<&Register>, history: &History) -> bool {
-    let here = held.and_then(|held| held.history.ownership()).map(|ownership| ownership.epoch);
-    history.ownership().is_some_and(|ownership| {
+fn is_transferred_in(held: Option<&Register>, lineage: &Lineage) -> bool {
+    let here = held.and_then(|held| held.lineage.ownership()).map(|ownership| ownership.epoch);
+    lineage.ownership().is_some_and(|ownership| {
         let has_arrived = ownership.receipts.iter().any(|receipt| receipt.epoch == ownership.epoch);
         Some(ownership.epoch) != here && (has_arrived || ownership.adopted.is_some())
     })
@@ -61,7 +61,7 @@ impl Registers {
             // The ballots are unreadable too, but the ceiling is an upper bound for them.
             let ceiling = self.state.as_ref().map_or(Ballot::NONE, |state| state.ceiling);
             (register.promised, register.accepted) = (ceiling, ceiling);
-            register.history = History::begin(ceiling.epoch, ceiling);
+            register.lineage = Lineage::begin(ceiling.epoch, ceiling);
         }
         Ok(stored)
     }
@@ -98,21 +98,21 @@ impl Registers {
                 known = held;
                 self.serve_prepare(step, id, ballot)
             }
-            PaxosMessage::Accept { id, ballot, value, history } => {
-                self.serve_accept(step, id, ballot, (value, history))
+            PaxosMessage::Accept { id, ballot, value, lineage } => {
+                self.serve_accept(step, id, ballot, (value, lineage))
             }
             PaxosMessage::Move { id, ballot, base, step: moved } => {
-                self.serve_delta(step, id, ballot, base, |value, history| {
-                    moved.apply(value, history, ballot, None)
+                self.serve_delta(step, id, ballot, base, |value, lineage| {
+                    moved.apply(value, lineage, ballot, None)
                 })
             }
             PaxosMessage::RecordedMove { id, ballot, base, step: moved, appended } => self
-                .serve_delta(step, id, ballot, base, |value, history| {
-                    moved.apply(value, history, ballot, Some(&appended))
+                .serve_delta(step, id, ballot, base, |value, lineage| {
+                    moved.apply(value, lineage, ballot, Some(&appended))
                 }),
             PaxosMessage::AcceptDelta { id, ballot, base, delta } => {
-                self.serve_delta(step, id, ballot, base, |value, history| {
-                    delta.apply(value, history, ballot)
+                self.serve_delta(step, id, ballot, base, |value, lineage| {
+                    delta.apply(value, lineage, ballot)
                 })
             }
             PaxosMessage::PrepareAccept { .. } | PaxosMessage::PrepareAcceptDelta { .. } => {
@@ -157,13 +157,13 @@ impl Registers {
         let is_repeat = held.as_ref().is_some_and(|held| held.promised == ballot)
             || self.promises.held(&id) == ballot;
         let register = held.unwrap_or(Register { promised: floor, ..Register::default() });
-        let Register { accepted, value, history, .. } = &register;
+        let Register { accepted, value, lineage, .. } = &register;
         let promise = PaxosMessage::Promise {
             id: id.clone(),
             ballot,
             accepted: *accepted,
             value: value.clone(),
-            history: history.clone(),
+            lineage: lineage.clone(),
             floor,
             now: step.now.wall,
         };
@@ -189,14 +189,14 @@ impl Registers {
         step: StepContext<'_>,
         id: ObjectId,
         ballot: Ballot,
-        (value, history): (Value, History),
+        (value, lineage): (Value, Lineage),
     ) -> Option<ReplicaResponse> {
         let held = self.register(step, &id).ok()?;
         let here = held.as_ref().and_then(|held| held.value.latest_version());
         let is_future = match value.latest_version() {
             // A membership change or a transfer must take any existing version along, such as one
             // from a sole replica with a wrong clock. Only leave headroom for later versions.
-            Some(version) if self.is_joint() || is_transferred_in(held.as_ref(), &history) => {
+            Some(version) if self.is_joint() || is_transferred_in(held.as_ref(), &lineage) => {
                 version.time >= VERSION_TIME_MAX / 2
             }
             version => self.is_future_version(step.now.wall, step.now.skew, version, here),
@@ -220,8 +220,8 @@ impl Registers {
             return Some((PaxosMessage::Conflict { id, ballot, promised }, None));
         }
         self.promises.forget(&id);
-        self.observe_accept(&id, (&value, &history));
-        let register = self.accepted_register(ballot, value, history);
+        self.observe_accept(&id, (&value, &lineage));
+        let register = self.accepted_register(ballot, value, lineage);
         self.assert_acceptance(&id, previous, &register);
         let ticket = self.pending_writes.write(&id, Some(register));
         Some((accepted, Some(ticket)))
@@ -233,12 +233,12 @@ impl Registers {
         &mut self,
         ballot: Ballot,
         value: Value,
-        history: History,
+        lineage: Lineage,
     ) -> Register {
         self.raise_ceiling(ballot);
         let without = self.options.faults().piggyback_without_promise;
         let promised = if without { ballot } else { ballot.piggyback() };
-        Register { promised, accepted: ballot, value, history }
+        Register { promised, accepted: ballot, value, lineage }
     }
 
     /// Returns whether `version` is further ahead of `clock` than a right clock could have issued
@@ -265,7 +265,7 @@ impl Registers {
         let register = self.register(step, &id).ok()?.unwrap_or_default();
         let ticket = self.pending_writes.pending(&id);
         let accepted = register.accepted;
-        let body = match self.read_response(&id, (&register.value, &register.history)) {
+        let body = match self.read_response(&id, (&register.value, &register.lineage)) {
             ReadResponse::Here(value) => PaxosMessage::Reading { id, query, accepted, value },
             ReadResponse::Locked(locked) => PaxosMessage::Locked { id, query, accepted, locked },
             ReadResponse::NotHome(ownership) => {
@@ -339,9 +339,9 @@ impl Registers {
             {
                 return false;
             }
-            PaxosMessage::Accept { id, ballot, value, history }
-            | PaxosMessage::PrepareAccept { id, ballot, value, history, .. }
-                if value.is_valid_for(id) && !value.is_damaged() && history.is_valid(epoch) =>
+            PaxosMessage::Accept { id, ballot, value, lineage }
+            | PaxosMessage::PrepareAccept { id, ballot, value, lineage, .. }
+                if value.is_valid_for(id) && !value.is_damaged() && lineage.is_valid(epoch) =>
             {
                 *ballot
             }

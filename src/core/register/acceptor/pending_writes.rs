@@ -229,5 +229,5 @@ impl PendingWrites {
 }
 
 fn len_bytes(register: Option<&Register>) -> usize {
-    register.map_or(0, |register| register.value.len_bytes() + register.history.intent_bytes())
+    register.map_or(0, |register| register.value.len_bytes() + register.lineage.intent_bytes())
 }

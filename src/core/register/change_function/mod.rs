@@ -4,12 +4,12 @@ pub(super) mod merge;
 pub mod moves;
 pub(super) mod ownership;
 pub(super) mod salvage;
-pub(super) mod tracker;
+pub(super) mod tracking;
 pub(super) mod transaction_step;
 
-use self::{moves::MoveTarget, tracker::Tracker};
+use self::{moves::MoveTarget, tracking::TrackingUpdate};
 use super::{
-    GroupVersionVector, History, IdempotencyRecord, OpId, Ownership, RecordedEffect,
+    GroupVersionVector, IdempotencyRecord, Lineage, OpId, Ownership, RecordedEffect,
     RegisterOutcome, Registers, StepContext, Tombstone, Value, WriteLog,
     proposer::round::{Outcomes, PendingOp, RoundTask},
     state::intent::Intent,
@@ -53,7 +53,7 @@ pub(super) struct Evaluation {
     pub results: Outcomes,
     /// Records for the operations that have an idempotency key.
     pub idempotency_records: Vec<IdempotencyRecord>,
-    /// Version vector entries to merge into the history.
+    /// Version vector entries to merge into the lineage record.
     pub version_vector: GroupVersionVector,
     /// The new ownership, if it changes.
     pub ownership: Option<Ownership>,
@@ -71,25 +71,25 @@ impl Evaluation {
         Self { results: [(op, ended)].into(), ..Self::default() }
     }
 
-    /// Records this evaluation in the history of the new value.
-    pub fn record_in(self, history: &mut History, value: &Value) {
-        history.add_idempotency_records(self.idempotency_records);
-        history.merge_version_vector(&self.version_vector);
-        history.record_change(value, self.ownership);
+    /// Records this evaluation in the lineage record of the new value.
+    pub fn record_in(self, lineage: &mut Lineage, value: &Value) {
+        lineage.add_idempotency_records(self.idempotency_records);
+        lineage.merge_version_vector(&self.version_vector);
+        lineage.record_change(value, self.ownership);
         if let Some(intent) = self.intent {
-            history.set_intent(intent);
+            lineage.set_intent(intent);
         }
         if let Some(tracking) = self.tracking {
-            history.set_tracking(tracking);
+            lineage.set_tracking(tracking);
         }
         if let Some(writes) = self.writes {
-            history.set_writes(writes);
+            lineage.set_writes(writes);
         }
     }
 
     /// Returns the write log after the changes so far.
-    pub fn writes_mut(&mut self, history: &History) -> &mut WriteLog {
-        self.writes.get_or_insert_with(|| history.writes().clone())
+    pub fn writes_mut(&mut self, lineage: &Lineage) -> &mut WriteLog {
+        self.writes.get_or_insert_with(|| lineage.writes().clone())
     }
 
     /// Returns the outcome of a change whose idempotency key was seen before: the original outcome,
@@ -98,7 +98,7 @@ impl Evaluation {
         &self,
         key: IdempotencyKey,
         change: &Change,
-        history: &History,
+        lineage: &Lineage,
     ) -> Option<RegisterOutcome> {
         let here = self
             .idempotency_records
@@ -106,7 +106,7 @@ impl Evaluation {
             .find(|record| record.key.id_hash() == key.id_hash())
             .copied();
         let IdempotencyRecord { key: known, version, effect } =
-            here.or_else(|| history.find(key))?;
+            here.or_else(|| lineage.find(key))?;
         if known != key.digest {
             let first = version.map(hlc::to_wall).unwrap_or_default();
             return Some(RegisterOutcome::Refused(WriteRefusal::IdempotencyKeyReused { first }));
@@ -130,40 +130,40 @@ impl Registers {
         (step, time): (StepContext<'_>, TaskTime),
         id: &ObjectId,
         task: &RoundTask,
-        (found, history): (&Value, &History),
+        (found, lineage): (&Value, &Lineage),
     ) -> Evaluation {
         let format =
             SampleFormat::newest_if(self.options.wire_version.supports(Feature::CompactHistory));
-        let mut tracker = Tracker::new((step, time), id, (found, history), format);
-        let mut evaluation = self.apply_task((time, &mut tracker), id, task, (found, history));
+        let mut update = TrackingUpdate::new((step, time), id, (found, lineage), format);
+        let mut evaluation = self.apply_task((time, &mut update), id, task, (found, lineage));
         if let (RoundTask::Step(..) | RoundTask::Salvage(..), Some(mut value)) =
             (task, evaluation.value.clone())
         {
-            evaluation.writes_mut(history).record(found, &mut value);
+            evaluation.writes_mut(lineage).record(found, &mut value);
             evaluation.value = Some(value);
         }
         match (task, &evaluation.value) {
             (RoundTask::Changes(_), _) if !self.options.faults().triggers.coalesces_visits => {}
             (RoundTask::ChangeOwnership(..) | RoundTask::Salvage(..), _) | (_, None) => {}
             (_, Some(value)) => {
-                tracker.observe(found, value, None);
-                tracker.record_change(found, value);
+                update.observe(found, value, None);
+                update.record_change(found, value);
             }
         }
         let is_ahead = |it: &IdempotencyRecord| it.effect == RecordedEffect::ReportedAhead;
         let is_created =
             found.object().is_none() && evaluation.value.as_ref().and_then(Value::object).is_some();
-        if is_created && history.idempotency_records().iter().any(is_ahead) {
+        if is_created && lineage.idempotency_records().iter().any(is_ahead) {
             // The new object may have another device (trigger rule 8).
             evaluation
                 .idempotency_records
                 .insert(0, IdempotencyRecord::of_report_ahead(Version::default()));
         }
-        self.mark_if_forced(&mut evaluation, id, task, (found, history));
-        self.counts.dropped_events += tracker.dropped;
-        self.counts.dropped_samples += tracker.dropped_samples;
-        evaluation.tracking = Some(tracker.tracking).filter(|it| it != history.tracking());
-        evaluation.writes.take_if(|writes| writes == history.writes() || !self.has_write_logs());
+        self.mark_if_forced(&mut evaluation, id, task, (found, lineage));
+        self.counts.dropped_events += update.dropped;
+        self.counts.dropped_samples += update.dropped_samples;
+        evaluation.tracking = Some(update.tracking).filter(|it| it != lineage.tracking());
+        evaluation.writes.take_if(|writes| writes == lineage.writes() || !self.has_write_logs());
         evaluation
     }
 
@@ -185,10 +185,10 @@ impl Registers {
         evaluation: &mut Evaluation,
         id: &ObjectId,
         task: &RoundTask,
-        (found, history): (&Value, &History),
+        (found, lineage): (&Value, &Lineage),
     ) {
         let group = &self.owner.group;
-        if !self.reconfiguration.has_forced(id) || history.version_vector().is_forced(group) {
+        if !self.reconfiguration.has_forced(id) || lineage.version_vector().is_forced(group) {
             return;
         }
         if matches!((task, found), (RoundTask::Rescan, Value::Live(_) | Value::Tombstone(_))) {
@@ -201,10 +201,10 @@ impl Registers {
 
     fn apply_task(
         &mut self,
-        (time, tracker): (TaskTime, &mut Tracker<'_>),
+        (time, update): (TaskTime, &mut TrackingUpdate<'_>),
         id: &ObjectId,
         task: &RoundTask,
-        (found, history): (&Value, &History),
+        (found, lineage): (&Value, &Lineage),
     ) -> Evaluation {
         // Reads can keep a round running after its operation was reported as not done.
         if let RoundTask::Merge(op, ..)
@@ -220,20 +220,20 @@ impl Registers {
         | RoundTask::Step(op, _)
         | RoundTask::Trigger(op, _) = task
             && let Some(ownership) =
-                self.ownership_if_not_home(id, (found, history), self.create_epoch(*op))
+                self.ownership_if_not_home(id, (found, lineage), self.create_epoch(*op))
         {
             return Evaluation::no_change(*op, RegisterOutcome::NotHome(Box::new(ownership)));
         }
         match task {
             RoundTask::Changes(changes) => {
-                self.evaluate_changes((time, tracker), id, changes, (found, history))
+                self.evaluate_changes((time, update), id, changes, (found, lineage))
             }
-            RoundTask::Trigger(op, step) => tracker.step(*op, step, (found, history)),
+            RoundTask::Trigger(op, step) => update.step(*op, step, (found, lineage)),
             RoundTask::Step(op, step) => {
-                self.evaluate_step(time, (*op, id), step, (found, history))
+                self.evaluate_step(time, (*op, id), step, (found, lineage))
             }
             RoundTask::Merge(op, ..) | RoundTask::Salvage(op, _)
-                if self.blocking_intent(history).is_some() =>
+                if self.blocking_intent(lineage).is_some() =>
             {
                 Evaluation::no_change(*op, RegisterOutcome::Blocked)
             }
@@ -241,22 +241,22 @@ impl Registers {
                 // The unrecoverable value itself may still be in an outbox.
                 let is_unrecoverable_one =
                     matches!(found, Value::Unrecoverable(_)) && value.version() == found.version();
-                let mut writes = history.writes().clone();
+                let mut writes = lineage.writes().clone();
                 let merged = match value.clone() {
                     value if is_unrecoverable_one => value,
                     value if self.has_write_logs() => writes.merge(found, value, *replaced),
                     value => found.clone().merged(value),
                 };
-                let ownership = self.ownership_on_create((found, history), self.create_epoch(*op));
+                let ownership = self.ownership_on_create((found, lineage), self.create_epoch(*op));
                 let value =
-                    (merged.differs_from(found) || writes != *history.writes()).then_some(merged);
+                    (merged.differs_from(found) || writes != *lineage.writes()).then_some(merged);
                 Evaluation { value, ownership, writes: Some(writes), ..Evaluation::default() }
             }
             RoundTask::Salvage(op, salvaged) => {
-                self.evaluate_salvage(time, tracker, *op, salvaged, (found, history))
+                self.evaluate_salvage(time, update, *op, salvaged, (found, lineage))
             }
             RoundTask::ChangeOwnership(op, step) => {
-                self.evaluate_ownership_change((*op, tracker), step, (found, history))
+                self.evaluate_ownership_change((*op, update), step, (found, lineage))
             }
             RoundTask::Expire
             | RoundTask::Identity
@@ -270,10 +270,10 @@ impl Registers {
     /// had arrived between them.
     fn evaluate_changes(
         &mut self,
-        (time, tracker): (TaskTime, &mut Tracker<'_>),
+        (time, update): (TaskTime, &mut TrackingUpdate<'_>),
         id: &ObjectId,
         changes: &[(OpId, Change)],
-        (found, history): (&Value, &History),
+        (found, lineage): (&Value, &Lineage),
     ) -> Evaluation {
         let TaskTime { now, skew, earliest } = time;
         let mut evaluation = Evaluation::default();
@@ -281,21 +281,21 @@ impl Registers {
             let create_epoch = self.create_epoch(*op);
             if evaluation.value.is_none()
                 && let Some(ownership) =
-                    self.ownership_if_not_home(id, (found, history), create_epoch)
+                    self.ownership_if_not_home(id, (found, lineage), create_epoch)
             {
                 evaluation.results.push((*op, RegisterOutcome::NotHome(Box::new(ownership))));
                 continue;
             }
             let key = self.pending_ops.get(op).and_then(PendingOp::idempotency_key);
             if let Some(ended) =
-                key.and_then(|key| evaluation.replayed_outcome(key, change, history))
+                key.and_then(|key| evaluation.replayed_outcome(key, change, lineage))
             {
                 evaluation.results.push((*op, ended));
                 continue;
             }
-            let intent = self.blocking_intent(history);
-            let blocked = intent.and_then(|it| tracker.meet_intent(change, found, it));
-            if let Some(ended) = blocked.or_else(|| tracker.decline_if_full(change)) {
+            let intent = self.blocking_intent(lineage);
+            let blocked = intent.and_then(|it| update.meet_intent(change, found, it));
+            if let Some(ended) = blocked.or_else(|| update.decline_if_full(change)) {
                 evaluation.results.push((*op, ended));
                 continue;
             }
@@ -321,11 +321,11 @@ impl Registers {
                     key,
                     value,
                     exists,
-                    history,
+                    lineage,
                     speed: moves.speed.as_deref(),
                     last_delete: moves.last_delete,
                 };
-                let ended = self.evaluate_moves(time, tracker, target, moves, &mut evaluation);
+                let ended = self.evaluate_moves(time, update, target, moves, &mut evaluation);
                 evaluation.results.push((*op, ended));
                 continue;
             }
@@ -357,15 +357,15 @@ impl Registers {
                 }
             };
             if key.is_some_and(|key| {
-                history.may_have_evicted(key, RecordedEffect::new(false, number))
+                lineage.may_have_evicted(key, RecordedEffect::new(false, number))
             }) {
                 evaluation.results.push((*op, RegisterOutcome::Refused(WriteRefusal::LateResend)));
                 continue;
             }
             // A new home's versions must be above those of the previous home, and above its own
             // home epoch.
-            let new_ownership = self.ownership_on_create((value, history), create_epoch);
-            let writes = evaluation.writes.get_or_insert_with(|| history.writes().clone());
+            let new_ownership = self.ownership_on_create((value, lineage), create_epoch);
+            let writes = evaluation.writes.get_or_insert_with(|| lineage.writes().clone());
             let least = self
                 .last_write(value, writes)
                 .max(new_ownership.as_ref().map(|ownership| ownership.epoch.0));
@@ -385,10 +385,10 @@ impl Registers {
                 };
             writes.record(value, &mut next);
             match change {
-                Change::Restore(restored) => tracker.restore(&restored.tracking, &next),
+                Change::Restore(restored) => update.restore(&restored.tracking, &next),
                 _ => {
-                    self.observe_change(tracker, value, &next, None);
-                    tracker.record_change(value, &next);
+                    self.observe_change(update, value, &next, None);
+                    update.record_change(value, &next);
                 }
             }
             evaluation.value = Some(next);
@@ -407,14 +407,14 @@ impl Registers {
     /// Adds the events of one change in a batch.
     pub(super) fn observe_change(
         &self,
-        tracker: &mut Tracker<'_>,
+        update: &mut TrackingUpdate<'_>,
         before: &Value,
         after: &Value,
         position_time: Option<Version>,
     ) {
         let faults = self.options.faults().triggers;
         if !faults.events_apart && !faults.coalesces_visits {
-            tracker.observe(before, after, position_time);
+            update.observe(before, after, position_time);
         }
     }
 
@@ -467,9 +467,9 @@ impl Registers {
     }
 
     /// Returns whether this group may let a register's object expire.
-    pub(super) fn may_expire(&self, id: &ObjectId, (value, history): (&Value, &History)) -> bool {
-        (history.intent().is_none() || self.options.faults().transactions.locked_object_expires)
-            && self.ownership_if_not_home(id, (value, history), None).is_none()
+    pub(super) fn may_expire(&self, id: &ObjectId, (value, lineage): (&Value, &Lineage)) -> bool {
+        (lineage.intent().is_none() || self.options.faults().transactions.locked_object_expires)
+            && self.ownership_if_not_home(id, (value, lineage), None).is_none()
     }
 
     /// Returns whether a purge task must be skipped: it found another value, or a register that has
@@ -478,7 +478,7 @@ impl Registers {
         &self,
         step: StepContext<'_>,
         task: &RoundTask,
-        (found, history): (&Value, &History),
+        (found, lineage): (&Value, &Lineage),
     ) -> bool {
         let RoundTask::PurgeTombstone(version) = task else { return false };
         let is_it = match found {
@@ -487,8 +487,8 @@ impl Registers {
             Value::Live(_) | Value::Unrecoverable(_) | Value::Damaged(_) => false,
         };
         !is_it
-            || !self.may_purge(history)
-            || history.intent().is_some()
-            || self.has_events(step, history)
+            || !self.may_purge(lineage)
+            || lineage.intent().is_some()
+            || self.has_events(step, lineage)
     }
 }

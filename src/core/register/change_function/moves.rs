@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Evaluation, TaskTime, tracker::Tracker};
+use super::{Evaluation, TaskTime, tracking::TrackingUpdate};
 use crate::{
     model::{
         change::{Applied, Change, Condition, Content, WriteDecision, WriteRefusal, Written},
@@ -15,7 +15,7 @@ use crate::{
         trace::IdempotencyKey,
     },
     register::{
-        History, IdempotencyRecord, OpId, RecordedEffect, RegisterOutcome, Registers, Value,
+        IdempotencyRecord, Lineage, OpId, RecordedEffect, RegisterOutcome, Registers, Value,
         WriteLog,
     },
 };
@@ -29,7 +29,7 @@ pub(super) struct MoveTarget<'a> {
     pub value: Value,
     /// Whether that value is an object that has not expired.
     pub exists: bool,
-    pub history: &'a History,
+    pub lineage: &'a Lineage,
     pub speed: Option<&'a SpeedCheck>,
     /// See [`Moves::last_delete`].
     pub last_delete: Option<Version>,
@@ -73,7 +73,7 @@ impl Registers {
     pub(super) fn evaluate_moves(
         &mut self,
         time: TaskTime,
-        tracker: &mut Tracker<'_>,
+        update: &mut TrackingUpdate<'_>,
         target: MoveTarget<'_>,
         moves: &Moves,
         evaluation: &mut Evaluation,
@@ -89,7 +89,7 @@ impl Registers {
             return RegisterOutcome::FutureVersion { here };
         }
         let ownership =
-            self.ownership_on_create((&target.value, target.history), self.create_epoch(target.op));
+            self.ownership_on_create((&target.value, target.lineage), self.create_epoch(target.op));
         // A new home's versions must be above its home epoch.
         let floor = ownership.as_ref().map(|ownership| ownership.epoch.0);
         // A live position from which a move starts must not replace that move later.
@@ -97,7 +97,7 @@ impl Registers {
         let is_stored = |version: &Version| Some(*version) <= target.value.position_version();
         let floor = floor.max(known.map(|known| known.version).filter(|it| !is_stored(it)));
         let mut progress = Progress {
-            writes: evaluation.writes_mut(target.history).clone(),
+            writes: evaluation.writes_mut(target.lineage).clone(),
             ..Progress::default()
         };
         for moved in &moves.list {
@@ -120,19 +120,19 @@ impl Registers {
             if has_missing {
                 return RegisterOutcome::Refused(WriteRefusal::Missing);
             }
-            record_moves(tracker, &target.value, moves, &results);
+            record_moves(update, &target.value, moves, &results);
             evaluation.idempotency_records.extend(records);
-            let is_logged = self.has_write_logs() && writes != *target.history.writes();
+            let is_logged = self.has_write_logs() && writes != *target.lineage.writes();
             evaluation.writes = Some(writes);
-            if tracker.tracking != *target.history.tracking() || is_logged || heartbeat.is_some() {
-                let stored = target.history.version_vector();
+            if update.tracking != *target.lineage.tracking() || is_logged || heartbeat.is_some() {
+                let stored = target.lineage.version_vector();
                 stored.mark_as_moved(&target.value, &mut evaluation.version_vector);
                 evaluation.value = Some(target.value);
             }
             return RegisterOutcome::Moved(Applied { results, value: None });
         };
         if let Some(key) = target.key {
-            if target.history.may_have_evicted(key, RecordedEffect::Changed) {
+            if target.lineage.may_have_evicted(key, RecordedEffect::Changed) {
                 return RegisterOutcome::Refused(WriteRefusal::LateResend);
             }
             let effect = self.recorded_effect(target.key, !target.exists, None);
@@ -147,10 +147,10 @@ impl Registers {
         evaluation.idempotency_records.extend(records);
         evaluation.writes = Some(writes);
         evaluation.ownership = evaluation.ownership.take().or(ownership);
-        record_moves(tracker, &target.value, moves, &results);
+        record_moves(update, &target.value, moves, &results);
         let mut before = target.value;
         for State { value: after, position_time } in states {
-            self.observe_change(tracker, &before, &after, position_time);
+            self.observe_change(update, &before, &after, position_time);
             before = after;
         }
         evaluation.value = Some(before);
@@ -188,7 +188,7 @@ impl Registers {
             return Ok(self.merge_by_rank(object, moved, accepted, progress));
         }
         let records = || {
-            let earlier = target.history.idempotency_records().iter();
+            let earlier = target.lineage.idempotency_records().iter();
             earlier.chain(&evaluation.idempotency_records).chain(&progress.records)
         };
         let reached_at_ns = target
@@ -199,7 +199,7 @@ impl Registers {
         // Only reports with a time are compared with that of a device whose clock is ahead.
         let ahead = moved.recorded_at().and_then(|_| {
             let of_former_object =
-                if target.exists { 0 } else { target.history.idempotency_records().len() };
+                if target.exists { 0 } else { target.lineage.idempotency_records().len() };
             let own = records().skip(of_former_object);
             own.filter(|it| it.effect == RecordedEffect::ReportedAhead).last()?.version
         });
@@ -319,7 +319,7 @@ impl Registers {
         let version = position.map(|it| it.version).unwrap_or_default();
         let last_report = current.as_ref().and_then(|object| {
             let records =
-                target.history.idempotency_records().iter().chain(&evaluation.idempotency_records);
+                target.lineage.idempotency_records().iter().chain(&evaluation.idempotency_records);
             let recorded = records.filter_map(IdempotencyRecord::heartbeat_time).next_back();
             let placed = object.spot().and(progress.writes.position_time(object));
             progress.heartbeat.or(recorded).max(placed.map(hlc::to_wall))
@@ -385,16 +385,21 @@ fn is_ordered_by_rank(writes: &WriteLog, object: &Object, moved: &Move, accepted
 }
 
 /// Adds moves to the history, the late ones too (history rule 1), and their heartbeats to the triggers' logs.
-fn record_moves(tracker: &mut Tracker<'_>, before: &Value, moves: &Moves, results: &[Written]) {
+fn record_moves(
+    update: &mut TrackingUpdate<'_>,
+    before: &Value,
+    moves: &Moves,
+    results: &[Written],
+) {
     for (moved, result) in moves.list.iter().zip(results) {
         if moved.heartbeat.is_some() && !result.is_late() {
-            tracker.add_heartbeat(before);
+            update.add_heartbeat(before);
         }
         let issued = moved.accepted.or(result.version().filter(|_| !result.is_late()));
         if let Some((spot, time)) =
             moved.spot().zip(moved.recorded_at().or(issued.map(hlc::to_wall)))
         {
-            tracker.record(spot, time, moved.patch());
+            update.record(spot, time, moved.patch());
         }
     }
 }

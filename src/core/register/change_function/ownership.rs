@@ -4,11 +4,11 @@
 //! Invariant: if this group is not an object's home, only an ownership change reads or changes its
 //! register.
 
-use super::{Evaluation, tracker::Tracker};
+use super::{Evaluation, tracking::TrackingUpdate};
 use crate::{
     model::{HomeEpoch, object::ObjectId, wire::Feature},
     register::{
-        History, IdempotencyRecord, OpId, Ownership, OwnershipChange, OwnershipPhase,
+        IdempotencyRecord, Lineage, OpId, Ownership, OwnershipChange, OwnershipPhase,
         OwnershipState, RegisterOutcome, Registers, Value, WriteLog,
         proposer::round::{PendingOp, ReadResponse},
         state::intent::LockedObject,
@@ -18,8 +18,8 @@ use crate::{
 
 impl Registers {
     /// Returns the ownership recorded in the register.
-    fn stored_ownership(value: &Value, history: &History) -> Ownership {
-        history.ownership().cloned().unwrap_or_else(|| Ownership::implicit(value))
+    fn stored_ownership(value: &Value, lineage: &Lineage) -> Ownership {
+        lineage.ownership().cloned().unwrap_or_else(|| Ownership::implicit(value))
     }
 
     /// Returns the ownership that applies. For an absent value it includes the home floor, because
@@ -28,8 +28,8 @@ impl Registers {
     /// A home epoch is finally used up only once that is written: a create that a minority accepted
     /// before the floor rose can still be found and decided by another round. So an ownership
     /// change writes what it reports.
-    fn effective_ownership(&self, (value, history): (&Value, &History)) -> Ownership {
-        let mut ownership = Self::stored_ownership(value, history);
+    fn effective_ownership(&self, (value, lineage): (&Value, &Lineage)) -> Ownership {
+        let mut ownership = Self::stored_ownership(value, lineage);
         if *value == Value::Absent && !self.options.faults().no_home_floor {
             ownership.top = ownership.top.max(self.home_floor());
         }
@@ -45,13 +45,13 @@ impl Registers {
     pub(in crate::register) fn ownership_if_not_home(
         &self,
         id: &ObjectId,
-        (value, history): (&Value, &History),
+        (value, lineage): (&Value, &Lineage),
         create_epoch: Option<HomeEpoch>,
     ) -> Option<Ownership> {
         // Hidden objects never leave their group.
         let is_federated = !id.is_hidden()
             && self.state.as_ref().is_some_and(|state| state.configuration.is_federated());
-        let is_here = match history.ownership() {
+        let is_here = match lineage.ownership() {
             None => *value != Value::Absent || !is_federated,
             Some(ownership) if self.options.faults().sealed_serves => {
                 ownership.is_home(value) || matches!(ownership.phase, OwnershipPhase::Sealed { .. })
@@ -61,7 +61,7 @@ impl Registers {
         if is_here {
             return None;
         }
-        let ownership = self.effective_ownership((value, history));
+        let ownership = self.effective_ownership((value, lineage));
         let is_created = create_epoch.is_some_and(|epoch| ownership.can_become_home(value, epoch));
         (!is_created).then_some(ownership)
     }
@@ -85,20 +85,20 @@ impl Registers {
     /// was needed.
     pub(super) fn ownership_on_create(
         &self,
-        (found, history): (&Value, &History),
+        (found, lineage): (&Value, &Lineage),
         create_epoch: Option<HomeEpoch>,
     ) -> Option<Ownership> {
         let epoch = create_epoch.filter(|_| *found == Value::Absent)?;
-        Some(self.effective_ownership((found, history)).as_home(epoch))
+        Some(self.effective_ownership((found, lineage)).as_home(epoch))
     }
 
     /// Returns the response that reads get for a register.
     pub(in crate::register) fn read_response(
         &self,
         id: &ObjectId,
-        (value, history): (&Value, &History),
+        (value, lineage): (&Value, &Lineage),
     ) -> ReadResponse {
-        match (self.ownership_if_not_home(id, (value, history), None), history.intent().cloned()) {
+        match (self.ownership_if_not_home(id, (value, lineage), None), lineage.intent().cloned()) {
             (Some(ownership), _) => ReadResponse::NotHome(ownership),
             (None, Some(intent)) => {
                 ReadResponse::Locked(Box::new(LockedObject { value: value.clone(), intent }))
@@ -109,9 +109,9 @@ impl Registers {
 
     /// Returns whether a register without an object may be purged: no other group still needs its
     /// state, and the home floor covers all home epochs that it has refused (home rule 9).
-    pub(super) fn may_purge(&self, history: &History) -> bool {
+    pub(super) fn may_purge(&self, lineage: &Lineage) -> bool {
         let forgets_all = self.options.faults().forgets_homes;
-        let ownership = history.ownership().filter(|_| !forgets_all);
+        let ownership = lineage.ownership().filter(|_| !forgets_all);
         ownership.is_none_or(|ownership| {
             ownership.gc_floor().is_some_and(|least| least <= self.home_floor())
         })
@@ -120,17 +120,17 @@ impl Registers {
     /// Applies an ownership change.
     pub(super) fn evaluate_ownership_change(
         &self,
-        (op, tracker): (OpId, &mut Tracker<'_>),
+        (op, update): (OpId, &mut TrackingUpdate<'_>),
         step: &OwnershipChange,
-        (found, history): (&Value, &History),
+        (found, lineage): (&Value, &Lineage),
     ) -> Evaluation {
-        let ownership = self.effective_ownership((found, history));
-        let mut state = OwnershipState::of(found.clone(), ownership, history);
+        let ownership = self.effective_ownership((found, lineage));
+        let mut state = OwnershipState::of(found.clone(), ownership, lineage);
         let mut taken = Evaluation::default();
         let faults = self.options.faults();
         let top = if faults.arrives_any_time { HomeEpoch::NONE } else { state.ownership.top };
         let before = Ownership { top, ..state.ownership.clone() };
-        let is_unrecorded = state.ownership.top > Self::stored_ownership(found, history).top;
+        let is_unrecorded = state.ownership.top > Self::stored_ownership(found, lineage).top;
         let unrecorded = is_unrecorded.then(|| (found.clone(), state.ownership.clone()));
         // An object leaves only without an intent (transaction rule 12).
         let is_leaving =
@@ -138,8 +138,8 @@ impl Registers {
         if is_leaving && faults.transactions.transfer_ignores_intent {
             taken.intent = Some(None);
         }
-        let is_locked = is_leaving && history.intent().is_some() && taken.intent.is_none();
-        let has_new_logs = matches!(step, OwnershipChange::Yield { tracking, .. } if tracking != history.tracking());
+        let is_locked = is_leaving && lineage.intent().is_some() && taken.intent.is_none();
+        let has_new_logs = matches!(step, OwnershipChange::Yield { tracking, .. } if tracking != lineage.tracking());
         let applied = before
             .apply(found, step)
             .filter(|_| !self.has_void_grant(op) && !is_locked && !has_new_logs);
@@ -159,13 +159,13 @@ impl Registers {
             }
             match step {
                 _ if value == Value::Absent => {
-                    tracker.tracking = Tracking::default();
+                    update.tracking = Tracking::default();
                     taken.writes = Some(WriteLog::default());
                 }
-                OwnershipChange::Arrive { tracking, .. } => tracker.tracking = tracking.clone(),
+                OwnershipChange::Arrive { tracking, .. } => update.tracking = tracking.clone(),
                 OwnershipChange::Adopt { tracking, .. } => {
-                    tracker.tracking = tracking.clone();
-                    tracker.add_gap(&value, Cause::Adopted);
+                    update.tracking = tracking.clone();
+                    update.add_gap(&value, Cause::Adopted);
                 }
                 _ => {}
             }
@@ -176,10 +176,10 @@ impl Registers {
                 !faults.refusal_is_not_written || !matches!(step, OwnershipChange::Refuse { .. });
             taken.value = is_written.then(|| value.clone());
             taken.ownership = Some(ownership.clone());
-            let mut after = history.clone();
+            let mut after = lineage.clone();
             taken.clone().record_in(&mut after, &value);
             state = OwnershipState {
-                tracking: tracker.tracking.clone(),
+                tracking: update.tracking.clone(),
                 ..OwnershipState::of(value, ownership, &after)
             };
         }

@@ -2,14 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Evaluation, TaskTime, tracker::Tracker};
+use super::{Evaluation, TaskTime, tracking::TrackingUpdate};
 use crate::{
     model::{
         object::{Object, Version},
         wire::Feature,
     },
     register::{
-        GroupVersionVector, History, IDEMPOTENCY_RECORDS_MAX, IdempotencyRecord, OpId,
+        GroupVersionVector, IDEMPOTENCY_RECORDS_MAX, IdempotencyRecord, Lineage, OpId,
         RegisterOutcome, Registers, SalvageOutcome, SalvagedValue, Tombstone, Value,
     },
     trigger::{Arrival, Cause, Tracking, samples::Segment},
@@ -65,16 +65,16 @@ impl Registers {
     pub(super) fn evaluate_salvage(
         &mut self,
         time: TaskTime,
-        tracker: &mut Tracker<'_>,
+        update: &mut TrackingUpdate<'_>,
         op: OpId,
         salvaged: &SalvagedValue,
-        (found, history): (&Value, &History),
+        (found, lineage): (&Value, &Lineage),
     ) -> Evaluation {
         let mut evaluation = Evaluation {
-            ownership: self.ownership_on_create((found, history), self.create_epoch(op)),
+            ownership: self.ownership_on_create((found, lineage), self.create_epoch(op)),
             ..Evaluation::default()
         };
-        match self.reconcile(time, tracker, salvaged, (found, history)) {
+        match self.reconcile(time, update, salvaged, (found, lineage)) {
             SalvageOutcome::Concurrent => {
                 evaluation.results.push((op, RegisterOutcome::Concurrent(found.clone())));
             }
@@ -89,9 +89,9 @@ impl Registers {
         let carried = salvaged.carried.as_ref().filter(|_| wire_version.supports(Feature::History));
         if let Some(CarriedState { tracking, idempotency_records, is_complete: _ }) = carried {
             let has_record =
-                |key| history.idempotency_records().contains(&IdempotencyRecord::of_arrival(key));
+                |key| lineage.idempotency_records().contains(&IdempotencyRecord::of_arrival(key));
             let has_position = value.position_version() != found.position_version();
-            if !tracker.unite(tracking, Arrival { has_position, is_known: &has_record }, &value) {
+            if !update.unite(tracking, Arrival { has_position, is_known: &has_record }, &value) {
                 return Evaluation::no_change(op, RegisterOutcome::HistoryFull);
             }
             if wire_version.supports(Feature::CarriedState) {
@@ -103,13 +103,13 @@ impl Registers {
             }
         }
         let is_changed = value.differs_from(found);
-        let has_news = tracker.tracking != *history.tracking();
+        let has_news = update.tracking != *lineage.tracking();
         if is_changed && !carried.is_some_and(|carried| carried.is_complete) {
-            tracker.add_gap(&value, Cause::Merged);
+            update.add_gap(&value, Cause::Merged);
         } else if is_changed || has_news {
-            tracker.evaluate(&value);
+            update.evaluate(&value);
         }
-        tracker.record_change(found, &value);
+        update.record_change(found, &value);
         if has_news && found.is_readable() {
             evaluation.value = Some(value);
         }
@@ -121,9 +121,9 @@ impl Registers {
     fn reconcile(
         &mut self,
         time: TaskTime,
-        tracker: &Tracker<'_>,
+        update: &TrackingUpdate<'_>,
         salvaged: &SalvagedValue,
-        (found, history): (&Value, &History),
+        (found, lineage): (&Value, &Lineage),
     ) -> SalvageOutcome {
         if salvaged.value == SalvagedValue::NO_VALUE {
             return match found {
@@ -132,7 +132,7 @@ impl Registers {
             };
         }
         if let Some((own, other)) = found.object().zip(salvaged.value.object())
-            && let Some(union) = Segment::unite(own, other, tracker.spec_of_segment())
+            && let Some(union) = Segment::unite(own, other, update.spec_of_segment())
         {
             if union.value == own.value && union.expires_at == own.expires_at {
                 return SalvageOutcome::Unchanged;
@@ -143,11 +143,11 @@ impl Registers {
                 Object { version, ..union }.with_checksum(),
             ));
         }
-        let mut here = history.version_vector().clone();
+        let mut here = lineage.version_vector().clone();
         if let Some(version) = found.version() {
             here.observe(&self.owner.group, version);
         }
-        let adopted = history.ownership().and_then(|ownership| ownership.adopted.as_ref());
+        let adopted = lineage.ownership().and_then(|ownership| ownership.adopted.as_ref());
         salvaged.reconcile(found, &here, adopted, time.earliest)
     }
 }

@@ -7,7 +7,7 @@ use super::{Evaluation, TaskTime};
 use crate::{
     model::object::{ObjectId, Version},
     register::{
-        History, OpId, RegisterOutcome, Registers, Tombstone, Value,
+        Lineage, OpId, RegisterOutcome, Registers, Tombstone, Value,
         state::intent::{
             Intent, LockRequest, LockRole, Operation, OperationRefusal, RefusalCause, StepOutcome,
             TransactionId, TransactionStep, evaluate_operations, replay,
@@ -31,8 +31,8 @@ impl Evaluation {
 
 impl Registers {
     /// Returns the intent that keeps other writes out of a register.
-    pub(super) fn blocking_intent<'a>(&self, history: &'a History) -> Option<&'a Intent> {
-        history.intent().filter(|_| !self.options.faults().transactions.writer_ignores_intent)
+    pub(super) fn blocking_intent<'a>(&self, lineage: &'a Lineage) -> Option<&'a Intent> {
+        lineage.intent().filter(|_| !self.options.faults().transactions.writer_ignores_intent)
     }
 
     pub(super) fn evaluate_step(
@@ -40,21 +40,21 @@ impl Registers {
         time: TaskTime,
         (op, id): (OpId, &ObjectId),
         step: &TransactionStep,
-        (found, history): (&Value, &History),
+        (found, lineage): (&Value, &Lineage),
     ) -> Evaluation {
         let faults = self.options.faults().transactions;
         let at_primary = |lock: &Version| {
-            history
+            lineage
                 .intent()
                 .filter(|it| it.transaction.primary == *id && it.transaction.lock == *lock)
         };
         let of = |transaction: &TransactionId| {
-            history.intent().filter(|it| it.transaction == *transaction)
+            lineage.intent().filter(|it| it.transaction == *transaction)
         };
         let removed = |value| Evaluation::step(op, StepOutcome::Removed, value, None);
         let evaluation = match step {
             TransactionStep::Lock(request) => {
-                return self.evaluate_lock(time, (op, id), request, (found, history));
+                return self.evaluate_lock(time, (op, id), request, (found, lineage));
             }
             TransactionStep::Commit { lock, .. } | TransactionStep::Abort { lock }
                 if let Some(locks) = at_primary(lock).and_then(|it| it.committed.clone()) =>
@@ -114,10 +114,10 @@ impl Registers {
         time: TaskTime,
         (op, id): (OpId, &ObjectId),
         request: &LockRequest,
-        (found, history): (&Value, &History),
+        (found, lineage): (&Value, &Lineage),
     ) -> Evaluation {
         let key = request.key().filter(|_| !self.options.faults().transactions.forgets_keys);
-        if let Some(recorded) = key.and_then(|key| replay(key, history)) {
+        if let Some(recorded) = key.and_then(|key| replay(key, lineage)) {
             let refused = |refusal| {
                 let cause = RefusalCause::Write(refusal);
                 StepOutcome::Refused(OperationRefusal { index: 0, current: None, cause })
@@ -130,15 +130,15 @@ impl Registers {
         // The new intent replaces one that yields, which aborts its transaction.
         let yields =
             |intent: &Intent| intent.yields_to(request.priority, (id, found), time.earliest);
-        if !history.intent().is_none_or(yields) {
+        if !lineage.intent().is_none_or(yields) {
             return Evaluation::no_change(op, RegisterOutcome::Blocked);
         }
         if !found.is_readable() && request.operations.first().is_some_and(Operation::reads_value) {
             return Evaluation::no_change(op, RegisterOutcome::Unrecoverable);
         }
-        let ownership = self.ownership_on_create((found, history), self.create_epoch(op));
+        let ownership = self.ownership_on_create((found, lineage), self.create_epoch(op));
         let least =
-            self.last_write(found, history.writes()).max(ownership.as_ref().map(|it| it.epoch.0));
+            self.last_write(found, lineage.writes()).max(ownership.as_ref().map(|it| it.epoch.0));
         let lock = self.counters.next_version(time.now, least, time.skew);
         let evaluated =
             evaluate_operations(id, &request.operations, found, (time.now.secs(), lock));

@@ -13,11 +13,11 @@ use crate::{
         wire::Feature,
     },
     register::{
-        Ballot, History, IdempotencyRecord, PaxosMessage, Register, Registers, StepContext, Value,
+        Ballot, IdempotencyRecord, Lineage, PaxosMessage, Register, Registers, StepContext, Value,
         ValueDelta,
         acceptor::{ReplicaResponse, pending_writes::OnDurable},
         proposer::round::{Round, RoundPhase},
-        state::history::IDEMPOTENCY_RECORDS_MAX,
+        state::lineage::IDEMPOTENCY_RECORDS_MAX,
     },
     trigger::{Tracking, samples::Pending},
 };
@@ -31,12 +31,12 @@ pub struct PositionDelta {
     idempotency_records: Vec<IdempotencyRecord>,
 }
 
-/// An accepted value, with its ballot and history.
+/// An accepted value, with its ballot and lineage record.
 #[derive(Debug, Clone)]
 pub(in crate::register) struct Base {
     pub ballot: Ballot,
     pub value: Value,
-    pub history: History,
+    pub lineage: Lineage,
 }
 
 impl PositionDelta {
@@ -44,50 +44,50 @@ impl PositionDelta {
     /// not purely one of position.
     fn between(
         base: &Base,
-        (value, history): (&Value, &History),
+        (value, lineage): (&Value, &Lineage),
         ballot: Ballot,
         appended: Option<&Pending>,
     ) -> Option<Self> {
         let (Value::Live(before), Value::Live(after)) = (&base.value, value) else { return None };
         let position = after.position.clone().filter(|_| before.position != after.position)?;
         let idempotency_records =
-            history.idempotency_records().iter().filter(|idempotency_records| {
-                !base.history.idempotency_records().contains(*idempotency_records)
+            lineage.idempotency_records().iter().filter(|idempotency_records| {
+                !base.lineage.idempotency_records().contains(*idempotency_records)
             });
         let step = Self { position, idempotency_records: idempotency_records.copied().collect() };
         // Compare by pointer: a move shares the base's buffer.
         let is_same = before.value.as_ptr_range() == after.value.as_ptr_range();
-        let (Value::Live(moved), next_history) =
-            step.apply(&base.value, &base.history, ballot, appended)?
+        let (Value::Live(moved), next_lineage) =
+            step.apply(&base.value, &base.lineage, ballot, appended)?
         else {
             return None;
         };
         let bare = |object: Object| Object { value: bytes::Bytes::new(), ..object };
-        (is_same && next_history == *history && bare(moved) == bare(after.clone())).then_some(step)
+        (is_same && next_lineage == *lineage && bare(moved) == bare(after.clone())).then_some(step)
     }
 
     /// Applies the delta, and the samples that follow the pending list. Returns `None` if the result is invalid.
     pub(in crate::register) fn apply(
         &self,
         value: &Value,
-        history: &History,
+        lineage: &Lineage,
         ballot: Ballot,
         appended: Option<&Pending>,
-    ) -> Option<(Value, History)> {
-        let (mut value, mut history) = (value.clone(), history.clone());
+    ) -> Option<(Value, Lineage)> {
+        let (mut value, mut lineage) = (value.clone(), lineage.clone());
         if let Value::Live(object) = &mut value {
             object.position = Some(self.position.clone());
         }
-        history.add(ballot);
-        history.add_idempotency_records(self.idempotency_records.iter().copied());
-        history.record_change(&value, None);
+        lineage.add(ballot);
+        lineage.add_idempotency_records(self.idempotency_records.iter().copied());
+        lineage.record_change(&value, None);
         if let Some(tail) = appended {
             // Appended samples are differences to the earlier ones, so only the whole list can be checked.
-            history.set_tracking(
-                Some(history.tracking().with_appended(tail)).filter(Tracking::is_valid)?,
+            lineage.set_tracking(
+                Some(lineage.tracking().with_appended(tail)).filter(Tracking::is_valid)?,
             );
         }
-        Some((value, history))
+        Some((value, lineage))
     }
 
     /// Validates a delta received from another member.
@@ -106,10 +106,10 @@ impl Round {
 impl Registers {
     /// Returns the locally accepted value as a base, so that replicas need not send it.
     pub(in crate::register) fn local_base(held: Option<Register>) -> Option<Base> {
-        let Register { accepted: ballot, value, history, .. } = held?;
+        let Register { accepted: ballot, value, lineage, .. } = held?;
         // Objects stored without a register all share one ballot, which identifies no value.
         let is_known = ballot.epoch > 0 && matches!(value, Value::Live(_));
-        is_known.then_some(Base { ballot, value, history })
+        is_known.then_some(Base { ballot, value, lineage })
     }
 
     /// Omits the value from a promise if the proposer already has it.
@@ -151,7 +151,7 @@ impl Registers {
             self.on_base_confirmed(step, &id, &mut round);
             return self.put_round(&id, round);
         }
-        let Some(Base { ballot: accepted, value, history }) =
+        let Some(Base { ballot: accepted, value, lineage }) =
             round.and_then(|round| round.base.clone())
         else {
             return;
@@ -159,17 +159,17 @@ impl Registers {
         self.on_promise(
             step,
             from,
-            PaxosMessage::Promise { id, ballot, accepted, value, history, floor, now },
+            PaxosMessage::Promise { id, ballot, accepted, value, lineage, floor, now },
         );
     }
 
     /// Returns the differences between a round's proposal and its base, if all replicas can apply them.
     pub(in crate::register) fn value_delta(&self, round: &Round) -> Option<Box<ValueDelta>> {
-        let RoundPhase::Accept { value, history, .. } = &round.phase else { return None };
+        let RoundPhase::Accept { value, lineage, .. } = &round.phase else { return None };
         let base = round
             .identified_base()
             .filter(|_| self.options.wire_version.supports(Feature::ValueDeltas))?;
-        ValueDelta::between(base, value, history, round.ballot).map(Box::new)
+        ValueDelta::between(base, value, lineage, round.ballot).map(Box::new)
     }
 
     /// Returns the phase 2 message for a round whose proposal can be sent as a delta.
@@ -178,7 +178,7 @@ impl Registers {
         id: &ObjectId,
         round: &Round,
     ) -> Option<PaxosMessage> {
-        let RoundPhase::Accept { value, history, .. } = &round.phase else { return None };
+        let RoundPhase::Accept { value, lineage, .. } = &round.phase else { return None };
         let base = round.identified_base()?;
         let ballot = round.ballot;
         if self.options.wire_version.supports(Feature::ValueDeltas) {
@@ -190,8 +190,8 @@ impl Registers {
                 delta,
             });
         }
-        let appended = history.tracking().appended_to(base.history.tracking());
-        let step = PositionDelta::between(base, (value, history), ballot, appended.as_ref())?;
+        let appended = lineage.tracking().appended_to(base.lineage.tracking());
+        let step = PositionDelta::between(base, (value, lineage), ballot, appended.as_ref())?;
         let (id, base) = (id.clone(), base.ballot);
         Some(match appended {
             Some(appended) => PaxosMessage::RecordedMove { id, ballot, base, step, appended },
@@ -206,13 +206,13 @@ impl Registers {
         id: ObjectId,
         ballot: Ballot,
         base: Ballot,
-        apply: impl FnOnce(&Value, &History) -> Option<(Value, History)>,
+        apply: impl FnOnce(&Value, &Lineage) -> Option<(Value, Lineage)>,
     ) -> Option<ReplicaResponse> {
         let held = self.register(step, &id).ok()?.unwrap_or_default();
         let is_base = held.accepted == base || self.options.faults().moves_any_base;
         if is_base
             && matches!(held.value, Value::Live(_))
-            && let Some(proposal) = apply(&held.value, &held.history)
+            && let Some(proposal) = apply(&held.value, &held.lineage)
         {
             return self.serve_accept(step, id, ballot, proposal);
         }

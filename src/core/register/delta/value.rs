@@ -10,8 +10,8 @@ use crate::{
         position::ObjectPosition,
     },
     register::{
-        Ballot, History, IdempotencyRecord, Value, WriteLog,
-        state::history::IDEMPOTENCY_RECORDS_MAX,
+        Ballot, IdempotencyRecord, Lineage, Value, WriteLog,
+        state::lineage::IDEMPOTENCY_RECORDS_MAX,
     },
     trigger::{Tracking, TrackingDelta},
 };
@@ -28,7 +28,7 @@ pub struct ValueDelta {
     position: Option<Box<ObjectPosition>>,
     tracking: Option<TrackingDelta>,
     writes: Option<WriteLog>,
-    /// Whether the history records the proposal's ballot (rule 6).
+    /// Whether the lineage record records the proposal's ballot (rule 6).
     is_effect: bool,
     /// The records that follow those of the base.
     idempotency_records: Vec<IdempotencyRecord>,
@@ -96,52 +96,52 @@ impl ValueDelta {
     pub(in crate::register) fn between(
         base: &Base,
         value: &Value,
-        history: &History,
+        lineage: &Lineage,
         ballot: Ballot,
     ) -> Option<Self> {
         let (Value::Live(before), Value::Live(after)) = (&base.value, value) else { return None };
         let content = ContentDelta::between(before, after);
         let is_worthwhile = content.as_ref().is_none_or(|content| {
             let shares_bytes = content.prefix_len + content.suffix_len >= SHARED_BYTES_MIN;
-            after.checksum.is_some() && (shares_bytes || !history.tracking().is_empty())
+            after.checksum.is_some() && (shares_bytes || !lineage.tracking().is_empty())
         });
         if !is_worthwhile || before.position.is_some() && after.position.is_none() {
             return None;
         }
         let position =
             after.position.as_ref().filter(|_| before.position != after.position).cloned();
-        let changed_tracking = Some(history.tracking()).filter(|it| *it != base.history.tracking());
+        let changed_tracking = Some(lineage.tracking()).filter(|it| *it != base.lineage.tracking());
         // A write-back is for the replicas that lack the base.
         if content.is_none() && position.is_none() && changed_tracking.is_none() {
             return None;
         }
         let tracking = match changed_tracking {
-            Some(tracking) => Some(TrackingDelta::between(base.history.tracking(), tracking)?),
+            Some(tracking) => Some(TrackingDelta::between(base.lineage.tracking(), tracking)?),
             None => None,
         };
-        let records = history.idempotency_records();
+        let records = lineage.idempotency_records();
         let is_known =
-            |record: &IdempotencyRecord| base.history.idempotency_records().contains(record);
+            |record: &IdempotencyRecord| base.lineage.idempotency_records().contains(record);
         let delta = Self {
             content,
             position,
             tracking,
-            writes: Some(history.writes()).filter(|it| *it != base.history.writes()).cloned(),
-            is_effect: history.has(ballot),
+            writes: Some(lineage.writes()).filter(|it| *it != base.lineage.writes()).cloned(),
+            is_effect: lineage.has(ballot),
             idempotency_records: records.rsplit(is_known).next().unwrap_or_default().to_vec(),
         };
         // The delta has no room for a change of the ownership, the intent or the version vector.
-        let rebuilt = delta.next_history(&base.history, ballot, value, changed_tracking.cloned());
-        (rebuilt == *history).then_some(delta)
+        let rebuilt = delta.next_lineage(&base.lineage, ballot, value, changed_tracking.cloned());
+        (rebuilt == *lineage).then_some(delta)
     }
 
     /// Returns the proposal; `None` if the delta does not fit the value, or the result is invalid.
     pub(in crate::register) fn apply(
         &self,
         value: &Value,
-        history: &History,
+        lineage: &Lineage,
         ballot: Ballot,
-    ) -> Option<(Value, History)> {
+    ) -> Option<(Value, Lineage)> {
         let before = value.object()?;
         let mut object = match &self.content {
             Some(content) => content.apply(before)?,
@@ -150,33 +150,33 @@ impl ValueDelta {
         object.position = self.position.as_ref().or(before.position.as_ref()).cloned();
         let value = Some(Value::Live(object)).filter(|value| value.is_valid_for(&before.id))?;
         let tracking = match &self.tracking {
-            Some(delta) => Some(delta.apply(history.tracking())?),
+            Some(delta) => Some(delta.apply(lineage.tracking())?),
             None => None,
         };
-        let history = self.next_history(history, ballot, &value, tracking);
-        Some((value, history))
+        let lineage = self.next_lineage(lineage, ballot, &value, tracking);
+        Some((value, lineage))
     }
 
-    fn next_history(
+    fn next_lineage(
         &self,
-        base: &History,
+        base: &Lineage,
         ballot: Ballot,
         value: &Value,
         tracking: Option<Tracking>,
-    ) -> History {
-        let mut history = base.clone();
+    ) -> Lineage {
+        let mut lineage = base.clone();
         if self.is_effect {
-            history.add(ballot);
+            lineage.add(ballot);
         }
-        history.add_idempotency_records(self.idempotency_records.iter().copied());
-        history.record_change(value, None);
+        lineage.add_idempotency_records(self.idempotency_records.iter().copied());
+        lineage.record_change(value, None);
         if let Some(tracking) = tracking {
-            history.set_tracking(tracking);
+            lineage.set_tracking(tracking);
         }
         if let Some(writes) = &self.writes {
-            history.set_writes(writes.clone());
+            lineage.set_writes(writes.clone());
         }
-        history
+        lineage
     }
 
     /// Checks the parts of a delta from another member that do not depend on its base.

@@ -8,7 +8,7 @@ use super::round::{Round, RoundPhase, RoundTask};
 use crate::{
     model::{node_id::NodeId, object::ObjectId, trace::TraceContext},
     register::{
-        Ballot, History, PaxosMessage, Register, Registers, ReplicaMask, StepContext, Value,
+        Ballot, Lineage, PaxosMessage, Register, Registers, ReplicaMask, StepContext, Value,
         acceptor::{ReplicaResponse, pending_writes::OnDurable},
         change_function::TaskTime,
         delta::position::Base,
@@ -52,9 +52,9 @@ impl Registers {
         let Some((local, held)) = self.combinable_register(step, id, &round) else {
             return self.prepare(step, id, round);
         };
-        let Register { promised, accepted: base, value, mut history } = held;
+        let Register { promised, accepted: base, value, mut lineage } = held;
         let time = TaskTime::local(step);
-        let mut evaluation = self.evaluate((step, time), id, &round.task, (&value, &history));
+        let mut evaluation = self.evaluate((step, time), id, &round.task, (&value, &lineage));
         // A refusal needs no write, and a move should not send its value (rule 24).
         let changed = evaluation.value.take().filter(|it| it.version() != value.version());
         let proposal = changed.and_then(|it| Some((it, self.promise_own_ballot(id, promised)?)));
@@ -66,15 +66,15 @@ impl Registers {
         round.base = value.object().is_some().then(|| Base {
             ballot: base,
             value,
-            history: history.clone(),
+            lineage: lineage.clone(),
         });
         round.started_at = step.now.monotonic;
         round.combined = Some(CombinedAttempt { base, local, is_prepared: false });
         round.is_unpurged = true;
         let results = std::mem::take(&mut evaluation.results);
-        round.record_effect(&mut history);
-        evaluation.record_in(&mut history, &changed);
-        self.accept(step, id, round, (changed, history), results, true);
+        round.record_effect(&mut lineage);
+        evaluation.record_in(&mut lineage, &changed);
+        self.accept(step, id, round, (changed, lineage), results, true);
     }
 
     /// Returns the local replica and its durable register, if a round may build on that alone.
@@ -101,7 +101,7 @@ impl Registers {
         let mut held = Register { promised, ..held.unwrap_or_default() };
         if held.accepted == Ballot::NONE {
             // This replica has taken part in every purge of the epoch, so its floor covers them.
-            held.history = History::begin(self.epoch()?, self.floor());
+            held.lineage = Lineage::begin(self.epoch()?, self.floor());
         }
         // Objects stored without a register all share one ballot, which identifies no value.
         let is_usable = (held.accepted == Ballot::NONE || held.accepted.epoch > 0)
@@ -119,7 +119,7 @@ impl Registers {
 
     /// Sends the proposal of a combined round to the other replicas.
     pub(super) fn send_combined(&mut self, step: StepContext<'_>, id: &ObjectId, round: &Round) {
-        let (Some(attempt), RoundPhase::Accept { value, history, .. }) =
+        let (Some(attempt), RoundPhase::Accept { value, lineage, .. }) =
             (round.combined, &round.phase)
         else {
             return;
@@ -140,7 +140,7 @@ impl Registers {
                 ballot,
                 base,
                 value: value.clone(),
-                history: history.clone(),
+                lineage: lineage.clone(),
                 wants_promise,
             },
         };
@@ -173,14 +173,14 @@ impl Registers {
         let accepted = if self.options.faults().combines_any_base { base } else { held.accepted };
         let proposal = match body {
             _ if held.value.is_damaged() => None,
-            PaxosMessage::PrepareAccept { value, history, .. } if accepted <= base => {
-                Some((value, history))
+            PaxosMessage::PrepareAccept { value, lineage, .. } if accepted <= base => {
+                Some((value, lineage))
             }
             PaxosMessage::PrepareAcceptDelta { delta, .. }
                 if accepted == base
                     || accepted < base && self.options.faults().combines_delta_on_older_base =>
             {
-                delta.apply(&held.value, &held.history, ballot)
+                delta.apply(&held.value, &held.lineage, ballot)
             }
             _ => None,
         };
@@ -271,14 +271,14 @@ impl Registers {
     pub(in crate::register) fn observe_accept(
         &mut self,
         id: &ObjectId,
-        (value, history): (&Value, &History),
+        (value, lineage): (&Value, &Lineage),
     ) {
         if !matches!(value, Value::Live(_))
             && !self.options.faults().combined_ignores_purge
             && let Some(round) = self.queues.get_mut(id).and_then(|queue| queue.round.as_mut())
         {
             round.is_unpurged &=
-                history.is_complete() && !round.proposals.iter().any(|it| history.has(it.ballot));
+                lineage.is_complete() && !round.proposals.iter().any(|it| lineage.has(it.ballot));
         }
     }
 }

@@ -184,12 +184,12 @@ impl Registers {
     ) {
         // Subscribers resynchronise after a change of the members, so rescans need no reports.
         let is_rescan = matches!(round.task, RoundTask::Rescan);
-        let is_history_only = value.object().is_some()
+        let is_lineage_only = value.object().is_some()
             && match &round.task {
                 RoundTask::Step(_, step) => !step.may_write(),
                 task => matches!(task, RoundTask::Trigger(..)),
             };
-        let may_differ = (is_effect && !is_history_only) || round.prior.is_none();
+        let may_differ = (is_effect && !is_lineage_only) || round.prior.is_none();
         if id.is_hidden() || is_rescan || !may_differ {
             return;
         }

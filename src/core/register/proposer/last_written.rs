@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     model::object::ObjectId,
-    register::{Ballot, History, RegisterOptions, Value, delta::position::Base},
+    register::{Ballot, Lineage, RegisterOptions, Value, delta::position::Base},
 };
 
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ struct Entry {
     ballot: Ballot,
     /// The value that a quorum last accepted.
     value: Value,
-    history: History,
+    lineage: Lineage,
 }
 
 fn id_hash(id: &ObjectId) -> u64 {
@@ -42,18 +42,18 @@ impl LastWritten {
         options: &RegisterOptions,
         id: &ObjectId,
         ballot: Ballot,
-        (value, history): (&Value, &History),
+        (value, lineage): (&Value, &Lineage),
     ) {
         let hash = id_hash(id);
         self.remove(hash);
-        let len_bytes = value.len_bytes() + history.intent_bytes();
+        let len_bytes = value.len_bytes() + lineage.intent_bytes();
         if len_bytes > options.prepared_bytes_max {
             return;
         }
         self.bytes += len_bytes;
         self.next_age += 1;
         let (id, age) = (id.clone(), self.next_age);
-        let entry = Entry { id, age, ballot, value: value.clone(), history: history.clone() };
+        let entry = Entry { id, age, ballot, value: value.clone(), lineage: lineage.clone() };
         self.ages.insert(age, hash);
         self.entries.insert(hash, Box::new(entry));
         while self.entries.len() > options.prepared_max || self.bytes > options.prepared_bytes_max {
@@ -65,13 +65,13 @@ impl LastWritten {
     /// Removes and returns an object's entry. It is valid for one round.
     pub fn take(&mut self, id: &ObjectId) -> Option<Base> {
         let entry = self.remove(id_hash(id)).filter(|entry| entry.id == *id)?;
-        Some(Base { ballot: entry.ballot, value: entry.value, history: entry.history })
+        Some(Base { ballot: entry.ballot, value: entry.value, lineage: entry.lineage })
     }
 
     fn remove(&mut self, hash: u64) -> Option<Box<Entry>> {
         let entry = self.entries.remove(&hash)?;
         self.ages.remove(&entry.age);
-        self.bytes -= entry.value.len_bytes() + entry.history.intent_bytes();
+        self.bytes -= entry.value.len_bytes() + entry.lineage.intent_bytes();
         Some(entry)
     }
 

@@ -21,7 +21,7 @@ impl Registers {
         round: &Round,
         chosen: &Tracking,
     ) {
-        let before = round.base.as_ref().map_or(Tracking::NONE, |base| base.history.tracking());
+        let before = round.base.as_ref().map_or(Tracking::NONE, |base| base.lineage.tracking());
         let has_other_events = !chosen.has_events_of(before);
         let is_flush_due = chosen.is_flush_due(step.now.wall);
         if !has_other_events && !is_flush_due {
@@ -71,7 +71,7 @@ impl Registers {
             && held.accepted == ballot
             && held.value.is_readable()
         {
-            self.learn_when_durable(id, held.history.tracking(), wants_flush);
+            self.learn_when_durable(id, held.lineage.tracking(), wants_flush);
         }
     }
 
@@ -85,7 +85,7 @@ impl Registers {
     /// slow that the tracking's events are acknowledged already.
     pub(in crate::register) fn pass_on(&mut self, chosen: ChosenTracking) {
         let is_current = self.pending_writes.newest(&chosen.id).is_none_or(|(newest, _)| {
-            newest.is_some_and(|it| it.history.tracking().has_events_of(&chosen.tracking))
+            newest.is_some_and(|it| it.lineage.tracking().has_events_of(&chosen.tracking))
         });
         if is_current {
             self.out.push(RegisterEffect::Learned(chosen));

@@ -17,7 +17,7 @@ use self::round::{
     Outcomes, PrepareTally, PromiseReport, Proposal, ReadResponse, Round, RoundPhase, RoundTask,
 };
 use super::{
-    Ballot, History, OpId, PaxosMessage, RegisterOutcome, Registers, StepContext, Timer, Value,
+    Ballot, Lineage, OpId, PaxosMessage, RegisterOutcome, Registers, StepContext, Timer, Value,
     acceptor::pending_writes::OnDurable,
     change_function::TaskTime,
     delta::position::Base,
@@ -163,7 +163,7 @@ impl Registers {
         // proposal, a failure has a known outcome. Only a replica sees other proposers' rounds.
         let is_prepared = own.is_some() || self.options.faults().piggyback_across_epochs;
         round.base = own.or(last_written);
-        let Some(Base { ballot, value, mut history }) = round.base.clone().filter(|_| is_prepared)
+        let Some(Base { ballot, value, mut lineage }) = round.base.clone().filter(|_| is_prepared)
         else {
             return self.combine_or_prepare(step, id, round);
         };
@@ -176,18 +176,18 @@ impl Registers {
         round.ballot = ballot.piggyback();
         round.prior = self.prior_state(id, &value);
         round.started_at = step.now.monotonic;
-        if self.is_purge_skipped(step, &round.task, (&value, &history)) {
-            return self.complete(step, id, round, (&value, &history), Outcomes::new());
+        if self.is_purge_skipped(step, &round.task, (&value, &lineage)) {
+            return self.complete(step, id, round, (&value, &lineage), Outcomes::new());
         }
         let time = TaskTime::local(step);
-        let mut evaluation = self.evaluate((step, time), id, &round.task, (&value, &history));
+        let mut evaluation = self.evaluate((step, time), id, &round.task, (&value, &lineage));
         let results = std::mem::take(&mut evaluation.results);
         match evaluation.value.take() {
-            None => self.accept(step, id, round, (value, history), results, false),
+            None => self.accept(step, id, round, (value, lineage), results, false),
             Some(changed) => {
-                round.record_effect(&mut history);
-                evaluation.record_in(&mut history, &changed);
-                self.accept(step, id, round, (changed, history), results, true);
+                round.record_effect(&mut lineage);
+                evaluation.record_in(&mut lineage, &changed);
+                self.accept(step, id, round, (changed, lineage), results, true);
             }
         }
     }
@@ -210,7 +210,7 @@ impl Registers {
         };
         let is_over = value.object().is_some_and(|object| object.is_expired(step.now.wall))
             || matches!(task, RoundTask::Changes(changes) if changes.iter().any(is_late));
-        let has_version = matches!(task, RoundTask::Merge(..)) || task.needs_history();
+        let has_version = matches!(task, RoundTask::Merge(..)) || task.needs_lineage();
         let is_unsure = has_version && !step.now.clock.is_confirmed();
         is_over && !faults.local_clock_expires
             || is_unsure && !faults.versions_of_any_time
@@ -360,7 +360,7 @@ impl Registers {
 
     /// Handles a promise.
     pub(super) fn on_promise(&mut self, step: StepContext<'_>, from: NodeId, body: PaxosMessage) {
-        let PaxosMessage::Promise { id, ballot, accepted, value, history, floor, now } = body
+        let PaxosMessage::Promise { id, ballot, accepted, value, lineage, floor, now } = body
         else {
             return;
         };
@@ -368,7 +368,7 @@ impl Registers {
         let is_valid = accepted.epoch <= epoch
             && floor.epoch <= epoch
             && value.is_valid_for(&id)
-            && history.is_valid(epoch);
+            && lineage.is_valid(epoch);
         if !is_valid {
             self.counts.dropped += 1;
             return;
@@ -380,7 +380,7 @@ impl Registers {
             let is_local = from == self.owner.node;
             let is_future =
                 self.is_future_version(step.now.wall, step.now.skew, value.latest_version(), None);
-            let accepted = (accepted, value, history);
+            let accepted = (accepted, value, lineage);
             let promised = PromiseReport { index, is_local, accepted, floor, now };
             if is_future && !found.counts_all {
                 found.defer(promised, &round.set);
@@ -460,7 +460,7 @@ impl Registers {
         step: StepContext<'_>,
         id: &ObjectId,
         mut round: Box<Round>,
-        (value, history): (Value, History),
+        (value, lineage): (Value, Lineage),
         results: Outcomes,
         is_effect: bool,
     ) {
@@ -477,7 +477,7 @@ impl Registers {
         self.record_proposal(id, &round, (&value, &results), is_effect);
         if is_effect {
             self.mark_proposed(&round);
-            if round.task.needs_history() {
+            if round.task.needs_lineage() {
                 round.proposals.push(Proposal { ballot: round.ballot, results: results.clone() });
             }
         }
@@ -485,11 +485,11 @@ impl Registers {
             id: id.clone(),
             ballot: round.ballot,
             value: value.clone(),
-            history: history.clone(),
+            lineage: lineage.clone(),
         };
         let none = ReplicaMask::default();
         let (accepted, refused, declined) = (none, none, none);
-        round.phase = RoundPhase::Accept { value, history, results, accepted, refused, declined };
+        round.phase = RoundPhase::Accept { value, lineage, results, accepted, refused, declined };
         round.resends = 0;
         round.quorum_since = None;
         round.sent_full_value = ReplicaMask::default();
@@ -510,9 +510,9 @@ impl Registers {
             }
         }
         if self.options.faults().triggers.announces_on_accept
-            && let RoundPhase::Accept { history, .. } = &round.phase
+            && let RoundPhase::Accept { lineage, .. } = &round.phase
         {
-            self.announce_chosen(step, id, &round, history.tracking());
+            self.announce_chosen(step, id, &round, lineage.tracking());
         }
         self.put_round(id, round);
     }
@@ -549,14 +549,14 @@ impl Registers {
 
     /// Ends phase 2.
     fn finish_accept(&mut self, step: StepContext<'_>, id: &ObjectId, mut round: Box<Round>) {
-        let RoundPhase::Accept { value, history, results, accepted, .. } =
+        let RoundPhase::Accept { value, lineage, results, accepted, .. } =
             std::mem::replace(&mut round.phase, RoundPhase::Parked)
         else {
             return self.put_round(id, round);
         };
         self.assert_chosen(id, &round, accepted);
         self.report_chosen(id, &round, (&value, &results));
-        self.announce_chosen(step, id, &round, history.tracking());
+        self.announce_chosen(step, id, &round, lineage.tracking());
         self.combine_until = step.now.monotonic.plus_us(self.options.combine_window_us);
         let here = round.set.index_of(self.owner.node);
         if let Some(index) = here {
@@ -573,13 +573,13 @@ impl Registers {
                 self.end_after(pending, op, RegisterOutcome::Done);
             }
         } else if here.is_none() || self.options.faults().piggyback_across_epochs {
-            self.last_written.put(&self.options, id, round.ballot, (&value, &history));
+            self.last_written.put(&self.options, id, round.ballot, (&value, &lineage));
         }
         if round.has_target_in(accepted) == Some(false) {
             let ended = round.incomplete(accepted);
             self.end_each(std::mem::take(&mut round.ops), &ended);
         }
-        self.complete(step, id, round, (&value, &history), results);
+        self.complete(step, id, round, (&value, &lineage), results);
     }
 
     /// Ends a round with a known outcome, and lets the next one start.
@@ -588,7 +588,7 @@ impl Registers {
         step: StepContext<'_>,
         id: &ObjectId,
         round: Box<Round>,
-        (value, history): (&Value, &History),
+        (value, lineage): (&Value, &Lineage),
         results: Outcomes,
     ) {
         self.cancel_timer(id, &round);
@@ -603,7 +603,7 @@ impl Registers {
                 step,
                 id,
                 readers,
-                self.read_response(id, (value, history)),
+                self.read_response(id, (value, lineage)),
                 is_expiry_checked,
             );
         }
@@ -762,11 +762,11 @@ impl Registers {
             }
             _ if is_stuck => return self.back_off(step, id, round),
             RoundPhase::Prepare(_) => round.prepare_request(id),
-            RoundPhase::Accept { value, history, .. } => PaxosMessage::Accept {
+            RoundPhase::Accept { value, lineage, .. } => PaxosMessage::Accept {
                 id: id.clone(),
                 ballot: round.ballot,
                 value: value.clone(),
-                history: history.clone(),
+                lineage: lineage.clone(),
             },
         };
         round.resends += 1;

@@ -70,6 +70,6 @@ impl Registers {
             && (Some(ballot.epoch) == self.epoch() || self.options.faults().ballot_without_epoch)
             && self.promised(id, Some(&held)) <= ballot.piggyback()
             && !held.value.is_damaged();
-        is_usable.then_some(Base { ballot, value: held.value, history: held.history })
+        is_usable.then_some(Base { ballot, value: held.value, lineage: held.lineage })
     }
 }

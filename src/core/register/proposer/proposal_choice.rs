@@ -4,7 +4,7 @@ use super::round::{Outcomes, PrepareTally, Round, RoundPhase, RoundTask};
 use crate::{
     model::object::ObjectId,
     register::{
-        Ballot, History, RegisterOutcome, Registers, StepContext, Value,
+        Ballot, Lineage, RegisterOutcome, Registers, StepContext, Value,
         change_function::{Evaluation, TaskTime},
         delta::position::Base,
         placement::{ReplicaMask, ReplicaSet},
@@ -44,43 +44,43 @@ impl Registers {
             return self.put_round(id, round);
         };
         let is_unrecoverable = self.is_newest_unreadable(&found, &round);
-        let Base { ballot: highest, value, mut history } =
+        let Base { ballot: highest, value, mut lineage } =
             self.take_newest(&mut found, is_unrecoverable);
         round.prior = self.prior_state(id, &value).filter(|_| !found.is_mixed);
         // Nothing would start a rescan again, so it ends only with success. Its mark of a forced change is idempotent.
         let is_rescan = matches!(round.task, RoundTask::Rescan);
-        match self.earlier_proposals(id, &mut round, &history, is_unrecoverable) {
+        match self.earlier_proposals(id, &mut round, &lineage, is_unrecoverable) {
             EarlierProposals::Undecided => {}
             EarlierProposals::Included(results) => {
-                return self.accept(step, id, round, (value, history), results, false);
+                return self.accept(step, id, round, (value, lineage), results, false);
             }
             EarlierProposals::Unknown if is_rescan => {}
             EarlierProposals::Unknown => return self.give_up(id, round),
         }
-        if self.is_purge_skipped(step, &round.task, (&value, &history)) {
-            return self.complete(step, id, round, (&value, &history), Outcomes::new());
+        if self.is_purge_skipped(step, &round.task, (&value, &lineage)) {
+            return self.complete(step, id, round, (&value, &lineage), Outcomes::new());
         }
         let time = self.quorum_time(step, &found);
-        if let Some(ended) = self.refuse_future_merge(id, &round, time, (&value, &history)) {
+        if let Some(ended) = self.refuse_future_merge(id, &round, time, (&value, &lineage)) {
             return self.yield_round(id, round, &ended);
         }
         let may_end = !matches!(
             round.task,
             RoundTask::Rescan | RoundTask::Repair { .. } | RoundTask::PurgeTombstone(_)
         );
-        let may_expire = may_end && self.may_expire(id, (&value, &history));
+        let may_expire = may_end && self.may_expire(id, (&value, &lineage));
         let tombstone = self.expiry_tombstone(step, &value, time.earliest).filter(|_| may_expire);
         let mut evaluation = self.evaluate(
             (step, time),
             id,
             &round.task,
-            (tombstone.as_ref().unwrap_or(&value), &history),
+            (tombstone.as_ref().unwrap_or(&value), &lineage),
         );
         let results = std::mem::take(&mut evaluation.results);
         let changed = evaluation.value.take();
         let is_expiry = matches!(round.task, RoundTask::Expire);
         if let Some(changed) = changed.or_else(|| tombstone.clone().filter(|_| is_expiry)) {
-            let unwritable = unwritable(&found, (&value, &history), (&changed, &evaluation));
+            let unwritable = unwritable(&found, (&value, &lineage), (&changed, &evaluation));
             if !round.set.is_write_quorum(round.set.all().without(unwritable)) {
                 // Do not propose what no quorum would accept, so that the outcome stays known.
                 return match round.proposals.is_empty() && !is_rescan {
@@ -91,27 +91,27 @@ impl Registers {
             round.base = (highest != Ballot::NONE).then(|| Base {
                 ballot: highest,
                 value,
-                history: history.clone(),
+                lineage: lineage.clone(),
             });
-            round.record_effect(&mut history);
-            evaluation.record_in(&mut history, &changed);
-            return self.accept(step, id, round, (changed, history), results, true);
+            round.record_effect(&mut lineage);
+            evaluation.record_in(&mut lineage, &changed);
+            return self.accept(step, id, round, (changed, lineage), results, true);
         }
         if let Some(tombstone) = self.tombstone_to_write(tombstone) {
-            history.record_change(&tombstone, None);
+            lineage.record_change(&tombstone, None);
             if let Some(tracking) = evaluation.tracking {
-                history.set_tracking(tracking);
+                lineage.set_tracking(tracking);
             }
-            return self.accept(step, id, round, (tombstone, history), results, false);
+            return self.accept(step, id, round, (tombstone, lineage), results, false);
         }
         round.is_expiry_checked = may_end;
         if self.needs_write_back(&round, &found, is_unrecoverable) {
-            return self.accept(step, id, round, (value, history), results, false);
+            return self.accept(step, id, round, (value, lineage), results, false);
         }
         // Nothing was written, so the next round has nothing to build on.
         round.ballot = Ballot::NONE;
         self.report_chosen(id, &round, (&value, &results));
-        self.complete(step, id, round, (&value, &history), results);
+        self.complete(step, id, round, (&value, &lineage), results);
     }
 
     /// Returns whether all replicas have responded, and none has a readable copy of the newest value (rule 13).
@@ -122,25 +122,25 @@ impl Registers {
 
     /// Takes the value with the highest ballot out of the tally.
     fn take_newest(&self, found: &mut PrepareTally, is_unrecoverable: bool) -> Base {
-        let (ballot, value, history) = if is_unrecoverable {
-            let (ballot, version, history) = std::mem::take(&mut found.highest_damaged);
-            (ballot, Value::Unrecoverable(version), history)
+        let (ballot, value, lineage) = if is_unrecoverable {
+            let (ballot, version, lineage) = std::mem::take(&mut found.highest_damaged);
+            (ballot, Value::Unrecoverable(version), lineage)
         } else {
             std::mem::take(&mut found.highest)
         };
-        Base { ballot, value, history: self.continued_history(ballot, history, found.floor) }
+        Base { ballot, value, lineage: self.continued_lineage(ballot, lineage, found.floor) }
     }
 
-    /// Returns the history that a proposal continues: that of the accepted value, or a new one in this epoch (rule 6).
-    fn continued_history(&self, accepted: Ballot, history: History, floor: Ballot) -> History {
+    /// Returns the lineage record that a proposal continues: that of the accepted value, or a new one in this epoch (rule 6).
+    fn continued_lineage(&self, accepted: Ballot, lineage: Lineage, floor: Ballot) -> Lineage {
         let faults = self.options.faults();
         match accepted {
-            Ballot::NONE if faults.proposals_of_any_epoch => History::begin(0, floor),
-            Ballot::NONE => History::begin(self.epoch().unwrap_or(0), floor),
-            _ if faults.history_is_lost && accepted.node != self.owner.node.tag() => {
-                History::default()
+            Ballot::NONE if faults.proposals_of_any_epoch => Lineage::begin(0, floor),
+            Ballot::NONE => Lineage::begin(self.epoch().unwrap_or(0), floor),
+            _ if faults.lineage_is_lost && accepted.node != self.owner.node.tag() => {
+                Lineage::default()
             }
-            _ => history,
+            _ => lineage,
         }
     }
 
@@ -148,7 +148,7 @@ impl Registers {
         &self,
         id: &ObjectId,
         round: &mut Round,
-        history: &History,
+        lineage: &Lineage,
         is_unrecoverable: bool,
     ) -> EarlierProposals {
         let faults = self.options.faults();
@@ -158,10 +158,10 @@ impl Registers {
         if round.proposals.is_empty() || faults.evaluate_again {
             return EarlierProposals::Undecided;
         }
-        if let Some(proposal) = round.proposals.iter().find(|it| history.has(it.ballot)) {
+        if let Some(proposal) = round.proposals.iter().find(|it| lineage.has(it.ballot)) {
             return EarlierProposals::Included(proposal.results.clone());
         }
-        if !self.would_show_proposals(id, round, history) {
+        if !self.would_show_proposals(id, round, lineage) {
             return EarlierProposals::Unknown;
         }
         // Another proposer may still complete one, so the round remembers them.
@@ -171,11 +171,11 @@ impl Registers {
         EarlierProposals::Undecided
     }
 
-    /// Returns whether a history would have each of the round's proposals, had that been decided (rule 6).
-    fn would_show_proposals(&self, id: &ObjectId, round: &Round, history: &History) -> bool {
-        (round.is_unpurged && self.sees_purges(id) && history.is_complete())
-            || round.proposals.iter().all(|it| history.knows(it.ballot))
-            || self.options.faults().history_assumed_complete
+    /// Returns whether a lineage record would have each of the round's proposals, had that been decided (rule 6).
+    fn would_show_proposals(&self, id: &ObjectId, round: &Round, lineage: &Lineage) -> bool {
+        (round.is_unpurged && self.sees_purges(id) && lineage.is_complete())
+            || round.proposals.iter().all(|it| lineage.knows(it.ballot))
+            || self.options.faults().lineage_assumed_complete
     }
 
     /// Returns the time by the quorum's clocks. The earliest of them decides expiry (rule 21).
@@ -194,12 +194,12 @@ impl Registers {
         id: &ObjectId,
         round: &Round,
         time: TaskTime,
-        (value, history): (&Value, &History),
+        (value, lineage): (&Value, &Lineage),
     ) -> Option<RegisterOutcome> {
         let RoundTask::Merge(op, merged, _) = &round.task else { return None };
         let here = value.latest_version();
         if !self.is_future_version(time.earliest, time.skew, merged.latest_version(), here)
-            || self.ownership_if_not_home(id, (value, history), self.create_epoch(*op)).is_some()
+            || self.ownership_if_not_home(id, (value, lineage), self.create_epoch(*op)).is_some()
         {
             return None;
         }
@@ -247,13 +247,13 @@ impl Registers {
 /// Returns the replicas whose stores would refuse a change.
 fn unwritable(
     found: &PrepareTally,
-    (value, history): (&Value, &History),
+    (value, lineage): (&Value, &Lineage),
     (changed, evaluation): (&Value, &Evaluation),
 ) -> ReplicaMask {
     // An already stored value needs no space, so objects can leave a group whose disks are full.
     let is_stored = value.object().is_some() && changed.version() == value.version();
     // A lock needs the space that its value will take.
     let intent = evaluation.intent.as_ref().and_then(Option::as_ref);
-    let staged = intent.filter(|_| history.intent().is_none()).and_then(|it| it.next.as_ref());
+    let staged = intent.filter(|_| lineage.intent().is_none()).and_then(|it| it.next.as_ref());
     found.unwritable(staged.unwrap_or(if is_stored { &Value::Absent } else { changed }))
 }

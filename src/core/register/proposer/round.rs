@@ -15,7 +15,7 @@ use crate::{
         trace::{IdempotencyKey, TraceContext},
     },
     register::{
-        Ballot, History, OpId, Ownership, OwnershipChange, PaxosMessage, PriorState,
+        Ballot, Lineage, OpId, Ownership, OwnershipChange, PaxosMessage, PriorState,
         RegisterOutcome, ReplacedWrites, SalvagedValue, Value,
         delta::position::Base,
         placement::{ReplicaMask, ReplicaSet},
@@ -75,7 +75,7 @@ pub(in crate::register) enum RoundTask {
 
 impl RoundTask {
     /// Returns whether the task must take effect at most once (rule 6).
-    pub fn needs_history(&self) -> bool {
+    pub fn needs_lineage(&self) -> bool {
         matches!(self, Self::Changes(_) | Self::Step(..))
     }
 
@@ -150,7 +150,7 @@ pub(in crate::register) enum RoundPhase {
     /// Phase 2.
     Accept {
         value: Value,
-        history: History,
+        lineage: Lineage,
         results: Outcomes,
         accepted: ReplicaMask,
         refused: ReplicaMask,
@@ -168,12 +168,12 @@ pub(in crate::register) struct PrepareTally {
     pub declined: ReplicaMask,
     pub no_objects: ReplicaMask,
     pub no_writes: ReplicaMask,
-    /// The highest accepted ballot among the intact copies, with its value and history.
-    pub highest: (Ballot, Value, History),
+    /// The highest accepted ballot among the intact copies, with its value and lineage record.
+    pub highest: (Ballot, Value, Lineage),
     /// Replicas with a corrupt copy, each with an upper bound of its accepted ballot.
     pub damaged: Vec<(u32, Ballot)>,
-    /// The highest of those ballots, with its version and history.
-    pub highest_damaged: (Ballot, Version, History),
+    /// The highest of those ballots, with its version and lineage record.
+    pub highest_damaged: (Ballot, Version, Lineage),
     pub floor: Ballot,
     /// Whether the replicas reported different ballots or a corrupt copy.
     pub is_mixed: bool,
@@ -191,8 +191,8 @@ pub(in crate::register) struct PrepareTally {
 pub(in crate::register) struct PromiseReport {
     pub index: u32,
     pub is_local: bool,
-    /// Its last accepted ballot, value and history.
-    pub accepted: (Ballot, Value, History),
+    /// Its last accepted ballot, value and lineage record.
+    pub accepted: (Ballot, Value, Lineage),
     pub floor: Ballot,
     /// Its wall clock.
     pub now: UnixMs,
@@ -325,9 +325,9 @@ impl Round {
 
     /// Returns the phase 2 request with the full value; `None` in another phase.
     pub fn accept_request(&self, id: &ObjectId) -> Option<PaxosMessage> {
-        let RoundPhase::Accept { value, history, .. } = &self.phase else { return None };
-        let (value, history) = (value.clone(), history.clone());
-        Some(PaxosMessage::Accept { id: id.clone(), ballot: self.ballot, value, history })
+        let RoundPhase::Accept { value, lineage, .. } = &self.phase else { return None };
+        let (value, lineage) = (value.clone(), lineage.clone());
+        Some(PaxosMessage::Accept { id: id.clone(), ballot: self.ballot, value, lineage })
     }
 
     /// Parks the round until it restarts. It remembers its proposals.
@@ -344,10 +344,10 @@ impl Round {
         self.quorum_since = None;
     }
 
-    /// Records this round's ballot in its value's history.
-    pub fn record_effect(&self, history: &mut History) {
-        if self.task.needs_history() {
-            history.add(self.ballot);
+    /// Records this round's ballot in its value's lineage record.
+    pub fn record_effect(&self, lineage: &mut Lineage) {
+        if self.task.needs_lineage() {
+            lineage.add(self.ballot);
         }
     }
 
@@ -447,7 +447,7 @@ impl PrepareTally {
 
     /// Counts one replica's promise.
     pub fn add(&mut self, promised: PromiseReport) {
-        let PromiseReport { index, is_local, accepted: (accepted, value, history), floor, now } =
+        let PromiseReport { index, is_local, accepted: (accepted, value, lineage), floor, now } =
             promised;
         self.earliest = Some(self.earliest.map_or(now, |earliest| earliest.min(now)));
         self.latest_remote = self.latest_remote.max((!is_local).then_some(now));
@@ -459,7 +459,7 @@ impl PrepareTally {
             self.is_mixed = true;
             self.damaged.push((index, accepted));
             if accepted > self.highest_damaged.0 {
-                self.highest_damaged = (accepted, version, history);
+                self.highest_damaged = (accepted, version, lineage);
             }
             return;
         }
@@ -467,7 +467,7 @@ impl PrepareTally {
             self.is_mixed = true;
         }
         if accepted > self.highest.0 {
-            self.highest = (accepted, value, history);
+            self.highest = (accepted, value, lineage);
         }
     }
 }

@@ -4,7 +4,7 @@ use super::round::{Round, RoundTask};
 use crate::{
     model::object::ObjectId,
     register::{
-        Ballot, History, OpId, Register, RegisterOutcome, Registers, StepContext, Value,
+        Ballot, Lineage, OpId, Register, RegisterOutcome, Registers, StepContext, Value,
         change_function::TaskTime,
     },
 };
@@ -29,21 +29,21 @@ impl Registers {
                 continue;
             };
             let promised = self.promised(id, held.as_ref());
-            let Register { accepted, mut value, mut history, .. } = held.unwrap_or_default();
+            let Register { accepted, mut value, mut lineage, .. } = held.unwrap_or_default();
             if let Value::Damaged(version) = value {
                 value = Value::Unrecoverable(version);
             }
             if accepted == Ballot::NONE {
-                history = History::begin(self.epoch().unwrap_or(0), self.floor());
+                lineage = Lineage::begin(self.epoch().unwrap_or(0), self.floor());
             }
             if !readers.is_empty() {
                 let tombstone = self.expiry_tombstone(step, &value, step.now.wall);
-                let tombstone = tombstone.filter(|_| self.may_expire(id, (&value, &history)));
+                let tombstone = tombstone.filter(|_| self.may_expire(id, (&value, &lineage)));
                 let shown =
-                    self.read_response(id, (tombstone.as_ref().unwrap_or(&value), &history));
+                    self.read_response(id, (tombstone.as_ref().unwrap_or(&value), &lineage));
                 self.complete_reads_after(self.pending_writes.pending(id), readers, &shown);
             }
-            self.serve_task_as_sole_replica(step, id, (task, ops), (value, history, promised));
+            self.serve_task_as_sole_replica(step, id, (task, ops), (value, lineage, promised));
         }
         self.runnable.insert(id.clone());
     }
@@ -53,7 +53,7 @@ impl Registers {
         step: StepContext<'_>,
         id: &ObjectId,
         (task, ops): (RoundTask, Vec<OpId>),
-        (found, mut history, promised): (Value, History, Ballot),
+        (found, mut lineage, promised): (Value, Lineage, Ballot),
     ) {
         // Check only if the clock was compared with others. Otherwise the local clock is
         // authoritative.
@@ -62,21 +62,21 @@ impl Registers {
             return self
                 .end_each(ops, &RegisterOutcome::FutureVersion { here: found.latest_version() });
         }
-        let may_expire = self.may_expire(id, (&found, &history));
+        let may_expire = self.may_expire(id, (&found, &lineage));
         let tombstone = self.expiry_tombstone(step, &found, step.now.wall).filter(|_| may_expire);
         let time = TaskTime::local(step);
         let mut evaluation = self.evaluate(
             (step, time),
             id,
             &task,
-            (tombstone.as_ref().unwrap_or(&found), &history),
+            (tombstone.as_ref().unwrap_or(&found), &lineage),
         );
         let done = task.outcome(&found);
         let results = std::mem::take(&mut evaluation.results);
         let value = evaluation.value.take();
         let value = value.or_else(|| tombstone.filter(|_| matches!(task, RoundTask::Expire)));
         let is_purge = matches!(task, RoundTask::PurgeTombstone(_))
-            && !self.is_purge_skipped(step, &task, (&found, &history));
+            && !self.is_purge_skipped(step, &task, (&found, &lineage));
         let report = task.sole_replica_report(id, &results, &found, value.as_ref());
         if value.is_some() || is_purge {
             let Some(ballot) = self.ballot_above(promised) else {
@@ -84,13 +84,13 @@ impl Registers {
             };
             self.counters.observe_counter(ballot.counter + 1);
             self.reserve();
-            // There is no other proposer and the round ends here, so the history does not need its
+            // There is no other proposer and the round ends here, so the lineage record does not need its
             // ballot.
             let value = value.unwrap_or(found);
-            let before = history.tracking().clone();
-            evaluation.record_in(&mut history, &value);
-            let written = history.tracking().clone();
-            let register = self.accepted_register(ballot, value, history);
+            let before = lineage.tracking().clone();
+            evaluation.record_in(&mut lineage, &value);
+            let written = lineage.tracking().clone();
+            let register = self.accepted_register(ballot, value, lineage);
             self.pending_writes.write(id, Some(register));
             self.announce_written(step, id, &before, &written);
             if is_purge {

@@ -15,7 +15,7 @@ use super::rescan::ShardRescan;
 use crate::{
     model::{node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::TraceContext},
     register::{
-        Ballot, History, PaxosMessage, Register, Registers, ReplicaMask, ReplicaSet, StepContext,
+        Ballot, Lineage, PaxosMessage, Register, Registers, ReplicaMask, ReplicaSet, StepContext,
         Timer, Value, acceptor::ReplicaResponse, message::VERSION_TIME_MAX,
     },
 };
@@ -37,7 +37,7 @@ pub struct BulkEntry {
     /// The ballot under which the sender has accepted the object.
     pub ballot: Ballot,
     /// That ballot's value, if it is decided and the receiver lacks it.
-    pub value: Option<(Value, History)>,
+    pub value: Option<(Value, Lineage)>,
 }
 
 /// What a replica has, compared with a [`BulkEntry`].
@@ -83,7 +83,7 @@ struct Item {
     id: ObjectId,
     ballot: Ballot,
     /// Read only for a replica that is behind.
-    value: Option<(Value, History)>,
+    value: Option<(Value, Lineage)>,
     set: ReplicaSet,
     /// The replicas by their last response.
     same: ReplicaMask,
@@ -220,18 +220,18 @@ impl Registers {
             let is_unchanged = |it: &Register| it.accepted == item.ballot && it.value.is_readable();
             let register = self.register(step, &item.id).ok().flatten().filter(is_unchanged);
             let Some(rescan) = &mut self.rescan else { return };
-            let Some(Register { value, history, .. }) = register else {
+            let Some(Register { value, lineage, .. }) = register else {
                 rescan.for_rounds.push(item.id);
                 continue;
             };
-            size_bytes += value.len_bytes() + history.payload_bytes();
+            size_bytes += value.len_bytes() + lineage.payload_bytes();
             if size_bytes > BATCH_BYTES_MAX && !items.is_empty() {
                 rescan.bulk.batch_len = items.len();
                 rescan.unstarted.extend(decided.rev().chain([item]).map(|item| item.id));
                 break;
             }
             rescan.bulk.unpaid += 1;
-            items.push(Item { value: Some((value, history)), ..item });
+            items.push(Item { value: Some((value, lineage)), ..item });
         }
         let mut batch = Batch::new(items, true, |item| item.behind);
         batch.items.iter_mut().for_each(|item| item.behind = ReplicaMask::default());
@@ -419,19 +419,19 @@ impl Registers {
             _ if !is_writable => return None,
             _ => {}
         }
-        let Some((value, history)) = value else { return Some(BulkState::Behind) };
+        let Some((value, lineage)) = value else { return Some(BulkState::Behind) };
         let is_valid = (1..epoch).contains(&ballot.epoch)
             && value.is_valid_for(&id)
             && value.is_readable()
             && value.latest_version().is_none_or(|version| version.time < VERSION_TIME_MAX / 2)
-            && history.is_valid(epoch);
+            && lineage.is_valid(epoch);
         if !is_valid {
             self.counts.dropped += 1;
             return None;
         }
         let promised = self.promised(&id, held.as_ref()).max(ballot);
         self.pending_writes
-            .write(&id, Some(Register { promised, accepted: ballot, value, history }));
+            .write(&id, Some(Register { promised, accepted: ballot, value, lineage }));
         Some(BulkState::Same)
     }
 }

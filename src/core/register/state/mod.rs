@@ -2,15 +2,15 @@
 //! depends on it.
 
 pub mod ballot;
-pub mod history;
 pub mod intent;
+pub mod lineage;
 pub mod ownership;
 pub mod version_vector;
 pub(super) mod write_log;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Ballot, History};
+use super::{Ballot, Lineage};
 use crate::{
     group::table::Configuration,
     model::{
@@ -56,7 +56,7 @@ pub struct Register {
     /// The ballot under which `value` was accepted; [`Ballot::NONE`] = nothing was.
     pub accepted: Ballot,
     pub value: Value,
-    pub history: History,
+    pub lineage: Lineage,
 }
 
 /// An acceptor's persistent state for a whole shard.
@@ -81,14 +81,14 @@ pub struct ShardState {
 impl Register {
     /// Returns whether the dispatcher should examine this subject at once: it has events, or it is deleted and has samples.
     pub fn is_urgent(&self) -> bool {
-        let tracking = self.history.tracking();
+        let tracking = self.lineage.tracking();
         tracking.has_events() || self.value.object().is_none() && tracking.has_backlog()
     }
 
     /// Returns the state of a subject of triggers; `None` unless this group is its home.
     pub fn into_subject(self) -> Option<Replica> {
-        let Self { value, history, .. } = self;
-        if history.ownership().is_some_and(|ownership| !ownership.is_home(&value)) {
+        let Self { value, lineage, .. } = self;
+        if lineage.ownership().is_some_and(|ownership| !ownership.is_home(&value)) {
             return None;
         }
         let object = match value {
@@ -96,7 +96,7 @@ impl Register {
             Value::Tombstone(_) => None,
             Value::Absent | Value::Unrecoverable(_) | Value::Damaged(_) => return None,
         };
-        Some(Replica { object, tracking: history.tracking().clone() })
+        Some(Replica { object, tracking: lineage.tracking().clone() })
     }
 }
 

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     model::{GroupName, HomeEpoch, object::Version, time::UnixMs},
-    register::{Contents, GroupVersionVector, History, IdempotencyRecord, Value, WriteLog},
+    register::{Contents, GroupVersionVector, IdempotencyRecord, Lineage, Value, WriteLog},
     trigger::Tracking,
 };
 
@@ -218,7 +218,7 @@ pub struct OwnershipState {
 
 impl OwnershipState {
     /// Returns what leaves a register in a transfer, a fork or a published copy.
-    pub fn of(value: Value, ownership: Ownership, history: &History) -> Self {
+    pub fn of(value: Value, ownership: Ownership, lineage: &Lineage) -> Self {
         // An object leaves only without an intent (transaction rule 12).
         let Contents {
             idempotency_records,
@@ -227,7 +227,7 @@ impl OwnershipState {
             intent: _,
             tracking,
             writes,
-        } = history.contents();
+        } = lineage.contents();
         Self {
             value,
             ownership,

@@ -235,7 +235,7 @@ impl World {
             self.step(100 * MS);
         }
         let stored = self.home.stored.as_ref().unwrap();
-        let events = stored.history.tracking().events(self.catalog.triggers()[0].created);
+        let events = stored.lineage.tracking().events(self.catalog.triggers()[0].created);
         let (kinds, object) =
             (Vec::from_iter(events.iter().map(|it| it.kind)), stored.value.object().unwrap());
         assert!(

@@ -11,7 +11,7 @@ use crate::{
         time::UnixSecs,
     },
     register::{
-        Ballot, History, PaxosMessage, RegisterFaults, RegisterOp, RegisterOptions,
+        Ballot, Lineage, PaxosMessage, RegisterFaults, RegisterOp, RegisterOptions,
         RegisterOutcome, Tombstone, Value,
     },
 };
@@ -152,8 +152,8 @@ fn future_version_is_ignored() {
         let version = Version { time, node: 7 };
         let ballot = Ballot { epoch: 1, counter: 1 << 40, node: node(1).tag() };
         let value = Value::Tombstone(Tombstone { version });
-        let (id, history) = (scenario.id.clone(), History::default());
-        scenario.send(1, 2, 1, PaxosMessage::Accept { id, ballot, value, history });
+        let (id, lineage) = (scenario.id.clone(), Lineage::default());
+        scenario.send(1, 2, 1, PaxosMessage::Accept { id, ballot, value, lineage });
         assert!(scenario.net.is_empty(), "no response");
         assert!(matches!(scenario.held(2), Some(Value::Live(_))));
         assert!(
@@ -212,8 +212,8 @@ fn future_value_on_one_replica_is_ignored() {
     scenario.ahead_s = [(0, HOUR)].into();
     let early = fast(&scenario, "early", 1_000 + HOUR as u64);
     let ballot = Ballot { epoch: 1, counter: 5, node: node(1).tag() };
-    let (id, history) = (scenario.id.clone(), History::default());
-    scenario.send(1, 0, 1, PaxosMessage::Accept { id, ballot, value: early.clone(), history });
+    let (id, lineage) = (scenario.id.clone(), Lineage::default());
+    scenario.send(1, 0, 1, PaxosMessage::Accept { id, ballot, value: early.clone(), lineage });
     scenario.lose_all();
     assert_eq!(scenario.held(0), Some(&early));
     assert_eq!(scenario.read_object(1), None);

@@ -10,7 +10,7 @@ use crate::{
         trace::{IdempotencyKey, TraceContext},
     },
     register::{
-        Ballot, GroupVersionVector, History, OpId, PaxosMessage, Register, RegisterEvent,
+        Ballot, GroupVersionVector, Lineage, OpId, PaxosMessage, Register, RegisterEvent,
         RegisterFaults, RegisterMessage, RegisterOp, RegisterOutcome, SalvagedValue, Tombstone,
         Value,
     },
@@ -535,8 +535,8 @@ fn invalid_peer_messages_change_nothing() {
     let now = UnixMs(scenario.wall_s * 1_000);
     let prepare = |ballot| PaxosMessage::Prepare { id: id.clone(), ballot, held: Ballot::NONE };
     let accept_after =
-        |ballot, value, history| PaxosMessage::Accept { id: id.clone(), ballot, value, history };
-    let accept = |ballot, value| accept_after(ballot, value, History::default());
+        |ballot, value, lineage| PaxosMessage::Accept { id: id.clone(), ballot, value, lineage };
+    let accept = |ballot, value| accept_after(ballot, value, Lineage::default());
     let mut other = live(&scenario, "x", 9);
     if let Value::Live(object) = &mut other {
         object.id = ObjectId::parse("another").unwrap();
@@ -553,7 +553,7 @@ fn invalid_peer_messages_change_nothing() {
     scenario.send(1, 0, 1, accept(of(1, 1, u64::MAX - 1), plain.clone()));
     scenario.send(1, 0, 1, accept(of(1, 1, 5), other));
     scenario.send(1, 0, 1, accept(of(1, 1, 5), late));
-    let ahead = History::begin(9, Ballot::NONE);
+    let ahead = Lineage::begin(9, Ballot::NONE);
     scenario.send(1, 0, 1, accept_after(of(1, 1, 5), plain.clone(), ahead.clone()));
     scenario.send(1, 0, 1, PaxosMessage::Drop { id: id.clone(), ballot: of(2, 1, 5) });
     let foreign = RegisterMessage { group: "other".into(), epoch: 1, body: prepare(of(1, 1, 5)) };
@@ -569,12 +569,12 @@ fn invalid_peer_messages_change_nothing() {
     );
     let accepted = of(1, 9, 9);
     let value = plain.clone();
-    let (history, floor) = (History::default(), accepted);
+    let (lineage, floor) = (Lineage::default(), accepted);
     scenario.send(
         1,
         0,
         1,
-        PaxosMessage::Promise { id: id.clone(), ballot, accepted, value, history, floor, now },
+        PaxosMessage::Promise { id: id.clone(), ballot, accepted, value, lineage, floor, now },
     );
     scenario.send(
         1,
@@ -590,11 +590,11 @@ fn invalid_peer_messages_change_nothing() {
     let PaxosMessage::Prepare { ballot, .. } = scenario.lose(0, 1, Prepare).body else { panic!() };
     let value = live(&scenario, "x", 9);
     let high = of(1, 9, 9);
-    let promise = |value, accepted, history| {
+    let promise = |value, accepted, lineage| {
         let floor = accepted;
-        PaxosMessage::Promise { id: id.clone(), ballot, accepted, value, history, floor, now }
+        PaxosMessage::Promise { id: id.clone(), ballot, accepted, value, lineage, floor, now }
     };
-    scenario.send(1, 0, 1, promise(value.clone(), high, History::default()));
+    scenario.send(1, 0, 1, promise(value.clone(), high, Lineage::default()));
     scenario.send(1, 0, 1, promise(value, of(1, 1, 1), ahead));
     scenario.send(
         1,
@@ -628,7 +628,7 @@ fn peer_messages_never_change_configuration() {
                 id: id.clone(),
                 ballot,
                 value: Value::Absent,
-                history: History::default(),
+                lineage: Lineage::default(),
             },
         ];
         for body in bodies {

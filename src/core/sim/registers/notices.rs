@@ -6,7 +6,7 @@ use crate::{
         object::{Object, Version},
         time::UnixSecs,
     },
-    register::{Ballot, History, PaxosMessage, Value},
+    register::{Ballot, Lineage, PaxosMessage, Value},
     trigger::Tracking,
 };
 
@@ -19,9 +19,9 @@ fn accept(scenario: &mut Scenario, counter: u64, keys: &[u64]) {
     let id = scenario.id.clone();
     let version = Version { time: 9, node: 7 };
     let value = Value::Live(Object::plain(id.clone(), "x".into(), version, UnixSecs(1)));
-    let mut history = History::default();
-    history.set_tracking(Tracking::with_events(keys));
-    scenario.send(1, 0, 1, PaxosMessage::Accept { id, ballot: ballot(counter), value, history });
+    let mut lineage = Lineage::default();
+    lineage.set_tracking(Tracking::with_events(keys));
+    scenario.send(1, 0, 1, PaxosMessage::Accept { id, ballot: ballot(counter), value, lineage });
 }
 
 fn notify(scenario: &mut Scenario, counter: u64) {

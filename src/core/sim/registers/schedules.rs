@@ -217,9 +217,9 @@ fn detects_ignored_proposals_of_earlier_epoch() {
 }
 
 #[test]
-fn detects_history_assumed_complete() {
+fn detects_lineage_assumed_complete() {
     create_deleted_and_purged(planted(|bug: &mut RegisterFaults| {
-        bug.history_assumed_complete = true
+        bug.lineage_assumed_complete = true
     }));
 }
 

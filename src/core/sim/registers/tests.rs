@@ -166,7 +166,7 @@ cases! {
     fn detects_joint_quorum_of_new_set_only: assert_detected(17, 100, NOT_LINEARIZABLE, |bugs| bugs.core.joint_quorum_of_new = true);
     fn detects_joint_quorum_of_old_set_only: assert_detected(12, 100, NOT_LINEARIZABLE, |bugs| bugs.core.joint_quorum_of_old = true);
     fn detects_reevaluated_change: assert_detected(4, 100, NOT_LINEARIZABLE, |bugs| bugs.core.evaluate_again = true);
-    fn detects_lost_history: assert_detected(4, 5_000, NOT_LINEARIZABLE, |bugs| bugs.core.history_is_lost = true);
+    fn detects_lost_lineage: assert_detected(4, 5_000, NOT_LINEARIZABLE, |bugs| bugs.core.lineage_is_lost = true);
     fn detects_unconfirmed_refusal: assert_detected(17, 500, NOT_LINEARIZABLE, |bugs| bugs.core.unconfirmed_refusal = true);
     fn detects_read_of_highest_ballot: assert_detected(153, 500, NOT_LINEARIZABLE, |bugs| bugs.core.read_highest = true);
     fn detects_missing_rescan: assert_detected(12, 100, NOT_LINEARIZABLE, |bugs| bugs.core.no_rescan = true);

@@ -173,7 +173,7 @@ impl History {
 
     /// Records a commit point, once a majority has accepted a committed intent.
     pub fn on_accepted(&mut self, register: &Register, (n, majority): (usize, usize), at: Moment) {
-        let Some(intent) = register.history.intent().filter(|it| it.committed.is_some()) else {
+        let Some(intent) = register.lineage.intent().filter(|it| it.committed.is_some()) else {
             return;
         };
         let acceptors = self.acceptors.entry((intent.lock, register.accepted)).or_default();

@@ -63,7 +63,7 @@ impl Node {
     /// Returns the intents on the disk, with their lock numbers.
     pub fn intents(&self) -> Vec<(ObjectId, Version)> {
         let registers = self.disk.registers.iter();
-        registers.filter_map(|(id, it)| Some((id.clone(), it.history.intent()?.lock))).collect()
+        registers.filter_map(|(id, it)| Some((id.clone(), it.lineage.intent()?.lock))).collect()
     }
 }
 

@@ -130,7 +130,7 @@ impl World {
         catalog.faults = self.bugs;
         let rules = ReplicatedSet::new(
             Arc::new(catalog.rules().clone()),
-            node.join.tenure.clone(),
+            node.join.membership.clone(),
             RULE_OPTIONS,
         );
         let owner =

@@ -244,7 +244,7 @@ impl World {
         let newest =
             replicas.filter_map(|node| node.registers.get(id)).max_by_key(|it| it.accepted);
         assert!(
-            !newest.is_some_and(|it| it.history.tracking().has_events()),
+            !newest.is_some_and(|it| it.lineage.tracking().has_events()),
             "{id} has undelivered events"
         );
         let object = newest.and_then(|register| register.value.live(self.wall()));

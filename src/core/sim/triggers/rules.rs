@@ -9,7 +9,7 @@ use super::{SimEvent, TRIGGER, World};
 use crate::{
     model::{hlc, object::Version},
     replicated_set::{
-        Peer, Receipt, Roster, RosterDigest, SetContent as _, SetEffect, SetEvent, Tenure,
+        MembershipId, Peer, Receipt, Roster, RosterDigest, SetContent as _, SetEffect, SetEvent,
     },
     sim::kernel::{MS, S, pair},
     state_machine::{NoResponse, StateMachine as _, Ticket},
@@ -72,7 +72,7 @@ impl World {
         }
         let incarnation = self.nodes[n].incarnation.unwrap();
         let roster = Roster {
-            tenure: Some(Tenure { group: own.to_string().into(), incarnation }),
+            membership: Some(MembershipId { group: own.to_string().into(), incarnation }),
             peers,
             is_complete: true,
             leads_group: self.members(own).find(|m| self.reaches(n, *m)) == Some(n),

@@ -12,7 +12,7 @@ use crate::{
         time::UnixSecs,
         trace::IdempotencyKey,
     },
-    register::{History, IdempotencyRecord, RecordedEffect, Tombstone, Value},
+    register::{IdempotencyRecord, Lineage, RecordedEffect, Tombstone, Value},
 };
 
 /// Maximum number of operations in a transaction.
@@ -171,12 +171,12 @@ impl OperationOutput {
 /// has used the key's id or the records may have been evicted.
 pub(crate) fn replay(
     key: IdempotencyKey,
-    history: &History,
+    lineage: &Lineage,
 ) -> Option<Result<Vec<OperationOutput>, WriteRefusal>> {
     // The first record is evicted first, so with it all the others are there.
-    let Some(first) = history.find(key.part(0)) else {
+    let Some(first) = lineage.find(key.part(0)) else {
         let kind = RecordedEffect::Transaction { is_change: true, created: false, number: None };
-        return history
+        return lineage
             .may_have_evicted(key.part(0), kind)
             .then_some(Err(WriteRefusal::LateResend));
     };
@@ -184,7 +184,7 @@ pub(crate) fn replay(
         let first = first.version.map(hlc::to_wall).unwrap_or_default();
         return Some(Err(WriteRefusal::IdempotencyKeyReused { first }));
     }
-    let records = (0..OPERATIONS_MAX).map_while(|index| history.find(key.part(index)));
+    let records = (0..OPERATIONS_MAX).map_while(|index| lineage.find(key.part(index)));
     Some(Ok(records.map_while(OperationOutput::from_record).collect()))
 }
 

@@ -1,4 +1,4 @@
-//! The history stored with each value. It tells a preempted proposer whether its write was decided,
+//! The lineage record stored with each value. It tells a preempted proposer whether its write was decided,
 //! and makes retried requests idempotent (rule 6).
 //!
 //! Each decided value derives from the previous one, back to the absent object: a lineage without
@@ -7,7 +7,7 @@
 //! all, it is that proposer's last. `since` bounds the record: nothing can be concluded about older
 //! rounds.
 //!
-//! The history also holds the register's cross-group state, its intent, its tracking and its write log, which therefore travel
+//! The lineage record also holds the register's cross-group state, its intent, its tracking and its write log, which therefore travel
 //! with every promise and accept.
 
 use std::{fmt, sync::Arc};
@@ -96,11 +96,10 @@ impl RecordClass {
 
 /// A bounded summary of a value's lineage. Clones share it until one of them is changed.
 #[derive(Clone, Default)]
-pub struct History(Option<Arc<Lineage>>);
+pub struct Lineage(Option<Arc<LineageRecord>>);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename = "History")]
-struct Lineage {
+struct LineageRecord {
     /// Effects at or below this ballot are unknown, unless they are in `last`.
     since: Ballot,
     /// The last effect of each proposer, lowest ballot first.
@@ -114,7 +113,7 @@ struct Lineage {
 /// Few objects have more than three proposers.
 type Ballots = SmallVec<[Ballot; 3]>;
 
-static EMPTY: Lineage = Lineage {
+static EMPTY: LineageRecord = LineageRecord {
     since: Ballot::NONE,
     last: Ballots::new_const(),
     idempotency_records: Vec::new(),
@@ -152,29 +151,29 @@ mod ballots {
     }
 }
 
-impl fmt::Debug for History {
+impl fmt::Debug for Lineage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.lineage().fmt(f)
+        self.stored().fmt(f)
     }
 }
 
-impl PartialEq for History {
+impl PartialEq for Lineage {
     fn eq(&self, other: &Self) -> bool {
-        self.lineage() == other.lineage()
+        self.stored() == other.stored()
     }
 }
 
-impl Eq for History {}
+impl Eq for Lineage {}
 
-impl Serialize for History {
+impl Serialize for Lineage {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        self.lineage().serialize(to)
+        self.stored().serialize(to)
     }
 }
 
-impl<'de> Deserialize<'de> for History {
+impl<'de> Deserialize<'de> for Lineage {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        Lineage::deserialize(from).map(|lineage| Self(Some(Arc::new(lineage))))
+        LineageRecord::deserialize(from).map(|record| Self(Some(Arc::new(record))))
     }
 }
 
@@ -380,12 +379,12 @@ impl RecordedEffect {
     }
 }
 
-impl History {
-    fn lineage(&self) -> &Lineage {
+impl Lineage {
+    fn stored(&self) -> &LineageRecord {
         self.0.as_deref().unwrap_or(&EMPTY)
     }
 
-    fn lineage_mut(&mut self) -> &mut Lineage {
+    fn stored_mut(&mut self) -> &mut LineageRecord {
         Arc::make_mut(self.0.get_or_insert_with(|| Arc::new(EMPTY.clone())))
     }
 
@@ -394,29 +393,29 @@ impl History {
     #[must_use]
     pub fn begin(epoch: u64, floor: Ballot) -> Self {
         let since = floor.max(Ballot { epoch, ..Ballot::NONE });
-        Self(Some(Arc::new(Lineage { since, ..EMPTY.clone() })))
+        Self(Some(Arc::new(LineageRecord { since, ..EMPTY.clone() })))
     }
 
     /// Returns whether the lineage records an effect under this ballot.
     pub fn has(&self, ballot: Ballot) -> bool {
-        self.lineage().last.contains(&ballot)
+        self.stored().last.contains(&ballot)
     }
 
     /// Returns whether an effect of a running round under this ballot would be recorded if it were
     /// in the lineage.
     pub fn knows(&self, ballot: Ballot) -> bool {
-        self.lineage().since < ballot
+        self.stored().since < ballot
     }
 
     /// Returns whether every proposer's last effect since the absent value is recorded.
     pub(in crate::register) fn is_complete(&self) -> bool {
-        // The history of an unreadable register begins at the promise ceiling, which is no node's.
-        self.lineage().last.len() < LAST_MAX && self.lineage().since.node != u64::MAX
+        // The lineage record of an unreadable register begins at the promise ceiling, which is no node's.
+        self.stored().last.len() < LAST_MAX && self.stored().since.node != u64::MAX
     }
 
     /// Records a proposer's effect. It replaces that proposer's earlier one, whose round has ended.
     pub(in crate::register) fn add(&mut self, ballot: Ballot) {
-        let Lineage { since, last, .. } = self.lineage_mut();
+        let LineageRecord { since, last, .. } = self.stored_mut();
         last.retain(|last| last.node != ballot.node);
         last.insert(last.partition_point(|last| *last < ballot), ballot);
         if last.len() > LAST_MAX {
@@ -433,8 +432,8 @@ impl History {
         if added.peek().is_none() {
             return;
         }
-        let records = &mut self.lineage_mut().idempotency_records;
-        // A cache may retain the history, so it gets no spare capacity.
+        let records = &mut self.stored_mut().idempotency_records;
+        // A cache may retain the lineage record, so it gets no spare capacity.
         records.reserve_exact(added.size_hint().0);
         records.extend(added);
         for class in RecordClass::ALL {
@@ -448,17 +447,17 @@ impl History {
         }
     }
 
-    /// Returns those of the records that a history would retain.
+    /// Returns those of the records that a lineage record would retain.
     pub(crate) fn retained_records(
         records: impl IntoIterator<Item = IdempotencyRecord>,
     ) -> Vec<IdempotencyRecord> {
-        let mut history = Self::default();
-        history.add_idempotency_records(records);
-        history.idempotency_records().to_vec()
+        let mut lineage = Self::default();
+        lineage.add_idempotency_records(records);
+        lineage.idempotency_records().to_vec()
     }
 
     pub(in crate::register) fn idempotency_records(&self) -> &[IdempotencyRecord] {
-        &self.lineage().idempotency_records
+        &self.stored().idempotency_records
     }
 
     /// Returns the earliest arrival at a position, if a round has checked its move against a speed limit.
@@ -468,7 +467,7 @@ impl History {
 
     /// Returns the record with this key's id, if any. It may be for a different request.
     pub(crate) fn find(&self, key: IdempotencyKey) -> Option<IdempotencyRecord> {
-        self.lineage()
+        self.stored()
             .idempotency_records
             .iter()
             .find(|record| record.key.id_hash() == key.id_hash())
@@ -491,7 +490,7 @@ impl History {
             resend.is_previous(record.key)
                 || !is_read && record.version.is_some_and(|it| hlc::to_wall(it) < resend.not_before)
         };
-        let records = &self.lineage().idempotency_records;
+        let records = &self.stored().idempotency_records;
         let later = records.rsplit(is_older).next().unwrap_or_default();
         let is_full = |class: RecordClass| {
             later.iter().filter(|it| it.effect.class() == class).count() >= class.limit()
@@ -503,7 +502,7 @@ impl History {
     }
 
     pub fn contents(&self) -> Contents<'_> {
-        let Lineage { since: _, last: _, idempotency_records, extension } = self.lineage();
+        let LineageRecord { since: _, last: _, idempotency_records, extension } = self.stored();
         let none = Contents {
             idempotency_records,
             version_vector: GroupVersionVector::NONE,
@@ -548,12 +547,12 @@ impl History {
     }
 
     fn extend(&mut self, change: impl FnOnce(&mut ExtensionParts)) {
-        if let Extension::Logged(both) = &mut self.lineage_mut().extension {
+        if let Extension::Logged(both) = &mut self.stored_mut().extension {
             return change(&mut both.0);
         }
         let mut parts = self.parts();
         change(&mut parts);
-        self.lineage_mut().extension = parts.into();
+        self.stored_mut().extension = parts.into();
     }
 
     fn parts(&self) -> ExtensionParts {
@@ -571,10 +570,10 @@ impl History {
     }
 
     pub(in crate::register) fn set_writes(&mut self, writes: WriteLog) {
-        match &mut self.lineage_mut().extension {
-            _ if writes.is_empty() => self.lineage_mut().extension = self.parts().into(),
+        match &mut self.stored_mut().extension {
+            _ if writes.is_empty() => self.stored_mut().extension = self.parts().into(),
             Extension::Logged(both) => both.1 = writes,
-            _ => self.lineage_mut().extension = Extension::Logged(Box::new((self.parts(), writes))),
+            _ => self.stored_mut().extension = Extension::Logged(Box::new((self.parts(), writes))),
         }
     }
 
@@ -626,17 +625,17 @@ impl History {
         });
         if *value == Value::Absent {
             // The records have left with the object.
-            self.lineage_mut().idempotency_records.clear();
+            self.stored_mut().idempotency_records.clear();
         }
     }
 
-    /// Returns whether this is a possible history in `epoch`.
+    /// Returns whether this is a possible lineage record in `epoch`.
     pub(in crate::register) fn is_valid(&self, epoch: u64) -> bool {
-        self.lineage().last.len() <= LAST_MAX
-            && self.lineage().idempotency_records.len() <= IDEMPOTENCY_RECORDS_MAX
-            && self.lineage().since.epoch <= epoch
-            && self.lineage().last.iter().all(|last| last.epoch <= epoch)
-            && self.lineage().last.is_sorted()
+        self.stored().last.len() <= LAST_MAX
+            && self.stored().idempotency_records.len() <= IDEMPOTENCY_RECORDS_MAX
+            && self.stored().since.epoch <= epoch
+            && self.stored().last.iter().all(|last| last.epoch <= epoch)
+            && self.stored().last.is_sorted()
             && self.version_vector().is_valid()
             && self.ownership().is_none_or(Ownership::is_valid)
             && self.intent().is_none_or(Intent::is_valid)
@@ -644,20 +643,20 @@ impl History {
             && self.writes().is_valid()
     }
 
-    /// Returns whether the history has a version vector, an ownership, an intent, a tracking or a write log.
+    /// Returns whether the lineage record has a version vector, an ownership, an intent, a tracking or a write log.
     pub fn is_extended(&self) -> bool {
-        self.lineage().extension != Extension::Nothing
+        self.stored().extension != Extension::Nothing
     }
 
     pub fn is_empty(&self) -> bool {
-        *self.lineage() == EMPTY
+        *self.stored() == EMPTY
     }
 
-    /// Estimates the memory of a history without an intent.
+    /// Estimates the memory of a lineage record without an intent.
     pub fn memory_bytes(&self) -> usize {
-        let Lineage { last, idempotency_records, .. } = self.lineage();
+        let LineageRecord { last, idempotency_records, .. } = self.stored();
         let receipts = self.ownership().map_or(0, |it| size_of_val(&it.receipts[..]));
-        size_of::<Lineage>()
+        size_of::<LineageRecord>()
             + usize::from(last.spilled()) * last.capacity() * size_of::<Ballot>()
             + idempotency_records.capacity() * size_of::<IdempotencyRecord>()
             + usize::from(self.is_extended()) * (EXTENSION_BYTES + receipts)
@@ -676,52 +675,52 @@ mod tests {
 
     #[test]
     fn last_effect_of_each_proposer_is_recorded() {
-        let mut history = History::begin(3, Ballot::NONE);
+        let mut lineage = Lineage::begin(3, Ballot::NONE);
         assert!(
-            history.knows(ballot(1, 1)) && !history.knows(Ballot { epoch: 2, counter: 9, node: 1 })
+            lineage.knows(ballot(1, 1)) && !lineage.knows(Ballot { epoch: 2, counter: 9, node: 1 })
         );
         for (counter, node) in [(1, 1), (5, 2), (3, 1)] {
-            history.add(ballot(counter, node));
+            lineage.add(ballot(counter, node));
         }
         assert!(
-            !history.has(ballot(1, 1)) && history.has(ballot(3, 1)) && history.has(ballot(5, 2))
+            !lineage.has(ballot(1, 1)) && lineage.has(ballot(3, 1)) && lineage.has(ballot(5, 2))
         );
-        assert!(history.is_valid(3) && !history.is_valid(2));
+        assert!(lineage.is_valid(3) && !lineage.is_valid(2));
     }
 
     #[test]
     fn evicted_ballots_are_unknown() {
-        let mut history = History::begin(3, Ballot::NONE);
+        let mut lineage = Lineage::begin(3, Ballot::NONE);
         for node in 1..=LAST_MAX as u64 + 1 {
-            history.add(ballot(node * 10, node));
+            lineage.add(ballot(node * 10, node));
         }
-        assert!(!history.has(ballot(10, 1)) && !history.knows(ballot(10, 1)));
-        assert!(history.knows(ballot(11, 1)) && history.has(ballot(20, 2)) && history.is_valid(3));
+        assert!(!lineage.has(ballot(10, 1)) && !lineage.knows(ballot(10, 1)));
+        assert!(lineage.knows(ballot(11, 1)) && lineage.has(ballot(20, 2)) && lineage.is_valid(3));
     }
 
     #[test]
     fn ballots_up_to_floor_are_unknown() {
-        let history = History::begin(3, ballot(7, 4));
-        assert!(!history.knows(ballot(7, 4)) && history.knows(ballot(8, 1)));
+        let lineage = Lineage::begin(3, ballot(7, 4));
+        assert!(!lineage.knows(ballot(7, 4)) && lineage.knows(ballot(8, 1)));
     }
 
-    /// Histories stored without ownership still decode, and ownership costs a standalone group's
+    /// Lineage records stored without ownership still decode, and ownership costs a standalone group's
     /// objects no extra byte.
     #[test]
-    fn history_without_ownership_has_old_encoding() {
-        let mut history = History::begin(3, Ballot::NONE);
-        assert_eq!(postcard::to_allocvec(&history).unwrap(), [3, 0, 0, 0, 0, 0]);
+    fn lineage_without_ownership_has_old_encoding() {
+        let mut lineage = Lineage::begin(3, Ballot::NONE);
+        assert_eq!(postcard::to_allocvec(&lineage).unwrap(), [3, 0, 0, 0, 0, 0]);
         let value = Value::Unrecoverable(Version::default());
-        history.record_change(&value, Some(Ownership::implicit(&value)));
-        assert!(!history.is_extended());
+        lineage.record_change(&value, Some(Ownership::implicit(&value)));
+        assert!(!lineage.is_extended());
         let mut version_vector = GroupVersionVector::default();
         version_vector.observe("g", Version { time: 5, node: 6 });
-        history.merge_version_vector(&version_vector);
-        assert_eq!(postcard::to_allocvec(&history).unwrap(), [3, 0, 0, 0, 0, 1, 1, 1, b'g', 5, 6]);
+        lineage.merge_version_vector(&version_vector);
+        assert_eq!(postcard::to_allocvec(&lineage).unwrap(), [3, 0, 0, 0, 0, 1, 1, 1, b'g', 5, 6]);
         let ownership = Ownership { top: crate::model::HomeEpoch::FIRST, ..Ownership::default() };
-        history.record_change(&Value::Absent, Some(ownership.clone()));
-        let read: History =
-            postcard::from_bytes(&postcard::to_allocvec(&history).unwrap()).unwrap();
+        lineage.record_change(&Value::Absent, Some(ownership.clone()));
+        let read: Lineage =
+            postcard::from_bytes(&postcard::to_allocvec(&lineage).unwrap()).unwrap();
         assert_eq!((read.version_vector(), read.ownership()), (&version_vector, Some(&ownership)));
     }
 
@@ -735,15 +734,15 @@ mod tests {
 
     #[test]
     fn increments_and_other_changes_do_not_evict_each_other() {
-        let (mut history, key) = (History::default(), |key| IdempotencyKey::new(TraceId(key), &[]));
+        let (mut lineage, key) = (Lineage::default(), |key| IdempotencyKey::new(TraceId(key), &[]));
         let record = |n: u128| {
             let effect = RecordedEffect::new(false, (!n.is_multiple_of(2)).then_some(1));
             IdempotencyRecord { key: key(n).digest, version: None, effect }
         };
-        history.add_idempotency_records((0..1_000).map(record));
-        let known = [743, 745, 982, 984].map(|n| history.find(key(n)).is_some());
+        lineage.add_idempotency_records((0..1_000).map(record));
+        let known = [743, 745, 982, 984].map(|n| lineage.find(key(n)).is_some());
         assert_eq!(known, [false, true, false, true]);
-        assert!(history.is_valid(0));
+        assert!(lineage.is_valid(0));
     }
 
     /// A model of one lineage. Clients write in turn, and each loses some requests and some responses.
@@ -754,21 +753,21 @@ mod tests {
         use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
         const SKEW_MS: u64 = 20;
-        let (rng, mut history) = (&mut SmallRng::seed_from_u64(seed), History::default());
+        let (rng, mut lineage) = (&mut SmallRng::seed_from_u64(seed), Lineage::default());
         let mut clients = [(None::<(IdempotencyKey, RecordedEffect, bool)>, None); 12];
         let (mut now, mut counts) = (1_000, [0; 3]);
         let mut late = std::collections::VecDeque::<(u128, IdempotencyKey)>::new();
         for step in 1..=2_000 {
             if let Some((_, key)) = late.pop_front_if(|(at, _)| *at <= step) {
-                counts[0] += u32::from(history.find(key).is_none());
+                counts[0] += u32::from(lineage.find(key).is_none());
             }
             now += rng.random_range(0..=seed % 8);
             let mut clock = || now + rng.random_range(0..=2 * SKEW_MS) - SKEW_MS;
             let (at_edge, at_home) = (clock(), clock());
             let version = Version { time: hlc::from_wall(UnixMs(at_home)), node: 1 };
             if step % 700 == 0 {
-                (history, late) = Default::default();
-                history
+                (lineage, late) = Default::default();
+                lineage
                     .add_idempotency_records([IdempotencyRecord::of_adoption(HomeEpoch(version))]);
             }
             // Clients with a high number wait long before they resend.
@@ -780,8 +779,8 @@ mod tests {
             });
             let is_resend = key.id_hash() != IdempotencyKey::new(TraceId(step), &[]).id_hash();
             let is_lost = !is_resend && rng.random_ratio(1, 4);
-            if history.find(key).is_none() && !is_lost {
-                if history.may_have_evicted(key, effect) {
+            if lineage.find(key).is_none() && !is_lost {
+                if lineage.may_have_evicted(key, effect) {
                     counts[1] += 1;
                     continue;
                 }
@@ -789,7 +788,7 @@ mod tests {
                 late.extend(is_resend.then_some((step + 100, key)));
                 let resent = RecordedEffect::Resent { created: false, number: None };
                 let (version, effect) = (Some(version), key.resend.map_or(effect, |_| resent));
-                history.add_idempotency_records([IdempotencyRecord {
+                lineage.add_idempotency_records([IdempotencyRecord {
                     key: key.digest,
                     version,
                     effect,
@@ -828,14 +827,14 @@ mod tests {
         let forms: [fn(IdempotencyKey) -> IdempotencyKey; 2] = [|it| it, |it| it.part(0)];
         for (recorded, resent) in forms.into_iter().flat_map(|one| forms.map(|other| (one, other)))
         {
-            let mut history = History::default();
+            let mut lineage = Lineage::default();
             let record =
                 |n| IdempotencyRecord { key: recorded(key(n)).digest, version: None, effect };
-            history.add_idempotency_records((1..=100).map(record));
+            lineage.add_idempotency_records((1..=100).map(record));
             let is_refused = |previous| {
                 let resend =
                     Some(Resend { not_before: UnixMs(0), previous: Some(key(previous).id_hash()) });
-                history.may_have_evicted(resent(IdempotencyKey { resend, ..key(101) }), effect)
+                lineage.may_have_evicted(resent(IdempotencyKey { resend, ..key(101) }), effect)
             };
             assert_eq!([1, 100].map(is_refused), [true, false]);
         }
@@ -843,20 +842,20 @@ mod tests {
 
     #[test]
     fn recent_idempotency_records_are_found() {
-        let mut history = History::default();
+        let mut lineage = Lineage::default();
         let key = |key| IdempotencyKey::new(TraceId(key), &[]);
         let idempotency_records = |number| IdempotencyRecord {
             key: key(number).digest,
             version: None,
             effect: RecordedEffect::Changed,
         };
-        history.add_idempotency_records((0..20).map(idempotency_records));
-        assert_eq!(history.find(key(19)), Some(idempotency_records(19)));
+        lineage.add_idempotency_records((0..20).map(idempotency_records));
+        assert_eq!(lineage.find(key(19)), Some(idempotency_records(19)));
         assert_eq!(
-            history.find(IdempotencyKey::new(TraceId(19), &[b"else"])),
+            lineage.find(IdempotencyKey::new(TraceId(19), &[b"else"])),
             Some(idempotency_records(19))
         );
-        assert_eq!(history.find(key(11)), None);
-        assert!(history.is_valid(0));
+        assert_eq!(lineage.find(key(11)), None);
+        assert!(lineage.is_valid(0));
     }
 }

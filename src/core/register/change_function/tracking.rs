@@ -11,7 +11,7 @@ use crate::{
         time::UnixMs,
     },
     register::{
-        Contents, History, OpId, RegisterOp, RegisterOutcome, Registers, StepContext, Value,
+        Contents, Lineage, OpId, RegisterOp, RegisterOutcome, Registers, StepContext, Value,
         state::intent::{Intent, LockedObject},
     },
     trigger::{
@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// A subject's tracking while a task is applied.
-pub(in crate::register) struct Tracker<'a> {
+pub(in crate::register) struct TrackingUpdate<'a> {
     catalog: Option<&'a Catalog>,
     id: &'a ObjectId,
     pub tracking: Tracking,
@@ -33,25 +33,25 @@ pub(in crate::register) struct Tracker<'a> {
     pub dropped_samples: u64,
 }
 
-impl<'a> Tracker<'a> {
+impl<'a> TrackingUpdate<'a> {
     /// Starts from the value that a round has found. If that replaces an expired object, its visits end.
     pub fn new(
         (step, time): (StepContext<'a>, TaskTime),
         id: &'a ObjectId,
-        (found, history): (&Value, &History),
+        (found, lineage): (&Value, &Lineage),
         format: SampleFormat,
     ) -> Self {
-        let (catalog, tracking) = (step.env.catalog(), history.tracking().clone());
+        let (catalog, tracking) = (step.env.catalog(), lineage.tracking().clone());
         let (now, entropy) = (time.earliest, step.now.entropy);
-        let mut tracker =
+        let mut update =
             Self { catalog, id, tracking, now, entropy, format, dropped: 0, dropped_samples: 0 };
-        if let Some(union) = catalog.and_then(|it| it.take_over(id, &tracker.tracking)) {
-            tracker.take(union, found);
+        if let Some(union) = catalog.and_then(|it| it.take_over(id, &update.tracking)) {
+            update.take(union, found);
         }
-        if matches!(found, Value::Tombstone(_)) && tracker.tracking.has_subject_state() {
-            tracker.apply(found, (Cause::Expired, now), Catalog::advance);
+        if matches!(found, Value::Tombstone(_)) && update.tracking.has_subject_state() {
+            update.apply(found, (Cause::Expired, now), Catalog::advance);
         }
-        tracker
+        update
     }
 
     /// Adds the logs of another register (trigger rule 15). Returns `false` if the pending list has no room.
@@ -210,7 +210,7 @@ impl<'a> Tracker<'a> {
         &mut self,
         op: OpId,
         step: &TriggerStep,
-        (found, history): (&Value, &History),
+        (found, lineage): (&Value, &Lineage),
     ) -> Evaluation {
         // A snapshot has the value and what this step returns (rule 30).
         let Contents {
@@ -220,7 +220,7 @@ impl<'a> Tracker<'a> {
             intent,
             tracking: stored,
             writes: _,
-        } = history.contents();
+        } = lineage.contents();
         let sets_position = |intent: &Intent| {
             intent.next.as_ref().is_some_and(|next| next.position_version() == Some(intent.lock))
         };
@@ -276,8 +276,8 @@ impl From<CatalogWait> for RegisterOutcome {
 
 impl Registers {
     /// Returns whether a tombstone must stay for its events (trigger rule 6).
-    pub(in crate::register) fn has_events(&self, step: StepContext<'_>, history: &History) -> bool {
-        let tracking = history.tracking();
+    pub(in crate::register) fn has_events(&self, step: StepContext<'_>, lineage: &Lineage) -> bool {
+        let tracking = lineage.tracking();
         !self.options.faults().triggers.purges_events
             && step.env.catalog().unwrap_or(&Catalog::default()).has_events(tracking)
     }
