@@ -71,8 +71,9 @@ pub use nomad_config::Config;
 pub use nomad_core::{
     filter::{Filter, FilterError, Order, SortKey, Top},
     group::{RetrievalMode, StorageMode},
-    history::{
-        FieldValue, Sample, SampleFields, TrackPage,
+    history::{FieldValue, Sample, SampleFields},
+    history_jobs::{
+        TrackPage,
         search::{HistoryPage, HistoryQuery, Trip, TripKind, TripOptions, Visit, VisitAreas},
     },
     model::{

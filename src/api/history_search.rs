@@ -1,7 +1,7 @@
 //! Searches in the history: the rules that REST and gRPC share.
 
 use crate::{area::AreaSource, backend::Call, error::ApiError};
-use nomad_core::history::search::{HistoryQuery, VisitAreas};
+use nomad_core::history_jobs::search::{HistoryQuery, VisitAreas};
 use nomad_proto::spatial::area::Shape;
 
 /// Returns the query for exactly one of the two.

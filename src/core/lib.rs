@@ -14,6 +14,7 @@ pub mod filter;
 mod fixtures;
 pub mod group;
 pub mod history;
+pub mod history_jobs;
 pub mod home;
 pub mod ledger;
 pub mod live;

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use crate::{Node, client_api::end, triggers::millis};
 use nomad_core::{
-    history::{
-        HistorySpec, PAGE_LEN_MAX, Sample, TrackPage, TrackQuery,
+    history::{HistorySpec, Sample},
+    history_jobs::{
+        PAGE_LEN_MAX, TrackPage, TrackQuery,
         search::{HistoryPage, HistoryQuery, Trip, TripOptions, Visit, VisitAreas},
     },
     model::{object::ObjectId, time::UnixMs},

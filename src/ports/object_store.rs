@@ -14,7 +14,7 @@ use super::{
 };
 use nomad_core::{
     boot::BootChanges,
-    history::search::{CandidatePage, CandidateQuery},
+    history_jobs::search::{CandidatePage, CandidateQuery},
     home::HomeEpoch,
     live::{KnownObject, LiveMove, ReplicaPositions},
     model::{

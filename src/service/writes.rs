@@ -18,7 +18,7 @@ use nomad_actors::{
 };
 use nomad_core::{
     group::{StorageMode, view::RoleState},
-    history::{Subject, Update},
+    history_jobs::{Subject, Update},
     home::group_message::ObjectOp,
     model::{
         change::{Applied, Change, Condition, WriteRefusal, Written},

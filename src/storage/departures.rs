@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 
 use nomad_core::{
-    history::search::DEPARTURES_RETAINED_US,
+    history_jobs::search::DEPARTURES_RETAINED_US,
     model::{object::ObjectId, time::MonotonicUs},
 };
 

@@ -29,7 +29,7 @@ use super::{
 };
 use nomad_core::{
     boot::BootRecord,
-    history::search::{CandidatePage, CandidateQuery},
+    history_jobs::search::{CandidatePage, CandidateQuery},
     home::{holder::LocationRecord, publisher::PublishCheckpoint},
     model::{
         hlc::HybridClock,

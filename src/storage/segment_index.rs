@@ -17,11 +17,9 @@ use super::{
     unindexed::{self, Examined},
 };
 use nomad_core::{
-    history::{
-        Hour,
-        search::{
-            CandidateBuilder, CandidatePage, CandidateQuery, CandidateSource, SegmentSummary,
-        },
+    history::Hour,
+    history_jobs::search::{
+        CandidateBuilder, CandidatePage, CandidateQuery, CandidateSource, SegmentSummary,
     },
     model::{object::ObjectId, time::MonotonicUs},
     register::SHARDS,

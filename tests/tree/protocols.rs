@@ -48,7 +48,7 @@ const PROTOCOLS: [Protocol; 7] = [
     Protocol {
         file: "history/history.md",
         rule: "History rule",
-        fault_flags: ("HistoryFaults", "history/mod.rs"),
+        fault_flags: ("HistoryFaults", "history_jobs/mod.rs"),
     },
 ];
 

@@ -45,7 +45,7 @@ const ALLOWED_IMPORTS: [(&str, &[&str]); 15] = [
 ];
 
 /// The modules of `core`. Each imports only those before it.
-const CORE_LAYERS: [&str; 31] = [
+const CORE_LAYERS: [&str; 32] = [
     "model",
     "filter",
     "state_machine",
@@ -58,10 +58,11 @@ const CORE_LAYERS: [&str; 31] = [
     "replicated_set",
     "revocation",
     "balance",
+    "history",
     "trigger",
     "register",
     "home",
-    "history",
+    "history_jobs",
     "ledger",
     "overlay",
     "repair",

@@ -6,9 +6,10 @@ use futures::future::join_all;
 use thiserror::Error;
 
 use super::{HomePath, HomePathError};
-use nomad_core::{history::SampleFormat, model::wire::Feature};
 use nomad_core::{
-    history::{Job, JobError, Progress, Request},
+    history::SampleFormat,
+    history_jobs::{Job, JobError, Progress, Request},
+    model::wire::Feature,
     register::{RegisterOutcome, error::ReplicationError},
     trigger::TriggerError,
 };

@@ -20,7 +20,7 @@ use super::shared::{
 };
 use nomad_core::{
     group::RetrievalMode,
-    history::search::{CandidatePage, CandidateQuery},
+    history_jobs::search::{CandidatePage, CandidateQuery},
     model::{
         object::{ObjectId, Tier},
         time::UnixMs,

@@ -26,7 +26,8 @@ use crate::{
     shared::store_job::submit,
 };
 use nomad_core::{
-    history::{Pending, Subject, Update},
+    history::Pending,
+    history_jobs::{Subject, Update},
     model::{
         node_id::NodeId,
         object::{Object, ObjectId, Version},

@@ -8,7 +8,8 @@ use tracing::{info, warn};
 
 use super::{FLUSH_TIMEOUT_US, TriggersArgs, replicas::StoreEnv};
 use nomad_core::{
-    history::{HistorySpec, Update},
+    history::HistorySpec,
+    history_jobs::Update,
     model::{time::UnixSecs, work_budget::Work},
     repair::Expired,
     trigger::DispatcherEnv as _,

@@ -3,7 +3,8 @@
 use super::{call::GrpcCall, object};
 use crate::{area, error::ApiError};
 use nomad_core::{
-    history::{FieldValue, HistorySpec, Sample, SampleFields, TrackPage, TrackQuery, Updated},
+    history::{FieldValue, HistorySpec, Sample, SampleFields},
+    history_jobs::{TrackPage, TrackQuery, Updated},
     model::time::UnixMs,
 };
 use nomad_proto::spatial::{

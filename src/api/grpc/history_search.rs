@@ -3,7 +3,7 @@
 use super::{call::GrpcCall, object};
 use crate::{error::ApiError, history_search};
 use nomad_core::{
-    history::search::{self, HistoryPage, TripOptions},
+    history_jobs::search::{self, HistoryPage, TripOptions},
     model::time::UnixMs,
 };
 use nomad_proto::spatial::{

@@ -19,7 +19,7 @@ use crate::{
     output::format::{one_line, print_status},
     snapshot::send_with_retry,
 };
-use nomad_core::history::search::ITEMS_MAX;
+use nomad_core::history_jobs::search::ITEMS_MAX;
 
 #[derive(Debug, Args)]
 pub(super) struct SearchArgs {

@@ -1,42 +1,40 @@
-//! The history of positions: the jobs that read and write it. `trigger::samples` has its data.
+//! The history of positions: its rules, samples and segments. [`history_jobs`](crate::history_jobs) reads and writes them.
 //!
 //! | module | job |
 //! |---|---|
-//! | `job` | sequences of rounds |
-//! | `read` | the jobs that read |
-//! | `search` | trips and visits |
-//! | `update` | the job that flushes, erases, replaces, restores, extends or purges |
+//! | `spec` | a rule's definition |
+//! | `sample` | recorded positions, ranges of time, and thinning |
+//! | `fields` | the numbers and truth values beside a position |
+//! | `fix` | the part of a sample that searches use |
+//! | `codec` | the compact encoding of samples |
+//! | `pending` | the positions that wait in a subject's register |
+//! | `markers` | the erased ranges of a segment |
+//! | `segment`, `segment_format` | the positions of one subject and hour, and their bytes |
+//! | `prefixes` | where segments lie among the ids |
+//! | `schedule` | when a replica flushes |
 //!
 #![doc = include_str!("history.md")]
 
-mod job;
-mod read;
-pub mod search;
-#[cfg(test)]
-mod tests;
-mod update;
+mod codec;
+mod fields;
+mod fix;
+pub(crate) mod markers;
+mod pending;
+mod prefixes;
+mod sample;
+mod schedule;
+pub(crate) mod segment;
+mod segment_format;
+pub(crate) mod spec;
 
 pub use self::{
-    job::{Job, JobError, Progress, Request, Subject},
-    read::{PAGE_LEN_MAX, Read, ReadPending, TrackPage, TrackQuery},
-    update::{Update, Updated},
+    fields::{FIELDS_MAX, FieldValue, SampleFields},
+    fix::Fix,
+    pending::{PENDING_MAX, Pending},
+    prefixes::SegmentPrefixes,
+    sample::{Sample, StoredSample, TimeRange},
+    schedule::{Backlog, DueFlush, FlushSchedule, WaitingList},
+    segment::{Hour, SEGMENT_MEDIA_TYPE, Segment},
+    segment_format::SampleFormat,
+    spec::HistorySpec,
 };
-pub use crate::trigger::samples::{
-    Backlog, FIELDS_MAX, FieldValue, Fix, HistorySpec, Hour, PENDING_MAX, Pending,
-    SEGMENT_MEDIA_TYPE, Sample, SampleFields, SampleFormat, Segment, SegmentPrefixes, StoredSample,
-    TimeRange,
-};
-use crate::trigger::samples::{markers, segment, spec};
-
-/// Planted bugs that the simulation must catch. Only tests can set them.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct HistoryFaults {
-    /// History rule 2: positions leave the register while their segment is still being written.
-    pub removes_first: bool,
-    /// History rule 2: a segment is written without a condition.
-    pub overwrites_segment: bool,
-    /// History rule 3: a read takes the segments before the pending list.
-    pub reads_segments_first: bool,
-    /// History rule 5: an erasure leaves no marker.
-    pub omits_marker: bool,
-}

@@ -14,6 +14,7 @@ use super::{
     holder_message::HomeClaim,
 };
 use crate::{
+    history::PENDING_MAX,
     model::{
         change::{Change, Condition, WriteRefusal},
         object::{ObjectId, Version},
@@ -26,7 +27,7 @@ use crate::{
         RegisterOp, RegisterOutcome, ReplacedWrites, SalvagedValue, Value, WriteLog,
         state::intent::TransactionStep,
     },
-    trigger::{EVENTS_MAX, Tracking, TriggerStep, samples::PENDING_MAX},
+    trigger::{EVENTS_MAX, Tracking, TriggerStep},
     world::Position,
 };
 

@@ -32,6 +32,7 @@ mod table_version;
 pub mod time;
 pub mod token_bucket;
 pub mod trace;
+pub mod trigger_error;
 pub mod truncate;
 pub mod wire;
 pub mod work_budget;

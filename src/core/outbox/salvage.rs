@@ -3,13 +3,13 @@
 
 use super::{Outbox, OutboxEffect, OutboxEnv, OutboxRefusal, entry_bytes};
 use crate::{
+    history::Segment,
     model::{
         change::{WriteRefusal, Written},
         object::ObjectId,
     },
     register::{GroupVersionVector, OpId, Value},
     state_machine::Now,
-    trigger::samples::Segment,
 };
 
 impl Outbox {

@@ -18,7 +18,7 @@ use crate::{
         profile::{MemberProfile, Zone},
         view::{MemberPosition, View},
     },
-    history::search::{CandidatePage, CandidateQuery},
+    history_jobs::search::{CandidatePage, CandidateQuery},
     home::{GroupName, remote_groups::ReplicaLocation},
     model::{
         node_id::NodeId,

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     filter::Criteria,
     group::{layout::Layout, table::Configuration},
-    history::search::{CandidatePage, CandidateQuery},
+    history_jobs::search::{CandidatePage, CandidateQuery},
     model::{
         node_id::NodeId,
         object::{ObjectId, ObjectMeta, Version},

@@ -9,8 +9,8 @@ use super::{
     state::intent::LockedObject,
 };
 use crate::{
+    history::Pending,
     model::{GroupName, object::ObjectId, time::UnixMs},
-    trigger::samples::Pending,
 };
 
 /// Exclusive upper bound of counters. No round comes near it.

@@ -9,11 +9,9 @@ use std::{
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{
-    EventFields, FenceSet, Rule, RuleSet, TriggerFaults, samples::SegmentPrefixes,
-    silence::Availability,
-};
+use super::{EventFields, FenceSet, Rule, RuleSet, TriggerFaults, silence::Availability};
 use crate::{
+    history::SegmentPrefixes,
     model::{
         object::{Object, ObjectId, Version},
         position::Position,

@@ -177,7 +177,7 @@ impl TriggerSpec {
             own.longest_retention_ms = own.longest_retention_ms.max(other.longest_retention_ms);
             own.min_interval_ms = own.min_interval_ms.min(other.min_interval_ms);
             own.fields =
-                own.fields.union(&other.fields).take(super::samples::FIELDS_MAX).cloned().collect();
+                own.fields.union(&other.fields).take(crate::history::FIELDS_MAX).cloned().collect();
         }
         self
     }

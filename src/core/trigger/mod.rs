@@ -17,7 +17,6 @@
 //! | `union` | unites the logs that a subject has had in two places |
 //! | `silence` | when a subject is silent |
 //! | `recording` | history rules, and their pending lists |
-//! | `samples` | the data of history |
 //! | `backup` | a subject's logs in a snapshot |
 //! | `message` | requests between nodes |
 //! | `coverage` | whom a request concerns, and when a trigger is ready |
@@ -39,7 +38,6 @@ mod message;
 mod pairing;
 mod recording;
 mod rule;
-pub(crate) mod samples;
 mod silence;
 mod spec_format;
 #[cfg(test)]
@@ -65,13 +63,14 @@ pub use self::{
     message::{PAGE_EVENTS_MAX, RuleExchange, TriggerReport, TriggerRequest, TriggerResponse},
     rule::{
         EXIT_BUFFER_MAX, RETENTION_DEFAULT_MS, RULE_OPTIONS, RULES_MAX, Rule, RuleSet, RuleState,
-        TRIGGERS_MAX, TriggerError, TriggerSpec, check_name,
+        TriggerSpec, check_name,
     },
     tracking::{EVENTS_MAX, Tracking, TriggerLog, TriggerStep},
     tracking_delta::TrackingDelta,
     union::{Arrival, Union},
     webhook::{PostFailure, SECRET_OVERLAP_DEFAULT_MS, Webhook, WebhookOptions},
 };
+pub use crate::model::trigger_error::{TRIGGERS_MAX, TriggerError};
 
 /// Planted bugs that the simulation must catch. Only tests can set them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

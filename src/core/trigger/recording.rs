@@ -6,13 +6,13 @@ use super::{
     Catalog, Rule, RuleSet, RuleState, Tracking, TriggerError, TriggerLog, TriggerSpec, check_name,
 };
 use crate::{
+    history::{HistorySpec, Hour, PENDING_MAX, Pending, SampleFormat, StoredSample},
     model::{
         hlc,
         moves::Move,
         object::{ObjectId, Version},
         time::UnixMs,
     },
-    trigger::samples::{HistorySpec, Hour, PENDING_MAX, Pending, SampleFormat, StoredSample},
 };
 
 /// Maximum number of history rules in a network.

@@ -6,27 +6,25 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
     EventKind, RuleExchange, RuleLineage, TriggerResponse, Webhook, event_fields,
     lineage::MergedRules,
-    spec_format::{EncodedRule, EncodedSpec},
 };
 use crate::{
     filter::Filter,
+    history::HistorySpec,
     model::{
         object::{ObjectId, Version},
+        trigger_error::{TRIGGERS_MAX, TriggerError},
         truncate::truncate,
         wire::Feature,
     },
     replicated_set::{Difference, SetContent, SetOptions},
-    trigger::samples::HistorySpec,
+    trigger::spec_format::{EncodedRule, EncodedSpec},
 };
 
-/// Maximum number of triggers in a network.
-pub const TRIGGERS_MAX: usize = 32;
 /// Maximum number of rules, including deleted ones. The oldest deletions are forgotten.
 pub const RULES_MAX: usize = 512;
 pub(super) const NAME_BYTES_MAX: usize = 64;
@@ -131,56 +129,6 @@ impl Rule {
                 && !spec.has_fleet_options()
                 && (has_all_options || !has_newer_options)
         });
-    }
-}
-
-/// The reason why a request about a trigger or about history failed.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum TriggerError {
-    /// `field` is the name in the APIs.
-    #[error("{field} {reason}")]
-    Invalid { field: &'static str, reason: String },
-    #[error("there is no trigger {name:?}; `nomad trigger list` shows those that there are")]
-    Missing { name: String },
-    #[error("the network has {TRIGGERS_MAX} triggers, which is the limit; delete one first")]
-    Full,
-    #[error(
-        "the trigger {name:?} exists with the subjects {subjects:?} and the fences {fences:?}, \
-         which cannot change; delete it first, which drops its events, or use another name"
-    )]
-    OtherPrefixes { name: String, subjects: String, fences: String },
-    #[error(
-        "no majority of this group responds, so no trigger or history rule can change; try again when it is back"
-    )]
-    NoMajority,
-    #[error(
-        "no majority of this group has confirmed the change, so it may not last; repeat the request"
-    )]
-    Unconfirmed,
-    #[error(
-        "{} did not respond, or still examine their subjects after a start; try again in a moment",
-        .missing.join(", ")
-    )]
-    Incomplete { missing: Vec<String> },
-    #[error("there is no history rule {name:?}; `nomad history rules` shows those that there are")]
-    NoHistoryRule { name: String },
-    #[error("no history rule covers {:?}; create one with `nomad history record`", .id.as_str())]
-    Unrecorded { id: ObjectId },
-    #[error(
-        "no history rule covers an object with the prefix {prefix:?}; create one with `nomad history record`"
-    )]
-    UnrecordedPrefix { prefix: String },
-    /// A rule cannot exist beside the other rules, or beside the stored objects.
-    #[error("{reason}")]
-    Conflict { reason: String },
-    #[error("the object {:?} is no segment of history; delete it, and restore it from a snapshot", .id.as_str())]
-    NoSegment { id: ObjectId },
-}
-
-impl TriggerError {
-    pub fn invalid(field: &'static str, reason: impl Into<String>) -> Self {
-        Self::Invalid { field, reason: reason.into() }
     }
 }
 

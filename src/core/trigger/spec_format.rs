@@ -5,8 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{EventKind, Rule, RuleLineage, RuleState, TriggerSpec, Webhook, WebhookOptions};
-use crate::model::object::Version;
-use crate::{filter::Filter, trigger::samples::HistorySpec};
+use crate::{filter::Filter, history::HistorySpec, model::object::Version};
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct EncodedSpec {

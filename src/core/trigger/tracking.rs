@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use super::{Cause, Event, EventFields, EventKind, Rule, silence::Silence};
 use crate::{
+    history::{Pending, SampleFormat},
     model::{
         object::{ObjectId, Version},
         position::Spot,
         time::UnixMs,
     },
-    trigger::samples::{Pending, SampleFormat},
 };
 
 /// Maximum number of a subject's unacknowledged events for one trigger.

@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Tracking, TriggerLog, samples::Pending};
+use super::{Tracking, TriggerLog};
+use crate::history::Pending;
 
 /// One entry for each log of the base.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,15 +96,13 @@ mod tests {
     use super::*;
     use crate::{
         fixtures::id,
+        history::{HistorySpec, Sample, SampleFormat},
         model::{
             object::Version,
             position::{Position, Spot},
             time::UnixMs,
         },
-        trigger::{
-            Cause, Event, EventKind, RuleSet, TriggerSpec,
-            samples::{HistorySpec, Sample, SampleFormat},
-        },
+        trigger::{Cause, Event, EventKind, RuleSet, TriggerSpec},
     };
 
     const TRIGGER: Version = Version { time: 1, node: 1 };

@@ -11,7 +11,7 @@ use crate::{
 use nomad_actors::replica_reader::ReplicaReaderMsg;
 use nomad_core::{
     group::view::View,
-    history::search::{CandidatePage, CandidateQuery},
+    history_jobs::search::{CandidatePage, CandidateQuery},
     home::GroupName,
     model::node_id::NodeId,
     read::{

@@ -12,10 +12,8 @@ use crate::{DurabilityScope, ErrorKind, ListingScope, ServiceCall, ServiceError,
 use nomad_actors::home_path::JobFailure;
 use nomad_core::{
     access::{Access, Verb},
-    history::{
-        Backlog, HistorySpec, Job, Read, ReadPending, Segment, StoredSample, Subject, TimeRange,
-        TrackPage, TrackQuery, Update, Updated,
-    },
+    history::{Backlog, HistorySpec, Segment, StoredSample, TimeRange},
+    history_jobs::{Job, Read, ReadPending, Subject, TrackPage, TrackQuery, Update, Updated},
     model::{object::ObjectId, time::UnixMs, wire::Feature},
     order::Dependency,
     register::error::ReplicationError,

@@ -9,8 +9,9 @@ use crate::{DurabilityScope, ListingScope, ServiceCall, ServiceError};
 use nomad_core::{
     access::IdRange,
     group::RetrievalMode,
-    history::{
-        SampleFormat, Subject,
+    history::SampleFormat,
+    history_jobs::{
+        Subject,
         search::{
             Analyse, Analysis, Candidate, CandidatePage, FENCES_BYTES_MAX, FENCES_MAX, HistoryPage,
             HistoryQuery, RecordedObject, Scan, Scope, Search, Trip, TripOptions, Trips, Visit,

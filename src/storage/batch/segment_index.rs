@@ -9,7 +9,7 @@ use crate::{
     unindexed::{self, Examined},
 };
 use nomad_core::{
-    history::search::SegmentSummary,
+    history_jobs::search::SegmentSummary,
     model::object::{Object, ObjectId},
 };
 use nomad_ports::object_store::StoreError;

@@ -17,7 +17,8 @@ use crate::{
     },
 };
 use nomad_core::{
-    history::{FIELDS_MAX, PAGE_LEN_MAX, SampleFields, StoredSample, TimeRange},
+    history::{FIELDS_MAX, SampleFields, StoredSample, TimeRange},
+    history_jobs::PAGE_LEN_MAX,
     model::{position::Spot, time::UnixMs, truncate::truncate},
     world::Position,
 };

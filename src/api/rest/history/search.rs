@@ -17,7 +17,7 @@ use crate::{
     },
 };
 use nomad_core::{
-    history::search::{self, HistoryPage, HistoryQuery, ITEMS_MAX, TripOptions},
+    history_jobs::search::{self, HistoryPage, HistoryQuery, ITEMS_MAX, TripOptions},
     model::{position::Position, time::UnixMs},
 };
 

@@ -19,7 +19,8 @@ use crate::{
     },
 };
 use nomad_core::{
-    history::{PAGE_LEN_MAX, Sample, SampleFields, TrackPage, TrackQuery, Updated},
+    history::{Sample, SampleFields},
+    history_jobs::{PAGE_LEN_MAX, TrackPage, TrackQuery, Updated},
     model::{date_time::parse_unix_ms, object::ObjectId, time::UnixMs},
 };
 use nomad_service::ServiceError;

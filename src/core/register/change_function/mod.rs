@@ -14,8 +14,8 @@ use super::{
     proposer::round::{Outcomes, PendingOp, RoundTask},
     state::intent::Intent,
 };
-use crate::trigger::samples::{SampleFormat, Segment};
 use crate::{
+    history::{SampleFormat, Segment},
     model::{
         change::{Change, WriteDecision, WriteRefusal, Written},
         hlc::{self, Skew},

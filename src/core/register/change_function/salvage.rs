@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Evaluation, TaskTime, tracking::TrackingUpdate};
 use crate::{
+    history::Segment,
     model::{
         object::{Object, Version},
         wire::Feature,
@@ -12,7 +13,7 @@ use crate::{
         GroupVersionVector, IDEMPOTENCY_RECORDS_MAX, IdempotencyRecord, Lineage, OpId,
         RegisterOutcome, Registers, SalvageOutcome, SalvagedValue, Tombstone, Value,
     },
-    trigger::{Arrival, Cause, Tracking, samples::Segment},
+    trigger::{Arrival, Cause, Tracking},
 };
 
 /// What a salvaged value brings along from its register, besides its version vector. Since wire version 11.

@@ -3,6 +3,7 @@
 
 use super::{Evaluation, TaskTime};
 use crate::{
+    history::{HistorySpec, Pending, SampleFields, SampleFormat, StoredSample},
     model::{
         change::Change,
         hlc,
@@ -16,7 +17,6 @@ use crate::{
     },
     trigger::{
         Advance, Arrival, Catalog, CatalogWait, Cause, Observation, Tracking, TriggerStep, Union,
-        samples::{HistorySpec, Pending, SampleFields, SampleFormat, StoredSample},
     },
 };
 

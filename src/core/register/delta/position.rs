@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    history::Pending,
     model::{
         node_id::NodeId,
         object::{Object, ObjectId},
@@ -19,7 +20,7 @@ use crate::{
         proposer::round::{Round, RoundPhase},
         state::lineage::IDEMPOTENCY_RECORDS_MAX,
     },
-    trigger::{Tracking, samples::Pending},
+    trigger::Tracking,
 };
 
 /// The changes that a move makes to a register.

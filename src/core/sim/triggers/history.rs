@@ -12,9 +12,10 @@ use rand::{Rng, seq::IteratorRandom};
 use super::{Purpose, START_MS, SimEvent, World};
 use crate::{
     fixtures::id,
-    history::{
-        HistoryFaults, HistorySpec, Job, JobError, PAGE_LEN_MAX, Pending, Progress, Read, Request,
-        Sample, SampleFormat, Subject, TimeRange, TrackPage, TrackQuery, Update,
+    history::{HistorySpec, Pending, Sample, SampleFormat, TimeRange},
+    history_jobs::{
+        HistoryFaults, Job, JobError, PAGE_LEN_MAX, Progress, Read, Request, Subject, TrackPage,
+        TrackQuery, Update,
     },
     model::{
         change::{Change, Condition},

@@ -2,7 +2,7 @@
 
 use super::{World, history};
 use crate::{
-    history::HistoryFaults,
+    history_jobs::HistoryFaults,
     sim::{
         kernel::Counts,
         seeds::{assert_occurred, assert_pass, assert_some_seed_fails, cases, planted, seeds},

@@ -28,7 +28,7 @@ use crate::{
     filter::Filter,
     fixtures::id,
     group::table::Configuration,
-    history::Request,
+    history_jobs::Request,
     model::{
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::{
+    history::Pending,
     model::{
         node_id::NodeId,
         object::{Object, ObjectId, Version},
@@ -10,7 +11,7 @@ use crate::{
         time::UnixMs,
     },
     state_machine::NoResponse,
-    trigger::{Catalog, Doubt, Event, PostFailure, Rule, Tracking, TriggerStep, samples::Pending},
+    trigger::{Catalog, Doubt, Event, PostFailure, Rule, Tracking, TriggerStep},
     world::Bounds,
 };
 
@@ -114,7 +115,7 @@ pub enum DispatcherEffect {
     Confirm(ObjectId, Doubt),
     /// Send a subject's events to a webhook, in order, until one fails.
     Post { rule: Arc<Rule>, id: ObjectId, events: Vec<Event> },
-    /// Run [`Update::flush`](crate::history::Update::flush), for the `chosen` list if that is known.
+    /// Run [`Update::flush`](crate::history_jobs::Update::flush), for the `chosen` list if that is known.
     Flush { rule: Arc<Rule>, id: ObjectId, chosen: Option<Pending> },
     /// Write a subject back to its replicas, without a completion.
     CatchUp(ObjectId),

@@ -31,6 +31,7 @@ use super::{
     TriggerFaults, TriggerStep, fences::widened,
 };
 use crate::{
+    history::{DueFlush, FlushSchedule, WaitingList},
     model::{
         backoff,
         node_id::NodeId,
@@ -38,7 +39,6 @@ use crate::{
         time::{Expiry, MonotonicUs, UnixMs},
     },
     state_machine::{NoResponse, Now, StateMachine},
-    trigger::samples::{DueFlush, FlushSchedule, WaitingList},
     world::Bounds,
 };
 

@@ -2,10 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    model::time::UnixMs,
-    trigger::{EventId, samples::Backlog},
-};
+use crate::{history::Backlog, model::time::UnixMs, trigger::EventId};
 
 /// Maximum number of stuck subjects that a report names.
 const NAMED_SUBJECTS_MAX: usize = 20;

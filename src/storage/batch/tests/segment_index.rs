@@ -6,10 +6,8 @@ use crate::{
     segment_index::{self, TAG_SEGMENT},
 };
 use nomad_core::{
-    history::{
-        Hour, Pending, SEGMENT_MEDIA_TYPE, Sample, SampleFormat, TimeRange,
-        search::{CandidateQuery, CandidateSource},
-    },
+    history::{Hour, Pending, SEGMENT_MEDIA_TYPE, Sample, SampleFormat, TimeRange},
+    history_jobs::search::{CandidateQuery, CandidateSource},
     model::position::{Position, Spot},
     world::Bounds,
 };

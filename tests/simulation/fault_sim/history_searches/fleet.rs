@@ -13,7 +13,7 @@ use crate::{
     until,
 };
 use nomad_core::{
-    history::search::{HistoryPage, HistoryQuery, TripOptions, VisitAreas},
+    history_jobs::search::{HistoryPage, HistoryQuery, TripOptions, VisitAreas},
     model::{position::Spot, time::UnixMs},
     world::{Area, Position, Shape},
 };

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use nomad_core::{
-    history::search::{Trip, Visit},
+    history_jobs::search::{Trip, Visit},
     model::time::UnixMs,
     world::{Bounds, Position},
 };

@@ -18,7 +18,7 @@ use crate::{
     },
 };
 use nomad_core::{
-    history::search::{HistoryQuery, VisitAreas},
+    history_jobs::search::{HistoryQuery, VisitAreas},
     model::position::Spot,
     world::Position,
 };

@@ -20,7 +20,7 @@ use crate::reference::{
     trigger::{FENCES, Fence},
 };
 use nomad_core::{
-    history::search::{self, HistoryQuery, TripOptions, VisitAreas},
+    history_jobs::search::{self, HistoryQuery, TripOptions, VisitAreas},
     model::time::UnixMs,
     world::{Area, Bounds, Position, Shape},
 };

@@ -7,8 +7,8 @@ use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
 use super::*;
 use crate::{
+    history::{Pending, SampleFields, fields::FIELDS_MAX},
     model::position::Position,
-    trigger::samples::{Pending, SampleFields, fields::FIELDS_MAX},
 };
 
 /// 2027-01-15T08:00:00Z.

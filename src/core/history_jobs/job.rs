@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use thiserror::Error;
 
-use super::{Fix, HistoryFaults, HistorySpec, Hour, Pending, SampleFormat, Segment};
+use super::HistoryFaults;
 use crate::{
+    history::{Fix, HistorySpec, Hour, Pending, SampleFormat, Segment},
     home::group_message::ObjectOp,
     model::{
         moves::AHEAD_MS_MAX,

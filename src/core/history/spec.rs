@@ -10,12 +10,10 @@ use super::{
     segment::{HOUR_MS, HOUR_SUFFIX_BYTES},
     segment_format::size_bytes_max,
 };
-use crate::{
-    model::{
-        object::ObjectId,
-        time::{UnixMs, UnixSecs},
-    },
-    trigger::TriggerError,
+use crate::model::{
+    object::ObjectId,
+    time::{UnixMs, UnixSecs},
+    trigger_error::TriggerError,
 };
 
 const RETENTION_MIN_MS: u64 = 60_000;

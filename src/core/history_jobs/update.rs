@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{
-    Hour, Job, JobError, Pending, Progress, Request, SampleFormat, Segment, StoredSample, Subject,
-    TimeRange,
-    markers::{MARKERS_MAX, Marker},
-    segment::HOUR_MS,
-    spec::RETENTION_MAX_MS,
-};
+use super::{Job, JobError, Progress, Request, Subject};
 use crate::{
+    history::{
+        Hour, Pending, SampleFormat, Segment, StoredSample, TimeRange,
+        markers::{MARKERS_MAX, Marker},
+        segment::HOUR_MS,
+        spec::RETENTION_MAX_MS,
+    },
     home::group_message::ObjectOp,
     model::{
         change::{Change, Condition, SegmentMerge},

@@ -13,7 +13,7 @@ use serde::{
 };
 use serde_json::value::RawValue;
 
-use crate::trigger::TriggerError;
+use crate::model::trigger_error::TriggerError;
 
 /// Maximum number of a rule's fields, and of a sample's.
 pub const FIELDS_MAX: usize = 8;

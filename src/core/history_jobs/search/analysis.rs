@@ -7,7 +7,8 @@ use super::{
     cleaning::{Cleaner, Waypoint},
 };
 use crate::{
-    history::{Fix, Hour, Job, JobError, Progress, Segment, Subject, TimeRange},
+    history::{Fix, Hour, Segment, TimeRange},
+    history_jobs::{Job, JobError, Progress, Subject},
     model::{position::Position, time::UnixMs},
     register::RegisterOutcome,
     trigger::TriggerStep,

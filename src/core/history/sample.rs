@@ -5,10 +5,7 @@ use std::cmp::Ordering;
 use serde::{Deserialize, Serialize};
 
 use super::{HistorySpec, SampleFields};
-use crate::{
-    model::{object::Version, position::Spot, time::UnixMs},
-    trigger::TriggerError,
-};
+use crate::model::{object::Version, position::Spot, time::UnixMs, trigger_error::TriggerError};
 
 /// 1973-01-01T00:00:00Z. Unix seconds, a date such as 20270102 and an age without a unit are all lower.
 const PLAUSIBLE_TIME_MIN: UnixMs = UnixMs(94_694_400_000);

@@ -4,13 +4,17 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use rand::{Rng, SeedableRng, rngs::SmallRng, seq::SliceRandom};
 
-use super::{
-    markers::{MARKERS_MAX, Marker},
-    segment::HOUR_MS,
-    *,
-};
 use crate::{
     fixtures::id,
+    history::{
+        markers::{MARKERS_MAX, Marker},
+        segment::HOUR_MS,
+        *,
+    },
+    history_jobs::{
+        Job, JobError, PAGE_LEN_MAX, Progress, Read, Request, Subject, TrackPage, TrackQuery,
+        Update, Updated,
+    },
     home::group_message::ObjectOp,
     model::{
         change::{Change, WriteDecision},

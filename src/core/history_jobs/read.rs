@@ -2,11 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{
-    Hour, Job, JobError, Progress, Sample, SampleFields, Segment, StoredSample, Subject, TimeRange,
-    segment::HOUR_MS,
-};
+use super::{Job, JobError, Progress, Subject};
 use crate::{
+    history::{Hour, Sample, SampleFields, Segment, StoredSample, TimeRange, segment::HOUR_MS},
     model::{object::ObjectId, time::UnixMs},
     register::RegisterOutcome,
     trigger::{TriggerError, TriggerStep},

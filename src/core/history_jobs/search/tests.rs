@@ -9,8 +9,9 @@ use crate::{
     access::IdRange,
     fixtures::id,
     history::{
-        Fix, HistorySpec, Hour, Job, Progress, SampleFormat, Segment, Subject, segment::HOUR_MS,
+        Fix, HistorySpec, Hour, Sample, SampleFormat, Segment, StoredSample, segment::HOUR_MS,
     },
+    history_jobs::{Job, Progress, Subject},
     home::group_message::ObjectOp,
     model::{
         object::{Object, Version},
@@ -18,10 +19,7 @@ use crate::{
         time::UnixMs,
     },
     register::RegisterOutcome,
-    trigger::{
-        Catalog, FenceRecord, RuleSet, Tracking,
-        samples::{Sample, StoredSample},
-    },
+    trigger::{Catalog, FenceRecord, RuleSet, Tracking},
     world::{Bounds, Geometry},
 };
 
@@ -316,7 +314,7 @@ impl Stored {
             };
             assert!(!requests.is_empty());
             self.reads += requests.len();
-            let serve = |request: crate::history::Request| match request.operation {
+            let serve = |request: crate::history_jobs::Request| match request.operation {
                 ObjectOp::Read => RegisterOutcome::Read(
                     self.segments.values().find(|it| it.id == request.id).cloned(),
                 ),
