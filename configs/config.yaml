@@ -98,7 +98,7 @@ trackers:                       # endpoints for phones, under /nomad/v1/trackers
   owntracks: false
   prefix: "device:"             # precedes a device's name in the id of its object
   maxAccuracy: 0                # metres; a worse fix moves nothing. 0 = no limit
-  attributes: ""                # the member of the value for further fields, such as alarm
+  attributes: ""                # the field of the value that stores a report's attributes, such as alarm
 
 overlay:                        # publication of objects to nodes of other groups, once there are any
   mode: full                    # full | pointer | off
@@ -148,7 +148,7 @@ security:                       # files are PEM, and are reloaded when they chan
     subjectClaim: sub
     backdate: 0s                # 5m for Entra ID, whose `iat` lies that far back
   roles: []                     # such as "player=move:player:{sub} read:player:* read:item:*"
-  rateLimit: 1000               # operations per second for each subject on this node; 0 = no limit
+  rateLimit: 1000               # operations per second for each principal on this node; 0 = no limit
 
 limits:
   connections: 20000            # of all clients together
