@@ -7,7 +7,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use futures::future::BoxFuture;
 use tracing::{debug, info};
 
-use super::{network_table::NetworkHandle, shared::group_view::GroupView};
+use crate::{
+    group_view::GroupView, handles::network::NetworkHandle, messages::balancer::BalancerMsg,
+};
 use nomad_core::{
     balance::{
         GroupLoad,
@@ -16,24 +18,9 @@ use nomad_core::{
     home::GroupName,
 };
 use nomad_runtime::{
-    ActorContext, HandlerResult, Outcome, RequestContext, Traceable, Worker, actor_message,
-    driver::{Driver, DriverEvent, DriverMessage},
+    ActorContext, HandlerResult, Outcome, RequestContext, Worker,
+    driver::{Driver, DriverEvent},
 };
-
-/// The balancer receives only its own completions and ticks.
-#[derive(Debug)]
-pub enum BalancerMsg {
-    Driver(DriverMessage<BalancerEvent>),
-}
-
-impl Traceable for BalancerMsg {
-    fn kind(&self) -> &'static str {
-        let Self::Driver(driver_message) = self;
-        driver_message.kind()
-    }
-}
-
-actor_message!(BalancerMsg, completion: BalancerEvent);
 
 /// Asks groups for their loads, with a number of samples. Returns those that have reported.
 pub type CollectLoads = Arc<

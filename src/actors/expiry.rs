@@ -4,27 +4,15 @@
 
 use std::time::Duration;
 
-use strum::IntoStaticStr;
-
-use super::local_store::LocalStoreMsg;
-use nomad_ports::object_store::{StoreError, SweepResult};
-use nomad_runtime::{ActorContext, Address, HandlerResult, Outcome, Worker, actor_message};
+use crate::messages::{expiry::ExpiryMsg, local_store::LocalStoreMsg};
+use nomad_ports::object_store::SweepResult;
+use nomad_runtime::{ActorContext, Address, HandlerResult, Outcome, Worker};
 
 /// Maximum objects removed per batch, so that writes are not held up behind it.
 const BATCH_MAX: usize = 500;
 
 /// Ticks after which a sweep without a result is considered lost.
 const SWEEP_TIMEOUT_TICKS: u32 = 2;
-
-#[derive(Debug, IntoStaticStr)]
-pub enum ExpiryMsg {
-    /// Timer of the given generation: starts a sweep.
-    Tick(u64),
-    /// Tell: the result of one batch.
-    Swept(Result<SweepResult, StoreError>),
-}
-
-actor_message!(ExpiryMsg, kind: Into::into);
 
 #[derive(Clone)]
 pub struct ExpiryArgs {

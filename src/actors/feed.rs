@@ -2,199 +2,26 @@
 //!
 //! Drives [`Feed`]. Changes reach it, and the publisher, through [`ChangeFeed`].
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::SeqCst},
-    },
-    time::Duration,
-};
+use std::sync::{Arc, atomic::Ordering::SeqCst};
 
-use futures::future::BoxFuture;
 use rustc_hash::FxHashMap;
 
 use crate::{
-    publisher::PublisherHandle,
-    replica_writer::ShardRouter,
-    rpc::{
-        group_client::LINK,
-        group_server::GroupService,
-        handler::{self, PeerMessage},
-    },
-    shared::group_view::GroupView,
+    group_view::GroupView,
+    handles::{change_feed::ChangeFeed, shard_router::ShardRouter},
+    messages::feed::{FeedMsg, Resolved},
 };
 use nomad_core::{
-    feed::{
-        Feed, FeedEffect, FeedEvent, FeedGroup, FeedOptions, FeedRequest, FeedResponse,
-        REQUEST_SCOPES_MAX,
-    },
-    home::{GroupName, HomeEpoch, OwnershipChange, remote_groups::Contact},
-    live::LiveMove,
-    model::{node_id::NodeId, object::ObjectId, trace::TraceContext},
-    register::{OpId, RegisterChange, RegisterOp, RegisterOutcome, Value},
+    feed::{Feed, FeedEffect, FeedEvent, FeedGroup, FeedOptions, FeedResponse},
+    home::{HomeEpoch, OwnershipChange, remote_groups::Contact},
+    model::object::ObjectId,
+    register::{OpId, RegisterOp, RegisterOutcome},
     state_machine::NoResponse,
 };
-use nomad_ports::{PeerTransport, peer_transport::Service};
 use nomad_runtime::{
-    ActorContext, Address, HandlerResult, Outcome, Reply, RequestContext, Traceable, Worker,
-    actor_message,
-    driver::{Driver, DriverEvent, DriverMessage},
+    ActorContext, HandlerResult, Outcome, Reply, Worker,
+    driver::{Driver, DriverEvent},
 };
-
-/// The timeout of a request to a feed, which includes the time that a poll waits.
-pub const FEED_TIMEOUT: Duration = Duration::from_secs(3);
-/// The mailbox length at which changes are dropped, and subscribers resynchronise.
-const MAILBOX_LEN_MAX: u64 = 100_000;
-
-#[derive(Debug)]
-pub enum FeedMsg {
-    /// Tell: a round of this node has ended.
-    Changed(Box<RegisterChange>),
-    /// Tell: this node has taken live moves.
-    Moved(Vec<LiveMove>),
-    /// Ask: a subscriber's request.
-    Request { request: FeedRequest, reply: Reply<FeedResponse> },
-    /// Tell: a completion, view change or tick.
-    Driver(DriverMessage<Resolved>),
-}
-
-/// The end of a round that resolves an object, with the chosen value if it succeeded.
-#[derive(Debug)]
-pub struct Resolved(ObjectId, Option<Value>);
-
-impl Traceable for Resolved {
-    fn kind(&self) -> &'static str {
-        "Resolved"
-    }
-
-    fn object(&self) -> Option<&ObjectId> {
-        Some(&self.0)
-    }
-}
-
-impl Traceable for FeedMsg {
-    fn kind(&self) -> &'static str {
-        match self {
-            Self::Changed(_) => "Changed",
-            Self::Moved(_) => "Moved",
-            Self::Request { request, .. } => request.into(),
-            Self::Driver(driver_message) => driver_message.kind(),
-        }
-    }
-
-    fn object(&self) -> Option<&ObjectId> {
-        match self {
-            Self::Changed(change) => Some(&change.id),
-            Self::Driver(driver_message) => driver_message.object(),
-            Self::Moved(_) | Self::Request { .. } => None,
-        }
-    }
-}
-
-actor_message!(FeedMsg, completion: Resolved, asks: Request);
-
-impl PeerMessage for FeedMsg {
-    type Request = FeedRequest;
-    type Response = FeedResponse;
-    const SERVICE: Service = Service::Feed;
-    const BODY_BYTES_MAX: usize = REQUEST_SCOPES_MAX * (ObjectId::BYTES_MAX + 128);
-    const TIMEOUT: Duration = FEED_TIMEOUT;
-
-    fn from_request(_: NodeId, request: FeedRequest, reply: Reply<FeedResponse>) -> Self {
-        Self::Request { request, reply }
-    }
-}
-
-/// The one way in which changes are reported. Cheap to clone.
-#[derive(Clone)]
-pub struct ChangeFeed {
-    pub publisher: PublisherHandle,
-    actor: Address<FeedMsg>,
-    flags: Arc<FeedFlags>,
-}
-
-#[derive(Default)]
-struct FeedFlags {
-    /// Whether the feed has subscribers. If not, a change costs only this check.
-    is_recording: AtomicBool,
-    /// Whether the feed has missed something, and must start a new incarnation.
-    is_broken: AtomicBool,
-}
-
-impl ChangeFeed {
-    /// Creates the handle of the actor that is to run at `actor`.
-    pub fn new(actor: Address<FeedMsg>, publisher: PublisherHandle) -> Self {
-        Self { publisher, actor, flags: Arc::default() }
-    }
-
-    pub fn address(&self) -> &Address<FeedMsg> {
-        &self.actor
-    }
-
-    /// Reports the end of a round to the publisher and the subscribers.
-    pub fn report(&self, from: &Arc<str>, change: Box<RegisterChange>) {
-        self.publisher.round_ended(from, &change);
-        if change.chosen.is_none() || self.flags.is_recording.load(SeqCst) {
-            self.tell(from, FeedMsg::Changed(change));
-        }
-    }
-
-    /// Reports live moves to the subscribers.
-    pub fn report_moves(&self, from: &Arc<str>, moves: Vec<LiveMove>) {
-        if self.flags.is_recording.load(SeqCst) {
-            self.tell(from, FeedMsg::Moved(moves));
-        }
-    }
-
-    /// Makes the subscribers resynchronise, at their next poll at the latest.
-    pub fn report_loss(&self) {
-        self.flags.is_broken.store(true, SeqCst);
-    }
-
-    fn tell(&self, from: &Arc<str>, message: FeedMsg) {
-        if self.actor.mailbox_len() >= MAILBOX_LEN_MAX {
-            return self.report_loss();
-        }
-        // An actor that is down starts a new incarnation anyway.
-        self.actor.tell(from, RequestContext::default(), message);
-    }
-
-    /// Sends a request to this node's feed.
-    pub async fn ask(
-        &self,
-        from: &Arc<str>,
-        cx: RequestContext,
-        request: FeedRequest,
-    ) -> Result<FeedResponse, String> {
-        let asked = self.actor.ask(from, cx, |reply| FeedMsg::Request { request, reply });
-        asked.await.map_err(|error| error.to_string())
-    }
-}
-
-/// Sends a request to the feed of another member.
-pub fn ask_member(
-    transport: &Arc<dyn PeerTransport>,
-    to: NodeId,
-    trace: TraceContext,
-    request: &FeedRequest,
-) -> BoxFuture<'static, Result<FeedResponse, String>> {
-    handler::ask::<FeedMsg>(transport, to, trace, request, FEED_TIMEOUT)
-}
-
-/// Serves the subscribers in other groups.
-impl GroupService for ChangeFeed {
-    type Request = FeedRequest;
-    type Response = FeedResponse;
-
-    async fn serve(
-        &self,
-        _: GroupName,
-        cx: RequestContext,
-        request: FeedRequest,
-    ) -> Result<FeedResponse, String> {
-        self.ask(&LINK, cx, request).await
-    }
-}
 
 #[derive(Clone)]
 pub struct FeedArgs {

@@ -4,84 +4,18 @@
 //! It makes no decisions. The group table is the log's state machine; `core::group::table` applies
 //! the entries.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use strum::IntoStaticStr;
-
-use super::membership::MembershipMsg;
+use crate::messages::group_table::{GroupTableMsg, LogTask};
 use nomad_core::{
-    group::{
-        credentials::GroupCredentials,
-        table::{GroupTable, TableCommand},
-    },
-    membership::{MembershipEvent, ProposeFailure, RecoveryEntries},
-    model::node_id::NodeId,
+    membership::{MembershipEvent, ProposeFailure},
     state_machine::Ticket,
 };
 use nomad_ports::{Consensus, consensus::ConsensusError};
-use nomad_runtime::{
-    ActorContext, ActorMessage, HandlerResult, Outcome, Traceable, Worker, driver::CompletionGuard,
-};
+use nomad_runtime::{ActorContext, HandlerResult, Outcome, Worker};
 
 /// Interval between attempts to reopen a failed log.
 const RESUME_INTERVAL: Duration = Duration::from_secs(5);
-
-/// An operation on the log. Its completion carries the ticket back to `membership`.
-#[derive(Debug, IntoStaticStr)]
-pub enum LogTask {
-    /// Appends an entry.
-    Propose { ticket: Ticket, command: TableCommand },
-    /// Changes the Raft membership.
-    ChangeMembership { ticket: Ticket, voters: BTreeSet<NodeId>, learners: BTreeSet<NodeId> },
-    /// Initializes the log of a new group.
-    Found { ticket: Ticket, table: Box<GroupTable> },
-    /// Prepares the log to receive entries from the group's leader.
-    Follow {
-        ticket: Ticket,
-        group: String,
-        /// The incarnation under which the group admitted this node.
-        incarnation: u64,
-        credentials: Option<Box<GroupCredentials>>,
-    },
-    /// Takes the log over from a lost majority.
-    Recover { ticket: Ticket, entries: Box<RecoveryEntries> },
-    /// Stops the log and deletes it.
-    Leave { ticket: Ticket },
-}
-
-#[derive(Debug, IntoStaticStr)]
-pub enum GroupTableMsg {
-    /// Tell: runs a task.
-    Log {
-        task: Box<LogTask>,
-        /// Reports the result to `membership`.
-        guard: Box<CompletionGuard<MembershipMsg>>,
-    },
-    /// Tell: starts an election.
-    Campaign,
-    /// Tell: pauses heartbeats for a leadership transfer to the given node; `None` resumes them.
-    PauseHeartbeats(Option<NodeId>),
-    /// Timer: checks whether the log has failed.
-    CheckLog,
-}
-
-impl Traceable for GroupTableMsg {
-    fn kind(&self) -> &'static str {
-        match self {
-            Self::Log { task, .. } => (&**task).into(),
-            other => other.into(),
-        }
-    }
-
-    fn detail(&self) -> String {
-        match self {
-            Self::Log { task, .. } => format!("{task:?}"),
-            Self::Campaign | Self::PauseHeartbeats(_) | Self::CheckLog => format!("{self:?}"),
-        }
-    }
-}
-
-impl ActorMessage for GroupTableMsg {}
 
 /// Its tasks end with it; their completion guards then report failure.
 pub struct GroupTableActor {

@@ -13,18 +13,22 @@ use tracing::{debug, info, warn};
 
 use super::{
     conflicts::ConflictResolver,
-    network_table::NetworkHandle,
-    publisher::PublisherHandle,
-    replica_writer::ShardRouter,
     rpc::group_client::{GroupCallError, GroupClient, GroupService, LocalGroup},
-    settler::SelectorProvider,
     shared::{primary_replica::is_primary, published_copies::read_copies},
 };
-use crate::rpc::group_client::LINK;
+use crate::{
+    conflicts::ForkedObject,
+    handles::{
+        network::NetworkHandle, publisher::PublisherHandle, shard_router::ShardRouter,
+        shared_state::SelectorProvider,
+    },
+    messages::homes::HomesMsg,
+    rpc::group_client::LINK,
+};
 use nomad_core::{
     group::table::GroupTable,
     home::{
-        GroupName, HomeEpoch, Ownership,
+        GroupName,
         batching::BatchKind,
         coordinator::{HomeCoordinator, HomeOpStats},
         event::{
@@ -33,26 +37,22 @@ use nomad_core::{
         },
         group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp},
         holder_message::HomeClaim,
-        resumption::{SEAL_CHECK_INTERVAL_US, SealAges, UnfinishedTransfer},
+        resumption::{SEAL_CHECK_INTERVAL_US, SealAges},
     },
     model::{
-        log_limiter::LogLimiter,
-        object::{ObjectId, Version},
-        time::MonotonicUs,
-        trace::TraceContext,
+        log_limiter::LogLimiter, object::ObjectId, time::MonotonicUs, trace::TraceContext,
         work_budget::Work,
     },
     network::{TableVersion, status::NetworkStatus, table::NetworkTable},
-    register::{OpId, RegisterOutcome, Value},
+    register::{OpId, RegisterOutcome},
     state_machine::{NoResponse, Ticket},
-    trigger::Tracking,
     world::Position,
 };
 use nomad_ports::{Holders, ObjectStore, Overlay, object_store::ListingQuery};
 use nomad_runtime::{
     ActorContext, ActorSystem, Address, HandlerResult, Outcome, Reply, RequestContext, StatusCell,
-    Traceable, Worker, actor_message,
-    driver::{Driver, DriverEvent, DriverMessage},
+    Worker,
+    driver::{Driver, DriverEvent},
 };
 
 /// An operation ends this long before its caller stops waiting, so that the caller learns why.
@@ -67,81 +67,6 @@ const GROUP_REFRESH_INTERVAL_US: u64 = 1_000_000;
 const RETRIES_MAX: u32 = 4;
 /// Interval between checks for operations whose caller has gone.
 const ABANDON_CHECK_INTERVAL_US: u64 = 100_000;
-
-#[derive(Debug, strum::IntoStaticStr)]
-pub enum HomesMsg {
-    /// Ask: a local operation on an object whose home is not (or not yet) this group.
-    Begin {
-        id: ObjectId,
-        operation: ObjectOp,
-        /// The ownership in this group's register, if the caller has read it.
-        ownership: Option<Box<Ownership>>,
-        /// The group in which the object was last found.
-        hint: Option<GroupName>,
-        reply: Reply<HomeOutcome>,
-    },
-    /// Ask: a request from another group.
-    GroupRequest { from: GroupName, request: Box<GroupRequest>, reply: Reply<GroupResponse> },
-    /// Tell: resumes incoming and outgoing transfers that other groups have yet to learn of, and
-    /// that may have been interrupted.
-    ResumeTransfers { transfers: Vec<UnfinishedTransfer> },
-    /// Tell: holders have a copy of the object from another home, which may still be live.
-    ForkSuspected { id: ObjectId, home: HomeClaim },
-    /// Ask: records a delete in the directory, before the tombstone of this home epoch is purged.
-    RecordDelete { id: ObjectId, epoch: HomeEpoch, version: Version, reply: Reply<HomeOutcome> },
-    /// Tell: the tombstone of this home epoch is purged.
-    Purged { id: ObjectId, epoch: HomeEpoch },
-    /// Tell: a completion, view change or tick.
-    Driver(DriverMessage<HomeEvent>),
-}
-
-impl Traceable for HomesMsg {
-    fn kind(&self) -> &'static str {
-        match self {
-            Self::Begin { operation: ObjectOp::Transaction(step), .. } => (&**step).into(),
-            Self::Begin { operation, .. } => operation.into(),
-            Self::GroupRequest { request, .. } => (&**request).into(),
-            Self::Driver(driver_message) => driver_message.kind(),
-            other => other.into(),
-        }
-    }
-
-    fn object(&self) -> Option<&ObjectId> {
-        match self {
-            Self::Begin { id, .. }
-            | Self::ForkSuspected { id, .. }
-            | Self::RecordDelete { id, .. }
-            | Self::Purged { id, .. } => Some(id),
-            Self::GroupRequest { request, .. } => request.id(),
-            Self::ResumeTransfers { .. } | Self::Driver(_) => None,
-        }
-    }
-
-    fn detail(&self) -> String {
-        match self {
-            Self::GroupRequest { from, .. } => format!("from {from}"),
-            Self::ForkSuspected { home, .. } => format!("in {}", home.group),
-            Self::ResumeTransfers { transfers } => format!("{} objects", transfers.len()),
-            Self::Driver(driver_message) => driver_message.detail(),
-            _ => self.kind().to_owned(),
-        }
-    }
-}
-
-actor_message!(HomesMsg, completion: HomeEvent, asks: Begin | RecordDelete | GroupRequest);
-
-/// The two sides of a resolved fork.
-pub struct ForkedObject {
-    pub id: ObjectId,
-    /// The losing value.
-    pub value: Value,
-    /// Its events and pending positions.
-    pub tracking: Tracking,
-    /// The value that is retained.
-    pub winner: Value,
-    /// The group that has the winner.
-    pub home: GroupName,
-}
 
 #[derive(Clone)]
 pub struct HomesArgs {

@@ -10,15 +10,17 @@
 //!   actor. Tasks, RPC handlers, `service`, `node` and tests may ask.
 //! - Actors depend on ports, never on adapters.
 //!
-//! `rpc`, `shared`, `home_path`, `write_order` and `conflicts` hold common code that is not an actor.
-//! The read and write paths run on the
-//! caller's task and are in the `service` crate.
+//! Actors reach each other through `messages` and `handles`, which import no actor. `group_view`, `rpc`, `shared`, `home_path`,
+//! `write_order`, `conflicts` and `register_client` are common code that is no actor either. `tests/tree/tidy.rs` orders the modules.
+//! The read and write paths run on the caller's task and are in the `service` crate.
 
 pub mod balancer;
 pub mod conflicts;
 pub mod expiry;
 pub mod feed;
 pub mod group_table;
+pub mod group_view;
+pub mod handles;
 pub mod home_path;
 pub mod homes;
 pub mod ledger;
@@ -26,6 +28,7 @@ pub mod live_positions;
 pub mod local_store;
 pub mod losses;
 pub mod membership;
+pub mod messages;
 pub mod network_table;
 pub mod outbox;
 pub mod overlay;

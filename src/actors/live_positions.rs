@@ -7,28 +7,27 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
-use strum::IntoStaticStr;
 
 use crate::{
-    feed::ChangeFeed,
+    group_view::GroupView,
+    handles::change_feed::ChangeFeed,
+    messages::live_positions::{LivePositionsMsg, MoveRequest, MoveResults, Persisted},
     rpc::{
         codec::{self, ENCODING},
         group_client::LINK,
         group_server::GroupService,
     },
-    shared::group_view::GroupView,
     write_order::EarlierWrites,
 };
 use nomad_core::{
     home::GroupName,
     live::{
         KnownObject, LiveEffect, LiveEnv, LiveEvent, LiveMove, LiveOptions, LivePositions,
-        LiveRefusal, LiveStats, PersistOutcome, ReplicaPositions,
+        LiveStats, PersistOutcome, ReplicaPositions,
     },
     model::{
         node_id::NodeId,
         object::{ObjectId, Version},
-        position::Spot,
         speed::{SpeedLimit, Waypoint},
         time::UnixMs,
         trace::TraceContext,
@@ -40,9 +39,8 @@ use nomad_core::{
 };
 use nomad_ports::{Clock, ObjectStore, PeerHandler, PeerTransport, peer_transport::Service};
 use nomad_runtime::{
-    ActorContext, Address, HandlerResult, Outcome, Reply, RequestContext, StatusCell, Traceable,
-    Worker, actor_message,
-    driver::{Driver, DriverEvent, DriverMessage},
+    ActorContext, Address, HandlerResult, Outcome, Reply, RequestContext, StatusCell, Worker,
+    driver::{Driver, DriverEvent},
 };
 
 /// Maximum number of moves in one message to another node.
@@ -54,61 +52,6 @@ const PERSIST_TIMEOUT_US: u64 = 3_000_000;
 const FORWARD_TIMEOUT_US: u64 = 500_000;
 /// The number of moves that are taken under one lock of the write order, for which other writes wait.
 const LOCKED_MOVES_MAX: usize = 64;
-
-/// A valid move, with the result of a lookup of its object if the caller has made one.
-pub type MoveRequest = (ObjectId, Spot, Option<KnownObject>);
-/// Each move's version, or the move with the reason why it was not taken.
-pub type MoveResults = Vec<Result<Version, Box<(MoveRequest, LiveRefusal)>>>;
-
-#[derive(Debug, IntoStaticStr)]
-pub enum LivePositionsMsg {
-    /// Ask: takes moves, in order.
-    Move { moves: Vec<MoveRequest>, limit: Option<SpeedLimit>, reply: Reply<MoveResults> },
-    /// Ask: returns the position from which a move under a speed limit starts at this node.
-    Locate { id: ObjectId, reply: Reply<Option<Waypoint>> },
-    /// Tell: another group has taken moves of this group's objects.
-    Forwarded(Vec<LiveMove>),
-    /// Tell: this node has deleted an object.
-    Deleted(ObjectId),
-    /// Ask: persists all moves now. Replies once each has succeeded or failed.
-    Stop { reply: Reply<()> },
-    /// Tell: a completion or tick.
-    Driver(DriverMessage<Persisted>),
-}
-
-/// The end of the round that persists an object's move.
-#[derive(Debug)]
-pub struct Persisted(ObjectId, PersistOutcome);
-
-impl Traceable for Persisted {
-    fn kind(&self) -> &'static str {
-        "Persisted"
-    }
-
-    fn object(&self) -> Option<&ObjectId> {
-        Some(&self.0)
-    }
-}
-
-impl Traceable for LivePositionsMsg {
-    fn kind(&self) -> &'static str {
-        match self {
-            Self::Driver(driver_message) => driver_message.kind(),
-            other => other.into(),
-        }
-    }
-
-    fn object(&self) -> Option<&ObjectId> {
-        match self {
-            Self::Move { moves, .. } => moves.first().map(|(id, ..)| id),
-            Self::Driver(driver_message) => driver_message.object(),
-            Self::Deleted(id) | Self::Locate { id, .. } => Some(id),
-            Self::Forwarded(_) | Self::Stop { .. } => None,
-        }
-    }
-}
-
-actor_message!(LivePositionsMsg, completion: Persisted, asks: Move | Locate);
 
 #[derive(Clone)]
 pub struct LivePositionsArgs {

@@ -8,67 +8,15 @@
 
 use std::sync::Arc;
 
-use super::expiry::ExpiryMsg;
-use nomad_core::model::{
-    change::{Change, Written},
-    object::{ObjectId, Tier},
-    time::MonotonicUs,
-};
+use crate::messages::{expiry::ExpiryMsg, local_store::LocalStoreMsg};
+use nomad_core::model::{change::Written, time::MonotonicUs};
 use nomad_ports::{
     ObjectStore,
     object_store::{Completion, Receipt, StoreError, StoreHealth, StoreJob, WriteJob, WriteResult},
 };
 use nomad_runtime::{
-    ActorContext, ActorSystem, Address, HandlerResult, Outcome, Reply, Traceable, Worker,
-    actor_message, commit_span::CommitSpan,
+    ActorContext, ActorSystem, HandlerResult, Outcome, Reply, Worker, commit_span::CommitSpan,
 };
-
-#[derive(Debug)]
-pub enum LocalStoreMsg {
-    /// Ask: applies a change if its condition holds, and replies once it is durable.
-    Write { tier: Tier, id: ObjectId, change: Change, reply: Reply<WriteResult> },
-    /// Tell: removes up to `limit` expired objects and sends the result to `to`.
-    Sweep { limit: usize, to: Address<ExpiryMsg> },
-}
-
-impl Traceable for LocalStoreMsg {
-    fn kind(&self) -> &'static str {
-        match self {
-            Self::Write {
-                change:
-                    Change::Write { .. }
-                    | Change::Edit(_)
-                    | Change::If(_)
-                    | Change::MergeSegment(_)
-                    | Change::CreateAt { .. }
-                    | Change::Restore(_),
-                ..
-            } => "Write",
-            Self::Write { change: Change::Delete { .. }, .. } => "Delete",
-            Self::Write { change: Change::Move { .. } | Change::Moves(_), .. } => "Move",
-            Self::Sweep { .. } => "Sweep",
-        }
-    }
-
-    fn object(&self) -> Option<&ObjectId> {
-        match self {
-            Self::Write { id, .. } => Some(id),
-            Self::Sweep { .. } => None,
-        }
-    }
-
-    fn detail(&self) -> String {
-        match self {
-            Self::Write { tier, change, .. } => {
-                let condition = change.condition();
-                format!("{tier:?} tier, {} bytes, condition {condition:?}", change.value_bytes())
-            }
-            Self::Sweep { limit, .. } => format!("at most {limit}"),
-        }
-    }
-}
-
-actor_message!(LocalStoreMsg, asks: Write);
 
 pub struct LocalStore {
     store: Arc<dyn ObjectStore>,
@@ -154,6 +102,7 @@ fn check_health(store: &dyn ObjectStore) -> Result<(), String> {
 mod tests {
     use super::Written;
     use crate::test_tree::TestTree;
+    use nomad_core::model::object::Tier;
     use nomad_runtime::{AskError, Outcome, trace_recorder::TraceFilter};
 
     #[tokio::test(start_paused = true)]
@@ -181,8 +130,8 @@ mod tests {
                 condition: nomad_core::model::change::Condition::Any,
             };
             tree.writer
-                .ask(&tree.from, cx, |reply| super::LocalStoreMsg::Write {
-                    tier: super::Tier::Group,
+                .ask(&tree.from, cx, |reply| crate::messages::local_store::LocalStoreMsg::Write {
+                    tier: Tier::Group,
                     id,
                     change,
                     reply,
@@ -218,8 +167,7 @@ mod tests {
         let now = tree.system.clock.wall();
         for id in acknowledged {
             let id = crate::test_tree::object(&id);
-            let stored =
-                super::ObjectStore::get(&*tree.store, super::Tier::Group, &id, now).unwrap();
+            let stored = super::ObjectStore::get(&*tree.store, Tier::Group, &id, now).unwrap();
             assert!(stored.is_some(), "{id}");
         }
         let actors = tree.system.registry.read();

@@ -10,13 +10,13 @@ use std::{
 };
 
 use futures::{StreamExt as _, stream};
-use strum::IntoStaticStr;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::info;
 
-use super::{
-    homes::HomesMsg,
-    network_table::{TableStore, scan::read_entries},
+use super::network_table::scan::read_entries;
+use crate::{
+    handles::network::TableStore,
+    messages::{homes::HomesMsg, losses::LossesMsg},
 };
 use nomad_core::{
     home::{event::HomeOutcome, group_message::ObjectOp, holder_message::HomeClaim},
@@ -26,9 +26,7 @@ use nomad_core::{
     register::RegisterOutcome,
 };
 use nomad_ports::{Clock, LocationStore, object_store::StoreError, spawn_blocking};
-use nomad_runtime::{
-    ActorContext, Address, HandlerResult, Outcome, RequestContext, Worker, actor_message,
-};
+use nomad_runtime::{ActorContext, Address, HandlerResult, Outcome, RequestContext, Worker};
 
 /// Location records read per page, concurrent adoptions, and the timeout of one adoption.
 const PAGE_SIZE: usize = 256;
@@ -39,14 +37,6 @@ const FIRST_DELAY: Duration = Duration::from_millis(500);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 /// The delay after a complete pass.
 const INTERVAL: Duration = Duration::from_secs(3_600);
-
-#[derive(Debug, IntoStaticStr)]
-pub enum LossesMsg {
-    /// Tell: the number of lost groups in the network table, once their slots are rebuilt.
-    LostGroupsChanged(u32),
-}
-
-actor_message!(LossesMsg, kind: Into::into);
 
 #[derive(Clone)]
 pub struct LossesArgs {

@@ -8,27 +8,9 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 
+use crate::messages::overlay::OverlayMsg;
 use nomad_ports::OverlayRun;
-use nomad_runtime::{ActorContext, ActorMessage, HandlerResult, Outcome, Traceable, Worker};
-
-#[derive(Debug)]
-pub enum OverlayMsg {
-    /// Tell: the event loop of the given generation has ended.
-    Ended { run_generation: u64, reason: String },
-}
-
-impl Traceable for OverlayMsg {
-    fn kind(&self) -> &'static str {
-        "Ended"
-    }
-
-    fn detail(&self) -> String {
-        let Self::Ended { reason, .. } = self;
-        format!("because {reason}")
-    }
-}
-
-impl ActorMessage for OverlayMsg {}
+use nomad_runtime::{ActorContext, HandlerResult, Outcome, Worker};
 
 /// Dropping the actor stops the event loop.
 pub struct OverlayActor {

@@ -8,13 +8,13 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
-use strum::IntoStaticStr;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::messages::peer_links::LinkMsg;
 use nomad_core::model::{backoff, node_id::NodeId};
-use nomad_ports::{LinkConnector, peer_transport::LinkEnd};
+use nomad_ports::LinkConnector;
 use nomad_runtime::{
-    ActorContext, ActorMessage, ActorSystem, Address, HandlerResult, Outcome, Traceable, Worker,
+    ActorContext, ActorSystem, Address, HandlerResult, Outcome, Worker,
     supervisor::{ChildSpec, DynamicChildren, dynamic},
     worker,
 };
@@ -103,35 +103,6 @@ impl PeerLinks {
     }
 }
 
-#[derive(Debug, IntoStaticStr)]
-pub enum LinkMsg {
-    /// Timer: the backoff has elapsed.
-    Connect,
-    /// Tell: the peer has a new address.
-    AddressChanged,
-    /// Tell, from the actor's own task: the link went down or could not be established.
-    Ended {
-        /// Identifies the connection attempt.
-        attempt: u64,
-        end: LinkEnd,
-    },
-}
-
-impl ActorMessage for LinkMsg {}
-
-impl Traceable for LinkMsg {
-    fn kind(&self) -> &'static str {
-        self.into()
-    }
-
-    fn detail(&self) -> String {
-        match self {
-            Self::Ended { end, .. } => format!("uptime {:?}: {}", end.uptime, end.error),
-            other => other.kind().to_owned(),
-        }
-    }
-}
-
 #[derive(Clone)]
 pub struct LinkArgs {
     pub node: NodeId,
@@ -209,14 +180,14 @@ impl Worker for LinkActor {
 mod tests {
     use bytes::Bytes;
     use futures::future::BoxFuture;
+    use nomad_ports::{
+        PeerTransport,
+        peer_transport::{LinkEnd, LinkError, Service},
+    };
     use tokio::sync::{mpsc, oneshot};
 
     use super::*;
     use nomad_core::model::trace::TraceContext;
-    use nomad_ports::{
-        PeerTransport,
-        peer_transport::{LinkError, Service},
-    };
     use nomad_runtime::{
         supervisor::RootSupervisor,
         testing::{start_tree, test_system},

@@ -2,37 +2,11 @@
 //! the group of its cell and when its group's site follows it. `membership` publishes the input and
 //! executes the decisions.
 
-use strum::IntoStaticStr;
 use tokio::sync::watch;
 
-use crate::membership::MembershipMsg;
+use crate::messages::{membership::MembershipMsg, position_updater::PositionUpdaterMsg};
 use nomad_core::position::{PositionEvent, PositionOptions, PositionUpdater, Surroundings};
-use nomad_runtime::{
-    ActorContext, Address, HandlerResult, Outcome, Traceable, Worker, actor_message,
-    driver::{Driver, DriverMessage, NoCompletion},
-};
-
-#[derive(Debug, IntoStaticStr)]
-pub enum PositionUpdaterMsg {
-    /// The node's position, its group or the known groups have changed.
-    SurroundingsChanged(Option<Surroundings>),
-    Driver(DriverMessage<NoCompletion>),
-}
-
-impl Traceable for PositionUpdaterMsg {
-    fn kind(&self) -> &'static str {
-        match self {
-            Self::Driver(message) => message.kind(),
-            other => other.into(),
-        }
-    }
-
-    fn detail(&self) -> String {
-        format!("{self:?}")
-    }
-}
-
-actor_message!(PositionUpdaterMsg, completion: NoCompletion);
+use nomad_runtime::{ActorContext, Address, HandlerResult, Outcome, Worker, driver::Driver};
 
 pub struct PositionUpdaterArgs {
     pub options: PositionOptions,

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use futures::{FutureExt as _, future::BoxFuture};
 
 use crate::{
-    homes::HomesMsg, outbox::OutboxMsg, publisher::PublisherHandle, replica_writer::ShardRouter,
-    shared::group_view::GroupView,
+    group_view::GroupView,
+    handles::{publisher::PublisherHandle, shard_router::ShardRouter},
+    messages::{homes::HomesMsg, outbox::OutboxMsg},
 };
 use nomad_core::{
     home::{

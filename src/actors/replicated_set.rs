@@ -6,7 +6,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures::{FutureExt as _, future::BoxFuture};
 
-use crate::rpc::peer_client::PeerClient;
+use crate::{
+    handles::peer_client::PeerClient,
+    messages::replicated_set::{Completion, PeerReply, SetMsg},
+};
 use nomad_core::{
     replicated_set::{
         Peer, Receipt, ReplicatedSet, Roster, SetContent, SetEffect, SetEvent, SetStatus,
@@ -14,8 +17,8 @@ use nomad_core::{
     state_machine::{NoResponse, Ticket},
 };
 use nomad_runtime::{
-    ActorContext, ActorMessage, HandlerResult, Outcome, Reply, RequestContext, Traceable, Worker,
-    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+    ActorContext, HandlerResult, Outcome, Reply, RequestContext, Worker,
+    driver::{Driver, DriverEvent, DriverMessage},
 };
 
 /// Connects a set to its readers, its disk and its peers.
@@ -40,48 +43,7 @@ pub trait SetHost: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<<Self::Content as SetContent>::Response, NoResponse>> + Send;
 }
 
-#[derive(Debug)]
-pub enum SetMsg<C: SetContent> {
-    /// Ask: adds entries, and sends them to all peers. Without any, it compares the copy with theirs.
-    Synchronize { entries: Vec<C::Entry>, reply: Reply<Receipt> },
-    /// Ask: another node's request.
-    PeerRequest { request: C::Request, is_member: bool, reply: Reply<Result<C::Response, String>> },
-    /// Tell: a completion, a change of the peers, or a tick.
-    Driver(DriverMessage<Completion<C>>),
-}
-
-/// The result of an effect.
-#[derive(Debug)]
-pub struct Completion<C: SetContent>(SetEvent<C>);
-
-impl<C: SetContent> Traceable for Completion<C> {
-    fn kind(&self) -> &'static str {
-        (&self.0).into()
-    }
-}
-
-impl<C: SetContent> Traceable for SetMsg<C> {
-    fn kind(&self) -> &'static str {
-        match self {
-            Self::Synchronize { .. } => "Synchronize",
-            Self::PeerRequest { .. } => "PeerRequest",
-            Self::Driver(driver_message) => driver_message.kind(),
-        }
-    }
-}
-
-impl<C: SetContent> ActorMessage for SetMsg<C> {}
-
-impl<C: SetContent> DrivenMessage for SetMsg<C> {
-    type Completion = Completion<C>;
-
-    fn from_driver(message: DriverMessage<Completion<C>>) -> Self {
-        Self::Driver(message)
-    }
-}
-
 type Content<H> = <H as SetHost>::Content;
-type PeerReply<C> = Reply<Result<<C as SetContent>::Response, String>>;
 type SetCx<'a, H> = ActorContext<'a, SetMsg<Content<H>>>;
 
 pub struct SetActor<H: SetHost> {

@@ -9,9 +9,14 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tracing::debug;
 
-use super::{home_path::HomePath, shared::group_view::GroupView, triggers::SharedCatalog};
+use super::home_path::HomePath;
+use crate::{
+    group_view::GroupView,
+    handles::{catalog::SharedCatalog, shared_state::SelectorProvider},
+    messages::{membership::GroupExtent, settler::SettlerMsg},
+};
 use nomad_core::{
-    balance::{Census, HomeSelector, Stratum},
+    balance::{Census, Stratum},
     history::SegmentPrefixes,
     home::{
         GroupName,
@@ -26,12 +31,11 @@ use nomad_core::{
         work_budget::Work,
     },
     register::{SHARDS, shard_of},
-    world::Extent,
 };
 use nomad_ports::{ObjectStore, object_store::RegisterHead};
 use nomad_runtime::{
-    ActorContext, HandlerResult, Outcome, StatusCell, Traceable, Worker, actor_message,
-    driver::{Driver, DriverEvent, DriverMessage},
+    ActorContext, HandlerResult, Outcome, StatusCell, Worker,
+    driver::{Driver, DriverEvent},
 };
 
 /// Registers read per page.
@@ -39,43 +43,8 @@ const PAGE_SIZE: usize = 1_024;
 /// The most bytes of values that are read for the sizes in one sample.
 const SIZED_BYTES_MAX: u64 = 16 << 20;
 
-/// The settler receives only its own completions and ticks.
-#[derive(Debug)]
-pub enum SettlerMsg {
-    Driver(DriverMessage<SettlerEvent>),
-}
-
-impl SettlerMsg {
-    fn driver_message(&self) -> &DriverMessage<SettlerEvent> {
-        let Self::Driver(driver_message) = self;
-        driver_message
-    }
-}
-
-impl Traceable for SettlerMsg {
-    fn kind(&self) -> &'static str {
-        self.driver_message().kind()
-    }
-
-    fn object(&self) -> Option<&ObjectId> {
-        self.driver_message().object()
-    }
-
-    fn detail(&self) -> String {
-        self.driver_message().detail()
-    }
-}
-
-actor_message!(SettlerMsg, completion: SettlerEvent);
-
-/// Returns the rule that gives each object a group, as this node knows it.
-pub type SelectorProvider = Arc<dyn Fn() -> Arc<HomeSelector> + Send + Sync>;
-
 /// The last census of this node's replicas.
 pub type CensusCell = StatusCell<Arc<Census>>;
-
-/// The extent of the group's objects on this node; `None` if unknown.
-pub type GroupExtent = Option<(GroupName, Extent)>;
 
 /// The settler's published counters.
 pub type SettlerStatusCell = StatusCell<SettlerStats>;
@@ -249,9 +218,8 @@ impl SettlerActor {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use nomad_core::{
+        balance::HomeSelector,
         group::{
             table::TableCommand,
             view::{Founder, View},
@@ -259,11 +227,13 @@ mod tests {
         home::HomeEpoch,
         world::{Cells, Position, Site, World},
     };
+    use std::time::Duration;
+
     use nomad_storage::MemoryStore;
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::shared::group_view::ViewCell;
+    use crate::group_view::ViewCell;
     use nomad_runtime::{
         testing::{start_tree, test_system},
         worker,
@@ -283,7 +253,8 @@ mod tests {
         let cells = Cells::new(world, [site("group-a", 0.0), site("group-b", 9.0)]);
         let selector = Arc::new(HomeSelector::from(cells));
         let view = ViewCell::new(view);
-        let router = crate::replica_writer::ShardRouter::new(Vec::new(), Arc::clone(&system.clock));
+        let router =
+            crate::handles::shard_router::ShardRouter::new(Vec::new(), Arc::clone(&system.clock));
         let transactions = nomad_runtime::Address::new(&system, "transactions", "storage");
         let args = SettlerArgs {
             options: SettlerOptions::new(0.1, 5_000_000, 200),

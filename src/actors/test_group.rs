@@ -12,11 +12,15 @@ use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
 
 use super::{
-    ledger::{self, LedgerActor, LedgerMsg, LedgerStatusCell},
-    repair_sweeper::{self, RepairStatusCell, RepairSweeper, RepairSweeperMsg},
-    replica_reader::{ListingRpcHandler, ReplicaReader, ReplicaReaderMsg},
+    group_view::{GroupView, ViewCell},
+    handles::shared_state::RepairStatusCell,
+    ledger::{self, LedgerActor, LedgerStatusCell},
+    messages::{
+        ledger::LedgerMsg, repair_sweeper::RepairSweeperMsg, replica_reader::ReplicaReaderMsg,
+    },
+    repair_sweeper::{self, RepairSweeper},
+    replica_reader::{ListingRpcHandler, ReplicaReader},
     rpc::handler::RpcHandler,
-    shared::group_view::{GroupView, ViewCell},
 };
 use nomad_core::{
     group::{

@@ -4,8 +4,9 @@
 use std::sync::Arc;
 
 use super::{
-    local_store::{LocalStore, LocalStoreMsg},
-    replica_reader::{ReplicaReader, ReplicaReaderMsg},
+    local_store::LocalStore,
+    messages::{local_store::LocalStoreMsg, replica_reader::ReplicaReaderMsg},
+    replica_reader::ReplicaReader,
 };
 use nomad_core::model::{
     change::{Change, Condition, Content},

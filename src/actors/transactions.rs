@@ -5,29 +5,26 @@
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
-use strum::IntoStaticStr;
 
 use super::{
     conflicts::ConflictResolver,
     home_path::{HomePath, HomePathError},
-    replica_writer::ShardRouter,
 };
+use crate::{handles::shard_router::ShardRouter, messages::transactions::TransactionsMsg};
 use nomad_core::{
-    model::{object::ObjectId, time::MonotonicUs},
+    model::time::MonotonicUs,
     read::listing::ListingQuery,
     register::{OpId, RegisterOp, error::ReplicationError},
     state_machine::NoResponse,
     transaction::{
-        Committed, LockedObject, Operation, Priority, StepError, TransactionCoordinator,
-        TransactionEffect, TransactionEvent, TransactionFailure, TransactionOptions,
-        TransactionStats, WaitOutcome,
+        Committed, StepError, TransactionCoordinator, TransactionEffect, TransactionEvent,
+        TransactionFailure, TransactionOptions, TransactionStats, WaitOutcome,
     },
 };
 use nomad_ports::ObjectStore;
 use nomad_runtime::{
-    ActorContext, HandlerResult, Outcome, Reply, RequestContext, StatusCell, Traceable, Worker,
-    actor_message,
-    driver::{Driver, DriverEvent, DriverMessage},
+    ActorContext, HandlerResult, Outcome, Reply, RequestContext, StatusCell, Worker,
+    driver::{Driver, DriverEvent},
 };
 
 /// A request ends this long before its caller stops waiting, so that the caller learns why.
@@ -35,52 +32,6 @@ const RESPONSE_MARGIN_US: u64 = 100_000;
 const SWEEP_INTERVAL_US: u64 = 2_000_000;
 /// Maximum number of intents per sweep.
 const SWEPT_MAX: usize = 4_096;
-
-#[derive(Debug, IntoStaticStr)]
-pub enum TransactionsMsg {
-    /// Ask: runs a transaction whose operations are valid.
-    Begin {
-        operations: Vec<(ObjectId, Operation)>,
-        reply: Reply<Result<Committed, TransactionFailure>>,
-    },
-    /// Ask: deals with the intent that a single operation has met.
-    Wait {
-        id: ObjectId,
-        /// What a read has found; `None` for a write.
-        read: Option<Box<LockedObject>>,
-        /// The operation's priority, and when it first met an intent.
-        priority: Priority,
-        since: MonotonicUs,
-        reply: Reply<WaitOutcome>,
-    },
-    /// Tell: a completion or tick.
-    Driver(DriverMessage<TransactionEvent>),
-}
-
-impl Traceable for TransactionsMsg {
-    fn kind(&self) -> &'static str {
-        match self {
-            Self::Driver(driver_message) => driver_message.kind(),
-            _ => self.into(),
-        }
-    }
-
-    fn object(&self) -> Option<&ObjectId> {
-        match self {
-            Self::Wait { id, .. } => Some(id),
-            Self::Begin { .. } | Self::Driver(_) => None,
-        }
-    }
-
-    fn detail(&self) -> String {
-        match self {
-            Self::Begin { operations, .. } => format!("{} operations", operations.len()),
-            Self::Wait { .. } | Self::Driver(_) => self.kind().to_owned(),
-        }
-    }
-}
-
-actor_message!(TransactionsMsg, completion: TransactionEvent, asks: Begin | Wait);
 
 #[derive(Clone)]
 pub struct TransactionsArgs {

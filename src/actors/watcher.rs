@@ -7,91 +7,29 @@ use std::sync::Arc;
 
 use futures::{FutureExt as _, future::BoxFuture};
 use rustc_hash::FxHashMap;
-use strum::IntoStaticStr;
-use tokio::sync::{mpsc, watch};
 
-use crate::shared::group_view::GroupView;
+use crate::{
+    group_view::GroupView,
+    messages::watcher::{ClientSink, WatcherCompletion, WatcherMsg},
+};
 use nomad_core::{
     feed::{FeedRequest, FeedResponse, ScopeRange},
     home::{GroupName, remote_groups::Contact},
     model::{object::ObjectId, time::MonotonicUs},
     state_machine::NoResponse,
     watch::{
-        ConnectionId, FoundObject, ScopePage, Topology, WatchCommand, WatchError, WatchEvent,
-        Watcher, WatcherEffect, WatcherEnv, WatcherEvent, WatcherOptions, WatcherStats,
+        ConnectionId, FoundObject, ScopePage, Topology, WatchCommand, WatchError, Watcher,
+        WatcherEffect, WatcherEnv, WatcherEvent, WatcherOptions, WatcherStats,
     },
     world::Area,
 };
 use nomad_runtime::{
-    ActorContext, HandlerResult, Outcome, Reply, RequestContext, StatusCell, Traceable, Worker,
-    actor_message,
-    driver::{Driver, DriverEvent, DriverMessage},
+    ActorContext, HandlerResult, Outcome, RequestContext, StatusCell, Worker,
+    driver::{Driver, DriverEvent},
 };
 
 /// The interval at which the groups and their extents are read.
 const TOPOLOGY_INTERVAL_US: u64 = 250_000;
-
-/// One tick's events for a connection, each with the number of its watch.
-pub type EventBatch = Vec<(u32, WatchEvent)>;
-
-/// The actor's end of a client's stream. If it is dropped without a reason, the stream ends as
-/// interrupted.
-#[derive(Debug)]
-pub struct ClientSink {
-    pub batches: mpsc::Sender<EventBatch>,
-    pub closed: watch::Sender<Option<WatchError>>,
-}
-
-impl ClientSink {
-    fn close(self, reason: WatchError) {
-        self.closed.send_replace(Some(reason));
-    }
-}
-
-#[derive(Debug, IntoStaticStr)]
-pub enum WatcherMsg {
-    /// Tell: a client has opened a stream.
-    Open { connection: ConnectionId, sink: ClientSink },
-    /// Ask: starts, updates or cancels the watch with this number.
-    Command {
-        connection: ConnectionId,
-        watch: u32,
-        command: WatchCommand,
-        reply: Reply<Result<(), WatchError>>,
-    },
-    /// Tell: the client has gone.
-    Close { connection: ConnectionId },
-    /// Ask: sends a bookmark on every watch, and ends all streams.
-    Stop { reply: Reply<()> },
-    /// Tell: a completion, view change or tick.
-    Driver(DriverMessage<WatcherCompletion>),
-}
-
-/// The result of an effect.
-#[derive(Debug)]
-pub struct WatcherCompletion(WatcherEvent);
-
-impl Traceable for WatcherCompletion {
-    fn kind(&self) -> &'static str {
-        match self.0 {
-            WatcherEvent::Queried { .. } => "Queried",
-            WatcherEvent::Read { .. } => "Read",
-            WatcherEvent::GeofenceLoaded { .. } => "GeofenceLoaded",
-            _ => "Responded",
-        }
-    }
-}
-
-impl Traceable for WatcherMsg {
-    fn kind(&self) -> &'static str {
-        match self {
-            Self::Driver(driver_message) => driver_message.kind(),
-            other => other.into(),
-        }
-    }
-}
-
-actor_message!(WatcherMsg, completion: WatcherCompletion, asks: Command);
 
 /// The way to the groups. Each future ends by a deadline of its own, with `None` on any failure.
 pub trait WatchSources: Send + Sync + 'static {

@@ -9,9 +9,9 @@ use std::sync::{
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
+    handles::catalog::SharedCatalog,
     home_path::{HomePath, remote_home},
-    outbox::OutboxMsg,
-    triggers::SharedCatalog,
+    messages::outbox::OutboxMsg,
 };
 use nomad_core::{
     home::{GroupName, group_message::ObjectOp},

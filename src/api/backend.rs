@@ -19,7 +19,7 @@ use super::{
     metrics::{Metrics, StoreStatsFn},
     server::{admission::Admission, connection_limit::ConnectionSlots},
 };
-use nomad_actors::{publisher::PublisherStatus, starts::SharedBootRegistry};
+use nomad_actors::{handles::boot_registry::SharedBootRegistry, publisher::PublisherStatus};
 use nomad_config::Config;
 use nomad_core::{
     access::Access,

@@ -6,7 +6,7 @@ use futures::FutureExt as _;
 use parking_lot::Mutex;
 
 use crate::backend::Backend;
-use nomad_actors::repair_sweeper::RepairSweeperMsg;
+use nomad_actors::messages::repair_sweeper::RepairSweeperMsg;
 use nomad_core::read::compaction::{
     CompactionProgress, CompactionRequest, CompactionStep, ReplicationBacklog, ReplicationPhase,
     Tickets,

@@ -21,11 +21,10 @@ use super::{
     },
 };
 use nomad_actors::{
-    membership::MembershipMsg,
+    group_view::{GroupView, ViewCell},
+    handles::{boot_registry::SharedBootRegistry, peer_client::PeerClient},
+    messages::membership::MembershipMsg,
     revocations::RevocationStore,
-    rpc::peer_client::PeerClient,
-    shared::group_view::{GroupView, ViewCell},
-    starts::SharedBootRegistry,
 };
 use nomad_config::{Config, SecurityMode};
 use nomad_core::{

@@ -13,7 +13,7 @@ use super::{
     ports::{BootMarkers, LockedMarker, NodePorts},
     state_file::StateFile,
 };
-use nomad_actors::starts::{BootHistoryWriter, SharedBootRegistry};
+use nomad_actors::handles::boot_registry::{BootHistoryWriter, SharedBootRegistry};
 use nomad_core::{
     boot::{BootHistory, BootKind, BootMarker, DurableSeq},
     membership::MembershipHardState,

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tracing::error;
 
 use crate::{boot::RefusalFile, resources::Resources, tree};
-use nomad_actors::{shared::group_view::GroupView, starts::SharedBootRegistry};
+use nomad_actors::{group_view::GroupView, handles::boot_registry::SharedBootRegistry};
 use nomad_api::{backend::NodePhase, server::admission::Admission};
 use nomad_consensus::RaftConsensus;
 use nomad_core::group::view::View;

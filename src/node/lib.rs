@@ -58,7 +58,7 @@ pub use self::{
     triggers::{TakeOptions, Trigger, TriggerEvent, TriggerEvents, TriggerStatus},
     watch::Watch,
 };
-use nomad_actors::membership::MembershipMsg;
+use nomad_actors::messages::membership::MembershipMsg;
 pub use nomad_api::status::NodeStatus;
 use nomad_api::{
     backend::{Backend, NodePhase},

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tracing::warn;
 
 use crate::{data_dir::DataDirError, state_file::StateFile};
-use nomad_actors::network_table::TableStore;
+use nomad_actors::handles::network::TableStore;
 use nomad_core::network_node::update::SignedTable;
 use nomad_ports::Files;
 

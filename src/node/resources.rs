@@ -17,11 +17,10 @@ use crate::{
     tree,
 };
 use nomad_actors::{
-    membership::MembershipMsg,
-    network_table::TableStore,
+    group_view::{GroupView, ViewCell},
+    handles::{boot_registry::SharedBootRegistry, network::TableStore},
+    messages::membership::MembershipMsg,
     peer_links::PeerLinks,
-    shared::group_view::{GroupView, ViewCell},
-    starts::SharedBootRegistry,
 };
 use nomad_api::{
     server::listener::{Listener, ListenerArgs},

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use thiserror::Error;
 
 use crate::{RemoteGroups, ServiceCall, ServiceError};
-use nomad_actors::network_table::is_group_reachable;
+use nomad_actors::handles::network::is_group_reachable;
 use nomad_core::{
     home::{
         GroupName,

@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{DurabilityGuarantee, DurabilityScope, NodeService, Provenance, ServiceError, Source};
-use nomad_actors::{
+use nomad_actors::messages::{
     ledger::LedgerMsg, membership::MembershipMsg, repair_sweeper::RepairSweeperMsg,
 };
 use nomad_core::{

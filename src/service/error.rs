@@ -6,7 +6,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use thiserror::Error;
 
 use super::{ListingError, LossRefusal};
-use nomad_actors::{home_path::HomePathError, outbox::OutboxError};
+use nomad_actors::{home_path::HomePathError, messages::outbox::OutboxError};
 use nomad_core::{
     access::Denied,
     group::{ReplicationFactorError, clock_skew::ClockFault, control::ControlError},

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{ServiceCall, ServiceError};
-use nomad_actors::outbox::OutboxMsg;
+use nomad_actors::messages::outbox::OutboxMsg;
 use nomad_core::{
     group::control::{ControlError, ControlRequest},
     model::time::MonotonicUs,

@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 use futures::FutureExt as _;
 
 use super::{Frontend, NodeService, ServiceCall, ServiceError};
-use nomad_actors::local_store::LocalStoreMsg;
+use nomad_actors::messages::local_store::LocalStoreMsg;
 use nomad_core::{
     group::RetrievalMode,
     model::{

@@ -83,8 +83,11 @@ pub use nomad_actors::{
     triggers::Webhooks,
 };
 use nomad_actors::{
-    ledger::LedgerMsg, local_store::LocalStoreMsg, membership::MembershipMsg,
-    repair_sweeper::RepairSweeperMsg, shared::group_view::GroupView,
+    group_view::GroupView,
+    messages::{
+        ledger::LedgerMsg, local_store::LocalStoreMsg, membership::MembershipMsg,
+        repair_sweeper::RepairSweeperMsg,
+    },
 };
 use nomad_core::model::durability::Durability;
 use nomad_ports::PeerProbe;

@@ -6,9 +6,10 @@ use tokio::sync::watch;
 
 use crate::{NodeService, ServiceCall, ServiceError};
 use nomad_actors::{
+    handles::peer_client::PeerClient,
+    messages::revocations::RevocationsMsg,
     replicated_set::SetActor,
-    revocations::{RevocationHost, RevocationStore, RevocationsMsg},
-    rpc::peer_client::PeerClient,
+    revocations::{RevocationHost, RevocationStore},
 };
 use nomad_core::{
     model::time::UnixMs,

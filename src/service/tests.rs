@@ -27,7 +27,9 @@ use test_group::{TestGroup, TestMember, advance, node, persist};
 use test_tree::object;
 
 // The two included files import these modules from their parent.
-use nomad_actors::{ledger, local_store, repair_sweeper, replica_reader, rpc, shared};
+use nomad_actors::{
+    group_view, handles, ledger, local_store, messages, repair_sweeper, replica_reader, rpc,
+};
 
 #[path = "../actors/test_group.rs"]
 #[expect(dead_code, reason = "the actors' tests use all of it")]
@@ -38,7 +40,7 @@ mod test_tree;
 
 /// Returns a member's home path, without shard workers or other groups.
 fn homes(member: &TestMember) -> HomePath {
-    let router = nomad_actors::replica_writer::ShardRouter::new(
+    let router = nomad_actors::handles::shard_router::ShardRouter::new(
         Vec::new(),
         Arc::clone(&member.system.clock),
     );

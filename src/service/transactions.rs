@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use futures::future::try_join_all;
 
 use crate::{DurabilityScope, ServiceCall, ServiceError};
-use nomad_actors::transactions::TransactionsMsg;
+use nomad_actors::messages::transactions::TransactionsMsg;
 use nomad_core::{
     access::Verb,
     group::StorageMode,

@@ -13,8 +13,8 @@ use futures::{StreamExt, stream};
 
 use crate::{ServiceCall, ServiceError, Storage, WorldMap, realtime::FenceWatches};
 use nomad_actors::{
+    handles::peer_client::{PeerClient, RemotePeers},
     replicated_set::SetActor,
-    rpc::peer_client::{PeerClient, RemotePeers},
     triggers::{TriggerPeers, TriggerStatusCell, TriggersActor, TriggersArgs, Webhooks},
 };
 use nomad_core::{

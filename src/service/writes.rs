@@ -11,9 +11,9 @@ use super::{
 };
 use nomad_actors::{
     conflicts::ConflictResolver,
-    outbox::{OutboxError, OutboxMsg},
-    shared::group_view::GroupView,
-    triggers::SharedCatalog,
+    group_view::GroupView,
+    handles::catalog::SharedCatalog,
+    messages::outbox::{OutboxError, OutboxMsg},
     write_order::EarlierWrites,
 };
 use nomad_core::{

@@ -38,7 +38,7 @@ const PROTOCOLS: [Protocol; 7] = [
     Protocol {
         file: "transaction/transactions.md",
         rule: "Transaction rule",
-        fault_flags: ("TransactionFaults", "register/intent/faults.rs"),
+        fault_flags: ("TransactionFaults", "register/state/intent/faults.rs"),
     },
     Protocol {
         file: "trigger/triggers.md",

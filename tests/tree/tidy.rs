@@ -80,6 +80,46 @@ const CORE_LAYERS: [&str; 32] = [
     "membership",
 ];
 
+/// The modules of `actors`. Each imports only those before it.
+const ACTOR_LAYERS: [&str; 35] = [
+    "group_view",
+    "rpc",
+    "shared",
+    "messages",
+    "handles",
+    "home_path",
+    "write_order",
+    "conflicts",
+    "register_client",
+    "replicated_set",
+    "peer_links",
+    "network_table",
+    // No other module imports these.
+    "balancer",
+    "expiry",
+    "feed",
+    "group_table",
+    "homes",
+    "ledger",
+    "live_positions",
+    "local_store",
+    "losses",
+    "membership",
+    "outbox",
+    "overlay",
+    "position_updater",
+    "publisher",
+    "repair_sweeper",
+    "replica_reader",
+    "replica_writer",
+    "revocations",
+    "settler",
+    "starts",
+    "transactions",
+    "triggers",
+    "watcher",
+];
+
 /// The part of a file before its tests: tests may use anything.
 fn without_tests(text: &str) -> &str {
     text.split("#[cfg(test)]\nmod tests {").next().unwrap_or(text)
@@ -137,19 +177,20 @@ fn first_segments(tree: &str) -> Vec<&str> {
     starts.into_iter().filter_map(|at| tree[at..].trim_start().split(is_end).next()).collect()
 }
 
-#[test]
-fn core_modules_have_no_import_cycle() {
-    assert_eq!(first_segments("{a::{b, c}, d}; e"), ["", "a", "d"]);
-    let (core, mut wrong) = (root().join("src/core"), Vec::new());
-    let layer = |module: &str| CORE_LAYERS.iter().position(|it| *it == module);
-    for path in sources(&core) {
-        let name = path.strip_prefix(&core).unwrap().to_str().unwrap().trim_end_matches(".rs");
-        if is_test_file(&path) || name.ends_with("_tests") || ["lib", "fixtures"].contains(&name) {
+/// Returns the imports with which a crate's module reaches a later one of `layers`.
+fn upward_imports(crate_name: &str, layers: &[&str]) -> Vec<String> {
+    let folder = root().join("src").join(crate_name);
+    let layer = |module: &str| layers.iter().position(|it| *it == module);
+    let mut wrong = Vec::new();
+    for path in sources(&folder) {
+        let name = path.strip_prefix(&folder).unwrap().to_str().unwrap().trim_end_matches(".rs");
+        let is_for_tests = is_test_file(&path) || name.ends_with("_tests");
+        if is_for_tests || ["lib", "fixtures", "golden"].contains(&name) {
             continue;
         }
         let name = name.trim_end_matches("/mod");
         let own = layer(name.split('/').next().unwrap());
-        assert!(own.is_some(), "add the module of {name} to CORE_LAYERS");
+        assert!(own.is_some(), "add the module of {name} to the layers of {crate_name}");
         let text = fs::read_to_string(&path).unwrap();
         let code = without_tests(&text).lines().filter_map(|line| line.split("//").next());
         let code =
@@ -157,7 +198,24 @@ fn core_modules_have_no_import_cycle() {
         let imports = code.split("crate::").skip(1).flat_map(first_segments);
         wrong.extend(imports.filter(|it| layer(it) > own).map(|it| format!("{name} imports {it}")));
     }
+    wrong
+}
+
+#[test]
+fn core_modules_have_no_import_cycle() {
+    assert_eq!(first_segments("{a::{b, c}, d}; e"), ["", "a", "d"]);
+    let wrong = upward_imports("core", &CORE_LAYERS);
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn actor_modules_have_no_import_cycle() {
+    let wrong = upward_imports("actors", &ACTOR_LAYERS);
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+
+    let mut reversed = ACTOR_LAYERS;
+    reversed.reverse();
+    assert!(upward_imports("actors", &reversed).contains(&"outbox imports messages".to_owned()));
 }
 
 #[test]

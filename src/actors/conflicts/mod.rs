@@ -24,17 +24,15 @@ use tracing::warn;
 pub use self::adoptions::REPORT_FORMAT;
 use self::{adoptions::AdoptionCounts, salvage::SalvageState};
 use crate::{
+    group_view::GroupView,
     home_path::HomePath,
-    homes::ForkedObject,
-    outbox::OutboxMsg,
+    messages::outbox::OutboxMsg,
     rpc::codec,
-    shared::{
-        group_view::GroupView,
-        local_read::{self, Fetched},
-    },
+    shared::local_read::{self, Fetched},
 };
 use nomad_core::{
     history::Segment,
+    home::GroupName,
     model::{
         object::{Object, ObjectId, Tier, Version},
         time::{Expiry, MonotonicUs, UnixMs},
@@ -48,6 +46,7 @@ use nomad_core::{
     register::{CarriedState, GroupVersionVector, Tombstone, Value},
     salvage::OutboxItem,
     transaction::{LockedObject, TransactionId},
+    trigger::Tracking,
 };
 use nomad_ports::ObjectStore;
 use nomad_runtime::{ActorSystem, Address, RequestContext};
@@ -62,6 +61,19 @@ const RETAINED_BYTES_MAX: u64 = 256 << 20;
 const USAGE_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum number of conflicts logged individually per interval.
 const LOGGED_MAX: u64 = 100;
+
+/// The two sides of a resolved fork.
+pub struct ForkedObject {
+    pub id: ObjectId,
+    /// The losing value.
+    pub value: Value,
+    /// Its events and pending positions.
+    pub tracking: Tracking,
+    /// The value that is retained.
+    pub winner: Value,
+    /// The group that has the winner.
+    pub home: GroupName,
+}
 
 /// Counts of the conflicts that this node has found since it started.
 #[derive(Debug, Default)]

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 
 use super::{ConflictResolver, Side};
 use crate::{
+    handles::merges::{MergeSink, PendingMerge},
     home_path::{HomePathError, Outdated, failed_merge, merge_outcome, remote_home},
-    outbox::{MergeSink, PendingMerge},
 };
 use nomad_core::{
     group::exclusion::Exclusion,

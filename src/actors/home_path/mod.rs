@@ -27,9 +27,10 @@ pub use self::{
     provenance::{Provenance, Source},
 };
 use crate::{
-    homes::HomesMsg, network_table::NetworkHandle, replica_writer::ShardRouter,
-    rpc::group_client::GroupClient, settler::SelectorProvider, shared::group_view::GroupView,
-    transactions::TransactionsMsg,
+    group_view::GroupView,
+    handles::{network::NetworkHandle, shard_router::ShardRouter, shared_state::SelectorProvider},
+    messages::{homes::HomesMsg, transactions::TransactionsMsg},
+    rpc::group_client::GroupClient,
 };
 use nomad_core::{
     home::{

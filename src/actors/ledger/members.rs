@@ -7,8 +7,11 @@ use futures::{
     future::{BoxFuture, join_all},
 };
 
-use super::{LedgerActor, LedgerCx, LedgerMsg, REQUEST_TIMEOUT};
-use crate::rpc::handler;
+use super::{LedgerActor, LedgerCx};
+use crate::{
+    messages::ledger::{LedgerMsg, REQUEST_TIMEOUT},
+    rpc::handler,
+};
 use nomad_core::{
     ledger::{
         ENTRIES_MAX, HeldObject, Inventory, LedgerPage, LedgerRequest, LedgerResponse, LedgerScope,

@@ -10,6 +10,7 @@ use crate::{
 };
 use nomad_core::{
     group::view::Liveness,
+    ledger::LedgerPage,
     model::{object::Version, time::UnixSecs},
 };
 use nomad_ports::PeerHandler as _;

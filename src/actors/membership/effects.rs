@@ -6,9 +6,12 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
-use super::{MembershipActor, MembershipCx, MembershipMsg, PendingAdmin};
+use super::{MembershipActor, MembershipCx, PendingAdmin};
 use crate::{
-    group_table::{GroupTableMsg, LogTask},
+    messages::{
+        group_table::{GroupTableMsg, LogTask},
+        membership::MembershipMsg,
+    },
     rpc::{codec, handler::PeerMessage as _},
 };
 use nomad_core::{

@@ -4,22 +4,21 @@
 //! Drives [`NetworkNode`], which runs only while the node's group is federated.
 
 mod environment;
-mod handle;
-mod rpc;
 pub(crate) mod scan;
 
 use std::{sync::Arc, time::Duration};
 
 use rustc_hash::FxHashMap;
-use strum::IntoStaticStr;
 use tracing::{debug, info, warn};
 
 use self::environment::Environment;
-pub use self::handle::{NetworkHandle, TableStore, TableWriter, is_group_reachable};
 use crate::{
-    homes::HomesMsg,
-    membership::MembershipMsg,
-    replica_writer::ShardRouter,
+    handles::{network::TableStore, shard_router::ShardRouter},
+    messages::{
+        homes::HomesMsg,
+        membership::MembershipMsg,
+        network_table::{NetworkTableMsg, TableReply},
+    },
     rpc::{
         group_client::{GroupClient, LocalGroup},
         handler,
@@ -28,9 +27,11 @@ use crate::{
 use nomad_core::{
     balance::BalanceMode,
     home::{GroupName, group_message::GroupRequest, remote_groups::Contact},
-    model::time::{MonotonicUs, UnixMs},
-    model::work_budget::Work,
-    network::{command::NetworkCommand, status::NetworkError, table::NetworkTable},
+    model::{
+        time::{MonotonicUs, UnixMs},
+        work_budget::Work,
+    },
+    network::status::NetworkError,
     network_node::{
         NetworkNode, NetworkOptions,
         event::{NetworkEffect, NetworkEvent},
@@ -42,54 +43,12 @@ use nomad_core::{
 };
 use nomad_ports::{LocationStore, Overlay, PeerTransport};
 use nomad_runtime::{
-    ActorContext, Address, HandlerResult, Outcome, Reply, RequestContext, Traceable, Worker,
-    actor_message,
-    driver::{Driver, DriverEvent, DriverMessage},
+    ActorContext, Address, HandlerResult, Outcome, Reply, RequestContext, Worker,
+    driver::{Driver, DriverEvent},
 };
 
 /// Time for which a group may be too small before that is logged. Its members may still be joining.
 const UNDERSIZED_WARNING_US: u64 = 3_000_000;
-
-type TableReply = Reply<Result<Arc<NetworkTable>, NetworkError>>;
-
-#[derive(Debug, IntoStaticStr)]
-pub enum NetworkTableMsg {
-    /// Ask: confirms the table with the root.
-    Confirm { reply: TableReply },
-    /// Ask: declares groups lost.
-    DeclareLost { groups: Vec<GroupName>, reply: TableReply },
-    /// Ask: changes the plan or the settings of balancing.
-    Commit { command: Box<NetworkCommand>, reply: TableReply },
-    /// Ask: a request from another group or member.
-    PeerRequest { from: Peer, request: Box<NetworkRequest>, reply: Reply<NetworkResponse> },
-    /// Tell: a group does not respond, or has another table.
-    Check { group: GroupName },
-    /// Tell: the set of advertised groups has changed.
-    AdvertsChanged,
-    /// Tell: a completion, view change or tick.
-    Driver(DriverMessage<NetworkEvent>),
-}
-
-impl Traceable for NetworkTableMsg {
-    fn kind(&self) -> &'static str {
-        match self {
-            Self::Driver(driver_message) => driver_message.kind(),
-            other => other.into(),
-        }
-    }
-
-    fn detail(&self) -> String {
-        match self {
-            Self::DeclareLost { groups, .. } => groups.join(", "),
-            Self::Check { group } | Self::PeerRequest { from: Peer::Group(group), .. } => {
-                group.to_string()
-            }
-            _ => self.kind().to_owned(),
-        }
-    }
-}
-
-actor_message!(NetworkTableMsg, completion: NetworkEvent, asks: Confirm | DeclareLost | Commit | PeerRequest);
 
 #[derive(Clone)]
 pub struct NetworkTableArgs {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed};
 
-use super::TableStore;
+use crate::handles::network::TableStore;
 use nomad_core::{
     home::{
         GroupName, Ownership,

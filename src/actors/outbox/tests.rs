@@ -4,8 +4,10 @@ use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
 use super::*;
 use crate::test_tree::object;
-use nomad_core::model::change::Written;
-use nomad_core::model::change::{Change, Condition, Content};
+use nomad_core::{
+    model::change::{Change, Condition, Content, Written},
+    outbox::FastWrite,
+};
 use nomad_ports::object_store::StoreHealth;
 use nomad_runtime::{
     ActorSystem, Address, AskError,

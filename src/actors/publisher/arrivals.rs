@@ -12,9 +12,10 @@ use super::{
     PublisherArgs,
     requests::{Publication, Sender},
 };
+use crate::messages::publisher::ArrivalKey;
 use nomad_core::{
     home::{
-        HomeEpoch, OwnershipPhase, OwnershipState,
+        OwnershipPhase, OwnershipState,
         holder_message::PublishedObject,
         publisher::{OverlayMode, PublishResult, build_record},
     },
@@ -34,9 +35,6 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 const REPLACES_PUBLICATION_US: u64 = 10_000_000;
 /// How many sent copies are remembered.
 const REMEMBERED_MAX: usize = 16_384;
-
-/// An object and its home epoch.
-pub type ArrivalKey = (ObjectId, HomeEpoch);
 
 /// The arrivals that wait or are being sent. Each has a caller, whose number `homes` limits.
 #[derive(Default)]

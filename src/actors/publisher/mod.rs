@@ -12,183 +12,41 @@ mod scans;
 #[cfg(test)]
 mod tests;
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use futures::FutureExt as _;
 use tokio::sync::watch;
 use tracing::warn;
 
-use self::arrivals::{ArrivalKey, Arrivals, SentArrivals};
+use self::arrivals::{Arrivals, SentArrivals};
 use super::{
-    rpc::{
-        group_client::LocalGroup,
-        handler::{self, PeerMessage},
-    },
-    shared::{group_view::GroupView, primary_replica::PAGE_SIZE},
+    rpc::{group_client::LocalGroup, handler},
+    shared::primary_replica::PAGE_SIZE,
 };
+use crate::messages::publisher::{PublisherMsg, UPTIME_TIMEOUT};
 use nomad_core::{
     group::{
         table::GroupIncarnation,
         view::{Liveness, View},
     },
     home::{
-        OwnershipState,
         known_peers::KnownPeers,
         publisher::{
             Backlog, FederatedGroup, OverlayMode, PublishResult, Publisher, PublisherEffect,
             PublisherEvent, PublisherStats,
         },
     },
-    model::{
-        node_id::NodeId,
-        object::{ObjectId, Version},
-        work_budget::Work,
-    },
-    register::{ChangeKind, RegisterChange},
+    model::{node_id::NodeId, work_budget::Work},
 };
 use nomad_ports::{
     Holders, LocationStore, PeerTransport, RegisterClient,
     holders::CheckpointJob,
     object_store::{StoreError, StoreJob},
-    peer_transport::Service,
 };
 use nomad_runtime::{
-    ActorContext, Address, HandlerResult, Outcome, Reply, RequestContext, StatusCell, Traceable,
-    Worker, actor_message,
-    driver::{Driver, DriverEvent, DriverMessage},
+    ActorContext, HandlerResult, Outcome, RequestContext, StatusCell, Worker,
+    driver::{Driver, DriverEvent},
 };
-
-const UPTIME_TIMEOUT: Duration = Duration::from_secs(10);
-
-#[derive(Debug, strum::IntoStaticStr)]
-pub enum PublisherMsg {
-    /// Tell: this node has, or may have, changed an object of its group.
-    Changed { id: ObjectId, committed: Option<Version> },
-    /// Tell: this node has moved an object. The versions are those of its value and of the move.
-    Moved { id: ObjectId, committed: Version, version: Version },
-    /// Tell: this node has applied a report with a patch. The versions are those of the value and of the position.
-    Reported { id: ObjectId, versions: [Version; 2] },
-    /// Ask: publishes an object that has arrived. Replies whether its holders have the copy.
-    Arrived { id: ObjectId, state: Box<OwnershipState>, reply: Reply<bool> },
-    /// Tell: a batch of those has ended.
-    ArrivalsSent { results: Vec<(ArrivalKey, bool)>, bytes: u64 },
-    /// Ask: publishes an object now. Replies whether its tombstone may be purged.
-    Confirm { id: ObjectId, reply: Reply<bool> },
-    /// Tell: for how long another member's publisher has run.
-    Uptime { from: NodeId, uptime_us: u64 },
-    /// Tell: the new set of known nodes.
-    PeersChanged(Arc<KnownPeers>),
-    /// Tell: a completion, view change or tick.
-    Driver(DriverMessage<PublisherEvent>),
-}
-
-impl Traceable for PublisherMsg {
-    fn kind(&self) -> &'static str {
-        match self {
-            Self::Driver(driver_message) => driver_message.kind(),
-            other => other.into(),
-        }
-    }
-
-    fn object(&self) -> Option<&ObjectId> {
-        match self {
-            Self::Changed { id, .. }
-            | Self::Moved { id, .. }
-            | Self::Reported { id, .. }
-            | Self::Arrived { id, .. }
-            | Self::Confirm { id, .. } => Some(id),
-            Self::ArrivalsSent { .. } | Self::Uptime { .. } | Self::PeersChanged(_) => None,
-            Self::Driver(driver_message) => driver_message.object(),
-        }
-    }
-
-    fn detail(&self) -> String {
-        match self {
-            Self::Uptime { from, uptime_us } => format!("{uptime_us} µs at {from}"),
-            Self::PeersChanged(nodes) => format!("{} nodes", nodes.count()),
-            Self::Driver(driver_message) => driver_message.detail(),
-            _ => self.kind().to_owned(),
-        }
-    }
-}
-
-actor_message!(PublisherMsg, completion: PublisherEvent, asks: Confirm | Arrived);
-
-impl PeerMessage for PublisherMsg {
-    /// The sender's uptime in microseconds.
-    type Request = u64;
-    type Response = ();
-    const SERVICE: Service = Service::Publisher;
-    const BODY_BYTES_MAX: usize = 16;
-    const TIMEOUT: Duration = UPTIME_TIMEOUT;
-
-    fn from_request(from: NodeId, uptime_us: u64, reply: Reply<()>) -> Self {
-        reply.send(());
-        Self::Uptime { from, uptime_us }
-    }
-}
-
-/// Handle through which the change feed notifies the publisher. If the group is standalone or there is no
-/// publisher, a call costs only a check.
-#[derive(Clone, Default)]
-pub struct PublisherHandle(Option<(Address<PublisherMsg>, GroupView)>);
-
-impl PublisherHandle {
-    pub fn new(publisher: Address<PublisherMsg>, view: GroupView) -> Self {
-        Self(Some((publisher, view)))
-    }
-
-    /// Returns the publisher if the object is to be published.
-    fn publisher(&self, id: &ObjectId) -> Option<&Address<PublisherMsg>> {
-        let (publisher, view) = self.0.as_ref()?;
-        (view.load().is_federated() && !id.is_hidden()).then_some(publisher)
-    }
-
-    /// Reports that this node has, or may have, changed an object. `committed` is the version that
-    /// the round has decided, if that is known.
-    pub(crate) fn changed(&self, from: &Arc<str>, id: &ObjectId, committed: Option<Version>) {
-        if let Some(publisher) = self.publisher(id) {
-            let changed = PublisherMsg::Changed { id: id.clone(), committed };
-            publisher.tell(from, RequestContext::default(), changed);
-        }
-    }
-
-    /// Reports the end of a round.
-    pub(crate) fn round_ended(&self, from: &Arc<str>, change: &RegisterChange) {
-        let Some(publisher) = self.publisher(&change.id) else { return };
-        let message = if let Some(versions) = change.as_report() {
-            PublisherMsg::Reported { id: change.id.clone(), versions }
-        } else if change.kind > ChangeKind::Move {
-            return self.changed(from, &change.id, change.committed);
-        } else if let Some((committed, version)) = change.as_move() {
-            PublisherMsg::Moved { id: change.id.clone(), committed, version }
-        } else {
-            return;
-        };
-        publisher.tell(from, RequestContext::default(), message);
-    }
-
-    /// Publishes an object that has arrived. Returns whether its holders have the copy (home rule 4).
-    pub(crate) async fn arrived(
-        &self,
-        from: &Arc<str>,
-        cx: RequestContext,
-        id: ObjectId,
-        state: Box<OwnershipState>,
-    ) -> bool {
-        let Some(publisher) = self.publisher(&id) else { return false };
-        let make = |reply| PublisherMsg::Arrived { id, state, reply };
-        publisher.ask(from, cx, make).await.unwrap_or(false)
-    }
-
-    /// Publishes an object now. Returns whether its tombstone may be purged: its holders have
-    /// responded, or none can have an older copy (home rule 9).
-    pub async fn confirm(&self, from: &Arc<str>, cx: RequestContext, id: &ObjectId) -> bool {
-        let Some(publisher) = self.publisher(id) else { return true };
-        let make = |reply| PublisherMsg::Confirm { id: id.clone(), reply };
-        publisher.ask(from, cx, make).await.unwrap_or(false)
-    }
-}
 
 #[derive(Clone)]
 pub struct PublisherArgs {
@@ -200,7 +58,7 @@ pub struct PublisherArgs {
     /// The group, and its credentials for signing.
     pub own: LocalGroup,
     /// Tells the zones of other groups' members.
-    pub tables: Arc<crate::network_table::TableStore>,
+    pub tables: Arc<crate::handles::network::TableStore>,
     pub mode: OverlayMode,
     /// Whether reports wait as moves do (home rule 23).
     pub defers_reports: bool,

@@ -9,7 +9,7 @@ use super::{
     batch::Results,
     requests::{HOLDER_TIMEOUT, Recipients, SIGNATURE_BYTES, Sender},
 };
-use crate::{repair_sweeper::RepairSweeperMsg, rpc::handler};
+use crate::{messages::repair_sweeper::RepairSweeperMsg, rpc::handler};
 use nomad_core::{
     group::view::{Liveness, View},
     home::{

@@ -11,6 +11,11 @@ use futures::future::{BoxFuture, FutureExt as _};
 use libp2p_identity::ed25519::{Keypair, SecretKey};
 use parking_lot::Mutex;
 
+use crate::{
+    group_view::{GroupView, ViewCell},
+    handles::publisher::PublisherHandle,
+    shared::published_copies::read_copies,
+};
 use nomad_core::{
     group::{
         credentials::{GroupCredentials, certificate_payload},
@@ -29,7 +34,7 @@ use nomad_core::{
     },
     model::{
         node_id::NodeId,
-        object::{Object, Version},
+        object::{Object, ObjectId, Version},
         time::{MonotonicUs, UnixSecs},
         trace::TraceContext,
     },
@@ -43,7 +48,6 @@ use nomad_ports::{
 use nomad_storage::MemoryStore;
 
 use super::*;
-use crate::shared::{group_view::ViewCell, published_copies::read_copies};
 use nomad_runtime::{
     ActorSystem,
     supervisor::RootSupervisor,
@@ -256,7 +260,7 @@ impl Harness {
             inline_bytes: 10,
             bandwidth: 1 << 20,
             status: Arc::clone(&status_cell),
-            tables: crate::network_table::TableStore::new(
+            tables: crate::handles::network::TableStore::new(
                 None,
                 Default::default(),
                 Box::new(|_| Ok(())),

@@ -15,12 +15,12 @@ use std::{sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 
-pub use self::scan_cache::CompletedScan;
 use self::{scan_cache::ScanCache, store_reads::WalkedPage};
-use super::{
-    rpc::handler::{self, PeerMessage},
-    shared::{blocking_reads::BlockingReads, group_view::GroupView},
-    triggers::SharedCatalog,
+use super::{rpc::handler, shared::blocking_reads::BlockingReads};
+use crate::{
+    group_view::GroupView,
+    handles::{catalog::SharedCatalog, shared_state::RepairStatusCell},
+    messages::repair_sweeper::{REQUEST_TIMEOUT, RepairCompletion, RepairSweeperMsg},
 };
 use nomad_core::{
     model::{
@@ -31,111 +31,22 @@ use nomad_core::{
     register::{RegisterOp, RegisterOutcome, error::ReplicationError},
     repair::{
         EXPIRED_MAX, RepairEffect, RepairEvent, RepairOptions, RepairRequest, RepairResponse,
-        RepairScope, RepairStatus, Sweeper,
+        RepairScope, Sweeper,
     },
     state_machine::{NoResponse, Ticket},
 };
-use nomad_ports::{ObjectStore, PeerTransport, RegisterClient, peer_transport::Service};
+use nomad_ports::{ObjectStore, PeerTransport, RegisterClient};
 use nomad_runtime::{
-    ActorContext, HandlerResult, Outcome, Reply, StatusCell, Traceable, Worker, actor_message,
-    driver::{Driver, DriverEvent, DriverMessage},
+    ActorContext, HandlerResult, Outcome, Reply, Worker,
+    driver::{Driver, DriverEvent},
 };
 
 /// Timeout of a repair round.
 const ROUND_TIMEOUT_US: u64 = 10_000_000;
-/// Timeout of a request between members. It exceeds the wait for a scan.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum concurrent store reads for other members.
 const READS_RUNNING_MAX: usize = 2;
 /// Maximum such reads, running or queued.
 const READS_QUEUED_MAX: usize = 64;
-
-#[derive(Debug)]
-pub enum RepairSweeperMsg {
-    /// Ask: repairs these objects now.
-    Repair {
-        ids: Vec<ObjectId>,
-        /// `true` if all of them exist and are now fully replicated; `false` if no replica has one
-        /// of them.
-        reply: Reply<Result<bool, ReplicationError>>,
-    },
-    /// Ask: starts anti-entropy with all reachable members, and garbage collection, now.
-    Sweep {
-        /// The number of members to be compared with.
-        reply: Reply<u64>,
-    },
-    /// Tell: the local replica may have missed a write of this object.
-    Missed { id: ObjectId, value_bytes: u64 },
-    /// Ask: a request from another member.
-    PeerRequest {
-        /// The authenticated sender.
-        from: NodeId,
-        request: RepairRequest,
-        reply: Reply<RepairResponse>,
-    },
-    /// Tell: a completion, view change or tick.
-    Driver(DriverMessage<RepairCompletion>),
-}
-
-/// The result of an effect.
-#[derive(Debug)]
-pub enum RepairCompletion {
-    Event(RepairEvent),
-    /// A scan of the registers has finished.
-    Scanned(Box<CompletedScan>),
-}
-
-impl Traceable for RepairCompletion {
-    fn kind(&self) -> &'static str {
-        match self {
-            Self::Event(event) => event.into(),
-            Self::Scanned(_) => "Scanned",
-        }
-    }
-
-    fn detail(&self) -> String {
-        match self {
-            Self::Event(RepairEvent::Ended(_, ended)) => format!("{ended:?}"),
-            _ => self.kind().to_owned(),
-        }
-    }
-}
-
-impl Traceable for RepairSweeperMsg {
-    fn kind(&self) -> &'static str {
-        match self {
-            Self::Repair { .. } => "Repair",
-            Self::Sweep { .. } => "Sweep",
-            Self::Missed { .. } => "Missed",
-            Self::PeerRequest { request, .. } => request.kind(),
-            Self::Driver(driver_message) => driver_message.kind(),
-        }
-    }
-
-    fn detail(&self) -> String {
-        match self {
-            Self::Repair { ids, .. } => format!("{} objects", ids.len()),
-            Self::PeerRequest { from, .. } => format!("{} from {from}", self.kind()),
-            Self::Driver(driver_message) => driver_message.detail(),
-            _ => self.kind().to_owned(),
-        }
-    }
-}
-
-actor_message!(RepairSweeperMsg, completion: RepairCompletion, asks: Repair | Sweep | PeerRequest);
-
-impl PeerMessage for RepairSweeperMsg {
-    type Request = RepairRequest;
-    type Response = RepairResponse;
-    const SERVICE: Service = Service::Repair;
-    /// Fits the maximum number of ids of maximum length.
-    const BODY_BYTES_MAX: usize = 256 << 10;
-    const TIMEOUT: Duration = REQUEST_TIMEOUT;
-
-    fn from_request(from: NodeId, request: RepairRequest, reply: Reply<RepairResponse>) -> Self {
-        Self::PeerRequest { from, request, reply }
-    }
-}
 
 #[derive(Clone)]
 pub struct RepairSweeperArgs {
@@ -162,9 +73,6 @@ pub fn options(repair: Duration, cleanup: Duration) -> RepairOptions {
         bytes_per_s: 16 << 20,
     }
 }
-
-/// Repair status and counters since the node started.
-pub type RepairStatusCell = StatusCell<RepairStatus>;
 
 pub struct RepairSweeper {
     driver: Driver<Sweeper>,

@@ -3,7 +3,8 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{RepairCompletion, RepairSweeper, SweeperCx, store_reads};
+use super::{RepairSweeper, SweeperCx, store_reads};
+use crate::messages::repair_sweeper::{CompletedScan, RepairCompletion};
 use nomad_core::{
     model::{node_id::NodeId, time::MonotonicUs},
     repair::{
@@ -16,16 +17,6 @@ use nomad_runtime::Reply;
 
 /// Maximum waiters for a scan.
 const WAITING_MAX: usize = 256;
-
-#[derive(Debug, Clone)]
-pub struct CompletedScan {
-    scope: RepairScope,
-    alive: BTreeSet<NodeId>,
-    /// The store's write count when the scan started.
-    writes: u64,
-    started_at: MonotonicUs,
-    scan: Result<RegisterScan, NoResponse>,
-}
 
 #[derive(Debug)]
 pub(super) enum ScanWaiter {

@@ -13,6 +13,7 @@ use nomad_core::{
         time::{UnixMs, UnixSecs},
     },
     register::Value,
+    repair::RepairStatus,
 };
 use nomad_ports::PeerHandler as _;
 use nomad_runtime::{RequestContext, testing::until_restarted};

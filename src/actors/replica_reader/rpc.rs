@@ -10,11 +10,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
-use super::ReplicaReaderMsg;
 use crate::{
-    repair_sweeper::RepairStatusCell,
-    rpc::codec,
-    shared::{group_view::GroupView, local_read},
+    group_view::GroupView, handles::shared_state::RepairStatusCell,
+    messages::replica_reader::ReplicaReaderMsg, rpc::codec, shared::local_read,
 };
 use nomad_core::{
     filter::FILTER_BYTES_MAX,

@@ -8,7 +8,7 @@ use crate::{
 };
 use nomad_core::{
     model::object::Object,
-    read::listing::{ListingRequest, ListingResponse},
+    read::listing::{ListingQuery, ListingRequest, ListingResponse},
 };
 use nomad_ports::PeerHandler as _;
 use nomad_runtime::AskError;

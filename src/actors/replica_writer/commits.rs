@@ -2,54 +2,17 @@
 
 use std::{mem, sync::Arc};
 
-use super::{ReplicaWriterArgs, ReplicaWriterMsg, WriterCx};
-use nomad_core::{group::table::Configuration, model::time::MonotonicUs, state_machine::Ticket};
+use super::{ReplicaWriterArgs, WriterCx};
+use crate::messages::replica_writer::{CommittedJob, PendingCommit, ReplicaWriterMsg};
 use nomad_ports::{
     Clock,
     object_store::{FailedCommits, RegisterJob, ShardWrites, StoreError, StoreJob},
 };
-use nomad_runtime::{Address, RequestContext, commit_span::CommitSpan};
+use nomad_runtime::{Address, RequestContext};
 
 /// A job is submitted once it has this many commits, or bytes of values.
 const COMMITS_MAX: usize = 256;
 const BYTES_MAX: usize = 1 << 20;
-
-/// The purpose of a commit.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum CommitKind {
-    /// A persist effect of the state machine.
-    Ticket(Ticket),
-    /// The installation of a configuration.
-    Reconfiguration(Box<Configuration>),
-    /// The removal of some registers of which this node is no longer a replica.
-    Purge,
-    /// The removal of some registers of a former membership.
-    Wipe,
-    /// The removal of its last registers, and of the shard's state.
-    LastWipe,
-    /// Writes nothing. Once it has ended, so have the commits of the actor's earlier generations.
-    Barrier,
-}
-
-/// What the actor needs to complete a commit.
-#[derive(Debug)]
-pub struct PendingCommit {
-    pub(super) shard: u8,
-    /// That of the shard's driver.
-    pub(super) generation: u64,
-    pub(super) kind: CommitKind,
-    pub(super) span: CommitSpan,
-}
-
-/// A job that has ended.
-#[derive(Debug)]
-pub struct CommittedJob {
-    /// That of the actor.
-    pub(super) generation: u64,
-    pub(super) commits: Vec<PendingCommit>,
-    pub(super) result: Result<FailedCommits, StoreError>,
-    pub(super) at: MonotonicUs,
-}
 
 /// The commits that are not submitted yet.
 #[derive(Default)]

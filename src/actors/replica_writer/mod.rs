@@ -10,13 +10,10 @@
 pub(crate) mod codec;
 mod commits;
 mod frames;
-mod message;
 mod pages;
 mod purge;
 mod reconfiguration;
 mod rescan;
-mod rescan_progress;
-mod router;
 mod rpc;
 mod salvage;
 mod shard;
@@ -30,33 +27,32 @@ use std::sync::{Arc, atomic::AtomicU64};
 use tokio::sync::watch;
 
 use self::{
-    commits::{CommitBuffer, CommittedJob, PendingCommit},
+    commits::CommitBuffer,
     frames::FrameBuffer,
-    message::Received,
     shard::{BUFFER_LEN_MAX, PendingOp, Shard, ShardOutput},
 };
-pub use self::{
-    message::ReplicaWriterMsg,
-    rescan_progress::RescanProgress,
-    router::{QUORUM_TIMEOUT, ShardRouter, host_count, host_of},
-    rpc::ReplicaRpcHandler,
-    salvage::HardStateCell,
-    stats::RoundStats,
+pub use self::{rpc::ReplicaRpcHandler, stats::RoundStats};
+use crate::{
+    group_view::GroupView,
+    handles::{
+        catalog::SharedCatalog, change_feed::ChangeFeed, rescan_progress::RescanProgress,
+        shared_state::HardStateCell,
+    },
+    messages::{
+        membership::MembershipMsg,
+        outbox::OutboxMsg,
+        repair_sweeper::RepairSweeperMsg,
+        replica_writer::{CommittedJob, PendingCommit, Received, ReplicaWriterMsg},
+        starts::{BootAcks, BootEvent},
+    },
+    rpc::group_client::LINK,
 };
-use super::{
-    feed::ChangeFeed,
-    outbox::OutboxMsg,
-    shared::group_view::GroupView,
-    starts::{BootAcks, BootEvent},
-};
-use crate::triggers::SharedCatalog;
-use crate::{membership::MembershipMsg, repair_sweeper::RepairSweeperMsg, rpc::group_client::LINK};
 use nomad_core::model::wire::Feature;
 use nomad_core::register::{RegisterEvent, SHARDS, shard_of};
 use nomad_ports::{ObjectStore, PeerTransport};
 use nomad_runtime::{
     ActorContext, Address, HandlerResult, Outcome, RequestContext, Worker,
-    driver::{DrivenMessage, DriverMessage},
+    driver::{DrivenMessage as _, DriverMessage},
 };
 
 const STEPPED: Outcome = Outcome::Done("stepped");

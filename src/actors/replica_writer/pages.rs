@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use super::{WriterCx, message::WriterCompletion, shard::Shard};
+use super::{WriterCx, shard::Shard};
+use crate::messages::replica_writer::{IdPage, WriterCompletion};
 use nomad_core::{
     group::table::Configuration,
     model::{node_id::NodeId, object::ObjectId},
@@ -16,14 +17,6 @@ use nomad_ports::{
 
 /// Registers that one page examines.
 const PAGE_LEN: usize = 2_048;
-
-/// The selected registers of one page. There may be none although another page follows.
-#[derive(Debug, Default)]
-pub struct IdPage {
-    pub(super) ids: Vec<ObjectId>,
-    /// The id after which the next page begins; `None` on the last page.
-    pub(super) next: Option<ObjectId>,
-}
 
 impl IdPage {
     /// May block.

@@ -2,13 +2,8 @@
 //!
 //! Invariant: no configuration follows a stable one until its purge is complete.
 
-use super::{
-    WriterCx,
-    commits::CommitKind,
-    message::WriterCompletion,
-    pages::{IdPage, with_fate},
-    shard::Shard,
-};
+use super::{WriterCx, pages::with_fate, shard::Shard};
+use crate::messages::replica_writer::{CommitKind, IdPage, WriterCompletion};
 use nomad_core::{group::table::Configuration, model::object::ObjectId, register::RegisterFate};
 
 /// Registers deleted by one commit. Clients' writes wait for at most one of those.

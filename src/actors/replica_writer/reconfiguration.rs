@@ -6,11 +6,10 @@ use tracing::warn;
 
 use super::{
     WriterCx,
-    commits::CommitKind,
-    message::{ReconfigurationPlan, WriterCompletion},
-    pages::{IdPage, with_fate},
+    pages::with_fate,
     shard::{STORE_RETRY_DELAY_US, Shard, WriterState},
 };
+use crate::messages::replica_writer::{CommitKind, IdPage, ReconfigurationPlan, WriterCompletion};
 use nomad_core::{
     group::{
         table::{Configuration, GroupIncarnation, GroupTable},

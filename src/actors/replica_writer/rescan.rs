@@ -1,11 +1,7 @@
 //! Lists the objects of a rescan, one page ahead of the state machine (rule 9).
 
-use super::{
-    WriterCx,
-    message::WriterCompletion,
-    pages::{IdPage, with_fate},
-    shard::Shard,
-};
+use super::{WriterCx, pages::with_fate, shard::Shard};
+use crate::messages::replica_writer::{IdPage, WriterCompletion};
 use nomad_core::{
     model::object::ObjectId,
     register::{RegisterFate, Registers, rescan_order},

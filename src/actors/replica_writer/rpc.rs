@@ -10,12 +10,13 @@ use futures::{FutureExt as _, future::BoxFuture};
 use smallvec::SmallVec;
 use tracing::debug;
 
-use super::{
-    ReplicaWriterMsg, codec,
-    message::{MailboxShare, Received},
-    router::host_of,
+use super::codec;
+use crate::{
+    handles::shard_router::host_of,
+    messages::replica_writer::{MailboxShare, Received, ReplicaWriterMsg},
+    rpc::group_client::LINK,
+    shared::local_read,
 };
-use crate::{rpc::group_client::LINK, shared::local_read};
 use nomad_core::{
     model::{node_id::NodeId, object::ObjectId, trace::TraceContext},
     register::{RegisterMessage, shard_of},

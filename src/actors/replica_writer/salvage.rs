@@ -7,12 +7,11 @@ use bytes::Bytes;
 use futures::future::join_all;
 
 use crate::{
-    outbox::{OutboxError, OutboxMsg},
+    messages::outbox::{OutboxError, OutboxMsg},
     shared::store_job::submit,
 };
 use nomad_core::{
     group::table::GroupIncarnation,
-    membership::MembershipHardState,
     model::{object::ObjectId, trace::TraceContext},
     register::{ShardState, shard_of},
     salvage::{FormerMembership, OutboxItem},
@@ -22,13 +21,10 @@ use nomad_ports::{
     object_store::{StoreError, StoreHealth, StoreJob},
     page_len,
 };
-use nomad_runtime::{Address, RequestContext, StatusCell};
+use nomad_runtime::{Address, RequestContext};
 
 /// Registers read and queued per page.
 const PAGE_SIZE: usize = 64;
-
-/// The membership's hard state, for its departures. They are set before the node joins its next group.
-pub type HardStateCell = StatusCell<MembershipHardState>;
 
 /// The salvage of one shard.
 pub struct Salvage {

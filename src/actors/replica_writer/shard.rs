@@ -11,14 +11,12 @@ use std::{
 use rustc_hash::FxHashMap;
 use tracing::warn;
 
-use super::{
-    ReplicaWriterArgs, ReplicaWriterMsg, WriterCx,
-    commits::{CommitKind, PendingCommit},
-    message::WriterCompletion,
-    pages::IdPage,
-    purge::Purge,
+use super::{ReplicaWriterArgs, WriterCx, purge::Purge};
+use crate::messages::{
+    membership::MembershipMsg,
+    repair_sweeper::RepairSweeperMsg,
+    replica_writer::{CommitKind, IdPage, PendingCommit, ReplicaWriterMsg, WriterCompletion},
 };
-use crate::{membership::MembershipMsg, repair_sweeper::RepairSweeperMsg};
 use nomad_core::{
     group::table::GroupIncarnation,
     model::{

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use super::*;
 use crate::{
-    shared::group_view::ViewCell,
+    group_view::ViewCell,
+    handles::shard_router::ShardRouter,
     test_group::{advance, member_view, node},
     test_tree::object,
 };
@@ -65,7 +66,7 @@ impl Harness {
             .collect();
         let args = ReplicaWriterArgs {
             catalog: Default::default(),
-            feed: crate::feed::ChangeFeed::new(
+            feed: crate::handles::change_feed::ChangeFeed::new(
                 Address::new(&system, "feed", "storage"),
                 Default::default(),
             ),

@@ -10,13 +10,13 @@ use tracing::info;
 
 use super::{
     WriterCx,
-    commits::CommitKind,
-    message::WriterCompletion,
-    pages::IdPage,
     salvage::{Salvage, SalvageRecord},
     shard::{Shard, WriterState},
 };
-use crate::outbox::OutboxMsg;
+use crate::messages::{
+    outbox::OutboxMsg,
+    replica_writer::{CommitKind, IdPage, WriterCompletion},
+};
 use nomad_core::{
     group::table::{GroupIncarnation, GroupTable},
     model::{node_id::NodeId, object::ObjectId},

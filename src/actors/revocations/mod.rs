@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, sync::Arc};
 
 use futures::{FutureExt as _, future::BoxFuture};
 use parking_lot::Mutex;
@@ -11,58 +11,16 @@ use tokio::sync::watch;
 use tracing::warn;
 
 use crate::{
-    replicated_set::{SetHost, SetMsg},
-    rpc::{
-        group_client::LINK, group_server::GroupService, handler::PeerMessage,
-        peer_client::PeerClient,
-    },
+    handles::peer_client::PeerClient,
+    messages::revocations::{REQUEST_TIMEOUT, RevocationsMsg},
+    replicated_set::SetHost,
 };
 use nomad_core::{
-    access::SUBJECT_BYTES_MAX,
-    home::GroupName,
-    model::node_id::NodeId,
     replicated_set::{Peer, ReplicatedSet, SetOptions, SetPhase, SetStatus},
     revocation::{REVOCATION_OPTIONS, RevocationRequest, RevocationResponse, Revocations},
     state_machine::NoResponse,
 };
-use nomad_ports::{RevocationSender, peer_transport::Service};
-use nomad_runtime::{Address, Reply, RequestContext};
-
-/// The timeout of a request to another node.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of entries in a message. It exceeds the size of a bucket of the longest list.
-const ENTRIES_MAX: usize = 1_024;
-
-type PeerResponse = Result<RevocationResponse, String>;
-
-pub type RevocationsMsg = SetMsg<Revocations>;
-
-impl PeerMessage for RevocationsMsg {
-    type Request = RevocationRequest;
-    type Response = PeerResponse;
-    const SERVICE: Service = Service::Revocations;
-    const BODY_BYTES_MAX: usize = ENTRIES_MAX * (SUBJECT_BYTES_MAX + 16);
-    const TIMEOUT: Duration = REQUEST_TIMEOUT;
-
-    fn from_request(_: NodeId, request: RevocationRequest, reply: Reply<PeerResponse>) -> Self {
-        Self::PeerRequest { request, is_member: true, reply }
-    }
-}
-
-impl GroupService for Address<RevocationsMsg> {
-    type Request = RevocationRequest;
-    type Response = RevocationResponse;
-
-    async fn serve(
-        &self,
-        _: GroupName,
-        cx: RequestContext,
-        request: RevocationRequest,
-    ) -> PeerResponse {
-        let make = |reply| RevocationsMsg::PeerRequest { request, is_member: false, reply };
-        self.ask(&LINK, cx, make).await.map_err(|error| error.to_string())?
-    }
-}
+use nomad_ports::RevocationSender;
 
 /// Writes the list durably. It may block.
 pub type WriteFn = Box<dyn Fn(&Revocations) -> io::Result<()> + Send + Sync>;
@@ -163,7 +121,7 @@ impl SetHost for RevocationHost {
 #[cfg(test)]
 mod golden {
     use super::*;
-    use crate::rpc::codec;
+    use crate::{messages::revocations::PeerResponse, rpc::codec};
     use nomad_doubles::golden::check_type;
 
     #[test]

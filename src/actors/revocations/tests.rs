@@ -1,23 +1,28 @@
 //! A group's `revocations` actors, on in-memory links and paused time.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering::SeqCst},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    time::Duration,
 };
 
 use super::*;
 use crate::{
+    group_view::ViewCell,
     replicated_set::SetActor,
     rpc::handler::RpcHandler,
-    shared::group_view::ViewCell,
     test_group::{advance, member_view, node, until},
 };
 use nomad_core::{
     group::view::Founder, model::time::UnixMs, replicated_set::Receipt, revocation::Revoked,
 };
 use nomad_doubles::MemoryNetwork;
-use nomad_ports::PeerTransport as _;
-use nomad_runtime::{supervisor::RootSupervisor, testing::test_system, worker};
+use nomad_ports::{PeerTransport as _, peer_transport::Service};
+use nomad_runtime::{
+    Address, RequestContext, supervisor::RootSupervisor, testing::test_system, worker,
+};
 
 struct Member {
     actor: Address<RevocationsMsg>,

@@ -21,8 +21,8 @@ use thiserror::Error;
 use tokio::sync::watch;
 
 use super::codec::{self, ENCODING};
+use crate::group_view::GroupView;
 pub use crate::rpc::group_server::{GroupRpcHandler, GroupService, LINK};
-use crate::shared::group_view::GroupView;
 use nomad_core::{
     group::{log_state::LogState, view::Liveness},
     home::{

@@ -98,7 +98,7 @@ impl<M: PeerMessage> PeerHandler for RpcHandler<M> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::MembershipMsg;
+    use crate::messages::membership::MembershipMsg;
     use nomad_core::membership::MembershipRequest;
 
     #[test]

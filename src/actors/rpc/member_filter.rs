@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tracing::warn;
 
 use super::handler::{PeerMessage, RpcHandler};
-use crate::shared::group_view::GroupView;
+use crate::group_view::GroupView;
 use nomad_core::{
     group::rejected_peers::{RECHECK_US, RejectedPeers},
     model::{node_id::NodeId, trace::TraceContext},

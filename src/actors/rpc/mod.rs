@@ -6,4 +6,3 @@ pub mod group_client;
 pub(crate) mod group_server;
 pub mod handler;
 pub mod member_filter;
-pub mod peer_client;

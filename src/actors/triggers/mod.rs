@@ -4,7 +4,6 @@
 //! Drives [`Dispatcher`]. Events are in the subjects' registers, so a killed actor loses only leases: their
 //! events are delivered again.
 
-mod catalog;
 mod follower;
 mod peers;
 mod readiness;
@@ -14,22 +13,21 @@ mod retention;
 mod rules;
 mod unindexed;
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use futures::{FutureExt, future::BoxFuture, stream::BoxStream};
+use futures::{FutureExt as _, future::BoxFuture, stream::BoxStream};
 
-pub use self::{
-    catalog::SharedCatalog, peers::TriggerPeers, records::load_catalog, rules::RulesMsg,
-};
+pub use self::{peers::TriggerPeers, records::load_catalog, rules::RulesMsg};
 use crate::{
-    home_path::HomePath, replica_writer::ShardRouter, rpc::handler::PeerMessage,
+    handles::shard_router::ShardRouter,
+    home_path::HomePath,
+    messages::triggers::{Completion, TriggersMsg},
     shared::store_job::submit,
 };
 use nomad_core::{
     history::Pending,
     history_jobs::{Subject, Update},
     model::{
-        node_id::NodeId,
         object::{Object, ObjectId, Version},
         time::MonotonicUs,
     },
@@ -43,11 +41,10 @@ use nomad_core::{
     },
     watch::WatchEvent,
 };
-use nomad_ports::{object_store::StoreJob, peer_transport::Service, spawn_blocking};
+use nomad_ports::{object_store::StoreJob, spawn_blocking};
 use nomad_runtime::{
-    ActorContext, HandlerResult, Outcome, Reply, RequestContext, StatusCell, Traceable, Worker,
-    actor_message,
-    driver::{Driver, DriverEvent, DriverMessage},
+    ActorContext, HandlerResult, Outcome, Reply, RequestContext, StatusCell, Worker,
+    driver::{Driver, DriverEvent},
 };
 
 /// The longest wait of a request for events, and the number of those that wait.
@@ -57,64 +54,6 @@ const STATUS_INTERVAL_US: u64 = 1_000_000;
 /// While subjects keep being written, the actor looks for them at this interval.
 const POLL_INTERVAL_US: u64 = 20_000;
 const FLUSH_TIMEOUT_US: u64 = 15_000_000;
-
-#[derive(Debug)]
-pub enum TriggersMsg {
-    /// Tell: subjects were stored or chosen, or rules or fences have changed.
-    Changed(DispatcherEvent),
-    /// Ask: a request of this node or another. The response is `None` if it has failed.
-    Request { request: TriggerRequest, reply: Reply<Option<TriggerResponse>> },
-    /// Tell: a completion, view change or tick.
-    Driver(DriverMessage<Completion>),
-}
-
-/// The result of an effect.
-#[derive(Debug)]
-pub struct Completion(DispatcherEvent);
-
-impl Traceable for Completion {
-    fn kind(&self) -> &'static str {
-        (&self.0).into()
-    }
-
-    fn object(&self) -> Option<&ObjectId> {
-        match &self.0 {
-            DispatcherEvent::Finished { id, .. }
-            | DispatcherEvent::Acknowledged { id, .. }
-            | DispatcherEvent::Flushed { id, .. }
-            | DispatcherEvent::Posted { id, .. } => Some(id),
-            _ => None,
-        }
-    }
-}
-
-impl Traceable for TriggersMsg {
-    fn kind(&self) -> &'static str {
-        match self {
-            Self::Changed(event) => event.into(),
-            Self::Request { request, .. } => request.into(),
-            Self::Driver(driver_message) => driver_message.kind(),
-        }
-    }
-
-    fn object(&self) -> Option<&ObjectId> {
-        if let Self::Driver(driver_message) = self { driver_message.object() } else { None }
-    }
-}
-
-actor_message!(TriggersMsg, completion: Completion, asks: Request);
-
-impl PeerMessage for TriggersMsg {
-    type Request = TriggerRequest;
-    type Response = Option<TriggerResponse>;
-    const SERVICE: Service = Service::Triggers;
-    const BODY_BYTES_MAX: usize = RULES_MAX * (10 << 10);
-    const TIMEOUT: Duration = Duration::from_secs(2);
-
-    fn from_request(_: NodeId, request: TriggerRequest, reply: Reply<Self::Response>) -> Self {
-        Self::Request { request, reply }
-    }
-}
 
 /// The way to the fences.
 pub trait FencePaths: Send + Sync + 'static {

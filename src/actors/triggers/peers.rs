@@ -6,10 +6,11 @@ use std::{sync::Arc, time::Duration};
 use futures::{StreamExt, stream};
 use tokio::sync::{Mutex, watch};
 
-use super::{RulesMsg, SharedCatalog, TriggersMsg, WAIT_MS_MAX};
-use crate::rpc::{
-    group_client::{GroupService, LINK},
-    peer_client::PeerClient,
+use super::{RulesMsg, WAIT_MS_MAX};
+use crate::{
+    handles::{catalog::SharedCatalog, peer_client::PeerClient},
+    messages::triggers::TriggersMsg,
+    rpc::group_client::{GroupService, LINK},
 };
 use nomad_core::{
     home::GroupName,

@@ -8,8 +8,8 @@ use tracing::warn;
 
 use super::{TriggerPeers, records};
 use crate::{
-    replicated_set::{SetHost, SetMsg},
-    rpc::{group_client::LINK, peer_client::PeerClient},
+    handles::peer_client::PeerClient, messages::replicated_set::SetMsg, replicated_set::SetHost,
+    rpc::group_client::LINK,
 };
 use nomad_core::{
     model::{object::Version, wire::Feature},

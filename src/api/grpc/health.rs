@@ -24,7 +24,7 @@ use crate::{
     backend::{Backend, NodePhase},
     error::{ApiError, ErrorCode},
 };
-use nomad_actors::shared::group_view::GroupView;
+use nomad_actors::group_view::GroupView;
 
 #[tonic::async_trait]
 impl pb::health_server::Health for Services {

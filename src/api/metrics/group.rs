@@ -8,7 +8,7 @@ use crate::{
     backend::Network,
     metrics::{MetricSource, Scrape},
 };
-use nomad_actors::{shared::group_view::GroupView, starts::SharedBootRegistry};
+use nomad_actors::{group_view::GroupView, handles::boot_registry::SharedBootRegistry};
 use nomad_core::group::view::{Liveness, RoleState, View};
 
 /// All role states. The gauge of the current one is 1.

@@ -26,7 +26,7 @@ use prometheus_client::{
 pub use self::scrape::{MetricSource, Scrape};
 use self::{scrape::SourceCollector, trackers::TrackerMetrics};
 use super::{backend::Network, metrics::group::GroupCollector, server::admission::Admission};
-use nomad_actors::shared::group_view::GroupView;
+use nomad_actors::group_view::GroupView;
 use nomad_core::model::work_budget::BudgetStats;
 use nomad_ports::object_store::{StoreHealth, StoreStats};
 use nomad_runtime::{Pacer, stats::ActorRegistry};
@@ -243,7 +243,7 @@ pub fn resident_bytes() -> u64 {
 mod tests {
     use super::*;
     use crate::test_backend::no_network;
-    use nomad_actors::shared::group_view::ViewCell;
+    use nomad_actors::group_view::ViewCell;
     use nomad_core::group::{
         RetrievalMode, StorageMode,
         view::{Founder, View},

@@ -9,17 +9,21 @@ use super::NETWORK;
 use crate::resources::Resources;
 use nomad_actors::{
     balancer::{BalancerActor, BalancerArgs},
+    handles::{
+        network::NetworkHandle,
+        peer_client::{PeerClient, RemotePeers},
+    },
     homes::{HomesActor, HomesArgs, HomesRpcHandler, HomesStatusCell},
     losses::{LossesActor, LossesArgs},
-    network_table::{NetworkHandle, NetworkTableActor, NetworkTableArgs, NetworkTableMsg},
+    messages::{membership::GroupExtent, network_table::NetworkTableMsg, publisher::PublisherMsg},
+    network_table::{NetworkTableActor, NetworkTableArgs},
     overlay::OverlayActor,
-    publisher::{PublisherActor, PublisherArgs, PublisherMsg, PublisherStatus},
+    publisher::{PublisherActor, PublisherArgs, PublisherStatus},
     rpc::{
         group_client::{GroupClient, GroupRpcHandler, GroupService, LocalGroup},
         handler::RpcHandler,
-        peer_client::{PeerClient, RemotePeers},
     },
-    settler::{GroupExtent, SettlerActor, SettlerArgs, SettlerStatusCell},
+    settler::{SettlerActor, SettlerArgs, SettlerStatusCell},
 };
 use nomad_api::{backend::realtime_options, webhook::WebhookSender};
 use nomad_config::SpatialConfig;

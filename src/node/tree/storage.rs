@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::{STORAGE, network::NetworkAddresses};
 use crate::resources::Resources;
-use nomad_actors::publisher::PublisherHandle;
+use nomad_actors::handles::publisher::PublisherHandle;
 use nomad_api::backend::feed_options;
 use nomad_core::outbox::OutboxLimits;
 use nomad_service::{Storage, StorageArgs};

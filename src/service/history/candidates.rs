@@ -8,7 +8,7 @@ use crate::{
     ListingError, ReadPath, ServiceCall, ServiceError, listing::PAGE_TIMEOUT,
     network::GROUPS_IN_FLIGHT_MAX,
 };
-use nomad_actors::replica_reader::ReplicaReaderMsg;
+use nomad_actors::messages::replica_reader::ReplicaReaderMsg;
 use nomad_core::{
     group::view::View,
     history_jobs::search::{CandidatePage, CandidateQuery},

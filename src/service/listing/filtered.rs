@@ -7,7 +7,7 @@ use futures::{StreamExt as _, stream};
 
 use super::{ListingScope, PAGE_TIMEOUT};
 use crate::{ReadPath, ServiceCall, ServiceError, network::GROUPS_IN_FLIGHT_MAX};
-use nomad_actors::replica_reader::ReplicaReaderMsg;
+use nomad_actors::messages::replica_reader::ReplicaReaderMsg;
 use nomad_core::{
     filter::{Criteria, Filter, Order, Ranking, Top},
     group::RetrievalMode,

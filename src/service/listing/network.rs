@@ -6,7 +6,7 @@ use futures::{StreamExt as _, stream};
 
 use super::{ListingError, PAGE_TIMEOUT};
 use crate::{ServiceCall, ServiceError, network::GROUPS_IN_FLIGHT_MAX};
-use nomad_actors::replica_reader::ReplicaReaderMsg;
+use nomad_actors::messages::replica_reader::ReplicaReaderMsg;
 use nomad_core::{
     home::{GroupName, group_message::HomeError},
     model::object::Tier,

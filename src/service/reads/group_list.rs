@@ -10,7 +10,9 @@ use futures::{
 
 use super::ReadPath;
 use crate::ServiceError;
-use nomad_actors::{replica_reader::ReplicaReaderMsg, replica_writer::QUORUM_TIMEOUT, rpc::codec};
+use nomad_actors::{
+    handles::shard_router::QUORUM_TIMEOUT, messages::replica_reader::ReplicaReaderMsg, rpc::codec,
+};
 use nomad_core::{
     group::{
         table::GroupTable,

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::{ReadPath, quantile::Quantile};
 use crate::{Provenance, ServiceError};
 use nomad_actors::{
-    replica_writer::QUORUM_TIMEOUT,
+    handles::shard_router::QUORUM_TIMEOUT,
     shared::local_read::{self, Fetched},
 };
 use nomad_core::{

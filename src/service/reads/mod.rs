@@ -23,15 +23,13 @@ use self::{
 };
 use super::{HomePath, Provenance, ServiceError, Source, reads::session::SessionGuarantees};
 use nomad_actors::{
+    group_view::GroupView,
+    handles::{shard_router::QUORUM_TIMEOUT, shared_state::RepairStatusCell},
     ledger::LedgerStatusCell,
-    repair_sweeper::RepairStatusCell,
-    replica_reader::{CompactionSource, LocalRead, ReplicaReaderMsg, SummarySource},
-    replica_writer::QUORUM_TIMEOUT,
+    messages::replica_reader::ReplicaReaderMsg,
+    replica_reader::{CompactionSource, LocalRead, SummarySource},
     settler::CensusCell,
-    shared::{
-        group_view::GroupView,
-        local_read::{self, Fetched},
-    },
+    shared::local_read::{self, Fetched},
 };
 use nomad_core::{
     group::RetrievalMode,

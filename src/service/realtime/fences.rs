@@ -11,8 +11,9 @@ use futures::{FutureExt, StreamExt, future::BoxFuture, stream::BoxStream};
 use super::{WatchControl, sources::GroupSources};
 use crate::{Storage, WorldMap};
 use nomad_actors::{
+    messages::watcher::WatcherMsg,
     triggers::FencePaths,
-    watcher::{WatchSources, WatcherActor, WatcherArgs, WatcherMsg},
+    watcher::{WatchSources, WatcherActor, WatcherArgs},
 };
 use nomad_core::{
     model::object::{Object, ObjectId},

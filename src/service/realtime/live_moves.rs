@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use futures::{StreamExt as _, stream};
 
 use crate::{Outcome, Output, ServiceCall, ServiceError, batch::ResponseBudget};
-use nomad_actors::live_positions::{LivePositionsMsg, MoveRequest, MoveResults};
+use nomad_actors::messages::live_positions::{LivePositionsMsg, MoveRequest, MoveResults};
 use nomad_core::{
     live::{KnownObject, LiveRefusal},
     model::{

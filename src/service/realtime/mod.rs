@@ -18,8 +18,9 @@ use self::sources::GroupSources;
 pub use self::watches::{WatchBatches, WatchControl};
 use crate::{NodeService, Storage, WorldMap};
 use nomad_actors::{
-    live_positions::{LivePositionsActor, LivePositionsArgs, LivePositionsMsg, LiveRpcHandler},
-    watcher::{WatcherActor, WatcherArgs, WatcherMsg},
+    live_positions::{LivePositionsActor, LivePositionsArgs, LiveRpcHandler},
+    messages::{live_positions::LivePositionsMsg, watcher::WatcherMsg},
+    watcher::{WatcherActor, WatcherArgs},
 };
 use nomad_core::{
     live::{LiveOptions, LiveStats},

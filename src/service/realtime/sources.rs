@@ -6,7 +6,8 @@ use futures::{FutureExt as _, future::BoxFuture};
 
 use crate::{ReadPath, Storage, WorldMap, WritePath};
 use nomad_actors::{
-    feed::{self, ChangeFeed, FEED_TIMEOUT},
+    handles::change_feed::{ChangeFeed, ask_member},
+    messages::feed::FEED_TIMEOUT,
     watcher::WatchSources,
 };
 use nomad_core::{
@@ -161,7 +162,7 @@ impl Paths {
         let (cx, this) = (self.context(FEED_TIMEOUT), self.reads.view.load().this.node);
         match (self.is_own(group), member) {
             (true, Some(member)) if member.node != this => {
-                feed::ask_member(&self.reads.transport, member.node, cx.trace, &request).await.ok()
+                ask_member(&self.reads.transport, member.node, cx.trace, &request).await.ok()
             }
             (true, _) => self.feed.ask(&self.from, cx, request).await.ok(),
             (false, Some(member)) => {

@@ -1,7 +1,7 @@
 //! The speed limit of a caller, and what a round needs to check it (watch rule 10).
 
 use crate::{ServiceCall, ServiceError};
-use nomad_actors::live_positions::LivePositionsMsg;
+use nomad_actors::messages::live_positions::LivePositionsMsg;
 use nomad_core::{
     model::{
         object::ObjectId,

@@ -14,8 +14,8 @@ use tokio::sync::{mpsc, watch};
 
 use crate::{Frontend, NodeService, ServiceError};
 use nomad_actors::{
-    triggers::SharedCatalog,
-    watcher::{ClientSink, EventBatch, WatcherMsg},
+    handles::catalog::SharedCatalog,
+    messages::watcher::{ClientSink, EventBatch, WatcherMsg},
 };
 use nomad_core::{
     access::Access,

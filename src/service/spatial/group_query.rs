@@ -8,10 +8,8 @@ use futures::{StreamExt as _, stream};
 
 use crate::{ServiceError, reads::ReadPath};
 use nomad_actors::{
-    replica_reader::{CURRENT_QUERY_ENCODING, ReplicaReaderMsg},
-    replica_writer::QUORUM_TIMEOUT,
-    rpc::codec,
-    shared::local_read,
+    handles::shard_router::QUORUM_TIMEOUT, messages::replica_reader::ReplicaReaderMsg,
+    replica_reader::CURRENT_QUERY_ENCODING, rpc::codec, shared::local_read,
 };
 use nomad_core::{
     group::RetrievalMode,

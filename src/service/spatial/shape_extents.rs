@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::group_query::COVER_TIMEOUT;
 use crate::{ReadPath, ServiceCall, ServiceError};
-use nomad_actors::replica_reader::ReplicaReaderMsg;
+use nomad_actors::messages::replica_reader::ReplicaReaderMsg;
 use nomad_core::{
     home::GroupName,
     model::time::MonotonicUs,

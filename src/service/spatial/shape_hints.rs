@@ -4,7 +4,7 @@
 //! second, over its own replicas only.
 
 use crate::{ServiceCall, listing::visible};
-use nomad_actors::replica_reader::ReplicaReaderMsg;
+use nomad_actors::messages::replica_reader::ReplicaReaderMsg;
 use nomad_core::{
     model::{
         object::{ObjectId, Tier},

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::{group_reports::ReportCache, shape_extents::ShapeExtents};
 use crate::Densities;
-use nomad_actors::shared::group_view::GroupView;
+use nomad_actors::group_view::GroupView;
 use nomad_core::{
     balance::HomeSelector,
     group::{advert_cache::ReceivedAdvert, view::View},
@@ -251,7 +251,7 @@ impl WorldMap {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use nomad_actors::shared::group_view::ViewCell;
+    use nomad_actors::group_view::ViewCell;
     use nomad_core::{
         group::{advert::GroupAdvert, table::TableCommand, view::Founder},
         home::HomeEpoch,

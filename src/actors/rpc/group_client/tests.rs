@@ -20,7 +20,7 @@ use nomad_doubles::{MemoryLinks, MemoryNetwork};
 use nomad_ports::overlay::{OverlaySources, OverlayState};
 
 use super::*;
-use crate::shared::group_view::ViewCell;
+use crate::group_view::ViewCell;
 use nomad_runtime::{RequestContext, testing::test_system};
 
 /// Echoes a request with the responding node's number, and counts the requests.

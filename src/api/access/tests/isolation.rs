@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use tonic::Code;
 
 use super::{Fixture, Sender};
-use nomad_actors::local_store::LocalStoreMsg;
+use nomad_actors::messages::local_store::LocalStoreMsg;
 use nomad_core::model::{
     change::{Change, Condition, Content},
     object::{ObjectId, Tier},

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::Client;
 use crate::test_backend::{NODE, NOW};
-use nomad_actors::local_store::LocalStoreMsg;
+use nomad_actors::messages::local_store::LocalStoreMsg;
 use nomad_config::Config;
 use nomad_core::{
     group::StorageMode,

@@ -5,16 +5,19 @@ use std::sync::{
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use super::{commits::CommittedJob, pages::IdPage};
-use crate::starts::BootEvent;
+use super::starts::BootEvent;
 use nomad_core::{
+    group::table::Configuration,
     model::{
         change::Change, node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::TraceContext,
     },
     register::{RegisterMessage, RegisterOp, RegisterOutcome, ShardState},
+    state_machine::Ticket,
 };
-use nomad_ports::object_store::StoreError;
-use nomad_runtime::{Reply, Traceable, actor_message, driver::DriverMessage};
+use nomad_ports::object_store::{FailedCommits, StoreError};
+use nomad_runtime::{
+    Reply, Traceable, actor_message, commit_span::CommitSpan, driver::DriverMessage,
+};
 
 #[derive(Debug)]
 pub enum ReplicaWriterMsg {
@@ -64,7 +67,7 @@ impl Traceable for Received {
 pub struct MailboxShare(Arc<AtomicU64>, u64);
 
 impl MailboxShare {
-    pub(super) fn take(total: &Arc<AtomicU64>, count: usize) -> Self {
+    pub(crate) fn take(total: &Arc<AtomicU64>, count: usize) -> Self {
         total.fetch_add(count as u64, Relaxed);
         Self(Arc::clone(total), count as u64)
     }
@@ -98,7 +101,7 @@ pub enum WriterCompletion {
 }
 
 impl WriterCompletion {
-    pub(super) fn from_result<T>(
+    pub(crate) fn from_result<T>(
         kind: &'static str,
         result: Result<T, StoreError>,
         on_ok: impl FnOnce(T) -> Self,
@@ -135,10 +138,10 @@ impl Traceable for WriterCompletion {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReconfigurationPlan {
     /// The shard state to persist.
-    pub(super) state: ShardState,
+    pub(crate) state: ShardState,
     /// The number of rescanned objects that lost the majority of their old replicas, and the first
     /// few ids (rule 14).
-    pub(super) forced: (u64, Vec<ObjectId>),
+    pub(crate) forced: (u64, Vec<ObjectId>),
 }
 
 impl Traceable for ReplicaWriterMsg {
@@ -193,3 +196,48 @@ impl Traceable for ReplicaWriterMsg {
 }
 
 actor_message!(ReplicaWriterMsg, completion: WriterCompletion, asks: Begin);
+
+/// The purpose of a commit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CommitKind {
+    /// A persist effect of the state machine.
+    Ticket(Ticket),
+    /// The installation of a configuration.
+    Reconfiguration(Box<Configuration>),
+    /// The removal of some registers of which this node is no longer a replica.
+    Purge,
+    /// The removal of some registers of a former membership.
+    Wipe,
+    /// The removal of its last registers, and of the shard's state.
+    LastWipe,
+    /// Writes nothing. Once it has ended, so have the commits of the actor's earlier generations.
+    Barrier,
+}
+
+/// What the actor needs to complete a commit.
+#[derive(Debug)]
+pub struct PendingCommit {
+    pub(crate) shard: u8,
+    /// That of the shard's driver.
+    pub(crate) generation: u64,
+    pub(crate) kind: CommitKind,
+    pub(crate) span: CommitSpan,
+}
+
+/// A job that has ended.
+#[derive(Debug)]
+pub struct CommittedJob {
+    /// That of the actor.
+    pub(crate) generation: u64,
+    pub(crate) commits: Vec<PendingCommit>,
+    pub(crate) result: Result<FailedCommits, StoreError>,
+    pub(crate) at: MonotonicUs,
+}
+
+/// The selected registers of one page. There may be none although another page follows.
+#[derive(Debug, Default)]
+pub struct IdPage {
+    pub(crate) ids: Vec<ObjectId>,
+    /// The id after which the next page begins; `None` on the last page.
+    pub(crate) next: Option<ObjectId>,
+}

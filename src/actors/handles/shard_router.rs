@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::ReplicaWriterMsg;
+use crate::messages::replica_writer::ReplicaWriterMsg;
 use nomad_core::{
     model::object::ObjectId,
     register::{RegisterOp, RegisterOutcome, SHARDS, shard_of},

@@ -4,11 +4,14 @@ use std::{sync::Arc, time::Duration};
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{
-    group_client::GroupClient,
-    handler::{self, PeerMessage},
+use crate::{
+    group_view::GroupView,
+    handles::network::NetworkHandle,
+    rpc::{
+        group_client::GroupClient,
+        handler::{self, PeerMessage},
+    },
 };
-use crate::{network_table::NetworkHandle, shared::group_view::GroupView};
 use nomad_core::{
     home::GroupName,
     model::{node_id::NodeId, trace::TraceContext, wire::Feature},

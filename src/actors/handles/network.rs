@@ -6,8 +6,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::warn;
 
-use super::NetworkTableMsg;
-use crate::rpc::group_client::GroupClient;
+use crate::{messages::network_table::NetworkTableMsg, rpc::group_client::GroupClient};
 use nomad_core::{
     home::{
         GroupName,
@@ -37,11 +36,11 @@ pub struct TableStore {
     /// A group that this node has seen end as the last one of its network.
     ended: Mutex<Option<GroupName>>,
     /// The lost and ended groups that a release without a table has stored.
-    pub(super) former: LostGroups,
+    pub(crate) former: LostGroups,
     /// The number of lost groups when the last complete adoption pass of this node began.
     pub(crate) adopted: std::sync::atomic::AtomicU32,
     /// The number of replicas that this node has reported in the last pass over all slots.
-    pub(super) reported: std::sync::atomic::AtomicU64,
+    pub(crate) reported: std::sync::atomic::AtomicU64,
 }
 
 impl TableStore {
@@ -92,16 +91,16 @@ impl TableStore {
         }
     }
 
-    pub(super) fn signed(&self) -> Option<Arc<SignedTable>> {
+    pub(crate) fn signed(&self) -> Option<Arc<SignedTable>> {
         self.signed.borrow().clone()
     }
 
     /// Takes the table of a group again that this node has given up, and has joined once more.
-    pub(super) fn on_joined(&self, group: &str) {
+    pub(crate) fn on_joined(&self, group: &str) {
         self.ended.lock().take_if(|ended| **ended == *group);
     }
 
-    pub(super) fn install(&self, signed: Option<Arc<SignedTable>>) {
+    pub(crate) fn install(&self, signed: Option<Arc<SignedTable>>) {
         // A group that this node has only given up may have continued, and lists the node's next group.
         let ended = self.ended.lock().clone();
         let signed = signed.filter(|it| ended.is_none_or(|group| !lists_only(&it.table, &group)));
@@ -113,7 +112,7 @@ impl TableStore {
         self.signed.send_replace(signed);
     }
 
-    pub(super) fn set_unreachable(&self, group: GroupName, since: Option<UnixMs>) {
+    pub(crate) fn set_unreachable(&self, group: GroupName, since: Option<UnixMs>) {
         self.status.send_modify(|status| {
             let unreachable = &mut Arc::make_mut(status).unreachable;
             unreachable.remove(&group);
@@ -121,12 +120,12 @@ impl TableStore {
         });
     }
 
-    pub(super) fn clear_unreachable(&self) {
+    pub(crate) fn clear_unreachable(&self) {
         self.status.send_modify(|status| Arc::make_mut(status).unreachable.clear());
     }
 
     /// Writes each new table. Those that arrive during a write share the next one.
-    pub(super) async fn persist_changes(self: Arc<Self>) {
+    pub(crate) async fn persist_changes(self: Arc<Self>) {
         let mut changes = self.signed.subscribe();
         changes.mark_changed();
         while changes.changed().await.is_ok() {

@@ -7,7 +7,7 @@ use std::sync::{
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
-use super::TriggersMsg;
+use crate::messages::triggers::TriggersMsg;
 use nomad_core::{
     history::SegmentPrefixes,
     model::object::ObjectId,
@@ -64,7 +64,7 @@ impl SharedCatalog {
     }
 
     /// Rounds wait meanwhile, so `change` must be brief.
-    pub(super) fn update<T>(&self, change: impl FnOnce(&mut Catalog) -> T) -> T {
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Catalog) -> T) -> T {
         let mut catalog = self.0.catalog.write();
         let result = change(&mut catalog);
         self.0.is_used.store(!catalog.is_empty(), SeqCst);
@@ -106,7 +106,7 @@ impl SharedCatalog {
     }
 
     /// Returns the subjects that were written since the last call. If there are some, or `polls_again` is set, further ones wait for another call.
-    pub(super) fn poll_written(&self, polls_again: bool) -> Vec<(ObjectId, bool)> {
+    pub(crate) fn poll_written(&self, polls_again: bool) -> Vec<(ObjectId, bool)> {
         let mut unpolled = self.0.unpolled.lock();
         let subjects = unpolled.take().unwrap_or_default();
         *unpolled = (polls_again || !subjects.is_empty()).then(Vec::new);
@@ -119,7 +119,7 @@ impl SharedCatalog {
     }
 
     /// Sends the dispatcher an event. An actor that is down sweeps when it starts.
-    pub(super) fn notify(&self, event: DispatcherEvent) {
+    pub(crate) fn notify(&self, event: DispatcherEvent) {
         let Some(actor) = &self.0.actor else { return };
         if actor.mailbox_len() >= MAILBOX_LEN_MAX {
             return self.0.has_dropped.store(true, SeqCst);
@@ -128,7 +128,7 @@ impl SharedCatalog {
     }
 
     /// Returns whether events were dropped since the last call.
-    pub(super) fn take_dropped(&self) -> bool {
+    pub(crate) fn take_dropped(&self) -> bool {
         self.0.has_dropped.swap(false, SeqCst)
     }
 }

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rustc_hash::FxHashSet;
 
-use super::{OutboxCompletion, OutboxMsg};
+use crate::messages::outbox::{OutboxCompletion, OutboxMsg};
 use nomad_core::{
     model::object::ObjectId,
     outbox::{MergeOutcome, OutboxEvent},
@@ -63,7 +63,7 @@ impl Drop for MergeSlot {
 impl PendingMerge {
     /// Begins a merge. If an earlier generation still has one in flight for the object, reports a
     /// failure instead, so that it is retried.
-    pub(super) fn begin(
+    pub(crate) fn begin(
         active_merges: &ActiveMerges,
         guard: CompletionGuard<OutboxMsg>,
         id: ObjectId,
@@ -83,7 +83,7 @@ impl PendingMerge {
     }
 }
 
-pub(super) fn merge_completion(id: &ObjectId, end: MergeOutcome) -> OutboxCompletion {
+pub(crate) fn merge_completion(id: &ObjectId, end: MergeOutcome) -> OutboxCompletion {
     OutboxCompletion {
         object_id: Some(id.clone()),
         events: [OutboxEvent::Merged { id: id.clone(), end }].into(),
