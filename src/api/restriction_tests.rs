@@ -61,7 +61,7 @@ async fn find(
 ) -> Result<Vec<(ObjectId, Position)>, ServiceError> {
     let mut hits = Vec::new();
     loop {
-        let page = call.find_spatial(query.clone(), None, None).await?;
+        let page = call.search().find(query.clone(), None, None).await?;
         let len = page.items.len();
         assert!(len == query.limit || len < query.limit && page.next.is_none());
         hits.extend(page.items.into_iter().map(|(_, hit)| (hit.id, hit.at)));

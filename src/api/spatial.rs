@@ -206,7 +206,8 @@ pub async fn find(
     if items.is_empty() && count.unwrap_or(0) == 0 && found.next.is_none() && cursor.is_empty() {
         warnings.extend(search.criteria.filter.iter().flat_map(|filter| filter.hints()));
         if target == Target::Shapes && !search.query.prefix.is_empty() {
-            warnings.extend(call.untyped_shape(&search.query.prefix).await.map(shape_hint));
+            warnings
+                .extend(call.search().untyped_shape(&search.query.prefix).await.map(shape_hint));
         }
     }
     let next = found
@@ -272,7 +273,7 @@ async fn resolve(
             return match AreaSource::parse(world.geometry, shape).await? {
                 AreaSource::Fixed(area) => Ok((None, Some(area))),
                 AreaSource::Geofence(id) => {
-                    Ok((None, Some(Box::pin(call.geofence(&id, mode)).await?)))
+                    Ok((None, Some(Box::pin(call.search().geofence(&id, mode)).await?)))
                 }
                 AreaSource::Around { .. } => {
                     let detail = "the area is `around`, which only a watch takes; call Nearby with \
@@ -314,8 +315,8 @@ async fn page(
         ..query.clone()
     });
     let (keys, mut found) = match order {
-        Some(order) => Box::pin(call.rank_spatial(wider, order, mode, partial)).await?,
-        None => (Vec::new(), call.find_spatial(wider, mode, partial).await?),
+        Some(order) => Box::pin(call.search().rank(wider, order, mode, partial)).await?,
+        None => (Vec::new(), call.search().find(wider, mode, partial).await?),
     };
     let mut keys = keys.into_iter();
     let hit = |(home, object): (_, PlacedObject)| SpatialHit {
@@ -348,10 +349,10 @@ async fn count(
     if let Some(around) = around.filter(|id| id.as_str().starts_with(&query.prefix)) {
         // The index decides whether it matches, as for the others. It sorts first under its own id.
         let probe = SpatialQuery { prefix: around.as_str().to_owned(), limit: 1, ..query.clone() };
-        let found = call.find_spatial(search.with_query(probe), mode, partial).await?;
+        let found = call.search().find(search.with_query(probe), mode, partial).await?;
         own = found.items.into_iter().map(|(_, object)| object).find(|it| it.id == around);
     }
-    let (count, found) = call.count_spatial(search.clone(), mode, partial).await?;
+    let (count, found) = call.search().count(search.clone(), mode, partial).await?;
     let is_counted = |own: PlacedObject| found.next.as_ref().is_none_or(|next| own.id <= next.id);
     Ok((count.saturating_sub(own.is_some_and(is_counted).into()), found))
 }

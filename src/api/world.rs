@@ -125,7 +125,7 @@ pub struct PlacedNode {
 
 /// Builds the world map, querying the nearest groups for their members.
 pub async fn world_status(call: &mut Call) -> WorldStatus {
-    let known = call.group_reports().await;
+    let known = call.admin().group_reports().await;
     let (GroupReports { network, reports, .. }, loads) =
         (&known, LoadStatus::of_reports(call, &known));
     let backend = call.backend();

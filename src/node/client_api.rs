@@ -181,8 +181,9 @@ impl Node {
     /// [`ErrorKind::Missing`] if there is no such object, and [`ErrorKind::Invalid`] if its value is
     /// no shape.
     pub async fn geofence(&self, id: &str, options: ReadOptions) -> Result<Area, ServiceError> {
-        let (id, call) = (ObjectId::parse(id)?, self.begin("get", options.timeout));
-        let area = call.geofence(&id, options.mode).await;
+        let id = ObjectId::parse(id)?;
+        let mut call = self.begin("get", options.timeout);
+        let area = call.search().geofence(&id, options.mode).await;
         end(call, area)
     }
 

@@ -82,22 +82,22 @@ impl Node {
         name: &str,
         rule: HistoryRule,
     ) -> Result<HistoryStatus, ServiceError> {
-        let call = self.begin("putHistoryRule", None);
-        let result = call.put_history_rule(name, rule.0).await;
+        let mut call = self.begin("putHistoryRule", None);
+        let result = call.history().put_rule(name, rule.0).await;
         end(call, result.map(|(info, _)| HistoryStatus::of(info)))
     }
 
     /// Lists the history rules, by name.
     pub async fn history_rules(&self) -> Result<Vec<HistoryStatus>, ServiceError> {
-        let call = self.begin("listHistoryRules", None);
-        let result = call.history_rules().await;
+        let mut call = self.begin("listHistoryRules", None);
+        let result = call.history().rules().await;
         end(call, result.map(|all| all.into_iter().map(HistoryStatus::of).collect()))
     }
 
     /// Deletes a history rule with the positions that wait. The stored ones stay until they expire.
     pub async fn delete_history_rule(&self, name: &str) -> Result<(), ServiceError> {
-        let call = self.begin("deleteHistoryRule", None);
-        let result = call.delete_history_rule(name).await;
+        let mut call = self.begin("deleteHistoryRule", None);
+        let result = call.history().delete_rule(name).await;
         end(call, result)
     }
 
@@ -157,7 +157,7 @@ impl Node {
     ) -> Result<TrackPage, ServiceError> {
         let id = ObjectId::parse(id)?;
         let mut call = self.begin("getHistory", None);
-        let result = call.history(&id, query, allows_partial).await;
+        let result = call.history().track(&id, query, allows_partial).await;
         end(call, result)
     }
 
@@ -171,7 +171,7 @@ impl Node {
         options: TripOptions,
     ) -> Result<HistoryPage<Trip>, ServiceError> {
         let mut call = self.begin("getTrips", None);
-        let result = call.trips(query, options).await;
+        let result = call.history().trips(query, options).await;
         end(call, result)
     }
 
@@ -183,7 +183,7 @@ impl Node {
         exit_buffer: f64,
     ) -> Result<HistoryPage<Visit>, ServiceError> {
         let mut call = self.begin("getVisits", None);
-        let result = call.visits(query, areas, exit_buffer).await;
+        let result = call.history().visits(query, areas, exit_buffer).await;
         end(call, result)
     }
 
@@ -202,7 +202,7 @@ impl Node {
         let mut count = 0;
         loop {
             let mut call = self.begin("eraseHistory", None);
-            let result = call.erase_history(&id, from, to).await;
+            let result = call.history().erase(&id, from, to).await;
             let part = end(call, result)?;
             count += part.erased;
             from = part.next;

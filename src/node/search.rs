@@ -23,7 +23,7 @@ impl Node {
         let mut call = self.begin_search(&search, &options);
         let world = self.backend.service.view.load().world;
         let found = match search.query.from.map(|from| world.position(from.x, from.y)).transpose() {
-            Ok(_) => call.find_spatial(search, options.mode, None).await,
+            Ok(_) => call.search().find(search, options.mode, None).await,
             Err(error) => Err(error.into()),
         };
         end(call, found)
@@ -41,7 +41,7 @@ impl Node {
     ) -> Result<Top<PlacedObject>, ServiceError> {
         let mut call = self.begin_search(&search, &options);
         let top =
-            call.rank_spatial(search, order, options.mode, None).await.map(|(keys, found)| {
+            call.search().rank(search, order, options.mode, None).await.map(|(keys, found)| {
                 let hits = found.items.into_iter().map(|(_, hit)| hit);
                 Top::new(keys.into_iter().zip(hits).collect(), found.is_complete)
             });

@@ -247,7 +247,7 @@ impl Node {
         trigger: Trigger,
     ) -> Result<TriggerStatus, ServiceError> {
         let (spec, call) = (trigger.0?, self.begin("putTrigger", None));
-        let result = call.put_trigger(name, spec, SecretChange::default()).await;
+        let result = call.triggers().put(name, spec, SecretChange::default()).await;
         end(call, result.map(|(info, _)| TriggerStatus::of(info)))
     }
 
@@ -257,21 +257,21 @@ impl Node {
     /// [`ErrorKind::Missing`](nomad_service::ErrorKind::Missing) if there is none of this name.
     pub async fn trigger(&self, name: &str) -> Result<TriggerStatus, ServiceError> {
         let call = self.begin("getTrigger", None);
-        let result = call.trigger(name).await;
+        let result = call.triggers().get(name).await;
         end(call, result.map(TriggerStatus::of))
     }
 
     /// Lists the triggers, by name.
     pub async fn triggers(&self) -> Result<Vec<TriggerStatus>, ServiceError> {
         let call = self.begin("listTriggers", None);
-        let result = call.triggers().await;
+        let result = call.triggers().list().await;
         end(call, result.map(|all| all.into_iter().map(TriggerStatus::of).collect()))
     }
 
     /// Deletes a trigger with its events.
     pub async fn delete_trigger(&self, name: &str) -> Result<(), ServiceError> {
         let call = self.begin("deleteTrigger", None);
-        let result = call.delete_trigger(name).await;
+        let result = call.triggers().delete(name).await;
         end(call, result)
     }
 
@@ -285,7 +285,7 @@ impl Node {
         let TakeOptions { limit, wait, lease } = options;
         let query = EventQuery { limit, wait_ms: millis(wait), lease_ms: millis(lease) };
         let call = self.begin("takeEvents", None);
-        let result = call.take_events(name, query).await.map(|page| TriggerEvents {
+        let result = call.triggers().take_events(name, query).await.map(|page| TriggerEvents {
             events: page.events.into_iter().map(TriggerEvent::of).collect(),
             missing: page.missing,
         });
@@ -300,7 +300,7 @@ impl Node {
     ) -> Result<(), ServiceError> {
         let ids = ids.into_iter().map(|id| id.as_ref().parse()).collect::<Result<_, _>>()?;
         let call = self.begin("releaseEvents", None);
-        let result = call.release_events(name, ids).await;
+        let result = call.triggers().release_events(name, ids).await;
         end(call, result)
     }
 
@@ -312,7 +312,7 @@ impl Node {
     ) -> Result<(), ServiceError> {
         let ids = ids.into_iter().map(|id| id.as_ref().parse()).collect::<Result<_, _>>()?;
         let call = self.begin("acknowledgeEvents", None);
-        let result = call.acknowledge(name, ids).await;
+        let result = call.triggers().acknowledge(name, ids).await;
         end(call, result)
     }
 }

@@ -45,21 +45,30 @@ pub struct SavedObject {
     pub logs: Vec<TriggerLog>,
 }
 
-impl ServiceCall {
+/// A request that saves or restores the triggers' state of objects.
+pub struct BackupCall<'a> {
+    pub(crate) call: &'a mut ServiceCall,
+}
+
+impl BackupCall<'_> {
     pub async fn saved_rules(&self) -> Result<SavedRules, ServiceError> {
-        self.service.await_group(self.cx).await?;
-        self.await_rules().await?;
+        self.call.service.await_group(self.call.cx).await?;
+        self.call.triggers().await_rules().await?;
         let (rules, hidden): (_, Vec<_>) = self
-            .trigger_peers()
+            .call
+            .triggers()
+            .peers()
             .catalog
             .with(|it| it.triggers().to_vec())
             .into_iter()
-            .partition(|rule| self.authorize(|access| access.check_events(&rule.name)).is_ok());
+            .partition(|rule| {
+                self.call.authorize(|access| access.check_events(&rule.name)).is_ok()
+            });
         Ok(SavedRules {
             rules,
             hidden_count: hidden.len(),
-            is_admin: self.authorize(|access| access.check_admin()).is_ok(),
-            is_supported: self.ensure_supported(Feature::Restores).is_ok(),
+            is_admin: self.call.authorize(|access| access.check_admin()).is_ok(),
+            is_supported: self.call.ensure_supported(Feature::Restores).is_ok(),
         })
     }
 
@@ -69,7 +78,7 @@ impl ServiceCall {
         name: &str,
         after: Option<ObjectId>,
     ) -> Result<(Vec<ObjectId>, bool), ServiceError> {
-        self.deleted_subjects_of(self.rule(name).await?.created, after).await
+        self.deleted_subjects_of(self.call.triggers().rule(name).await?.created, after).await
     }
 
     pub(crate) async fn deleted_subjects_of(
@@ -77,8 +86,8 @@ impl ServiceCall {
         trigger: Version,
         after: Option<ObjectId>,
     ) -> Result<(Vec<ObjectId>, bool), ServiceError> {
-        let peers = self.trigger_peers();
-        self.ensure_supported(Feature::Restores)?;
+        let peers = self.call.triggers().peers();
+        self.call.ensure_supported(Feature::Restores)?;
         let found = peers.gather(peers.network(), TriggerRequest::Deleted { trigger, after }).await;
         if !found.missing.is_empty() {
             return Err(TriggerError::Incomplete { missing: found.missing }.into());
@@ -89,14 +98,15 @@ impl ServiceCall {
 
     /// Reads an object after this node's earlier writes, with the logs that the caller may have.
     pub async fn saved_object(&mut self, id: &ObjectId) -> Result<SavedObject, ServiceError> {
-        self.check(Verb::Read, id)?;
+        self.call.check(Verb::Read, id)?;
         let SavedRules { rules, .. } = self.saved_rules().await?;
-        let earlier = &self.service.writes.earlier;
-        let replicated = earlier.replicate(self.from, self.cx, id, Dependency::ValueAndMoves).await;
+        let earlier = &self.call.service.writes.earlier;
+        let replicated =
+            earlier.replicate(self.call.from, self.call.cx, id, Dependency::ValueAndMoves).await;
         replicated.map_err(ServiceError::Outbox)?;
         let mut before = self.logs(id, &rules).await?;
         for _ in 0..READS_MAX {
-            let object = self.get(Tier::Group, id, Some(RetrievalMode::Safe)).await?;
+            let object = self.call.get(Tier::Group, id, Some(RetrievalMode::Safe)).await?;
             let logs = self.logs(id, &rules).await?;
             if logs == before {
                 return Ok(SavedObject { object, logs });
@@ -104,7 +114,7 @@ impl ServiceCall {
             before = logs;
         }
         // A restore adds the events that lie between the earlier logs and the later position.
-        let object = self.get(Tier::Group, id, Some(RetrievalMode::Safe)).await?;
+        let object = self.call.get(Tier::Group, id, Some(RetrievalMode::Safe)).await?;
         Ok(SavedObject { object, logs: before })
     }
 
@@ -115,11 +125,19 @@ impl ServiceCall {
     ) -> Result<Vec<TriggerLog>, ServiceError> {
         let covering = || rules.iter().filter(|rule| rule.spec.covers(id));
         let Some(rule) = covering().next() else { return Ok(Vec::new()) };
-        let mut cx = self.cx;
+        let mut cx = self.call.cx;
         cx.trace.idempotency_key = None;
         // It acknowledges nothing, and so only reads.
         let step = TriggerStep::Acknowledge { trigger: rule.created, keys: Vec::new() };
-        match self.service.writes.homes.run(self.from, cx, id, ObjectOp::Trigger(step)).await?.0 {
+        match self
+            .call
+            .service
+            .writes
+            .homes
+            .run(self.call.from, cx, id, ObjectOp::Trigger(step))
+            .await?
+            .0
+        {
             RegisterOutcome::Tracked(tracking) => {
                 Ok(covering().filter_map(|rule| tracking.log(rule.created).cloned()).collect())
             }
@@ -135,20 +153,22 @@ impl ServiceCall {
         position_time: Option<UnixMs>,
         logs: Vec<TriggerLog>,
     ) -> Result<Written, ServiceError> {
-        self.set_object(id);
+        self.call.set_object(id);
         if content.is_none() || !logs.is_empty() {
-            self.authorize(|access| access.check_admin())?;
+            self.call.authorize(|access| access.check_admin())?;
         }
         if let Some(content) = content.clone() {
-            self.prepare(id, Write::put(content, Condition::Absent), Some(WriteMode::Safe)).await?;
+            self.call
+                .prepare(id, Write::put(content, Condition::Absent), Some(WriteMode::Safe))
+                .await?;
         }
-        self.service.await_group(self.cx).await?;
-        self.ensure_supported(Feature::Restores)?;
+        self.call.service.await_group(self.call.cx).await?;
+        self.call.ensure_supported(Feature::Restores)?;
         let tracking = self.mapped(id, logs).await?.encode();
         let change = Change::Restore(Box::new(Restored { content, position_time, tracking }));
         let write = PreparedWrite { change, mode: StorageMode::Safe, is_creation_denied: false };
-        let outcome = self.run_write(self.cx, id, write).await.swap_remove(0);
-        self.record(&outcome);
+        let outcome = self.call.run_write(self.call.cx, id, write).await.swap_remove(0);
+        self.call.record(&outcome);
         outcome.written()
     }
 
@@ -160,7 +180,7 @@ impl ServiceCall {
         }
         let (mut mapped, mut versions) = (Vec::new(), BTreeMap::new());
         for log in logs {
-            let rule = self.rule(&log.name).await?;
+            let rule = self.call.triggers().rule(&log.name).await?;
             if !rule.spec.covers(id) {
                 let Rule { name, spec, .. } = &*rule;
                 return Err(invalid(format!(
@@ -170,10 +190,10 @@ impl ServiceCall {
             }
             for fence in log.visited_fences().filter(|_| rule.spec.has_fences()) {
                 let ((object, _), _) =
-                    self.fetch(Tier::Group, fence, Some(RetrievalMode::Safe)).await?;
+                    self.call.fetch(Tier::Group, fence, Some(RetrievalMode::Safe)).await?;
                 versions.extend(object.map(|object| (object.id, object.version)));
             }
-            let now = self.service.system.clock.wall();
+            let now = self.call.service.system.clock.wall();
             mapped.push(log.mapped_to(&rule, id, now, |fence| versions.get(fence).copied()));
         }
         let tracking = Tracking::from(mapped);

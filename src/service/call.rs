@@ -7,7 +7,10 @@ use std::{
     time::Duration,
 };
 
-use super::{DurabilityGuarantee, DurabilityScope, NodeService, Provenance, ServiceError, Source};
+use super::{
+    AdminCall, BackupCall, DurabilityGuarantee, DurabilityScope, HistoryCall, NodeService,
+    Provenance, SearchCall, ServiceError, Source, TriggerCall,
+};
 use nomad_actors::messages::{
     ledger::LedgerMsg, membership::MembershipMsg, repair_sweeper::RepairSweeperMsg,
 };
@@ -199,6 +202,39 @@ impl ServiceCall {
     /// Sets the object that the request's trace record names.
     pub fn set_object(&mut self, id: &ObjectId) {
         self.object = Some(id.clone());
+    }
+
+    pub fn triggers(&self) -> TriggerCall<'_> {
+        TriggerCall { call: self }
+    }
+
+    pub fn backup(&mut self) -> BackupCall<'_> {
+        BackupCall { call: self }
+    }
+
+    pub fn history(&mut self) -> HistoryCall<'_> {
+        HistoryCall { call: self }
+    }
+
+    pub fn search(&mut self) -> SearchCall<'_> {
+        SearchCall { call: self }
+    }
+
+    pub fn admin(&mut self) -> AdminCall<'_> {
+        AdminCall { call: self }
+    }
+
+    /// Returns the earliest time that an object's history retains; `None` if no rule records the object.
+    pub fn history_horizon(&self, id: &ObjectId) -> Option<UnixMs> {
+        let catalog = self.service.writes.catalog.read()?;
+        Some(
+            catalog
+                .history_of(id)?
+                .spec
+                .history
+                .as_ref()?
+                .horizon(self.service.system.clock.wall()),
+        )
     }
 
     /// Reads an object in `mode`, or by default in the node's mode. The overlay tier always reads

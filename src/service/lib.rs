@@ -1,5 +1,6 @@
 //! The service layer, shared by REST, gRPC and programs that embed a node. A [`ServiceCall`] is one
-//! request in flight, with its id, deadline and trace record.
+//! request in flight, with its id, deadline and trace record. It reads, writes and lists objects itself. For other
+//! requests, it lends a [`SearchCall`], [`HistoryCall`], [`TriggerCall`], [`BackupCall`] or [`AdminCall`].
 //!
 //! This crate holds what is neither an actor nor an edge: the [read](ReadPath) and
 //! [write](WritePath) paths, which run on the caller's task and ask actors; the [wiring](Storage)
@@ -10,14 +11,10 @@
 //! known and whether to retry.
 
 mod access;
-mod adopt;
-mod adoption_report;
+mod admin;
 mod backup;
-mod balance;
 mod batch;
 mod call;
-mod compaction;
-mod conflicts;
 #[deny(missing_docs, reason = "part of the library API")]
 mod durability;
 #[deny(missing_docs, reason = "part of the library API")]
@@ -30,15 +27,11 @@ pub mod latency;
 mod leave;
 mod legacy_tier_migration;
 mod listing;
-mod location;
 mod network;
-mod node_summaries;
 #[deny(missing_docs, reason = "part of the library API")]
 mod options;
 mod reads;
 mod realtime;
-mod report_problems;
-mod revocations;
 mod spatial;
 #[cfg(test)]
 mod tests;
@@ -50,29 +43,33 @@ mod writes;
 use std::{sync::Arc, time::Duration};
 
 pub use self::{
-    adopt::{GroupLoss, LossRefusal},
-    backup::{SavedObject, SavedRules},
-    balance::BalanceReport,
+    admin::{
+        AdminCall,
+        adopt::{GroupLoss, LossRefusal},
+        balance::BalanceReport,
+        conflicts::ConflictPage,
+        group_reports::GroupReports,
+        revocations::{RevocationReceipt, RevocationsHandle},
+    },
+    backup::{BackupCall, SavedObject, SavedRules},
     batch::BATCH_MAX,
     call::{Frontend, ServiceCall},
-    conflicts::ConflictPage,
     durability::{DurabilityGuarantee, DurabilityScope},
     error::{ErrorKind, RETRY_AFTER, ServiceError},
     execute::{Outcome, Output},
-    history::{HistoryInfo, PurgedPage, SavedHistory, SearchSlots},
+    history::{HistoryCall, HistoryInfo, PurgedPage, SavedHistory, SearchSlots},
     legacy_tier_migration::LegacyMigration,
     listing::{ListingError, ListingScope},
     network::GroupReadRpcHandler,
     options::{ReadOptions, WriteOptions},
     reads::ReadPath,
     realtime::{Realtime, WatchBatches, WatchControl},
-    revocations::{RevocationReceipt, RevocationsHandle},
     spatial::{
-        group_reports::GroupReports,
+        SearchCall,
         network_query::{Densities, SpatialResult, SpatialRpcHandler},
         world_map::{AdvertSource, KnownGroup, KnownWorld, NetworkSource, WorldMap},
     },
-    triggers::{EventPage, EventQuery, SecretChange, TriggerInfo, Triggers},
+    triggers::{EventPage, EventQuery, SecretChange, TriggerCall, TriggerInfo, Triggers},
     wiring::{Storage, StorageArgs, StorageStats},
     writes::WritePath,
 };

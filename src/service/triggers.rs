@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt, stream};
+use futures::{StreamExt as _, stream};
 
 use crate::{ServiceCall, ServiceError, Storage, WorldMap, realtime::FenceWatches};
 use nomad_actors::{
@@ -180,21 +180,26 @@ fn check_count(ids: &[EventId]) -> Result<(), TriggerError> {
         .ok_or_else(|| TriggerError::invalid("ids", reason()))
 }
 
-impl ServiceCall {
-    pub(crate) fn trigger_peers(&self) -> &TriggerPeers {
-        &self.service.triggers.peers
+/// A request about triggers and their events.
+pub struct TriggerCall<'a> {
+    pub(crate) call: &'a ServiceCall,
+}
+
+impl<'a> TriggerCall<'a> {
+    pub(crate) fn peers(&self) -> &'a TriggerPeers {
+        &self.call.service.triggers.peers
     }
 
     fn now(&self) -> MonotonicUs {
-        self.service.system.clock.monotonic()
+        self.call.service.system.clock.monotonic()
     }
 
     /// Returns a trigger whose events the caller may have.
     pub(crate) async fn rule(&self, name: &str) -> Result<Arc<Rule>, ServiceError> {
         check_name(name)?;
-        self.authorize(|access| access.check_events(name))?;
-        self.service.await_group(self.cx).await?;
-        let find = || self.trigger_peers().catalog.with(|it| it.rules().trigger(name).cloned());
+        self.call.authorize(|access| access.check_events(name))?;
+        self.call.service.await_group(self.call.cx).await?;
+        let find = || self.peers().catalog.with(|it| it.rules().trigger(name).cloned());
         if find().is_err() {
             self.await_rules().await?;
         }
@@ -203,7 +208,7 @@ impl ServiceCall {
 
     /// Waits until this node has caught up after a start or a join, for at most half of the request's time.
     pub(crate) async fn await_rules(&self) -> Result<(), ServiceError> {
-        let (peers, limit_us) = (self.trigger_peers(), self.scan_end().since(self.now()));
+        let (peers, limit_us) = (self.peers(), self.call.scan_end().since(self.now()));
         let mut changes = peers.changes.subscribe();
         let is_current = changes.wait_for(|()| !peers.catalog.with(|it| it.lacks_rules()));
         let waited = tokio::time::timeout(Duration::from_micros(limit_us), is_current).await;
@@ -212,36 +217,37 @@ impl ServiceCall {
 
     /// Creates or changes a trigger. A webhook without a secret retains the trigger's.
     /// Returns the trigger with its secret, and whether it is new.
-    pub async fn put_trigger(
+    pub async fn put(
         &self,
         name: &str,
         mut spec: TriggerSpec,
         secret: SecretChange,
     ) -> Result<(TriggerInfo, bool), ServiceError> {
-        self.authorize(|access| access.check_admin())?;
-        spec.check_persist_interval(self.service.realtime.live_options.persist_us / 1_000)?;
+        self.call.authorize(|access| access.check_admin())?;
+        spec.check_persist_interval(self.call.service.realtime.live_options.persist_us / 1_000)?;
         check_name(name).and(spec.check())?;
         if let Some(webhook) = &spec.webhook {
-            let checked = self.service.triggers.webhooks.check(&webhook.url);
+            let checked = self.call.service.triggers.webhooks.check(&webhook.url);
             checked.map_err(|reason| TriggerError::invalid("webhook", reason))?;
         }
-        self.service.await_group(self.cx).await?;
-        self.ensure_supported(Feature::Triggers)?;
-        self.ensure_filter_supported(spec.filter.as_ref())?;
+        self.call.service.await_group(self.call.cx).await?;
+        self.call.ensure_supported(Feature::Triggers)?;
+        self.call.ensure_filter_supported(spec.filter.as_ref())?;
         if spec.has_fleet_options() {
-            self.ensure_supported(Feature::FleetTriggers)?;
+            self.call.ensure_supported(Feature::FleetTriggers)?;
         }
         if spec.silent_ms > 0 {
-            self.ensure_supported(Feature::Silence)?;
+            self.call.ensure_supported(Feature::Silence)?;
         }
         if spec.webhook.as_ref().is_some_and(|it| it.options != WebhookOptions::default()) {
-            self.ensure_supported(Feature::TriggerDelivery)?;
+            self.call.ensure_supported(Feature::TriggerDelivery)?;
         }
         let may_overlap =
-            secret.overlap_ms > 0 && self.ensure_supported(Feature::TriggerDelivery).is_ok();
-        let until = UnixMs(self.service.system.clock.wall().0.saturating_add(secret.overlap_ms));
+            secret.overlap_ms > 0 && self.call.ensure_supported(Feature::TriggerDelivery).is_ok();
+        let until =
+            UnixMs(self.call.service.system.clock.wall().0.saturating_add(secret.overlap_ms));
         let mut is_new = false;
-        let changed = self.trigger_peers().change(|rules, version| {
+        let changed = self.peers().change(|rules, version| {
             let before = rules.trigger(name).ok();
             is_new = before.is_none();
             let before = before.and_then(|rule| rule.spec.webhook.as_ref());
@@ -260,7 +266,7 @@ impl ServiceCall {
 
     /// Waits a few seconds until a rule is ready. Returns it with its secret.
     pub(crate) async fn await_ready(&self, rule: Arc<Rule>) -> Result<TriggerInfo, ServiceError> {
-        let until = self.scan_end().min(self.now().plus_us(LOAD_WAIT_US));
+        let until = self.call.scan_end().min(self.now().plus_us(LOAD_WAIT_US));
         loop {
             let info = self
                 .describe(vec![Arc::clone(&rule)])
@@ -275,32 +281,32 @@ impl ServiceCall {
     }
 
     /// Deletes a trigger with its events.
-    pub async fn delete_trigger(&self, name: &str) -> Result<(), ServiceError> {
-        self.authorize(|access| access.check_admin())?;
+    pub async fn delete(&self, name: &str) -> Result<(), ServiceError> {
+        self.call.authorize(|access| access.check_admin())?;
         check_name(name)?;
-        self.service.await_group(self.cx).await?;
-        self.ensure_supported(Feature::Triggers)?;
-        self.trigger_peers().change(|rules, version| rules.delete(name, version)).await?;
+        self.call.service.await_group(self.call.cx).await?;
+        self.call.ensure_supported(Feature::Triggers)?;
+        self.peers().change(|rules, version| rules.delete(name, version)).await?;
         Ok(())
     }
 
-    pub async fn trigger(&self, name: &str) -> Result<TriggerInfo, ServiceError> {
+    pub async fn get(&self, name: &str) -> Result<TriggerInfo, ServiceError> {
         let described = self.describe(vec![self.rule(name).await?]).await.pop();
         Ok(described.ok_or(ReplicationError::NotReady)?)
     }
 
     /// Lists the triggers whose events the caller may have, by name.
-    pub async fn triggers(&self) -> Result<Vec<TriggerInfo>, ServiceError> {
-        self.service.await_group(self.cx).await?;
+    pub async fn list(&self) -> Result<Vec<TriggerInfo>, ServiceError> {
+        self.call.service.await_group(self.call.cx).await?;
         self.await_rules().await?;
-        let mut rules = self.trigger_peers().catalog.with(|it| it.triggers().to_vec());
-        rules.retain(|rule| self.authorize(|access| access.check_events(&rule.name)).is_ok());
+        let mut rules = self.peers().catalog.with(|it| it.triggers().to_vec());
+        rules.retain(|rule| self.call.authorize(|access| access.check_events(&rule.name)).is_ok());
         Ok(if rules.is_empty() { Vec::new() } else { self.describe(rules).await })
     }
 
     pub(crate) async fn describe(&self, rules: Vec<Arc<Rule>>) -> Vec<TriggerInfo> {
-        let TriggerResponse { reports, missing, .. } = self.trigger_peers().report(&rules).await;
-        let is_admin = self.authorize(|access| access.check_admin()).is_ok();
+        let TriggerResponse { reports, missing, .. } = self.peers().report(&rules).await;
+        let is_admin = self.call.authorize(|access| access.check_admin()).is_ok();
         let describe = |(rule, mut report): (Arc<Rule>, TriggerReport)| {
             let mut rule = Rule::clone(&rule);
             rule.spec.webhook.take_if(|_| !is_admin);
@@ -343,12 +349,12 @@ impl ServiceCall {
             LEASE_MS_MAX,
         ))?;
         let (peers, until) =
-            (self.trigger_peers(), self.scan_end().min(self.now().plus_us(wait_ms * 1_000)));
+            (self.peers(), self.call.scan_end().min(self.now().plus_us(wait_ms * 1_000)));
         loop {
             let trigger = self.rule(name).await?.created;
             let page = peers.take(peers.network(), trigger, limit, lease_ms).await;
             let left_ms = until.since(self.now()) / 1_000;
-            if !page.events.is_empty() || left_ms == 0 || self.service.triggers.is_stopping() {
+            if !page.events.is_empty() || left_ms == 0 || self.call.service.triggers.is_stopping() {
                 return Ok(page.into());
             }
             if !peers.wait(peers.network(), trigger, left_ms).await {
@@ -370,16 +376,16 @@ impl ServiceCall {
         name: &str,
         since: UnixMs,
     ) -> Result<EventPage, ServiceError> {
-        let (peers, trigger) = (self.trigger_peers(), self.rule(name).await?.created);
+        let (peers, trigger) = (self.peers(), self.rule(name).await?.created);
         Ok(peers.gather(peers.network(), TriggerRequest::Recent { trigger, since }).await.into())
     }
 
     /// Ends the leases of events, so that they are delivered again at once. A node that does not respond, or has an
     /// older release, lets its leases expire.
     pub async fn release_events(&self, name: &str, ids: Vec<EventId>) -> Result<(), ServiceError> {
-        let (peers, trigger) = (self.trigger_peers(), self.rule(name).await?.created);
+        let (peers, trigger) = (self.peers(), self.rule(name).await?.created);
         check_count(&ids)?;
-        if self.ensure_supported(Feature::TriggerDelivery).is_ok() {
+        if self.call.ensure_supported(Feature::TriggerDelivery).is_ok() {
             peers.gather(peers.network(), TriggerRequest::Release { trigger, ids }).await;
         }
         Ok(())
@@ -394,11 +400,11 @@ impl ServiceCall {
         ids.into_iter()
             .filter(|id| rule.spec.covers(&id.subject))
             .for_each(|EventId { subject, key }| by_subject.entry(subject).or_default().push(key));
-        let mut cx = self.cx;
+        let mut cx = self.call.cx;
         cx.trace.idempotency_key = None;
         let rounds = Vec::from_iter(by_subject.into_iter().map(|(id, keys)| async move {
             let step = ObjectOp::Trigger(TriggerStep::Acknowledge { trigger, keys });
-            match self.service.writes.homes.run(self.from, cx, &id, step).await?.0 {
+            match self.call.service.writes.homes.run(self.call.from, cx, &id, step).await?.0 {
                 RegisterOutcome::Tracked(_) => Ok(()),
                 other => Ok::<_, ServiceError>(other.done()?),
             }

@@ -256,8 +256,9 @@ impl Machine {
     /// Returns whether the group was declared lost.
     pub async fn adopt(&self, group: &str) -> bool {
         let group = group.into();
-        let result =
-            self.operate(|mut call| async move { call.adopt_groups(&group, &[]).await }).await;
+        let result = self
+            .operate(|mut call| async move { call.admin().adopt_groups(&group, &[]).await })
+            .await;
         matches!(result, Some(Ok(_)))
     }
 

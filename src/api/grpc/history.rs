@@ -23,7 +23,7 @@ pub(super) async fn get(
     let query = TrackQuery::new(from_time.map(UnixMs), to_time.map(UnixMs), limit, at.map(UnixMs))
         .map_err(ServiceError::from)?;
     let TrackPage { samples, fields, next, dropped, warnings, missing_hours, .. } =
-        ctx.call.history(&area::id("id", &id)?, query, allow_partial).await?;
+        ctx.call.history().track(&area::id("id", &id)?, query, allow_partial).await?;
     let item = |(Sample { time, spot }, fields): (_, SampleFields)| HistoryPosition {
         time: time.0,
         position: Some(object::point(spot.at, spot.z)),
@@ -53,7 +53,7 @@ pub(super) async fn erase(
 ) -> Result<HistoryErasure, ApiError> {
     let id = area::id("id", &id)?;
     let Updated { erased, next } =
-        ctx.call.erase_history(&id, from_time.map(UnixMs), to_time.map(UnixMs)).await?;
+        ctx.call.history().erase(&id, from_time.map(UnixMs), to_time.map(UnixMs)).await?;
     Ok(HistoryErasure { erased, next: next.map(|time| time.0) })
 }
 
@@ -69,7 +69,7 @@ pub(super) async fn put_rule(
     if !rule.into.is_empty() {
         spec.into = rule.into;
     }
-    let (info, _) = ctx.call.put_history_rule(&rule.name, spec).await?;
+    let (info, _) = ctx.call.history().put_rule(&rule.name, spec).await?;
     Ok(status(info))
 }
 
@@ -77,12 +77,14 @@ pub(super) async fn delete_rule(
     ctx: &mut GrpcCall,
     request: DeleteHistoryRuleRequest,
 ) -> Result<DeleteHistoryRuleResponse, ApiError> {
-    ctx.call.delete_history_rule(&request.name).await?;
+    ctx.call.history().delete_rule(&request.name).await?;
     Ok(DeleteHistoryRuleResponse {})
 }
 
 pub(super) async fn rules(ctx: &mut GrpcCall) -> Result<HistoryRuleList, ApiError> {
-    Ok(HistoryRuleList { items: ctx.call.history_rules().await?.into_iter().map(status).collect() })
+    Ok(HistoryRuleList {
+        items: ctx.call.history().rules().await?.into_iter().map(status).collect(),
+    })
 }
 
 fn status(

@@ -36,7 +36,7 @@ pub(super) async fn trips(
     options.stop_ms = stop_ms;
     options.stop_radius = stop_radius;
     options.gap_ms = gap_ms;
-    let HistoryPage { items, next, .. } = ctx.call.trips(decode(query)?, options).await?;
+    let HistoryPage { items, next, .. } = ctx.call.history().trips(decode(query)?, options).await?;
     let encode = |trip: search::Trip| Trip {
         id: trip.id.to_string(),
         kind: <&str>::from(trip.kind).to_owned(),
@@ -59,7 +59,7 @@ pub(super) async fn visits(
     let areas =
         history_search::areas(&ctx.call, given(fences), area.and_then(|area| area.shape)).await?;
     let HistoryPage { items, next, warnings, .. } =
-        ctx.call.visits(query, areas, exit_buffer).await?;
+        ctx.call.history().visits(query, areas, exit_buffer).await?;
     let encode = |visit: search::Visit| Visit {
         id: visit.id.to_string(),
         fence: visit.fence.map(|fence| fence.to_string()).unwrap_or_default(),

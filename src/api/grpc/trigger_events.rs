@@ -74,7 +74,8 @@ impl Consumer {
             let Some((name, query)) = self.start.clone() else { return Ok(None) };
             if !acks.is_empty() {
                 let call = self.begin()?;
-                let result = async { call.acknowledge(&name, event_ids(&acks)?).await }.await;
+                let result =
+                    async { call.triggers().acknowledge(&name, event_ids(&acks)?).await }.await;
                 finish(call, result)?;
             }
             // A client that has closed its side would not acknowledge further events.
@@ -83,7 +84,7 @@ impl Consumer {
                 continue;
             }
             let call = self.begin()?;
-            let result = call.take_events(&name, query).await;
+            let result = call.triggers().take_events(&name, query).await;
             let page = finish(call, result)?;
             if !page.events.is_empty() {
                 let events = page.events.into_iter().map(encode).collect();

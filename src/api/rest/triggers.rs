@@ -452,7 +452,7 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
         generated: (0..4).flat_map(|_| OsEntropy.next_u64().to_le_bytes()).collect(),
         overlap_ms: duration_ms("secretOverlap", trigger.secret_overlap.as_deref(), default_ms)?,
     };
-    let (info, is_new) = call.put_trigger(&name, trigger.into_spec()?, secret).await?;
+    let (info, is_new) = call.triggers().put(&name, trigger.into_spec()?, secret).await?;
     let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
     let warnings = info.rule.spec.filter.as_ref().map(Filter::hints).filter(|it| !it.is_empty());
     Ok(response::json(status, &Trigger { warnings, ..Trigger::new(call, &info) }))
@@ -464,7 +464,7 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
     responses((status = 200, description = "The trigger", body = Trigger), (status = 400), (status = 404))
 ))]
 pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
-    let info = call.trigger(&request.name()?).await?;
+    let info = call.triggers().get(&request.name()?).await?;
     Ok(response::ok(&Trigger::new(call, &info)))
 }
 
@@ -474,7 +474,7 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     responses((status = 204, description = "The trigger was deleted"), (status = 400), (status = 404), (status = 412), (status = 503))
 ))]
 pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
-    call.delete_trigger(&request.name()?).await?;
+    call.triggers().delete(&request.name()?).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
@@ -484,7 +484,7 @@ pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
     responses((status = 200, description = "The triggers", body = TriggerList))
 ))]
 pub async fn list(call: &mut Call, _: &RestRequest) -> RestResult {
-    let all = call.triggers().await?;
+    let all = call.triggers().list().await?;
     Ok(response::ok(&TriggerList {
         items: all.iter().map(|info| Trigger::new(call, info)).collect(),
     }))
@@ -513,7 +513,7 @@ pub async fn events(call: &mut Call, request: &RestRequest) -> RestResult {
     };
     let input = request.input().map(ClientInput::monitor);
     let has_gone = || input.as_ref().is_some_and(InputMonitor::has_ended);
-    events_response(&name, &call.poll_events(&name, query, has_gone).await?, None)
+    events_response(&name, &call.triggers().poll_events(&name, query, has_gone).await?, None)
 }
 
 /// Returns the latest events, acknowledged or not, and takes none.
@@ -528,7 +528,7 @@ pub async fn recent(call: &mut Call, request: &RestRequest) -> RestResult {
     let (name, since) = (request.name()?, RecentQuery::read(request)?.since.unwrap_or_default());
     let clock = &request.backend().service.system.clock;
     let next = clock.wall().0.saturating_sub(clock.skew().max_ms + RECENT_OVERLAP_MS);
-    events_response(&name, &call.recent_events(&name, UnixMs(since)).await?, Some(next))
+    events_response(&name, &call.triggers().recent_events(&name, UnixMs(since)).await?, Some(next))
 }
 
 /// Acknowledges events, which removes them.
@@ -541,7 +541,7 @@ pub async fn recent(call: &mut Call, request: &RestRequest) -> RestResult {
 ))]
 pub async fn acks(call: &mut Call, request: &RestRequest) -> RestResult {
     let Acknowledgement { ids } = read(request, r#"{"ids":[..]} with the ids of events"#)?;
-    call.acknowledge(&request.name()?, event_ids(&ids)?).await?;
+    call.triggers().acknowledge(&request.name()?, event_ids(&ids)?).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
@@ -556,6 +556,6 @@ pub async fn acks(call: &mut Call, request: &RestRequest) -> RestResult {
 ))]
 pub async fn releases(call: &mut Call, request: &RestRequest) -> RestResult {
     let Acknowledgement { ids } = read(request, r#"{"ids":[..]} with the ids of events"#)?;
-    call.release_events(&request.name()?, event_ids(&ids)?).await?;
+    call.triggers().release_events(&request.name()?, event_ids(&ids)?).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use futures::{StreamExt as _, stream};
 
 use crate::{
-    ListingError, ReadPath, ServiceCall, ServiceError, listing::PAGE_TIMEOUT,
+    HistoryCall, ListingError, ReadPath, ServiceError, listing::PAGE_TIMEOUT,
     network::GROUPS_IN_FLIGHT_MAX,
 };
 use nomad_actors::messages::replica_reader::ReplicaReaderMsg;
@@ -93,18 +93,18 @@ impl ReadPath {
     }
 }
 
-impl ServiceCall {
+impl HistoryCall<'_> {
     /// Returns the united pages of all groups. It repeats an attempt that a later one may complete, for half of the remaining time.
     pub(super) async fn candidates(
         &self,
         query: &CandidateQuery,
     ) -> Result<CandidatePage, ServiceError> {
-        let until = self.scan_end();
+        let until = self.call.scan_end();
         loop {
             match self.try_candidates(query).await {
                 Err(ServiceError::Listing(
                     ListingError::Indexing { .. } | ListingError::TableChanged,
-                )) if self.service.system.clock.monotonic() < until => {
+                )) if self.call.service.system.clock.monotonic() < until => {
                     tokio::time::sleep(RETRY_DELAY).await;
                 }
                 page => return page,
@@ -113,25 +113,26 @@ impl ServiceCall {
     }
 
     async fn try_candidates(&self, query: &CandidateQuery) -> Result<CandidatePage, ServiceError> {
-        let view = self.service.view.load_full();
+        let view = self.call.service.view.load_full();
         ensure_serving(&view)?;
         let own: GroupName = view.group().map_or("", |table| &*table.name).into();
         if !view.is_federated() {
-            let page = self.service.reads.candidates(self.from, self.cx, query).await?;
+            let page =
+                self.call.service.reads.candidates(self.call.from, self.call.cx, query).await?;
             return match page {
-                _ if self.service.view.load().is_federated() => {
+                _ if self.call.service.view.load().is_federated() => {
                     Err(ListingError::TableChanged.into())
                 }
                 Some(page) => Ok(page),
                 None => Err(ListingError::Indexing { groups: vec![own] }.into()),
             };
         }
-        let table = self.confirm_table(&own).await?;
+        let table = self.call.confirm_table(&own).await?;
         // The objects of a lost group are in no group yet.
         if table.is_adopting() {
             return Err(ServiceError::Adopting);
         }
-        let clock = &self.service.system.clock;
+        let clock = &self.call.service.system.clock;
         let start = clock.monotonic();
         let page = self
             .collect_candidates(
@@ -142,7 +143,7 @@ impl ServiceCall {
             .await;
         let elapsed_us = clock.monotonic().since(start);
         // A group that has joined meanwhile may have received objects, and one that has ended does not respond.
-        let confirmed = self.confirm_table(&own).await?;
+        let confirmed = self.call.confirm_table(&own).await?;
         let are_same = confirmed
             .live_groups()
             .map(|(group, _)| group)
@@ -162,10 +163,16 @@ impl ServiceCall {
     ) -> Result<CandidatePage, ServiceError> {
         let request = &GroupReadRequest::Candidates(query.clone());
         let ask = |group: GroupName| async move {
-            let cx = self.context_within(PAGE_TIMEOUT);
+            let cx = self.call.context_within(PAGE_TIMEOUT);
             let response = match group == *own {
-                true => self.service.reads.serve(self.from, cx, request.clone()).await.map(Some),
-                false => Ok(self.read_group(cx, &group, request).await),
+                true => self
+                    .call
+                    .service
+                    .reads
+                    .serve(self.call.from, cx, request.clone())
+                    .await
+                    .map(Some),
+                false => Ok(self.call.read_group(cx, &group, request).await),
             };
             (group, response)
         };

@@ -81,40 +81,45 @@ fn after_writes(error: ServiceError, has_written: bool) -> ServiceError {
     }
 }
 
-impl ServiceCall {
+/// A request about history.
+pub struct HistoryCall<'a> {
+    pub(crate) call: &'a mut ServiceCall,
+}
+
+impl HistoryCall<'_> {
     /// Reads the catalog once this node has caught up.
     async fn with_catalog<T>(&self, read: impl FnOnce(&Catalog) -> T) -> Result<T, ServiceError> {
-        self.service.await_group(self.cx).await?;
-        self.await_rules().await?;
-        Ok(self.trigger_peers().catalog.with(read))
+        self.call.service.await_group(self.call.cx).await?;
+        self.call.triggers().await_rules().await?;
+        Ok(self.call.triggers().peers().catalog.with(read))
     }
 
     /// Creates or changes a rule. Returns it, and whether it is new.
-    pub async fn put_history_rule(
+    pub async fn put_rule(
         &self,
         name: &str,
         spec: HistorySpec,
     ) -> Result<(HistoryInfo, bool), ServiceError> {
-        self.authorize(Access::check_admin)?;
+        self.call.authorize(Access::check_admin)?;
         check_name(name).and(spec.check())?;
-        spec.check_size(self.service.limits.object_bytes_max)?;
+        spec.check_size(self.call.service.limits.object_bytes_max)?;
         let is_reserved =
             self.with_catalog(|it| it.segment_prefixes().contains(&spec.into)).await?;
-        self.ensure_supported(Feature::History)?;
+        self.call.ensure_supported(Feature::History)?;
         if !spec.fields.is_empty() {
-            self.ensure_supported(Feature::CompactHistory)?;
+            self.call.ensure_supported(Feature::CompactHistory)?;
         }
         if !is_reserved {
             self.check_unused(&spec.into).await?;
         }
         let mut is_new = false;
-        let changed = self.trigger_peers().change(|rules, version| {
+        let changed = self.call.triggers().peers().change(|rules, version| {
             is_new = rules.history(name).is_err();
             rules.put_history(name, spec, version)
         });
         let info = HistoryInfo::of(
-            self.await_ready(changed.await?).await?,
-            self.service.system.clock.wall(),
+            self.call.triggers().await_ready(changed.await?).await?,
+            self.call.service.system.clock.wall(),
         );
         Ok((info.ok_or(TriggerError::Unconfirmed)?, is_new))
     }
@@ -124,6 +129,7 @@ impl ServiceCall {
         let mut after = None::<ObjectId>;
         loop {
             let page = self
+                .call
                 .list_prefix(
                     &ListingScope::Network,
                     prefix,
@@ -146,52 +152,60 @@ impl ServiceCall {
     }
 
     /// Deletes a rule with its pending samples. Its segments stay until they expire.
-    pub async fn delete_history_rule(&self, name: &str) -> Result<(), ServiceError> {
-        self.authorize(Access::check_admin)?;
+    pub async fn delete_rule(&self, name: &str) -> Result<(), ServiceError> {
+        self.call.authorize(Access::check_admin)?;
         check_name(name)?;
-        self.service.await_group(self.cx).await?;
-        self.ensure_supported(Feature::History)?;
-        self.trigger_peers().change(|rules, version| rules.delete_history(name, version)).await?;
+        self.call.service.await_group(self.call.cx).await?;
+        self.call.ensure_supported(Feature::History)?;
+        self.call
+            .triggers()
+            .peers()
+            .change(|rules, version| rules.delete_history(name, version))
+            .await?;
         Ok(())
     }
 
     /// Lists the rules of which the caller may read some subject, by name.
-    pub async fn history_rules(&self) -> Result<Vec<HistoryInfo>, ServiceError> {
+    pub async fn rules(&self) -> Result<Vec<HistoryInfo>, ServiceError> {
         let mut rules = self.with_catalog(|it| it.histories().to_vec()).await?;
         rules.retain(|rule| {
-            self.access.as_ref().is_none_or(|it| it.has_history_under(&rule.spec.subjects))
+            self.call.access.as_ref().is_none_or(|it| it.has_history_under(&rule.spec.subjects))
         });
-        let described = if rules.is_empty() { Vec::new() } else { self.describe(rules).await };
+        let described =
+            if rules.is_empty() { Vec::new() } else { self.call.triggers().describe(rules).await };
         Ok(described
             .into_iter()
-            .filter_map(|info| HistoryInfo::of(info, self.service.system.clock.wall()))
+            .filter_map(|info| HistoryInfo::of(info, self.call.service.system.clock.wall()))
             .collect())
     }
 
-    pub async fn history_rule(&self, name: &str) -> Result<HistoryInfo, ServiceError> {
+    pub async fn rule(&self, name: &str) -> Result<HistoryInfo, ServiceError> {
         check_name(name)?;
-        let found = self.history_rules().await?.into_iter().find(|info| info.name == name);
+        let found = self.rules().await?.into_iter().find(|info| info.name == name);
         Ok(found.ok_or_else(|| TriggerError::NoHistoryRule { name: name.to_owned() })?)
     }
 
     async fn subject(&mut self, id: &ObjectId) -> Result<Subject, ServiceError> {
-        self.set_object(id);
-        self.authorize(|access| access.check_history(id))?;
+        self.call.set_object(id);
+        self.call.authorize(|access| access.check_history(id))?;
         let rule = self.with_catalog(|it| it.history_of(id).cloned()).await?;
-        let format = self.service.writes.homes.segment_format();
-        let subject = Subject::new(id, rule.as_deref(), format, self.service.system.clock.wall())?;
-        self.ensure_supported(Feature::History)?;
+        let format = self.call.service.writes.homes.segment_format();
+        let subject =
+            Subject::new(id, rule.as_deref(), format, self.call.service.system.clock.wall())?;
+        self.call.ensure_supported(Feature::History)?;
         Ok(subject)
     }
 
     async fn run_job<J: Job>(&mut self, job: &mut J) -> Result<J::Output, ServiceError> {
         let output = self.run_concurrent_job(job).await?;
-        self.scope = DurabilityScope::Quorum;
+        self.call.scope = DurabilityScope::Quorum;
         Ok(output)
     }
 
     async fn run_concurrent_job<J: Job>(&self, job: &mut J) -> Result<J::Output, ServiceError> {
-        let ended = Box::pin(self.service.writes.homes.run_job(self.from, self.cx, job)).await;
+        let ended =
+            Box::pin(self.call.service.writes.homes.run_job(self.call.from, self.call.cx, job))
+                .await;
         ended.map_err(|failure| match failure {
             JobFailure::Path(error) => error.into(),
             JobFailure::Refused(error) => error.into(),
@@ -200,7 +214,12 @@ impl ServiceCall {
 
     /// A wrong clock would take samples for expired.
     fn ensure_clock(&self) -> Result<(), ServiceError> {
-        self.service.system.clock.fault().map_or(Ok(()), |fault| Err(ServiceError::Clock(fault)))
+        self.call
+            .service
+            .system
+            .clock
+            .fault()
+            .map_or(Ok(()), |fault| Err(ServiceError::Clock(fault)))
     }
 
     async fn run_update(&mut self, mut update: Update) -> Result<Updated, ServiceError> {
@@ -210,9 +229,9 @@ impl ServiceCall {
 
     /// Waits until the moves that this node has acknowledged are in the subject's register.
     async fn replicate_moves(&self, id: &ObjectId) -> Result<(), ServiceError> {
-        let replicated = self.service.writes.earlier.replicate(
-            self.from,
-            self.cx,
+        let replicated = self.call.service.writes.earlier.replicate(
+            self.call.from,
+            self.call.cx,
             id,
             Dependency::ValueAndMoves,
         );
@@ -220,7 +239,7 @@ impl ServiceCall {
     }
 
     /// With `allows_partial`, the page names the hours that cannot be read, instead of failing.
-    pub async fn history(
+    pub async fn track(
         &mut self,
         id: &ObjectId,
         query: TrackQuery,
@@ -231,71 +250,59 @@ impl ServiceCall {
     }
 
     /// Erases the start of a range. A request can be repeated.
-    pub async fn erase_history(
+    pub async fn erase(
         &mut self,
         id: &ObjectId,
         from: Option<UnixMs>,
         to: Option<UnixMs>,
     ) -> Result<Updated, ServiceError> {
-        self.check(Verb::Delete, id)?;
+        self.call.check(Verb::Delete, id)?;
         let erasure = Update::erase(self.subject(id).await?, from, to)?;
         self.replicate_moves(id).await?;
         self.run_update(erasure).await
     }
 
     /// Replaces the positions of a range (history rule 12). A request can be repeated.
-    pub async fn replace_history(
+    pub async fn replace(
         &mut self,
         id: &ObjectId,
         range: TimeRange,
         samples: Vec<StoredSample>,
     ) -> Result<Updated, ServiceError> {
-        [Verb::Delete, Verb::Move].into_iter().try_for_each(|verb| self.check(verb, id))?;
-        self.authorize(|access| access.check_unlimited("replace a track"))?;
+        [Verb::Delete, Verb::Move].into_iter().try_for_each(|verb| self.call.check(verb, id))?;
+        self.call.authorize(|access| access.check_unlimited("replace a track"))?;
         let subject = self.subject(id).await?;
-        self.ensure_supported(Feature::CompactHistory)?;
-        samples.iter().try_for_each(|sample| self.check_spot(&sample.spot))?;
+        self.call.ensure_supported(Feature::CompactHistory)?;
+        samples.iter().try_for_each(|sample| self.call.check_spot(&sample.spot))?;
         let replacement = Update::replace(subject, range, samples)?;
         self.replicate_moves(id).await?;
         self.run_update(replacement).await
     }
 
-    /// Returns the earliest time that an object's history retains; `None` if no rule records the object.
-    pub fn history_horizon(&self, id: &ObjectId) -> Option<UnixMs> {
-        let catalog = self.service.writes.catalog.read()?;
-        Some(
-            catalog
-                .history_of(id)?
-                .spec
-                .history
-                .as_ref()?
-                .horizon(self.service.system.clock.wall()),
-        )
-    }
-
     /// Removes the positions before a rule's retention from a page of its segments (history rule 11). A request can be repeated.
-    pub async fn purge_history(
+    pub async fn purge(
         &mut self,
         name: &str,
         after: Option<&str>,
     ) -> Result<PurgedPage, ServiceError> {
-        self.authorize(Access::check_admin)?;
+        self.call.authorize(Access::check_admin)?;
         check_name(name)?;
         self.ensure_clock()?;
         // This node must not act on a retention that another has lengthened.
-        if !self.trigger_peers().synchronize(Vec::new()).await {
+        if !self.call.triggers().peers().synchronize(Vec::new()).await {
             return Err(TriggerError::NoMajority.into());
         }
         let rule = self.with_catalog(|it| it.rules().history(name).cloned()).await??;
         let into = rule.spec.history.as_ref().map_or("", |spec| &spec.into);
         let prefix = format!("{into}{}", rule.spec.subjects);
-        let page = self.list_prefix(&ListingScope::Network, &prefix, after, PURGE_PAGE_LEN).await?;
-        let clock = &self.service.system.clock;
-        let format = self.service.writes.homes.segment_format();
-        let end = self.scan_end();
+        let page =
+            self.call.list_prefix(&ListingScope::Network, &prefix, after, PURGE_PAGE_LEN).await?;
+        let clock = &self.call.service.system.clock;
+        let format = self.call.service.writes.homes.segment_format();
+        let end = self.call.scan_end();
         let mut purged = PurgedPage { next: page.next, ..PurgedPage::default() };
         for items in page.items.chunks(PURGES_IN_FLIGHT_MAX) {
-            let jobs = self.trigger_peers().catalog.with(|catalog| {
+            let jobs = self.call.triggers().peers().catalog.with(|catalog| {
                 let job = |id| Update::purge(catalog, id, format, clock.wall());
                 Vec::from_iter(items.iter().filter_map(|item| job(&item.id)))
             });
@@ -316,12 +323,13 @@ impl ServiceCall {
                 break;
             }
         }
-        self.scope = DurabilityScope::Quorum;
+        self.call.scope = DurabilityScope::Quorum;
         Ok(purged)
     }
 
-    pub async fn saved_history(&self) -> Result<SavedHistory, ServiceError> {
+    pub async fn saved(&self) -> Result<SavedHistory, ServiceError> {
         let may_save = self
+            .call
             .access
             .as_ref()
             .is_none_or(|it| it.may_read_segments() && it.ids(Verb::Read).contains_prefix(""));
@@ -336,15 +344,15 @@ impl ServiceCall {
     }
 
     /// Returns a page of a rule's deleted subjects that have pending samples, and whether more may follow.
-    pub async fn deleted_history_subjects(
-        &self,
+    pub async fn deleted_subjects(
+        &mut self,
         name: &str,
         after: Option<ObjectId>,
     ) -> Result<(Vec<ObjectId>, bool), ServiceError> {
-        self.authorize(|access| access.check_segment(Verb::Read))?;
+        self.call.authorize(|access| access.check_segment(Verb::Read))?;
         let rule =
             self.with_catalog(|it| it.rules().history(name).map(|rule| rule.created)).await??;
-        self.deleted_subjects_of(rule, after).await
+        self.call.backup().deleted_subjects_of(rule, after).await
     }
 
     /// Returns a subject's pending samples, by segment.
@@ -363,7 +371,7 @@ impl ServiceCall {
         id: &ObjectId,
         value: &[u8],
     ) -> Result<(), ServiceError> {
-        self.authorize(Access::check_admin)?;
+        self.call.authorize(Access::check_admin)?;
         let parse = |rule: &Arc<Rule>| rule.spec.history.as_ref()?.parse_segment_id(id);
         let parsed = self.with_catalog(|it| it.histories().iter().find_map(parse)).await?;
         let (subject, hour) = parsed.ok_or_else(|| TriggerError::Unrecorded { id: id.clone() })?;
@@ -371,7 +379,7 @@ impl ServiceCall {
             TriggerError::invalid("value", "is no segment of this hour; send it as it was saved")
         })?;
         if !saved.is_plain() {
-            self.ensure_supported(Feature::CompactHistory)?;
+            self.call.ensure_supported(Feature::CompactHistory)?;
         }
         let restore = Update::restore(self.subject(&subject).await?, hour, saved);
         self.run_update(restore).await.map(drop)

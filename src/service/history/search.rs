@@ -5,7 +5,7 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 use futures::{StreamExt as _, stream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::{DurabilityScope, ListingScope, ServiceCall, ServiceError};
+use crate::{DurabilityScope, HistoryCall, ListingScope, ServiceError};
 use nomad_core::{
     access::IdRange,
     group::RetrievalMode,
@@ -66,7 +66,7 @@ impl Spans {
     }
 }
 
-impl ServiceCall {
+impl HistoryCall<'_> {
     /// Divides tracks into trips, stops and gaps.
     pub async fn trips(
         &mut self,
@@ -74,7 +74,7 @@ impl ServiceCall {
         options: TripOptions,
     ) -> Result<HistoryPage<Trip>, ServiceError> {
         let running = self.begin_search(query).await?;
-        let trips = Trips::new(self.service.view.load().world.geometry, options)?;
+        let trips = Trips::new(self.call.service.view.load().world.geometry, options)?;
         self.analyse(&running, &trips).await
     }
 
@@ -87,7 +87,7 @@ impl ServiceCall {
     ) -> Result<HistoryPage<Visit>, ServiceError> {
         Visits::check_exit_buffer(exit_buffer)?;
         let running = self.begin_search(query).await?;
-        let geometry = self.service.view.load().world.geometry;
+        let geometry = self.call.service.view.load().world.geometry;
         let mut warnings = Vec::new();
         let visits = match areas {
             VisitAreas::Fences(prefix) => {
@@ -103,7 +103,7 @@ impl ServiceCall {
                 parsed.await.map_err(|_| ReplicationError::NotReady)?
             }
             VisitAreas::Fence(id) => {
-                let area = self.geofence(&id, Some(RetrievalMode::Safe)).await?;
+                let area = self.call.search().geofence(&id, Some(RetrievalMode::Safe)).await?;
                 Visits::of_area(Some(id), area, exit_buffer)
             }
             VisitAreas::Area(area) => {
@@ -130,18 +130,18 @@ impl ServiceCall {
     }
 
     async fn begin_search(&mut self, query: HistoryQuery) -> Result<Running, ServiceError> {
-        self.service.await_group(self.cx).await?;
-        let clock = &self.service.system.clock;
-        let search = query.check(self.service.view.load().world.geometry, clock.wall())?;
-        let until = self.scan_end();
+        self.call.service.await_group(self.call.cx).await?;
+        let clock = &self.call.service.system.clock;
+        let search = query.check(self.call.service.view.load().world.geometry, clock.wall())?;
+        let until = self.call.scan_end();
         let wait = Duration::from_micros(until.since(clock.monotonic()));
         let IdRange { text, is_prefix } = &search.subjects;
-        let granted = match &self.access {
+        let granted = match &self.call.access {
             Some(access) if *is_prefix => access.histories_under(text)?,
             _ => vec![search.subjects.clone()],
         };
         match is_prefix {
-            true => self.ensure_supported(Feature::SegmentIndex)?,
+            true => self.call.ensure_supported(Feature::SegmentIndex)?,
             false => drop(self.subject(&ObjectId::parse(text)?).await?),
         }
         let mut scopes = self.with_catalog(|catalog| Scope::all(&granted, catalog)).await?;
@@ -151,11 +151,11 @@ impl ServiceCall {
         scopes.retain(|scope| !scope.precedes(&search.start));
         let slot = tokio::time::timeout(
             wait,
-            Arc::clone(&self.service.history_searches.0).acquire_owned(),
+            Arc::clone(&self.call.service.history_searches.0).acquire_owned(),
         )
         .await;
         let slot = slot.ok().and_then(Result::ok).ok_or(ReplicationError::Busy)?;
-        self.scope = DurabilityScope::Quorum;
+        self.call.scope = DurabilityScope::Quorum;
         Ok(Running { search, scopes, until, _slot: slot })
     }
 
@@ -173,7 +173,7 @@ impl ServiceCall {
                 spans.scans.pop_front();
                 continue;
             };
-            if spans.has_advanced && running.until <= self.service.system.clock.monotonic() {
+            if spans.has_advanced && running.until <= self.call.service.system.clock.monotonic() {
                 page.next = Some(running.search.cursor_at(query.start.clone()));
                 break;
             }
@@ -195,11 +195,11 @@ impl ServiceCall {
         analysis: &A,
     ) -> Result<HistoryPage<A::Item>, ServiceError> {
         let Running { search, until, .. } = running;
-        let clock = &self.service.system.clock;
+        let clock = &self.call.service.system.clock;
         let mut spans = Spans::new(running, analysis.areas().as_deref());
         let mut page = HistoryPage::default();
         while let Some(candidates) = self.next_span(running, &mut spans, &mut page).await? {
-            let jobs = self.trigger_peers().catalog.with(|catalog| {
+            let jobs = self.call.triggers().peers().catalog.with(|catalog| {
                 let job = |(id, candidate): (ObjectId, Candidate)| {
                     let rule = catalog.history_of(&id).map(|rule| &**rule);
                     // A search encodes no segment.
@@ -232,12 +232,13 @@ impl ServiceCall {
                 TriggerError::invalid("fences", format!("cannot start an id: {error}")).into()
             );
         }
-        self.omit_history();
+        self.call.omit_history();
         let mut records = Vec::new();
         let mut size_bytes = 0;
         let mut after = None::<ObjectId>;
         loop {
             let page = self
+                .call
                 .list(
                     &ListingScope::Network,
                     prefix,
@@ -253,11 +254,9 @@ impl ServiceCall {
                 );
                 return Err(TriggerError::invalid("fences", reason).into());
             }
-            let reads = Vec::from_iter(
-                page.items
-                    .iter()
-                    .map(|item| self.service.reads.read_safe(self.from, self.cx, &item.id)),
-            );
+            let reads = Vec::from_iter(page.items.iter().map(|item| {
+                self.call.service.reads.read_safe(self.call.from, self.call.cx, &item.id)
+            }));
             let mut reads = stream::iter(reads).buffer_unordered(FENCES_IN_FLIGHT_MAX);
             while let Some(read) = reads.next().await {
                 let (object, _) = read?;

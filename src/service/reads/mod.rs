@@ -64,7 +64,7 @@ pub struct ReadPath {
     pub summary: SummarySource,
     pub report_problems: Arc<parking_lot::Mutex<nomad_core::read::report_problems::ReportProblems>>,
     pub compaction: CompactionSource,
-    pub(crate) value_sizes: Arc<parking_lot::Mutex<Option<crate::balance::ValueSizes>>>,
+    pub(crate) value_sizes: Arc<parking_lot::Mutex<Option<crate::admin::balance::ValueSizes>>>,
     pub(crate) shape_hints: Arc<parking_lot::Mutex<crate::spatial::shape_hints::ShapeHints>>,
     hedge: Arc<Hedge>,
     /// The same estimate for the homes of remote objects.

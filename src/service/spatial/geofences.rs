@@ -6,7 +6,7 @@ use hashlink::LruCache;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
-use crate::{ServiceCall, ServiceError};
+use crate::{SearchCall, ServiceError};
 use nomad_core::{
     access::Verb,
     group::RetrievalMode,
@@ -59,7 +59,7 @@ impl GeofenceCache {
     }
 }
 
-impl ServiceCall {
+impl SearchCall<'_> {
     /// Reads a geofence's area.
     ///
     /// # Errors
@@ -69,9 +69,9 @@ impl ServiceCall {
         id: &ObjectId,
         mode: Option<RetrievalMode>,
     ) -> Result<Area, ServiceError> {
-        self.check(Verb::Read, id)?;
-        let ((object, _), _) = self.fetch(Tier::Group, id, mode).await?;
-        let geometry = self.service.view.load().world.geometry;
-        self.service.map.geofences.area(geometry, id, object).await
+        self.call.check(Verb::Read, id)?;
+        let ((object, _), _) = self.call.fetch(Tier::Group, id, mode).await?;
+        let geometry = self.call.service.view.load().world.geometry;
+        self.call.service.map.geofences.area(geometry, id, object).await
     }
 }

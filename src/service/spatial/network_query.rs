@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{Stream, StreamExt as _, stream};
 
-use crate::{DurabilityScope, ReadPath, ServiceCall, ServiceError, network::GROUPS_IN_FLIGHT_MAX};
+use crate::{DurabilityScope, ReadPath, SearchCall, ServiceError, network::GROUPS_IN_FLIGHT_MAX};
 use nomad_actors::rpc::group_client::{GroupCallError, GroupService, LINK};
 use nomad_core::{
     group::RetrievalMode,
@@ -114,14 +114,14 @@ impl SpatialRpcHandler {
     }
 }
 
-impl ServiceCall {
+impl SearchCall<'_> {
     /// Finds objects by position, or shapes, across all groups: at most the query's `limit`, capped at
     /// `limits.pageSize`. `partial` says whether an incomplete result is acceptable; by default it
     /// is, unless the mode is `safe`.
     ///
     /// # Errors
     /// Fails if the result is incomplete and that is not acceptable.
-    pub async fn find_spatial(
+    pub async fn find(
         &mut self,
         search: impl Into<SpatialSearch>,
         mode: Option<RetrievalMode>,
@@ -129,32 +129,32 @@ impl ServiceCall {
     ) -> Result<SpatialResult, ServiceError> {
         let mut search = search.into();
         search.query.limit =
-            search.query.limit.min(self.service.limits.page_size).min(SPATIAL_PAGE_MAX);
+            search.query.limit.min(self.call.service.limits.page_size).min(SPATIAL_PAGE_MAX);
         self.find_long_page(search, mode, partial).await
     }
 
-    /// Like [`find_spatial`](Self::find_spatial), but returns up to [`LONG_PAGE_MAX`] objects, whatever `limits.pageSize` is.
+    /// Like [`find`](Self::find), but returns up to [`LONG_PAGE_MAX`] objects, whatever `limits.pageSize` is.
     pub async fn find_long_page(
         &mut self,
         mut search: SpatialSearch,
         mode: Option<RetrievalMode>,
         partial: Option<bool>,
     ) -> Result<SpatialResult, ServiceError> {
-        self.service.await_group(self.cx).await?;
-        search.query = search.query.in_geometry(self.service.view.load().world.geometry)?;
+        self.call.service.await_group(self.call.cx).await?;
+        search.query = search.query.in_geometry(self.call.service.view.load().world.geometry)?;
         search.query.limit = search.query.limit.min(LONG_PAGE_MAX);
         if !search.is_released() {
-            self.ensure_supported(Feature::Filters)?;
-            self.ensure_filter_supported(search.criteria.filter.as_ref())?;
+            self.call.ensure_supported(Feature::Filters)?;
+            self.call.ensure_filter_supported(search.criteria.filter.as_ref())?;
         }
         if matches!(search.target, Target::PositionsSince(_)) {
-            self.ensure_supported(Feature::RecentPositions)?;
+            self.call.ensure_supported(Feature::RecentPositions)?;
         }
-        let (result, scope) = match self.restriction() {
+        let (result, scope) = match self.call.restriction() {
             Some(access) => Box::pin(self.find_readable(&access, &search, (mode, partial))).await?,
             None => self.find_anywhere(&search, mode, partial).await?,
         };
-        self.scope = scope;
+        self.call.scope = scope;
         Ok(result)
     }
 
@@ -165,7 +165,7 @@ impl ServiceCall {
         mode: Option<RetrievalMode>,
         partial: Option<bool>,
     ) -> Result<(SpatialResult, DurabilityScope), ServiceError> {
-        self.service.in_one_group(self.cx, || self.find_once(search, mode, partial)).await
+        self.call.service.in_one_group(self.call.cx, || self.find_once(search, mode, partial)).await
     }
 
     async fn find_once(
@@ -174,7 +174,7 @@ impl ServiceCall {
         mode: Option<RetrievalMode>,
         partial: Option<bool>,
     ) -> Result<(SpatialResult, DurabilityScope), ServiceError> {
-        let service = &self.service;
+        let service = &self.call.service;
         let (mode, home, is_federated, world): (_, GroupName, _, _) = {
             let view = service.view.load();
             error::ensure_serving(&view)?;
@@ -202,7 +202,8 @@ impl ServiceCall {
             true => GroupSpatialRequest::Find { query: search.query.clone(), is_safe },
             false => GroupSpatialRequest::Search { search: search.clone(), is_safe },
         };
-        let query_own = || service.reads.query_spatial(self.from, self.cx, search.clone(), mode);
+        let query_own =
+            || service.reads.query_spatial(self.call.from, self.call.cx, search.clone(), mode);
         let start = service.system.clock.monotonic();
         let mut missing = {
             let mut responses = Box::pin(self.ask_groups(fan_out.next_groups(), &request, is_safe));
@@ -261,8 +262,8 @@ impl ServiceCall {
     ) -> (Vec<(GroupName, Extent)>, Option<ServiceError>) {
         let is_forgetful = PlantedBug::RestartForgetsGroups.is_planted();
         let mut unconfirmed = None;
-        if is_safe || (self.service.map.needs_confirmation() && !is_forgetful) {
-            match self.confirm_table(own).await {
+        if is_safe || (self.call.service.map.needs_confirmation() && !is_forgetful) {
+            match self.call.confirm_table(own).await {
                 Ok(table) => {
                     let others = table.live_groups().filter(|(group, _)| *group != own);
                     let others = others.map(|(group, _)| (Arc::clone(group), Extent::everywhere()));
@@ -275,7 +276,7 @@ impl ServiceCall {
                 Err(error) => unconfirmed = Some(error.into()),
             }
         }
-        let known = self.service.map.known();
+        let known = self.call.service.map.known();
         if !known.table.as_ref().is_some_and(|table| table.is_live(own)) {
             unconfirmed.get_or_insert(NetworkError::NotJoined.into());
         }
@@ -292,10 +293,10 @@ impl ServiceCall {
     /// approximate while objects move. Fails only if this node itself cannot count. Empty for a caller
     /// that may not see all objects.
     pub async fn densities(&mut self) -> Result<Arc<Densities>, ServiceError> {
-        if self.restriction().is_some() {
+        if self.call.restriction().is_some() {
             return Ok(Arc::default());
         }
-        let service = Arc::clone(&self.service);
+        let service = Arc::clone(&self.call.service);
         let home: GroupName = {
             let view = service.view.load();
             error::ensure_serving(&view)?;
@@ -307,7 +308,8 @@ impl ServiceCall {
         let groups = service.map.known().groups.keys().cloned().collect();
         let remote =
             self.ask_groups(groups, &GroupSpatialRequest::Count, false).collect::<Vec<_>>();
-        let (local, remote) = futures::join!(service.reads.density(self.from, self.cx), remote);
+        let (local, remote) =
+            futures::join!(service.reads.density(self.call.from, self.call.cx), remote);
         let remote = remote.into_iter().filter_map(|(group, response)| match response {
             Ok(GroupSpatialResponse::Counted(density)) => Some((group, density)),
             _ => None,
@@ -326,7 +328,7 @@ impl ServiceCall {
         is_safe: bool,
     ) -> impl Stream<Item = GroupOutcome> + Send + 'a {
         let asked = stream::iter(groups).map(move |group| async move {
-            let map = &self.service.map;
+            let map = &self.call.service.map;
             let is_hasty = !is_safe && map.is_silent(&group);
             let timeout = if is_hasty { UNREACHABLE_TIMEOUT } else { RESPONSE_TIMEOUT };
             let response = self.ask_group(&group, request, timeout).await;
@@ -342,8 +344,8 @@ impl ServiceCall {
         request: &GroupSpatialRequest,
         timeout: Duration,
     ) -> Result<GroupSpatialResponse, GroupState> {
-        let remote = self.service.writes.homes.remote().ok_or(GroupState::Unreachable)?;
-        let response = remote.spatial.ask(self.context_within(timeout), group, request).await;
+        let remote = self.call.service.writes.homes.remote().ok_or(GroupState::Unreachable)?;
+        let response = remote.spatial.ask(self.call.context_within(timeout), group, request).await;
         response.map_err(|error| {
             remote.network.report_unreachable(group);
             match error {

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, mem, sync::Arc};
 
-use crate::{DurabilityScope, ServiceCall, ServiceError, SpatialResult};
+use crate::{DurabilityScope, SearchCall, ServiceCall, ServiceError, SpatialResult};
 use nomad_core::{
     filter::{Order, Ranking, SortKey},
     group::RetrievalMode,
@@ -47,7 +47,7 @@ impl Scan {
         call: &mut ServiceCall,
     ) -> Result<(Vec<(Arc<str>, PlacedObject)>, Option<SpatialResult>), ServiceError> {
         let (mode, partial) = self.consistency;
-        let mut page = call.find_spatial(self.search.clone(), mode, partial).await?;
+        let mut page = call.search().find(self.search.clone(), mode, partial).await?;
         self.is_complete &= page.is_complete;
         for (group, state) in mem::take(&mut page.groups) {
             let worst = self.groups.entry(group).or_insert(state);
@@ -73,21 +73,22 @@ impl Scan {
     }
 }
 
-impl ServiceCall {
+impl SearchCall<'_> {
     /// Counts the matches of a search, from its cursor on. The result has no items, and a cursor if the time
     /// has run out.
     ///
     /// # Errors
-    /// As for [`find_spatial`](Self::find_spatial).
-    pub async fn count_spatial(
+    /// As for [`find`](Self::find).
+    pub async fn count(
         &mut self,
         search: SpatialSearch,
         mode: Option<RetrievalMode>,
         partial: Option<bool>,
     ) -> Result<(u64, SpatialResult), ServiceError> {
-        let (mut scan, mut count) = (Scan::new(self, search, SPATIAL_PAGE_MAX, (mode, partial)), 0);
+        let (mut scan, mut count) =
+            (Scan::new(self.call, search, SPATIAL_PAGE_MAX, (mode, partial)), 0);
         loop {
-            let (items, whole) = scan.next(self).await?;
+            let (items, whole) = scan.next(self.call).await?;
             count += items.len() as u64;
             if let Some(whole) = whole {
                 return Ok((count, whole));
@@ -98,8 +99,8 @@ impl ServiceCall {
     /// Returns the first matches of a search in an order, and their keys. The result has no cursor.
     ///
     /// # Errors
-    /// As for [`find_spatial`](Self::find_spatial).
-    pub async fn rank_spatial(
+    /// As for [`find`](Self::find).
+    pub async fn rank(
         &mut self,
         search: SpatialSearch,
         order: Order,
@@ -108,16 +109,20 @@ impl ServiceCall {
     ) -> Result<(Vec<SortKey>, SpatialResult), ServiceError> {
         let limit = search.query.limit.min(SPATIAL_PAGE_MAX + 1);
         let mut ranking = Ranking::new(search.criteria.filter.clone(), order, limit);
-        let mut scan = Scan::new(self, search, limit.max(RANKED_PAGE_MIN), (mode, partial));
+        let mut scan = Scan::new(self.call, search, limit.max(RANKED_PAGE_MIN), (mode, partial));
         loop {
             scan.search.criteria = ranking.criteria();
-            let (items, whole) = scan.next(self).await?;
+            let (items, whole) = scan.next(self.call).await?;
             let listed =
                 items.into_iter().map(|item| (item.1.id.clone(), item.1.version, item)).collect();
-            self.read_listed(listed, |object, (home, hit)| {
-                ranking.add(&object.value, (home, PlacedObject { version: object.version, ..hit }));
-            })
-            .await?;
+            self.call
+                .read_listed(listed, |object, (home, hit)| {
+                    ranking.add(
+                        &object.value,
+                        (home, PlacedObject { version: object.version, ..hit }),
+                    );
+                })
+                .await?;
             if let Some(whole) = whole {
                 let (keys, items) = ranking.finish(whole.is_complete).items.into_iter().unzip();
                 return Ok((keys, SpatialResult { items, next: None, ..whole }));

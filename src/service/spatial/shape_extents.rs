@@ -7,7 +7,7 @@ use futures::StreamExt as _;
 use parking_lot::Mutex;
 
 use super::group_query::COVER_TIMEOUT;
-use crate::{ReadPath, ServiceCall, ServiceError};
+use crate::{ReadPath, SearchCall, ServiceError};
 use nomad_actors::messages::replica_reader::ReplicaReaderMsg;
 use nomad_core::{
     home::GroupName,
@@ -34,11 +34,11 @@ pub(super) struct KnownExtent {
 
 pub(super) type ShapeExtents = Mutex<BTreeMap<GroupName, KnownExtent>>;
 
-impl ServiceCall {
+impl SearchCall<'_> {
     /// Replaces the extents of the groups' positions with those of their shapes. A group without a recent
     /// one may have shapes anywhere.
     pub(super) async fn replace_with_shape_extents(&self, groups: &mut [(GroupName, Extent)]) {
-        let (map, now) = (&self.service.map, self.service.system.clock.monotonic());
+        let (map, now) = (&self.call.service.map, self.call.service.system.clock.monotonic());
         let mut due = Vec::new();
         for (group, _) in &*groups {
             let mut all = map.shape_extents.lock();

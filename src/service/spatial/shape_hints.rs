@@ -3,7 +3,7 @@
 //! "In no zone" is an ordinary result, so it must not cost a listing. A node runs a bounded number of them per
 //! second, over its own replicas only.
 
-use crate::{ServiceCall, listing::visible};
+use crate::{SearchCall, listing::visible};
 use nomad_actors::messages::replica_reader::ReplicaReaderMsg;
 use nomad_core::{
     model::{
@@ -60,12 +60,12 @@ impl ShapeHints {
     }
 }
 
-impl ServiceCall {
+impl SearchCall<'_> {
     /// Returns this node's first object with a prefix, if it lacks the content type of a shape and the caller may read it.
     /// The result may be a second old.
     pub async fn untyped_shape(&self, prefix: &str) -> Option<ObjectId> {
-        let hints = &self.service.reads.shape_hints;
-        let lookup = hints.lock().look_up(prefix, self.service.system.clock.monotonic());
+        let hints = &self.call.service.reads.shape_hints;
+        let lookup = hints.lock().look_up(prefix, self.call.service.system.clock.monotonic());
         let suspect = match lookup {
             Lookup::Known(suspect) => suspect,
             Lookup::MustList => {
@@ -74,7 +74,7 @@ impl ServiceCall {
                 suspect
             }
         };
-        suspect.filter(|id| matches!(self.may_read(id), Ok(true)))
+        suspect.filter(|id| matches!(self.call.may_read(id), Ok(true)))
     }
 
     /// Ignores the caller's grants, because all callers share the result.
@@ -83,8 +83,15 @@ impl ServiceCall {
         let tier = Tier::Group;
         let make =
             |reply| ReplicaReaderMsg::List { tier, listing_query, with_queued: false, reply };
-        let (_, page, _) =
-            self.service.reads.actor.ask(self.from, self.cx, make).await.ok()?.ok()?;
+        let (_, page, _) = self
+            .call
+            .service
+            .reads
+            .actor
+            .ask(self.call.from, self.call.cx, make)
+            .await
+            .ok()?
+            .ok()?;
         let first = page.items.into_iter().next()?;
         (!is_geojson_type(first.content_type.as_deref())).then_some(first.id)
     }

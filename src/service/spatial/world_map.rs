@@ -8,8 +8,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 
-use super::{group_reports::ReportCache, shape_extents::ShapeExtents};
-use crate::Densities;
+use super::shape_extents::ShapeExtents;
+use crate::{Densities, admin::group_reports::ReportCache};
 use nomad_actors::group_view::GroupView;
 use nomad_core::{
     balance::HomeSelector,
@@ -83,7 +83,7 @@ pub struct WorldMap {
     silent: Mutex<BTreeMap<GroupName, MonotonicUs>>,
     /// Set while the table is the unconfirmed one of the last run.
     stale_until: Mutex<Option<MonotonicUs>>,
-    pub(super) reports: ReportCache,
+    pub(crate) reports: ReportCache,
     pub(super) shape_extents: ShapeExtents,
     pub(crate) geofences: super::geofences::GeofenceCache,
 }

@@ -106,7 +106,7 @@ fn pause_stops_the_transfers_and_an_operator_pins_an_object() {
         add_nodes(&world, 3).await;
         let pause = async |is_paused| {
             let set = world.machines()[4]
-                .operate(async |call| call.set_balance(None, Some(is_paused)).await)
+                .operate(async |mut call| call.admin().set_balance(None, Some(is_paused)).await)
                 .await;
             set.unwrap().unwrap();
         };
@@ -114,7 +114,8 @@ fn pause_stops_the_transfers_and_an_operator_pins_an_object() {
         let pinned = &items[..20];
         for id in pinned {
             let (id, to) = (ObjectId::parse(id).unwrap(), group.name.as_str().into());
-            let moved = group.members[0].operate(async |mut call| call.move_home(&id, to).await);
+            let moved =
+                group.members[0].operate(async |mut call| call.admin().move_home(&id, to).await);
             moved.await.unwrap().unwrap();
         }
         seconds(90).await;

@@ -151,7 +151,7 @@ impl Creates {
         let transfer = async |id: String| {
             sleep(random.millis(0..1_000)).await;
             let (id, to) = (ObjectId::parse(&id).unwrap(), to.as_str().into());
-            machine.operate(|mut call| async move { call.move_home(&id, to).await }).await;
+            machine.operate(|mut call| async move { call.admin().move_home(&id, to).await }).await;
         };
         let ids = random.sample(self.acknowledged(&[Kind::Safe, Kind::Fast]), 6);
         futures::future::join_all(ids.into_iter().map(transfer)).await;

@@ -34,7 +34,8 @@ pub async fn create_trigger(group: &Group) {
     group.put(&["site:1".into()], FENCE, None).await;
     let create = async |node: Arc<Node>| {
         call(&node)
-            .put_trigger(TRIGGER, TriggerSpec::new("van:", "site:"), Default::default())
+            .triggers()
+            .put(TRIGGER, TriggerSpec::new("van:", "site:"), Default::default())
             .await
     };
     while !retry(&group.members[0], &create).await.0.report.is_loaded {}
@@ -57,13 +58,18 @@ pub async fn take_all(machine: &Machine) -> Vec<SubjectEvent> {
     let mut events = Vec::new();
     loop {
         let query = EventQuery { limit: 1_000, wait_ms: 4_000, ..EventQuery::default() };
-        let page = retry(machine, async |node| call(&node).take_events(TRIGGER, query).await).await;
+        let page =
+            retry(machine, async |node| call(&node).triggers().take_events(TRIGGER, query).await)
+                .await;
         assert_eq!(page.missing, [""; 0]);
         if page.events.is_empty() {
             return events;
         }
         let taken: Vec<_> = page.events.iter().map(SubjectEvent::id).collect();
-        retry(machine, async |node| call(&node).acknowledge(TRIGGER, taken.clone()).await).await;
+        retry(machine, async |node| {
+            call(&node).triggers().acknowledge(TRIGGER, taken.clone()).await
+        })
+        .await;
         events.extend(page.events);
     }
 }
@@ -105,12 +111,17 @@ fn keyed_fast_moves_through_a_fence_keep_every_event_and_the_last_position() {
 async fn take_available(machine: &Machine, events: &mut BTreeSet<(ObjectId, u64)>) -> bool {
     loop {
         let query = EventQuery { limit: 1_000, wait_ms: 200, ..EventQuery::default() };
-        let page = retry(machine, async |node| call(&node).take_events(TRIGGER, query).await).await;
+        let page =
+            retry(machine, async |node| call(&node).triggers().take_events(TRIGGER, query).await)
+                .await;
         if page.events.is_empty() {
             return page.missing.is_empty();
         }
         let taken: Vec<_> = page.events.iter().map(SubjectEvent::id).collect();
-        retry(machine, async |node| call(&node).acknowledge(TRIGGER, taken.clone()).await).await;
+        retry(machine, async |node| {
+            call(&node).triggers().acknowledge(TRIGGER, taken.clone()).await
+        })
+        .await;
         events.extend(page.events.into_iter().map(|it| (it.subject, it.event.key)));
     }
 }

@@ -190,7 +190,7 @@ fn full_list_refuses_reports_until_it_is_flushed() {
             send(last, WriteMode::Fast).await.unwrap();
             seconds(30).await;
             let backlog =
-                retry(sender, async |node| call(&node).history_rule("fleet").await).await.backlog;
+                retry(sender, async |node| call(&node).history().rule("fleet").await).await.backlog;
             assert!(backlog.waiting == 1_024 && backlog.error.is_some(), "{backlog:?}");
 
             heal(&world);
@@ -319,7 +319,8 @@ fn compaction_waits_for_an_absent_member_and_for_its_repair() {
             home.put(&ids, "new", None).await;
             let compact = async || {
                 seconds(1).await;
-                retry(&other.members[0], async |node| call(&node).compact_network(1).await).await
+                retry(&other.members[0], async |node| call(&node).admin().compact_network(1).await)
+                    .await
             };
             for _ in 0..10 {
                 assert!(!compact().await.is_complete());

@@ -112,7 +112,8 @@ impl Read {
                 (top.items.len(), top.is_complete)
             }
             Self::Count => {
-                let counted = call(&node).count_spatial(all, Some(RetrievalMode::Safe), None).await;
+                let counted =
+                    call(&node).search().count(all, Some(RetrievalMode::Safe), None).await;
                 let (count, result) = counted.ok()?;
                 (count as usize, result.is_complete)
             }
@@ -183,7 +184,8 @@ fn node_without_a_group_reports_nothing_as_absent_or_empty() {
         let last = &start(&world).await.members[0];
         let create = async |node: Arc<Node>| {
             call(&node)
-                .put_trigger("visits", TriggerSpec::new(PREFIX, "site:"), Default::default())
+                .triggers()
+                .put("visits", TriggerSpec::new(PREFIX, "site:"), Default::default())
                 .await
         };
         retry(last, create).await;
@@ -191,17 +193,17 @@ fn node_without_a_group_reports_nothing_as_absent_or_empty() {
         let answered = |node: Arc<Node>| async move {
             let id = ObjectId::parse("van:0").unwrap();
             let key = ConflictKey::new(&id, Version::default());
-            let events = call(&node).take_events("visits", EventQuery::default()).await;
+            let events = call(&node).triggers().take_events("visits", EventQuery::default()).await;
             let results = [
                 ("fast get", node.get(id.as_str(), ReadOptions::fast()).await.is_ok()),
                 ("group's listing", node.list(PREFIX, None, 10).await.is_ok()),
-                ("location", call(&node).locate(&id).await.is_ok()),
-                ("densities", call(&node).densities().await.is_ok()),
+                ("location", call(&node).admin().locate(&id).await.is_ok()),
+                ("densities", call(&node).search().densities().await.is_ok()),
                 ("ledger", call(&node).ledger(None, 10).await.is_ok()),
-                ("triggers", call(&node).triggers().await.is_ok()),
+                ("triggers", call(&node).triggers().list().await.is_ok()),
                 ("events", events.is_ok_and(|page| page.missing.is_empty())),
-                ("lost-and-found", call(&node).conflicts(None, 10).await.is_ok()),
-                ("entry of the lost-and-found", call(&node).conflict(&key).await.is_ok()),
+                ("lost-and-found", call(&node).admin().conflicts(None, 10).await.is_ok()),
+                ("entry of the lost-and-found", call(&node).admin().conflict(&key).await.is_ok()),
             ];
             Vec::from_iter(results.into_iter().filter_map(|(read, is_ok)| is_ok.then_some(read)))
         };

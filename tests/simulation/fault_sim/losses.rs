@@ -276,8 +276,9 @@ fn report_names_the_objects_without_a_copy_and_the_rolled_back_transactions() {
             let began = world.elapsed();
             let report = loop {
                 let name = lost.name.as_str().into();
-                let fetch =
-                    |mut call: ServiceCall| async move { call.adoption_report(&name, None).await };
+                let fetch = |mut call: ServiceCall| async move {
+                    call.admin().adoption_report(&name, None).await
+                };
                 let (_, report) = third.members[1].operate(fetch).await.unwrap().unwrap();
                 if !report.is_running {
                     break report;

@@ -136,7 +136,7 @@ impl Injector<'_> {
         let to = self.random.sample(self.world.groups().into_keys(), 1).pop();
         let Some((machine, to)) = self.clients.pick().zip(to) else { return };
         let (id, to) = (ObjectId::parse(id).unwrap(), to.as_str().into());
-        machine.operate(|mut call| async move { call.move_home(&id, to).await }).await;
+        machine.operate(|mut call| async move { call.admin().move_home(&id, to).await }).await;
     }
 
     /// Nobody has changed the object since its adoption, so the returning group's value must win.

@@ -117,7 +117,8 @@ impl Registers {
             return;
         };
         let (id, to) = (ObjectId::parse(&id_of(index)).unwrap(), group.name.as_str().into());
-        let moved = machine.operate(|mut call| async move { call.move_home(&id, to).await }).await;
+        let moved =
+            machine.operate(|mut call| async move { call.admin().move_home(&id, to).await }).await;
         tracing::debug!(at = %machine.host, ?moved, "move of {} to {}", id_of(index), group.name);
         if let Some(Ok(())) = moved {
             self.clients.count("moved home");

@@ -145,8 +145,8 @@ impl Group {
     /// Has the first member transfer an object. Returns whether that is known to have succeeded.
     pub async fn transfer(&self, id: &str, to: &Self) -> bool {
         let (id, to) = (ObjectId::parse(id).unwrap(), to.name.as_str().into());
-        let moved =
-            self.members[0].operate(|mut call| async move { call.move_home(&id, to).await });
+        let moved = self.members[0]
+            .operate(|mut call| async move { call.admin().move_home(&id, to).await });
         matches!(moved.await, Some(Ok(())))
     }
 

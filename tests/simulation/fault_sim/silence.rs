@@ -131,7 +131,7 @@ fn query_by_age_finds_the_reporting_subjects_of_another_group() {
             drive(&home.members[1], &vans[6..], home.site).await;
             for options in [ReadOptions::fast(), ReadOptions::safe()] {
                 let find = async |node: Arc<Node>| {
-                    call(&node).find_spatial(search.clone(), options.mode, Some(false)).await
+                    call(&node).search().find(search.clone(), options.mode, Some(false)).await
                 };
                 let found = retry(&other.members[0], find).await.items;
                 assert_eq!(

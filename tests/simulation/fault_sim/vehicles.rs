@@ -113,7 +113,7 @@ impl Vehicles {
         let Some((machine, to)) = self.clients.pick().zip(to) else { return };
         tracing::debug!(at = %machine.host, "{id} is transferred to {to}");
         let (id, to) = (ObjectId::parse(id).unwrap(), to.as_str().into());
-        machine.operate(|mut call| async move { call.move_home(&id, to).await }).await;
+        machine.operate(|mut call| async move { call.admin().move_home(&id, to).await }).await;
     }
 
     /// Returns whether the object is known to be gone.

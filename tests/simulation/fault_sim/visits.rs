@@ -74,7 +74,9 @@ impl Visits {
                 .await?;
         }
         let create = async |call: nomad_service::ServiceCall| {
-            call.put_trigger(TRIGGER, TriggerSpec::new("van:", "site:"), Default::default()).await
+            call.triggers()
+                .put(TRIGGER, TriggerSpec::new("van:", "site:"), Default::default())
+                .await
         };
         let is_ready = async || {
             let created = clients.pick().unwrap().operate(create).await;
@@ -156,9 +158,9 @@ impl Visits {
         );
         if let (Some(van), Some(to), Some(machine)) = (van, to, clients.pick()) {
             machine
-                .operate(
-                    |mut call| async move { call.move_home(&van.id, to.as_str().into()).await },
-                )
+                .operate(|mut call| async move {
+                    call.admin().move_home(&van.id, to.as_str().into()).await
+                })
                 .await;
         }
     }
@@ -167,8 +169,9 @@ impl Visits {
     async fn consume(&self, failure: f64) -> bool {
         let Some(machine) = self.clients.pick() else { return false };
         let query = EventQuery { limit: 50, wait_ms: 500, lease_ms: 2_000 };
-        let Some(Ok(page)) =
-            machine.operate(|call| async move { call.take_events(TRIGGER, query).await }).await
+        let Some(Ok(page)) = machine
+            .operate(|call| async move { call.triggers().take_events(TRIGGER, query).await })
+            .await
         else {
             return false;
         };
@@ -182,7 +185,9 @@ impl Visits {
         }
         let ids: Vec<_> = page.events.iter().map(SubjectEvent::id).collect();
         if !ids.is_empty() && !self.clients.world.random.chance(failure) {
-            machine.operate(|call| async move { call.acknowledge(TRIGGER, ids).await }).await;
+            machine
+                .operate(|call| async move { call.triggers().acknowledge(TRIGGER, ids).await })
+                .await;
         }
         page.events.is_empty() && page.missing.is_empty()
     }

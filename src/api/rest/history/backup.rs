@@ -72,7 +72,7 @@ pub struct SavedSegments {
     responses((status = 200, description = "The rules", body = SavedHistory))
 ))]
 pub async fn rules(call: &mut Call, _: &RestRequest) -> RestResult {
-    let saved = call.saved_history().await?;
+    let saved = call.history().saved().await?;
     let rules = saved
         .rules
         .into_iter()
@@ -94,7 +94,7 @@ pub async fn rules(call: &mut Call, _: &RestRequest) -> RestResult {
 ))]
 pub async fn deleted(call: &mut Call, request: &RestRequest) -> RestResult {
     let after = DeletedQuery::read(request)?.after()?;
-    let (ids, has_more) = call.deleted_history_subjects(&request.name()?, after).await?;
+    let (ids, has_more) = call.history().deleted_subjects(&request.name()?, after).await?;
     Ok(response::ok(&DeletedSubjects::new(&ids, has_more)))
 }
 
@@ -106,7 +106,7 @@ pub async fn deleted(call: &mut Call, request: &RestRequest) -> RestResult {
     responses((status = 200, description = "The positions", body = SavedSegments), (status = 400), (status = 404), (status = 503))
 ))]
 pub async fn pending(call: &mut Call, request: &RestRequest) -> RestResult {
-    let segments = call.pending_segments(&request.id()?).await?;
+    let segments = call.history().pending_segments(&request.id()?).await?;
     let items = segments.iter().map(|(id, segment)| SavedSegment {
         id: id.as_str().to_owned(),
         value: STANDARD.encode(segment.encode(SampleFormat::Plain)),
@@ -123,6 +123,6 @@ pub async fn pending(call: &mut Call, request: &RestRequest) -> RestResult {
 ))]
 pub async fn restore(call: &mut Call, request: &RestRequest) -> RestResult {
     let SavedSegment { id, value } = read(request, "the id and the value of a segment")?;
-    call.restore_segment(&area::id("id", &id)?, &decode_base64("value", &value)?).await?;
+    call.history().restore_segment(&area::id("id", &id)?, &decode_base64("value", &value)?).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }

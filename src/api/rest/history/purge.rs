@@ -83,7 +83,7 @@ pub struct Compaction {
 pub async fn purge(call: &mut Call, request: &RestRequest) -> RestResult {
     let PurgeQuery { rule, after } = PurgeQuery::read(request)?;
     let PurgedPage { examined, removed, next } =
-        call.purge_history(&rule, after.as_deref()).await?;
+        call.history().purge(&rule, after.as_deref()).await?;
     Ok(response::ok(&HistoryPurge { examined, removed, next: next.map(|id| id.to_string()) }))
 }
 
@@ -95,7 +95,7 @@ pub async fn purge(call: &mut Call, request: &RestRequest) -> RestResult {
     responses((status = 200, description = "The progress", body = Compaction), (status = 400), (status = 503))
 ))]
 pub async fn compact(call: &mut Call, request: &RestRequest) -> RestResult {
-    let report = call.compact_network(CompactionQuery::read(request)?.ticket).await?;
+    let report = call.admin().compact_network(CompactionQuery::read(request)?.ticket).await?;
     let complete = report.is_complete();
     let CompactionReport { step, running, missing, failures } = report;
     let step = match step {

@@ -122,6 +122,6 @@ pub async fn replace(call: &mut Call, request: &RestRequest) -> RestResult {
     })
     .await?;
     call.count_items(samples.len())?;
-    let erased = call.replace_history(&id, TimeRange { from, to }, samples).await?.erased;
+    let erased = call.history().replace(&id, TimeRange { from, to }, samples).await?.erased;
     Ok(response::ok(&HistoryReplacement { erased }))
 }

@@ -147,7 +147,7 @@ impl HistoryRule {
 pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
     let RulePath { name } = RulePath::read(request)?;
     let rule: NewHistoryRule = read(request, r#"{"subjects":"van:","retention":"30d"}"#)?;
-    let (info, is_new) = call.put_history_rule(&name, rule.into_spec()?).await?;
+    let (info, is_new) = call.history().put_rule(&name, rule.into_spec()?).await?;
     Ok(response::json(
         if is_new { StatusCode::CREATED } else { StatusCode::OK },
         &HistoryRule::of(info),
@@ -160,7 +160,7 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
     responses((status = 200, description = "The rule", body = HistoryRule), (status = 400), (status = 404))
 ))]
 pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
-    Ok(response::ok(&HistoryRule::of(call.history_rule(&request.name()?).await?)))
+    Ok(response::ok(&HistoryRule::of(call.history().rule(&request.name()?).await?)))
 }
 
 /// Deletes a history rule with the positions that wait.
@@ -171,7 +171,7 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     responses((status = 204, description = "The rule was deleted"), (status = 400), (status = 404), (status = 503))
 ))]
 pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
-    call.delete_history_rule(&request.name()?).await?;
+    call.history().delete_rule(&request.name()?).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
@@ -181,6 +181,6 @@ pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
     responses((status = 200, description = "The rules", body = HistoryRuleList))
 ))]
 pub async fn list(call: &mut Call, _: &RestRequest) -> RestResult {
-    let items = call.history_rules().await?.into_iter().map(HistoryRule::of).collect();
+    let items = call.history().rules().await?.into_iter().map(HistoryRule::of).collect();
     Ok(response::ok(&HistoryRuleList { items }))
 }

@@ -234,7 +234,8 @@ pub async fn trips(call: &mut Call, request: &RestRequest) -> RestResult {
     options.stop_ms = stop_ms;
     options.stop_radius = stop_radius;
     options.gap_ms = gap_ms;
-    let HistoryPage { items, next, .. } = call.trips(history_query(request)?, options).await?;
+    let HistoryPage { items, next, .. } =
+        call.history().trips(history_query(request)?, options).await?;
     Ok(response::ok(&TripPage {
         items: items.iter().map(Trip::of).collect(),
         next: next.as_deref(),
@@ -256,7 +257,8 @@ pub async fn visits(call: &mut Call, request: &RestRequest) -> RestResult {
         || AreaQuery::NAMES.iter().any(|name| request.has_query(name));
     let shape = if has_area { Some(nearby::shape(request).await?) } else { None };
     let areas = history_search::areas(call, FencesQuery::read(request)?.fences, shape).await?;
-    let HistoryPage { items, next, warnings, .. } = call.visits(query, areas, exit_buffer).await?;
+    let HistoryPage { items, next, warnings, .. } =
+        call.history().visits(query, areas, exit_buffer).await?;
     Ok(response::ok(&VisitPage {
         items: items.iter().map(Visit::of).collect(),
         next: next.as_deref(),
@@ -282,7 +284,8 @@ pub async fn visits_to_area(call: &mut Call, request: &RestRequest) -> RestResul
     responses((status = 200, description = "A page", body = RecordedObjectPage), (status = 400), (status = 404), (status = 503))
 ))]
 pub async fn objects(call: &mut Call, request: &RestRequest) -> RestResult {
-    let HistoryPage { items, next, .. } = call.recorded_objects(history_query(request)?).await?;
+    let HistoryPage { items, next, .. } =
+        call.history().recorded_objects(history_query(request)?).await?;
     let items = items.iter().map(|it| RecordedObject {
         id: it.id.as_str(),
         from: it.range.from.0,

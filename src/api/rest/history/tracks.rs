@@ -171,7 +171,7 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     let is_cut = antimeridian::is_requested(request)?;
     let query = TrackQuery::new(from, to, limit, at).map_err(ServiceError::from)?;
     let TrackPage { samples, fields, next, dropped, warnings, missing_hours, .. } =
-        call.history(&id, query, partial == Some(true)).await?;
+        call.history().track(&id, query, partial == Some(true)).await?;
     let next = next.map(|time| time.0);
     let missing_hours = Vec::from_iter(missing_hours.iter().map(|start| start.0));
     if is_geojson != Some(true) {
@@ -219,7 +219,7 @@ pub async fn erase(call: &mut Call, request: &RestRequest) -> RestResult {
         ));
     }
     let RangeQuery { id, from, to } = RangeQuery::read(request)?;
-    let Updated { erased, next } = call.erase_history(&id, from, to).await?;
+    let Updated { erased, next } = call.history().erase(&id, from, to).await?;
     Ok(response::ok(&HistoryErasure {
         erased,
         complete: next.is_none(),

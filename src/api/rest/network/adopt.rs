@@ -107,8 +107,8 @@ pub async fn adopt(call: &mut Call, request: &RestRequest) -> RestResult {
     let others = with.iter().flat_map(|names| names.split(','));
     let others: Vec<_> = others.map(|name| group_name("with", name)).collect::<Result<_, _>>()?;
     let loss = match dry_run.unwrap_or(false) {
-        true => call.count_loss(&group).await?,
-        false => call.adopt_groups(&group, &others).await?,
+        true => call.admin().count_loss(&group).await?,
+        false => call.admin().adopt_groups(&group, &others).await?,
     };
     Ok(response::ok(&LostGroup::of(group.as_ref().to_owned(), &loss)))
 }

@@ -95,7 +95,8 @@ pub async fn adoption(call: &mut Call, request: &RestRequest) -> RestResult {
         let detail = format!("cursor is {:?}; pass the `next` of the previous page", shorten(text));
         return Err(ApiError::invalid("cursor", detail));
     }
-    let (since, report) = call.adoption_report(&group, after.map(|it| it.to_string())).await?;
+    let (since, report) =
+        call.admin().adoption_report(&group, after.map(|it| it.to_string())).await?;
     Ok(response::ok(&AdoptionPage {
         group: group.as_ref().to_owned(),
         lost_since: since.0,

@@ -126,8 +126,9 @@ fn has_unmovable_objects(BalanceReport { network, loads, .. }: &BalanceReport) -
     responses((status = 200, description = "The state of balancing", body = Balance))
 ))]
 pub async fn get(call: &mut Call, _: &RestRequest) -> RestResult {
+    let floor = call.backend().config.network.balance_floor();
+    let report = call.admin().balance_report(floor).await;
     let config = &call.backend().config.network;
-    let report = call.balance_report(config.balance_floor()).await;
     let BalanceReport { network, loads, assessment } = &report;
     let table = network.table.as_deref();
     let listed = table.into_iter().flat_map(|table| table.live_groups()).map(|(group, _)| group);
@@ -179,6 +180,6 @@ pub async fn set(call: &mut Call, request: &RestRequest) -> RestResult {
                       founder's network.balance applies once a second group joins";
         return Err(ApiError::new(ErrorCode::FailedPrecondition, detail));
     }
-    call.set_balance(new.mode, new.paused).await?;
+    call.admin().set_balance(new.mode, new.paused).await?;
     get(call, request).await
 }

@@ -183,8 +183,8 @@ impl GroupSummary {
 
 impl Groups {
     /// Lists all groups, or the one named `only`, even if it has ended.
-    async fn known(call: &Call, only: Option<&str>) -> Self {
-        let known = call.group_reports().await;
+    async fn known(call: &mut Call, only: Option<&str>) -> Self {
+        let known = call.admin().group_reports().await;
         let (backend, network) = (call.backend(), &known.network);
         let view = backend.service.view.load();
         let adverts = (backend.network.known_groups)(view.this.position);

@@ -77,7 +77,7 @@ pub async fn density(call: &mut Call, request: &RestRequest) -> RestResult {
         return Err(ApiError::invalid("cells", detail));
     }
     let (side, page_size) = (side as u16, call.backend().config.limits.page_size);
-    let counted = call.densities().await?;
+    let counted = call.search().densities().await?;
     let group = |(group, density): (&GroupName, &Density)| GroupDensity {
         group: group.as_ref().to_owned(),
         objects: density.total(),

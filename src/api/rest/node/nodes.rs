@@ -109,8 +109,8 @@ impl NodeItem {
     responses((status = 200, description = "The nodes", body = NodeList))
 ))]
 pub async fn nodes(call: &mut Call, _: &RestRequest) -> RestResult {
-    let known = call.group_reports().await;
-    let summaries = call.node_summaries(known.reports.keys().cloned().collect()).await;
+    let known = call.admin().group_reports().await;
+    let summaries = call.admin().node_summaries(known.reports.keys().cloned().collect()).await;
     let groups = NetworkGroup::all(&call.backend().service.view.load(), &known.network);
     let live =
         groups.into_iter().filter(|group| group.reachable || group.unreachable_since.is_some());

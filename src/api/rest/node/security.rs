@@ -196,7 +196,7 @@ pub async fn revoke(call: &mut Call, request: &RestRequest) -> RestResult {
     let NewRevocation { subject, node } = NewRevocation::read(&Members::read(&body)?)?;
     let revoked = read_name(subject, node)?;
     check_secure(request)?;
-    let receipt = call.revoke(revoked).await?;
+    let receipt = call.admin().revoke(revoked).await?;
     let (revoked_at, nodes, members) = (rfc3339(receipt.at), receipt.nodes, receipt.members);
     Ok(response::ok(&RevocationReceipt { revoked_at, nodes, members }))
 }
@@ -220,7 +220,7 @@ pub async fn restore(call: &mut Call, request: &RestRequest) -> RestResult {
     }
     let entries = items.into_iter().map(SavedRevocation::parse).collect::<Result<Vec<_>, _>>()?;
     check_secure(request)?;
-    call.restore_revocations(entries).await?;
+    call.admin().restore_revocations(entries).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 

@@ -201,7 +201,8 @@ impl SavedState {
     responses((status = 200, description = "The triggers", body = SavedTriggers))
 ))]
 pub async fn triggers(call: &mut Call, _: &RestRequest) -> RestResult {
-    let SavedRules { rules, hidden_count, is_admin, is_supported } = call.saved_rules().await?;
+    let SavedRules { rules, hidden_count, is_admin, is_supported } =
+        call.backup().saved_rules().await?;
     let items = rules.iter().map(|rule| {
         // A restore creates the rule anew (rule 30).
         let Rule { name, spec, created: _, version: _, state: _, lineage: _ } = &**rule;
@@ -227,8 +228,10 @@ pub async fn triggers(call: &mut Call, _: &RestRequest) -> RestResult {
     responses((status = 200, description = "A page", body = DeletedSubjects), (status = 400), (status = 404), (status = 503))
 ))]
 pub async fn deleted(call: &mut Call, request: &RestRequest) -> RestResult {
-    let (ids, has_more) =
-        call.deleted_subjects(&request.name()?, DeletedQuery::read(request)?.after()?).await?;
+    let (ids, has_more) = call
+        .backup()
+        .deleted_subjects(&request.name()?, DeletedQuery::read(request)?.after()?)
+        .await?;
     Ok(response::ok(&DeletedSubjects::new(&ids, has_more)))
 }
 
@@ -241,7 +244,7 @@ pub async fn deleted(call: &mut Call, request: &RestRequest) -> RestResult {
 ))]
 pub async fn object(call: &mut Call, request: &RestRequest) -> RestResult {
     let id = request.id()?;
-    let nomad_service::SavedObject { object, logs } = call.saved_object(&id).await?;
+    let nomad_service::SavedObject { object, logs } = call.backup().saved_object(&id).await?;
     if object.is_none()
         && logs.iter().all(|log| log.events.is_empty() && log.visited_fences().next().is_none())
     {
@@ -274,7 +277,11 @@ pub async fn restore(call: &mut Call, request: &RestRequest) -> RestResult {
     if saved.value.is_none() && logs.is_empty() {
         return Err(ApiError::invalid("value", "value is missing; give value, triggers or both"));
     }
-    match call.restore_object(&id, saved.content()?, saved.position_time.map(UnixMs), logs).await {
+    match call
+        .backup()
+        .restore_object(&id, saved.content()?, saved.position_time.map(UnixMs), logs)
+        .await
+    {
         Err(ServiceError::Refused(refusal)) => Err(precondition_failed(&id, refusal)),
         written => Ok(written_response(&id, written?)),
     }

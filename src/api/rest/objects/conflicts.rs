@@ -113,7 +113,7 @@ impl ConflictItem {
 pub async fn lost(call: &mut Call, request: &RestRequest) -> RestResult {
     let PageQuery { limit, cursor } = PageQuery::read(request)?;
     let after = cursor.map(|text| key("cursor", &text)).transpose()?;
-    let page = call.conflicts(after.as_ref(), limit.unwrap_or(PAGE_DEFAULT)).await?;
+    let page = call.admin().conflicts(after.as_ref(), limit.unwrap_or(PAGE_DEFAULT)).await?;
     let items = page.items.into_iter().map(ConflictItem::of).collect();
     Ok(response::ok(&ConflictList { items, next: page.next.map(|key| key.as_str().to_owned()) }))
 }
@@ -131,7 +131,7 @@ pub async fn lost(call: &mut Call, request: &RestRequest) -> RestResult {
 ))]
 pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     let key = key("key", &request.name()?)?;
-    match call.conflict(&key).await? {
+    match call.admin().conflict(&key).await? {
         Some((_, Some(object))) => Ok(resource::full_response(&object)),
         Some((Conflict { loser: ConflictSide { size_bytes: None, .. }, .. }, None)) => {
             Ok(response::empty(StatusCode::NO_CONTENT))
@@ -148,7 +148,7 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
 ))]
 pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
     let key = key("key", &request.name()?)?;
-    match call.forget_conflict(&key).await? {
+    match call.admin().forget_conflict(&key).await? {
         true => Ok(response::empty(StatusCode::NO_CONTENT)),
         false => Err(missing(&key)),
     }

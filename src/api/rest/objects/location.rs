@@ -220,7 +220,8 @@ impl ObjectLocation {
     responses((status = 200, description = "The object's location", body = ObjectLocation), (status = 400), (status = 503))
 ))]
 pub async fn location(call: &mut Call, request: &RestRequest) -> MaybeObject {
-    let location: Result<_, ApiError> = async { Ok(call.locate(&request.id()?).await?) }.await;
+    let location: Result<_, ApiError> =
+        async { Ok(call.admin().locate(&request.id()?).await?) }.await;
     let is_absent = |it: &Location| it.home.is_none() && it.in_transfer.is_none();
     let may_be_object = location.as_ref().is_ok_and(is_absent);
     (location.map(|it| response::ok(&ObjectLocation::of(it, call.access()))), may_be_object)
@@ -251,7 +252,7 @@ pub async fn move_home(call: &mut Call, request: &RestRequest) -> RestResult {
         );
         return Err(ApiError::invalid("group", detail));
     }
-    call.move_home(&id, group.into()).await?;
+    call.admin().move_home(&id, group.into()).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 

@@ -108,7 +108,7 @@ impl FeatureSearch {
         }
         // A node that serves all pages by itself would never let other requests run.
         tokio::task::yield_now().await;
-        let found = Box::pin(call.find_long_page(search, self.mode, Some(false))).await?;
+        let found = Box::pin(call.search().find_long_page(search, self.mode, Some(false))).await?;
         let hit = |(home, object): (_, PlacedObject)| SpatialHit {
             position_time: (self.target != Target::Shapes).then(|| object.position_time()),
             object,

@@ -99,7 +99,8 @@ pub async fn list(call: &mut Call, request: &RestRequest) -> RestResult {
         .filter(|group| !view.is_member_of(&group.name))
         .map(|group| group.name.as_str().into())
         .collect();
-    let ProblemPage { items, has_more, missing } = call.report_problems(others, &prefix).await;
+    let ProblemPage { items, has_more, missing } =
+        call.admin().report_problems(others, &prefix).await;
     let item = |ReportProblem { id, time, status, detail }| DeviceProblem {
         id,
         time: time.0,

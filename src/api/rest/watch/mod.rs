@@ -62,7 +62,7 @@ pub async fn watch(call: &mut Call, request: &RestRequest) -> RestResult {
     let shape = start.as_ref().and_then(|start| start.area.as_ref()?.shape.as_ref());
     if let Some(Shape::Geofence(id)) = shape {
         // A browser stops reconnecting after a refusal, but not after an `error` event.
-        call.geofence(&area::id("geofence", id)?, None).await?;
+        call.search().geofence(&area::id("geofence", id)?, None).await?;
     }
     if is_websocket_requested(request.headers()) {
         return websocket::accept(request, start).await;

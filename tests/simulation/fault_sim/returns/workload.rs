@@ -266,8 +266,8 @@ pub struct Loser {
 
 pub async fn losers(mut call: ServiceCall) -> Result<Vec<Loser>, ServiceError> {
     let mut losers = Vec::new();
-    for (key, _) in call.conflicts(None, CONFLICTS_MAX).await?.items {
-        if let Some((conflict, object)) = call.conflict(&key).await?
+    for (key, _) in call.admin().conflicts(None, CONFLICTS_MAX).await?.items {
+        if let Some((conflict, object)) = call.admin().conflict(&key).await?
             && !["van:", "site:", "history:"].iter().any(|it| conflict.id.as_str().starts_with(it))
         {
             tracing::debug!(?conflict, "in the lost-and-found");
@@ -281,8 +281,8 @@ pub async fn losers(mut call: ServiceCall) -> Result<Vec<Loser>, ServiceError> {
 /// Returns the segments that rule 28 has reported, because their home had none and may have erased them.
 async fn outdated_segments(mut call: ServiceCall) -> Result<Vec<Object>, ServiceError> {
     let mut segments = Vec::new();
-    for (key, _) in call.conflicts(None, CONFLICTS_MAX).await?.items {
-        if let Some((conflict, Some(object))) = call.conflict(&key).await?
+    for (key, _) in call.admin().conflicts(None, CONFLICTS_MAX).await?.items {
+        if let Some((conflict, Some(object))) = call.admin().conflict(&key).await?
             && conflict.cause == ConflictCause::Outdated
             && conflict.id.as_str().starts_with("history:")
         {

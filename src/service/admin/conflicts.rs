@@ -2,7 +2,7 @@
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::{ServiceCall, ServiceError, execute::PreparedWrite};
+use crate::{AdminCall, ServiceError, execute::PreparedWrite};
 use nomad_actors::{conflicts::CONFLICT_FORMAT, rpc::codec};
 use nomad_core::{
     access::Verb,
@@ -27,24 +27,24 @@ pub struct ConflictPage {
     pub next: Option<ConflictKey>,
 }
 
-impl ServiceCall {
+impl AdminCall<'_> {
     /// Lists at most `limit` conflicts, starting after `after`.
     pub async fn conflicts(
         &mut self,
         after: Option<&ConflictKey>,
         limit: usize,
     ) -> Result<ConflictPage, ServiceError> {
-        let Some(access) = self.listing_restriction() else {
+        let Some(access) = self.call.listing_restriction() else {
             return self.all_conflicts(after, limit).await;
         };
         access.check_any(Verb::Read)?;
-        let _turn = self.begin_scan().await?;
-        let limit = limit.min(self.service.limits.page_size);
+        let _turn = self.call.begin_scan().await?;
+        let limit = limit.min(self.call.service.limits.page_size);
         let (mut items, mut after) = (Vec::new(), after.cloned());
         loop {
             let page = self.all_conflicts(after.as_ref(), usize::MAX).await?;
             for (key, conflict) in page.items {
-                if self.may_read(&conflict.id)? {
+                if self.call.may_read(&conflict.id)? {
                     items.push((key, conflict));
                 }
             }
@@ -67,6 +67,7 @@ impl ServiceCall {
         let after = after.map(ConflictKey::report_id);
         let prefix = ConflictKey::prefix();
         let page = self
+            .call
             .list_all(Tier::Group, &prefix, after.as_ref().map(ObjectId::as_str), limit)
             .await?;
 
@@ -88,37 +89,39 @@ impl ServiceCall {
     ) -> Result<Option<(Conflict, Option<Object>)>, ServiceError> {
         let Some(conflict) = self.readable_conflict(key).await? else { return Ok(None) };
         let mut value = self.peek(&key.value_id()).await?;
-        self.hide_position(&mut value).await?;
+        self.call.hide_position(&mut value).await?;
         Ok(Some((conflict, value)))
     }
 
     /// Returns a conflict, unless the caller may not read its object.
     async fn readable_conflict(&self, key: &ConflictKey) -> Result<Option<Conflict>, ServiceError> {
         let conflict = self.read_conflict(&key.report_id()).await?;
-        Ok(conflict.filter(|conflict| self.check(Verb::Read, &conflict.id).is_ok()))
+        Ok(conflict.filter(|conflict| self.call.check(Verb::Read, &conflict.id).is_ok()))
     }
 
     /// Removes a conflict and its losing value. Returns `false` if it does not exist.
     pub async fn forget_conflict(&mut self, key: &ConflictKey) -> Result<bool, ServiceError> {
-        let has_segments = self.service.writes.catalog.with(|it| !it.segment_prefixes().is_empty());
+        let has_segments =
+            self.call.service.writes.catalog.with(|it| !it.segment_prefixes().is_empty());
         if self
+            .call
             .authorize(|access| {
                 if has_segments { access.check_admin() } else { access.check_all(Verb::Delete) }
             })
             .is_err()
         {
             let Some(conflict) = self.readable_conflict(key).await? else { return Ok(false) };
-            self.check(Verb::Delete, &conflict.id)?;
+            self.call.check(Verb::Delete, &conflict.id)?;
         }
         // The report is deleted last, so that a failed removal can be retried.
         let mut is_deleted = false;
         for id in [key.value_id(), key.report_id()] {
-            self.service.await_group(self.cx).await?;
+            self.call.service.await_group(self.call.cx).await?;
             let change = Write::delete(Condition::Any).into_change();
-            let mode = self.service.view.load().settings.storage_mode;
+            let mode = self.call.service.view.load().settings.storage_mode;
             let write = PreparedWrite { change, mode, is_creation_denied: false };
-            let outcome = self.run_write(self.cx, &id, write).await.swap_remove(0);
-            self.record(&outcome);
+            let outcome = self.call.run_write(self.call.cx, &id, write).await.swap_remove(0);
+            self.call.record(&outcome);
             is_deleted = outcome.written_or_refused()?.is_ok();
         }
         Ok(is_deleted)
@@ -131,6 +134,6 @@ impl ServiceCall {
     }
 
     async fn peek(&self, id: &ObjectId) -> Result<Option<Object>, ServiceError> {
-        Ok(self.read(id, RetrievalMode::Fast).await?.0)
+        Ok(self.call.read(id, RetrievalMode::Fast).await?.0)
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
 
-use crate::{ServiceCall, network::GROUPS_IN_FLIGHT_MAX};
+use crate::{AdminCall, network::GROUPS_IN_FLIGHT_MAX};
 use nomad_core::{
     group::advert::CAPACITY_MAX,
     home::GroupName,
@@ -28,7 +28,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 type ReportOutcome = Result<Arc<GroupReport>, UnixMs>;
 
 /// The recent outcome for each group, and when it was received.
-pub(super) type ReportCache = Mutex<BTreeMap<GroupName, (MonotonicUs, ReportOutcome)>>;
+pub(crate) type ReportCache = Mutex<BTreeMap<GroupName, (MonotonicUs, ReportOutcome)>>;
 
 /// The network, with the members of the groups that responded.
 #[derive(Debug, Default)]
@@ -41,10 +41,10 @@ pub struct GroupReports {
     pub imported: BTreeMap<GroupName, u64>,
 }
 
-impl ServiceCall {
+impl AdminCall<'_> {
     /// Asks the nearest live groups for their members, except those known to be unreachable.
     pub async fn group_reports(&self) -> GroupReports {
-        let (map, view) = (&self.service.map, self.service.view.load_full());
+        let (map, view) = (&self.call.service.map, self.call.service.view.load_full());
         let own: Option<GroupName> = view.group().map(|own| own.name.as_str().into());
         let mut network = NetworkStatus::clone(&map.network());
         // A node without a group cannot ask.
@@ -56,10 +56,10 @@ impl ServiceCall {
             })
             .buffer_unordered(GROUPS_IN_FLIGHT_MAX);
         let outcomes: Vec<_> = outcomes.collect().await;
-        let now = self.service.system.clock.monotonic();
+        let now = self.call.service.system.clock.monotonic();
         map.reports.lock().retain(|_, (at, _)| now.since(*at) < REPORT_TTL_US);
         let mut reports: BTreeMap<_, _> =
-            own.zip(self.service.reads.report().await.map(Arc::new)).into_iter().collect();
+            own.zip(self.call.service.reads.report().await.map(Arc::new)).into_iter().collect();
         for (group, outcome) in outcomes {
             match outcome {
                 Ok(report) => drop(reports.insert(group, report)),
@@ -81,11 +81,16 @@ impl ServiceCall {
     }
 
     async fn imported_by(&self, group: GroupName) -> Option<(GroupName, u64)> {
-        if self.service.view.load().is_member_of(&group) {
-            return Some((group, self.service.reads.imported()));
+        if self.call.service.view.load().is_member_of(&group) {
+            return Some((group, self.call.service.reads.imported()));
         }
         match self
-            .read_group(self.context_within(REPORT_TIMEOUT), &group, &GroupReadRequest::Imported)
+            .call
+            .read_group(
+                self.call.context_within(REPORT_TIMEOUT),
+                &group,
+                &GroupReadRequest::Imported,
+            )
             .await?
         {
             GroupReadResponse::Imported(count) => Some((group, count)),
@@ -94,15 +99,16 @@ impl ServiceCall {
     }
 
     async fn report_of(&self, group: &GroupName) -> ReportOutcome {
-        let (cache, clock) = (&self.service.map.reports, &self.service.system.clock);
+        let (cache, clock) = (&self.call.service.map.reports, &self.call.service.system.clock);
         let cached = cache.lock().get(group).cloned();
         if let Some((at, outcome)) = cached
             && clock.monotonic().since(at) < REPORT_TTL_US
         {
             return outcome;
         }
-        let (asked_at, cx) = (clock.wall(), self.context_within(REPORT_TIMEOUT));
+        let (asked_at, cx) = (clock.wall(), self.call.context_within(REPORT_TIMEOUT));
         let has_details = self
+            .call
             .service
             .map
             .network()
@@ -111,7 +117,7 @@ impl ServiceCall {
             .is_some_and(|it| it.supports(Feature::Profiles));
         let request =
             if has_details { GroupReadRequest::Details } else { GroupReadRequest::Report };
-        let outcome = match self.read_group(cx, group, &request).await {
+        let outcome = match self.call.read_group(cx, group, &request).await {
             Some(GroupReadResponse::Report(report)) => Ok(report),
             Some(GroupReadResponse::Details(report, details)) => {
                 Ok(GroupReport { details: *details, ..report })

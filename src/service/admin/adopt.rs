@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::join_all;
 use thiserror::Error;
 
-use crate::{RemoteGroups, ServiceCall, ServiceError};
+use crate::{AdminCall, RemoteGroups, ServiceError};
 use nomad_actors::handles::network::is_group_reachable;
 use nomad_core::{
     home::{
@@ -61,7 +61,7 @@ pub enum LossRefusal {
     NotLost { group: GroupName },
 }
 
-impl ServiceCall {
+impl AdminCall<'_> {
     /// Declares `group` lost, together with `others`, and reports what remains of `group`. After
     /// the declaration, each of their objects is adopted by the first group that is asked for it.
     /// Idempotent.
@@ -78,7 +78,7 @@ impl ServiceCall {
         others.iter().try_for_each(|other| self.check_adoptable(other).map(drop))?;
         // Count first: adoption starts with the declaration, and changes the copies' home.
         let (inventory, counted) = collect_inventory(remote, group).await;
-        let table = match remote.network.declare_lost(self.cx, groups).await {
+        let table = match remote.network.declare_lost(self.call.cx, groups).await {
             Err(NetworkError::Reachable { group }) => Err(LossRefusal::Reachable { group })?,
             declared => declared?,
         };
@@ -92,7 +92,7 @@ impl ServiceCall {
     pub async fn count_loss(&mut self, group: &GroupName) -> Result<GroupLoss, ServiceError> {
         let remote = self.check_adoptable(group)?;
         let since = remote.network.status().table.as_ref().and_then(|table| table.lost_at(group));
-        let cx = self.context_within(PROBE_TIMEOUT);
+        let cx = self.call.context_within(PROBE_TIMEOUT);
         let probe =
             async { since.is_none() && is_group_reachable(&remote.groups, cx, group).await };
         let (is_reachable, (inventory, counted)) =
@@ -105,16 +105,16 @@ impl ServiceCall {
 
     /// Refuses a group that this node knows cannot be declared lost.
     fn check_adoptable(&self, group: &GroupName) -> Result<&RemoteGroups, LossRefusal> {
-        let view = self.service.view.load();
+        let view = self.call.service.view.load();
         if view.is_member_of(group) {
             return Err(LossRefusal::OwnGroup { group: Arc::clone(group) });
         }
-        let is_known = match &self.service.map.network().table {
+        let is_known = match &self.call.service.map.network().table {
             Some(table) => table.is_live(group) || table.lost_at(group).is_some(),
             // The first table may be waiting for that very group.
             None => view.is_federated(),
         };
-        let remote = self.service.writes.homes.remote().filter(|_| is_known);
+        let remote = self.call.service.writes.homes.remote().filter(|_| is_known);
         remote.ok_or_else(|| LossRefusal::Unknown { group: Arc::clone(group) })
     }
 }

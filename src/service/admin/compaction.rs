@@ -2,11 +2,8 @@
 
 use futures::{StreamExt as _, stream};
 
-use crate::{
-    ReadPath, ServiceCall, ServiceError,
-    network::GROUPS_IN_FLIGHT_MAX,
-    node_summaries::{GROUP_TIMEOUT, MEMBER_TIMEOUT_US},
-};
+use super::node_summaries::{GROUP_TIMEOUT, MEMBER_TIMEOUT_US};
+use crate::{AdminCall, ReadPath, ServiceError, network::GROUPS_IN_FLIGHT_MAX};
 use nomad_core::{
     access::Access,
     home::GroupName,
@@ -53,13 +50,13 @@ impl ReadPath {
     }
 }
 
-impl ServiceCall {
+impl AdminCall<'_> {
     /// Starts or continues the compaction with this ticket. It removes from the disks of all nodes what was overwritten or deleted
     /// before the first call.
     pub async fn compact_network(&self, ticket: u64) -> Result<CompactionReport, ServiceError> {
-        self.authorize(Access::check_admin)?;
-        self.service.await_group(self.cx).await?;
-        self.ensure_supported(Feature::RequestedCompactions)?;
+        self.call.authorize(Access::check_admin)?;
+        self.call.service.await_group(self.call.cx).await?;
+        self.call.ensure_supported(Feature::RequestedCompactions)?;
         let request = |step| CompactionRequest { ticket, step };
         match self.run_step(request(CompactionStep::Replication)).await? {
             report if report.is_step_done() => {
@@ -70,7 +67,7 @@ impl ServiceCall {
     }
 
     async fn run_step(&self, request: CompactionRequest) -> Result<CompactionReport, ServiceError> {
-        let roster = self.trigger_peers().client.roster();
+        let roster = self.call.triggers().peers().client.roster();
         let own =
             roster.membership.filter(|_| roster.is_complete).ok_or(ReplicationError::NotReady)?;
         let others = roster.peers.into_keys().filter_map(|peer| match peer {
@@ -93,11 +90,12 @@ impl ServiceCall {
         group: GroupName,
         request: CompactionRequest,
     ) -> (GroupName, MemberProgress) {
-        if self.service.view.load().is_member_of(&group) {
-            return (group, self.service.reads.compact_members(self.cx, request).await);
+        if self.call.service.view.load().is_member_of(&group) {
+            return (group, self.call.service.reads.compact_members(self.call.cx, request).await);
         }
         let request = GroupReadRequest::Compaction(request);
-        match self.read_group(self.context_within(GROUP_TIMEOUT), &group, &request).await {
+        match self.call.read_group(self.call.context_within(GROUP_TIMEOUT), &group, &request).await
+        {
             Some(GroupReadResponse::Compaction(members)) => (group, members),
             _ => (group, MemberProgress::new()),
         }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures::{FutureExt as _, StreamExt as _, stream};
 
-use crate::{ReadPath, ServiceCall, ServiceError, network::GROUPS_IN_FLIGHT_MAX};
+use crate::{AdminCall, ReadPath, ServiceError, network::GROUPS_IN_FLIGHT_MAX};
 use nomad_actors::balancer::CollectLoads;
 use nomad_core::{
     balance::{
@@ -216,10 +216,10 @@ impl ReadPath {
     }
 }
 
-impl ServiceCall {
+impl AdminCall<'_> {
     /// Asks the groups for their loads, and judges them as the balancer does.
     pub async fn balance_report(&self, floor: BalanceFloor) -> BalanceReport {
-        let network = self.service.map.network();
+        let network = self.call.service.map.network();
         let groups = match &network.table {
             Some(table) if table.supports(Feature::Balancing) => {
                 let live = table.live_groups().map(|(group, _)| group);
@@ -228,11 +228,11 @@ impl ServiceCall {
                     .cloned()
                     .collect()
             }
-            _ => {
-                Vec::from_iter(self.service.view.load().group().map(|own| own.name.as_str().into()))
-            }
+            _ => Vec::from_iter(
+                self.call.service.view.load().group().map(|own| own.name.as_str().into()),
+            ),
         };
-        let loads = self.service.reads.loads_of(groups, 0).await;
+        let loads = self.call.service.reads.loads_of(groups, 0).await;
         BalanceReport { assessment: Assessment::new(&network, &loads, floor), network, loads }
     }
 
@@ -245,8 +245,8 @@ impl ServiceCall {
         mode: Option<BalanceMode>,
         is_paused: Option<bool>,
     ) -> Result<(), ServiceError> {
-        let remote = self.service.writes.homes.remote().ok_or(NetworkError::NotJoined)?;
-        remote.network.commit(self.cx, NetworkCommand::SetBalance { mode, is_paused }).await?;
+        let remote = self.call.service.writes.homes.remote().ok_or(NetworkError::NotJoined)?;
+        remote.network.commit(self.call.cx, NetworkCommand::SetBalance { mode, is_paused }).await?;
         Ok(())
     }
 }

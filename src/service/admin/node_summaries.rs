@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures::{StreamExt as _, stream};
 
-use crate::{ReadPath, ServiceCall, network::GROUPS_IN_FLIGHT_MAX};
+use crate::{AdminCall, ReadPath, network::GROUPS_IN_FLIGHT_MAX};
 use nomad_core::{
     home::GroupName,
     model::{node_id::NodeId, wire::Feature},
@@ -45,7 +45,7 @@ impl ReadPath {
     }
 }
 
-impl ServiceCall {
+impl AdminCall<'_> {
     /// Returns the summaries of the nodes of these groups. Nodes that do not respond are left out, and so are other
     /// groups until the network is upgraded.
     pub async fn node_summaries(&self, groups: Vec<GroupName>) -> Summaries {
@@ -54,14 +54,19 @@ impl ServiceCall {
     }
 
     async fn summaries_of(&self, group: GroupName) -> Summaries {
-        if self.service.view.load().is_member_of(&group) {
-            return self.service.reads.summaries(self.cx).await;
+        if self.call.service.view.load().is_member_of(&group) {
+            return self.call.service.reads.summaries(self.call.cx).await;
         }
-        if self.ensure_supported(Feature::NodeSummaries).is_err() {
+        if self.call.ensure_supported(Feature::NodeSummaries).is_err() {
             return Summaries::new();
         }
         match self
-            .read_group(self.context_within(GROUP_TIMEOUT), &group, &GroupReadRequest::Summaries)
+            .call
+            .read_group(
+                self.call.context_within(GROUP_TIMEOUT),
+                &group,
+                &GroupReadRequest::Summaries,
+            )
             .await
         {
             Some(GroupReadResponse::Summaries(summaries)) => summaries,

@@ -6,7 +6,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::de::DeserializeOwned;
 
 use crate::{
-    ListingError, LossRefusal, ReadPath, ServiceCall, ServiceError, network::GROUPS_IN_FLIGHT_MAX,
+    AdminCall, ListingError, LossRefusal, ReadPath, ServiceError, network::GROUPS_IN_FLIGHT_MAX,
 };
 use nomad_actors::{conflicts::REPORT_FORMAT, rpc::codec};
 use nomad_core::{
@@ -79,7 +79,7 @@ impl ReadPath {
     }
 }
 
-impl ServiceCall {
+impl AdminCall<'_> {
     /// Returns when a group was declared lost, and a page of the report on its objects. Its records are
     /// retained for a week.
     ///
@@ -91,15 +91,15 @@ impl ServiceCall {
         after: Option<String>,
     ) -> Result<(UnixMs, AdoptionReport), ServiceError> {
         let not_lost = || LossRefusal::NotLost { group: Arc::clone(lost) };
-        let view = self.service.view.load_full();
+        let view = self.call.service.view.load_full();
         let own = &view.group().filter(|_| view.is_federated()).ok_or_else(not_lost)?.name;
-        let table = self.confirm_table(own).await?;
+        let table = self.call.confirm_table(own).await?;
         let since = table.lost_at(lost).ok_or_else(not_lost)?;
         if !table.supports(Feature::AdoptionReports) {
             return Err(NetworkError::NotUpgraded.into());
         }
         let request = GroupReadRequest::Adoption { lost: Arc::clone(lost), after };
-        let (call, request) = (&*self, &request);
+        let (call, request) = (&*self.call, &request);
         let groups: Vec<_> = table.live_groups().map(|(group, _)| group.clone()).collect();
         let parts = stream::iter(groups).map(async |group| {
             let response = match *group == **own {

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::sync::watch;
 
-use crate::{NodeService, ServiceCall, ServiceError};
+use crate::{AdminCall, NodeService, ServiceError};
 use nomad_actors::{
     handles::peer_client::PeerClient,
     messages::revocations::RevocationsMsg,
@@ -74,16 +74,16 @@ impl NodeService {
     }
 }
 
-impl ServiceCall {
+impl AdminCall<'_> {
     /// Revokes the credentials that a name has been issued until now.
     ///
     /// # Errors
     /// Fails unless a majority of this node's group has stored the revocation.
     pub async fn revoke(&mut self, revoked: Revoked) -> Result<RevocationReceipt, ServiceError> {
-        self.authorize(|access| access.check_admin())?;
-        self.service.await_group(self.cx).await?;
-        let at = self.service.system.clock.wall();
-        self.service.revocations.list.borrow().check_new(&revoked)?;
+        self.call.authorize(|access| access.check_admin())?;
+        self.call.service.await_group(self.call.cx).await?;
+        let at = self.call.service.system.clock.wall();
+        self.call.service.revocations.list.borrow().check_new(&revoked)?;
         let Receipt { nodes, members } = self.store_revocations(vec![(revoked, at)]).await?;
         Ok(RevocationReceipt { at, nodes, members })
     }
@@ -96,10 +96,10 @@ impl ServiceCall {
         &mut self,
         entries: Vec<Revocation>,
     ) -> Result<(), ServiceError> {
-        self.authorize(|access| access.check_admin())?;
-        self.service.await_group(self.cx).await?;
-        let now = self.service.system.clock.wall();
-        self.service.revocations.list.borrow().check_restored(&entries, now)?;
+        self.call.authorize(|access| access.check_admin())?;
+        self.call.service.await_group(self.call.cx).await?;
+        let now = self.call.service.system.clock.wall();
+        self.call.service.revocations.list.borrow().check_restored(&entries, now)?;
         self.store_revocations(entries).await.map(drop)
     }
 
@@ -108,7 +108,8 @@ impl ServiceCall {
         entries: Vec<Revocation>,
     ) -> Result<Receipt, ServiceError> {
         let make = |reply| RevocationsMsg::Synchronize { entries, reply };
-        let asked = self.service.revocations.actor.ask(self.from, self.cx, make).await;
+        let asked =
+            self.call.service.revocations.actor.ask(self.call.from, self.call.cx, make).await;
         let receipt @ Receipt { nodes, members } = asked.map_err(ServiceError::of_change)?;
         match receipt.is_majority() {
             true => Ok(receipt),

@@ -4,11 +4,8 @@ use std::collections::BTreeSet;
 
 use futures::{StreamExt as _, stream};
 
-use crate::{
-    ReadPath, ServiceCall,
-    network::GROUPS_IN_FLIGHT_MAX,
-    node_summaries::{GROUP_TIMEOUT, MEMBER_TIMEOUT_US},
-};
+use super::node_summaries::{GROUP_TIMEOUT, MEMBER_TIMEOUT_US};
+use crate::{AdminCall, ReadPath, network::GROUPS_IN_FLIGHT_MAX};
 use nomad_core::{
     home::GroupName,
     model::wire::Feature,
@@ -44,12 +41,13 @@ impl ReadPath {
     }
 }
 
-impl ServiceCall {
+impl AdminCall<'_> {
     /// Returns the latest problems of the devices whose ids have a prefix, at this node's group and at the `others`.
     pub async fn report_problems(&self, others: Vec<GroupName>, prefix: &str) -> ProblemPage {
         let ask = |group| self.report_problems_of(group, prefix);
         let mut pages = stream::iter(others).map(ask).buffer_unordered(GROUPS_IN_FLIGHT_MAX);
-        let mut merged = self.service.reads.report_problems(self.cx, prefix.to_owned()).await;
+        let mut merged =
+            self.call.service.reads.report_problems(self.call.cx, prefix.to_owned()).await;
         while let Some(page) = pages.next().await {
             merged.merge(page);
         }
@@ -58,9 +56,11 @@ impl ServiceCall {
 
     async fn report_problems_of(&self, group: GroupName, prefix: &str) -> ProblemPage {
         let request = GroupReadRequest::ReportProblems { prefix: prefix.to_owned() };
-        if self.ensure_supported(Feature::ReportProblems).is_ok()
-            && let Some(GroupReadResponse::ReportProblems(page)) =
-                self.read_group(self.context_within(GROUP_TIMEOUT), &group, &request).await
+        if self.call.ensure_supported(Feature::ReportProblems).is_ok()
+            && let Some(GroupReadResponse::ReportProblems(page)) = self
+                .call
+                .read_group(self.call.context_within(GROUP_TIMEOUT), &group, &request)
+                .await
         {
             return page;
         }
