@@ -27,7 +27,7 @@ node:
     storageMode: fast           # default write mode: fast | safe
     conditionalMode: safe       # default mode of a write with a condition: safe | default (= storageMode)
     retrievalMode: fast         # default read mode: fast | safe | parallel
-    durability: always          # always | interval:100ms (a crash can lose what was written in the interval)
+    durability: always          # always | interval:100ms (a power failure can lose what was written in the interval)
     maxObjectBytes: 4MiB
     cacheBytes: 32MiB
     cachePercent: 10            # or this much of the memory, if that is more and cacheBytes is unchanged

@@ -96,10 +96,10 @@ commands! {
         /// Replace an existing object
         #[command(after_help = put::UPDATE_HELP)]
         Update(put::UpdateArgs) => call(put::run_update),
-        /// Add to an integer value, or to a member of a JSON value
+        /// Add to an integer value, or to a field of a JSON value
         #[command(after_help = edits::INCREMENT_HELP)]
         Increment(edits::IncrementArgs) => print(edits::increment, connection),
-        /// Set or remove members of a JSON value
+        /// Set or remove fields of a JSON value
         #[command(after_help = edits::PATCH_HELP)]
         Patch(edits::PatchArgs) => call(edits::run_patch),
         /// Change when an object expires

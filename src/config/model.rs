@@ -187,7 +187,7 @@ sections! {
         pub prefix: String = "device:".to_owned(),
         /// The worst accuracy in metres with which a report moves its object; 0 for no limit.
         pub max_accuracy: u64,
-        /// The member of the value that takes a report's further fields; empty for none.
+        /// The field of the value that takes a report's further fields; empty for none.
         pub attributes: String,
     }
 

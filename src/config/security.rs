@@ -36,7 +36,7 @@ sections! {
         pub tokens: TokensConfig,
         /// Roles as `NAME=GRANT GRANT ...`, at most 64.
         pub roles: Vec<String>,
-        /// Operations per second for each subject on this node, up to 1,000,000,000; 0 = no limit.
+        /// Operations per second for each principal on this node, up to 1,000,000,000; 0 = no limit.
         pub rate_limit: u64 = 1000,
     }
 
@@ -70,7 +70,7 @@ sections! {
         pub audience: Option<String>,
         /// The claim that lists a token's roles; a dotted path selects a nested one.
         pub role_claim: String = "roles".to_owned(),
-        /// The claim that names a token's subject; a dotted path selects a nested one.
+        /// The claim that names a token's principal; a dotted path selects a nested one.
         pub subject_claim: String = "sub".to_owned(),
         /// How long before the issue of a token the provider sets its `iat`, up to an hour.
         #[serde(with = "unit::duration")]

@@ -86,7 +86,7 @@ impl HistoryRule {
         Self { into: Some(prefix.into()), ..self }
     }
 
-    /// Also records these members of each move's patch, if they are numbers or truth values; at most eight.
+    /// Also records these fields of each move's patch, if they are numbers or truth values; at most eight.
     pub fn fields(self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self { fields: names.into_iter().map(Into::into).collect(), ..self }
     }

@@ -206,7 +206,7 @@ impl Operation<Delete, Target> {
 }
 
 impl<T> Operation<Increment, T> {
-    /// Adds to the JSON member at this pointer (RFC 6901), instead of to the whole value.
+    /// Adds to the JSON field at this pointer (RFC 6901), instead of to the whole value.
     pub fn pointer(mut self, pointer: impl Into<String>) -> Self {
         self.verb.0.pointer = Some(pointer.into());
         self

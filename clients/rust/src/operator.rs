@@ -375,7 +375,7 @@ pub struct HistoryRule {
     /// Why some cannot be stored. Only an admin sees it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// The members of a move's patch that are recorded with its position; absent if there are none.
+    /// The fields of a move's patch that are recorded with its position; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fields: Vec<String>,
     /// The prefix of the objects that store the history.
@@ -620,8 +620,8 @@ pub struct NewTrigger {
     /// The prefix of the objects whose values are the areas, in GeoJSON. It cannot change. With
     /// `silentMs` or `where`, it may be omitted or empty.
     pub fences: String,
-    /// Up to eight members of a subject's value that its events carry. A dot leads to a nested
-    /// member.
+    /// Up to eight fields of a subject's value that its events carry. A dot leads to a nested
+    /// field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fields: Option<Vec<String>>,
     /// The kinds of events, by default all that apply: `enter` and `exit` with `fences` and in an
@@ -1117,7 +1117,7 @@ pub struct Trigger {
     pub fence_count: u64,
     /// The prefix of the objects whose values are the areas; empty if there are none.
     pub fences: String,
-    /// The members of a subject's value that its events carry; absent if there are none.
+    /// The fields of a subject's value that its events carry; absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fields: Option<Vec<String>>,
     /// The number of objects with the prefix of the fences that are no areas.

@@ -187,7 +187,7 @@ impl<K> Query<K> {
         Self { filter: Some(filter.into()), ..self }
     }
 
-    /// Only the first objects by a member of their JSON value: `score`, or `score DESC`. Their number is the
+    /// Only the first objects by a field of their JSON value: `score`, or `score DESC`. Their number is the
     /// [`limit`](Self::limit), or else the page size. The nodes examine all objects of the prefix or area.
     pub fn order_by(self, member: impl Into<String>) -> Self {
         Self { order: Some(member.into()), ..self }

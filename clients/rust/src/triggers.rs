@@ -56,7 +56,7 @@ impl TriggerOptions {
         Self { pair_by: Some(property.into()), ..self }
     }
 
-    /// Up to eight members of a subject's value that its events carry. See [`Events::next_with_fields`].
+    /// Up to eight fields of a subject's value that its events carry. See [`Events::next_with_fields`].
     #[must_use]
     pub fn fields(self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self { fields: names.into_iter().map(Into::into).collect(), ..self }

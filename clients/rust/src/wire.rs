@@ -48,7 +48,7 @@ pub struct AskedCircle {
 pub struct AskedGroup {
     /// The group's name.
     pub name: String,
-    /// `answered`, `partial` (too few of its members responded), `timeout` or `unreachable`.
+    /// `answered`, `partial` (too few of its fields responded), `timeout` or `unreachable`.
     pub state: String,
 }
 
@@ -252,7 +252,7 @@ pub struct NewIncrement {
     /// Refuse a result below this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min: Option<i64>,
-    /// A JSON Pointer (RFC 6901) to the member to change. If absent, the whole value is a decimal
+    /// A JSON Pointer (RFC 6901) to the field to change. If absent, the whole value is a decimal
     /// integer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pointer: Option<String>,
@@ -478,7 +478,7 @@ pub struct OperationResult {
     /// The version of the object that was read or written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// The members of the operation that were ignored, and why a value of the type
+    /// The fields of the operation that were ignored, and why a value of the type
     /// `application/geo+json` is no shape.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
@@ -520,7 +520,7 @@ pub struct TransactionIncrement {
     /// Commit only if the object does not exist; default false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub must_not_exist: Option<bool>,
-    /// A JSON Pointer (RFC 6901) to the member to change; absent = the whole value.
+    /// A JSON Pointer (RFC 6901) to the field to change; absent = the whole value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pointer: Option<String>,
     /// The new expiry time, in Unix seconds; 0 = never, absent = unchanged.

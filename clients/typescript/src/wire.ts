@@ -52,7 +52,7 @@ export interface components {
         AskedGroup: {
             /** @description The group's name. */
             name: string;
-            /** @description `answered`, `partial` (too few of its members responded), `timeout` or `unreachable`. */
+            /** @description `answered`, `partial` (too few of its fields responded), `timeout` or `unreachable`. */
             state: string;
         };
         /** @description An increment in a batch. Its integers may also be given as strings of digits. */
@@ -78,7 +78,7 @@ export interface components {
             min?: number | null;
             /** @description Do not create the object; default false. */
             mustExist?: boolean | null;
-            /** @description A JSON Pointer (RFC 6901) to the member to change; absent = the whole value. */
+            /** @description A JSON Pointer (RFC 6901) to the field to change; absent = the whole value. */
             pointer?: string | null;
             /**
              * Format: int64
@@ -408,7 +408,7 @@ export interface components {
         HistoryRule: {
             /** @description Why some cannot be stored. Only an admin sees it. */
             error?: string | null;
-            /** @description The members of a move's patch that are recorded with its position; absent if there are none. */
+            /** @description The fields of a move's patch that are recorded with its position; absent if there are none. */
             fields?: string[];
             /** @description The prefix of the objects that store the history. */
             into: string;
@@ -532,7 +532,7 @@ export interface components {
          *     }
          */
         NewHistoryRule: {
-            /** @description Up to eight members of a move's patch whose numbers or truth values are recorded with its position. */
+            /** @description Up to eight fields of a move's patch whose numbers or truth values are recorded with its position. */
             fields?: string[] | null;
             /** @description The prefix of the objects that store the history; default `history:`. It cannot change. */
             into?: string | null;
@@ -568,7 +568,7 @@ export interface components {
              */
             min?: number | null;
             /**
-             * @description A JSON Pointer (RFC 6901) to the member to change. If absent, the whole value is a decimal
+             * @description A JSON Pointer (RFC 6901) to the field to change. If absent, the whole value is a decimal
              *     integer.
              */
             pointer?: string | null;
@@ -690,7 +690,7 @@ export interface components {
              *     omitted or empty.
              */
             fences?: string;
-            /** @description Up to eight members of a subject's value that its events carry. A dot leads to a nested member. */
+            /** @description Up to eight fields of a subject's value that its events carry. A dot leads to a nested field. */
             fields?: string[] | null;
             /**
              * @description The kinds of events, by default all that apply: `enter` and `exit` with `fences` and in an alert, `dwell` with `dwellMs`, and
@@ -967,7 +967,7 @@ export interface components {
             status: number;
             /** @description The version of the object that was read or written. */
             version?: string | null;
-            /** @description The members of the operation that were ignored, and why a value of the type `application/geo+json` is no shape. */
+            /** @description The fields of the operation that were ignored, and why a value of the type `application/geo+json` is no shape. */
             warnings?: string[];
         };
         /** @description A subject whose later events wait, because the webhook refuses its oldest. */
@@ -1035,7 +1035,7 @@ export interface components {
             fenceCount: number;
             /** @description The prefix of the objects whose values are the areas; empty if there are none. */
             fences: string;
-            /** @description The members of a subject's value that its events carry; absent if there are none. */
+            /** @description The fields of a subject's value that its events carry; absent if there are none. */
             fields?: string[] | null;
             /**
              * Format: int64

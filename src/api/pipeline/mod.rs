@@ -55,7 +55,7 @@ pub struct RequestMessage {
 /// What an operation's result repeats.
 pub struct Tag {
     pub number: u64,
-    /// The members of the operation that were ignored.
+    /// The fields of the operation that were ignored.
     pub warnings: Vec<String>,
 }
 

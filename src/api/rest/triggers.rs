@@ -85,7 +85,7 @@ pub struct NewTrigger {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(min_length = 1, max_length = 64))]
     pair_by: Option<String>,
-    /// Up to eight members of a subject's value that its events carry. A dot leads to a nested member.
+    /// Up to eight fields of a subject's value that its events carry. A dot leads to a nested field.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(max_items = 8))]
     fields: Option<Vec<String>>,
@@ -241,7 +241,7 @@ pub struct Trigger<'a> {
     /// The property by which a fence names its subjects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pair_by: Option<&'a str>,
-    /// The members of a subject's value that its events carry; absent if there are none.
+    /// The fields of a subject's value that its events carry; absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<Vec<String>>))]
     fields: Option<&'a BTreeSet<String>>,

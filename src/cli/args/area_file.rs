@@ -14,7 +14,7 @@ const POLYGON_BYTES_MAX: u64 = 1 << 20;
 /// Enough for 100,000 vertices with one indented number per line. The spaces are not sent.
 const GEOJSON_BYTES_MAX: u64 = 32 << 20;
 
-/// The value of the GeoJSON member `longSides`.
+/// The value of the GeoJSON field `longSides`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum LongSides {

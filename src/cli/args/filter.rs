@@ -26,8 +26,8 @@ pub(crate) struct IfArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct OrderArgs {
-    /// Only the first objects by a member of their JSON value: score, or 'score DESC'; examines all
-    #[arg(id = "order_by", long = "order-by", value_name = "MEMBER", allow_hyphen_values = true, value_parser = checked::<Order>)]
+    /// Only the first objects by a field of their JSON value: score, or 'score DESC'; examines all
+    #[arg(id = "order_by", long = "order-by", value_name = "FIELD", allow_hyphen_values = true, value_parser = checked::<Order>)]
     pub text: Option<String>,
 }
 

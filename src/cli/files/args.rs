@@ -193,7 +193,7 @@ pub(crate) struct ExportArgs {
 /// How records become a file.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(super) struct WriteOptions {
-    /// Give a JSON object's members their own columns even if an import would then change its
+    /// Give a JSON object's fields their own columns even if an import would then change its
     /// spacing, escapes or order
     #[arg(long)]
     pub reformat: bool,

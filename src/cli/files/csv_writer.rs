@@ -17,7 +17,7 @@ use super::{
 };
 use crate::error::CliError;
 
-/// A value with a longer member name is written whole, which bounds the size of the header.
+/// A value with a longer field name is written whole, which bounds the size of the header.
 const NAME_BYTES_MAX: usize = 256;
 
 pub(super) struct CsvWriter {
@@ -25,11 +25,11 @@ pub(super) struct CsvWriter {
     spool: BufWriter<File>,
     separator: u8,
     reformat: bool,
-    /// The optional columns other than members that a record needs.
+    /// The optional columns other than fields that a record needs.
     needed: HashSet<&'static str>,
-    /// The members' names, numbered in the order of their first appearance.
+    /// The fields' names, numbered in the order of their first appearance.
     members: HashMap<String, usize>,
-    /// By these numbers, the members that directly precede each in some value.
+    /// By these numbers, the fields that directly precede each in some value.
     predecessors: Vec<BTreeSet<usize>>,
 }
 
@@ -80,7 +80,7 @@ impl CsvWriter {
         Ok(())
     }
 
-    /// Orders the members as the values do. Values that contradict each other may have to be
+    /// Orders the fields as the values do. Values that contradict each other may have to be
     /// written whole.
     fn header(&mut self) -> Vec<String> {
         let mut left: Vec<_> = self.members.drain().map(|(name, number)| (number, name)).collect();
@@ -107,7 +107,7 @@ impl CsvWriter {
     }
 }
 
-/// Returns the name and cell of each of a value's members, if cells can represent them all.
+/// Returns the name and cell of each of a value's fields, if cells can represent them all.
 fn member_cells(record: &Record, reformat: bool) -> Option<Vec<(String, String)>> {
     let members = json_writer::spread(&record.value, reformat)?.into_iter();
     let cells = members.map(|(name, json)| {

@@ -113,7 +113,7 @@ enum End {
     Features,
 }
 
-/// Copies an object's members to `row`, from its start or from after its features. Also returns
+/// Copies an object's fields to `row`, from its start or from after its features. Also returns
 /// whether they include the type of a collection.
 fn members(
     text: &mut Text<impl Read>,

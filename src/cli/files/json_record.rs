@@ -1,4 +1,4 @@
-//! Turns one JSON object, a plain record or a GeoJSON Feature, into a record. Members retain their
+//! Turns one JSON object, a plain record or a GeoJSON Feature, into a record. Fields retain their
 //! order and the exact text of their numbers and strings.
 
 use std::{borrow::Cow, fmt};
@@ -24,7 +24,7 @@ use nomad_core::model::position::Spot;
 /// How the value of a Feature begins whose geometry is not a Point.
 pub(super) const FEATURE_START: &str = r#"{"type":"Feature","#;
 
-/// The names and the JSON of an object's members, in order.
+/// The names and the JSON of an object's fields, in order.
 #[derive(Default)]
 pub(super) struct Members<'a>(pub Vec<(String, &'a str)>);
 
@@ -44,7 +44,7 @@ impl<'de> Visitor<'de> for Members<'de> {
     fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
         while let Some((name, json)) = map.next_entry::<String, &RawValue>()? {
             if self.0.len() == COLUMNS_MAX {
-                return Err(A::Error::custom(format_args!("more than {COLUMNS_MAX} members")));
+                return Err(A::Error::custom(format_args!("more than {COLUMNS_MAX} fields")));
             }
             self.0.push((name, json.get()));
         }
@@ -67,7 +67,7 @@ impl<'a> Members<'a> {
         })
     }
 
-    /// Returns a member that is not null.
+    /// Returns a field that is not null.
     pub fn get(&self, name: &str) -> Option<&'a str> {
         let mut found = self.0.iter().filter(|(other, json)| other == name && *json != "null");
         found.next().map(|(_, json)| *json)

@@ -21,13 +21,13 @@ use nomad_core::model::time::UnixMs;
 
 /// A larger value is written in base64, because escapes could make it exceed the size of a row.
 const TEXT_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// A value with more members is written whole.
+/// A value with more fields is written whole.
 pub(super) const MEMBERS_MAX: usize = 1_000;
 
-/// The names and compact JSON of a value's members.
+/// The names and compact JSON of a value's fields.
 pub(super) type Spread<'a> = Vec<(String, Cow<'a, str>)>;
 
-/// Returns the members of a value that is a JSON object, if an import would join them to the same
+/// Returns the fields of a value that is a JSON object, if an import would join them to the same
 /// bytes, or with `reformat` to the same JSON.
 pub(super) fn spread(value: &[u8], reformat: bool) -> Option<Spread<'_>> {
     let text = as_text(value)?;
@@ -81,7 +81,7 @@ pub(super) fn line(record: &Record, reformat: bool) -> String {
             properties.iter().map(|(name, json)| (&**name, Field::json(json))).collect();
         point::find(&members, &ReadOptions::default()) == Ok(None)
     };
-    // Otherwise an import would take a position from the members.
+    // Otherwise an import would take a position from the fields.
     if record.spot.is_none() && !is_point_free() {
         fields.extend(["x", "y"].map(|name| (name.to_owned(), "null".into())));
     }

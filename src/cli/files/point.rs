@@ -1,4 +1,4 @@
-//! Finds a position in the members of a row that has no columns for its coordinates. The members stay
+//! Finds a position in the fields of a row that has no columns for its coordinates. The fields stay
 //! in the value.
 
 use super::{

@@ -40,14 +40,14 @@ pub(super) type Parsed = Result<Record, String>;
 
 /// How R, pandas, spreadsheets and databases write that a number is missing.
 const MISSING: [&str; 9] = ["", "na", "n/a", "#n/a", "<na>", "nan", "null", "none", "\\n"];
-/// The members in which mongoexport wraps ids and numbers.
+/// The fields in which mongoexport wraps ids and numbers.
 const WRAPPERS: [&str; 6] =
     ["$oid", "$uuid", "$numberInt", "$numberLong", "$numberDouble", "$numberDecimal"];
 
 /// What the rows so far have shown about the input.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
-    /// The quoted names of the first members that gave a position.
+    /// The quoted names of the first fields that gave a position.
     pub point_columns: Option<String>,
     /// Why the first row with a doubtful position got none.
     pub doubt: Option<String>,
@@ -80,7 +80,7 @@ pub(super) struct Field<'a> {
     /// A cell that is not empty, or valid JSON.
     pub raw: &'a str,
     pub is_json: bool,
-    /// Whether a member is text, even if it looks like a number.
+    /// Whether a field is text, even if it looks like a number.
     pub is_text: bool,
     pub mark: DecimalMark,
 }
@@ -190,7 +190,7 @@ pub(super) type NamedField<'a> = (&'a str, Role, Field<'a>);
 pub(super) enum OtherPosition<'a> {
     /// In the geometry of a Feature, or nowhere.
     Given(Option<Spot>),
-    /// Perhaps in the members.
+    /// Perhaps in the fields.
     Members(&'a ReadOptions, &'a mut Findings),
 }
 

@@ -14,11 +14,11 @@ pub(super) const Z_NAMES: &[&str] = &["z", "alt", "altitude", "elevation"];
 const TRACK_Z_NAMES: &[&str] = &["z", "alt", "altitude", "elevation", "ele"];
 pub(super) const TIME_NAMES: &[&str] =
     &["time", "timestamp", "recordedAt", "datetime", "date_time", "when"];
-/// The members of a position in an exported track.
+/// The fields of a position in an exported track.
 const EXPORTED_POINT: [&str; 6] = ["time", "x", "y", "z", "detail", "fields"];
 
 const RESERVED_PREFIX: &str = "nomad:";
-/// Precedes the name of a value's member that would otherwise have another meaning.
+/// Precedes the name of a value's field that would otherwise have another meaning.
 pub(super) const MEMBER_PREFIX: &str = "nomad:value.";
 
 pub(super) const VALUE: &str = "nomad:value";
@@ -51,15 +51,15 @@ pub(super) enum Role {
     Detail,
     PositionTime,
     RecordedAt,
-    /// An object whose members are members of the JSON value.
+    /// An object whose fields are fields of the JSON value.
     Fields,
     Ignored,
-    /// A member of the JSON value.
+    /// A field of the JSON value.
     Member,
 }
 
 impl Role {
-    /// The name in the value of a column that is a member.
+    /// The name in the value of a column that is a field.
     pub fn member_name(column: &str) -> &str {
         column.strip_prefix(MEMBER_PREFIX).unwrap_or(column)
     }
@@ -164,7 +164,7 @@ fn reserved(name: &str) -> Result<Role, String> {
     })
 }
 
-/// Returns the column for a value's member. `is_flat` if the row also has the id and coordinates as
+/// Returns the column for a value's field. `is_flat` if the row also has the id and coordinates as
 /// columns.
 pub(super) fn member_column(name: &str, is_flat: bool) -> Cow<'_, str> {
     let is_taken = |names: &&[&str]| usual_rank(name, names).is_some();

@@ -61,7 +61,7 @@ pub(super) struct Rows<R> {
     first_repeated: Option<(u64, String)>,
     shapes: u64,
     unpositioned: u64,
-    /// The points whose values have a member `radius`, and those with a member `recordedAt`.
+    /// The points whose values have a field `radius`, and those with a field `recordedAt`.
     with_radius: u64,
     with_time: u64,
     /// The line of the last row, if it looks like a total.
@@ -162,7 +162,7 @@ impl<R: Read> Rows<R> {
         Ok(record)
     }
 
-    /// Makes a circle of a point with a radius, or counts the members that are probably not meant as data.
+    /// Makes a circle of a point with a radius, or counts the fields that are probably not meant as data.
     fn examine_point(&mut self, record: &mut Record) -> Result<(), String> {
         let is_json = record.content_type.as_deref() == Some(JSON);
         let value = str::from_utf8(&record.value).ok().filter(|_| is_json);
@@ -234,7 +234,7 @@ impl<R: Read> Rows<R> {
         }
         if let Problems(count, Some((line, reason))) = &self.doubtful_shapes {
             let shapes = pluralize(*count, "shape");
-            warnings.push(format!("{shapes} with a long side, first on line {line}: {reason}; --long-sides adds that member"));
+            warnings.push(format!("{shapes} with a long side, first on line {line}: {reason}; --long-sides adds that field"));
         }
         if let Problems(count, Some((line, reason))) = &self.defective_shapes {
             let shapes = pluralize(*count, "shape");

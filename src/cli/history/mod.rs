@@ -104,7 +104,7 @@ pub(super) struct RecordArgs {
     /// The start of the ids of the objects that store the history [default: history:]
     #[arg(long, value_name = "PREFIX")]
     into: Option<String>,
-    /// Also record up to eight members of each move's patch, if they are numbers or truth values
+    /// Also record up to eight fields of each move's patch, if they are numbers or truth values
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     fields: Vec<String>,
     #[command(flatten)]

@@ -24,7 +24,7 @@ Examples:
   nomad increment player:3 -30 --pointer /gold --min 0
   nomad increment logins:ada --max 5 --ttl 1m
 
-Prints the new number. A missing object or member starts at 0. The write is safe, and concurrent increments
+Prints the new number. A missing object or field starts at 0. The write is safe, and concurrent increments
 all count. If the value is no integer or the result is out of bounds, nothing changes and the exit code is 3.
 Without --ttl or --expires the expiry stays.";
 
@@ -34,7 +34,7 @@ Examples:
   nomad patch player:3 --file changes.json --if-version \"$VERSION\"
   nomad patch courier:7 '{\"state\":\"busy\"}' --if \"state = 'free'\"
 
-Members of the patch are set, null removes one, and all others stay. The write is safe. If there is no such
+Fields of the patch are set, null removes one, and all others stay. The write is safe. If there is no such
 object or its value is not JSON, the exit code is 3. Without --ttl or --expires the expiry stays.";
 
 pub(crate) const TOUCH_HELP: &str = "\
@@ -74,7 +74,7 @@ pub(crate) struct IncrementArgs {
     /// The amount to add, which may be negative
     #[arg(default_value_t = 1, allow_negative_numbers = true)]
     pub by: i64,
-    /// Change this member of a JSON value, such as /gold (RFC 6901) [default: the whole value]
+    /// Change this field of a JSON value, such as /gold (RFC 6901) [default: the whole value]
     #[arg(long)]
     pub pointer: Option<String>,
     /// Refuse a result below this

@@ -83,7 +83,7 @@ pub(super) struct CreateArgs {
     /// Each fence applies only to the subjects that this property of the fence names: an id or a list of ids
     #[arg(long, value_name = "PROPERTY", requires = "fences")]
     pair_by: Option<String>,
-    /// Up to eight members of a subject's value that its events carry; a dot leads to a nested member
+    /// Up to eight fields of a subject's value that its events carry; a dot leads to a nested field
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     fields: Vec<String>,
     #[command(flatten)]

@@ -12,7 +12,7 @@ use super::{
 
 #[derive(Debug)]
 pub(super) struct Expression {
-    /// The distinct members that it names.
+    /// The distinct fields that it names.
     pub members: Vec<Member>,
     pub root: Condition,
     pub predicate_count: usize,
@@ -49,7 +49,7 @@ pub(super) enum Operand {
     Literal(Scalar<'static>),
 }
 
-/// A document, in which each member is looked up at most once.
+/// A document, in which each field is looked up at most once.
 struct Evaluation<'a> {
     document: &'a str,
     members: SmallVec<[(&'a Member, OnceCell<Scalar<'a>>); 4]>,

@@ -1,4 +1,4 @@
-//! Finds members in JSON text without building a tree.
+//! Finds fields in JSON text without building a tree.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 
 use crate::model::{byte_order_mark, json::members};
 
-/// The names of the members that lead to a value.
+/// The names of the fields that lead to a value.
 pub(super) type Path = Vec<String>;
 
 /// Returns the JSON text that a filter tests: the value, or the properties of a GeoJSON Feature. `None` if

@@ -1,6 +1,6 @@
-//! Filters on JSON values, in a subset of OGC CQL2 text, and orders by a member.
+//! Filters on JSON values, in a subset of OGC CQL2 text, and orders by a field.
 //!
-//! Conditions have the three values of SQL. One on a missing member, or on values of different types, is
+//! Conditions have the three values of SQL. One on a missing field, or on values of different types, is
 //! unknown, and only a filter that is true matches.
 
 mod expression;

@@ -1,4 +1,4 @@
-//! Orders by a member of the JSON value, and the selection of the first objects in such an order.
+//! Orders by a field of the JSON value, and the selection of the first objects in such an order.
 
 use std::{cmp::Ordering, fmt, str::FromStr};
 
@@ -14,9 +14,9 @@ use super::{
 /// Maximum length of a sort key, as JSON.
 pub const SORT_KEY_BYTES_MAX: usize = 1_024;
 
-/// An order by a member: `score` ascends, `score DESC` and `-score` descend.
+/// An order by a field: `score` ascends, `score DESC` and `-score` descend.
 ///
-/// Numbers come before texts in either direction, and ties are broken by id. An object whose member is
+/// Numbers come before texts in either direction, and ties are broken by id. An object whose field is
 /// neither, or has more than 1,024 bytes, is left out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Order {

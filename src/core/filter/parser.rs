@@ -4,12 +4,12 @@
 //! filter    = and { OR and }
 //! and       = factor { AND factor }
 //! factor    = NOT factor | "(" filter ")" | TRUE | FALSE | operand predicate
-//!           | ( A_CONTAINS | A_OVERLAPS ) "(" member "," list ")"
+//!           | ( A_CONTAINS | A_OVERLAPS ) "(" field "," list ")"
 //! predicate = comparison operand | IS [NOT] NULL
 //!           | [NOT] ( IN list | BETWEEN operand AND operand | LIKE text )
 //! list      = "(" literal { "," literal } ")"
-//! operand   = literal | member | CASEI "(" member ")"
-//! member    = name { "." name }
+//! operand   = literal | field | CASEI "(" field ")"
+//! field    = name { "." name }
 //! literal   = number | TRUE | FALSE | text | ( DATE | TIMESTAMP ) "(" string ")"
 //! text      = string | CASEI "(" string ")"
 //! ```
@@ -48,7 +48,7 @@ pub(super) fn filter(text: &str) -> Parsed<Expression> {
 pub(super) fn order(text: &str) -> Parsed<(Path, bool)> {
     let mut parser = Parser::new(text)?;
     let has_minus = parser.take("-");
-    let path = parser.path("the name of a member")?;
+    let path = parser.path("the name of a field")?;
     let is_descending = has_minus || !parser.take("ASC") && parser.take("DESC");
     parser.end("the end of an order, such as score or score DESC")?;
     Ok((path, is_descending))
@@ -95,7 +95,7 @@ impl<'a> Parser<'a> {
         is_next
     }
 
-    /// Consumes the name of a function and its parenthesis. Without that, the name is a member's.
+    /// Consumes the name of a function and its parenthesis. Without that, the name is a field's.
     fn take_call(&mut self, name: &str) -> bool {
         let is_next =
             self.next.text.eq_ignore_ascii_case(name) && self.after(&self.next).text == "(";
@@ -215,7 +215,7 @@ impl<'a> Parser<'a> {
             let name = self.members.get(*index).map(|it| it.path.join(".")).unwrap_or_default();
             let name = truncate(&name, 40);
             let reason = format!(
-                "{name:?} names a member; put a text in single quotes, and compare two members with <, <=, > or >="
+                "{name:?} names a field; put a text in single quotes, and compare two fields with <, <=, > or >="
             );
             return Err(self.error_at(at, reason));
         }
@@ -248,7 +248,7 @@ impl<'a> Parser<'a> {
         if !self.take_call("CASEI") {
             return self.member(expected, false);
         }
-        let member = self.member("the name of a member, or a text in single quotes", true)?;
+        let member = self.member("the name of a field, or a text in single quotes", true)?;
         self.require(")", "a closing parenthesis").map(|()| member)
     }
 
@@ -358,7 +358,7 @@ fn comparison(symbol: &str) -> Option<fn(Ordering) -> bool> {
     })
 }
 
-/// Returns what the author of a path has probably meant, if that is no member.
+/// Returns what the author of a path has probably meant, if that is no field.
 fn path_hint(path: &Path) -> Option<String> {
     match path.as_slice() {
         [first, rest @ ..] if first == "properties" && !rest.is_empty() => Some(format!(
@@ -373,7 +373,7 @@ fn path_hint(path: &Path) -> Option<String> {
             };
             let name = truncate(name, 40);
             Some(format!(
-                "where: {name:?} in double quotes names a member; for a value, write {literal}"
+                "where: {name:?} in double quotes names a field; for a value, write {literal}"
             ))
         }
         _ => None,

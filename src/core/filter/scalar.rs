@@ -8,7 +8,7 @@ use crate::model::date_time::DateTime;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Scalar<'a> {
-    /// JSON's null, or a missing member.
+    /// JSON's null, or a missing field.
     Null,
     Bool(bool),
     /// A number without a fraction or an exponent, of up to 38 digits.

@@ -97,7 +97,7 @@ impl SampleFields {
         self.0.is_empty()
     }
 
-    /// Takes the numbers and truth values among these members of a JSON object.
+    /// Takes the numbers and truth values among these fields of a JSON object.
     #[doc(hidden)]
     pub fn of_json(object: &[u8], names: &BTreeSet<String>) -> Self {
         if names.is_empty() {
@@ -137,7 +137,7 @@ impl SampleFields {
     }
 }
 
-/// Reads only the members with these names, so that the others take no memory.
+/// Reads only the fields with these names, so that the others take no memory.
 struct NamedMembers<'a>(&'a BTreeSet<String>);
 
 impl<'de> Visitor<'de> for NamedMembers<'_> {
@@ -172,7 +172,7 @@ pub(super) fn check_names(names: &BTreeSet<String>) -> Result<(), TriggerError> 
         format!("has {} names; give at most {FIELDS_MAX}", names.len())
     } else if let Some(name) = names.iter().find(|name| !is_name(name)) {
         format!(
-            "has {name:?}; give a member of the patch whose name has up to {NAME_BYTES_MAX} ASCII letters, digits, - and _, and begins with a letter"
+            "has {name:?}; give a field of the patch whose name has up to {NAME_BYTES_MAX} ASCII letters, digits, - and _, and begins with a letter"
         )
     } else if let Some(name) = names.iter().find(|name| RESERVED_NAMES.contains(&name.as_str())) {
         format!("has {name:?}, which names a part of the position; leave it out")

@@ -1,4 +1,4 @@
-//! The members of a subject's value that its events carry (trigger rule 19).
+//! The fields of a subject's value that its events carry (trigger rule 19).
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -18,14 +18,14 @@ pub const EVENT_FIELDS_BYTES_MAX: usize = 512;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventFields {
-    /// A JSON object with the members that the value has had.
+    /// A JSON object with the fields that the value has had.
     pub json: Arc<str>,
-    /// Whether members were left out for their size.
+    /// Whether fields were left out for their size.
     pub is_truncated: bool,
 }
 
 impl EventFields {
-    /// Takes the named members of a value. A dot in a name leads to a nested member. Returns `None` without names.
+    /// Takes the named fields of a value. A dot in a name leads to a nested field. Returns `None` without names.
     pub(super) fn of(value: &[u8], names: &BTreeSet<String>) -> Option<Self> {
         let document = (!names.is_empty()).then(|| document(value))?;
         let mut json = String::from("{");
@@ -67,7 +67,7 @@ pub(super) fn check_names(names: &BTreeSet<String>) -> Result<(), TriggerError> 
         format!("has {} names; give at most {FIELDS_MAX}", names.len())
     } else if let Some(name) = names.iter().find(is_invalid) {
         format!(
-            "has {:?}; give a member of the subject's value, such as speed or attributes.alarm, in at most {NAME_BYTES_MAX} bytes",
+            "has {:?}; give a field of the subject's value, such as speed or attributes.alarm, in at most {NAME_BYTES_MAX} bytes",
             truncate(name, 80)
         )
     } else {

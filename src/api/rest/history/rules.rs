@@ -39,7 +39,7 @@ pub struct NewHistoryRule {
     min_interval: Option<String>,
     /// The prefix of the objects that store the history; default `history:`. It cannot change.
     into: Option<String>,
-    /// Up to eight members of a move's patch whose numbers or truth values are recorded with its position.
+    /// Up to eight fields of a move's patch whose numbers or truth values are recorded with its position.
     #[serde(skip_serializing_if = "Option::is_none")]
     fields: Option<Vec<String>>,
 }
@@ -59,7 +59,7 @@ pub struct HistoryRule {
     min_interval: String,
     /// The prefix of the objects that store the history.
     into: String,
-    /// The members of a move's patch that are recorded with its position; absent if there are none.
+    /// The fields of a move's patch that are recorded with its position; absent if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     fields: Vec<String>,
     /// Whether every node has had the rule, so that every later report is recorded.

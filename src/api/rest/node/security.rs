@@ -58,7 +58,7 @@ pub struct Identity<'a> {
 }
 
 members! {
-    /// The name whose credentials to revoke. Give one member.
+    /// The name whose credentials to revoke. Give one field.
     #[cfg_attr(test, schema(example = json!({ "subject": "player-1" })))]
     pub struct NewRevocation {
         /// The subject of tokens and client certificates.

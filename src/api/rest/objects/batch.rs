@@ -160,7 +160,7 @@ pub struct ShownResult<'a> {
     /// For `TOO_FAR`, the position that the object has.
     #[serde(skip_serializing_if = "Option::is_none")]
     position: Option<PointJson>,
-    /// The members of the operation that were ignored, and why a value of the type `application/geo+json` is no shape.
+    /// The fields of the operation that were ignored, and why a value of the type `application/geo+json` is no shape.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }

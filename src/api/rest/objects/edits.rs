@@ -31,7 +31,7 @@ members! {
     pub struct NewIncrement {
         /// The amount to add, which may be negative; default 1.
         "by" => by: Option<i64> = signed,
-        /// A JSON Pointer (RFC 6901) to the member to change. If absent, the whole value is a decimal
+        /// A JSON Pointer (RFC 6901) to the field to change. If absent, the whole value is a decimal
         /// integer.
         "pointer" => pointer: Option<String> = string,
         /// Refuse a result below this.
@@ -56,7 +56,7 @@ pub struct Incremented {
     version: AsText<Version>,
 }
 
-/// Adds to an integer: the whole value, or a member of a JSON value.
+/// Adds to an integer: the whole value, or a field of a JSON value.
 ///
 /// A missing object or member starts at 0. On a node that enforces security, the caller needs
 /// `read` as well as `write`.
@@ -88,7 +88,7 @@ fn increment_of(request: &RestRequest) -> Result<ValueEdit, ApiError> {
     patch, path = "/nomad/v1/objects/{id}", operation_id = "patchObject", tag = "objects",
     params(IdPath, KeyHeaders, IfMatch, IfNoneMatch, crate::rest::protocol::preconditions::IfQuery, ExpiryHeaders),
     request_body(content = serde_json::Value, content_type = "application/merge-patch+json",
-                 description = "The members to set; null removes one", example = json!({ "hp": 9 })),
+                 description = "The fields to set; null removes one", example = json!({ "hp": 9 })),
     responses(
         (status = 204, description = "The value was changed", headers(("ETag" = String))),
         (status = 400), (status = 404), (status = 409), (status = 412), (status = 413), (status = 415), (status = 422)

@@ -54,7 +54,7 @@ parameters! {
         /// Only objects whose JSON value meets this condition, in a subset of CQL2 text.
         #[cfg_attr(test, param(example = "state = 'free' AND load.kg > 100", max_length = 4096))]
         "where" => condition: Option<String> = query,
-        /// Return a single page, with the first objects by a member of their values. Not with `cursor`.
+        /// Return a single page, with the first objects by a field of their values. Not with `cursor`.
         #[cfg_attr(test, param(example = "score DESC", max_length = 4096))]
         "orderBy" => order: Option<String> = query,
         /// Return the number of objects instead of them. Not with `orderBy`.

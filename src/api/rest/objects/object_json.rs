@@ -137,7 +137,7 @@ pub struct RestObject {
 }
 
 impl RestObject {
-    /// Parses the body of a put or an update. Errors name the member and its value.
+    /// Parses the body of a put or an update. Errors name the field and its value.
     pub fn read(body: &[u8]) -> Result<Self, ApiError> {
         Ok(NewObject::read(&Members::read(body)?)?.into())
     }
@@ -161,7 +161,7 @@ impl From<NewObject> for RestObject {
     }
 }
 
-/// The members that objects and operations have in common.
+/// The fields that objects and operations have in common.
 impl Members<'_> {
     pub fn id(&self, name: &'static str) -> Result<ObjectId, ApiError> {
         Ok(ObjectId::parse(self.text(name)?.unwrap_or_default())?)

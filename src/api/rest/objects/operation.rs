@@ -1,6 +1,6 @@
 //! The JSON form of an operation in a batch, a pipeline or a transaction.
 //!
-//! Edits and transactions refuse unknown members, since a misspelt bound or condition must not be ignored.
+//! Edits and transactions refuse unknown fields, since a misspelt bound or condition must not be ignored.
 
 use std::sync::LazyLock;
 
@@ -81,10 +81,10 @@ pub enum NewOperation<'a> {
     DeleteIf(Members<'a>),
 }
 
-/// The members of a position that only a response sets.
+/// The fields of a position that only a response sets.
 const READ_ONLY_MEMBERS: [&str; 2] = ["positionVersion", "positionTime"];
 
-/// The members of a put: those of an object that was read, and `create`.
+/// The fields of a put: those of an object that was read, and `create`.
 static PUT_MEMBERS: LazyLock<Vec<&str>> =
     LazyLock::new(|| [NewObject::NAMES, &READ_ONLY_MEMBERS, &["create"]].concat());
 
@@ -252,7 +252,7 @@ members! {
         "id" => id: ObjectId = id,
         /// The amount to add, which may be negative; default 1.
         "by" => by: Option<i64> = signed,
-        /// A JSON Pointer (RFC 6901) to the member to change; absent = the whole value.
+        /// A JSON Pointer (RFC 6901) to the field to change; absent = the whole value.
         "pointer" => pointer: Option<String> = string,
         /// Refuse a result below this.
         "min" => min: Option<i64> = signed,
@@ -491,7 +491,7 @@ members! {
     }
 }
 
-/// Defines each operation of a transaction as another one with the members of [`Existence`].
+/// Defines each operation of a transaction as another one with the fields of [`Existence`].
 macro_rules! with_existence {
     ($($name:ident: $base:ty, $names:expr;)+) => {$(
         pub struct $name($base, Existence);

@@ -67,7 +67,7 @@ pub struct AskedCircle {
     radius: f64,
 }
 
-/// Every GeoJSON object has this member, and no [`AskedArea`] does.
+/// Every GeoJSON object has this field, and no [`AskedArea`] does.
 #[derive(Deserialize)]
 struct Typed {
     r#type: Option<IgnoredAny>,
@@ -83,7 +83,7 @@ struct Misplaced {
     limit: Option<IgnoredAny>,
 }
 
-/// Returns a warning if a body has such members. GeoJSON may have any, so they are no error.
+/// Returns a warning if a body has such fields. GeoJSON may have any, so they are no error.
 pub async fn warning(body: Bytes) -> Option<String> {
     let parsed = parsers::run(body.len(), move || Ok(serde_json::from_slice(&body).ok()));
     let Misplaced { r#where, prefix, order_by, limit } = parsed.await.ok()??;

@@ -4,10 +4,10 @@ use super::json::Members;
 use crate::error::ApiError;
 use nomad_core::world::Position;
 
-/// The members of a point.
+/// The fields of a point.
 pub const POINT_MEMBERS: [&str; 5] = ["x", "y", "z", "lon", "lat"];
 
-/// Parses a point from the members of a JSON object.
+/// Parses a point from the fields of a JSON object.
 pub fn read(members: &Members<'_>) -> Result<Position, ApiError> {
     let (x, y) = (members.float("x")?, members.float("y")?);
     if let (Some(x), Some(y)) = (x, y) {

@@ -15,7 +15,7 @@ macro_rules! parameters {
     };
 }
 
-/// Declares the members of a JSON object. Their source is [`Members`](super::json::Members), or another type after `from`.
+/// Declares the fields of a JSON object. Their source is [`Members`](super::json::Members), or another type after `from`.
 macro_rules! members {
     ($(#[$($meta:tt)+])* $vis:vis struct $name:ident { $($fields:tt)+ }) => {
         $crate::rest::parsing::fields::members! {

@@ -1,6 +1,6 @@
 //! Parser for untrusted JSON request bodies, which are mostly objects of scalars.
 //!
-//! Members retain their original form, so that an error can name the member and its value. Nested
+//! Fields retain their original form, so that an error can name the field and its value. Nested
 //! arrays and objects are skipped, except a position, so that memory stays in proportion to the body.
 
 use std::{borrow::Cow, fmt};
@@ -17,7 +17,7 @@ use crate::error::ApiError;
 use nomad_core::model::date_time::parse_unix_ms;
 use nomad_core::model::{byte_order_mark, time::UnixMs, truncate};
 
-/// Maximum members of an object, known or not.
+/// Maximum fields of an object, known or not.
 const MEMBERS_MAX: usize = 64;
 
 /// Maximum array elements that are parsed.
@@ -29,10 +29,10 @@ const SHOWN_CHARS_MAX: usize = 100;
 /// 2^53, up to which an `f64` represents every integer exactly.
 const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;
 
-/// The member whose text is retained, so that a merge patch keeps its exact numbers and its arrays.
+/// The field whose text is retained, so that a merge patch keeps its exact numbers and its arrays.
 const RAW_MEMBER: &str = "patch";
 
-/// The only member whose own members are retained.
+/// The only field whose own fields are retained.
 const OBJECT_MEMBER: &str = "position";
 
 /// A JSON value in its original form.
@@ -46,13 +46,13 @@ enum JsonValue<'a> {
     Text(Cow<'a, str>),
     Array,
     SkippedObject,
-    /// A top-level member [`OBJECT_MEMBER`].
+    /// A top-level field [`OBJECT_MEMBER`].
     Object(Members<'a>),
-    /// The text of a top-level member [`RAW_MEMBER`].
+    /// The text of a top-level field [`RAW_MEMBER`].
     Raw(&'a str),
 }
 
-/// The members of a JSON object.
+/// The fields of a JSON object.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Members<'a>(Vec<(Cow<'a, str>, JsonValue<'a>)>);
 
@@ -67,14 +67,14 @@ impl<'a> Members<'a> {
         })
     }
 
-    /// Returns a member; `null` counts as absent.
+    /// Returns a field; `null` counts as absent.
     fn get(&self, name: &str) -> Option<&JsonValue<'a>> {
         let found = self.0.iter().find(|(key, _)| key == name).map(|(_, given)| given);
         found.filter(|given| **given != JsonValue::Null)
     }
 
-    /// Refuses a member that plainly means one of the `known` ones, and returns a warning for each
-    /// other unknown member.
+    /// Refuses a field that plainly means one of the `known` ones, and returns a warning for each
+    /// other unknown field.
     pub fn check_names(&self, known: &[&'static str]) -> Result<Vec<String>, ApiError> {
         let plain = |name: &str| name.replace(['_', '-'], "").to_ascii_lowercase();
         let check = |name: &str| {
@@ -83,25 +83,25 @@ impl<'a> Members<'a> {
             let meant = known.iter().find(|it| plain(it) == given || is_axis && **it == "position");
             let name = shorten(name);
             let Some(meant) = meant else {
-                return Ok(format!("the member {name:?} is unknown and was ignored"));
+                return Ok(format!("the field {name:?} is unknown and was ignored"));
             };
-            let detail = format!("there is no member {name:?} here; did you mean {meant}?");
+            let detail = format!("there is no field {name:?} here; did you mean {meant}?");
             Err(ApiError::invalid(meant, detail))
         };
         let names = self.0.iter().map(|(name, _)| &**name);
         names.filter(|name| !known.contains(name)).map(check).collect()
     }
 
-    /// Refuses any member but the `known` ones.
+    /// Refuses any field but the `known` ones.
     pub fn refuse_unknown(&self, known: &[&'static str]) -> Result<(), ApiError> {
         let mut names = self.0.iter().map(|(name, _)| &**name);
         let Some(name) = names.find(|name| !known.contains(name)) else { return Ok(()) };
         let (name, known) = (shorten(name), known.join(", "));
-        let detail = format!("there is no member {name:?} here; there are {known}");
+        let detail = format!("there is no field {name:?} here; there are {known}");
         Err(ApiError::invalid("body", detail))
     }
 
-    /// Returns a string member, if present.
+    /// Returns a string field, if present.
     pub fn text(&self, name: &'static str) -> Result<Option<&str>, ApiError> {
         match self.get(name) {
             None => Ok(None),
@@ -115,7 +115,7 @@ impl<'a> Members<'a> {
         Ok(self.text(name)?.map(str::to_owned))
     }
 
-    /// Returns a boolean member, if present.
+    /// Returns a boolean field, if present.
     pub fn flag(&self, name: &'static str) -> Result<Option<bool>, ApiError> {
         match self.get(name) {
             None => Ok(None),
@@ -124,7 +124,7 @@ impl<'a> Members<'a> {
         }
     }
 
-    /// Returns an `i64` member given as a number, if present.
+    /// Returns an `i64` field given as a number, if present.
     pub fn number(&self, name: &'static str) -> Result<Option<i64>, ApiError> {
         match self.get(name) {
             Some(text @ JsonValue::Text(_)) => Err(refuse(name, text, "must be a number")),
@@ -132,7 +132,7 @@ impl<'a> Members<'a> {
         }
     }
 
-    /// Returns an `i64` member given as a number or a decimal string, if present.
+    /// Returns an `i64` field given as a number or a decimal string, if present.
     pub fn integer(&self, name: &'static str) -> Result<Option<i64>, ApiError> {
         let Some(given) = self.get(name) else { return Ok(None) };
         let integer = match given {
@@ -150,7 +150,7 @@ impl<'a> Members<'a> {
         integer.map(Some).ok_or_else(|| refuse(name, given, range))
     }
 
-    /// Like [`integer`](Self::integer), for a member that may be negative and must be exact.
+    /// Like [`integer`](Self::integer), for a field that may be negative and must be exact.
     pub fn signed(&self, name: &'static str) -> Result<Option<i64>, ApiError> {
         let Some(given) = self.get(name) else { return Ok(None) };
         let is_rounded = matches!(given, JsonValue::Float(it) if it.abs() >= EXACT_INTEGER_MAX);
@@ -159,7 +159,7 @@ impl<'a> Members<'a> {
         integer.map(Some).ok_or_else(|| refuse(name, given, range))
     }
 
-    /// Returns a non-negative integer member, such as a Unix time; 0 if absent.
+    /// Returns a non-negative integer field, such as a Unix time; 0 if absent.
     pub fn unsigned(&self, name: &'static str) -> Result<u64, ApiError> {
         match self.integer(name)?.unwrap_or_default() {
             number @ 0.. => Ok(number.unsigned_abs()),
@@ -183,7 +183,7 @@ impl<'a> Members<'a> {
         time.map(Some).ok_or_else(|| refuse(name, given, form))
     }
 
-    /// Returns a numeric member, if present.
+    /// Returns a numeric field, if present.
     pub fn float(&self, name: &'static str) -> Result<Option<f64>, ApiError> {
         match self.get(name) {
             None => Ok(None),
@@ -220,7 +220,7 @@ impl<'a> Members<'a> {
         if let JsonValue::Raw(text) = self.get(name)? { Some(text) } else { None }
     }
 
-    /// Decodes a member in padded standard base64; empty if absent.
+    /// Decodes a field in padded standard base64; empty if absent.
     pub fn base64(&self, name: &'static str) -> Result<Vec<u8>, ApiError> {
         let Some(text) = self.text(name)? else { return Ok(Vec::new()) };
         STANDARD.decode(text).map_err(|error| {
@@ -344,10 +344,10 @@ impl<'de> Visitor<'de> for MembersVisitor {
         while let Some(JsonValue::Text(key)) = map.next_key::<JsonValue<'de>>()? {
             if members.iter().any(|(known, _)| *known == key) {
                 let key = shorten(&key);
-                return Err(A::Error::custom(format_args!("the member {key:?} is there twice")));
+                return Err(A::Error::custom(format_args!("the field {key:?} is there twice")));
             }
             if members.len() == MEMBERS_MAX {
-                let text = format_args!("it has more than {MEMBERS_MAX} members");
+                let text = format_args!("it has more than {MEMBERS_MAX} fields");
                 return Err(A::Error::custom(text));
             }
             let value = match key == RAW_MEMBER {

@@ -127,7 +127,7 @@ parameters! {
         "limit" => limit: Option<usize> = query_page_size,
         /// The `next` of the previous page.
         "cursor" => cursor: Option<String> = query,
-        /// Return a single page, with the first objects of the area by a member of their values. Not with `cursor`.
+        /// Return a single page, with the first objects of the area by a field of their values. Not with `cursor`.
         #[cfg_attr(test, param(example = "score DESC", max_length = 4096))]
         "orderBy" => order_by: Option<String> = query,
         /// If too few nodes respond: allow = return a partial result, refuse = 503. Default: allow in fast mode,

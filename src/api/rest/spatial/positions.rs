@@ -48,7 +48,7 @@ use nomad_core::{
     write::{ExpiryChange, Write, WriteMode},
 };
 
-/// The members of a move in bulk. A single move has no id.
+/// The fields of a move in bulk. A single move has no id.
 pub const MOVE_MEMBERS: [&str; 11] = [
     "id",
     "x",
@@ -190,7 +190,7 @@ pub struct MoveResult<'a> {
     /// For `TOO_FAR`, the position that the object has.
     #[serde(skip_serializing_if = "Option::is_none")]
     position: Option<PointJson>,
-    /// The members of the move that were ignored.
+    /// The fields of the move that were ignored.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
@@ -246,7 +246,7 @@ async fn show(call: &mut Call, request: &RestRequest) -> RestResult {
     params(IdPath, MoveModeHeader, KeyHeaders, ExpiryHeaders, UpsertQuery), request_body = NewPosition,
     responses(
         (status = 201, description = "`upsert` has created the object; not reported in mode live", headers(("Nomad-Position-Version" = String), ("Location" = String))),
-        (status = 204, description = "The object was moved", headers(("Nomad-Position-Version" = String), ("Nomad-Ignored" = bool, description = "`true` if nothing has changed, because the position is newer than `recordedAt`"), ("Nomad-Warning" = String, description = "The members of the body that were ignored"))),
+        (status = 204, description = "The object was moved", headers(("Nomad-Position-Version" = String), ("Nomad-Ignored" = bool, description = "`true` if nothing has changed, because the position is newer than `recordedAt`"), ("Nomad-Warning" = String, description = "The fields of the body that were ignored"))),
         (status = 400), (status = 404), (status = 409), (status = 412), (status = 415), (status = 413), (status = 422)
     )
 ))]

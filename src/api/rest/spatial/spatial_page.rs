@@ -83,11 +83,11 @@ pub struct PlaceItem<'a> {
 pub struct AskedGroup<'a> {
     /// The group's name.
     name: &'a str,
-    /// `answered`, `partial` (too few of its members responded), `timeout` or `unreachable`.
+    /// `answered`, `partial` (too few of its fields responded), `timeout` or `unreachable`.
     state: &'static str,
 }
 
-/// A page of spatial query results as GeoJSON. All members but `type` and `features` are those of a
+/// A page of spatial query results as GeoJSON. All fields but `type` and `features` are those of a
 /// `PlacePage`.
 #[derive(Debug, Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -208,9 +208,9 @@ pub struct PointGeometry {
     coordinates: Vec<f64>,
 }
 
-/// The members of a `PlaceItem`, but for its position. With `value=true`, the members of a value that is
+/// The fields of a `PlaceItem`, but for its position. With `value=true`, the fields of a value that is
 /// a JSON object follow; one that has the name of another property gets the prefix `value.`. For `intersects`,
-/// the properties of the stored Feature always follow. A member `sortKey` or `positionTime` replaces that property.
+/// the properties of the stored Feature always follow. A field `sortKey` or `positionTime` replaces that property.
 #[derive(Debug, Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
@@ -333,7 +333,7 @@ impl<'a> Feature<'a> {
         self
     }
 
-    /// Removes the value in base64. Its members stay.
+    /// Removes the value in base64. Its fields stay.
     pub fn without_value(mut self) -> Self {
         self.properties.value = None;
         self
@@ -375,14 +375,14 @@ impl<'a> Feature<'a> {
     }
 }
 
-/// Returns the members of a value that is a JSON object, under their names as properties.
+/// Returns the fields of a value that is a JSON object, under their names as properties.
 fn members(value: &[u8]) -> IndexMap<String, &RawValue> {
     let members: IndexMap<String, _> = serde_json::from_slice(value).unwrap_or_default();
     let rename = |name: String| if is_reserved(&name) { format!("value.{name}") } else { name };
     members.into_iter().map(|(name, json)| (rename(name), json)).collect()
 }
 
-/// Returns whether a member of a value needs another name as a property.
+/// Returns whether a field of a value needs another name as a property.
 pub fn is_reserved(name: &str) -> bool {
     const TAKEN: [&str; 6] = ["id", "version", "positionVersion", "distance", "home", "value"];
     TAKEN.contains(&name) || name.starts_with("value.")

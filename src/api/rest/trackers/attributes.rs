@@ -35,7 +35,7 @@ impl Attributes {
         attributes
     }
 
-    /// Adds the members of a JSON object that are not `known`. It skips objects and arrays.
+    /// Adds the fields of a JSON object that are not `known`. It skips objects and arrays.
     pub fn add_members(&mut self, object: Option<&str>, known: &[&str]) {
         let mut parser = serde_json::Deserializer::from_str(object.unwrap_or_default());
         // Any other value has no attributes.

@@ -19,7 +19,7 @@ pub fn json_of(body: &[u8]) -> Result<&str, ApiError> {
     serde_json::from_slice(body).map(RawValue::get).map_err(malformed)
 }
 
-/// The parameters of a form, or the members of a JSON document. Dots in a name separate nested members.
+/// The parameters of a form, or the fields of a JSON document. Dots in a name separate nested fields.
 ///
 /// Only the fields with the given names are kept, so the others take no memory.
 pub struct Fields(BTreeMap<&'static str, Option<String>>);

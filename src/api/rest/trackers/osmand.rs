@@ -73,7 +73,7 @@ pub fn parse(query: &str, body: &[u8]) -> Result<Upload, ApiError> {
         }
         [Some(location), _] => vec![of_location(location)],
         [None, Some(batch)] => return overland::parse(in_url, &elements(batch)?),
-        [None, None] => return Err(malformed("it has neither the member location nor locations")),
+        [None, None] => return Err(malformed("it has neither the field location nor locations")),
     };
     let fields = Fields::of_json(document, &["device_id"])?;
     let device = fields.text("device_id").or(in_url);
@@ -151,7 +151,7 @@ fn of_location(location: &str) -> Result<DeviceReport, ApiError> {
     }
     let mut attributes = Attributes::default();
     attributes.add_members(members(location, ["extras"])[0], &[]);
-    // The member `_` repeats the position for older servers.
+    // The field `_` repeats the position for older servers.
     attributes.add_members(Some(location), &["timestamp", "_", "uuid"]);
     attributes.add_text("activity", fields.text("activity.type"));
     Ok(DeviceReport {

@@ -76,7 +76,7 @@ fn of_location(json: &str, message: &Fields) -> Result<DeviceReport, ApiError> {
     })
 }
 
-/// Returns the device that a request names outside its body. The member `tid` is not used: it has two characters, so devices would share an object.
+/// Returns the device that a request names outside its body. The field `tid` is not used: it has two characters, so devices would share an object.
 pub fn device(query: &str, headers: &HeaderMap) -> Option<String> {
     let parameters = Fields::of_forms(&[query.as_bytes()], PARAMETERS);
     let part = |parameter: &str, header: &str| {

@@ -67,7 +67,7 @@ impl DeviceReport {
             ("heading", self.heading_degrees),
             ("accuracy", self.accuracy_m),
         ];
-        // A null removes the member that described the previous position.
+        // A null removes the field that described the previous position.
         let of_position = of_position.map(|(name, number)| (name.to_owned(), json!(known(number))));
         let mut patch = Map::from_iter(of_position.into_iter().filter(|_| at.is_some()));
         patch.extend(known(self.battery_percent).map(|it| ("battery".to_owned(), json!(it))));

@@ -1,4 +1,4 @@
-//! Parses the JSON form of `WatchRequest`. Unknown members are refused, and coordinates are
+//! Parses the JSON form of `WatchRequest`. Unknown fields are refused, and coordinates are
 //! required.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};

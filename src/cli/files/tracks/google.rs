@@ -18,12 +18,12 @@ use nomad_core::{
     world::Position,
 };
 
-/// The members of the document whose elements have positions.
+/// The fields of the document whose elements have positions.
 const ARRAYS: [&str; 5] =
     ["locations", "semanticSegments", "rawSignals", "timelineObjects", "timelineEdits"];
 /// Maximum size of an element, whose tree takes many times as much.
 const ELEMENT_BYTES_MAX: usize = 4 << 20;
-/// A fix's members in each generation of the format, by the name under which they are stored.
+/// A fix's fields in each generation of the format, by the name under which they are stored.
 const MEASURES: [(&str, &[&str]); 3] = [
     ("accuracy", &["accuracy", "accuracyMeters"]),
     ("speed", &["velocity", "speedMetersPerSecond"]),
@@ -138,7 +138,7 @@ impl GoogleReader {
     }
 }
 
-/// Enters the next member if it is one of the arrays, and else skips it.
+/// Enters the next field if it is one of the arrays, and else skips it.
 fn enter_member(text: &mut Text<impl Read>, is_first: bool) -> Result<Place, FileError> {
     if !is_first {
         expect(text, b',', "a comma or }")?;

@@ -15,7 +15,7 @@ use crate::files::{
 };
 
 const POINTS: [&str; 3] = ["trkpt", "wpt", "rtept"];
-/// The elements of a waypoint that become members of its value.
+/// The elements of a waypoint that become fields of its value.
 const WAYPOINT_MEMBERS: [&str; 6] = ["name", "desc", "cmt", "sym", "type", "time"];
 
 #[derive(Default)]

@@ -59,7 +59,7 @@ pub(in crate::files) fn points(
     let is_report = |point: &Parsed| {
         point.as_ref().is_ok_and(|it| it.recorded_at.is_some_and(|at| at.0 >= 1_000_000_000_000))
     };
-    // An exported object with a position may have such a member too.
+    // An exported object with a position may have such a field too.
     (options.is_track() || points.len() > 1 && points.iter().all(is_report)).then_some(points)
 }
 

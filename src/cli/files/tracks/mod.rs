@@ -21,7 +21,7 @@ use nomad_core::model::{position::Spot, time::UnixMs};
 
 pub(super) const OBJECT_ADVICE: &str = "name its object with --object, as in --object van:7";
 
-/// Returns a move. Its members patch the value.
+/// Returns a move. Its fields patch the value.
 fn point(id: &str, time: UnixMs, spot: Spot, members: Map<String, Value>) -> Record {
     Record {
         id: id.to_owned(),

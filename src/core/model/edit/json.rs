@@ -1,5 +1,5 @@
 //! Edits of JSON text. Only the objects and arrays on the way to a change are written anew, so all
-//! other members keep their exact text: no number is rounded, and no order changes.
+//! other fields keep their exact text: no number is rounded, and no order changes.
 
 use std::borrow::Cow;
 
@@ -9,7 +9,7 @@ pub use serde_json::value::RawValue;
 use super::{DEPTH_MAX, EditRefusal, shown};
 use crate::model::byte_order_mark;
 
-/// An object's members. Of several with one name, the last counts.
+/// An object's fields. Of several with one name, the last counts.
 type Members<'a> = IndexMap<String, Cow<'a, str>>;
 
 /// Validates a document, which may start with a byte order mark. The parser does not recurse.
@@ -57,7 +57,7 @@ pub fn patch(target: Option<&RawValue>, patch: &RawValue, depth: usize) -> Resul
 }
 
 /// Replaces the value that the tokens from `depth` on lead to with the integer that `change` makes
-/// of it. Missing members are created. Returns the new text, and that integer.
+/// of it. Missing fields are created. Returns the new text, and that integer.
 pub fn update(
     value: Option<&RawValue>,
     (tokens, depth): (&[String], usize),

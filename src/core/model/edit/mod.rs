@@ -25,7 +25,7 @@ const POINTER_BYTES_MAX: usize = 1_024;
 /// The number of characters of a value that a refusal shows.
 const SHOWN_MAX: usize = 40;
 
-/// An addition to a signed 64-bit integer. A missing object or member, or an empty value, counts as 0.
+/// An addition to a signed 64-bit integer. A missing object or field, or an empty value, counts as 0.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Increment {
@@ -48,11 +48,11 @@ pub enum ValueEdit {
     Increment(Increment),
     /// Applies a JSON merge patch (RFC 7396).
     Patch(#[serde(with = "plain_bytes")] Bytes),
-    /// Removes a member, and then applies a merge patch. Since wire version 11.
+    /// Removes a field, and then applies a merge patch. Since wire version 11.
     ReplacingPatch {
-        /// The name of the member.
+        /// The name of the field.
         member: Arc<str>,
-        /// The patch, which may set that member anew.
+        /// The patch, which may set that field anew.
         #[serde(with = "plain_bytes")]
         patch: Bytes,
     },
@@ -88,7 +88,7 @@ pub enum EditRefusal {
     NotJson { reason: String },
     #[error("{}, not a decimal integer of 64 bits{}", is(.pointer, .found), pointer_advice(.pointer, .found))]
     NotInteger { pointer: String, found: String },
-    #[error("{}, which has no member or element {token:?}", is(.pointer, .found))]
+    #[error("{}, which has no field or element {token:?}", is(.pointer, .found))]
     NoMember { pointer: String, found: String, token: String },
     #[error("{current} plus {by} does not fit into 64 bits")]
     Overflow { current: i64, by: i64 },
@@ -112,7 +112,7 @@ fn is(pointer: &str, found: &str) -> String {
 
 fn pointer_advice(pointer: &str, found: &str) -> &'static str {
     let is_json = pointer.is_empty() && found.starts_with(['{', '[']);
-    if is_json { "; name a member with a pointer, such as /gold" } else { "" }
+    if is_json { "; name a field with a pointer, such as /gold" } else { "" }
 }
 
 fn shown(text: &str) -> String {

@@ -132,7 +132,7 @@ pub async fn collection(_: &mut Call, request: &RestRequest) -> RestResult {
     Ok(response::ok(&Collection::parse(request.path_parameter())?.describe(&base_url(request)?)))
 }
 
-/// Names the members that the values of a collection's first 100 features have. A filter may also test others.
+/// Names the fields that the values of a collection's first 100 features have. A filter may also test others.
 #[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/ogc/collections/{collection}/queryables", operation_id = "ogcQueryables", tag = "maps",
     params(("collection" = String, Path, description = "A prefix of ids, or `*` for all objects", min_length = 1), FormatQuery),
@@ -143,9 +143,9 @@ pub async fn queryables(call: &mut Call, request: &RestRequest) -> RestResult {
     describe_object(request, "queryables", members)
 }
 
-/// Describes a collection's features by the members that are numbers in its first 100.
+/// Describes a collection's features by the fields that are numbers in its first 100.
 ///
-/// GDAL would otherwise take a member for an integer if its first page has no fraction.
+/// GDAL would otherwise take a field for an integer if its first page has no fraction.
 #[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/ogc/collections/{collection}/schema", operation_id = "ogcSchema", tag = "maps",
     params(("collection" = String, Path, description = "A prefix of ids, or `*` for all objects", min_length = 1), FormatQuery),
@@ -174,7 +174,7 @@ fn describe_object(
     Ok(response::ok_as(SCHEMA, &schema))
 }
 
-/// Returns the schema of each member in the first features. A member with values of several types counts as a text.
+/// Returns the schema of each field in the first features. A field with values of several types counts as a text.
 async fn sampled_members(
     call: &mut Call,
     request: &RestRequest,
@@ -192,7 +192,7 @@ async fn sampled_members(
             if *earlier != schema {
                 *earlier = json!({ "type": "string" });
             }
-        // A feature shows a reserved member under another name, so a filter on it would surprise.
+        // A feature shows a reserved field under another name, so a filter on it would surprise.
         } else if schemas.len() < QUERYABLES_MAX && !is_reserved(&name) {
             schemas.insert(name, schema);
         }

@@ -56,7 +56,7 @@ parameters! {
         /// The time of the position: an instant in RFC 3339, a year, or `START/END`, where `..` is an open end. Shapes have no time, and always match.
         #[cfg_attr(test, param(value_type = Option<String>))]
         "datetime" => period: Option<Period> = query_parsed("a time or a range, such as 2026-05-17T09:30:00Z/..", Period::parse),
-        /// A condition on the members of the value, in the subset of CQL2 text that `where` takes.
+        /// A condition on the fields of the value, in the subset of CQL2 text that `where` takes.
         #[cfg_attr(test, param(max_length = 4096))]
         "filter" => condition: Option<String> = query,
         /// Only `cql2-text`.
@@ -185,7 +185,7 @@ pub(super) async fn merged_page(
 
 /// Returns a page of a collection's features, ordered by id.
 ///
-/// The properties include the members of each value. Only the last page lacks the link `next`, and only the last can be empty.
+/// The properties include the fields of each value. Only the last page lacks the link `next`, and only the last can be empty.
 #[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/ogc/collections/{collection}/items", operation_id = "ogcItems", tag = "maps",
     params(("collection" = String, Path, description = "A prefix of ids, or `*` for all objects", min_length = 1), FormatQuery, ItemsQuery, antimeridian::AntimeridianQuery),

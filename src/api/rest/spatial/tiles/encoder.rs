@@ -26,7 +26,7 @@ pub struct TileContents {
     pub tile: Tile,
     pub points: LayerContents,
     pub shapes: LayerContents,
-    /// The members of the values that become attributes.
+    /// The fields of the values that become attributes.
     pub fields: Vec<String>,
 }
 

@@ -56,7 +56,7 @@ parameters! {
         "where" => condition: Option<String> = query,
         /// Only positions that are at most this old, such as `5m`. It does not apply to shapes.
         "maxAge" => max_age: Option<String> = query,
-        /// The members of the values that become attributes, with commas between them; at most 32.
+        /// The fields of the values that become attributes, with commas between them; at most 32.
         #[cfg_attr(test, param(value_type = Option<String>, example = "state,speed"))]
         "fields" => fields: Option<Vec<String>> = query_parsed(FIELDS_FORM, parse_fields),
     }
@@ -148,8 +148,7 @@ pub async fn tile(call: &mut Call, request: &RestRequest) -> RestResult {
 pub async fn tile_json(call: &mut Call, request: &RestRequest) -> RestResult {
     let query = TileQuery::read(request)?;
     query.search(call, request)?;
-    let members =
-        query.fields.iter().flatten().map(|name| (name.as_str(), "A member of the value"));
+    let members = query.fields.iter().flatten().map(|name| (name.as_str(), "A field of the value"));
     let of_shapes: BTreeMap<_, _> = members.chain([("id", "String")]).collect();
     let mut of_points = of_shapes.clone();
     of_points.insert("positionTime", "Number");
