@@ -46,7 +46,7 @@ export interface ListOptions extends CallOptions {
   prefix?: string;
   /** A condition on the objects' JSON values, such as `state = 'free' AND load.kg > 100`. See `bind`. */
   where?: string;
-  /** Only the first `limit`, or else `pageSize`, objects by a member of their values: `score`, or `score DESC`. */
+  /** Only the first `limit`, or else `pageSize`, objects by a field of their values: `score`, or `score DESC`. */
   orderBy?: string;
   /** Items per request; default 100. */
   pageSize?: number;

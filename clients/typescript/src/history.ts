@@ -16,7 +16,7 @@ export interface HistoryRuleOptions extends CallOptions {
   minIntervalMs?: number;
   /** The prefix of the objects that store the history; default `history:`. */
   into?: string;
-  /** Up to eight members of a move's patch whose numbers or truth values are recorded with its position. */
+  /** Up to eight fields of a move's patch whose numbers or truth values are recorded with its position. */
   fields?: string[];
 }
 

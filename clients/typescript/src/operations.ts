@@ -29,7 +29,7 @@ export interface PutOptions extends Condition {
 export interface IncrementOptions extends Omit<Condition, "mustNotExist"> {
   /** Default 1. */
   by?: number | bigint;
-  /** A JSON Pointer to the member to change. Without it, the whole value is an integer. */
+  /** A JSON Pointer to the field to change. Without it, the whole value is an integer. */
   pointer?: string;
   min?: number | bigint;
   max?: number | bigint;

@@ -22,7 +22,7 @@ export interface TriggerOptions extends CallOptions {
   pairBy?: string;
   /** A condition on a subject's value. One that does not meet it is in no fence. */
   where?: string;
-  /** Up to eight members of a subject's value that its events carry. */
+  /** Up to eight fields of a subject's value that its events carry. */
   fields?: string[];
   kinds?: ("enter" | "exit" | "dwell")[];
   /** The stay after which a visit has a `dwell` event. */

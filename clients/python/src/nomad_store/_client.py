@@ -230,7 +230,7 @@ class AsyncClient:
         must_exist: bool = False,
         timeout: float | None = None,
     ) -> int:
-        """Adds to the value, or to its JSON member at `pointer`, and returns the result."""
+        """Adds to the value, or to its JSON field at `pointer`, and returns the result."""
         edit: _wire.NewIncrement = {"by": by, "pointer": pointer, "min": min, "max": max}
         headers = {**JSON, **condition(if_version, must_exist), **expiry(ttl)}
         suffix = with_query("/increment", {"if": if_})
@@ -654,7 +654,7 @@ class AsyncClient:
         needs no fences. With only `where`, it is an alert: a subject enters when its value begins
         to match, and exits when it ceases to.
         With `pair_by`, a fence applies only to the subjects that this property of the fence names.
-        `fields` are the members of a subject's value that its events carry.
+        `fields` names the fields of a subject's value that its events carry.
         """
         rule: dict[str, object] = {
             "subjects": subjects,
