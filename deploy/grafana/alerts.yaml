@@ -96,7 +96,7 @@ groups:
         expr: nomad_superseded == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} is fenced: its data directory was rolled back or cloned, or is corrupt"
+          summary: "{{ $labels.instance }} is superseded: its data directory was rolled back or cloned, or is corrupt"
       - alert: NomadTriggerLag
         expr: nomad_trigger_lag_seconds > 300
         for: 5m

@@ -80,7 +80,7 @@ impl FencingArgs {
         let (refusal_file, text) = (self.refusal_file, Arc::clone(&reason));
         let _ = nomad_ports::spawn_blocking(move || refusal_file.write(&text)).await;
         self.phase.send_replace(NodePhase::Superseded);
-        error!(%reason, "this node is fenced and no longer participates");
+        error!(%reason, "this node is superseded and no longer participates");
         for supervisor in tree::FENCED {
             stop_sibling(&tasks, supervisor);
         }

@@ -346,7 +346,7 @@ impl Node {
     /// Whether the node has logged that it is fenced.
     pub fn is_fenced(&self) -> bool {
         let lines = self.output.json_lines();
-        lines.iter().any(|line| line["msg"] == "this node is fenced and no longer participates")
+        lines.iter().any(|line| line["msg"] == "this node is superseded and no longer participates")
     }
 
     /// Returns the process's resident set size.

@@ -35,7 +35,7 @@ impl MetricSource for SharedBootRegistry {
         let gauges = [
             (
                 "superseded",
-                "1 once this node is fenced: others continued from its state",
+                "1 once this node is superseded: others continued from its state",
                 u64::from(is_superseded),
             ),
             (
