@@ -4,7 +4,7 @@
 //! Decision: all messages queued when the stream becomes writable are sent as one batch, so a busy
 //! link sends few large batches and an idle one adds no delay. Senders push into a bounded queue
 //! and fail immediately if it is full; no task sits between them and the stream. Rejected: one call
-//! per request, which is 3 to 16 times slower (benches/README.md), and a mailbox per link, which
+//! per request, which the benchmark `link` shows to be slower, and a mailbox per link, which
 //! adds a hop and cannot be bounded.
 //!
 //! Either side may open a link. If two cross, both sides derive the winner from the hellos
