@@ -77,7 +77,7 @@ impl Fleet {
         Ok(fleet)
     }
 
-    /// Starts groups of five as `tests/network/scale.py` does: with the defaults, one after another,
+    /// Starts groups of five as `scenarios/large_networks.py` does: with the defaults, one after another,
     /// and all from the first node.
     pub async fn start_small_groups(world: &World, nodes: usize) -> Result<(), String> {
         for site in grid(nodes / 5) {

@@ -28,7 +28,7 @@ const IDLE_DURATION: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Part {
-    /// Idle groups of five on loopback, for comparison with `tests/network/scale.py idle`
+    /// Idle groups of five on loopback, for comparison with `benches/scenarios/large_networks.py idle`
     Calibration,
     /// Requests while nodes die and join
     Load,

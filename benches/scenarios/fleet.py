@@ -1,4 +1,4 @@
-"""Large networks of node processes for scale.py: a typed layer over tests/support/nodes.py."""
+"""Networks of node processes for the scenarios: a typed layer over tests/support/nodes.py."""
 
 import argparse
 import itertools
@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "support"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests" / "support"))
 
 import nodes  # type: ignore[import-not-found]
 

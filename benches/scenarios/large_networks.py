@@ -2,7 +2,7 @@
 """Checks networks of up to 100 node processes on one machine. Needs Linux.
 
 Each step prints its measurements. The exit code is 1 if a step misses its bound; the other
-steps still run. README.md beside this file describes them.
+steps still run. benches/methods.md describes them.
 """
 
 import argparse
