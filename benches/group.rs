@@ -4,7 +4,7 @@
 //!
 //! Only the ratio of the medians is meaningful; absolute numbers hold for one machine on one day.
 //! `benches/peers/install.sh` installs the other systems; a missing one is reported and skipped.
-//! benches/README.md explains the rows.
+//! benches/methods.md explains the rows.
 
 #[allow(dead_code, reason = "each bench uses its own part")]
 mod peers;
@@ -74,9 +74,6 @@ struct Flags {
     /// An older `nomad` binary. The safe and fast rows measure it instead of Redis and NATS.
     #[arg(long, value_name = "PATH")]
     before: Option<PathBuf>,
-    /// Write a plot of the ratios to this SVG file.
-    #[arg(long, value_name = "FILE")]
-    plot: Option<PathBuf>,
 }
 
 impl Flags {
@@ -188,9 +185,7 @@ async fn bench(flags: Flags) -> Result<()> {
             Err(error) => record_failure(&mut report.failures, &name, &error),
         }
     }
-    flags.common.print(&report, render_text, &report.failures)?;
-    let Some(file) = &flags.plot else { return Ok(()) };
-    std::fs::write(file, peers::plot::svg(&report.rows)).with_context(|| file.display().to_string())
+    flags.common.print(&report, render_text, &report.failures)
 }
 
 /// Starts once each system that the rows need, and measures all rows on them.

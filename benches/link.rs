@@ -4,7 +4,7 @@
 //! Three echo servers are measured, each with its own listener: the link (queue, limits, handlers,
 //! batching), a bare bidirectional tonic stream with one message per request, and a bare unary
 //! call. Each is loaded by a closed loop with a fixed number of requests in flight, in alternating
-//! order. benches/README.md explains the rows.
+//! order. benches/methods.md explains the rows.
 
 use std::{
     collections::BTreeMap,

@@ -1,6 +1,6 @@
 //! `cargo bench --bench network`: the cost of crossing groups. Measures creates, remote reads and
 //! remote writes in networks of 1, 3 and 9 groups of three, and what the groups gain. The network of one group is the
-//! baseline. benches/README.md explains the rows.
+//! baseline. benches/methods.md explains the rows.
 
 mod capacity;
 #[allow(dead_code, reason = "each bench uses its own part")]

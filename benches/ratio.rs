@@ -3,7 +3,7 @@
 //! The node and the baselines run as separate processes on the same machine in the same run. The
 //! same client loads them in alternating order (ABBA), so that machine noise affects all equally.
 //! Only the ratio of the medians is meaningful; absolute numbers need a quiet machine.
-//! benches/README.md explains the rows.
+//! benches/methods.md explains the rows.
 
 #[allow(dead_code, reason = "each bench uses its own part")]
 mod support;

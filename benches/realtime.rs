@@ -1,5 +1,5 @@
 //! `cargo bench --bench realtime`: live moves and watches, next to Redis with its geo commands and
-//! channels. `benches/peers/install.sh` installs Redis. benches/README.md explains the rows.
+//! channels. `benches/peers/install.sh` installs Redis. benches/methods.md explains the rows.
 
 mod live;
 #[allow(dead_code, reason = "each bench uses its own part")]

@@ -1,5 +1,5 @@
 //! `cargo bench --bench report`: what a fleet's reports cost, next to PostGIS with a synchronous
-//! standby, or next to an older binary. benches/README.md explains the rows.
+//! standby, or next to an older binary. benches/methods.md explains the rows.
 
 #[allow(dead_code, reason = "each bench uses its own part")]
 mod peers;

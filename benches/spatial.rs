@@ -4,7 +4,7 @@
 //! plane, and check its hits against Redis's. Filters and shapes are compared with PostGIS.
 //!
 //! Only the ratio of the medians is meaningful. `benches/peers/install.sh` installs both.
-//! benches/README.md explains the rows.
+//! benches/methods.md explains the rows.
 
 #[allow(dead_code, reason = "each bench uses its own part")]
 mod peers;

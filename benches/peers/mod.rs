@@ -10,7 +10,6 @@ pub mod nats;
 pub mod network;
 pub mod nodes;
 pub mod pipeline;
-pub mod plot;
 pub mod recovery;
 pub mod redis;
 pub mod round_trips;

@@ -59,7 +59,7 @@ impl CommonArgs {
 #[derive(Debug, Clone, Args)]
 pub struct RowFilter {
     /// Only the rows whose name matches this regular expression, such as `get` or `^safe-.*-(1|64)$`.
-    /// benches/README.md has the names.
+    /// benches/methods.md has the names.
     #[arg(long, value_name = "REGEX", default_value = "")]
     only: Regex,
 }
@@ -71,7 +71,7 @@ impl RowFilter {
 
     /// Returns the message for a filter that selects nothing.
     pub fn no_match(&self) -> String {
-        format!("no row's name matches {:?}; benches/README.md has the names", self.only.as_str())
+        format!("no row's name matches {:?}; benches/methods.md has the names", self.only.as_str())
     }
 }
 
