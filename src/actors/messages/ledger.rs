@@ -30,7 +30,7 @@ pub enum LedgerMsg {
     List {
         /// The page starts after this id.
         after: Option<ObjectId>,
-        /// Maximum number of replicas, at most [`ENTRIES_MAX`].
+        /// Maximum number of replicas, at most [`nomad_core::ledger::ENTRIES_MAX`].
         limit: usize,
         reply: Reply<Result<LedgerPage, ControlError>>,
     },
