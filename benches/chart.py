@@ -12,7 +12,9 @@ FOLDER = Path(__file__).resolve().parent
 COLOURS = {"1 client": "#9ecae1", "16 clients": "#4292c6", "64 clients": "#08306b"}
 # The axis is logarithmic, so that half and twice the baseline's rate are equally far from 1.
 TICKS = (0.25, 0.5, 1, 2, 4)
-LEFT, RIGHT, TOP, ROW_HEIGHT = 450, 800, 60, 22
+LEFT, RIGHT, TOP, ROW_HEIGHT = 450, 800, 60, 28
+# The dots of a row are at different heights, so that equal ratios do not hide each other.
+DOT_OFFSETS = dict(zip(COLOURS, (-5, 0, 5), strict=True))
 
 
 @dataclass(frozen=True)
@@ -69,7 +71,7 @@ def draw(rows: list[Row]) -> str:
         parts.append(text(LEFT - 12, y + 4, row.label, "end", "normal" if row.ratios else "bold"))
         if row.ratios:
             parts.append(f'<path d="M{LEFT} {y}H{RIGHT}" stroke="#f0f0f0"/>')
-        parts += [dot(x_of(ratio), y, column) for column, ratio in row.ratios.items()]
+        parts += [dot(x_of(ratio), y + DOT_OFFSETS[column], column) for column, ratio in row.ratios.items()]
     return "\n".join([*parts, "</svg>\n"])
 
 
