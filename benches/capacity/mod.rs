@@ -35,7 +35,8 @@ const WORKERS_PER_GROUP: usize = 32;
 /// Target for the busiest node's CPU time per operation in three groups, relative to one group.
 const BUSIEST_RATIO_MAX: f64 = 0.6;
 /// Plans are made and carried out sooner than by default, to shorten the run.
-const SETTINGS: [(&str, &str); 6] = [
+const SETTINGS: [(&str, &str); 7] = [
+    ("NODE_GROUP_PINNED", "false"),
     ("SPATIAL_SETTLERATE", "10000"),
     ("NETWORK_BALANCE", "all"),
     ("NETWORK_BALANCEAFTER", "3s"),
@@ -43,6 +44,22 @@ const SETTINGS: [(&str, &str); 6] = [
     ("SPATIAL_SETTLEAFTER", "2s"),
     ("GROUP_REMOVEAFTER", "5m"),
 ];
+/// Sites with equal cells: the first three divide the world into strips, and all nine into squares. So evenly spread
+/// objects need no transfer, after which queries would ask their former group too, for up to ten minutes.
+const SITES: [[f64; 2]; 9] = {
+    let (low, middle, high) = (10.0 / 6.0, 5.0, 50.0 / 6.0);
+    [
+        [low, middle],
+        [middle, middle],
+        [high, middle],
+        [low, low],
+        [middle, low],
+        [high, low],
+        [low, high],
+        [middle, high],
+        [high, high],
+    ]
+};
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(900);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The load counts as spread after this many good polls in a row.
@@ -91,8 +108,8 @@ pub async fn measure(
     Scale { objects, rounds, duration }: Scale,
     is_wanted: impl Fn(&str) -> bool,
 ) -> Result<Vec<Capacity>> {
-    let network =
-        crate::start(groups, Nodes::empty(GROUP_SIZE, dir)?.with_settings(&SETTINGS)).await?;
+    let nodes = Nodes::empty(GROUP_SIZE, dir)?.with_settings(&SETTINGS).with_sites(&SITES);
+    let network = crate::start(groups, nodes).await?;
     let rest = network.first_rest()?;
     fleet::fill(&Client::new(rest)?, objects, |rng| Some(fleet::anywhere(rng))).await?;
     let mut results = Vec::new();
