@@ -11,7 +11,7 @@ from pathlib import Path
 FOLDER = Path(__file__).resolve().parent
 COLOURS = {"1 client": "#9ecae1", "16 clients": "#4292c6", "64 clients": "#08306b"}
 # The axis is logarithmic, so that half and twice the baseline's rate are equally far from 1.
-TICKS = (0.25, 0.5, 1, 2, 4)
+TICKS = (0.25, 0.5, 1, 2, 4, 8)
 LEFT, RIGHT, TOP, ROW_HEIGHT = 450, 800, 60, 28
 # The dots of a row are at different heights, so that equal ratios do not hide each other.
 DOT_OFFSETS = dict(zip(COLOURS, (-5, 0, 5), strict=True))
