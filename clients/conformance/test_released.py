@@ -1,19 +1,20 @@
-"""Runs the documented programs of past releases with the current clients."""
+"""Runs the programs of the last release's manual with the current clients and node."""
 
+import os
 import subprocess
 import sys
 
 import pytest
 
-from nodes import PATIENCE_S, ROOT, single_node
+from nodes import PATIENCE_S, ROOT, run_nomad, single_node
+from test_guides import read_steps, run_steps, with_free_ports
 
-RELEASED = ROOT / "tests/compat/clients"
+[RELEASED] = (path for path in (ROOT / "tests/compat/clients").iterdir() if path.is_dir())
 COMMANDS = {".py": [sys.executable, "-"], ".mjs": ["node", "--input-type=module", "-"]}
 NATS_ADDRESS = "localhost:4222"
 PROGRAMS = sorted(
     str(path.relative_to(RELEASED))
-    for path in RELEASED.glob("*/*/*")
-    if path.suffix in COMMANDS and path.stem != "exports"
+    for path in [*RELEASED.glob("python/*.py"), *RELEASED.glob("typescript/*.mjs")]
 )
 assert PROGRAMS, f"there is no program in {RELEASED}"
 
@@ -54,3 +55,43 @@ def test_released_program_prints_what_it_did(program, source, node):
         timeout=PATIENCE_S,
     )
     assert printed == path.with_suffix(".txt").read_text()
+
+
+@pytest.mark.parametrize("name", ["fleet", "game"])
+def test_released_guide_prints_what_it_did(name, tmp_path):
+    steps = read_steps(with_free_ports((RELEASED / f"guides/{name}.md").read_text()))
+    assert any(step.output for step in steps)
+
+    exit_code, outputs = run_steps(steps, tmp_path)
+
+    assert outputs == [*(step.output for step in steps), ""]
+    assert exit_code == 0
+
+
+@pytest.fixture
+def tracking_node(tmp_path):
+    trackers = {"TRACKERS_OSMAND": "true", "TRACKERS_ATTRIBUTES": "attributes"}
+    yield from single_node(tmp_path, {"NODE_WORLD_KIND": "earth", **trackers})
+
+
+def test_released_fleet_example_prints_what_it_did(tracking_node):
+    command = [sys.executable, "-B", RELEASED / "fleet/fleet.py", tracking_node.address]
+    printed = subprocess.check_output(command, text=True, timeout=PATIENCE_S)
+    expected = (RELEASED / "fleet/fleet.txt").read_text()
+    assert printed == expected.replace("localhost:8080", tracking_node.address)
+
+
+@pytest.fixture
+def link_node(tmp_path, monkeypatch):
+    """A node with the keys and settings of the recipe's commands, in the current directory."""
+    monkeypatch.chdir(tmp_path)
+    run_nomad("network", "init", "secrets")
+    command = ["sh", "-ec", "nomad() { env; }\n" + (RELEASED / "link/start.sh").read_text()]
+    exported = subprocess.check_output(command, env={"PATH": os.environ["PATH"]}, text=True)
+    yield from single_node(tmp_path, dict(it.split("=", 1) for it in exported.splitlines()))
+
+
+def test_released_link_recipe_prints_what_it_did(link_node):
+    source = (RELEASED / "link/link.py").read_text().replace("localhost:8080", link_node.address)
+    printed = subprocess.check_output(COMMANDS[".py"], input=source, text=True, timeout=PATIENCE_S)
+    assert printed == (RELEASED / "link/link.txt").read_text()

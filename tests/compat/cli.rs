@@ -1,10 +1,13 @@
 //! Commands, arguments and flags, as `-h` lists them, and the exit codes.
 
 use crate::{
-    contract::{Contract, assert_contains_releases},
-    read,
+    contract::{Contract, assert_contains_release},
+    read_interface,
     support::{cli::nomad, node::Node},
 };
+
+/// Commands and flags that are removed or changed on purpose, such as `nomad get --flag`.
+const REMOVED: &[&str] = &[];
 
 /// The subcommands, arguments and flags of a help text, each on one line.
 fn entries(help: &str) -> Vec<String> {
@@ -79,11 +82,10 @@ async fn released_commands_and_flags_exist() {
             commands.extend(name.map(|name| format!("{command} {name}")));
         }
     }
-    assert_contains_releases(&current, |dir| {
-        let transcript = format!("\n{}", read(&dir.join("cli.txt")));
-        let helps = transcript.split("\n$ ").filter_map(|help| help.split_once(" -h\n"));
-        helps.flat_map(|(command, help)| parse(command, help)).collect()
-    });
+    let transcript = format!("\n{}", read_interface("cli.txt"));
+    let helps = transcript.split("\n$ ").filter_map(|help| help.split_once(" -h\n"));
+    let released = helps.flat_map(|(command, help)| parse(command, help)).collect();
+    assert_contains_release(&current, &released, REMOVED);
 }
 
 #[tokio::test]

@@ -3,11 +3,13 @@
 use serde_json::Value;
 
 use crate::{
-    RELEASES,
-    contract::{Contract, assert_contains_releases},
-    read, release_dir,
+    contract::{Contract, assert_contains_release, is_part_of},
+    read_interface,
     support::cli::nomad,
 };
+
+/// Keys and sections that are removed on purpose or have another default, as dotted paths.
+const REMOVED: &[&str] = &[];
 
 fn flatten(key: &str, value: &Value) -> Contract {
     let Some(fields) = value.as_object() else {
@@ -29,18 +31,31 @@ async fn effective(args: &[&str]) -> Contract {
     parse(&String::from_utf8_lossy(&output.stdout))
 }
 
-#[tokio::test]
-async fn released_config_keys_have_their_defaults() {
-    assert_contains_releases(&effective(&[]).await, |dir| parse(&read(&dir.join("config.yaml"))));
+/// Drops the lines of the keys in [`REMOVED`]. Each level of `yaml` is indented by two spaces.
+fn without_removed_keys(yaml: &str) -> String {
+    let mut path = Vec::new();
+    let lines = yaml.split_inclusive('\n').filter(|line| {
+        let text = line.trim_start();
+        if let Some((name, _)) = text.split_once(':').filter(|_| !text.starts_with(['#', '-'])) {
+            path.truncate((line.len() - text.len()) / 2);
+            path.push(name.to_owned());
+        }
+        !REMOVED.iter().any(|whole| is_part_of(&path.join("."), whole))
+    });
+    lines.collect()
 }
 
 #[tokio::test]
-async fn released_config_files_load() {
-    for release in RELEASES {
-        let file = release_dir(release).join("config.yaml");
-        let loaded = effective(&["--config", file.to_str().unwrap()]).await;
-        for (key, value) in parse(&read(&file)) {
-            assert_eq!(loaded.get(&key), Some(&value), "{key} of {release}");
-        }
-    }
+async fn released_config_keys_have_their_defaults() {
+    assert_contains_release(&effective(&[]).await, &parse(&read_interface("config.yaml")), REMOVED);
+}
+
+#[tokio::test]
+async fn released_config_file_loads() {
+    let yaml = without_removed_keys(&read_interface("config.yaml"));
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("config.yaml");
+    std::fs::write(&file, &yaml).unwrap();
+    let loaded = effective(&["--config", file.to_str().unwrap()]).await;
+    assert_contains_release(&loaded, &parse(&yaml), &[]);
 }

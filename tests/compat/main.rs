@@ -1,5 +1,6 @@
-//! The two compatibility promises: what a released commit offered still works, and what it stored
-//! still opens. `README.md` in this directory says what is pinned and how to add a release.
+//! The two compatibility promises: stored data of every release opens, and programs that follow the
+//! last release's manual keep working. `README.md` in this directory says what is pinned and how to
+//! add a release.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -7,7 +8,6 @@
 )]
 
 mod cli;
-#[allow(deprecated, reason = "released programs use the names of their release")]
 mod clients;
 mod config;
 mod contract;
@@ -16,7 +16,6 @@ mod dot_ids;
 mod failed_start;
 mod fixture;
 mod history;
-#[allow(deprecated, reason = "released programs use the names of their release")]
 mod library;
 mod metrics;
 mod openapi;
@@ -28,7 +27,10 @@ use std::path::{Path, PathBuf};
 use nomad_test_support as support;
 
 /// The released commits, oldest first.
-const RELEASES: [&str; 5] = ["af6396f", "d81b4b0", "28ebe2e5", "e96d2aa9", "e9a042e6"];
+const RELEASES: [&str; 6] = ["af6396f", "d81b4b0", "28ebe2e5", "e96d2aa9", "e9a042e6", "6dc80ac9"];
+
+/// The only release whose interfaces and programs are pinned.
+const LAST_RELEASE: &str = RELEASES[RELEASES.len() - 1];
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -42,6 +44,12 @@ fn release_dir(release: &str) -> PathBuf {
 #[track_caller]
 fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+/// Reads a file in which `generate.py` has recorded an interface of the last release.
+#[track_caller]
+fn read_interface(file: &str) -> String {
+    read(&release_dir(LAST_RELEASE).join(file))
 }
 
 #[test]

@@ -3,10 +3,13 @@
 use serde_json::json;
 
 use crate::{
-    contract::{Contract, assert_contains_releases},
-    read,
+    contract::{Contract, assert_contains_release},
+    read_interface,
     support::{RESPONSE_TIMEOUT, eventually, node::Node},
 };
+
+/// Metrics and labels that are removed on purpose, such as `nomad_name` or `nomad_name label kind`.
+const REMOVED: &[&str] = &[];
 
 /// Reduces a sample to its name and label names, as `generate.py` does.
 fn without_values(sample: &str) -> String {
@@ -21,7 +24,7 @@ fn without_values(sample: &str) -> String {
 /// Parses a `# TYPE` line, or a sample's name followed by its label names.
 fn parse(line: &str) -> Contract {
     if let Some((family, kind)) = line.strip_prefix("# TYPE ").and_then(|it| it.split_once(' ')) {
-        return [(format!("type of {family}"), kind.to_owned())].into();
+        return [(format!("{family} type"), kind.to_owned())].into();
     }
     let mut tokens = line.split(' ');
     let name = tokens.next().unwrap();
@@ -49,7 +52,6 @@ async fn released_metrics_have_their_types_and_labels() {
         _ if line.starts_with('#') => Contract::new(),
         _ => parse(&without_values(line)),
     });
-    assert_contains_releases(&current.collect(), |dir| {
-        read(&dir.join("metrics.txt")).lines().flat_map(parse).collect()
-    });
+    let released = read_interface("metrics.txt").lines().flat_map(parse).collect();
+    assert_contains_release(&current.collect(), &released, REMOVED);
 }

@@ -5,27 +5,18 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use crate::{
-    contract::{Contract, assert_contains_releases},
-    read,
+    contract::{Contract, assert_contains_release},
+    read_interface,
     support::{json::all, node::Node},
 };
 
 const PROSE: [&str; 4] = ["description", "summary", "example", "examples"];
 
-/// Released parameters that have become optional, with their present values.
-const OPTIONAL: [(&str, &str); 6] = [
-    ("paths /nomad/v1/nearby get parameters query:x required", "false"),
-    ("paths /nomad/v1/nearby get parameters query:y required", "false"),
-    ("required parameters of get /nomad/v1/nearby", "{}"),
-    ("paths /nomad/v1/within get parameters query:bbox required", "false"),
-    ("required parameters of get /nomad/v1/within", "{}"),
-    ("required fields of NewTrigger", r#"{"subjects"}"#),
-];
-
-/// Released constraints on requests that are lifted: a trigger for silence needs no fences.
-const LIFTED: [&str; 2] = [
-    r#"components schemas NewTrigger required "fences""#,
-    "components schemas NewTrigger properties fences minLength",
+/// What is removed or changed on purpose: the keys that lead to it in the document, joined by spaces.
+const REMOVED: &[&str] = &[
+    "paths /nomad/storage/update post",
+    "paths /nomad/v1/conflicts",
+    "paths /nomad/v1/conflicts/{key}",
 ];
 
 fn flatten(path: &str, value: &Value, contract: &mut Contract) {
@@ -99,9 +90,11 @@ fn required_inputs(document: &Value) -> Contract {
         // A client sends only one alternative, so a new one requires nothing of it.
         let one_of = schema.as_object_mut().and_then(|schema| schema.remove("oneOf"));
         for (index, choice) in one_of.iter().filter_map(Value::as_array).flatten().enumerate() {
-            contract.insert(format!("required fields of {name} {index}"), required_fields(choice));
+            let item = format!("components schemas {name} oneOf {index} required fields");
+            contract.insert(item, required_fields(choice));
         }
-        contract.insert(format!("required fields of {name}"), required_fields(&schema));
+        contract
+            .insert(format!("components schemas {name} required fields"), required_fields(&schema));
     }
     for (path, operations) in document["paths"].as_object().unwrap() {
         for (method, operation) in operations.as_object().unwrap() {
@@ -109,7 +102,7 @@ fn required_inputs(document: &Value) -> Contract {
             let required = parameters.filter(|parameter| parameter["required"] == true);
             let names: BTreeSet<_> = required.map(|parameter| parameter["name"].as_str()).collect();
             contract
-                .insert(format!("required parameters of {method} {path}"), format!("{names:?}"));
+                .insert(format!("paths {path} {method} required parameters"), format!("{names:?}"));
         }
     }
     contract
@@ -127,16 +120,6 @@ fn parse(document: &Value) -> Contract {
 async fn released_operations_and_schemas_exist() {
     let node = Node::builder().started().await;
     let current = node.http().get("/nomad/openapi.json").await.page(200).json();
-    assert_contains_releases(&parse(&current), |dir| {
-        let mut released = parse(&serde_json::from_str(&read(&dir.join("openapi.json"))).unwrap());
-        // d81b4b0 describes an object's bytes as `application/octet-stream` instead.
-        released.retain(|item, _| !(item.contains(" get responses ") && item.contains(" */*")));
-        released.retain(|item, _| !LIFTED.contains(&item.as_str()));
-        for (item, value) in OPTIONAL {
-            released.entry(item.to_owned()).and_modify(|released| *released = value.to_owned());
-        }
-        // Coordinates may be negative now.
-        let signed = |item: String| item.replace("^[0-9.]+,[0-9.]+(,", "^-?[0-9.]+,-?[0-9.]+(,");
-        released.into_iter().map(|(item, value)| (signed(item), value)).collect()
-    });
+    let released = serde_json::from_str(&read_interface("openapi.json")).unwrap();
+    assert_contains_release(&parse(&current), &parse(&released), REMOVED);
 }

@@ -6,9 +6,13 @@ use prost::Message as _;
 use prost_types::FileDescriptorSet;
 
 use crate::{
-    contract::{Contract, assert_contains_releases},
-    read, root,
+    LAST_RELEASE,
+    contract::{Contract, assert_contains_release},
+    read, release_dir, root,
 };
+
+/// What is removed on purpose, such as `File.proto / message Name / string field`.
+const REMOVED: &[&str] = &[];
 
 /// Parses one file. Each statement is an item, under the blocks that enclose it.
 fn parse(file: &str, source: &str) -> Contract {
@@ -40,8 +44,9 @@ fn released_rpcs_and_fields_exist() {
     let current = compiled.file.iter().map(|file| file.name());
     let current = current.filter(|file| !file.starts_with("google/"));
     let load = |dir: &Path, file: &str| parse(file, &read(&dir.join("proto").join(file)));
-    assert_contains_releases(&current.flat_map(|file| load(root(), file)).collect(), |dir| {
-        let files = fs::read_dir(dir.join("proto")).unwrap().map(|file| file.unwrap().file_name());
-        files.flat_map(|file| load(dir, file.to_str().unwrap())).collect()
-    });
+    let current = current.flat_map(|file| load(root(), file)).collect();
+    let dir = release_dir(LAST_RELEASE);
+    let files = fs::read_dir(dir.join("proto")).unwrap().map(|file| file.unwrap().file_name());
+    let released = files.flat_map(|file| load(&dir, file.to_str().unwrap())).collect();
+    assert_contains_release(&current, &released, REMOVED);
 }
