@@ -5,9 +5,9 @@ import subprocess
 import sys
 
 import pytest
+from test_guides import read_steps, run_steps, with_free_ports
 
 from nodes import PATIENCE_S, ROOT, run_nomad, single_node
-from test_guides import read_steps, run_steps, with_free_ports
 
 [RELEASED] = (path for path in (ROOT / "tests/compat/clients").iterdir() if path.is_dir())
 COMMANDS = {".py": [sys.executable, "-"], ".mjs": ["node", "--input-type=module", "-"]}
