@@ -120,14 +120,17 @@ async fn run_cluster(fixture: &Fixture, dir: &Path, base: &Config) {
         };
         nodes.push(nomad::Node::start(options).await.unwrap());
     }
+    let clients = nodes.iter().map(|node| client(fixture, dir, node));
+    fixture.assert_served_by(&clients.collect::<Vec<_>>()).await;
+    futures::future::join_all(nodes.into_iter().map(nomad::Node::stop)).await;
+}
+
+/// A client of `node`. In a secure network, whose files are in `dir`, it is an admin.
+fn client(fixture: &Fixture, dir: &Path, node: &nomad::Node) -> Http {
     let credentials = fixture.tokens.as_ref().map_or_else(Credentials::default, |tokens| {
         Credentials::trusting(&dir.join("secrets/ca.crt"), None).with_token(&tokens.admin)
     });
-    let clients = nodes.iter().map(|node| {
-        Http::at_as(&NetNamespace::default(), &node.addresses().rest.to_string(), &credentials)
-    });
-    fixture.assert_served_by(&clients.collect::<Vec<_>>()).await;
-    futures::future::join_all(nodes.into_iter().map(nomad::Node::stop)).await;
+    Http::at_as(&NetNamespace::default(), &node.addresses().rest.to_string(), &credentials)
 }
 
 async fn restore_snapshot(release: &str) {
@@ -138,12 +141,23 @@ async fn restore_snapshot(release: &str) {
     fixture.assert_restored_at(&node.http()).await;
 }
 
+enum Backup {
+    /// `NAME.snapshot`.
+    Snapshot,
+    /// `NAME.chain.tar.gz`.
+    Chain,
+}
+
 /// Events and positions have a retention, so the node needs the fixture's time.
-async fn restore_snapshot_at_its_time(release: &str, name: &str) {
+async fn restore_at_its_time(release: &str, name: &str, backup: Backup) {
     let fixture = Fixture::load(release, name);
-    let dir = tempfile::tempdir().unwrap();
+    // The node is new, and takes only a secure network's key from this directory.
+    let dir = extract(release, name);
+    let key = fixture.tokens.as_ref().map(|_| dir.path().join("secrets/network.key"));
     let mut config = Config::default();
-    config.node.data_dir = Some(dir.path().join("node"));
+    config.network.name.clone_from(&fixture.network);
+    config.node.data_dir = Some(dir.path().join("restored"));
+    config.security.network_key = key.clone().map(Into::into);
     config.triggers.webhook_hosts = vec![WEBHOOK_HOST.to_owned()];
     config.bootstrap.mdns = false;
     config.bootstrap.discovery_window = Duration::from_millis(100);
@@ -152,11 +166,23 @@ async fn restore_snapshot_at_its_time(release: &str, name: &str) {
         nomad::Node::start(StartOptions { clock, ..StartOptions::new(config) }).await.unwrap();
     within("a ready node", RESPONSE_TIMEOUT, node.ready()).await;
 
-    let address = node.addresses().rest.to_string();
-    let url = format!("http://{address}");
-    let snapshot = read(&release_dir(release).join(format!("{name}.snapshot")));
-    nomad(["restore", "--url", url.as_str()]).stdin(snapshot).ok().await;
-    fixture.assert_restored_at(&Http::new(&address)).await;
+    let scheme = if key.is_some() { "https" } else { "http" };
+    let url = format!("{scheme}://{}", node.addresses().rest);
+    let mut args = vec!["restore", "--url", url.as_str()];
+    if let Some(key) = &key {
+        args.extend(["--network-key", key.to_str().unwrap()]);
+    }
+    match backup {
+        Backup::Snapshot => {
+            let snapshot = read(&release_dir(release).join(format!("{name}.snapshot")));
+            nomad(args).stdin(snapshot).ok().await;
+        }
+        Backup::Chain => {
+            let chain = extract(release, &format!("{name}.chain"));
+            nomad(args.into_iter().chain(["--chain", "."])).cwd(chain.path()).ok().await;
+        }
+    }
+    fixture.assert_restored_at(&client(&fixture, dir.path(), &node)).await;
     node.stop().await;
 }
 
@@ -346,7 +372,92 @@ fn history_of_e9a042e6_opens_with_segments_pending_positions_an_erasure_and_sile
 
 #[tokio::test(flavor = "multi_thread")]
 async fn snapshot_of_e9a042e6_restores_with_triggers_events_and_history() {
-    restore_snapshot_at_its_time("e9a042e6", "history").await;
+    restore_at_its_time("e9a042e6", "history", Backup::Snapshot).await;
+}
+
+#[tokio::test]
+async fn standalone_node_of_6dc80ac9_opens() {
+    open_standalone("6dc80ac9").await;
+}
+
+#[test]
+fn group_of_6dc80ac9_opens_and_drains_its_outbox() {
+    open_cluster("6dc80ac9", "group");
+}
+
+#[test]
+fn two_groups_of_6dc80ac9_open_with_homes_and_lost_and_found() {
+    open_cluster("6dc80ac9", "two-groups");
+}
+
+#[test]
+fn intents_of_6dc80ac9_are_applied_if_committed_and_else_released() {
+    open_cluster("6dc80ac9", "intents");
+}
+
+#[test]
+fn secure_network_of_6dc80ac9_opens_with_its_tokens_and_revocation() {
+    open_cluster("6dc80ac9", "secure");
+}
+
+#[test]
+fn longest_ids_of_6dc80ac9_open() {
+    open_cluster("6dc80ac9", "long-ids");
+}
+
+#[test]
+fn triggers_of_6dc80ac9_open_with_fences_visits_events_and_shapes() {
+    open_cluster("6dc80ac9", "triggers");
+}
+
+#[test]
+fn balanced_groups_of_6dc80ac9_open_with_their_plan_labels_and_zones() {
+    open_cluster("6dc80ac9", "balanced");
+}
+
+#[test]
+fn longest_fence_of_6dc80ac9_opens() {
+    open_cluster("6dc80ac9", "long-fences");
+}
+
+#[tokio::test]
+async fn snapshot_of_6dc80ac9_restores() {
+    restore_snapshot("6dc80ac9").await;
+}
+
+#[test]
+fn history_of_6dc80ac9_opens_with_segments_pending_positions_an_erasure_and_silences() {
+    open_cluster("6dc80ac9", "history");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn snapshot_of_6dc80ac9_restores_with_triggers_events_and_history() {
+    restore_at_its_time("6dc80ac9", "history", Backup::Snapshot).await;
+}
+
+#[test]
+fn fields_of_6dc80ac9_open_with_a_paired_fence_an_alert_and_a_heartbeat() {
+    open_cluster("6dc80ac9", "fields");
+}
+
+#[test]
+fn waiting_moves_of_6dc80ac9_are_applied_with_every_event_and_position() {
+    open_cluster("6dc80ac9", "waiting-moves");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn snapshot_of_6dc80ac9_restores_with_fields_a_paired_fence_and_an_alert() {
+    restore_at_its_time("6dc80ac9", "fields", Backup::Snapshot).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn snapshot_of_6dc80ac9_restores_with_its_revocation() {
+    restore_at_its_time("6dc80ac9", "secure", Backup::Snapshot).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn chain_of_6dc80ac9_restores_its_last_snapshot() {
+    restore_at_its_time("6dc80ac9", "fields", Backup::Chain).await;
 }
 
 /// Nodes of the previous release read these bytes, and signatures cover them.

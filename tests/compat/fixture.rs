@@ -252,6 +252,7 @@ impl Fixture {
                 );
             }
         }
+        self.assert_grants(http).await;
         self.assert_responses(http).await;
         self.assert_rules_continue(http).await;
     }

@@ -120,6 +120,11 @@ class Release:
     def has(self, command: str) -> bool:
         return command in self.subcommands()
 
+    def has_fast_moves(self) -> bool:
+        """Returns whether a move can wait in an outbox."""
+        major, minor = re.findall(r"\d+", self.run("--version"))[:2]
+        return self.has("move") and (int(major), int(minor)) <= (0, 5)
+
 
 @dataclass(frozen=True)
 class Secrets:
@@ -191,6 +196,14 @@ class Node:
         found = [line for line in lines if '"Node running"' in line]
         document: Json = json.loads(found[0]) if found else {}
         return document
+
+    def options(self) -> list[str]:
+        """Returns the options with which a command reaches the node."""
+        address = self.running()["REST"]
+        if not self.secrets:
+            return ["--url", f"http://{address}"]
+        key = self.secrets.directory / "network.key"
+        return ["--url", f"https://{address}", "--network-key", str(key)]
 
     def connect(self) -> http.client.HTTPConnection:
         address = self.running()["REST"]
@@ -376,22 +389,31 @@ def archive(release: Release, name: str, expected: Json) -> None:
     write_json(release.out / f"{name}.json", expected | pack(release, name))
 
 
-def pack(release: Release, name: str) -> Json:
-    """Stores the stopped nodes' directories. Returns what a test needs to open them."""
-    stopped_at_ms = time.time_ns() // 1_000_000
+def compress(source: Path, target: Path) -> None:
     # Journals are preallocated: as sparse files they cost nothing.
     options = ["--sparse", "--hole-detection=raw", "--sort=name", "--mtime=@0"]
     options += ["--owner=0", "--group=0", "--numeric-owner", "--format=gnu"]
     options += ["--exclude=addresses.json", "--use-compress-program=gzip -9n"]
-    target = release.out / f"{name}.tar.gz"
-    source = release.scratch / name
     subprocess.run(["tar", *options, "-cf", target, "-C", source, "."], check=True)
+
+
+def pack(release: Release, name: str) -> Json:
+    """Stores the stopped nodes' directories. Returns what a test needs to open them."""
+    stopped_at_ms = time.time_ns() // 1_000_000
+    compress(release.scratch / name, release.out / f"{name}.tar.gz")
     return {"network": NETWORK, "stoppedAtMs": stopped_at_ms}
 
 
 def save_snapshot(release: Release, name: str, node: Node) -> None:
-    snapshot = release.run("snapshot", "--url", "http://" + node.running()["REST"])
+    snapshot = release.run("snapshot", *node.options())
     (release.out / f"{name}.snapshot").write_text(snapshot, encoding="utf-8")
+
+
+def extend_chain(release: Release, name: str, node: Node) -> None:
+    """Adds a snapshot to a chain, and stores the whole chain."""
+    chain = release.scratch / f"{name}.chain"
+    release.run("snapshot", "--chain", str(chain), *node.options())
+    compress(chain, release.out / f"{name}.chain.tar.gz")
 
 
 def record_standalone(release: Release) -> None:
@@ -415,23 +437,37 @@ def record_standalone(release: Release) -> None:
     archive(release, "standalone", {**expected, **overlay_tier, "objects": objects})
 
 
+def await_voters(nodes: Sequence[Node]) -> None:
+    def is_stable(node: Node) -> bool:
+        status = node.status()
+        voters = [member for member in status["members"] if member["voter"]]
+        return len(voters) == len(nodes) and not status.get("change")
+
+    wait_until(f"{len(nodes)} voters", lambda: all(map(is_stable, nodes)))
+
+
+def start_members(stack: ExitStack, release: Release, name: str) -> list[Node]:
+    """Starts a group of three."""
+    nodes = [stack.enter_context(ready(Node(release, f"{name}/node-0")))]
+    for number in (1, 2):
+        node = Node(release, f"{name}/node-{number}", nodes[0])
+        nodes.append(stack.enter_context(ready(node)))
+    await_voters(nodes)
+    return nodes
+
+
+def move_fast(node: Node, object_id: str, move: Json) -> None:
+    headers = {"content-type": "application/json", "nomad-mode": "fast"}
+    path = object_path(object_id) + "/position"
+    node.call("PUT", path, json.dumps(move).encode(), headers)
+
+
 def record_group(release: Release) -> None:
     """Three members. The first is killed with writes that only its outbox has."""
     with ExitStack() as stack:
-        first = stack.enter_context(ready(Node(release, "group/node-0")))
-        others = [
-            stack.enter_context(ready(Node(release, f"group/node-{number}", first)))
-            for number in (1, 2)
-        ]
-
-        def is_stable(node: Node) -> bool:
-            status = node.status()
-            voters = [member for member in status["members"] if member["voter"]]
-            return len(voters) == 3 and not status.get("change")
-
-        wait_until("three voters", lambda: all(map(is_stable, [first, *others])))
-        has_positions = release.has("move")
-        absent = write_objects(first, has_positions)
+        first, *others = start_members(stack, release, "group")
+        has_fast_moves = release.has_fast_moves()
+        absent = write_objects(first, release.has("move"))
         for object_id in ("outbox-updated", "outbox-deleted", "outbox-moved"):
             first.put(object_id, b"replicated")
         objects = read_objects(first)
@@ -444,15 +480,13 @@ def record_group(release: Release) -> None:
         first.put("outbox-created", b"pending", {"content-type": "text/plain", **fast})
         first.put("outbox-updated", b"pending", fast)
         first.call("DELETE", object_path("outbox-deleted"), b"", fast)
-        if has_positions:
-            path = object_path("outbox-moved") + "/position"
-            headers = {"content-type": "application/json", **fast}
-            first.call("PUT", path, b'{"x":4.5,"y":6}', headers)
+        if has_fast_moves:
+            move_fast(first, "outbox-moved", {"x": 4.5, "y": 6})
         for object_id in ("outbox-created", "outbox-updated", "outbox-moved"):
             objects[object_id] = read_object(first, object_id, "fast")
         del objects["outbox-deleted"]
         absent.append("outbox-deleted")
-        if first.status()["outbox"]["entries"] != 3 + has_positions:
+        if first.status()["outbox"]["entries"] != 3 + has_fast_moves:
             raise SystemExit(f"not all writes are pending: {first.status()['outbox']}")
     expected = {"nodes": nodes, "objects": objects, "absent": absent, "lost": []}
     archive(release, "group", {**expected, **overlay_tier})
@@ -730,6 +764,14 @@ def await_pending(node: Node, count: int) -> None:
     wait_until(f"{count} pending positions", has_count)
 
 
+def read_tracks(node: Node, lengths: dict[str, int]) -> Json:
+    """Reads the tracks of these subjects, which must have these lengths."""
+    tracks = {it: node.items(f"/nomad/v1/history?id={it}") for it in lengths}
+    if {subject: len(track) for subject, track in tracks.items()} != lengths:
+        raise SystemExit(f"the tracks do not have the lengths {lengths}: {tracks}")
+    return tracks
+
+
 def write_tracks(west: Node, east: Node, start_ms: int) -> Json:
     """Leaves positions in segments and in pending lists, and erases some."""
     # Only the stored state of this visit gives the next exit.
@@ -762,9 +804,7 @@ def write_tracks(west: Node, east: Node, start_ms: int) -> Json:
 
     lengths = {"van:parked": 1, "van:flushed": 43, "van:deleted": 1, "van:erased": 3}
     lengths |= {"van:patched": 1, "van:transferred": 3, "bike:thinned": 2}
-    tracks = {it: west.items(f"/nomad/v1/history?id={it}") for it in lengths}
-    if {subject: len(track) for subject, track in tracks.items()} != lengths:
-        raise SystemExit(f"the tracks do not have the lengths {lengths}: {tracks}")
+    tracks = read_tracks(west, lengths)
     erasure = {"subject": "van:erased", "timeMs": erased_ms}
     return {"tracks": tracks, "pending": pending, "erased": erasure}
 
@@ -830,6 +870,136 @@ def record_history(release: Release) -> None:
     silence = {"trigger": "offline", "subject": "phone:silent"}
     expected["nextResumed"] = {**silence, "kind": "resumed", "sequence": 2}
     archive(release, "history", expected)
+
+
+def record_fields(release: Release) -> None:
+    """Two groups with a paired fence, an alert, recorded fields and a heartbeat.
+
+    Their snapshot has format 3. The second snapshot of their chain has new and changed
+    segments, and lacks an object of the first.
+    """
+    start_ms = (time.time_ns() // 1_000_000 // HOUR_MS - 2) * HOUR_MS
+    segments = "/nomad/v1/objects?scope=network&prefix=history:"
+    with ExitStack() as stack:
+        both = west, east = start_groups(stack, release, "fields", 2)
+        order = {"geometry": square(2, 2), "properties": {"courier": "van:paired"}}
+        put_shape(west, "order:17", {"type": "Feature", **order})
+        paired = {"subjects": "van:", "fences": "order:", "pairBy": "courier"}
+        create_trigger(west, "arrivals", paired)
+        alert = {"subjects": "van:", "where": "speed > 25", "fields": ["speed"]}
+        create_trigger(east, "speeding", alert)
+        create_trigger(west, "offline", {"subjects": "phone:", "silentMs": HOUR_MS})
+        rule = {"subjects": "van:", "retention": "30d", "fields": ["speed", "loaded"]}
+        create_history_rule(west, "vans", rule)
+
+        for subject in ("van:unchanged", "van:erased", "van:gone"):
+            report(west, subject, start_ms, 3, patch={"speed": 13.5, "loaded": True})
+            west.call("DELETE", object_path(subject))
+        west.put("cancelled", b"only in the first snapshot")
+        wait_until("the segments", lambda: len(west.items(segments)) == 3)
+        await_pending(west, 0)
+        extend_chain(release, "fields", west)
+
+        west.call("DELETE", object_path("cancelled"))
+        west.call("DELETE", "/nomad/v1/history?id=van:gone")
+        erased_ms = start_ms + REPORT_INTERVAL_MS
+        report(west, "van:erased", start_ms + 3 * REPORT_INTERVAL_MS)
+        erased = f"id=van:erased&from={erased_ms}&to={erased_ms}"
+        west.call("DELETE", f"/nomad/v1/history?{erased}")
+        report(east, "van:added", start_ms, 2, x=8, y=8, patch={"speed": 0})
+        east.call("DELETE", object_path("van:added"))
+        report(west, "van:speeding", start_ms, x=2, y=2, patch={"speed": 27.5})
+        # Only the stored state of this visit gives the next exit.
+        report(west, "van:paired", start_ms, x=2, y=2)
+        acknowledge_only_event(west, "arrivals")
+        report(west, "phone:resting", start_ms)
+        west.send_json("POST", object_path("phone:resting") + "/heartbeat", {})
+        pending = 2
+        await_pending(west, pending)
+
+        lengths = {"van:unchanged": 3, "van:erased": 3, "van:gone": 0, "van:added": 2}
+        tracks = read_tracks(west, lengths | {"van:speeding": 1, "van:paired": 1})
+        events = {"speeding": await_events(west, "speeding", 1)}
+        events["offline"] = await_events(west, "offline", 0)
+        responses = read_rules(west) | read_history_rules(west)
+        save_snapshot(release, "fields", west)
+        extend_chain(release, "fields", west)
+        absent = ["cancelled", "van:unchanged", "van:gone", "van:added"]
+        expected = read_and_stop(both, absent)
+    erasure = {"subject": "van:erased", "timeMs": erased_ms}
+    expected["history"] = {"tracks": tracks, "pending": pending, "erased": erasure}
+    visit = {"trigger": "arrivals", "subject": "van:paired", "fence": "order:17"}
+    expected["nextExit"] = {**visit, "kind": "exit", "cause": "moved", "sequence": 2}
+    archive(release, "fields", expected | {"events": events, "responses": responses})
+
+
+def leave_waiting_moves(release: Release, xs: Sequence[float]) -> None:
+    """Kills three members. Only the first one's outbox has its subjects' tracks."""
+    start_ms = time.time_ns() // 1_000_000 - 600_000
+    timed = ("van:timed", "van:recorded", "bike:recorded")
+    with ExitStack() as stack:
+        first, *others = start_members(stack, release, "waiting-moves")
+        put_shape(first, "site:square", square(2, 2))
+        create_trigger(first, "visits", {"subjects": "van:", "fences": "site:"})
+        for name, prefix in (("vans", "van:recorded"), ("bikes", "bike:")):
+            create_history_rule(first, name, {"subjects": prefix, "retention": "30d"})
+        for subject in (*timed, "van:untimed", "van:updated"):
+            first.put(subject, b"replicated")
+        for node in others:
+            node.kill()
+
+        fast = {"nomad-mode": "fast"}
+        first.put("van:updated", b"pending", fast)
+        first.put("van:created", b"pending", {"nomad-position": f"{xs[0]},2", **fast})
+        for number, x in enumerate(xs):
+            time_ms = start_ms + number * REPORT_INTERVAL_MS
+            for subject in timed:
+                move_fast(first, subject, {"x": x, "y": 2, "recordedAt": time_ms})
+            for subject in ("van:untimed", "van:updated", "van:created"):
+                move_fast(first, subject, {"x": x, "y": 2})
+
+
+def record_waiting_moves(release: Release) -> None:
+    """Three killed members, with fast moves of subjects in the first one's outbox."""
+    # The fence covers 1 to 3. Some moves cross nothing, and the last one is such a move.
+    xs = (5, 4.5, 4, 2.5, 2, 1.5, 0.5, 2, 4, 2.5, 2.25)
+    crossings = [
+        ("enter", 2.5),
+        ("exit", 0.5),
+        ("enter", 2),
+        ("exit", 4),
+        ("enter", 2.5),
+    ]
+    vans = ("van:created", "van:recorded", "van:timed", "van:untimed", "van:updated")
+    leave_waiting_moves(release, xs)
+    expected = pack(release, "waiting-moves")
+
+    # What the release itself makes of these directories is what later ones must serve.
+    with ExitStack() as stack:
+        nodes: list[Node] = []
+        for number in range(3):
+            bootstrap = nodes[0] if nodes else None
+            nodes.append(Node(release, f"waiting-moves/node-{number}", bootstrap))
+            stack.callback(nodes[-1].kill)
+            wait_until("the node's start", nodes[-1].running)
+        first, *_ = (stack.enter_context(ready(node)) for node in nodes)
+        first.await_empty_outbox()
+        events = await_events(first, "visits", len(vans) * len(crossings))
+        recorded = ("van:recorded", "bike:recorded")
+        tracks = read_tracks(first, dict.fromkeys(recorded, len(xs)))
+        pending = len(recorded) * len(xs)
+        await_pending(first, pending)
+        expected |= {"nodes": [describe(node) for node in nodes], "absent": []}
+        expected |= {"objects": read_objects(first), "lost": []}
+    found = [(it["subject"], it["kind"], it["position"]["x"]) for it in events]
+    if found != [(van, *crossing) for van in vans for crossing in crossings]:
+        raise SystemExit(f"the events are not those of the crossings: {found}")
+    # An event gets its id when the move is applied, which each test does anew.
+    for event in events:
+        del event["id"]
+    expected["events"] = {"visits": events}
+    expected["history"] = {"tracks": tracks, "pending": pending}
+    write_json(release.out / "waiting-moves.json", expected)
 
 
 def record_balanced(release: Release) -> None:
@@ -919,6 +1089,8 @@ def record_secure(release: Release) -> None:
             )
         west.send_json("POST", "/nomad/v1/revocations", {"subject": "mallory"})
         wait_until("the revocation", lambda: east.items("/nomad/v1/revocations"))
+        if release.has("recover"):
+            save_snapshot(release, "secure", east)
         expected = read_and_stop(both, absent)
     archive(release, "secure", {**expected, "tokens": tokens})
 
@@ -1063,6 +1235,10 @@ def main() -> None:
             record_balanced(release)
         if release.has("history"):
             record_history(release)
+        if release.has("recover"):
+            record_fields(release)
+            if release.has_fast_moves():
+                record_waiting_moves(release)
         shutil.rmtree(target, ignore_errors=True)
         shutil.copytree(release.out, target)
     print(f"recorded {target.relative_to(REPOSITORY)}")

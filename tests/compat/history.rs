@@ -19,7 +19,7 @@ pub struct RecordedHistory {
     tracks: BTreeMap<String, Value>,
     /// The number of positions that are not in a segment yet.
     pending: u64,
-    erased: ErasedPosition,
+    erased: Option<ErasedPosition>,
 }
 
 #[derive(Deserialize)]
@@ -58,8 +58,9 @@ impl RecordedHistory {
 
     /// A report for the erased range is discarded.
     pub async fn assert_erasure_holds(&self, http: &Http) {
-        let path = format!("{}/position", resource_path(&self.erased.subject));
-        let report = json!({ "x": 1, "y": 4, "recordedAt": self.erased.time_ms });
+        let Some(erased) = &self.erased else { return };
+        let path = format!("{}/position", resource_path(&erased.subject));
+        let report = json!({ "x": 1, "y": 4, "recordedAt": erased.time_ms });
         http.call("PUT", &path).header("nomad-mode", "safe").json(&report).send().await.expect(204);
         self.assert_tracks(http).await;
     }
