@@ -123,7 +123,7 @@ async fn get(http: &Http, path: &str, mode: Mode) -> HttpResponse {
 }
 
 /// The items of all pages, none of which may be incomplete.
-async fn items(http: &Http, path: &str, mode: Mode) -> Vec<Value> {
+pub async fn items(http: &Http, path: &str, mode: Mode) -> Vec<Value> {
     let (mut items, mut cursor) = (Vec::new(), String::new());
     loop {
         let page = get(http, &format!("{path}{cursor}"), mode).await.ok();

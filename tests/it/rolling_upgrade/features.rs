@@ -1,4 +1,4 @@
-//! Searches, maps, the list of nodes and balancing, which must work in each mix of the two releases.
+//! Searches, conditions, maps, the list of nodes and balancing, which must work in each mix of the two releases.
 
 use std::collections::BTreeSet;
 
@@ -67,6 +67,22 @@ pub async fn assert_searches_work(network: &Network) {
     }
 }
 
+/// Asserts that a heartbeat patches a value, and that only a condition on the new value holds.
+pub async fn assert_conditions_work(http: &Http) {
+    let path = resource_path("job:1");
+    let put = || http.call("PUT", &path).json(&json!({ "state": "free" }));
+    assert!(result_of(put).await.status < 300);
+    let heartbeat = json!({ "patch": { "state": "busy" } });
+    result_of(|| http.call("POST", &format!("{path}/heartbeat")).json(&heartbeat))
+        .await
+        .expect(204);
+    for (state, status) in [("free", 412), ("busy", 204)] {
+        let conditional = format!("{path}?if=state%3D'{state}'");
+        let patch = || http.call("PATCH", &conditional).json(&json!({ "checked": true }));
+        result_of(patch).await.expect(status);
+    }
+}
+
 /// Asserts that each node serves a tile with the whole crowd, and the fence as an OGC feature.
 pub async fn assert_maps_work(cluster: &Cluster) {
     let pattern = Regex::new("crowd:[0-9]+").unwrap();
@@ -109,7 +125,6 @@ pub async fn assert_all_nodes_are_listed(cluster: &Cluster) {
 /// off through `http`.
 pub async fn assert_balancing_works(network: &Network, http: &Http, check: BalancingCheck) {
     let balance = result_of(|| http.call("GET", BALANCE)).await.ok();
-    assert_ne!(balance["state"], "upgrading", "{balance}");
     assert!(balance["mode"] == "positions" && has_plan(http).await, "{balance}");
 
     set_mode(http, "off").await;

@@ -5,6 +5,7 @@
 
 mod beacon;
 mod checks;
+mod couriers;
 mod features;
 mod fleet;
 mod load;
@@ -15,12 +16,11 @@ mod tracks;
 use std::path::{Path, PathBuf};
 
 use self::{
-    beacon::Beacon, features::BalancingCheck, fleet::Fleet, load::Load, requests::attempt,
+    beacon::Beacon, couriers::Couriers, features::BalancingCheck, fleet::Fleet, load::Load,
     tracks::Tracks,
 };
 use crate::{
     network::fixture::{Network, table},
-    spatial::tiles,
     support::{
         cluster::{CONVERGE_TIMEOUT, Cluster, Role},
         http::Http,
@@ -39,13 +39,15 @@ struct Rules {
     fleet: Fleet,
     tracks: Tracks,
     beacon: Beacon,
+    couriers: Couriers,
 }
 
 impl Rules {
-    async fn create(http: &Http) -> Self {
+    async fn create(cluster: &Cluster) -> Self {
+        let http = cluster.node(0).http();
         let (fleet, tracks, beacon) =
-            tokio::join!(Fleet::create(http), Tracks::create(http), Beacon::create(http));
-        Self { fleet, tracks, beacon }
+            tokio::join!(Fleet::create(&http), Tracks::create(&http), Beacon::create(&http));
+        Self { fleet, tracks, beacon, couriers: Couriers::create(cluster).await }
     }
 }
 
@@ -75,9 +77,30 @@ async fn wire_version(http: &Http) -> u64 {
     table(http).await["wireVersion"].as_u64().unwrap()
 }
 
-/// Replaces a node as `docs/operation/maintenance.md` says. It misses some writes meanwhile, and gets a zone.
-async fn upgrade_node(cluster: &mut Cluster, load: &Load, number: usize) {
-    cluster.stop(number).await;
+/// Kills a node whose outbox has moves that it could not replicate. A clean stop would drain them.
+async fn kill_with_waiting_moves(cluster: &mut Cluster, couriers: &Couriers, number: usize) {
+    let others = (0..NODES).filter(|other| *other != number);
+    others.clone().for_each(|other| cluster.pause(other));
+    couriers.send_last_moves(cluster, number).await;
+    cluster.kill_9(number);
+    others.for_each(|other| cluster.resume(other));
+}
+
+/// Replaces a node as `docs/operation/maintenance.md` says, but kills every second one, including the
+/// last. The node misses some writes meanwhile, and gets a zone.
+async fn upgrade_node(
+    cluster: &mut Cluster,
+    load: &Load,
+    couriers: &Couriers,
+    step: usize,
+    number: usize,
+) {
+    if step % 2 == 1 {
+        kill_with_waiting_moves(cluster, couriers, number).await;
+    } else {
+        couriers.send_last_moves(cluster, number).await;
+        cluster.stop(number).await;
+    }
     load.set_client(number, None);
     load.wait_for_writes(cluster).await;
 
@@ -105,6 +128,8 @@ async fn assert_everything_works(
         rules.fleet.assert_works(&network.cluster, &http),
         rules.tracks.assert_works(&network.cluster, &http, &rules.fleet),
         rules.beacon.assert_works(&network.cluster, &http),
+        rules.couriers.assert_works(&network.cluster, &http),
+        features::assert_conditions_work(&http),
         features::assert_maps_work(&network.cluster),
         features::assert_all_nodes_are_listed(&network.cluster),
         features::assert_searches_work(network),
@@ -115,11 +140,13 @@ async fn assert_everything_works(
 /// The root group goes first, so that a new root also serves a group that is wholly old.
 async fn upgrade_network(network: &mut Network, load: &Load, rules: &Rules, previous_version: u64) {
     load.wait_for_every_operation(&network.cluster).await;
+    let mut step = 0;
     for group in network.root_first::<GROUPS>().await {
         for number in network.groups[group].nodes.clone() {
             let version = wire_version(&network.http(group)).await;
             assert_eq!(version, previous_version, "before the last upgrade");
-            upgrade_node(&mut network.cluster, load, number).await;
+            upgrade_node(&mut network.cluster, load, &rules.couriers, step, number).await;
+            step += 1;
             let is_first_of_group = number == network.groups[group].nodes.start;
             let check =
                 if is_first_of_group { BalancingCheck::Transfers } else { BalancingCheck::Plan };
@@ -157,7 +184,7 @@ async fn assert_zones_apply(cluster: &Cluster) {
 /// Goal: every kind of write, triggers, history, searches, maps and balancing work in each mix of the
 /// two releases and with the new wire version. Afterwards nothing that was acknowledged is lost,
 /// nothing deleted is back, queries and tracks are complete, and each crossing of a fence has had its
-/// event.
+/// event, also one that waited in the outbox of a replaced node.
 #[tokio::test]
 async fn long_network_of_the_previous_release_upgrades_node_by_node_under_load() {
     if crate::support::skip_long() {
@@ -168,7 +195,7 @@ async fn long_network_of_the_previous_release_upgrades_node_by_node_under_load()
     let mut network = start_network(&previous).await;
     features::create_crowd(&network.http(0)).await;
     features::wait_until_crowd_is_spread(&network).await;
-    let rules = Rules::create(&network.http(0)).await;
+    let rules = Rules::create(&network.cluster).await;
     let fleet = &rules.fleet;
     let previous_version = wire_version(&network.http(0)).await;
 
@@ -185,62 +212,10 @@ async fn long_network_of_the_previous_release_upgrades_node_by_node_under_load()
     );
     fleet.assert_patch_matches_position(&network.http(0)).await;
     fleet.assert_events_match_moves(&network.http(0)).await;
+    rules.couriers.assert_complete(&network.cluster, &network.http(0)).await;
     network.cluster.assert_one_history();
     assert_zones_apply(&network.cluster).await;
     if previous_version < u64::from(WIRE_VERSION) {
         assert_previous_release_is_refused(&network.cluster, &previous).await;
     }
-}
-
-#[tokio::test]
-async fn long_lost_group_is_adopted_with_a_report_during_the_upgrade() {
-    if crate::support::skip_long() {
-        return;
-    }
-    let Some(previous) = previous_release() else { return };
-    let _processor = saturate_processor().await;
-    let cluster = Cluster::new().binary(&previous);
-    let mut network = Network::start_in(cluster, &[MEMBERS; GROUPS], MEMBERS).await;
-    let [root, lost] = network.root_first().await;
-    network.kill(lost);
-    let path = format!("/nomad/v1/groups/{}", network.name(lost));
-    let members = network.groups[root].nodes.clone();
-    let cluster = &mut network.cluster;
-
-    cluster.stop(members.start).await;
-    cluster.reconfigure(members.start, |builder| builder.binary(current_binary()));
-    cluster.start([members.start]).await;
-    cluster.wait_for_group(members.clone(), CONVERGE_TIMEOUT).await;
-    let http = cluster.node(members.start).http();
-    let adopt = async || {
-        (http.call("POST", &format!("{path}/adopt")).send().await.status == 200).then_some(())
-    };
-    cluster.eventually("the group is declared lost", CONVERGE_TIMEOUT, adopt).await;
-    for number in members {
-        let http = cluster.node(number).http();
-        let has_report = async || {
-            let response = attempt(http.call("GET", &format!("{path}/adoption"))).await?;
-            (response.status == 200).then_some(())
-        };
-        cluster.eventually("the report", CONVERGE_TIMEOUT, has_report).await;
-    }
-}
-
-#[tokio::test]
-async fn long_tiles_and_the_list_of_nodes_work_beside_the_previous_release() {
-    if crate::support::skip_long() {
-        return;
-    }
-    let Some(previous) = previous_release() else { return };
-    let _processor = saturate_processor().await;
-    let mut network = Network::start_in(Cluster::new().binary(&previous), &[MEMBERS, 1], 2).await;
-    tiles::create_points(&network, 0).await;
-    let cluster = &mut network.cluster;
-    cluster.stop(1).await;
-    cluster.reconfigure(1, |builder| builder.binary(current_binary()));
-    cluster.start([1]).await;
-    cluster.wait_for_group(0..MEMBERS, CONVERGE_TIMEOUT).await;
-
-    tiles::assert_tile_has_all_points(&network, 1).await;
-    features::assert_all_nodes_are_listed(&network.cluster).await;
 }

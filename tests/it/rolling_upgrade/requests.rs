@@ -1,4 +1,4 @@
-//! Safe requests that are repeated while a node is down, but must not wait for the upgrade's end.
+//! Requests that are repeated while a node is down, but must not wait for the upgrade's end.
 
 use serde_json::Value;
 
@@ -7,20 +7,30 @@ use crate::{
     support::{
         eventually,
         http::{Call, Http, HttpResponse},
+        objects::Mode,
     },
 };
 
-/// Returns `None` if the request has had no result.
+/// Sends a safe request. Returns `None` if it has had no result.
 pub async fn attempt(call: Call<'_>) -> Option<HttpResponse> {
-    let response = call.header("nomad-mode", "safe").try_send().await.ok()?;
+    attempt_in(Mode::Safe, call).await
+}
+
+async fn attempt_in(mode: Mode, call: Call<'_>) -> Option<HttpResponse> {
+    let response = call.header("nomad-mode", mode.name()).try_send().await.ok()?;
     let is_refused = response.status == 503 && response.text().contains("finish the upgrade");
     assert!(!is_refused, "a feature of the previous release is refused: {}", response.text());
     (![429, 503, 504].contains(&response.status)).then_some(response)
 }
 
-/// Repeats a request until it has a result.
+/// Repeats a safe request until it has a result.
 pub async fn result_of<'a>(call: impl Fn() -> Call<'a>) -> HttpResponse {
-    eventually("a request with a result", RETRY_TIMEOUT, async || attempt(call()).await).await
+    result_in(Mode::Safe, call).await
+}
+
+pub async fn result_in<'a>(mode: Mode, call: impl Fn() -> Call<'a>) -> HttpResponse {
+    let send = async || attempt_in(mode, call()).await;
+    eventually("a request with a result", RETRY_TIMEOUT, send).await
 }
 
 /// Creates a trigger or a history rule, and waits until every node has the rule and any fence.

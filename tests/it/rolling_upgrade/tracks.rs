@@ -33,7 +33,7 @@ impl Tracks {
         delete_rule(http, &path).await;
 
         let erased = fleet.move_count(ERASED_VAN).min(self.erased.get() + 1);
-        let path = range_path(ERASED_VAN, fleet.time_ms(0), fleet.time_ms(erased));
+        let path = range_path(&van_id(ERASED_VAN), fleet.time_ms(0), fleet.time_ms(erased));
         let erasure = result_of(|| http.call("DELETE", &path)).await.ok();
         assert_eq!(erasure["complete"], true, "{erasure}");
         self.erased.set(erased);
@@ -48,22 +48,23 @@ impl Tracks {
                 let first = if van == ERASED_VAN { self.erased.get() + 1 } else { 1 };
                 let last = fleet.move_count(van);
                 let expected: Vec<_> = (first..=last).map(|number| fleet.report(number)).collect();
-                let found = read_track(&http, van, fleet.time_ms(0), fleet.time_ms(last)).await;
+                let found =
+                    read_track(&http, &van_id(van), fleet.time_ms(0), fleet.time_ms(last)).await;
                 assert_eq!(found, expected, "the track of van {van} at node {node}");
             }
         }
     }
 }
 
-fn range_path(van: usize, from_ms: i64, to_ms: i64) -> String {
-    format!("{HISTORY}?id={}&from={from_ms}&to={to_ms}", van_id(van))
+fn range_path(id: &str, from_ms: i64, to_ms: i64) -> String {
+    format!("{HISTORY}?id={id}&from={from_ms}&to={to_ms}")
 }
 
 /// The positions of all pages, in the form of [`Fleet::report`].
-async fn read_track(http: &Http, van: usize, mut from_ms: i64, to_ms: i64) -> Vec<Value> {
+pub async fn read_track(http: &Http, id: &str, mut from_ms: i64, to_ms: i64) -> Vec<Value> {
     let mut track = Vec::new();
     loop {
-        let path = range_path(van, from_ms, to_ms);
+        let path = range_path(id, from_ms, to_ms);
         let page = result_of(|| http.call("GET", &path)).await.ok();
         assert_eq!(page["dropped"], 0, "{path}");
         let items = page["items"].as_array().unwrap().iter();
