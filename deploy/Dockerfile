@@ -14,7 +14,7 @@ COPY . .
 # The cache mounts preserve downloaded crates and build artifacts, so rebuilds are incremental.
 RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     --mount=type=cache,target=/src/target,sharing=locked \
-    cargo build --locked --profile packaged --package nomad && deploy/bundle.sh target/packaged/nomad /bundle
+    cargo build --locked --release --package nomad && deploy/bundle.sh target/release/nomad /bundle
 
 FROM ${RUN_IMAGE}
 COPY --from=build /bundle/etc/ /etc/

@@ -50,8 +50,8 @@ convert_unit() {
 stage() {
     if [ -z "$binary" ]; then
         # With --package, the features that only tests need stay off.
-        (cd "$root" && cargo build --locked --profile packaged --package nomad --target-dir target)
-        binary=$root/target/packaged/nomad
+        (cd "$root" && cargo build --locked --release --package nomad --target-dir target)
+        binary=$root/target/release/nomad
     fi
     program=$1/bin/$name share=$1/share
     mkdir -p "$1/bin" "$share/bash-completion/completions" "$share/zsh/vendor-completions" "$share/fish/vendor_completions.d"

@@ -67,7 +67,14 @@
 //! `docs/internals/architecture.md` shows how they fit together and follows a request through them.
 #![deny(missing_docs)]
 
-pub use nomad_config::Config;
+pub use nomad_config::{
+    BalanceMode, BootstrapConfig, ClientTlsConfig, ClockConfig, ConditionalMode, Config,
+    ConsoleConfig, CorsConfig, DebugConfig, Durability, GroupConfig, GroupingConfig,
+    HostnamesConfig, KeySource, LimitsConfig, LogConfig, LogFormat, NetworkConfig, NodeConfig,
+    OtlpConfig, OverlayConfig, OverlayMode, PortsConfig, Preset, RestConfig, ScheduleConfig,
+    SecurityConfig, SecurityMode, SpatialConfig, StorageConfig, TokensConfig, TraceConfig,
+    TrackersConfig, TriggersConfig, WorldConfig,
+};
 pub use nomad_core::{
     filter::{Filter, FilterError, Order, SortKey, Top},
     group::{RetrievalMode, StorageMode},
@@ -77,9 +84,9 @@ pub use nomad_core::{
         search::{HistoryPage, HistoryQuery, Trip, TripKind, TripOptions, Visit, VisitAreas},
     },
     model::{
-        change::Condition,
+        change::{Condition, ContentError, WriteRefusal},
         edit::Increment,
-        object::{Object, ObjectId, Tier, Version},
+        object::{Object, ObjectId, ObjectIdError, Tier, Version},
         position::{ObjectPosition, Spot},
         time::{Expiry, UnixMs, UnixSecs},
     },
@@ -93,51 +100,16 @@ pub use nomad_core::{
     world::{Area, AreaError, Bounds, Circle, Geometry, Position, Shape},
 };
 pub use nomad_node::{
-    Heartbeat, HistoryRule, HistoryStatus, Move, MoveReceipt, Node, NodeAddresses, NodeStatus,
-    OperationReceipt, StartError, StartOptions, TakeOptions, Transaction, TransactionReceipt,
-    Trigger, TriggerEvent, TriggerEvents, TriggerStatus, Watch, WriteReceipt,
+    DataDirError, Heartbeat, HistoryRule, HistoryStatus, Move, MoveReceipt, Node, NodeAddresses,
+    NodeStatus, OperationReceipt, StartError, StartOptions, TakeOptions, Transaction,
+    TransactionReceipt, Trigger, TriggerEvent, TriggerEvents, TriggerStatus, Watch, WriteReceipt,
 };
+pub use nomad_ports::object_store::StoreError;
 pub use nomad_service::{
     DurabilityGuarantee, DurabilityScope, ErrorKind, ReadOptions, ServiceError, SpatialResult,
     WriteOptions,
 };
-pub use nomad_storage::{Store, StoreOptions};
-
-/// Former name of [`DurabilityGuarantee`].
-#[deprecated(since = "0.2.0", note = "renamed to `DurabilityGuarantee`")]
-pub type Assurance = DurabilityGuarantee;
-/// Former name of [`SpatialResult`].
-#[deprecated(since = "0.2.0", note = "renamed to `SpatialResult`")]
-pub type PlacesAnswer = SpatialResult;
-// A re-export, because variants cannot be imported through a type alias.
-/// Deprecated: former name of [`DurabilityScope`].
-pub use nomad_service::DurabilityScope as Reach;
-
-/// Former path of [`Node`] and its types.
-#[deprecated(since = "0.2.0", note = "import from the crate root")]
-pub mod node {
-    pub use nomad_node::{DataDirError, NodeAddresses as Addresses, StartError};
-
-    // Aliases, because a re-export gives no warning.
-    /// Former path of [`crate::Node`].
-    pub type Node = crate::Node;
-    /// Former path of [`crate::StartOptions`].
-    pub type StartOptions = crate::StartOptions;
-}
-
-/// Former path of [`Config`] and its sections.
-#[deprecated(since = "0.2.0", note = "import `Config` from the crate root")]
-pub mod config {
-    pub use nomad_config::*;
-}
-
-/// Former path of [`Store`] and its types.
-#[deprecated(since = "0.2.0", note = "import from the crate root")]
-pub mod storage {
-    pub use nomad_storage::{
-        Store, StoreOpenError as OpenError, StoreOptions, StoreWriteError as WriteError,
-    };
-}
+pub use nomad_storage::{Store, StoreOpenError, StoreOptions, StoreWriteError};
 
 #[cfg(feature = "cli")]
 #[doc(hidden)]

@@ -43,7 +43,7 @@ pub enum Work {
     Update,
     /// A safe move to a point in the crowd.
     CrowdMove,
-    /// A fast move to this point.
+    /// A move to this point.
     FastMove(Position),
     /// A fast query around a random point.
     Query,

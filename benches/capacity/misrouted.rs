@@ -1,4 +1,4 @@
-//! The row `misrouted`: fast moves at the nodes of another group, against those at the objects' home.
+//! The row `misrouted`: moves at the nodes of another group, against those at the objects' home.
 
 use std::path::Path;
 
@@ -55,9 +55,9 @@ pub async fn measure(dir: &Path, scale: Scale, results: &mut Comparisons) -> Res
         }
         let (at_home, misrouted) = (Cost::median(&at_home), Cost::median(&misrouted));
         let calls = workers * GROUP_SIZE;
-        results.add_cost(format!("fast move, {calls:3} calls, at the home"), at_home);
-        results.add_cost(format!("fast move, {calls:3} calls, misrouted"), misrouted);
-        let name = format!("cpu µs of a fast move with {calls} calls, misrouted / at the home");
+        results.add_cost(format!("move, {calls:3} calls, at the home"), at_home);
+        results.add_cost(format!("move, {calls:3} calls, misrouted"), misrouted);
+        let name = format!("cpu µs of a move with {calls} calls, misrouted / at the home");
         results.add_ratio(&name, misrouted.cpu_us, at_home.cpu_us, Target::AtMost(CPU_RATIO_MAX));
         costs.push(misrouted);
     }

@@ -271,7 +271,7 @@ def rates(args: argparse.Namespace) -> None:
                 wait_for_delivery(network, 60)
             networks[name] = network, jitter(sites)
         delivered = len(receiver.arrivals)
-        for mode in ["safe", "fast", "live"]:
+        for mode in ["safe", "live"]:
             found: dict[str, list[float]] = defaultdict(list)
             for _ in range(args.rounds):
                 for name, (network, bodies) in networks.items():

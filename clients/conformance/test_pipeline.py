@@ -118,11 +118,11 @@ def test_lost_results_of_moves_are_resent_and_still_say_which_were_late(
     assert [client.get(id=it["id"])["value"] for it in reports] == ["{}", '{"n":1}']
 
 
-def test_move_that_was_not_executed_is_repeated_as_a_request(client: Driver, proxy: Proxy) -> None:
+def test_move_that_was_not_executed_is_repeated_as_a_batch(client: Driver, proxy: Proxy) -> None:
     proxy.turns_404_into_503 = True
     [response] = concurrently(client, [{"op": "move", "id": client.id("a"), "position": [1, 1]}])
     assert response["error"]["kind"] == "NotFound"
-    assert [sorted(json.loads(body)) for _, body in proxy.writes] == [["x", "y"]]
+    assert [body.startswith(b'{"move"') for _, body in proxy.writes] == [True]
 
 
 def test_live_and_expiring_moves_are_requests(client: Driver, proxy: Proxy) -> None:

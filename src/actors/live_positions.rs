@@ -109,10 +109,6 @@ impl LiveEnv for StoreEnv<'_> {
         Some(Waypoint::new(position.spot.clone()?, position.version).with_record(recorded))
     }
 
-    fn queued_move(&self, id: &ObjectId) -> Option<nomad_core::model::position::ObjectPosition> {
-        self.store.outbox_move(id).ok().flatten()
-    }
-
     fn latest_write(&self) -> Version {
         self.latest_write
     }

@@ -401,7 +401,7 @@ async fn member(
     let (reader, reader_spec) = worker::<ReplicaReader>(&system, "replica_reader", "storage", args);
     let handler = ListingRpcHandler::new(
         system.clone(),
-        reader.clone(),
+        (reader.clone(), Address::new(&system, "outbox", "storage")),
         Arc::clone(&view),
         (store.clone(), Arc::default()),
     );

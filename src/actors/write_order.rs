@@ -72,7 +72,7 @@ pub struct EarlierWrites {
 
 impl EarlierWrites {
     /// Begins a write. Returns the steps that precede it; `None` unless the object is a subject.
-    pub fn begin(&self, id: &ObjectId, writer: Writer) -> Option<Vec<OrderStep>> {
+    fn begin(&self, id: &ObjectId, writer: Writer) -> Option<Vec<OrderStep>> {
         let catalog = self.catalog.read().filter(|catalog| catalog.is_subject(id))?;
         Some(self.order.lock().begin(id, writer, &catalog))
     }
@@ -90,8 +90,8 @@ impl EarlierWrites {
         dependency: Dependency,
     ) -> Result<(), OutboxRefusal> {
         let Some(steps) = self.begin(id, Writer::Safe) else {
-            let is_flushed = dependency == Dependency::None
-                || self.flush(from, cx, id, dependency, OBJECT_WAIT_US).await;
+            let is_flushed =
+                dependency == Dependency::None || self.flush(from, cx, id, OBJECT_WAIT_US).await;
             let may_run = is_flushed || dependency != Dependency::Required;
             return may_run.then_some(()).ok_or(OutboxRefusal::Unordered);
         };
@@ -106,7 +106,6 @@ impl EarlierWrites {
                     }
                     outcome != PersistOutcome::Failed
                 }
-                OrderStep::Enqueue(_) => unreachable!("only a fast write joins the outbox"),
             };
             is_done.then_some(()).ok_or(OutboxRefusal::Unordered)?;
         }
@@ -135,7 +134,6 @@ impl EarlierWrites {
                     PersistOutcome::Done(found) => home = found,
                     failed => return failed,
                 },
-                OrderStep::Enqueue(_) => unreachable!("only a fast write joins the outbox"),
             }
         }
         PersistOutcome::Done(home)
@@ -179,7 +177,7 @@ impl EarlierWrites {
     }
 
     async fn flush_subject(&self, from: &Arc<str>, cx: RequestContext, id: &ObjectId) -> bool {
-        self.flush(from, cx, id, Dependency::ValueAndMoves, SUBJECT_WAIT_US).await
+        self.flush(from, cx, id, SUBJECT_WAIT_US).await
     }
 
     /// Returns whether the object's entries in the outbox have been replicated in time.
@@ -188,19 +186,16 @@ impl EarlierWrites {
         from: &Arc<str>,
         cx: RequestContext,
         id: &ObjectId,
-        dependency: Dependency,
         wait_us: u64,
     ) -> bool {
-        let with_moves = dependency.includes_moves();
-        let is_empty = matches!(self.store.outbox_entry(id), Ok(None))
-            && (!with_moves || matches!(self.store.outbox_move(id), Ok(None)));
-        if is_empty {
+        let lacks = |key: &ObjectId| matches!(self.store.outbox_entry(key), Ok(None));
+        if lacks(id) && lacks(&id.of_move()) {
             return true;
         }
         let now = self.clock.monotonic();
         let left_us = cx.deadline.map_or(u64::MAX, |deadline| deadline.since(now));
         let until = now.plus_us(wait_us.min(left_us / 4 * 3));
-        let make = |reply| OutboxMsg::Flush { id: id.clone(), with_moves, until, reply };
+        let make = |reply| OutboxMsg::Flush { id: id.clone(), until, reply };
         Box::pin(self.outbox.ask(from, cx, make)).await == Ok(true)
     }
 }

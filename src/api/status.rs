@@ -1,9 +1,6 @@
 //! The node's status document and readiness.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
@@ -24,7 +21,7 @@ use nomad_core::{
         table::{GroupTable, MemberEntry},
         view::{ForeignCell, RoleState, View, WRONG_CLOCK},
     },
-    model::{hlc::ClockStatus, node_id::NodeId, wire::Feature},
+    model::{hlc::ClockStatus, node_id::NodeId},
     world::Geometry,
     world::Position,
 };
@@ -233,16 +230,11 @@ fn warnings(
     let plane = ((trackers.osmand || trackers.owntracks) && view.world.geometry == Geometry::Plane).then(|| {
         "the world is a plane, so the reports of phones are discarded; set node.world.kind: earth, and start the network anew with `nomad reset`".to_owned()
     });
-    let is_old =
-        |table: &&Arc<GroupTable>| !table.wire_version().supports(Feature::SplitPrevention);
-    let can_split = view.group().filter(is_old).filter(|_| view.needs_init).map(|_| {
-        "group.quorumLossGrace is never, but the group can split until all its members run this release; upgrade them".to_owned()
-    });
     let blocked = view.needs_recovery().then(|| {
         "some objects have lost the majority of their replicas; bring the dead members back or, if they are lost for good, run `nomad recover`".to_owned()
     });
     let all = small.into_iter().chain(zones).chain(unreachable).chain(uncopied).chain(plane);
-    all.chain(can_split).chain(blocked).chain(replaced_members(members)).collect()
+    all.chain(blocked).chain(replaced_members(members)).collect()
 }
 
 /// Describes the dead members whose name a live member has: that node has lost its data directory.

@@ -281,7 +281,6 @@ impl TestNode {
             view: view.clone(),
             transport: links,
             remote: None,
-            feature: None,
         };
         let list = RevocationStore::new(list, Box::new(|_| Ok(())));
         let (revocations, spec) =

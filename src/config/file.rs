@@ -6,15 +6,16 @@ use std::{
     path::Path,
 };
 
-use config::{File, FileFormat, Map, Source as _, Value, ValueKind};
+use config::ValueKind;
 
 use super::{
     error::{ConfigProblem, Origin, Setting, Suggestion},
     keys,
     load::Layers,
-    secret::redact,
-    suggest, yaml_alias_limit, yaml_depth_limit, yaml_lines,
+    suggest,
+    yaml::{self, Entries, Node},
 };
+use nomad_core::model::byte_order_mark;
 
 /// Maximum size of a configuration file.
 const MAX_BYTES: u64 = 1 << 20;
@@ -40,29 +41,19 @@ pub(super) fn read(path: &Path, must_exist: bool, layers: &mut Layers) -> bool {
         let problem = ConfigProblem::FileTooLarge { path: path.to_owned(), max_bytes: MAX_BYTES };
         layers.problems.push(problem);
     } else {
-        read_yaml(path, bytes, layers);
+        match parse(&bytes) {
+            Ok(entries) => SectionVisitor { path, layers }.section("", entries),
+            Err(cause) => {
+                layers.problems.push(ConfigProblem::FileSyntax { path: path.to_owned(), cause })
+            }
+        }
     }
     true
 }
 
-fn read_yaml(path: &Path, bytes: Vec<u8>, layers: &mut Layers) {
-    let parsed = String::from_utf8(bytes)
-        .map_err(|error| format!("not UTF-8 at byte {}", error.utf8_error().valid_up_to()))
-        .map(|text| text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
-        .and_then(|text| parse(&text).map(|table| (yaml_lines::keys_by_line(&text), table)));
-    match parsed {
-        Ok((lines, table)) => SectionVisitor { path, lines, layers }.section("", table),
-        Err(mut cause) => {
-            // The parser quotes a file that is one scalar, as a key file is.
-            if redact(&cause) != cause {
-                cause = "it holds a key; name that file in security.networkKey".to_owned();
-            }
-            layers.problems.push(ConfigProblem::FileSyntax { path: path.to_owned(), cause });
-        }
-    }
-}
-
-fn parse(text: &str) -> Result<Map<String, Value>, String> {
+fn parse(bytes: &[u8]) -> Result<Entries, String> {
+    let text = str::from_utf8(byte_order_mark::strip(bytes).map_err(|error| error.to_string())?)
+        .map_err(|error| format!("not UTF-8 at byte {}", error.valid_up_to()))?;
     // The parser would take a NUL for the end of the file.
     if let Some(index) = text.lines().position(|line| line.contains('\0')) {
         let line = index + 1;
@@ -70,71 +61,52 @@ fn parse(text: &str) -> Result<Map<String, Value>, String> {
             "line {line} has a NUL character; remove it, or save the file as UTF-8"
         ));
     }
-    let is_blank = |line: &str| matches!(line.trim(), "" | "---") || line.trim().starts_with('#');
-    if text.lines().all(is_blank) {
-        return Ok(Map::new());
-    }
-    yaml_depth_limit::check(text)?;
-    yaml_alias_limit::check(text)?;
-    File::from_str(text, FileFormat::Yaml).collect().map_err(|error| error.to_string())
+    yaml::parse(text)
 }
 
 /// Walks the sections of a parsed file.
 struct SectionVisitor<'a> {
     path: &'a Path,
-    lines: Vec<(usize, String)>,
     layers: &'a mut Layers,
 }
 
 impl SectionVisitor<'_> {
-    fn section(&mut self, section: &str, table: Map<String, Value>) {
-        let join = |name: &str| match section {
-            "" => name.to_owned(),
-            _ => format!("{section}.{name}"),
-        };
-        let mut entries: Vec<_> =
-            table.into_iter().map(|(name, value)| (join(&name), name, value.kind)).collect();
-        // The parser's map is unordered; report problems in file order.
-        entries.sort_by_cached_key(|(path, ..)| {
-            (yaml_lines::line_number(&self.lines, path), path.clone())
-        });
-        for (path, name, value) in entries {
-            if name.contains('.') {
-                self.report_unknown(&path, &value, Suggestion::Nest);
+    fn section(&mut self, section: &str, entries: Entries) {
+        for (name, node) in entries {
+            let line = Some(name.referenced.line() as usize);
+            let origin = Origin::File { path: self.path.to_owned(), line };
+            let path = match section {
+                "" => name.value.clone(),
+                _ => format!("{section}.{}", name.value),
+            };
+            if name.value.contains('.') {
+                self.report_unknown(Setting::new(&path, &node.into(), origin), Suggestion::Nest);
             } else {
-                self.entry(&path, value);
+                self.entry(&path, node, origin);
             }
         }
     }
 
-    fn entry(&mut self, path: &str, value: ValueKind) {
-        match (keys::find(path), keys::first_key_in_section(path), value) {
+    fn entry(&mut self, path: &str, node: Node, origin: Origin) {
+        match (keys::find(path), keys::first_key_in_section(path), node) {
             // An empty value, as when everything below the key is commented out.
-            (Some(_), _, ValueKind::Nil) | (_, Some(_), ValueKind::Nil) => {}
-            (Some(key), _, value) => {
-                let origin = self.origin(path);
-                self.layers.set(key, &value, origin);
-            }
-            (None, Some(_), ValueKind::Table(table)) => self.section(path, table),
-            (None, Some(example), value) => {
-                let setting = Setting::new(path, &value, self.origin(path));
+            (Some(_), _, Node::Other(ValueKind::Nil))
+            | (_, Some(_), Node::Other(ValueKind::Nil)) => {}
+            (Some(key), _, node) => self.layers.set(key, &node.into(), origin),
+            (None, Some(_), Node::Mapping(entries)) => self.section(path, entries),
+            (None, Some(example), node) => {
+                let setting = Setting::new(path, &node.into(), origin);
                 let problem = ConfigProblem::SectionNeeded { setting, example: example.path };
                 self.layers.problems.push(problem);
             }
-            (None, None, value) => self.report_unknown(path, &value, suggestion(path)),
+            (None, None, node) => {
+                self.report_unknown(Setting::new(path, &node.into(), origin), suggestion(path))
+            }
         }
     }
 
-    fn report_unknown(&mut self, path: &str, value: &ValueKind, suggestion: Suggestion) {
-        let setting = Setting::new(path, value, self.origin(path));
+    fn report_unknown(&mut self, setting: Setting, suggestion: Suggestion) {
         self.layers.problems.push(ConfigProblem::UnknownKey { setting, suggestion });
-    }
-
-    fn origin(&self, path: &str) -> Origin {
-        Origin::File {
-            path: self.path.to_owned(),
-            line: yaml_lines::line_number(&self.lines, path),
-        }
     }
 }
 

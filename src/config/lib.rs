@@ -27,18 +27,17 @@ mod unit;
 mod validate;
 mod validate_security;
 mod value_type;
-mod yaml_alias_limit;
-mod yaml_depth_limit;
-mod yaml_lines;
+mod yaml;
 
 pub use env::{Env, ProcessEnv};
 pub use error::{ConfigErrors, ConfigProblem, Origin, Origins, Setting, Suggestion};
 pub use keys::{ConfigKey, key_table_markdown};
 pub use load::{DEFAULT_FILE, Loaded, Sources, load};
 pub use model::{
-    BalanceMode, BootstrapConfig, Config, ConsoleConfig, DebugConfig, GroupConfig, LimitsConfig,
-    LogConfig, LogFormat, NetworkConfig, OtlpConfig, OverlayConfig, OverlayMode, RestConfig,
-    ScheduleConfig, SpatialConfig, TraceConfig, TrackersConfig, TriggersConfig,
+    BalanceMode, BootstrapConfig, ClockConfig, Config, ConsoleConfig, CorsConfig, DebugConfig,
+    GroupConfig, LimitsConfig, LogConfig, LogFormat, NetworkConfig, OtlpConfig, OverlayConfig,
+    OverlayMode, RestConfig, ScheduleConfig, SpatialConfig, TraceConfig, TrackersConfig,
+    TriggersConfig,
 };
 pub use node::{
     ConditionalMode, GroupingConfig, HostnamesConfig, NodeConfig, PortsConfig, Position,

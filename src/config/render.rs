@@ -7,7 +7,7 @@ use super::{
     error::{Origin, Origins},
     load::Loaded,
     secret::redact,
-    yaml_lines,
+    yaml::{self, Entries, Node},
 };
 
 impl Config {
@@ -40,8 +40,21 @@ impl Loaded {
     }
 }
 
+/// Returns the line and the dotted path of each key.
+fn keys_by_line(prefix: &str, entries: Entries) -> Vec<(usize, String)> {
+    let mut keys = Vec::new();
+    for (name, node) in entries {
+        let path = format!("{prefix}{}", name.value);
+        keys.push((name.referenced.line() as usize, path.clone()));
+        if let Node::Mapping(entries) = node {
+            keys.extend(keys_by_line(&format!("{path}."), entries));
+        }
+    }
+    keys
+}
+
 fn annotate(yaml: &str, origins: &Origins) -> String {
-    let keys = yaml_lines::keys_by_line(yaml);
+    let keys = keys_by_line("", yaml::parse(yaml).unwrap_or_default());
     let mut keys = keys.iter().peekable();
     let mut annotated = String::new();
     for (index, line) in yaml.lines().enumerate() {

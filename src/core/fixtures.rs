@@ -2,6 +2,12 @@
 
 use crate::{
     model::{
+        change::{Change, WriteDecision},
+        moves::{Move, Report},
+        object::Object,
+        position::{ObjectPosition, Spot},
+    },
+    model::{
         node_id::NodeId,
         object::{ObjectId, ObjectMeta, Version},
         time::UnixSecs,
@@ -52,4 +58,26 @@ pub fn catalog(spec: TriggerSpec) -> Catalog {
         fences.finish_loading(fences.index(Geometry::Plane));
     }
     catalog
+}
+
+/// Returns a safe move; `None` removes the position.
+pub fn move_to(spot: Option<Spot>) -> Change {
+    Move { report: spot.map(Report::now), ..Move::default() }.into()
+}
+
+/// Applies a write, a delete or a move to the current object.
+pub fn apply(
+    change: Change,
+    id: &ObjectId,
+    current: Option<&Object>,
+    now: UnixSecs,
+    version: Version,
+) -> WriteDecision {
+    match current.filter(|_| change.is_move()) {
+        Some(object) => {
+            let position = Some(Box::new(ObjectPosition::new(id, change.spot().cloned(), version)));
+            WriteDecision::Store { object: Object { position, ..object.clone() }, created: false }
+        }
+        None => change.apply(id, current, now, version),
+    }
 }

@@ -187,16 +187,6 @@ impl Node {
         end(call, area)
     }
 
-    /// Former name of [`find_spatial`](Self::find_spatial).
-    #[deprecated(since = "0.2.0", note = "renamed to `find_spatial`")]
-    pub async fn find_places(
-        &self,
-        query: SpatialQuery,
-        options: ReadOptions,
-    ) -> Result<SpatialResult, ServiceError> {
-        self.find_spatial(query, options).await
-    }
-
     pub(super) fn begin(
         &self,
         kind: &'static str,

@@ -21,7 +21,7 @@ use nomad_core::{
         change::{Change, WriteRefusal, Written},
         checksum::Checksum,
         object::{Object, ObjectId, Tier, Version},
-        position::{ObjectPosition, Spot},
+        position::Spot,
         time::{UnixMs, UnixSecs},
     },
     read::compaction::CompactionProgress,
@@ -133,8 +133,6 @@ pub type JobDone = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 /// The commits of one or more shards, applied in order. Each succeeds or fails by itself.
 pub struct RegisterJob {
     pub commits: Vec<ShardWrites>,
-    /// Whether small objects may be stored inside their registers' records. Release 28ebe2e5 cannot open such a store.
-    pub may_inline: bool,
     /// An `Err` concerns all commits.
     pub done: Box<dyn FnOnce(Result<FailedCommits, StoreError>) + Send>,
 }
@@ -150,7 +148,7 @@ impl RegisterJob {
                 result.and_then(|mut failed| failed.pop().map_or(Ok(()), |(_, error)| Err(error))),
             );
         });
-        Self { commits: vec![commit], may_inline: true, done }
+        Self { commits: vec![commit], done }
     }
 }
 
@@ -422,22 +420,11 @@ impl StoreError {
     }
 }
 
-/// An object's position in this node's outbox. It counts until the object has a position as new.
-#[derive(Debug)]
-pub struct QueuedPosition {
-    pub id: ObjectId,
-    /// `None` = the outbox has none any more, so that the last one lapses like a live position.
-    pub position: Option<(Spot, Version)>,
-}
-
 /// The live positions in a store's spatial index. They are in memory only, and count for a few
 /// seconds, until a newer or the persisted one replaces them.
 pub trait LiveIndex {
     /// Applies moves. Those of objects that have no indexed position, or a newer one, are ignored.
     fn put(&self, moves: &[LiveMove], now: UnixMs);
-
-    /// Applies the changes of this node's outbox, in order.
-    fn put_queued(&self, changes: &[QueuedPosition]);
 
     /// Returns an object's live position. Nearly free while nothing moves.
     fn get(&self, id: &ObjectId, now: UnixMs) -> Option<(Spot, Version)>;
@@ -548,10 +535,6 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// # Errors
     /// Fails if the read fails or the entry is corrupt.
     fn outbox_entry(&self, id: &ObjectId) -> Result<Option<Value>, StoreError>;
-
-    /// Returns the position from an object's last fast move in the outbox. Cost, read order and
-    /// errors are those of [`outbox_entry`](Self::outbox_entry).
-    fn outbox_move(&self, id: &ObjectId) -> Result<Option<ObjectPosition>, StoreError>;
 
     /// Returns the version vector of an object's outbox entry; empty if it was written in the
     /// current group. Nearly free while no entry comes from another group.

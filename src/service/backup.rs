@@ -6,13 +6,12 @@ use std::{collections::BTreeMap, sync::Arc};
 use crate::{ServiceCall, ServiceError, execute::PreparedWrite};
 use nomad_core::{
     access::Verb,
-    group::{RetrievalMode, StorageMode},
+    group::RetrievalMode,
     home::group_message::ObjectOp,
     model::{
         change::{Change, Condition, Content, Restored, Written},
         object::{Object, ObjectId, Tier, Version},
         time::UnixMs,
-        wire::Feature,
     },
     order::Dependency,
     register::{RegisterOutcome, error::ReplicationError},
@@ -20,7 +19,7 @@ use nomad_core::{
         PAGE_EVENTS_MAX, Rule, TRIGGERS_MAX, Tracking, TriggerError, TriggerLog, TriggerRequest,
         TriggerStep,
     },
-    write::{Write, WriteMode},
+    write::{Plan, Write, WriteMode},
 };
 
 /// How often a subject is read whose events change meanwhile.
@@ -34,8 +33,6 @@ pub struct SavedRules {
     /// The number of the others.
     pub hidden_count: usize,
     pub is_admin: bool,
-    /// Whether all nodes can save and restore visits, events and the times of positions.
-    pub is_supported: bool,
 }
 
 /// An object and its logs, at one moment.
@@ -68,7 +65,6 @@ impl BackupCall<'_> {
             rules,
             hidden_count: hidden.len(),
             is_admin: self.call.authorize(|access| access.check_admin()).is_ok(),
-            is_supported: self.call.ensure_supported(Feature::Restores).is_ok(),
         })
     }
 
@@ -87,7 +83,6 @@ impl BackupCall<'_> {
         after: Option<ObjectId>,
     ) -> Result<(Vec<ObjectId>, bool), ServiceError> {
         let peers = self.call.triggers().peers();
-        self.call.ensure_supported(Feature::Restores)?;
         let found = peers.gather(peers.network(), TriggerRequest::Deleted { trigger, after }).await;
         if !found.missing.is_empty() {
             return Err(TriggerError::Incomplete { missing: found.missing }.into());
@@ -102,7 +97,7 @@ impl BackupCall<'_> {
         let SavedRules { rules, .. } = self.saved_rules().await?;
         let earlier = &self.call.service.writes.earlier;
         let replicated =
-            earlier.replicate(self.call.from, self.call.cx, id, Dependency::ValueAndMoves).await;
+            earlier.replicate(self.call.from, self.call.cx, id, Dependency::Preferred).await;
         replicated.map_err(ServiceError::Outbox)?;
         let mut before = self.logs(id, &rules).await?;
         for _ in 0..READS_MAX {
@@ -163,10 +158,10 @@ impl BackupCall<'_> {
                 .await?;
         }
         self.call.service.await_group(self.call.cx).await?;
-        self.call.ensure_supported(Feature::Restores)?;
         let tracking = self.mapped(id, logs).await?.encode();
         let change = Change::Restore(Box::new(Restored { content, position_time, tracking }));
-        let write = PreparedWrite { change, mode: StorageMode::Safe, is_creation_denied: false };
+        let plan = Plan { grants: &[], mode: WriteMode::Safe, is_promoted: false };
+        let write = PreparedWrite { change, plan, is_creation_denied: false };
         let outcome = self.call.run_write(self.call.cx, id, write).await.swap_remove(0);
         self.call.record(&outcome);
         outcome.written()

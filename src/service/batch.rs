@@ -19,12 +19,12 @@ use futures::{
 use super::{DurabilityScope, Outcome, ServiceCall, ServiceError, execute::PreparedWrite};
 use nomad_core::{
     access::Verb,
-    group::{RetrievalMode, StorageMode},
+    group::RetrievalMode,
     model::{
         change::Change,
         object::{Object, ObjectId, Tier},
     },
-    write::{MoveSequence, Op, TrackRound, Write, WriteMode, track_rounds},
+    write::{MoveSequence, Op, Plan, TrackRound, Write, WriteMode, track_rounds},
 };
 use nomad_runtime::RequestContext;
 
@@ -42,7 +42,7 @@ const HIT_OVERHEAD_BYTES: usize = 256;
 /// A move of a track. Those of one round differ only in their index.
 struct TrackItem {
     index: usize,
-    mode: StorageMode,
+    plan: Plan,
     is_creation_denied: bool,
 }
 
@@ -186,14 +186,14 @@ impl ServiceCall {
             match self.prepare(id, write, mode).await {
                 Ok(PreparedWrite {
                     change: Change::Moves(mut moves),
-                    mode,
+                    plan,
                     is_creation_denied,
                 }) => {
                     valid.extend(
                         moves
                             .list
                             .pop()
-                            .map(|it| (TrackItem { index, mode, is_creation_denied }, it)),
+                            .map(|it| (TrackItem { index, plan, is_creation_denied }, it)),
                     );
                 }
                 Ok(_) => unreachable!("a track has only moves"),
@@ -203,14 +203,11 @@ impl ServiceCall {
         let mut sequence = MoveSequence::default();
         done.iter().for_each(|(_, outcome)| sequence.record(outcome));
         for TrackRound { labels, moves } in track_rounds(valid) {
-            let Some(&TrackItem { index, mode, is_creation_denied }) = labels.first() else {
+            let Some(&TrackItem { index, plan, is_creation_denied }) = labels.first() else {
                 continue;
             };
-            // A heartbeat is safe in any mode, and so are the moves in its round.
-            let is_safe = labels.iter().any(|item| item.mode == StorageMode::Safe);
-            let mode = if is_safe { StorageMode::Safe } else { mode };
             let write =
-                PreparedWrite { change: Change::Moves(moves.into()), mode, is_creation_denied };
+                PreparedWrite { change: Change::Moves(moves.into()), plan, is_creation_denied };
             let outcomes = match sequence.failure() {
                 Some(failure) => vec![failure; labels.len()],
                 None => self.run_write(part_context(cx, index), id, write).await,

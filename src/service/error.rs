@@ -269,7 +269,7 @@ impl ServiceError {
                 NetworkError::Reachable { .. } | NetworkError::Full { .. } => Kind::Unmet,
                 NetworkError::OutcomeUnknown => Kind::OutcomeUnknown,
                 NetworkError::Malformed => Kind::Defect,
-                NetworkError::OtherGeometry { .. } | NetworkError::NotUpgraded => Kind::Unavailable,
+                NetworkError::OtherGeometry { .. } => Kind::Unavailable,
             },
             Self::Outbox(refused) => match refused {
                 OutboxRefusal::Condition(refusal) => Self::Refused(refusal.clone()).kind(),
@@ -279,7 +279,6 @@ impl ServiceError {
                 | OutboxRefusal::Closed
                 | OutboxRefusal::Unordered
                 | OutboxRefusal::Undrained(_) => Kind::Unavailable,
-                OutboxRefusal::Late(_) => Kind::Unmet,
                 OutboxRefusal::Unreadable(_) => Kind::Defect,
                 OutboxRefusal::NotPersisted => Kind::OutcomeUnknown,
             },

@@ -75,7 +75,7 @@ impl MoveOutcome for Outcome {
 /// A write that is authorized and valid.
 pub(crate) struct PreparedWrite {
     pub change: Change,
-    pub mode: StorageMode,
+    pub plan: Plan,
     /// Whether a move was to create its object, but the caller may not.
     pub is_creation_denied: bool,
 }
@@ -166,13 +166,15 @@ impl ServiceCall {
             mode: self.service.view.load().settings.storage_mode,
             has_safe_conditions: self.service.limits.has_safe_conditions,
         };
-        let mut plan = write.plan(requested, defaults);
+        let catalog = &self.service.writes.catalog;
+        let is_subject = || catalog.read().is_some_and(|catalog| catalog.is_subject(id));
+        let plan = write.plan(requested, defaults, is_subject);
         plan.grants.iter().try_for_each(|verb| self.check(*verb, id))?;
         if let Some(access) = &self.access {
-            plan = write.restrict(plan, id, access)?;
+            write.check_evasion(id, access)?;
         }
-        let Some(at) = write.recorded_at() else { return Ok(plan) };
-        Ok(plan.with_time(at, self.device_clock())?)
+        write.recorded_at().map_or(Ok(()), |at| self.device_clock().check(at))?;
+        Ok(plan)
     }
 
     /// Returns what a device's time is compared with.
@@ -193,7 +195,6 @@ impl ServiceCall {
         let joined = self.service.await_group(self.cx).await;
         let plan = self.plan(id, &write, requested)?;
         joined?;
-        plan.feature.map_or(Ok(()), |feature| self.ensure_supported(feature))?;
         let is_creation_denied =
             write.creates() && self.authorize(|access| access.check_upsert(id)).is_err();
         let mut change = write.into_change();
@@ -201,8 +202,7 @@ impl ServiceCall {
         if let Change::Moves(moves) = &mut change {
             moves.list.iter_mut().for_each(|moved| moved.creates &= !is_creation_denied);
         }
-        let mode = if plan.mode == WriteMode::Safe { StorageMode::Safe } else { StorageMode::Fast };
-        Ok(PreparedWrite { change, mode, is_creation_denied })
+        Ok(PreparedWrite { change, plan, is_creation_denied })
     }
 
     /// Applies a change. Returns an outcome for each of its moves, or one for any other change.
@@ -210,7 +210,7 @@ impl ServiceCall {
         &self,
         mut cx: RequestContext,
         id: &ObjectId,
-        PreparedWrite { mut change, mode, is_creation_denied }: PreparedWrite,
+        PreparedWrite { mut change, plan, is_creation_denied }: PreparedWrite,
     ) -> Vec<Outcome> {
         let count = if let Change::Moves(moves) = &change { moves.list.len() } else { 1 };
         let failed = |outcome| vec![outcome; count];
@@ -221,16 +221,19 @@ impl ServiceCall {
         if let Change::Moves(moves) = &mut change
             && let Some(limit) = self.speed_limit()
         {
-            debug_assert_eq!(mode, StorageMode::Safe, "only a round checks the limit");
             match Box::pin(self.speed_check(id, limit)).await {
                 Ok(check) => moves.speed = Some(Box::new(check)),
                 Err(error) => return failed(self.local_outcome(Err(error))),
             }
         }
-        let (service, is_move) = (&self.service, change.is_move());
+        let (service, is_safe) = (&self.service, plan.mode == WriteMode::Safe);
+        let (mode, scope) = match is_safe {
+            true => (StorageMode::Safe, DurabilityScope::Quorum),
+            false => (StorageMode::Fast, DurabilityScope::Local),
+        };
         let start = service.system.clock.monotonic();
         let write = || {
-            let write = service.writes.write(self.from, cx, id, change.clone(), mode);
+            let write = service.writes.write(self.from, cx, id, change.clone(), plan);
             write.map(|end| end.map_err(ServiceError::of_change))
         };
         let ended = service.in_any_group(cx, write).await;
@@ -242,10 +245,6 @@ impl ServiceCall {
         if result.is_ok() && change.is_delete() {
             self.on_deleted(id);
         }
-        // A move creates its object in a round, in any mode.
-        let has_created = result.as_ref().is_ok_and(|it| is_move && it.value.is_some());
-        let is_quorum = mode == StorageMode::Safe || has_created;
-        let scope = if is_quorum { DurabilityScope::Quorum } else { DurabilityScope::Local };
         let replicas = result.is_ok().then(|| self.count_replicas(id, provenance.as_ref()));
         let provenance = provenance.filter(|_| self.may_locate(id)).map(Box::new);
         let outcome = |output| {
@@ -294,7 +293,8 @@ impl ServiceCall {
                 .iter_mut()
                 .filter_map(|it| it.edit.as_deref_mut())
                 .try_for_each(check_edit),
-            Change::Delete { .. } | Change::Move { .. } | Change::CreateAt { .. } => Ok(()),
+            Change::Delete { .. } => Ok(()),
+            Change::Move(retired) | Change::CreateAt(retired) => match *retired {},
         }
     }
 

@@ -5,14 +5,12 @@ use std::{sync::Arc, time::Duration};
 use crate::{ReadPath, ServiceCall, ServiceError, listing::visible};
 use nomad_actors::rpc::group_client::{GroupService, LINK};
 use nomad_core::{
-    filter::Filter,
     group::exclusion::Exclusion,
     home::GroupName,
     model::object::Tier,
     model::time::MonotonicUs,
-    model::wire::Feature,
     network::{status::NetworkError, table::NetworkTable},
-    read::group_read::{GroupReadRequest, GroupReadResponse, GroupReport},
+    read::group_read::{GroupReadRequest, GroupReadResponse},
     register::error::ReplicationError,
 };
 use nomad_runtime::RequestContext;
@@ -30,24 +28,6 @@ impl ServiceCall {
         let limit = self.service.reads.deadline_after_us(timeout.as_micros() as u64);
         let deadline = Some(self.cx.deadline.map_or(limit, |deadline| deadline.min(limit)));
         RequestContext { deadline, ..self.cx }
-    }
-
-    /// Checks that all nodes of the network have a feature (network rule 14).
-    pub fn ensure_supported(&self, feature: Feature) -> Result<(), NetworkError> {
-        let (view, network) = (self.service.view.load(), self.service.map.network());
-        let is_supported = view.group().is_none_or(|own| own.wire_version().supports(feature))
-            && network.table.as_ref().is_none_or(|table| table.supports(feature));
-        is_supported.then_some(()).ok_or(NetworkError::NotUpgraded)
-    }
-
-    pub(crate) fn ensure_filter_supported(
-        &self,
-        filter: Option<&Filter>,
-    ) -> Result<(), NetworkError> {
-        match filter.is_some_and(Filter::has_functions) {
-            true => self.ensure_supported(Feature::FilterFunctions),
-            false => Ok(()),
-        }
     }
 
     /// Returns the time at which a scan must end: half of the request's time is left for its last page.
@@ -118,10 +98,7 @@ impl ReadPath {
             GroupReadRequest::Replicas(id) => {
                 GroupReadResponse::Replicas(self.replicas(cx, &id).await)
             }
-            GroupReadRequest::Report => {
-                let report = GroupReport::of(&self.view.load(), None);
-                GroupReadResponse::Report(report.ok_or(ReplicationError::NotReady)?)
-            }
+            GroupReadRequest::Report(retired) => match retired {},
             GroupReadRequest::Exclusion { node, epoch } => {
                 let view = self.view.load();
                 let table = view.group().ok_or(ReplicationError::NotReady)?;

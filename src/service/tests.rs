@@ -342,7 +342,7 @@ async fn fast_write_sees_version_previously_read() {
     for (name, at, mode) in [("a", 2, RetrievalMode::Fast), ("b", 3, RetrievalMode::Parallel)] {
         let version = group.write_at(&[node(at)], name, None);
         let (reads, cx, id) = (reads(member), member.context(5_000), object(name));
-        let seen = async || reads.read_for_write(&group.from, cx, &id, false, None).await.unwrap();
+        let seen = async || reads.read_for_write(&group.from, cx, &id, false).await.unwrap();
         assert_eq!(seen().await, Value::Absent, "no other replica is queried");
         reads.get(&group.from, cx, Tier::Group, &id, mode).await.unwrap();
         assert_eq!(seen().await.version(), Some(version), "{mode:?}");

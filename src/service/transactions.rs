@@ -9,7 +9,7 @@ use nomad_actors::messages::transactions::TransactionsMsg;
 use nomad_core::{
     access::Verb,
     group::StorageMode,
-    model::{change::WriteRefusal, object::ObjectId, wire::Feature},
+    model::{change::WriteRefusal, object::ObjectId},
     order::Dependency,
     transaction::{
         Committed, OPERATIONS_MAX, Operation, OperationOutput, RefusalCause, StepError,
@@ -48,7 +48,7 @@ impl ServiceCall {
             }
         }
         let changes = operations.iter().filter_map(|(id, it)| Some((id, it.change()?)));
-        let (mut replicas, mut dependency) = (None, Dependency::Value);
+        let (mut replicas, mut dependency) = (None, Dependency::Preferred);
         for (id, change) in changes {
             if change.is_delete() {
                 dependency = Dependency::of(change, None);
@@ -94,11 +94,6 @@ impl ServiceCall {
         Ok(committed)
     }
 
-    fn check_filtered_read(&self, id: &ObjectId) -> Result<(), ServiceError> {
-        self.check(Verb::Read, id)?;
-        Ok(self.ensure_supported(Feature::ValueConditions)?)
-    }
-
     /// Checks an operation's grants and content, and adds its value's size to `sent_bytes`.
     async fn check_operation(
         &self,
@@ -114,12 +109,10 @@ impl ServiceCall {
                 return self.check(Verb::Read, id).map(|()| Operation::Check(condition));
             }
             Op::GetIf(condition, filter) => {
-                return self.check_filtered_read(id).map(|()| Operation::GetIf(condition, filter));
+                return self.check(Verb::Read, id).map(|()| Operation::GetIf(condition, filter));
             }
             Op::CheckIf(condition, filter) => {
-                return self
-                    .check_filtered_read(id)
-                    .map(|()| Operation::CheckIf(condition, filter));
+                return self.check(Verb::Read, id).map(|()| Operation::CheckIf(condition, filter));
             }
             Op::Write(write) if write.is_move() => return Err(TransactionError::Move.into()),
             Op::Write(write) => self.prepare(id, write, Some(WriteMode::Safe)).await?.change,

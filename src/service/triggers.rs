@@ -22,13 +22,11 @@ use nomad_core::{
     model::{
         object::ObjectId,
         time::{MonotonicUs, UnixMs},
-        wire::Feature,
     },
     register::{RegisterOutcome, error::ReplicationError},
     trigger::{
         EventId, PAGE_EVENTS_MAX, Rule, SECRET_OVERLAP_DEFAULT_MS, SubjectEvent, TriggerError,
-        TriggerReport, TriggerRequest, TriggerResponse, TriggerSpec, TriggerStep, WebhookOptions,
-        check_name,
+        TriggerReport, TriggerRequest, TriggerResponse, TriggerSpec, TriggerStep, check_name,
     },
 };
 use nomad_ports::peer_transport::Service;
@@ -123,7 +121,6 @@ impl Triggers {
             view: Arc::clone(&reads.view),
             transport: Arc::clone(&reads.transport),
             remote,
-            feature: Some(Feature::Triggers),
         };
         let peers = TriggerPeers {
             client,
@@ -231,19 +228,7 @@ impl<'a> TriggerCall<'a> {
             checked.map_err(|reason| TriggerError::invalid("webhook", reason))?;
         }
         self.call.service.await_group(self.call.cx).await?;
-        self.call.ensure_supported(Feature::Triggers)?;
-        self.call.ensure_filter_supported(spec.filter.as_ref())?;
-        if spec.has_fleet_options() {
-            self.call.ensure_supported(Feature::FleetTriggers)?;
-        }
-        if spec.silent_ms > 0 {
-            self.call.ensure_supported(Feature::Silence)?;
-        }
-        if spec.webhook.as_ref().is_some_and(|it| it.options != WebhookOptions::default()) {
-            self.call.ensure_supported(Feature::TriggerDelivery)?;
-        }
-        let may_overlap =
-            secret.overlap_ms > 0 && self.call.ensure_supported(Feature::TriggerDelivery).is_ok();
+        let may_overlap = secret.overlap_ms > 0;
         let until =
             UnixMs(self.call.service.system.clock.wall().0.saturating_add(secret.overlap_ms));
         let mut is_new = false;
@@ -285,7 +270,6 @@ impl<'a> TriggerCall<'a> {
         self.call.authorize(|access| access.check_admin())?;
         check_name(name)?;
         self.call.service.await_group(self.call.cx).await?;
-        self.call.ensure_supported(Feature::Triggers)?;
         self.peers().change(|rules, version| rules.delete(name, version)).await?;
         Ok(())
     }
@@ -380,14 +364,13 @@ impl<'a> TriggerCall<'a> {
         Ok(peers.gather(peers.network(), TriggerRequest::Recent { trigger, since }).await.into())
     }
 
-    /// Ends the leases of events, so that they are delivered again at once. A node that does not respond, or has an
-    /// older release, lets its leases expire.
+    /// Ends the leases of events, so that they are delivered again at once. A node that does not respond
+    /// lets its leases expire.
     pub async fn release_events(&self, name: &str, ids: Vec<EventId>) -> Result<(), ServiceError> {
         let (peers, trigger) = (self.peers(), self.rule(name).await?.created);
         check_count(&ids)?;
-        if self.call.ensure_supported(Feature::TriggerDelivery).is_ok() {
-            peers.gather(peers.network(), TriggerRequest::Release { trigger, ids }).await;
-        }
+
+        peers.gather(peers.network(), TriggerRequest::Release { trigger, ids }).await;
         Ok(())
     }
 

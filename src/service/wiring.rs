@@ -249,8 +249,12 @@ impl Storage {
         let member_filter = MemberFilter::new(system.clone(), Arc::clone(view));
         let replicas = ReplicaRpcHandler::new(system.clone(), workers, Arc::clone(store));
         let local = (Arc::clone(store), Arc::clone(&stats.repair));
-        let listing =
-            ListingRpcHandler::new(system.clone(), reader.clone(), Arc::clone(view), local.clone());
+        let listing = ListingRpcHandler::new(
+            system.clone(),
+            (reader.clone(), outbox.clone()),
+            Arc::clone(view),
+            local.clone(),
+        );
         let summary = Arc::clone(&listing.summary);
         let compaction = Arc::clone(&listing.compaction);
         let report_problems = Arc::clone(&listing.report_problems);

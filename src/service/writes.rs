@@ -17,7 +17,7 @@ use nomad_actors::{
     write_order::EarlierWrites,
 };
 use nomad_core::{
-    group::{StorageMode, view::RoleState},
+    group::view::RoleState,
     history_jobs::{Subject, Update},
     home::group_message::ObjectOp,
     model::{
@@ -25,15 +25,14 @@ use nomad_core::{
         hlc,
         object::ObjectId,
         position::is_from_clock,
-        wire::Feature,
     },
-    order::{Dependency, OrderStep, Writer},
+    order::Dependency,
     outbox::{FastWrite, OutboxRefusal},
     register::{
         RegisterOutcome, Value,
         error::{self, ReplicationError},
     },
-    write::{Fallback, FastCircumstances, FastEnd},
+    write::{Fallback, FastCircumstances, FastEnd, Plan, WriteMode},
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
 use nomad_runtime::RequestContext;
@@ -72,7 +71,7 @@ impl WritePath {
         cx: RequestContext,
         id: &ObjectId,
         change: Change,
-        mode: StorageMode,
+        Plan { mode, is_promoted, .. }: Plan,
     ) -> Result<ChangeEnd, ServiceError> {
         self.check_store(&change)?;
         let circumstances = self.circumstances();
@@ -81,8 +80,11 @@ impl WritePath {
         let has_heartbeat = change.has_heartbeat();
         // Boxed, because the futures take kilobytes, which every enclosing future would copy.
         let end = match mode {
-            StorageMode::Safe => Box::pin(self.write_safe(from, cx, id, change, None)).await?,
-            StorageMode::Fast => {
+            WriteMode::Safe if is_promoted && !is_standalone => {
+                Box::pin(self.fall_back(from, cx, id, change, Fallback::Promoted)).await?
+            }
+            WriteMode::Safe => Box::pin(self.write_safe(from, cx, id, change, None)).await?,
+            WriteMode::Fast | WriteMode::Live => {
                 Box::pin(self.write_fast(from, cx, id, change, circumstances)).await?
             }
         };
@@ -166,9 +168,7 @@ impl WritePath {
     async fn flush_history(&self, from: &Arc<str>, cx: RequestContext, id: &ObjectId) -> bool {
         let clock = &self.reads.system.clock;
         let rule = self.catalog.with(|catalog| catalog.history_of(id).cloned());
-        let Ok(subject) =
-            Subject::new(id, rule.as_deref(), self.homes.segment_format(), clock.wall())
-        else {
+        let Ok(subject) = Subject::new(id, rule.as_deref(), clock.wall()) else {
             return false;
         };
         let now = clock.monotonic();
@@ -221,7 +221,7 @@ impl WritePath {
         ChangeEnd { result, provenance }
     }
 
-    /// Runs a fast write as a safe one.
+    /// Runs a fast write as a safe one. The write must not miss a fast one that another member has acknowledged (rule 29).
     async fn fall_back(
         &self,
         from: &Arc<str>,
@@ -231,21 +231,30 @@ impl WritePath {
         fallback: Fallback,
     ) -> Result<ChangeEnd, ServiceError> {
         tracing::trace!(%id, ?fallback, "a fast write runs as a safe one");
-        let end = self.write_safe(from, cx, id, change.clone(), Some(fallback)).await?;
-        match &end.result {
-            // The replicas that lag lack this write, too.
-            Ok(Applied { value: Some(written), .. }) => self.reads.commits.supersede(id, *written),
-            Err(refusal) if fallback.needs_second_try(refusal) => {
-                if let Ok(Ok(applied)) = self.try_fast(from, cx, id, &change).await? {
-                    return Ok(self.end_in_outbox(id, Ok(applied)));
-                }
-            }
-            _ => {}
+        // An upsert is not refused, but would create the object.
+        if change.is_upsert() && self.reads.lacks(id) {
+            Box::pin(self.reads.flush_members(cx, id)).await;
+        }
+        let has_position = change.is_move() && !change.has_heartbeat() || change.spot().is_some();
+        let mut end = self.write_safe(from, cx, id, change.clone(), Some(fallback)).await?;
+        if end.result.as_ref().is_err_and(WriteRefusal::depends_on_outboxes)
+            && Box::pin(self.reads.flush_members(cx, id)).await
+        {
+            end = Box::pin(self.write_safe(from, cx, id, change, Some(fallback))).await?;
+        }
+        // The replicas that lag lack this write, too.
+        if let Ok(Applied { value: Some(written), .. }) = &end.result {
+            self.reads.commits.supersede(id, *written);
+        }
+        let is_here = end.provenance.as_ref().is_none_or(|it| it.source != Source::Home);
+        let last = end.result.as_ref().ok().and_then(|applied| applied.results.last()?.version());
+        if let Some(version) = last.filter(|_| has_position && is_here) {
+            self.reads.await_position(id, version).await;
         }
         Ok(end)
     }
 
-    /// Puts a write into the outbox, after the subject's live moves.
+    /// Puts a write into the outbox.
     async fn try_fast(
         &self,
         from: &Arc<str>,
@@ -253,61 +262,32 @@ impl WritePath {
         id: &ObjectId,
         change: &Change,
     ) -> Result<FastEnd, ServiceError> {
-        let current = match self.current_value(from, cx, id, change).await {
+        let seen = match self.current_value(from, cx, id, change).await {
             Err(
                 ServiceError::Store(StoreError::Damaged { .. })
                 | ServiceError::NotDone(ReplicationError::Unrecoverable),
             ) => return Ok(Err(Fallback::Unreadable)),
             current => current?,
         };
-        if self.is_stale(from, cx, id, change, &current).await {
+        if self.is_stale(from, cx, id, change, &seen).await {
             return Ok(Err(Fallback::StaleValue));
         }
-        for step in self.earlier.begin(id, Writer::Fast).unwrap_or_default() {
-            let OrderStep::Enqueue(moves) = step else {
-                unreachable!("a fast write runs no round")
-            };
-            let (mut cx, live) = (cx, Change::Moves(moves.clone()));
-            cx.trace.idempotency_key = None;
-            match Box::pin(self.enqueue(from, cx, id, &live, current.clone())).await? {
-                Ok(Ok(_)) => self.earlier.order.lock().on_stored(id, &moves),
-                Ok(Err(_)) | Err(_) => return Ok(Err(Fallback::Unordered)),
-            }
-        }
-        let seen = current.version();
-        let end = self.enqueue(from, cx, id, change, current).await?;
-        if let Ok(Ok(Applied { value: Some(written), .. })) = end {
-            self.reads.record_own_write(id, written, seen);
-        }
-        Ok(end)
-    }
-
-    async fn enqueue(
-        &self,
-        from: &Arc<str>,
-        cx: RequestContext,
-        id: &ObjectId,
-        change: &Change,
-        seen: Value,
-    ) -> Result<FastEnd, ServiceError> {
         // The leave may have begun during the lookup, and a restarted outbox has forgotten that it was closed.
         if let Err(fallback) = self.circumstances().check() {
             return Ok(Err(fallback));
         }
-        let write = Box::new(FastWrite {
-            change: change.clone(),
-            unreachable_home: self.homes.unreachable_home(id, &seen),
-            seen,
-            has_write_logs: self.homes.supports(Feature::WriteLogs),
-        });
+        let (seen_version, unreachable_home) =
+            (seen.version(), self.homes.unreachable_home(id, &seen));
+        let write = Box::new(FastWrite { change: change.clone(), seen, unreachable_home });
         let make = |reply| OutboxMsg::Put { id: id.clone(), write, reply };
-        let refusal = match self.earlier.outbox.ask(from, cx, make).await? {
-            Ok(Ok(applied)) => return Ok(Ok(Ok(applied))),
-            Ok(Err(refusal)) => OutboxRefusal::Condition(refusal),
-            Err(OutboxError::Refused(refusal)) => refusal,
-            Err(error) => return Err(error.into()),
+        let result = match self.earlier.outbox.ask(from, cx, make).await? {
+            Err(OutboxError::Refused(OutboxRefusal::Closed)) => return Ok(Err(Fallback::Leaving)),
+            result => result?,
         };
-        Ok(refusal.end_of(change).map_err(OutboxError::Refused)?)
+        if let Ok(Applied { value: Some(written), .. }) = result {
+            self.reads.record_own_write(id, written, seen_version);
+        }
+        Ok(Ok(result))
     }
 
     /// Returns whether a fast write would be evaluated against the value from before this node's transaction, or depends on
@@ -323,14 +303,13 @@ impl WritePath {
     ) -> bool {
         let (version, is_live) = (current.version(), current.object().is_some());
         let now = self.reads.system.clock.monotonic();
-        let has_filter = || self.catalog.read().is_some_and(|catalog| catalog.has_filter(id));
         self.reads.commits.is_missed_by(id, version, is_live, now)
-            || change.depends_on(current, has_filter)
+            || change.depends_on(current)
                 && self.reads.own_writes.is_missed_by(id, version, is_live, now)
                 && Box::pin(self.reads.read_own_write(from, cx, id, version)).await.is_some()
     }
 
-    /// Returns the current value, against which a fast write is evaluated.
+    /// Returns the current value, against which a fast write or a live move is evaluated.
     pub(crate) async fn current_value(
         &self,
         from: &Arc<str>,
@@ -346,7 +325,7 @@ impl WritePath {
             }
             _ => true,
         };
-        // Repeated moves of an object skip the lookup.
+        // Repeated live moves of an object skip the lookup.
         if change.is_move()
             && let Some(object) = self.homes.location_cache.recent(id)
             && !matches!(self.store.outbox_entry(id)?, Some(Value::Tombstone(_)))
@@ -355,8 +334,7 @@ impl WritePath {
         }
         let requires_existing = change.is_move() || change.check(None).is_err();
         let may_be_remote = self.view.load().is_federated() && !id.is_hidden();
-        let moved_to = change.spot().filter(|_| change.is_move()).map(|spot| spot.at);
-        let read = self.reads.read_for_write(from, cx, id, must_confirm, moved_to);
+        let read = self.reads.read_for_write(from, cx, id, must_confirm);
         let current = match may_be_remote && !requires_existing {
             true => timeout(REMOTE_LOOKUP_TIMEOUT, read).await.unwrap_or(Ok(Value::Absent)),
             false => read.await,
@@ -398,7 +376,7 @@ impl WritePath {
     ) -> Result<Value, ServiceError> {
         // This node's delete hides the object until the home has compared it with the later upserts.
         if matches!(self.store.outbox_entry(id)?, Some(Value::Tombstone(_))) {
-            let flush = self.earlier.replicate(from, cx, id, Dependency::Value);
+            let flush = self.earlier.replicate(from, cx, id, Dependency::Preferred);
             let _ = timeout(OWN_DELETE_TIMEOUT, flush).await;
         }
         let current =

@@ -48,7 +48,6 @@ use nomad_core::{
     model::{
         hlc::HybridClock,
         object::{Object, ObjectId, Tier, Version},
-        position::ObjectPosition,
         time::{MonotonicUs, UnixMs, UnixSecs},
     },
     read::compaction::CompactionProgress,
@@ -392,13 +391,6 @@ impl ObjectStore for FjallStore {
             return Ok(None);
         }
         self.shared.with_engine(|engine| reader::outbox_entry(engine, id))
-    }
-
-    fn outbox_move(&self, id: &ObjectId) -> Result<Option<ObjectPosition>, StoreError> {
-        if self.shared.metadata.lock().outbox_entries == 0 {
-            return Ok(None);
-        }
-        self.shared.with_engine(|engine| reader::outbox_move(engine, id))
     }
 
     fn outbox_version_vector(&self, id: &ObjectId) -> Result<GroupVersionVector, StoreError> {

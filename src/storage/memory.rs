@@ -34,7 +34,6 @@ use nomad_core::{
     model::{
         hlc::HybridClock,
         object::{Object, ObjectId, Tier, Version},
-        position::ObjectPosition,
         time::{UnixMs, UnixSecs},
     },
     read::compaction::CompactionProgress,
@@ -365,10 +364,6 @@ impl ObjectStore for MemoryStore {
 
     fn outbox_entry(&self, id: &ObjectId) -> Result<Option<Value>, StoreError> {
         reader::outbox_entry(&self.state().records, id)
-    }
-
-    fn outbox_move(&self, id: &ObjectId) -> Result<Option<ObjectPosition>, StoreError> {
-        reader::outbox_move(&self.state().records, id)
     }
 
     fn outbox_version_vector(&self, id: &ObjectId) -> Result<GroupVersionVector, StoreError> {

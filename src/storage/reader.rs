@@ -18,7 +18,6 @@ use super::{
 use nomad_core::{
     model::{
         object::{Object, ObjectId, Tier, Version},
-        position::ObjectPosition,
         time::UnixSecs,
     },
     register::{Register, ShardState, Value, shard_of},
@@ -281,16 +280,6 @@ pub fn expired(
 pub fn outbox_entry(table: &impl RecordTable, id: &ObjectId) -> Result<Option<Value>, StoreError> {
     let record = table.get(&records::outbox_key(id))?;
     record.map(|record| records::decode_outbox(id, &record)).transpose()
-}
-
-/// Reads the target position of a fast move in the outbox.
-pub fn outbox_move(
-    table: &impl RecordTable,
-    id: &ObjectId,
-) -> Result<Option<ObjectPosition>, StoreError> {
-    let Some(value) = outbox_entry(table, &id.of_move())? else { return Ok(None) };
-    let moved = value.object().and_then(|entry| entry.position.as_ref());
-    Ok(moved.map(|moved| ObjectPosition::new(id, moved.spot.clone(), moved.version)))
 }
 
 pub fn outbox_salvaged(

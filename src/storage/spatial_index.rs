@@ -31,7 +31,7 @@ use nomad_core::{
     },
     world::{Extent, World},
 };
-use nomad_ports::object_store::{LiveIndex, QueuedPosition, StoreError};
+use nomad_ports::object_store::{LiveIndex, StoreError};
 
 /// Number of loader threads, and of objects per chunk that they send.
 const READERS: usize = 2;
@@ -158,16 +158,6 @@ impl LiveIndex for SpatialIndex {
         for part in moves.chunks(CHUNK_LEN / 4) {
             if let IndexState::Ready(index) = &mut *self.state.write() {
                 part.iter().for_each(|it| index.put_live(&it.id, &it.spot, it.version));
-            }
-        }
-    }
-
-    fn put_queued(&self, changes: &[QueuedPosition]) {
-        let IndexState::Ready(index) = &mut *self.state.write() else { return };
-        for QueuedPosition { id, position } in changes {
-            match position {
-                Some((spot, version)) => index.put_queued(id, spot, *version),
-                None => index.release_queued(id),
             }
         }
     }

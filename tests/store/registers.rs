@@ -284,8 +284,7 @@ fn wipe_clears_one_shard_then_applies_writes() {
         let before = test_store.heads(4, 100);
         let writes =
             vec![(mine[1].clone(), Some(live(&mine[1], 40, later))), (mine[2].clone(), None)];
-        let wipe =
-            Registers { shard: 3, wipe: true, state: Some(state(1)), writes, is_separate: false };
+        let wipe = Registers { shard: 3, wipe: true, state: Some(state(1)), writes };
         test_store.persist(wipe).unwrap();
         test_store.restart();
         let left = test_store.heads(3, 100);
@@ -586,13 +585,14 @@ fn random_job(
                 .map(|stored| Register { accepted: ballot(counter), ..promise(&stored, counter) }),
             _ => {
                 let later = UnixSecs(now.0 + rng.random_range(1..5));
-                Some(live(&id, counter, rng.random_bool(0.5).then_some(later)))
+                let register = live(&id, counter, rng.random_bool(0.5).then_some(later));
+                // Both forms of an object, and every change between them.
+                Some(if rng.random_bool(0.3) { enlarged(register) } else { register })
             }
         };
         writes.push((id, register));
     }
-    // Both forms of an object, and every change between them.
-    Registers { shard, wipe, is_separate: writes.len() % 3 == 0, state, writes }
+    Registers { shard, wipe, state, writes }
 }
 
 /// Writes an object as the embedded store does.

@@ -222,9 +222,10 @@ fn flipped_bit_in_an_inline_record_is_detected_and_repaired_by_a_write() {
 fn corrupt_register_is_reported_and_isolated() {
     let mut test_store = TestStore::fjall(|_| {});
     let ids = shard_ids(2, "k", 7);
-    let expiring = |id: &ObjectId| (id.clone(), Some(live(id, 1, Some(UnixSecs(NOW.0 + 10)))));
+    let expiring =
+        |id: &ObjectId| (id.clone(), Some(enlarged(live(id, 1, Some(UnixSecs(NOW.0 + 10))))));
     let writes = ids.iter().map(expiring).collect();
-    let job = Registers { shard: 2, is_separate: true, writes, ..Registers::default() };
+    let job = Registers { shard: 2, writes, ..Registers::default() };
     test_store.persist(job).unwrap();
     let key = |tag: &[u8], id: &ObjectId| [tag, id.as_str().as_bytes()].concat();
     test_store.edit_while_closed(|dir| {

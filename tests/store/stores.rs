@@ -197,22 +197,20 @@ pub struct Registers {
     pub shard: u8,
     /// Deletes the shard's state. [`TestStore::persist`] first deletes the registers in pages, as a node does.
     pub wipe: bool,
-    /// Gives every object a record of its own, as in a group that is being upgraded.
-    pub is_separate: bool,
     pub state: Option<ShardState>,
     pub writes: Vec<(ObjectId, Option<Register>)>,
 }
 
 impl Registers {
     pub fn with(self, done: nomad_ports::object_store::JobDone) -> RegisterJob {
-        let Self { shard, wipe, is_separate, state, writes } = self;
+        let Self { shard, wipe, state, writes } = self;
         let commit = ShardWrites {
             shard,
             removes_state: wipe,
             state: state.map(Box::new),
             writes: writes.into(),
         };
-        RegisterJob { may_inline: !is_separate, ..RegisterJob::single(commit, done) }
+        RegisterJob::single(commit, done)
     }
 }
 
@@ -266,6 +264,14 @@ pub fn live(id: &ObjectId, counter: u64, expires_at: Option<UnixSecs>) -> Regist
         value: Value::Live(object(id, counter, expires_at)),
         ..Register::default()
     }
+}
+
+/// Gives a register's object a value that is too large for the register's own record.
+pub fn enlarged(mut register: Register) -> Register {
+    if let Value::Live(object) = &mut register.value {
+        *object = Object { value: vec![7; 300].into(), ..object.clone() }.with_checksum();
+    }
+    register
 }
 
 pub fn tombstone(counter: u64) -> Register {

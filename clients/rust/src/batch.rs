@@ -51,7 +51,6 @@ struct WireResults {
 #[serde(rename_all = "camelCase")]
 pub(crate) enum BatchOperation {
     Move(MoveOperation),
-    /// Nodes of 0.4.0 ignore an `if` in a batch's `delete`, but refuse this operation.
     DeleteIf(Filtered<wire::TransactionDelete>),
     #[serde(untagged)]
     Common(Encoded),

@@ -136,12 +136,10 @@ impl Client {
                 let previous = previous_key.map(|key| format!(",{key}")).unwrap_or_default();
                 request = request.header(RESEND, header_value(format!("{age_ms}{previous}"))?);
             }
-            let mut move_request = None;
             let response = if let Some(operation) = pipelined.take()
                 && let Some(result) =
                     attempt.node.pipeline.execute(&attempt, &operation, attempts.key).await
             {
-                move_request = operation.is_move.then(|| request.clone());
                 (request, is_batch) = (operation.into_retry().about(request.subject), true);
                 result.and_then(response_of)
             } else {
@@ -163,11 +161,6 @@ impl Client {
                 Err(failure) => failure,
             };
             attempts.failed(&attempt, failure).await?;
-            // Nodes of 0.3.0 take no move in a batch.
-            if let Some(original) = move_request.filter(|_| !attempts.is_uncertain()) {
-                (request, is_batch) = (original, false);
-                attempts.key = Some(Key::random());
-            }
         }
     }
 }

@@ -107,7 +107,7 @@ pub struct Balance {
     /// What the state means, and what to do about it.
     pub reason: String,
     /// `even`, `uneven`, `below-floor`, `measuring`, `changing`, `unreachable`, `too-few-groups`,
-    /// `too-many-groups`, `paused`, `off`, `upgrading` or `standalone`.
+    /// `too-many-groups`, `paused`, `off` or `standalone`.
     pub state: String,
 }
 

@@ -17,7 +17,6 @@ const OPERATION_BYTES_MAX: usize = 16 << 10;
 #[derive(Debug)]
 pub(crate) struct Pipelined {
     pub id: String,
-    pub is_move: bool,
     mode: Mode,
     json: String,
 }
@@ -33,9 +32,8 @@ impl Pipelined {
         }
         batch::check_for_batch(&operation).ok()?;
         let id = operation.id.clone();
-        let is_move = matches!(operation.verb, Verb::Move(_));
         let json = serde_json::to_string(&batch::encode_for_batch(operation).ok()?).ok()?;
-        (json.len() <= OPERATION_BYTES_MAX).then_some(Self { id, is_move, mode, json })
+        (json.len() <= OPERATION_BYTES_MAX).then_some(Self { id, mode, json })
     }
 
     pub fn tagged(&self, tag: u64, key: Option<Key>) -> String {

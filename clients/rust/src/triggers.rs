@@ -294,7 +294,7 @@ impl Page {
     async fn end(&mut self) -> Result<(), Error> {
         self.acknowledge().await?;
         let unhandled = Vec::from(std::mem::take(&mut self.unhandled));
-        // Later, another consumer may have them. A node of release 0.3.0 has no such route.
+        // Later, another consumer may have them.
         if now() - self.taken_at < self.lease.mul_f64(RELEASE_FRACTION) {
             self.post("/releases", &unhandled).await.ok();
         }

@@ -179,7 +179,6 @@ export function batchOperation(operation: BatchOperation): Schemas["TransactionO
   if (operation.op === "move") return moveOperation(operation);
   const { op } = operation, encoded = transactionOperation(operation), lacking = conditionThatBatchLacks(operation), allowed = BATCH_CONDITIONS[op];
   if (!allowed || lacking) throw new Invalid(`a batch cannot have a ${op}${allowed ? ` with ${lacking}` : ""}; use a transaction`);
-  // Nodes of 0.4.0 ignore an `if` in a batch's `delete`, but refuse this operation.
   if ("delete" in encoded && operation.if !== undefined) return { deleteIf: encoded.delete };
   return "put" in encoded && operation.mustNotExist ? { put: { ...encoded.put, mustNotExist: undefined, create: true } } : encoded;
 }

@@ -47,7 +47,6 @@ export interface Call<T> {
 interface Pipelined {
   id: string;
   text: string;
-  isMove: boolean;
   /** The form of its first attempt. A node recognizes a retry only in the same form. */
   form?: "operation" | "request";
 }
@@ -131,12 +130,12 @@ export class Transport {
   #pipelined<T>({ operation, body }: Call<T>): Pipelined | undefined {
     if (!operation || !this.#usesPipeline || this.platform.isClosing || this.#inFlight < OTHER_CALLS_MIN || (body?.length ?? 0) > OPERATION_CHARS_MAX) return undefined;
     const text = pipelinedOperation(operation);
-    return text && text.length <= OPERATION_CHARS_MAX ? { id: operation.id, text, isMove: operation.op === "move" } : undefined;
+    return text && text.length <= OPERATION_CHARS_MAX ? { id: operation.id, text } : undefined;
   }
 
   async #attempts<T>(call: Call<T>, deadline: Deadline, pipelined?: Pipelined): Promise<T> {
     await this.discover(deadline);
-    let requestId = call.resend && newRequestId();
+    const requestId = call.resend && newRequestId();
     const headers: Record<string, string> = { ...call.headers, ...requestId && { "Nomad-Request-Id": requestId } };
     const previousKey = this.#lastKeys.get(call.id), startedAt = performance.now();
     const windowMs = { untilDeadline: Infinity, withinWindow: this.#resendWindowMs, never: 0 }[call.resend ?? "never"];
@@ -168,11 +167,6 @@ export class Transport {
       const { end, error, retryAfterMs = 0 } = outcome;
       if (error.code !== undefined && error instanceof Unavailable) lastRefusal = error;
       if (end === "uncertain" && call.resend) window ??= windowFromNow;
-      // Nodes of 0.3.0 take no move in a batch.
-      if (!window && pipelined?.isMove && pipelined.form === "operation") {
-        pipelined.form = "request";
-        headers["Nomad-Request-Id"] = requestId = newRequestId();
-      }
       if (end !== "decided" && error.status !== 429) {
         this.nodes.leave(origin);
         this.#router.recordFailure(origin);

@@ -184,7 +184,7 @@ class Consumer {
     await this.acknowledge();
     const ids = this.#page.splice(0).map(({ id }) => id);
     this.#hasCurrent = false;
-    // Later, another consumer may have them. A node of release 0.3.0 has no such route.
+    // Later, another consumer may have them.
     if (ids.length > 0 && performance.now() < this.#releaseUntil) await this.#post("releases", ids).catch(() => {});
   }
 

@@ -35,7 +35,7 @@ networkKeySecret: nomad-network
 # A ConfigMap of PEM files with the authorities that HTTPS webhooks may have, besides the public ones.
 authoritiesConfigMap: ""
 
-# Of the service RELEASE-client. With None, the fast moves of a subject may reach several nodes, and miss events.
+# Of the service RELEASE-client. With None, the live moves of a subject may reach several nodes, and miss events.
 sessionAffinity: ClientIP
 
 # With a host, an Ingress leads to the REST port, and the nodes get rest.publicUrl.

@@ -21,7 +21,7 @@ metadata:
   name: nomad-client
   labels: {app.kubernetes.io/name: nomad, app.kubernetes.io/component: client}
 spec:
-  # A subject's fast moves keep their order only at one node.
+  # An object's live moves, and the retries of a fast write, must reach one node.
   sessionAffinity: ClientIP
   selector: {app.kubernetes.io/name: nomad}
   ports:

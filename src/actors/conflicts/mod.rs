@@ -36,7 +36,6 @@ use nomad_core::{
     model::{
         object::{Object, ObjectId, Tier, Version},
         time::{Expiry, MonotonicUs, UnixMs},
-        wire::Feature,
     },
     read::{
         adoption_report::ReportItem,
@@ -206,9 +205,6 @@ impl ConflictResolver {
                 self.enqueue(cx, OutboxItem { key, value, version_vector, carried: None }).await?;
             }
             if tracking.has_backlog() {
-                if !self.homes.supports(Feature::CarriedState) {
-                    return Err("the network cannot carry the object's logs yet".to_owned());
-                }
                 let carried =
                     Some(CarriedState { tracking, is_complete: true, ..CarriedState::default() });
                 let value = Value::Tombstone(Tombstone { version });

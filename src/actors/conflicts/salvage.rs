@@ -24,7 +24,6 @@ use nomad_core::{
         hlc,
         object::{ObjectId, Version},
         time::MonotonicUs,
-        wire::Feature,
     },
     outbox::{MergeOutcome, as_moves},
     read::{
@@ -341,10 +340,7 @@ impl ConflictResolver {
         let deadline = || Some(self.system.clock.monotonic().plus_us(ASK_TIMEOUT_US));
         let table =
             remote.network.confirm(RequestContext { deadline: deadline(), ..cx }).await.ok()?;
-        let request = match table.supports(Feature::Exclusions) {
-            true => GroupReadRequest::Exclusion { node: *node, epoch: *epoch },
-            false => GroupReadRequest::Report,
-        };
+        let request = GroupReadRequest::Exclusion { node: *node, epoch: *epoch };
         let cx = RequestContext { deadline: deadline(), ..cx };
         let response = remote.locations.ask(cx, group, &request).await.ok();
         let exclusion = response.map(|response| match response {

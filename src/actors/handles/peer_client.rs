@@ -14,7 +14,7 @@ use crate::{
 };
 use nomad_core::{
     home::GroupName,
-    model::{node_id::NodeId, trace::TraceContext, wire::Feature},
+    model::{node_id::NodeId, trace::TraceContext},
     replicated_set::Roster,
     state_machine::NoResponse,
 };
@@ -28,8 +28,6 @@ pub struct PeerClient {
     pub view: GroupView,
     pub transport: Arc<dyn PeerTransport>,
     pub remote: Option<RemotePeers>,
-    /// What a peer needs for the service.
-    pub feature: Option<Feature>,
 }
 
 /// The way to other groups, and their names.
@@ -42,14 +40,7 @@ pub struct RemotePeers {
 impl PeerClient {
     pub fn roster(&self) -> Roster {
         let network = self.remote.as_ref().map(|it| it.network.status()).unwrap_or_default();
-        Roster::new(&self.view.load(), &network, self.feature)
-    }
-
-    /// Returns whether all nodes of the network have a feature (network rule 14).
-    pub fn supports(&self, feature: Feature) -> bool {
-        let table = self.remote.as_ref().and_then(|it| it.network.status().table.clone());
-        self.view.load().group().is_some_and(|own| own.wire_version().supports(feature))
-            && table.is_none_or(|table| table.supports(feature))
+        Roster::new(&self.view.load(), &network)
     }
 
     pub fn context(&self, timeout: Duration) -> RequestContext {

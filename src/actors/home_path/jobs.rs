@@ -7,9 +7,7 @@ use thiserror::Error;
 
 use super::{HomePath, HomePathError};
 use nomad_core::{
-    history::SampleFormat,
     history_jobs::{Job, JobError, Progress, Request},
-    model::wire::Feature,
     register::{RegisterOutcome, error::ReplicationError},
     trigger::TriggerError,
 };
@@ -24,11 +22,6 @@ pub enum JobFailure {
 }
 
 impl HomePath {
-    /// Returns the newest format of segments that all nodes read.
-    pub fn segment_format(&self) -> SampleFormat {
-        SampleFormat::newest_if(self.supports(Feature::CompactHistory))
-    }
-
     /// Runs a job to its end. The deadline is that of all its steps.
     pub async fn run_job<J: Job>(
         &self,

@@ -17,7 +17,6 @@ use nomad_core::{
         node_id::NodeId,
         object::{ObjectId, Version},
         time::{Expiry, UnixMs},
-        wire::Feature,
     },
     register::{RegisterOp, RegisterOutcome, Value, error::ReplicationError},
     transaction::IntentSummary,
@@ -87,7 +86,7 @@ impl HomePath {
         })
     }
 
-    /// Pins an object to its home, unless older nodes may have to read that. No plan exists until they are gone.
+    /// Pins an object to its home.
     pub async fn pin(
         &self,
         from: &Arc<str>,
@@ -95,10 +94,7 @@ impl HomePath {
         id: &ObjectId,
         home: &GroupName,
     ) -> Result<(), HomePathError> {
-        let has_pins = |it: &&RemoteGroups| {
-            it.network.status().table.as_ref().is_some_and(|it| it.supports(Feature::Balancing))
-        };
-        let Some(remote) = self.remote().filter(has_pins) else { return Ok(()) };
+        let Some(remote) = self.remote() else { return Ok(()) };
         let is_done = if self.view.load().is_member_of(home) {
             let outcome = self
                 .router

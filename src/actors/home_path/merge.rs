@@ -6,7 +6,7 @@ use nomad_core::{
         GroupName,
         group_message::{HomeError, ObjectOp},
     },
-    model::{change::Change, moves::Moves, object::ObjectId, wire::Feature},
+    model::{change::Change, moves::Moves, object::ObjectId},
     outbox::MergeOutcome,
     register::{RegisterOutcome, ReplacedWrites, Value},
 };
@@ -25,11 +25,10 @@ impl HomePath {
         replaced: ReplacedWrites,
     ) -> Result<MergeOutcome, Outdated> {
         let retained = self.federated_group(id).map(|_| value.clone());
-        let operation =
-            match replaced != ReplacedWrites::default() && self.supports(Feature::WriteLogs) {
-                true => ObjectOp::MergeAfter(value, Box::new(replaced)),
-                false => ObjectOp::Merge(value),
-            };
+        let operation = match replaced != ReplacedWrites::default() {
+            true => ObjectOp::MergeAfter(value, Box::new(replaced)),
+            false => ObjectOp::Merge(value),
+        };
         match (self.run(&"outbox".into(), cx, id, operation).await, retained) {
             (Ok((ended, provenance)), retained) => {
                 let home = remote_home(provenance);
@@ -46,7 +45,7 @@ impl HomePath {
         }
     }
 
-    /// Applies acknowledged moves. Without `may_create`, the object's group may have purged a later delete.
+    /// Applies the moves of a stored entry. Without `may_create`, the object's group may have purged a later delete.
     pub(crate) async fn merge_moves(
         &self,
         cx: RequestContext,

@@ -10,7 +10,6 @@ mod jobs;
 mod location;
 mod location_cache;
 mod merge;
-mod older_nodes;
 mod overlay_read;
 mod provenance;
 
@@ -41,7 +40,6 @@ use nomad_core::{
         change::{Change, WriteRefusal, Written},
         object::{Object, ObjectId},
         position::ObjectPosition,
-        wire::Feature,
     },
     network::{slot::slot_of, status::NetworkStatus},
     register::{RegisterOp, RegisterOutcome, Value, error::ReplicationError},
@@ -161,25 +159,16 @@ impl HomePath {
         id: &ObjectId,
         operation: ObjectOp,
     ) -> Result<HomeOutcome, HomePathError> {
-        let outcome = match &operation {
-            ObjectOp::Change(Change::Moves(moves)) if !self.supports(Feature::Moves) => {
-                Box::pin(self.run_split(from, cx, id, moves)).await?
+        let outcome = match self.run_once(from, cx, id, &operation).await? {
+            locked @ (RegisterOutcome::Blocked | RegisterOutcome::Locked(_), _) => {
+                Box::pin(self.run_locked(from, cx, (id, operation.clone()), locked)).await?
             }
-            _ => self.run_whole(from, cx, id, &operation).await?,
+            outcome => outcome,
         };
         if outcome.1.is_some() {
             self.update_cache(id, &operation, &outcome.0);
         }
         Ok(outcome)
-    }
-
-    /// Returns whether all nodes of the group and of the network understand a feature.
-    pub fn supports(&self, feature: Feature) -> bool {
-        let in_network = |remote: &RemoteGroups| {
-            remote.network.status().table.as_ref().is_none_or(|table| table.supports(feature))
-        };
-        self.view.load().group().is_none_or(|own| own.wire_version().supports(feature))
-            && self.remote().is_none_or(in_network)
     }
 
     /// Keeps the cached object as new as this node's writes.
@@ -199,21 +188,6 @@ impl HomePath {
                 self.location_cache.update_position(id, position);
             }
             _ => self.location_cache.forget_object(id),
-        }
-    }
-
-    async fn run_whole(
-        &self,
-        from: &Arc<str>,
-        cx: RequestContext,
-        id: &ObjectId,
-        operation: &ObjectOp,
-    ) -> Result<HomeOutcome, HomePathError> {
-        match self.run_once(from, cx, id, operation).await? {
-            locked @ (RegisterOutcome::Blocked | RegisterOutcome::Locked(_), _) => {
-                Box::pin(self.run_locked(from, cx, (id, operation.clone()), locked)).await
-            }
-            outcome => Ok(outcome),
         }
     }
 

@@ -15,7 +15,6 @@ use nomad_core::{
     model::{object::ObjectId, time::UnixMs},
     read::group_read::{GroupReadRequest, GroupReadResponse},
     register::Value,
-    world::Position,
 };
 use nomad_runtime::RequestContext;
 
@@ -30,15 +29,6 @@ pub struct Fallback {
 }
 
 impl HomePath {
-    /// Returns the other group that probably has an object: the one in which it was last found, or else the one
-    /// to which its new position belongs.
-    pub fn probable_home(&self, id: &ObjectId, moved_to: Option<Position>) -> Option<GroupName> {
-        self.remote_hint(id).or_else(|| {
-            let (at, own) = (moved_to?, self.federated_group(id)?);
-            (self.remote()?.selector)().host(&own, id, Some(at)).filter(|home| *home != own)
-        })
-    }
-
     /// Reads an object from one replica in its probable home. `None` does not show that it is absent.
     pub async fn read_from_replica(
         &self,

@@ -19,18 +19,9 @@ pub enum LocalStoreMsg {
 impl Traceable for LocalStoreMsg {
     fn kind(&self) -> &'static str {
         match self {
-            Self::Write {
-                change:
-                    Change::Write { .. }
-                    | Change::Edit(_)
-                    | Change::If(_)
-                    | Change::MergeSegment(_)
-                    | Change::CreateAt { .. }
-                    | Change::Restore(_),
-                ..
-            } => "Write",
             Self::Write { change: Change::Delete { .. }, .. } => "Delete",
-            Self::Write { change: Change::Move { .. } | Change::Moves(_), .. } => "Move",
+            Self::Write { change: Change::Moves(_), .. } => "Move",
+            Self::Write { .. } => "Write",
             Self::Sweep { .. } => "Sweep",
         }
     }

@@ -43,7 +43,7 @@ pub enum OutboxMsg {
     },
     /// Ask: replicates an object's entries at once: see [`OutboxEvent::Flush`]. Replies whether that has
     /// succeeded by `until`.
-    Flush { id: ObjectId, with_moves: bool, until: MonotonicUs, reply: Reply<bool> },
+    Flush { id: ObjectId, until: MonotonicUs, reply: Reply<bool> },
     /// Ask: the version up to which this node will never submit another write (rule 12).
     Watermark {
         /// The watermark is durable and holds across restarts.

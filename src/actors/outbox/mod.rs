@@ -44,7 +44,7 @@ use nomad_core::{
 };
 use nomad_ports::{
     ObjectStore,
-    object_store::{OutboxChange, OutboxJob, QueuedPosition, StoreError, StoreJob},
+    object_store::{OutboxChange, OutboxJob, StoreError, StoreJob},
     page_len,
 };
 use nomad_runtime::{
@@ -104,8 +104,6 @@ pub struct OutboxActor {
     change: OutboxChange,
     puts: Vec<BufferedPut>,
     put_bytes: usize,
-    /// The changes of the spatial index that go with the next job.
-    positions: Vec<QueuedPosition>,
     /// The merges that have not started yet.
     merges: Vec<BoxFuture<'static, ()>>,
 }
@@ -161,7 +159,6 @@ impl Worker for OutboxActor {
             change: OutboxChange::default(),
             puts: Vec::new(),
             put_bytes: 0,
-            positions: Vec::new(),
             merges: Vec::new(),
         };
         actor.step(cx, OutboxEvent::Tick);
@@ -178,9 +175,9 @@ impl Worker for OutboxActor {
                 let op = self.register_caller(Caller::Put(reply, cx.request));
                 OutboxEvent::Salvage { op, id, value: Box::new(value), version_vector, carried }
             }
-            OutboxMsg::Flush { id, with_moves, until, reply } => {
+            OutboxMsg::Flush { id, until, reply } => {
                 let op = self.register_caller(Caller::Flush(reply));
-                OutboxEvent::Flush { op, id, with_moves, until }
+                OutboxEvent::Flush { op, id, until }
             }
             OutboxMsg::Watermark { reply } => {
                 OutboxEvent::Watermark { op: self.register_caller(Caller::Watermark(reply)) }
@@ -205,7 +202,7 @@ impl Worker for OutboxActor {
     }
 
     fn has_buffered(&self) -> bool {
-        !self.puts.is_empty() || !self.positions.is_empty() || !self.merges.is_empty()
+        !self.puts.is_empty() || !self.merges.is_empty()
     }
 
     fn flush(&mut self, cx: &OutboxCx<'_>) {
@@ -271,11 +268,6 @@ impl OutboxActor {
                 }
                 self.change.carried.extend(carried.map(|carried| (id.clone(), *carried)));
                 self.change.remove.extend(replaces.map(|version| (id.clone(), version)));
-                let position = value.object().and_then(|entry| entry.position.as_deref());
-                if let Some((id, position)) = id.moved().zip(position) {
-                    let position = position.spot.clone().map(|spot| (spot, position.version));
-                    self.positions.push(QueuedPosition { id, position });
-                }
                 self.change.put.push((id, value));
                 if is_alone || self.put_bytes >= JOB_BYTES_MAX {
                     self.submit_puts(cx);
@@ -299,9 +291,6 @@ impl OutboxActor {
             OutboxEffect::Merge { id, value, replaced, trace } => {
                 let trace = trace.unwrap_or_else(|| cx.system.recorder.new_trace());
                 self.merge(cx, trace, id, value, replaced);
-            }
-            OutboxEffect::MovesGone(id) => {
-                self.positions.push(QueuedPosition { id, position: None })
             }
             OutboxEffect::Flushed { op } => {
                 if let Some(Caller::Flush(reply)) = self.callers.remove(&op) {
@@ -343,11 +332,6 @@ impl OutboxActor {
 
     /// Submits the buffered writes as one job, in the trace of the first.
     fn submit_puts(&mut self, cx: &OutboxCx<'_>) {
-        // First, so that a query which follows a response finds the new position.
-        if !self.positions.is_empty() {
-            self.args.store.live_index().put_queued(&self.positions);
-            self.positions.clear();
-        }
         let Some(first) = self.puts.first() else { return };
         let trace = first.caller.as_ref().map_or(cx.request.trace, |(.., commit)| commit.trace);
         let (change, puts) = (mem::take(&mut self.change), mem::take(&mut self.puts));

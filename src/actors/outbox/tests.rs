@@ -115,12 +115,7 @@ impl Harness {
     async fn change(&self, id: &str, change: Change) -> Result<PutResult, AskError> {
         let id = object(id);
         let make = |reply| {
-            let write = Box::new(FastWrite {
-                change,
-                seen: Value::Absent,
-                unreachable_home: None,
-                has_write_logs: true,
-            });
+            let write = Box::new(FastWrite { change, seen: Value::Absent, unreachable_home: None });
             OutboxMsg::Put { id, write, reply }
         };
         self.outbox.ask(&self.from, self.context(), make).await

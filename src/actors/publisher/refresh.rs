@@ -18,7 +18,7 @@ use nomad_core::{
         publisher::{OverlayMode, PublishCause, PublishOutcome, PublishTask},
         refresh::{CopyName, RefreshBatch, RefreshOutcome, is_confirmed},
     },
-    model::{node_id::NodeId, object::ObjectId, time::UnixMs, trace::TraceContext, wire::Feature},
+    model::{node_id::NodeId, object::ObjectId, time::UnixMs, trace::TraceContext},
     register::{Ballot, ReplicaSet},
     repair::{HEADS_MAX, RepairRequest, RepairResponse},
 };
@@ -70,9 +70,7 @@ impl PublisherArgs {
 
     /// No holder has a copy before the group's first sweep.
     fn may_refresh(&self, view: &View) -> bool {
-        let feature = Feature::CopyRefreshes;
-        view.group().is_some_and(|own| own.is_published && own.wire_version().supports(feature))
-            && self.tables.status().table.as_ref().is_some_and(|table| table.supports(feature))
+        view.group().is_some_and(|own| own.is_published) && self.tables.status().table.is_some()
     }
 
     /// Returns the candidates whose ballots a quorum has. The members refuse during a change of members.

@@ -20,7 +20,7 @@ use nomad_core::{
         publisher::{PublishOutcome, PublishResult},
         signed_batch::{HashedCopy, SignedBatch},
     },
-    model::{node_id::NodeId, object::ObjectId, time::MonotonicUs, wire::Feature},
+    model::{node_id::NodeId, object::ObjectId, time::MonotonicUs},
 };
 use nomad_ports::{Clock, holders::ClosestNodes};
 
@@ -121,7 +121,7 @@ impl PublisherArgs {
                 record.id.clone(),
                 PublishOutcome::new(record.claim.clone(), members.len()),
             );
-            let copy = self.hash(record);
+            let copy = HashedCopy::new(record);
             for member in members {
                 by_member.entry(member).or_default().push(copy.clone());
             }
@@ -146,7 +146,7 @@ impl PublisherArgs {
         let mut by_holder = BTreeMap::<_, Vec<_>>::new();
         let (at_risk, mut extra) = (self.nodes_at_risk(&view), BTreeSet::new());
         for Publication { record, up_to_date, other_home } in publications {
-            let copy = self.hash(record);
+            let copy = HashedCopy::new(record);
             let record = copy.record();
             let Recipients { mut holders, extra: farther, is_guess } =
                 self.recipients(&record.id, &view, &avoided, &at_risk).await;
@@ -201,21 +201,6 @@ impl PublisherArgs {
         let nodes =
             listed.filter_map(|(_, entry)| entry.info.as_ref()).flat_map(|it| &it.profile.zones);
         nodes.filter(|(_, zone)| zones.contains(zone)).map(|(node, _)| *node).collect()
-    }
-
-    /// Hashes a copy in the form that all holders can read.
-    fn hash(&self, mut record: PublishedObject) -> HashedCopy {
-        // A group with triggers may have joined a network with nodes of the previous release.
-        let network = self.tables.status();
-        let lacks = |feature| network.table.as_ref().is_some_and(|table| !table.supports(feature));
-        if lacks(Feature::Triggers) {
-            record.tracking = Default::default();
-        } else if lacks(Feature::Silence) {
-            record.tracking = record.tracking.downgraded();
-        } else if !network.table.as_ref().is_some_and(|it| it.supports(Feature::CompactHistory)) {
-            record.tracking = record.tracking.in_plain_formats();
-        }
-        HashedCopy::new(record)
     }
 
     /// Sends copies to one holder. Returns their outcomes, or none, and the bytes sent.

@@ -11,8 +11,11 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use crate::{
-    group_view::GroupView, handles::shared_state::RepairStatusCell,
-    messages::replica_reader::ReplicaReaderMsg, rpc::codec, shared::local_read,
+    group_view::GroupView,
+    handles::shared_state::RepairStatusCell,
+    messages::{outbox::OutboxMsg, replica_reader::ReplicaReaderMsg},
+    rpc::codec,
+    shared::local_read,
 };
 use nomad_core::{
     filter::FILTER_BYTES_MAX,
@@ -69,6 +72,7 @@ impl Traceable for ShortQuery {
 pub struct ListingRpcHandler {
     system: ActorSystem,
     actor: Address<ReplicaReaderMsg>,
+    outbox: Address<OutboxMsg>,
     view: GroupView,
     store: Arc<dyn ObjectStore>,
     repair: Arc<RepairStatusCell>,
@@ -84,13 +88,14 @@ pub struct ListingRpcHandler {
 impl ListingRpcHandler {
     pub fn new(
         system: ActorSystem,
-        actor: Address<ReplicaReaderMsg>,
+        (actor, outbox): (Address<ReplicaReaderMsg>, Address<OutboxMsg>),
         view: GroupView,
         (store, repair): (Arc<dyn ObjectStore>, Arc<RepairStatusCell>),
     ) -> Self {
         Self {
             system,
             actor,
+            outbox,
             view,
             store,
             repair,
@@ -210,6 +215,7 @@ impl PeerHandler for ListingRpcHandler {
         let deadline = self.system.clock.monotonic().plus_us(REQUEST_TIMEOUT.as_micros() as u64);
         let (actor, name) = (self.actor.clone(), Arc::clone(&self.from));
         let (view, world) = (self.view.clone(), self.view.load().world);
+        let outbox = self.outbox.clone();
         let summary = Arc::clone(&self.summary);
         let compaction = Arc::clone(&self.compaction);
         let report_problems = Arc::clone(&self.report_problems);
@@ -278,6 +284,11 @@ impl PeerHandler for ListingRpcHandler {
                     let make = |reply| ReplicaReaderMsg::Candidates { query: query.into(), reply };
                     let named = actor.ask(&name, cx, make).await;
                     named.map(|named| named.map(ListingResponse::Candidates))
+                }
+                ListingRequest::Flush { id, .. } => {
+                    let make = |reply| OutboxMsg::Flush { id, until: deadline, reply };
+                    let flushed = outbox.ask(&name, cx, make).await;
+                    flushed.map(|is_flushed| Ok(ListingResponse::Flushed(is_flushed)))
                 }
                 ListingRequest::Density { .. } => {
                     let make = |reply| ReplicaReaderMsg::Density { world, reply };

@@ -62,7 +62,10 @@ async fn listing_handler_validates_peer_requests() {
     let first = group.member(1);
     let handler = ListingRpcHandler::new(
         first.system.clone(),
-        first.reader.clone(),
+        (
+            first.reader.clone(),
+            nomad_runtime::Address::new(&first.system, "absent_outbox", "storage"),
+        ),
         Arc::clone(&first.view),
         (first.store.clone(), Arc::default()),
     );

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! one message  08 shard message
-//! a batch      09 group entry...    only on a link of wire version 9
+//! a batch      09 group entry...
 //! ```
 
 use bytes::Bytes;

@@ -50,7 +50,6 @@ impl CommitBuffer {
         cx: &WriterCx<'_>,
         ReplicaWriterArgs { store, catalog, .. }: &ReplicaWriterArgs,
         generation: u64,
-        may_inline: bool,
     ) {
         let last_len = self.commits.len();
         let Self { writes, commits, .. } = mem::replace(self, Self { last_len, ..Self::default() });
@@ -61,7 +60,7 @@ impl CommitBuffer {
             guard.complete(result);
             report.into_iter().for_each(|report| report());
         });
-        store.submit(StoreJob::Registers(RegisterJob { commits: writes, may_inline, done }));
+        store.submit(StoreJob::Registers(RegisterJob { commits: writes, done }));
     }
 }
 

@@ -5,7 +5,7 @@ use tracing::error;
 
 use super::codec::{self, Batch};
 use nomad_core::{
-    model::{node_id::NodeId, trace::TraceContext, wire::Feature},
+    model::{node_id::NodeId, trace::TraceContext},
     register::{RegisterMessage, shard_of},
 };
 use nomad_ports::{PeerTransport, peer_transport::Service};
@@ -27,16 +27,14 @@ impl FrameBuffer {
         self.batches.is_empty() && self.last.is_none()
     }
 
-    /// Adds a message to its member's frame. One that is large, or for a member of an older wire version, is sent at once.
+    /// Adds a message to its member's frame. A large one is sent at once.
     pub fn push(
         &mut self,
         transport: &dyn PeerTransport,
         to: NodeId,
         (trace, message): (TraceContext, RegisterMessage),
     ) {
-        if !self.batches.iter().any(|(node, _)| *node == to)
-            && transport.wire_version(to).is_some_and(|it| it.supports(Feature::RegisterBatches))
-        {
+        if !self.batches.iter().any(|(node, _)| *node == to) {
             self.batches.push((to, self.spare.pop().unwrap_or_default()));
         }
         if let Some((_, batch)) = self.batches.iter_mut().find(|(node, _)| *node == to) {

@@ -47,7 +47,6 @@ use crate::{
     },
     rpc::group_client::LINK,
 };
-use nomad_core::model::wire::Feature;
 use nomad_core::register::{RegisterEvent, SHARDS, shard_of};
 use nomad_ports::{ObjectStore, PeerTransport};
 use nomad_runtime::{
@@ -160,14 +159,7 @@ impl Worker for ReplicaWriter {
     fn flush(&mut self, cx: &WriterCx<'_>) {
         self.frames.send(&*self.args.transport);
         if !self.commits.is_empty() {
-            // From then on, no member can return to a release that does not read them.
-            let may_inline = self
-                .args
-                .view
-                .load()
-                .group()
-                .is_some_and(|it| it.wire_version().supports(Feature::InlineRecords));
-            self.commits.submit(cx, &self.args, self.generation, may_inline);
+            self.commits.submit(cx, &self.args, self.generation);
         }
     }
 }

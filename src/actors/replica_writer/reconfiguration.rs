@@ -53,7 +53,6 @@ impl Shard {
         match &self.state {
             WriterState::Active(active) if *active == membership => {
                 self.sync_lease(cx, &view);
-                self.sync_wire_version(cx, &view);
                 let installed = self.driver.machine().as_ref().and_then(Registers::installed);
                 let chain = match installed {
                     Some(it) => self.installable(it, configurations_after(table, it.epoch)),
@@ -77,13 +76,6 @@ impl Shard {
         let until = view.lease;
         if self.driver.machine().as_ref().is_some_and(|machine| machine.lease() != until) {
             self.step(cx, RegisterEvent::Leased { until });
-        }
-    }
-
-    fn sync_wire_version(&mut self, cx: &WriterCx<'_>, view: &View) {
-        let Some(version) = view.group().map(|table| table.wire_version()) else { return };
-        if self.driver.machine().as_ref().is_some_and(|machine| machine.wire_version() < version) {
-            self.step(cx, RegisterEvent::Upgraded(version));
         }
     }
 
@@ -179,8 +171,7 @@ impl Shard {
         };
         let installed = state.as_ref().map(|state| state.configuration.clone());
         let latest = Some(self.args.store.latest_version());
-        let options = RegisterOptions { wire_version: table.wire_version(), ..Default::default() };
-        let machine = Registers::new(owner, state, latest, options);
+        let machine = Registers::new(owner, state, latest, RegisterOptions::default());
         self.state = WriterState::Active(membership);
         self.driver.reset(cx, Some(machine));
         self.args.stats.start_generation(self.number);

@@ -51,7 +51,6 @@ impl Member {
             view: ViewCell::new(member_view(key, 3, 3)),
             transport: links.clone(),
             remote: None,
-            feature: None,
         };
         let (sender, is_current) = watch::channel(false);
         let host = RevocationHost {

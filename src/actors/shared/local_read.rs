@@ -99,9 +99,8 @@ impl Fetched {
 
 /// Reads an object from the outbox and the local replica.
 pub fn find(store: &dyn ObjectStore, id: &ObjectId, now: UnixMs) -> Result<Fetched, StoreError> {
-    let (queued, moved) = (store.outbox_entry(id)?, store.outbox_move(id)?);
+    let queued = store.outbox_entry(id)?;
     if queued.is_none()
-        && moved.is_none()
         && let Some(object) = store.get(Tier::Group, id, now)?
     {
         return Ok(Fetched::Live(object));
@@ -115,17 +114,10 @@ pub fn find(store: &dyn ObjectStore, id: &ObjectId, now: UnixMs) -> Result<Fetch
         return Ok(Fetched::Away(to));
     }
     let newest = register.value.merged(queued.unwrap_or_default());
-    let newest = match newest {
-        Value::Live(object) if moved.is_some() && !object.is_expired(now) => {
-            let position = ObjectPosition::newer(object.position, moved.map(Box::new));
-            Value::Live(Object { position, ..object })
-        }
-        Value::Damaged(version) | Value::Unrecoverable(version) => {
-            let reason = format!("its version {version} is no longer readable on this node");
-            return Err(StoreError::Damaged { id: id.to_string(), reason });
-        }
-        value => value,
-    };
+    if let Value::Damaged(version) | Value::Unrecoverable(version) = newest {
+        let reason = format!("its version {version} is no longer readable on this node");
+        return Err(StoreError::Damaged { id: id.to_string(), reason });
+    }
     Ok(Fetched::from_value(newest, now))
 }
 

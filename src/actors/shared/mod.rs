@@ -6,4 +6,4 @@ pub(crate) mod blocking_reads;
 pub mod local_read;
 pub(crate) mod primary_replica;
 pub mod published_copies;
-pub(crate) mod store_job;
+pub mod store_job;

@@ -224,10 +224,7 @@ impl TriggersActor {
                 let until = now.plus_us(wait_ms.min(WAIT_MS_MAX) * 1_000);
                 return self.waiters.push(Waiter { trigger, until, reply });
             }
-            TriggerRequest::Report(triggers) => {
-                response.reports = self.reports(&triggers, true);
-                response.reports.iter_mut().for_each(|it| it.queue.problems.remove_subjects());
-            }
+            TriggerRequest::Report(retired) => match retired {},
             TriggerRequest::Status { triggers, roster } => {
                 response.reports =
                     self.reports(&triggers, roster == self.args.peers.client.roster().digest);
@@ -392,8 +389,7 @@ impl TriggersActor {
         // A wrong clock would take samples for expired.
         let subject = match clock.fault() {
             Some(fault) => Err(fault.to_string()),
-            None => Subject::new(&id, Some(rule), self.args.homes.segment_format(), clock.wall())
-                .map_err(|error| error.to_string()),
+            None => Subject::new(&id, Some(rule), clock.wall()).map_err(|error| error.to_string()),
         };
         let deadline = Some(clock.monotonic().plus_us(FLUSH_TIMEOUT_US));
         let request = RequestContext { deadline, ..cx.system.new_context() };

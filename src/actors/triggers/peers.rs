@@ -14,7 +14,7 @@ use crate::{
 };
 use nomad_core::{
     home::GroupName,
-    model::{object::Version, wire::Feature},
+    model::object::Version,
     replicated_set::Peer,
     state_machine::NoResponse,
     trigger::{Coverage, TriggerRequest, TriggerResponse},
@@ -114,7 +114,7 @@ impl TriggerPeers {
 
     /// Counts a replaced member as missing if another member reaches it (trigger rule 5).
     async fn confirm(&self, mut coverage: Coverage) -> Coverage {
-        if !coverage.replaced.is_empty() && self.client.supports(Feature::Reachability) {
+        if !coverage.replaced.is_empty() {
             let peers = coverage.peers.iter().filter(|peer| peer.is_member()).cloned().collect();
             let request = TriggerRequest::Unreachable(std::mem::take(&mut coverage.replaced));
             let response = self.gather(Coverage { peers, ..Coverage::default() }, request).await;
@@ -190,9 +190,6 @@ impl GroupService for TriggerPeers {
             TriggerRequest::Wait { .. } => self.gather(self.confirm(members).await, request).await,
             TriggerRequest::Take { trigger, limit, lease_ms } => {
                 self.take(members, trigger, limit, lease_ms).await
-            }
-            TriggerRequest::Report(ref triggers) => {
-                self.gather(of_report(triggers), request.clone()).await
             }
             TriggerRequest::Status { ref triggers, roster: digest } => {
                 let request = TriggerRequest::Status {

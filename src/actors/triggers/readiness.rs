@@ -5,9 +5,8 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
 
 use super::TriggerPeers;
-use nomad_core::{
-    model::wire::Feature,
-    trigger::{Coverage, READY_REPORTS, Rule, TriggerReport, TriggerRequest, TriggerResponse},
+use nomad_core::trigger::{
+    Coverage, READY_REPORTS, Rule, TriggerReport, TriggerRequest, TriggerResponse,
 };
 
 /// How often one node of the network checks the triggers that are not ready.
@@ -21,11 +20,7 @@ impl TriggerPeers {
         let coverage =
             self.catalog.with(|catalog| Coverage::of_report(&roster, catalog, &triggers));
         let coverage = coverage.with_groups(&roster);
-        let is_upgraded = self.client.supports(Feature::TriggerDelivery);
-        let request = match is_upgraded {
-            true => TriggerRequest::Status { triggers, roster: roster.digest },
-            false => TriggerRequest::Report(triggers),
-        };
+        let request = TriggerRequest::Status { triggers, roster: roster.digest };
         let (mut response, mut new) = (TriggerResponse::default(), Vec::new());
         let mut is_ready = vec![true; rules.len()];
         for _ in 0..READY_REPORTS {
@@ -43,10 +38,8 @@ impl TriggerPeers {
                 return response;
             }
         }
-        if is_upgraded {
-            // A mark that is lost is made again by the next report.
-            self.synchronize(new).await;
-        }
+        // A mark that is lost is made again by the next report.
+        self.synchronize(new).await;
         response
     }
 
@@ -63,7 +56,7 @@ impl TriggerPeers {
             sleep(CHECK_INTERVAL).await;
             let rules = pending();
             let is_due = !rules.is_empty() && self.client.roster().leads_network;
-            if is_due && self.client.supports(Feature::TriggerDelivery) {
+            if is_due {
                 self.report(&rules).await;
             }
         }

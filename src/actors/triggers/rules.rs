@@ -12,7 +12,7 @@ use crate::{
     rpc::group_client::LINK,
 };
 use nomad_core::{
-    model::{object::Version, wire::Feature},
+    model::object::Version,
     replicated_set::{Peer, Receipt, ReplicatedSet, SetStatus},
     state_machine::NoResponse,
     trigger::{
@@ -75,12 +75,7 @@ impl SetHost for TriggerPeers {
         logged.map(|it| it.map_err(|_| NoResponse)).boxed()
     }
 
-    async fn ask(
-        self,
-        peer: Peer,
-        mut request: RuleExchange,
-    ) -> Result<TriggerResponse, NoResponse> {
-        Rule::downgrade(&mut request.rules, |feature| self.is_supported(feature, peer.is_member()));
+    async fn ask(self, peer: Peer, request: RuleExchange) -> Result<TriggerResponse, NoResponse> {
         self.send(&peer, &TriggerRequest::Exchange(request)).await
     }
 }
@@ -93,21 +88,7 @@ impl TriggerPeers {
     ) -> Result<TriggerResponse, String> {
         let make = |reply| RulesMsg::PeerRequest { request, is_member, reply };
         let asked = self.rules.ask(&LINK, RequestContext::default(), make).await;
-        let mut response = asked.map_err(|error| error.to_string())??;
-        if let Some(rules) = &mut response.rules {
-            Rule::downgrade(rules, |feature| self.is_supported(feature, is_member));
-        }
-        Ok(response)
-    }
-
-    /// Returns whether a peer is known to have a feature. Without a table, no other group is.
-    fn is_supported(&self, feature: Feature, is_member: bool) -> bool {
-        let view = self.client.view.load();
-        let table = || self.client.remote.as_ref()?.network.status().table.clone();
-        match is_member {
-            true => view.group().is_some_and(|own| own.wire_version().supports(feature)),
-            false => table().is_some_and(|table| table.supports(feature)),
-        }
+        asked.map_err(|error| error.to_string())?
     }
 
     /// Spreads rules, or without any compares with all peers. Returns whether a majority of the group has confirmed.
@@ -128,10 +109,7 @@ impl TriggerPeers {
         }
         let rules = self.catalog.with(|catalog| catalog.rules().clone());
         let tag = self.client.view.load().this.node.tag();
-        let is_federated = self.client.view.load().is_federated();
-        let has_lineage = self.is_supported(Feature::RuleLineage, true)
-            && (!is_federated || self.is_supported(Feature::RuleLineage, false));
-        let mut clock = Rule::clock(tag, rules.all().map(|rule| rule.version).max(), has_lineage);
+        let mut clock = Rule::clock(tag, rules.all().map(|rule| rule.version).max());
         let rule = Arc::new(make(&rules, clock.tick(self.client.system.clock.wall()))?);
         let is_confirmed = self.synchronize(vec![Arc::clone(&rule)]).await;
         is_confirmed.then_some(rule).ok_or(TriggerError::Unconfirmed)

@@ -6,7 +6,7 @@ use tracing::warn;
 
 use super::TriggerPeers;
 use crate::shared::store_job::submit;
-use nomad_core::model::{wire::Feature, work_budget::Work};
+use nomad_core::model::work_budget::Work;
 use nomad_ports::{
     object_store::{PrefixCheck, StoreJob},
     page_len,
@@ -24,15 +24,7 @@ const INDEX_RETRY_DELAY: Duration = Duration::from_secs(1);
 pub(super) async fn check_prefixes(peers: TriggerPeers, system: ActorSystem) {
     let mut rule_changes = peers.changes.subscribe();
     let mut views = peers.client.view.watch();
-    let is_upgraded = |(): &()| {
-        peers
-            .client
-            .view
-            .load()
-            .group()
-            .is_some_and(|it| it.wire_version().supports(Feature::UnindexedPrefixes))
-    };
-    if views.wait_for(is_upgraded).await.is_err() {
+    if views.wait_for(|()| peers.client.view.load().group().is_some()).await.is_err() {
         return;
     }
     let mut checked = BTreeSet::new();

@@ -30,19 +30,12 @@ pub(crate) enum WarningReason {
     Late,
     BeyondRetention,
     DroppedAttributes,
-    NotUpgraded,
 }
 
 const HEARTBEAT_LABELS: [&str; 5] =
     ["no_position", "zero_position", "invalid", "inaccurate", "ping"];
-const WARNING_LABELS: [&str; 6] = [
-    "future_time",
-    "week_rollover",
-    "late",
-    "beyond_retention",
-    "dropped_attributes",
-    "not_upgraded",
-];
+const WARNING_LABELS: [&str; 5] =
+    ["future_time", "week_rollover", "late", "beyond_retention", "dropped_attributes"];
 
 #[derive(Debug, Default)]
 pub(crate) struct TrackerMetrics {

@@ -137,9 +137,7 @@ mod tests {
                 .map(|parameter| parameter["name"].as_str().unwrap())
                 .collect();
             let taken = BTreeSet::from_iter(route.query.unwrap_or_default().concat());
-            // The query parameters for older clients are documented in prose only.
-            let is_older = path.starts_with("/nomad/config/");
-            assert!(described == taken || is_older && described.is_empty(), "{}", path);
+            assert_eq!(described, taken, "{path}");
         }
     }
 

@@ -201,11 +201,6 @@ routes! {
     "/nomad/v1/backup/pending/{id}" { GET: History => history::backup::pending }
     "/nomad/v1/backup/segments".body(Saved) { POST: Admin => history::backup::restore }
     "/nomad/v1/backup/revocations".body(Saved) { POST: AdminChange => security::restore }
-    "/nomad/v1/conflicts".query(&[conflicts::PageQuery::NAMES]) { GET: READ => conflicts::conflicts }
-    "/nomad/v1/conflicts/{key}" {
-        GET: READ => conflicts::get_conflict,
-        DELETE: DELETE => conflicts::delete_conflict,
-    }
     "/nomad/v1/lost".query(&[conflicts::PageQuery::NAMES]) { GET: READ => conflicts::lost }
     "/nomad/v1/lost/{key}" {
         GET: READ => conflicts::get,
@@ -252,10 +247,10 @@ routes! {
         GET: Admin => security::list,
         POST: AdminChange => security::revoke,
     }
-    "/nomad/config/storage".body(Small).query(&[&["storageMode"]]) { POST: AdminChange => settings::storage }
-    "/nomad/config/retrieval".body(Small).query(&[&["retrievalMode"]]) { POST: AdminChange => settings::retrieval }
-    "/nomad/config/groups/migration".body(Small).query(&[&["enabled"]]) { POST: AdminChange => settings::migration }
-    "/nomad/config/groups/replication-factor".body(Small).query(&[&["rf"]]) {
+    "/nomad/config/storage".body(Small) { POST: AdminChange => settings::storage }
+    "/nomad/config/retrieval".body(Small) { POST: AdminChange => settings::retrieval }
+    "/nomad/config/groups/migration".body(Small) { POST: AdminChange => settings::migration }
+    "/nomad/config/groups/replication-factor".body(Small) {
         POST: AdminChange => settings::replication_factor,
     }
     "/nomad/debug/trace".body(Small).query(&[trace::TraceQuery::NAMES]) {
@@ -270,12 +265,9 @@ routes! {
     "/readyz".any_query() { GET: Probe => status::readyz as untraced }
     "/nomad/openapi.json" { GET: Public => openapi::document as untraced }
 
-    // The older JSON paths.
+    // The paths that exchange an object as JSON.
     "/nomad/storage/put".body(Object) { POST: WRITE => compat::put }
-    "/nomad/storage/update".body(Object) {
-        PUT: WRITE => compat::update,
-        POST: WRITE => compat::update_by_post,
-    }
+    "/nomad/storage/update".body(Object) { PUT: WRITE => compat::update }
     "/nomad/storage/delete/{id}" { DELETE: DELETE => compat::delete }
     "/nomad/storage/get/health".any_query() { GET: Public => status::storage_health }
     "/nomad/storage/get/peer-ledger".query(&[listing::LedgerQuery::NAMES]) { GET: READ => listing::peer_ledger }

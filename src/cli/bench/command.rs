@@ -7,6 +7,8 @@ use std::{
     time::Duration,
 };
 
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+
 use super::{
     BenchError, BenchPhase, BenchReport, Progress,
     args::{BenchArgs, OutputFormat},
@@ -30,18 +32,16 @@ pub async fn execute(
     out: &mut impl Write,
 ) -> Result<BenchReport, BenchError> {
     let plan = args.plan(find)?;
-    let is_terminal = stderr().is_terminal();
-    let is_shown = is_terminal || args.progress;
-    let report = run_until(plan, stop, |progress| {
-        if is_shown {
-            show(progress, is_terminal);
-        }
+    let bar = ProgressBar::no_length().with_finish(ProgressFinish::AndClear);
+    bar.set_style(ProgressStyle::with_template("{msg}").unwrap_or_else(|_| bar.style()));
+    let report = run_until(plan, stop, |progress| match stderr().is_terminal() {
+        true => bar.set_message(line(progress)),
+        // A closed standard error must not fail the run.
+        false if args.progress => drop(writeln!(stderr(), "{}", line(progress))),
+        false => {}
     })
     .await?;
-    if is_terminal {
-        // Clear the progress line. Best effort: a closed standard error must not fail the run.
-        let _ = write!(stderr(), "\r\x1b[K");
-    }
+    drop(bar);
     match args.output {
         OutputFormat::Text => out.write_all(report.text().as_bytes())?,
         OutputFormat::Json => {
@@ -51,15 +51,6 @@ pub async fn execute(
     }
     out.flush()?;
     Ok(report)
-}
-
-/// Prints one progress line; on a terminal it overwrites the previous one.
-fn show(progress: Progress, is_terminal: bool) {
-    let line = line(progress);
-    let _ = match is_terminal {
-        true => write!(stderr(), "\r\x1b[K{line}"),
-        false => writeln!(stderr(), "{line}"),
-    };
 }
 
 fn line(progress: Progress) -> String {

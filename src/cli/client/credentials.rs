@@ -16,6 +16,7 @@ use clap::Args;
 use http::HeaderValue;
 
 use nomad_config::redact;
+use nomad_core::model::byte_order_mark;
 use nomad_security::{
     NetworkKey, SecurityError,
     client::ClientTls,
@@ -158,10 +159,10 @@ pub(crate) fn read_token(from: &str, source: impl Read) -> Result<String, Creden
     let mut bytes = Vec::new();
     let read = source.take(2 * TOKEN_BYTES_MAX as u64).read_to_end(&mut bytes);
     read.map_err(|error| refuse(error.to_string()))?;
-    let token = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).trim_ascii();
+    let token =
+        byte_order_mark::strip(&bytes).map_err(|error| refuse(error.to_string()))?.trim_ascii();
     let problem = match token {
         [] => "it is empty".to_owned(),
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "it is UTF-16; save it as UTF-8".to_owned(),
         _ if token.len() > TOKEN_BYTES_MAX => format!("it has more than {TOKEN_BYTES_MAX} bytes"),
         _ if !token.iter().all(u8::is_ascii_graphic) => {
             "it must be one word of printable ASCII, as nomad token create prints it".to_owned()

@@ -98,7 +98,6 @@ enum InputFormat {
     /// Tracks and waypoints
     Gpx,
     /// Placemarks and tracks, also zipped as KMZ
-    #[value(alias = "kmz")]
     Kml,
     /// Google's location history, from Takeout or from a phone
     Google,

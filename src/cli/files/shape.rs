@@ -16,7 +16,7 @@ pub(super) const SHAPES: [&str; 6] = [
 
 /// Returns the geometry of a value, unless it is a Point. The features of a collection become one.
 pub(super) fn of_value(value: &[u8]) -> Option<Value> {
-    let value = value.strip_prefix("\u{feff}".as_bytes()).unwrap_or(value);
+    let value = nomad_core::model::byte_order_mark::strip(value).ok()?;
     let geometry = geometry(&serde_json::from_slice(value).ok()?)?;
     let is_shape = SHAPES.contains(&geometry.get("type")?.as_str()?) && wkt(&geometry).is_some();
     is_shape.then_some(geometry)

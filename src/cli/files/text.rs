@@ -2,7 +2,9 @@
 
 use std::io::{self, Read};
 
+use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use quick_xml::events::Event;
 
 use super::{FileError, ROW_BYTES_MAX};
 
@@ -11,8 +13,6 @@ const CHUNK_BYTES: usize = 64 * 1024;
 const PEEK_BYTES_MAX: usize = 1024 * 1024;
 /// The length of the longest signature, and of the longest character in UTF-8.
 const SIGNATURE_BYTES: usize = 4;
-/// Western European text has fewer consecutive bytes that are not ASCII.
-const FOREIGN_RUN_BYTES: usize = 4;
 
 /// The bytes in which the declaration of an XML document must end.
 const DECLARATION_BYTES_MAX: usize = 200;
@@ -38,8 +38,8 @@ pub(super) struct Text<R> {
     raw: Vec<u8>,
     /// `None` while all bytes so far are ASCII.
     decoder: Option<Decoder>,
-    /// If Windows-1252 is assumed, the bytes since the last ASCII one.
-    guessed_run: Option<Vec<u8>>,
+    /// Whether Windows-1252 is assumed.
+    is_guessed: bool,
     decoded: Vec<u8>,
     consumed_bytes: usize,
     /// What follows `decoded`. It is reported once all before it is consumed, so its line is known.
@@ -57,7 +57,7 @@ impl<R: Read> Text<R> {
             has_ended: false,
             raw: Vec::new(),
             decoder: encoding.map(Encoding::new_decoder_without_bom_handling),
-            guessed_run: None,
+            is_guessed: false,
             decoded: Vec::new(),
             consumed_bytes: 0,
             failure: None,
@@ -73,7 +73,7 @@ impl<R: Read> Text<R> {
 
     pub fn warning(&self) -> Option<String> {
         let text = "the input is not UTF-8 and was read as Windows-1252; --encoding names another";
-        self.guessed_run.as_ref().map(|_| text.to_owned())
+        self.is_guessed.then(|| text.to_owned())
     }
 
     /// Returns the next bytes without consuming them; none at the end.
@@ -198,13 +198,10 @@ impl<R: Read> Text<R> {
             if self.raw.is_empty() || self.lacks_signature() {
                 return Ok(());
             }
-            let is_utf8 = Encoding::utf8_valid_up_to(&self.raw) > 0;
-            let encoding = if is_utf8 { UTF_8 } else { WINDOWS_1252 };
+            let encoding = guess(&self.raw)?;
             self.decoder = Some(encoding.new_decoder_without_bom_handling());
-            self.guessed_run = (!is_utf8).then(Vec::new);
+            self.is_guessed = encoding != UTF_8;
         }
-        let foreign = self.guessed_run.as_mut().and_then(|run| find_foreign(run, &self.raw));
-        self.raw.truncate(foreign.unwrap_or(self.raw.len()));
         let Some(decoder) = &mut self.decoder else { return Ok(()) };
         let start = self.decoded.len();
         let size_bytes = decoder.max_utf8_buffer_length_without_replacement(self.raw.len());
@@ -214,12 +211,10 @@ impl<R: Read> Text<R> {
             decoder.decode_to_utf8_without_replacement(&self.raw, into, self.has_ended);
         self.decoded.truncate(start + written);
         self.raw.clear();
-        let expected = match (foreign, result) {
-            (None, DecoderResult::InputEmpty) => return Ok(()),
-            (None, _) => decoder.encoding().name(),
-            (Some(_), _) => "UTF-8 and does not look like Windows-1252",
-        };
-        Err(format!("the text is not valid {expected}; name its encoding with --encoding"))
+        let name = decoder.encoding().name();
+        (result == DecoderResult::InputEmpty).then_some(()).ok_or_else(|| {
+            format!("the text is not valid {name}; name its encoding with --encoding")
+        })
     }
 
     /// Examines the first bytes.
@@ -246,9 +241,10 @@ impl<R: Read> Text<R> {
 
 /// Returns the legacy encoding that an XML document declares. A declaration of Unicode is often wrong, so the content decides then.
 fn declared_encoding(start: &[u8]) -> Option<&'static Encoding> {
-    let declaration = start.strip_prefix(DECLARATION_START)?.split(|byte| *byte == b'>').next()?;
-    let (_, rest) = str::from_utf8(declaration).ok()?.split_once("encoding")?;
-    let encoding = Encoding::for_label_no_replacement(rest.split(['"', '\'']).nth(1)?.as_bytes())?;
+    let Event::Decl(declaration) = quick_xml::Reader::from_reader(start).read_event().ok()? else {
+        return None;
+    };
+    let encoding = Encoding::for_label_no_replacement(declaration.encoding()?.ok()?.as_bytes())?;
     (encoding.output_encoding() != UTF_8).then_some(encoding)
 }
 
@@ -256,14 +252,19 @@ pub(super) fn is_line_end(byte: u8) -> bool {
     matches!(byte, b'\r' | b'\n')
 }
 
-/// Finds the first sign that `bytes` are not Windows-1252: a word in another script, or an accented
-/// letter in UTF-8.
-fn find_foreign(run: &mut Vec<u8>, bytes: &[u8]) -> Option<usize> {
-    bytes.iter().position(|&byte| {
-        match byte.is_ascii() {
-            true => run.clear(),
-            false => run.push(byte),
-        }
-        run.len() >= FOREIGN_RUN_BYTES || matches!(run.as_slice(), [.., 0xc3, 0x80..=0xbf])
-    })
+/// Returns the encoding of text that begins with a character outside ASCII.
+fn guess(bytes: &[u8]) -> Result<&'static Encoding, String> {
+    if Encoding::utf8_valid_up_to(bytes) > 0 {
+        return Ok(UTF_8);
+    }
+    let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
+    detector.feed(bytes, false);
+    // With a Western domain, the detector names another encoding only on strong evidence.
+    match detector.guess(Some(b"fr"), Utf8Detection::Deny) {
+        encoding if encoding == WINDOWS_1252 => Ok(encoding),
+        encoding => Err(format!(
+            "the text is not valid UTF-8 and looks like {}; name its encoding with --encoding",
+            encoding.name()
+        )),
+    }
 }

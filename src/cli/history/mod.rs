@@ -214,11 +214,7 @@ pub(super) fn rule_request(method: Method, name: &str, verb: &str) -> CliRequest
 
 async fn record(client: &ApiClient, args: &RecordArgs) -> Result<Vec<u8>, CliError> {
     let RecordArgs { name, subjects, retention, min_interval, into, fields, show } = args;
-    let mut body = json!({ "subjects": subjects, "retention": retention, "minInterval": min_interval, "into": into });
-    // Nodes of 0.4.0 refuse the member.
-    if let Some(members) = body.as_object_mut().filter(|_| !fields.is_empty()) {
-        members.insert("fields".to_owned(), json!(fields));
-    }
+    let body = json!({ "subjects": subjects, "retention": retention, "minInterval": min_interval, "into": into, "fields": fields });
     let page = |rule: &HistoryRule| {
         let HistoryRule { name, subjects, retention, min_interval, fields, .. } = rule;
         let mut line = format!(

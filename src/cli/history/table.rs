@@ -24,7 +24,6 @@ const BLOCK_LEN: usize = 1_000;
 pub(super) enum TableFormat {
     /// A table; on Earth in kilometres
     #[default]
-    #[value(alias = "table")]
     Text,
     /// One object per line; in milliseconds, and on Earth in metres
     Json,

@@ -211,7 +211,7 @@ pub(super) fn point_text(Point { x, y, z }: &Point) -> String {
     z.map_or_else(|| format!("{x},{y}"), |z| format!("{x},{y},{z}"))
 }
 
-/// Returns the kind of world that a response names. An older node names none.
+/// Returns the kind of world that a response names.
 pub(super) fn geometry_of(headers: &HeaderMap) -> Geometry {
     headers.get("nomad-world").and_then(|kind| kind.to_str().ok()?.parse().ok()).unwrap_or_default()
 }

@@ -92,9 +92,7 @@ pub(crate) async fn run(client: &ApiClient, args: &RecoverArgs) -> Result<Vec<u8
         );
     }
     if status.can_split {
-        return refuse(
-            "it continues by itself after group.quorumLossGrace, unless that is never and all members run 0.5.0 or later",
-        );
+        return refuse("it continues by itself after group.quorumLossGrace, unless that is never");
     }
     let losses = describe_losses(&status, &lost);
     if args.dry_run {

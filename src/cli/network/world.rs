@@ -48,7 +48,7 @@ pub(crate) struct PositionArgs {
 const HEADINGS: [&str; 8] =
     ["group", "stands at", "members", "node", "role", "state", "position", "in the cell of"];
 
-/// The kind and the dimensions of a world, as a snapshot stores them. An older node reports only the last two.
+/// The kind and the dimensions of a world, as a snapshot stores them. An older snapshot has only the last two.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct WorldJson {

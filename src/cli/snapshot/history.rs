@@ -58,10 +58,6 @@ pub(super) struct SavedHistory {
 }
 
 impl SavedHistoryRule {
-    pub fn has_fields(&self) -> bool {
-        !self.definition.fields.is_empty()
-    }
-
     /// Returns the prefix of the segments of the subjects that begin with `prefix`.
     pub fn segment_prefix(&self, prefix: &str) -> String {
         format!("{}{prefix}", self.definition.into)
@@ -143,15 +139,8 @@ impl SavedSegment {
 
 impl SavedHistory {
     pub async fn fetch(client: &ApiClient) -> Result<Self, CliError> {
-        match send_with_retry(client, || {
-            CliRequest::get(format!("{PATH}/history"), "get the history rules")
-        })
-        .await
-        {
-            // A node of an older release.
-            Err(error) if error.is_not_found() => Ok(Self::default()),
-            response => response?.json(),
-        }
+        let request = || CliRequest::get(format!("{PATH}/history"), "get the history rules");
+        send_with_retry(client, request).await?.json()
     }
 
     /// Returns what a snapshot leaves out.

@@ -89,12 +89,8 @@ pub(crate) struct SnapshotArgs {
     pub connection: ConnectionArgs,
 }
 
-/// A snapshot has the lowest format that holds its content, so older releases refuse only what they would
-/// restore in part. The newest format has revocations, fields, paired fences or alerts, and the one before it
-/// triggers or history.
+/// The format of a single snapshot. Those of format 1 and 2 are still read.
 const FORMAT: u32 = 3;
-const FORMAT_OF_RULES: u32 = 2;
-const FORMAT_OF_OBJECTS: u32 = 1;
 /// The objects of a snapshot in a chain. They lack the stored segments, so they are not restored alone.
 const FORMAT_IN_CHAIN: u32 = 4;
 /// The first byte of gzip data, which starts no text.
@@ -132,7 +128,7 @@ enum SnapshotLine {
         /// What the snapshot lacks of the triggers, as warnings.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         omitted: Vec<String>,
-        /// Whether the snapshot has all revocations, which may be none. Release 0.4.0 neither writes nor reads it.
+        /// Whether the snapshot has all revocations, which may be none.
         #[serde(default, rename = "hasRevocations")]
         has_revocations: bool,
     },
@@ -235,18 +231,7 @@ async fn write_all(
         revocations::warn_of_absence("they need the grant admin");
     }
     let revoked = revoked.unwrap_or_default();
-    let format = if contents == Contents::WithoutSegments {
-        FORMAT_IN_CHAIN
-    } else if !revoked.is_empty()
-        || history.rules.iter().any(SavedHistoryRule::has_fields)
-        || triggers.iter().any(SavedTrigger::needs_newest_format)
-    {
-        FORMAT
-    } else if !triggers.is_empty() || !history.prefixes.is_empty() {
-        FORMAT_OF_RULES
-    } else {
-        FORMAT_OF_OBJECTS
-    };
+    let format = if contents == Contents::WithoutSegments { FORMAT_IN_CHAIN } else { FORMAT };
     let group = only.map(Into::into).or(group);
     write(
         out,
@@ -425,13 +410,9 @@ struct Identity {
 }
 
 impl Identity {
-    /// Returns `None` if the node's release has no security.
-    async fn fetch(client: &ApiClient) -> Result<Option<Self>, CliError> {
+    async fn fetch(client: &ApiClient) -> Result<Self, CliError> {
         let request = || CliRequest::get("/nomad/v1/whoami", "get the grants");
-        match send_with_retry(client, request).await {
-            Err(error) if error.is_not_found() => Ok(None),
-            response => response?.json().map(Some),
-        }
+        send_with_retry(client, request).await?.json()
     }
 
     fn is_admin(&self) -> bool {
@@ -441,9 +422,7 @@ impl Identity {
 
 /// Returns the client's subject if it may not see every object and position.
 pub(super) async fn limited_subject(client: &ApiClient) -> Result<Option<String>, CliError> {
-    let Some(Identity { subject, grants }) = Identity::fetch(client).await? else {
-        return Ok(None);
-    };
+    let Identity { subject, grants } = Identity::fetch(client).await?;
     let grants: Vec<Grant> = grants.iter().filter_map(|grant| grant.parse().ok()).collect();
     Ok(subject.filter(|it| !Access::new(it, &grants).is_ok_and(|access| access.sees_everything())))
 }

@@ -5,8 +5,8 @@ use std::io::{self, BufRead, BufReader, Read as _};
 use flate2::bufread::MultiGzDecoder;
 
 use super::{
-    DeletedSubject, FORMAT_IN_CHAIN, FORMAT_OF_OBJECTS, GZIP_MAGIC, SavedHistoryRule, SavedObject,
-    SavedRevocation, SavedSegment, SavedTrigger, SnapshotLine,
+    DeletedSubject, FORMAT_IN_CHAIN, GZIP_MAGIC, SavedHistoryRule, SavedObject, SavedRevocation,
+    SavedSegment, SavedTrigger, SnapshotLine,
 };
 use crate::{error::CliError, network::world::WorldJson};
 use nomad_core::model::byte_order_mark;
@@ -71,7 +71,7 @@ impl<'a> SnapshotReader<'a> {
             }
             (
                 Some(SnapshotLine::Snapshot {
-                    format: FORMAT_OF_OBJECTS..=FORMAT_IN_CHAIN,
+                    format: 1..=FORMAT_IN_CHAIN,
                     world,
                     limited_to,
                     omitted,

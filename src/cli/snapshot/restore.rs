@@ -148,7 +148,6 @@ struct Restore<'a> {
     size_bytes: usize,
     /// Whether a token's bound may have hidden positions of the current snapshot.
     is_limited: bool,
-    lacks_times: bool,
     /// The prefixes of the segments that `--prefix` selects.
     segment_prefixes: Vec<String>,
 }
@@ -170,7 +169,6 @@ pub(crate) async fn restore(client: &ApiClient, args: &RestoreArgs) -> Result<Ve
         writes,
         size_bytes: 0,
         is_limited: false,
-        lacks_times: false,
         segment_prefixes: Vec::new(),
     };
     let (mut counts, mut progress) =
@@ -212,11 +210,6 @@ pub(crate) async fn restore(client: &ApiClient, args: &RestoreArgs) -> Result<Ve
             pluralize(counts.skipped_segments, "segment")
         ));
     }
-    if restore.lacks_times {
-        print_status(
-            "warning: the positions have the time of this restore, because some nodes have an older release",
-        );
-    }
     if let Some(Err(error)) = result {
         print_status(&format!("stopped: {counts}; the same input can be restored again"));
         return Err(error);
@@ -253,8 +246,6 @@ impl Restore<'_> {
             SnapshotItem::Trigger(trigger) => self.triggers.restore(client, trigger).await?,
             SnapshotItem::Object(mut object) if is_selected(&object.id) => {
                 self.triggers.retain(&mut object.triggers);
-                self.lacks_times |=
-                    object.position_time.take_if(|_| !self.triggers.is_supported()).is_some();
                 let object_bytes = object.value.len();
                 let removes_position =
                     args.overwrite && !self.is_limited && object.position.is_none();

@@ -31,11 +31,8 @@ pub(super) async fn fetch(client: &ApiClient) -> Result<Option<Vec<SavedRevocati
         items: Vec<SavedRevocation>,
         next: Option<String>,
     }
-    // The grants are read first, since a refused request would be audited at every backup.
-    match Identity::fetch(client).await? {
-        None => return Ok(Some(Vec::new())),
-        Some(identity) if !identity.is_admin() => return Ok(None),
-        Some(_) => {}
+    if !Identity::fetch(client).await?.is_admin() {
+        return Ok(None);
     }
     let mut all = Vec::new();
     let mut cursor: Option<String> = None;
@@ -110,9 +107,6 @@ async fn send(
     match send_with_retry(client, || request).await {
         Ok(_) => Ok(None),
         Err(error) if error.is_denied() => Ok(Some("they need the grant admin")),
-        Err(error) if error.is_not_found() => {
-            Ok(Some("the node has an older release; upgrade it, and restore again"))
-        }
         Err(CliError::Refused { refused, .. })
             if refused.status == StatusCode::PRECONDITION_FAILED =>
         {

@@ -80,7 +80,6 @@ pub(super) struct SavedTriggers {
     items: Vec<SavedTrigger>,
     hidden_count: u64,
     admin: bool,
-    supported: bool,
 }
 
 pub(super) fn warn(text: &str) {
@@ -103,32 +102,12 @@ impl SavedTrigger {
     pub fn fences(&self) -> Option<&str> {
         Some(&*self.definition.fences).filter(|prefix| !prefix.is_empty())
     }
-
-    /// Whether it is paired, has fields or is an alert. Release 0.4.0 would drop those options, or fail half-way.
-    pub fn needs_newest_format(&self) -> bool {
-        let Definition { fences, silent_ms, pair_by, fields, .. } = &self.definition;
-        pair_by.is_some() || !fields.is_empty() || fences.is_empty() && silent_ms.is_none()
-    }
 }
 
 impl SavedTriggers {
     pub async fn fetch(client: &ApiClient) -> Result<Self, CliError> {
-        let get = async |path: String| match send_with_retry(client, || {
-            CliRequest::get(path, "get the triggers")
-        })
-        .await
-        {
-            Err(error) if error.is_not_found() => Ok(None),
-            response => response.map(Some),
-        };
-        if let Some(response) = get(format!("{PATH}/triggers")).await? {
-            return response.json();
-        }
-        // A node of an older release.
-        let listed =
-            get("/nomad/v1/triggers".to_owned()).await?.map(|it| it.json::<Value>()).transpose()?;
-        let count = listed.and_then(|it| Some(it.get("items")?.as_array()?.len()));
-        Ok(Self { hidden_count: count.unwrap_or_default() as u64, ..Self::default() })
+        let request = || CliRequest::get(format!("{PATH}/triggers"), "get the triggers");
+        send_with_retry(client, request).await?.json()
     }
 
     /// Returns the triggers to save, and what is left out.
@@ -140,9 +119,6 @@ impl SavedTriggers {
             }))
         };
         let total = self.items.len() as u64 + self.hidden_count;
-        if !self.supported {
-            return (Vec::new(), lacks(total, "some nodes have an older release"));
-        }
         if is_one_group {
             return (Vec::new(), lacks(total, "--group saves only objects"));
         }
@@ -243,11 +219,6 @@ impl TargetTriggers {
         Ok(Self { present, obstacle, ready: BTreeSet::new(), created: 0, stripped: 0 })
     }
 
-    /// Returns whether the nodes restore the times of positions, visits and events.
-    pub fn is_supported(&self) -> bool {
-        self.present.supported
-    }
-
     pub fn begin_snapshot(&mut self) {
         self.ready.clear();
     }
@@ -261,7 +232,6 @@ impl TargetTriggers {
         let name = saved.name.clone();
         let present = self.present.items.iter().find(|it| it.name == name);
         let obstacle = match present {
-            _ if !self.present.supported => Some("some nodes have an older release"),
             _ if !self.present.admin => Some("that needs the grant admin"),
             Some(it) if (it.subjects(), it.fences()) != (saved.subjects(), saved.fences()) => {
                 Some("one of that name has other subjects or fences")

@@ -156,7 +156,7 @@ pub(super) struct DeleteArgs {
     connection: ConnectionArgs,
 }
 
-/// A trigger, with the options that nodes of 0.4.0 do not have.
+/// A trigger, with the options that the client's type omits.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct ListedTrigger {
@@ -238,11 +238,16 @@ pub(super) fn request(method: Method, name: &str, resource: &str, verb: &str) ->
 
 async fn create(client: &ApiClient, args: &CreateArgs) -> Result<Vec<u8>, CliError> {
     let read = |path: &PathBuf| {
-        let text = std::fs::read_to_string(path).map_err(|error| CliError::InvalidRequest {
+        let text = || -> Result<String, Box<dyn std::error::Error>> {
+            let bytes = std::fs::read(path)?;
+            Ok(str::from_utf8(nomad_core::model::byte_order_mark::strip(&bytes)?)?
+                .trim()
+                .to_owned())
+        };
+        text().map_err(|error| CliError::InvalidRequest {
             what: "--secret-file",
             reason: format!("{} cannot be read as UTF-8 text: {error}", path.display()),
-        })?;
-        Ok::<_, CliError>(text.trim_start_matches('\u{feff}').trim().to_owned())
+        })
     };
     let millis =
         |span: Option<Duration>| span.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
@@ -263,7 +268,6 @@ async fn create(client: &ApiClient, args: &CreateArgs) -> Result<Vec<u8>, CliErr
         ("webhook", json!(args.webhook)),
         ("secret", json!(args.secret_file.as_ref().map(read).transpose()?)),
     ];
-    // An older node refuses a member that it does not know, even a null.
     let given = members.into_iter().filter(|(_, value)| !value.is_null());
     let rule = Map::from_iter(given.map(|(name, value)| (name.to_owned(), value)));
     // Whatever makes this fail makes the change fail too, with a better message.

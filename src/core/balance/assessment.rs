@@ -7,7 +7,7 @@ use strum::IntoStaticStr;
 
 use super::{BalanceMode, load::GroupLoad, plan::id_hash};
 use crate::{
-    model::{GroupName, object::ObjectId, wire::Feature},
+    model::{GroupName, object::ObjectId},
     network::{
         status::NetworkStatus,
         table::{EntryState, GroupInfo, NetworkTable},
@@ -42,8 +42,6 @@ pub struct BalanceFloor {
 pub enum BalanceState {
     /// There is no network table.
     Standalone,
-    /// Some nodes may run an older release.
-    Upgrading,
     Off,
     Paused,
     /// Fewer than two groups are unpinned hosts.
@@ -104,7 +102,6 @@ impl BalanceState {
             || live.any(|entry| entry.state != EntryState::Active || entry.is_draining());
         let unreachable = network.unreachable.keys().find(|group| table.is_live(group));
         let obstacles = [
-            (!table.supports(Feature::Balancing)).then_some(Self::Upgrading),
             (settings.mode == BalanceMode::Off).then_some(Self::Off),
             settings.is_paused.then_some(Self::Paused),
             // A group that is importing cannot take objects yet.

@@ -16,7 +16,6 @@ pub(super) struct Expression {
     pub members: Vec<Member>,
     pub root: Condition,
     pub predicate_count: usize,
-    pub has_functions: bool,
     /// Why it may not mean what its author has intended.
     pub hints: Vec<String>,
 }

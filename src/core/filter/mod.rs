@@ -75,12 +75,6 @@ impl Filter {
         self.0.1.hints.clone()
     }
 
-    /// Returns whether a node before wire version 10 cannot parse the filter.
-    #[doc(hidden)]
-    pub fn has_functions(&self) -> bool {
-        self.0.1.has_functions
-    }
-
     /// Returns whether an object's value matches.
     pub fn matches(&self, value: &[u8]) -> bool {
         document(value).is_some_and(|document| self.0.1.is_true_of(document))

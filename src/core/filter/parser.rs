@@ -40,8 +40,8 @@ pub(super) fn filter(text: &str) -> Parsed<Expression> {
     let mut parser = Parser::new(text)?;
     let root = parser.or(0)?;
     parser.end("AND, OR or the end")?;
-    let Parser { members, predicate_count, has_functions, hints, .. } = parser;
-    Ok(Expression { members, root, predicate_count, has_functions, hints })
+    let Parser { members, predicate_count, hints, .. } = parser;
+    Ok(Expression { members, root, predicate_count, hints })
 }
 
 /// Returns the path of an order, and whether it is descending.
@@ -59,7 +59,6 @@ struct Parser<'a> {
     next: Token<'a>,
     members: Vec<Member>,
     predicate_count: usize,
-    has_functions: bool,
     hints: Vec<String>,
 }
 
@@ -71,7 +70,6 @@ impl<'a> Parser<'a> {
             next: token_at(start, 0),
             members: Vec::new(),
             predicate_count: 0,
-            has_functions: false,
             hints: Vec::new(),
         };
         if start.len() < text.len() {
@@ -99,7 +97,6 @@ impl<'a> Parser<'a> {
     fn take_call(&mut self, name: &str) -> bool {
         let is_next =
             self.next.text.eq_ignore_ascii_case(name) && self.after(&self.next).text == "(";
-        self.has_functions |= is_next;
         is_next && self.take(name) && self.take("(")
     }
 

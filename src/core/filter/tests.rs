@@ -67,11 +67,10 @@ fn functions_compare_instants_folded_texts_and_elements() {
         ("NOT A_CONTAINS(absent, ('red'))", false),
     ] {
         assert_eq!(matches(filter, van), expected, "{filter}");
-        assert!(Filter::parse(filter).unwrap().has_functions());
     }
     let names =
         Filter::parse("date = 1 AND casei = 2 AND casei <> 'a' OR a_contains IS NULL").unwrap();
-    assert!(names.matches(van.as_bytes()) && !names.has_functions());
+    assert!(names.matches(van.as_bytes()));
     let many = format!("A_OVERLAPS(tags, ({}1))", "1,".repeat(64));
     for (filter, advice) in [
         ("day = DATE('2026-02-30')", "such as '2026-05-17'"),

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Fix, HistorySpec, Hour, Sample, SampleFormat, Segment, StoredSample,
-    codec::{SampleCodec, put, take},
+    codec::{SampleCodec, take},
 };
 use crate::model::{
     moves::ROUND_MOVES_MAX,
@@ -92,37 +92,31 @@ impl Pending {
     }
 
     fn append(&mut self, samples: &[StoredSample]) {
-        let mut out = self.encoded.to_vec();
-        match self.format {
-            SampleFormat::Plain => {
-                samples.iter().for_each(|it| put(&mut out, &(it.time, &it.spot)))
-            }
-            SampleFormat::Compact => {
-                let mut reader = self.reader();
-                reader.skip_samples(self.len());
-                samples.iter().for_each(|sample| reader.codec.put(&mut out, sample));
-            }
+        if self.format == SampleFormat::Plain {
+            *self = self.with_samples(&Vec::from_iter(self.samples()));
         }
-        // The spare capacity would stay in the cache of registers.
+        let (mut out, mut reader) = (self.encoded.to_vec(), self.reader());
+        reader.skip_samples(self.len());
+        samples.iter().for_each(|sample| reader.codec.put(&mut out, sample));
         self.encoded = out.into_boxed_slice().into();
         self.len += samples.len() as u16;
         self.last = samples.last().map_or(self.last, |sample| sample.time);
     }
 
     /// Returns a list with these samples instead.
-    fn with_samples(&self, samples: &[StoredSample], format: SampleFormat) -> Self {
+    fn with_samples(&self, samples: &[StoredSample]) -> Self {
+        let format = SampleFormat::Compact;
         let mut list = Self { since: self.since, dropped: self.dropped, format, ..Self::default() };
         list.append(samples);
         list
     }
 
-    /// The plain format drops the fields.
-    #[must_use]
-    pub fn in_format(&self, format: SampleFormat) -> Self {
-        match format == self.format {
-            true => self.clone(),
-            false => self.with_samples(&Vec::from_iter(self.samples()), format),
-        }
+    /// Returns the list as a release up to 0.4.0 has stored it, without the fields.
+    #[cfg(test)]
+    pub(crate) fn in_plain_format(&self) -> Self {
+        let mut out = Vec::new();
+        self.samples().for_each(|it| super::codec::put(&mut out, &(it.time, &it.spot)));
+        Self { encoded: out.into(), format: SampleFormat::Plain, ..self.clone() }
     }
 
     pub fn len(&self) -> usize {
@@ -153,14 +147,10 @@ impl Pending {
             }
     }
 
-    /// Raises the list to `format`, if that is newer.
-    pub fn push(&mut self, sample: &StoredSample, format: SampleFormat, now: UnixMs) {
+    pub fn push(&mut self, sample: &StoredSample, now: UnixMs) {
         debug_assert!(self.len() < PENDING_MAX);
         if self.is_empty() {
             self.since = now;
-        }
-        if self.format < format {
-            *self = self.in_format(format);
         }
         self.append(std::slice::from_ref(sample));
     }
@@ -175,7 +165,7 @@ impl Pending {
         let mut union = Self {
             since: if self.is_empty() && !added.is_empty() { other.since } else { self.since },
             dropped: self.dropped.max(other.dropped).saturating_add(excess.len() as u64),
-            ..self.in_format(self.format.max(other.format))
+            ..self.clone()
         };
         union.append(&added);
         union
@@ -185,8 +175,7 @@ impl Pending {
     pub fn without(&self, keys: &[Version], now: UnixMs) -> Option<Self> {
         let keys = BTreeSet::from_iter(keys);
         let rest = Vec::from_iter(self.samples().filter(|it| !keys.contains(&it.key())));
-        (rest.len() < self.len())
-            .then(|| Self { since: now, ..self.with_samples(&rest, self.format) })
+        (rest.len() < self.len()).then(|| Self { since: now, ..self.with_samples(&rest) })
     }
 
     /// Returns the list without the samples of `base`, if it begins with those.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use time::OffsetDateTime;
 
 use super::{
-    HistorySpec, SampleFormat, StoredSample, TimeRange,
+    HistorySpec, StoredSample, TimeRange,
     markers::{MARKERS_MAX, Marker, closest_join, normalized},
     sample::thin,
     spec::INTERVALS_MS,
@@ -100,8 +100,7 @@ impl Segment {
             Some(segment)
         };
         let segment = merged().ok_or(WriteRefusal::Unmatched { exists: stored.is_some() })?;
-        let content =
-            Self::content(segment.encode(SampleFormat::Compact), stored, merge.expires_at);
+        let content = Self::content(segment.encode(), stored, merge.expires_at);
         Ok(Change::Write { content, condition: Condition::Any })
     }
 
@@ -131,9 +130,7 @@ impl Segment {
             }
         }
         let expires_at = own.expires_at.zip(other.expires_at).map(|(own, other)| own.max(other));
-        // All nodes read a format that one of them has written.
-        let format = SampleFormat::of(&own.value).max(SampleFormat::of(&other.value));
-        Some(Object { value: segment.encode(format), expires_at, ..own.clone() }.with_checksum())
+        Some(Object { value: segment.encode(), expires_at, ..own.clone() }.with_checksum())
     }
 
     /// Returns `None` unless the object is a segment.

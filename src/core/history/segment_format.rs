@@ -18,22 +18,16 @@ use crate::model::{
 /// A format of segments and of pending lists.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SampleFormat {
-    /// It has no fields and no generations.
+    /// Only read, since releases up to 0.5.0 have written it. It has no fields and no generations.
     #[default]
     Plain = 1,
-    /// Since wire version 11.
     Compact = 2,
 }
 
 impl SampleFormat {
-    /// Returns the format to write, given whether all who may read it have the newer one.
-    pub fn newest_if(is_supported: bool) -> Self {
-        if is_supported { Self::Compact } else { Self::Plain }
-    }
-
     /// Returns the format of a valid segment.
     pub(super) fn of(value: &[u8]) -> Self {
-        Self::newest_if(value.first() == Some(&(Self::Compact as u8)))
+        if value.first() == Some(&(Self::Compact as u8)) { Self::Compact } else { Self::Plain }
     }
 }
 
@@ -91,21 +85,20 @@ impl CompactHead {
 }
 
 impl Segment {
-    /// Returns whether the plain format has room for all that the segment contains.
-    pub fn is_plain(&self) -> bool {
-        self.erased.iter().all(|marker| marker.generation == 0)
-            && self.samples.iter().all(|it| it.generation == 0 && it.fields.is_empty())
+    pub fn encode(&self) -> Bytes {
+        let mut out = vec![SampleFormat::Compact as u8];
+        self.put_compact(&mut out);
+        out.into()
     }
 
-    /// A segment that is not [plain](Self::is_plain) gets the compact format in any case.
-    pub fn encode(&self, format: SampleFormat) -> Bytes {
-        let format = if self.is_plain() { format } else { SampleFormat::Compact };
-        let mut out = vec![format as u8];
-        match format {
-            SampleFormat::Plain => self.put_plain(&mut out),
-            SampleFormat::Compact => self.put_compact(&mut out),
-        }
-        out.into()
+    /// Returns `None` if the plain format has no room for all that the segment contains.
+    #[cfg(test)]
+    pub(crate) fn encode_plain(&self) -> Option<Bytes> {
+        let is_plain = self.erased.iter().all(|marker| marker.generation == 0)
+            && self.samples.iter().all(|it| it.generation == 0 && it.fields.is_empty());
+        let mut out = vec![SampleFormat::Plain as u8];
+        self.put_plain(&mut out);
+        is_plain.then(|| out.into())
     }
 
     /// Returns `None` unless the value is a segment of this hour.
@@ -138,6 +131,7 @@ impl Segment {
         (bytes.is_empty() && fixes.is_sorted_by_key(|fix| fix.time)).then_some(fixes)
     }
 
+    #[cfg(test)]
     fn put_plain(&self, out: &mut Vec<u8>) {
         let samples = self.samples.iter().scan(0, |previous, StoredSample { time, spot, .. }| {
             Some(PlainSample { after_ms: time.0 - std::mem::replace(previous, time.0), spot })

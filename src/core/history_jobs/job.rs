@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use super::HistoryFaults;
 use crate::{
-    history::{Fix, HistorySpec, Hour, Pending, SampleFormat, Segment},
+    history::{Fix, HistorySpec, Hour, Pending, Segment},
     home::group_message::ObjectOp,
     model::{
         moves::AHEAD_MS_MAX,
@@ -67,19 +67,12 @@ pub struct Subject {
     pub(super) spec: HistorySpec,
     /// The start of the job.
     pub(super) now: UnixMs,
-    /// The format in which segments are written.
-    pub(super) format: SampleFormat,
     pub(crate) faults: HistoryFaults,
 }
 
 impl Subject {
     /// Fails unless the rule records this object.
-    pub fn new(
-        id: &ObjectId,
-        rule: Option<&Rule>,
-        format: SampleFormat,
-        now: UnixMs,
-    ) -> Result<Self, TriggerError> {
+    pub fn new(id: &ObjectId, rule: Option<&Rule>, now: UnixMs) -> Result<Self, TriggerError> {
         let found = rule.and_then(|rule| Some((rule.created, rule.spec.history.clone()?)));
         let (rule, spec) = found.ok_or_else(|| TriggerError::Unrecorded { id: id.clone() })?;
         if id.as_str().len() > spec.subject_bytes_max() {
@@ -90,20 +83,19 @@ impl Subject {
             );
             return Err(TriggerError::invalid("id", reason));
         }
-        Ok(Self { id: id.clone(), rule, spec, now, format, faults: HistoryFaults::default() })
+        Ok(Self { id: id.clone(), rule, spec, now, faults: HistoryFaults::default() })
     }
 
     /// Returns the subject and the hour of a segment, if the segment's rule records that subject.
     pub(super) fn of_segment(
         catalog: &Catalog,
         id: &ObjectId,
-        format: SampleFormat,
         now: UnixMs,
     ) -> Option<(Self, Hour)> {
         catalog.histories().iter().find_map(|rule| {
             let (subject, hour) = rule.spec.history.as_ref()?.parse_segment_id(id)?;
             catalog.history_of(&subject).filter(|recording| recording.created == rule.created)?;
-            Some((Self::new(&subject, Some(rule), format, now).ok()?, hour))
+            Some((Self::new(&subject, Some(rule), now).ok()?, hour))
         })
     }
 

@@ -50,7 +50,6 @@ struct Home {
     segments: BTreeMap<ObjectId, Object>,
     /// The ids whose requests fail.
     unreachable: Vec<ObjectId>,
-    format: SampleFormat,
 }
 
 impl Home {
@@ -61,18 +60,17 @@ impl Home {
             tracking: Tracking::default(),
             segments: BTreeMap::new(),
             unreachable: Vec::new(),
-            format: SampleFormat::Compact,
         };
         times.into_iter().for_each(|time| assert!(home.record(time)));
         home
     }
 
     fn record(&mut self, time: u64) -> bool {
-        self.tracking.record(&self.rule, &id("van:1"), sample(time, 1.0), self.format, UnixMs(NOW))
+        self.tracking.record(&self.rule, &id("van:1"), sample(time, 1.0), UnixMs(NOW))
     }
 
     fn subject(&self) -> Subject {
-        Subject::new(&id("van:1"), Some(&self.rule), self.format, UnixMs(NOW)).unwrap()
+        Subject::new(&id("van:1"), Some(&self.rule), UnixMs(NOW)).unwrap()
     }
 
     fn serve(&mut self, Request { id, operation }: Request) -> RegisterOutcome {
@@ -158,7 +156,7 @@ fn segment_of_format_1_has_these_bytes_and_this_id() {
     };
     let bytes = b"\x01\x01\x05\x06\x02\x64\0\0\0\0\0\0\xf0\x3f\0\0\0\0\0\0\0\x40\0\0\
         \xe8\x07\0\0\0\0\0\0\0\xc0\0\0\0\0\0\0\0\x40\x01\0\0\0\0\0\0\xe0\x3f\x02ab";
-    assert_eq!(segment.encode(SampleFormat::Plain)[..], bytes[..]);
+    assert_eq!(segment.encode_plain().unwrap()[..], bytes[..]);
     assert_eq!(Segment::decode(bytes, Hour::of(UnixMs(0))), Some(segment));
     assert_eq!(Segment::decode(bytes, Hour::of(UnixMs(NOW))), None);
     assert!(
@@ -189,7 +187,10 @@ fn merges_in_any_order_retain_the_first_sample_of_each_interval() {
         let mut pending = Pending::default();
         for sample in &samples {
             if pending.wants(sample, &spec) {
-                pending.push(sample, SampleFormat::newest_if(rng.random_bool(0.1)), UnixMs(NOW));
+                pending.push(sample, UnixMs(NOW));
+                if rng.random_bool(0.3) {
+                    pending = pending.in_plain_format();
+                }
             }
         }
         samples.extend_from_within(..10);
@@ -197,7 +198,7 @@ fn merges_in_any_order_retain_the_first_sample_of_each_interval() {
         let mut segment = Segment::default();
         for part in samples.chunks(7) {
             segment.merge(Segment { erased: Vec::new(), samples: part.to_vec() }, &spec);
-            let value = segment.encode(SampleFormat::newest_if(rng.random()));
+            let value = segment.encode_plain().filter(|_| rng.random()).unwrap_or(segment.encode());
             segment = Segment::decode(&value, Hour::of(UnixMs(NOW))).unwrap();
         }
         let mut flushed = Segment::default();
@@ -313,20 +314,13 @@ fn positions_beyond_the_limits_of_a_list_and_of_an_id_are_counted() {
     let mut home = Home::with((0..PENDING_MAX as u64).map(|n| NOW - 1_000 * n));
     assert!(!home.record(NOW + 1_000) && home.tracking.is_valid());
     assert_eq!(home.read(TrackQuery::At(UnixMs(NOW))).dropped, 1);
-    assert!(home.tracking.downgraded().is_empty());
     for (len, fits) in [(1_005, true), (1_006, false)] {
         let long = id(&format!("{:x<len$}", "van:"));
         assert_eq!(
-            Tracking::default().record(
-                &home.rule,
-                &long,
-                sample(NOW, 1.0),
-                home.format,
-                UnixMs(NOW)
-            ),
+            Tracking::default().record(&home.rule, &long, sample(NOW, 1.0), UnixMs(NOW)),
             fits
         );
-        let name = Subject::new(&long, Some(&home.rule), home.format, UnixMs(NOW))
+        let name = Subject::new(&long, Some(&home.rule), UnixMs(NOW))
             .map(|it| it.segment_id(Hour::of(UnixMs(NOW))));
         assert_eq!(name.is_ok(), fits);
     }
@@ -362,9 +356,6 @@ fn rule_that_overlaps_another_is_refused() {
     }
     rules.merge([Arc::new(rules.delete_history("fleet", version(4)).unwrap())]);
     assert!(rules.put("other", TriggerSpec::new("history:", "site:"), version(5)).is_err());
-    let mut sent = Vec::from_iter(rules.all().cloned());
-    Rule::downgrade(&mut sent, |_| false);
-    assert_eq!(sent.len(), 1);
 }
 
 #[test]
@@ -558,22 +549,16 @@ fn erasure_covers_every_generation_that_it_finds() {
 }
 
 #[test]
-fn flush_raises_the_format_only_once_all_nodes_read_it() {
-    let mut home = Home::with([]);
-    for (n, format) in
-        [(3, SampleFormat::Plain), (2, SampleFormat::Plain), (1, SampleFormat::Compact)]
-    {
-        home.format = format;
-        assert!(home.record(NOW - 1_000 * n));
-        assert_eq!(
-            home.tracking == home.tracking.in_plain_formats(),
-            format == SampleFormat::Plain
-        );
-        home.tracking = home.tracking.in_plain_formats();
-        home.run(Update::flush(home.subject())).unwrap();
-        assert!(home.segments.values().map(|it| it.value[0]).eq([format as u8]));
+fn flush_adds_to_a_segment_of_the_plain_format() {
+    let mut home = Home::with([NOW - 2_000]);
+    home.run(Update::flush(home.subject())).unwrap();
+    for object in home.segments.values_mut() {
+        object.value = Segment::of(object).unwrap().encode_plain().unwrap();
     }
-    assert_eq!(home.times(10), [NOW - 3_000, NOW - 2_000, NOW - 1_000]);
+    assert!(home.record(NOW - 1_000));
+    home.run(Update::flush(home.subject())).unwrap();
+    assert!(home.segments.values().map(|it| it.value[0]).eq([SampleFormat::Compact as u8]));
+    assert_eq!(home.times(10), [NOW - 2_000, NOW - 1_000]);
 }
 
 #[test]
@@ -584,15 +569,6 @@ fn rule_with_too_many_or_unusable_fields_is_refused() {
     for names in ["a,b,c,d,e,f,g,h,i", "", "a.b", "=a", "-a", "time", &"a".repeat(33)] {
         assert!(with(names).check().unwrap_err().to_string().starts_with("fields has "), "{names}");
     }
-    let rule =
-        Arc::new(RuleSet::default().put_history("fleet", with("speed"), version(1)).unwrap());
-    let mut sent = vec![Arc::clone(&rule)];
-    Rule::downgrade(&mut sent, |feature| feature.since().0 <= 10);
-    assert_eq!(sent[0].spec.history, Some(spec()));
-    let mut upgraded = RuleSet::default();
-    upgraded.merge(sent);
-    upgraded.merge([Arc::clone(&rule)]);
-    assert_eq!(upgraded.history("fleet").unwrap().spec, rule.spec);
 }
 
 #[test]
@@ -603,7 +579,7 @@ fn purge_removes_exactly_the_hidden_samples_and_deletes_their_segments() {
     home.set_retention(NOW - horizon);
     let catalog =
         crate::trigger::Catalog::restore(vec![Arc::new(home.rule.clone())], Default::default());
-    let purge = |id| Update::purge(&catalog, id, SampleFormat::Compact, UnixMs(NOW));
+    let purge = |id| Update::purge(&catalog, id, UnixMs(NOW));
     let ids = Vec::from_iter(home.segments.keys().cloned());
     let erased = Vec::from_iter(ids.iter().map(|id| Some(home.run(purge(id)?).unwrap().erased)));
     assert_eq!(erased, [Some(1), Some(1), None]);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::{Job, JobError, Progress, Request, Subject};
 use crate::{
     history::{
-        Hour, Pending, SampleFormat, Segment, StoredSample, TimeRange,
+        Hour, Pending, Segment, StoredSample, TimeRange,
         markers::{MARKERS_MAX, Marker},
         segment::HOUR_MS,
         spec::RETENTION_MAX_MS,
@@ -171,20 +171,14 @@ impl Update {
         expires_at: UnixSecs,
         now: UnixMs,
     ) -> Option<Self> {
-        // An extension encodes no segment.
-        let (subject, hour) = Subject::of_segment(catalog, id, SampleFormat::Plain, now)
+        let (subject, hour) = Subject::of_segment(catalog, id, now)
             .filter(|(subject, hour)| expires_at < subject.spec.expiry_of(*hour))?;
         Some(Self { ignores_pending: true, hours: [hour].into(), ..Self::flush(subject) })
     }
 
     /// Returns the job that removes the samples before the retention from an object, if it is a segment that may have some.
-    pub fn purge(
-        catalog: &Catalog,
-        id: &ObjectId,
-        format: SampleFormat,
-        now: UnixMs,
-    ) -> Option<Self> {
-        let (subject, hour) = Subject::of_segment(catalog, id, format, now)?;
+    pub fn purge(catalog: &Catalog, id: &ObjectId, now: UnixMs) -> Option<Self> {
+        let (subject, hour) = Subject::of_segment(catalog, id, now)?;
         let last_hidden = UnixMs(subject.spec.horizon(now).0.checked_sub(1)?);
         let hidden = hour.range().within(TimeRange { from: UnixMs(0), to: last_hidden })?;
         // No flush creates a segment whose retention is over, so such a segment needs no marker.
@@ -227,11 +221,9 @@ impl Update {
         if self.erasure.is_some() {
             return;
         }
-        let Subject { spec, now, format, .. } = &self.subject;
-        // The nodes that read the compact format also merge. No flush creates a segment whose retention is over.
-        let is_mergeable = |hour: &Hour| {
-            *format == SampleFormat::Compact && !Expiry::from(spec.expiry_of(*hour)).is_over(*now)
-        };
+        let Subject { spec, now, .. } = &self.subject;
+        // No flush creates a segment whose retention is over.
+        let is_mergeable = |hour: &Hour| !Expiry::from(spec.expiry_of(*hour)).is_over(*now);
         (self.merges, self.hours) = self.added.keys().copied().partition(is_mergeable);
     }
 
@@ -253,7 +245,7 @@ impl Update {
         let mut segment = Segment::default();
         segment.merge(self.added.get(&hour).cloned().unwrap_or_default(), spec);
         let merge = SegmentMerge {
-            samples: segment.encode(SampleFormat::Compact),
+            samples: segment.encode(),
             min_interval_ms: spec.min_interval_ms,
             expires_at: spec.expiry_of(hour).into(),
         };
@@ -328,7 +320,7 @@ impl Update {
         hour: Hour,
         found: Option<&Object>,
     ) -> Result<Option<(SegmentWrite, Request)>, JobError> {
-        let Subject { spec, now, format, faults, .. } = &self.subject;
+        let Subject { spec, now, faults, .. } = &self.subject;
         let expiry = Expiry::from(spec.expiry_of(hour));
         let is_recent =
             (Hour::of(UnixMs(now.0.saturating_sub(HOUR_MS)))..=Hour::of(*now)).contains(&hour);
@@ -367,7 +359,7 @@ impl Update {
         let value = match found {
             // An extension must not thin what a former rule has stored.
             Some(object) if self.added.is_empty() && self.erasure.is_none() => object.value.clone(),
-            _ => segment.encode(*format),
+            _ => segment.encode(),
         };
         let condition = match found {
             _ if faults.overwrites_segment => Condition::Any,

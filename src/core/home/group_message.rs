@@ -20,11 +20,11 @@ use crate::{
         object::{ObjectId, Version},
         time::UnixMs,
         trace::IdempotencyKey,
-        wire::Feature,
+        wire::Retired,
     },
     register::{
-        GroupVersionVector, IDEMPOTENCY_RECORDS_MAX, IdempotencyRecord, Lineage, RecordedEffect,
-        RegisterOp, RegisterOutcome, ReplacedWrites, SalvagedValue, Value, WriteLog,
+        GroupVersionVector, IDEMPOTENCY_RECORDS_MAX, IdempotencyRecord, RegisterOp,
+        RegisterOutcome, ReplacedWrites, SalvagedValue, Value, WriteLog,
         state::intent::TransactionStep,
     },
     trigger::{EVENTS_MAX, Tracking, TriggerStep},
@@ -58,7 +58,11 @@ pub enum ObjectOp {
 pub enum GroupRequest {
     /// Execute the operation if the receiver is the object's home. Response:
     /// [`GroupResponse::Executed`].
-    Execute { id: ObjectId, operation: ObjectOp, idempotency_key: Option<IdempotencyKey> },
+    Execute {
+        id: ObjectId,
+        operation: ObjectOp,
+        idempotency_key: Option<IdempotencyKey>,
+    },
     /// Execute the operation wherever the object lives, and create the object in the receiving
     /// group if it does not exist. Sent when the sender is draining (home rule 19) or the object
     /// lies in the receiver's cell. Response: [`GroupResponse::Executed`].
@@ -76,26 +80,31 @@ pub enum GroupRequest {
         /// [`HomeEpoch::NONE`] makes this a read-only query.
         refuse: HomeEpoch,
     },
-    /// Become the object's home (home rule 4). Response: [`GroupResponse::Installed`] or
-    /// [`GroupResponse::Refused`].
-    Install(Box<TransferPayload>),
+    Install(Retired),
     /// Acknowledge a transfer, so that the receiver can drop its receipt (home rule 8). Response:
     /// [`GroupResponse::Ownership`].
-    Release { id: ObjectId, receipt: TransferReceipt },
+    Release {
+        id: ObjectId,
+        receipt: TransferReceipt,
+    },
     /// To the owner of a slot. Response: [`GroupResponse::Directory`].
     Directory(DirectoryRequest),
     /// From the own group: if the object has a second home under this claim, end one of them (home
     /// rule 18). Response: [`GroupResponse::Executed`].
-    ResolveFork { id: ObjectId, rival: HomeClaim },
-    /// Like `Install`, with the object's version vector (home rule 14) and its tracking. Since wire version 9.
-    #[strum(serialize = "Install")]
-    InstallWithVector(Box<TransferPayload>, GroupVersionVector, Tracking),
+    ResolveFork {
+        id: ObjectId,
+        rival: HomeClaim,
+    },
+    InstallWithVector(Retired),
     /// Pin the object, if the receiver is its home. Response: [`GroupResponse::Ownership`]. Since wire
     /// version 9.
-    Pin { id: ObjectId },
+    Pin {
+        id: ObjectId,
+    },
     /// Several of the above (home rule 22). Response: [`GroupResponse::Batch`]. Since wire version 10.
     Batch(RequestBatch),
-    /// Like `InstallWithVector`, with the write log (rule 29). Since wire version 11.
+    /// Become the object's home (home rule 4), with its version vector (home rule 14), its tracking and its write log (rule 29).
+    /// Response: [`GroupResponse::Installed`] or [`GroupResponse::Refused`].
     #[strum(serialize = "Install")]
     InstallWithLog(Box<TransferPayload>, GroupVersionVector, Tracking, Box<WriteLog>),
     /// Send the responses that a [`GroupResponse::PartialBatch`] has lacked. Response: as for `Batch`. Since wire
@@ -115,7 +124,7 @@ pub struct TransferPayload {
     pub value: Value,
     /// The most recent idempotent writes.
     pub idempotency_records: Vec<IdempotencyRecord>,
-    /// It travels beside the payload: see [`GroupRequest::InstallWithVector`].
+    /// It travels beside the payload: see [`GroupRequest::InstallWithLog`].
     #[serde(skip)]
     pub version_vector: GroupVersionVector,
     /// So does this.
@@ -240,11 +249,7 @@ impl ObjectOp {
     pub fn is_create_only(&self) -> bool {
         matches!(
             self,
-            Self::Change(
-                Change::Write { condition: Condition::Absent, .. }
-                    | Change::CreateAt { .. }
-                    | Change::Restore(_)
-            )
+            Self::Change(Change::Write { condition: Condition::Absent, .. } | Change::Restore(_))
         )
     }
 
@@ -252,7 +257,6 @@ impl ObjectOp {
     pub(super) fn is_delivery(&self) -> bool {
         match self {
             Self::Change(Change::Moves(moves)) => moves.are_accepted(),
-            Self::Change(Change::Move { version, .. }) => version.is_some(),
             _ => matches!(self, Self::Merge(_) | Self::MergeAfter(..) | Self::Salvage(_)),
         }
     }
@@ -334,59 +338,12 @@ impl GroupRequest {
         Self::QueryOwnership { id: ObjectId::probe(), refuse: HomeEpoch::NONE }
     }
 
-    /// Returns the request that installs an object, in a form that all nodes of the network read.
-    pub(super) fn install(
-        mut payload: Box<TransferPayload>,
-        supports: impl Fn(Feature) -> bool,
-    ) -> Self {
+    /// Returns the request that installs an object.
+    pub(super) fn install(mut payload: Box<TransferPayload>) -> Self {
         let version_vector = std::mem::take(&mut payload.version_vector);
-        let mut tracking = std::mem::take(&mut payload.tracking);
+        let tracking = std::mem::take(&mut payload.tracking);
         let writes = std::mem::take(&mut payload.writes);
-        if supports(Feature::WriteLogs) {
-            return Self::InstallWithLog(payload, version_vector, tracking, writes);
-        }
-        payload.idempotency_records.retain(|it| {
-            !matches!(it.effect, RecordedEffect::Arrived | RecordedEffect::Heartbeat { .. })
-        });
-        tracking = match supports(Feature::Silence) {
-            true => tracking.in_plain_formats(),
-            false => tracking.downgraded(),
-        };
-        if !supports(Feature::Moves) {
-            payload.idempotency_records.retain(|it| {
-                !matches!(
-                    it.effect,
-                    RecordedEffect::Reported
-                        | RecordedEffect::ReportedAhead
-                        | RecordedEffect::Reached { .. }
-                )
-            });
-        }
-        if supports(Feature::TransferHistory) {
-            return Self::InstallWithVector(payload, version_vector, tracking);
-        }
-        let records = payload.idempotency_records.iter().filter_map(|it| it.downgraded());
-        payload.idempotency_records = Lineage::retained_records(records);
-        Self::Install(payload)
-    }
-
-    /// Returns whether the request is a salvage with events or positions.
-    pub(super) fn has_backlog(&self) -> bool {
-        matches!(
-            self,
-            Self::Execute { operation: ObjectOp::Salvage(salvaged), .. }
-            | Self::ExecuteOrCreate { operation: ObjectOp::Salvage(salvaged), .. }
-                if salvaged.has_backlog()
-        )
-    }
-
-    /// Leaves out what a network before wire version 11 cannot read of a salvage.
-    pub(super) fn drop_carried_state(&mut self) {
-        if let Self::Execute { operation: ObjectOp::Salvage(salvaged), .. }
-        | Self::ExecuteOrCreate { operation: ObjectOp::Salvage(salvaged), .. } = self
-        {
-            salvaged.carried = None;
-        }
+        Self::InstallWithLog(payload, version_vector, tracking, writes)
     }
 
     /// Returns whether the request may be retried after its response was lost.
@@ -416,9 +373,8 @@ impl GroupRequest {
             | Self::ResolveFork { id, .. }
             | Self::Pin { id }
             | Self::Directory(DirectoryRequest { op: DirectoryOp::Entry(id, _), .. }) => Some(id),
-            Self::Install(payload)
-            | Self::InstallWithVector(payload, ..)
-            | Self::InstallWithLog(payload, ..) => Some(&payload.id),
+            Self::InstallWithLog(payload, ..) => Some(&payload.id),
+            Self::Install(retired) | Self::InstallWithVector(retired) => match *retired {},
             Self::Directory(_) | Self::Batch(_) | Self::RestOfBatch(_) => None,
         }
     }
@@ -447,22 +403,17 @@ impl GroupRequest {
             }
             // Refusing a future epoch could block the object's creation for good.
             Self::QueryOwnership { refuse, .. } => is_plausible_version(now, refuse.0),
-            Self::InstallWithLog(.., writes) if !writes.is_valid() => false,
-            Self::InstallWithVector(_, vector, tracking)
-            | Self::InstallWithLog(_, vector, tracking, _)
-                if !vector.is_valid() || !tracking.is_valid() =>
-            {
-                false
-            }
-            Self::Install(payload)
-            | Self::InstallWithVector(payload, ..)
-            | Self::InstallWithLog(payload, ..) => {
-                payload.idempotency_records.len() <= IDEMPOTENCY_RECORDS_MAX
+            Self::InstallWithLog(payload, vector, tracking, writes) => {
+                vector.is_valid()
+                    && tracking.is_valid()
+                    && writes.is_valid()
+                    && payload.idempotency_records.len() <= IDEMPOTENCY_RECORDS_MAX
                     && *payload.from.group == *from
                     && payload.from.epoch < payload.next
                     && is_plausible_version(now, payload.next.0)
                     && is_valid(&payload.id, &payload.value)
             }
+            Self::Install(retired) | Self::InstallWithVector(retired) => match *retired {},
             Self::Release { receipt, .. } => *receipt.from == *from,
             Self::Directory(request) => request.is_valid(now, from),
             // Each request of a batch is checked by itself.

@@ -9,9 +9,7 @@ use super::{LedgerCount, LedgerPage, LedgerRequest, LedgerResponse, UnderReplica
 use crate::{
     group::view::{Liveness, View},
     history::SegmentPrefixes,
-    model::{
-        hlc, node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::Traceable, wire::Feature,
-    },
+    model::{hlc, node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::Traceable},
     state_machine::{NoResponse, Now, StateMachine, Ticket},
 };
 
@@ -39,8 +37,6 @@ pub struct LedgerScope {
     pub counter: NodeId,
     /// Number of replicas per object.
     pub replicas: usize,
-    /// Whether all members can read a count of segments.
-    pub has_segment_counts: bool,
 }
 
 impl LedgerScope {
@@ -55,7 +51,6 @@ impl LedgerScope {
             group: table.name.clone(),
             counter: view.super_peer.or(alive.first().copied())?,
             replicas: (view.settings().replication_factor as usize).min(members.len()),
-            has_segment_counts: table.wire_version().supports(Feature::SegmentCounts),
             alive,
             members,
         })
@@ -166,9 +161,6 @@ impl StateMachine for LedgerCounter {
                 Err(NoResponse) => self.has_changed = true,
             },
             LedgerEvent::Response(ticket, response) if completes(ticket) => match response {
-                Ok(LedgerResponse::Count { count, is_current }) => {
-                    self.on_count(now, count, is_current);
-                }
                 Ok(LedgerResponse::CountWithSegments { count, is_current, segments }) => {
                     self.on_count(now, count, is_current);
                     self.status.segments = segments;
@@ -210,17 +202,14 @@ impl LedgerCounter {
 
     /// Serves another member's [`LedgerRequest::Count`].
     pub fn serve_count(&mut self, has_changed: bool) -> LedgerResponse {
-        let Some(scope) = self.scope.as_ref().filter(|scope| scope.counter == self.this) else {
+        if self.scope.as_ref().is_none_or(|scope| scope.counter != self.this) {
             return LedgerResponse::Unavailable;
-        };
+        }
         self.has_changed |= has_changed;
         self.status.reports += u64::from(has_changed);
         let is_current = !self.has_changed && self.in_flight.is_none();
         let (count, segments) = (self.status.count.clone(), self.status.segments);
-        match scope.has_segment_counts {
-            true => LedgerResponse::CountWithSegments { count, is_current, segments },
-            false => LedgerResponse::Count { count, is_current },
-        }
+        LedgerResponse::CountWithSegments { count, is_current, segments }
     }
 
     fn on_count(&mut self, now: Now, count: LedgerCount, is_current: bool) {

@@ -28,16 +28,12 @@ pub enum LedgerRequest {
 pub enum LedgerResponse {
     Inventory(Inventory),
     Holds(bool),
-    Count {
-        count: LedgerCount,
-        /// Whether no further count is due.
-        is_current: bool,
-    },
+    Count(crate::model::wire::Retired),
     /// The member cannot read its store now, or does not count.
     Unavailable,
-    /// Like `Count`, in a group that supports [`Feature::SegmentCounts`](crate::model::wire::Feature::SegmentCounts).
     CountWithSegments {
         count: LedgerCount,
+        /// Whether no further count is due.
         is_current: bool,
         segments: Option<u64>,
     },

@@ -30,7 +30,7 @@ use crate::{
         change::WriteRefusal,
         hlc,
         object::{ObjectId, Version},
-        position::{ObjectPosition, Spot, is_from_clock},
+        position::{Spot, is_from_clock},
         speed::{SAVED_MS_MAX, Waypoint},
         time::{MonotonicUs, UnixMs},
     },
@@ -95,7 +95,6 @@ impl KnownObject {
         hlc::to_wall(self.version) > now
             && !is_live(self.version)
             && (self.is_from_device
-                || env.queued_move(id).is_some_and(|it| is_device(it.spot.as_ref(), it.version))
                 || env.read_waypoint(id).is_some_and(|it| is_device(Some(&it.spot), it.version)))
     }
 }
@@ -112,11 +111,6 @@ pub trait LiveEnv {
 
     /// Returns the position in the object's register, with its detail and its recorded arrival.
     fn read_waypoint(&self, _: &ObjectId) -> Option<Waypoint> {
-        None
-    }
-
-    /// Returns the object's fast move in this node's outbox, which no replica may have yet.
-    fn queued_move(&self, _: &ObjectId) -> Option<ObjectPosition> {
         None
     }
 
@@ -339,7 +333,7 @@ impl LivePositions {
         let (replica, slot) = (env.replica(id), self.slots.get(id).copied());
         let has_replica = replica.is_some();
         let own = slot.and_then(|slot| self.objects.get(slot));
-        let mut known = match (replica.or(found), own) {
+        let known = match (replica.or(found), own) {
             (Some(known), _) => known,
             (None, Some(own)) if !own.needs_lookup && own.missing_since.is_none() => {
                 let LiveMove { spot, persisted, version, .. } = &own.newest;
@@ -349,10 +343,6 @@ impl LivePositions {
             }
             (None, _) => return Err(LiveRefusal::Unknown),
         };
-        if let Some(queued) = env.queued_move(id).filter(|queued| queued.version > known.version) {
-            (known.version, known.is_from_device) = (queued.version, false);
-            known.persisted.take_if(|_| queued.spot.is_none());
-        }
         let own = own.map(|own| &own.newest).filter(|own| own.version >= known.version);
         if own.is_none() && known.is_ahead_by_device(id, now.wall, env) {
             return Err(LiveRefusal::DeviceAhead);

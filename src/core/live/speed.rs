@@ -15,7 +15,7 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaPositions {
     pub stored: Waypoint,
-    /// A newer live or queued position, or else the stored one.
+    /// A newer live position, or else the stored one.
     pub newest: Waypoint,
 }
 

@@ -13,7 +13,6 @@ use crate::{
         view::Liveness,
     },
     model::node_id::NodeId,
-    model::wire::Feature,
 };
 
 /// Minimum interval between checks for liveness changes.
@@ -65,12 +64,10 @@ impl Membership {
         self.out.push(MembershipEffect::Announce(advert));
     }
 
-    /// Older nodes drop an advert with a profile (network rule 14). Only a label is needed before there is
-    /// a network table, and it is withdrawn if that shows older nodes.
+    /// Only a label is needed before there is a network table.
     pub(super) fn advertised_profile(&self, table: &GroupTable) -> GroupProfile {
-        match self.network.as_ref().map(|network| network.supports(Feature::Profiles)) {
-            Some(true) => table.profile(),
-            Some(false) => GroupProfile::default(),
+        match self.network {
+            Some(_) => table.profile(),
             None => {
                 GroupProfile { label: table.label().map(Into::into), ..GroupProfile::default() }
             }

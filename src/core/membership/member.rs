@@ -16,7 +16,7 @@ use crate::{
         advert::{FoundGroups, GroupAdvert},
         table::GroupTable,
     },
-    model::{node_id::NodeId, time::MonotonicUs, wire::Feature},
+    model::{node_id::NodeId, time::MonotonicUs},
     salvage::DepartureCause,
 };
 
@@ -494,10 +494,10 @@ impl Membership {
         }
     }
 
-    /// Has the table record this node's profile, once all members can read it.
+    /// Has the table record this node's profile.
     fn run_profile_update(&mut self, table: &GroupTable) {
         let (node, profile) = (self.node(), &self.config.profile);
-        if table.profile_of(&node) == profile || !table.wire_version().supports(Feature::Profiles) {
+        if table.profile_of(&node) == profile {
             return;
         }
         let (group, incarnation) = (table.name.clone(), self.hard_state.incarnation);

@@ -10,7 +10,6 @@ use super::{
 use crate::{
     group::{Member, advert::GroupAdvert, table::MemberEntry},
     model::node_id::NodeId,
-    model::wire::Feature,
     world::World,
 };
 
@@ -41,7 +40,7 @@ impl Membership {
                 return self.handle_join(from, request_id, &group, (entry, world));
             }
             MembershipRequest::Confirm { group, incarnation } => {
-                self.handle_confirm(from, &group, incarnation)
+                self.handle_confirm(&group, incarnation)
             }
             MembershipRequest::Leave { group, incarnation } => {
                 self.handle_leave(from, &group, incarnation)
@@ -52,7 +51,7 @@ impl Membership {
             MembershipRequest::Health(health) => {
                 let group = health.group.clone();
                 match self.handle_health(from, health) {
-                    MembershipResponse::Dissolved { into } if self.may_deny_force(from, &group) => {
+                    MembershipResponse::Dissolved { into } if self.may_deny_force(&group) => {
                         MembershipResponse::DissolvedUnforced { into }
                     }
                     response => response,
@@ -118,15 +117,12 @@ impl Membership {
     /// Confirms whether `incarnation` is bound to `group`. `Void` is sent only once that is
     /// durable, since the group may then proceed without the node, which must never return with
     /// that incarnation.
-    fn handle_confirm(&self, from: NodeId, group: &str, incarnation: u64) -> MembershipResponse {
+    fn handle_confirm(&self, group: &str, incarnation: u64) -> MembershipResponse {
         let is_on_disk = self.hard_state.incarnation == incarnation
             && self.hard_state.group.as_deref() == Some(group);
         if self.is_bound_to(group, incarnation) {
-            let (profile, is_understood) = (
-                &self.config.profile,
-                self.negotiated(from).is_some_and(|it| it.supports(Feature::Profiles)),
-            );
-            match is_understood && !self.is_member() && !profile.is_empty() {
+            let profile = &self.config.profile;
+            match !self.is_member() && !profile.is_empty() {
                 true => MembershipResponse::BoundWithProfile(profile.clone()),
                 false => MembershipResponse::Bound,
             }
@@ -137,10 +133,9 @@ impl Membership {
         }
     }
 
-    /// Returns whether a dissolved group has never forced a change, and `to` can be told so (rule 28).
-    fn may_deny_force(&self, to: NodeId, group: &str) -> bool {
-        self.negotiated(to).is_some_and(|it| it.supports(Feature::Exclusions))
-            && self.ended.iter().any(|ended| ended.name == group && !ended.may_have_forced)
+    /// Returns whether a dissolved group has never forced a change (rule 28).
+    fn may_deny_force(&self, group: &str) -> bool {
+        self.ended.iter().any(|ended| ended.name == group && !ended.may_have_forced)
     }
 
     /// Builds the response for a group that this node is not a member of.

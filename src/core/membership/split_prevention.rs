@@ -6,7 +6,7 @@ use crate::{
         advert::FoundGroups,
         table::{GroupTable, TableCommand},
     },
-    model::{node_id::NodeId, wire::Feature},
+    model::node_id::NodeId,
     salvage::DepartureCause,
 };
 
@@ -21,21 +21,17 @@ pub(super) enum FirstStart {
 }
 
 impl Membership {
-    /// Returns whether this node or its group forbids a split. A group with older members cannot be recovered, so
-    /// the node's own choice does not count there.
+    /// Returns whether this node or its group forbids a split.
     pub fn forbids_split(&self) -> bool {
-        self.table().map_or(self.config.forbids_split, |table| {
-            self.config.forbids_split && table.wire_version().supports(Feature::SplitPrevention)
-                || table.forbids_split() && !self.config.faults().ignores_forbidden_split
-        })
+        self.config.forbids_split
+            || self.table().is_some_and(|table| table.forbids_split())
+                && !self.config.faults().ignores_forbidden_split
     }
 
-    /// Has the table record this node's choice, once all members can read it.
+    /// Has the table record this node's choice.
     pub(super) fn run_split_choice(&mut self, table: &GroupTable) {
         let (node, is_forbidden) = (self.node(), self.config.forbids_split);
-        if table.is_split_forbidden_by(&node) == is_forbidden
-            || !table.wire_version().supports(Feature::SplitPrevention)
-        {
+        if table.is_split_forbidden_by(&node) == is_forbidden {
             return;
         }
         let (group, incarnation) = (table.name.clone(), self.hard_state.incarnation);
@@ -53,12 +49,9 @@ impl Membership {
         incarnation: u64,
         is_forbidden: bool,
     ) {
-        if self.table().is_some_and(|table| table.wire_version().supports(Feature::SplitPrevention))
-        {
-            // No epoch is that high, and `SetSite` has the highest key.
-            let command = TableCommand::ForbidSplit { node, incarnation, is_forbidden };
-            self.propose_once((node, u64::MAX - 1), command);
-        }
+        // No epoch is that high, and `SetSite` has the highest key.
+        let command = TableCommand::ForbidSplit { node, incarnation, is_forbidden };
+        self.propose_once((node, u64::MAX - 1), command);
     }
 
     /// Returns whether this node needs an operator's `Init` to found a group where it reaches no other. Under

@@ -13,6 +13,7 @@ use crate::model::{
     object::{Object, ObjectId, Version, plain_bytes},
     position::{ObjectPosition, Spot},
     time::{Expiry, UnixMs, UnixSecs},
+    wire::Retired,
 };
 
 /// The precondition of a write.
@@ -67,27 +68,12 @@ pub enum Change {
         /// The precondition.
         condition: Condition,
     },
-    /// Change the position of an existing object. Its value and version stay unchanged. Only for
-    /// nodes that lack [`Moves`](Self::Moves).
-    Move {
-        /// The new position; `None` removes the position.
-        spot: Option<Spot>,
-        /// A version assigned in advance, as for a fast move; the newer of two moves wins. With
-        /// `None`, a new version is assigned.
-        version: Option<Version>,
-    },
+    #[doc(hidden)]
+    Move(Retired),
     /// Compute the new content from the current object. Only a round can do that.
     Edit(Box<Edit>),
-    /// Create an object with an empty value, at a position that has an earlier version. Since wire
-    /// version 9, and only for nodes that lack [`Moves`](Self::Moves).
-    CreateAt {
-        /// The position.
-        spot: Spot,
-        /// Its version.
-        moved: Version,
-        /// The object's expiry.
-        expires_at: Option<Expiry>,
-    },
+    #[doc(hidden)]
+    CreateAt(Retired),
     /// Apply moves in order. Since wire version 10.
     Moves(Moves),
     /// Create an absent object as a snapshot has it. Since wire version 10.
@@ -351,14 +337,14 @@ impl Change {
         match self {
             Self::Write { content, .. } => content.expires_at,
             Self::Edit(edit) => edit.expiry.flatten(),
-            Self::CreateAt { expires_at, .. } => *expires_at,
             Self::Restore(restored) => restored.content.as_ref()?.expires_at,
             Self::Moves(moves) => {
                 moves.list.iter().filter_map(|it| it.edit.as_ref()?.expiry?).next_back()
             }
             Self::If(conditional) => conditional.change.expires_at(),
             Self::MergeSegment(merge) => Some(merge.expires_at),
-            Self::Delete { .. } | Self::Move { .. } => None,
+            Self::Delete { .. } => None,
+            Self::Move(retired) | Self::CreateAt(retired) => match *retired {},
         }
     }
 
@@ -368,8 +354,9 @@ impl Change {
             Self::Write { condition, .. } | Self::Delete { condition } => *condition,
             Self::Moves(moves) if moves.creates() => Condition::Any,
             Self::MergeSegment(_) => Condition::Any,
-            Self::Move { .. } | Self::Moves(_) => Condition::Present,
-            Self::CreateAt { .. } | Self::Restore(_) => Condition::Absent,
+            Self::Moves(_) => Condition::Present,
+            Self::Restore(_) => Condition::Absent,
+            Self::Move(retired) | Self::CreateAt(retired) => match *retired {},
             Self::Edit(edit) => edit.condition,
             Self::If(conditional) => match conditional.change.condition() {
                 Condition::Any => Condition::Present,
@@ -387,8 +374,7 @@ impl Change {
     pub fn spot(&self) -> Option<&Spot> {
         match self {
             Self::Write { content, .. } => content.spot.as_ref(),
-            Self::Move { spot, .. } => spot.as_ref(),
-            Self::CreateAt { spot, .. } => Some(spot),
+            Self::Move(retired) | Self::CreateAt(retired) => match *retired {},
             Self::Restore(restored) => restored.content.as_ref()?.spot.as_ref(),
             Self::Moves(moves) => moves.last_with_position()?.spot(),
             Self::If(conditional) => conditional.change.spot(),
@@ -404,7 +390,7 @@ impl Change {
 
     /// Returns whether the change consists of moves.
     pub fn is_move(&self) -> bool {
-        matches!(self, Self::Move { .. } | Self::Moves(_))
+        matches!(self, Self::Moves(_))
     }
 
     /// Returns whether one of the change's moves is a heartbeat.
@@ -412,14 +398,9 @@ impl Change {
         matches!(self, Self::Moves(moves) if moves.list.iter().any(|it| it.heartbeat.is_some()))
     }
 
-    /// Returns whether the change has a move with a recorded time.
-    pub fn is_timed(&self) -> bool {
-        matches!(self, Self::Moves(moves) if moves.list.iter().any(|it| it.recorded_at().is_some()))
-    }
-
     /// Returns whether applying the change twice is harmless.
     pub fn is_repeatable(&self) -> bool {
-        matches!(self, Self::Move { version: Some(_), .. } | Self::MergeSegment(_))
+        matches!(self, Self::MergeSegment(_))
             || matches!(self, Self::Moves(moves) if moves.is_repeatable())
     }
 
@@ -437,7 +418,8 @@ impl Change {
             }
             Self::If(conditional) => conditional.filter.len() + conditional.change.value_bytes(),
             Self::MergeSegment(merge) => merge.samples.len(),
-            Self::Delete { .. } | Self::Move { .. } | Self::CreateAt { .. } => 0,
+            Self::Delete { .. } => 0,
+            Self::Move(retired) | Self::CreateAt(retired) => match *retired {},
         }
     }
 
@@ -481,12 +463,9 @@ impl Change {
         now: UnixSecs,
         version: Version,
     ) -> WriteDecision {
-        let (content, moved) = match (self, current) {
-            (Self::Write { content, .. }, _) => (content, version),
-            (Self::CreateAt { spot, moved, expires_at }, _) => {
-                (Content { spot: Some(spot), expires_at, ..Content::of(Bytes::new()) }, moved)
-            }
-            (Self::Restore(restored), _) => {
+        let (content, moved) = match self {
+            Self::Write { content, .. } => (content, version),
+            Self::Restore(restored) => {
                 let Some(content) = restored.content else { return WriteDecision::Remove };
                 let saved = content.spot.as_ref().zip(restored.position_time);
                 // The clock of the saved network may have been ahead.
@@ -494,18 +473,11 @@ impl Change {
                     saved.map_or(version, |(spot, at)| spot.recorded_version(at).min(version));
                 (content, moved)
             }
-            (Self::Move { spot, version: given }, Some(object)) => {
-                let moved = ObjectPosition::new(id, spot, given.unwrap_or(version));
-                let position =
-                    ObjectPosition::newer(object.position.clone(), Some(Box::new(moved)));
-                let object = Object { position, ..object.clone() };
-                return WriteDecision::Store { object, created: false };
-            }
-            (Self::Delete { .. } | Self::Move { .. }, _) => return WriteDecision::Remove,
-            (Self::Edit(_) | Self::If(_) | Self::MergeSegment(_), _) => {
+            Self::Delete { .. } => return WriteDecision::Remove,
+            Self::Edit(_) | Self::If(_) | Self::MergeSegment(_) => {
                 unreachable!("such a change is resolved first")
             }
-            (Self::Moves(_), _) => unreachable!("moves are applied one by one"),
+            Self::Moves(_) => unreachable!("moves are applied one by one"),
         };
         let creation_time =
             current.map(|object| object.creation_time).or(content.creation_time).unwrap_or(now);
@@ -598,36 +570,13 @@ mod tests {
     }
 
     #[test]
-    fn move_changes_only_position_and_update_preserves_it() {
-        let apply = |change: Change, current: &Object, version| match change.apply(
-            &id(),
-            Some(current),
-            NOW,
-            version,
-        ) {
-            WriteDecision::Store { object, created: false } => object,
-            other => panic!("{other:?}"),
-        };
-        let to = |x| Some(Spot::of(Position { x, y: 1.0 }));
-        let x_of = |object: &Object| {
-            object.position.as_ref().and_then(|position| Some(position.spot.as_ref()?.at.x))
-        };
-        let old = existing();
-        let late = Version { time: 1, node: 0 };
-        let moved = apply(Change::Move { spot: to(3.0), version: None }, &old, V2);
-        assert_eq!(Object { position: None, ..moved.clone() }, old);
-        assert!(moved.is_intact());
-        let again = apply(Change::Move { spot: to(4.0), version: Some(late) }, &moved, V2);
-        assert_eq!(x_of(&again), Some(3.0), "an older move is ignored");
-        let updated = apply(write(Condition::Any), &moved, Version { time: 9, node: 1 });
-        assert_eq!(updated.position, moved.position);
-        let gone =
-            apply(Change::Move { spot: None, version: None }, &moved, Version { time: 9, node: 1 });
-        assert_eq!(x_of(&gone), None);
-        assert_eq!(
-            Change::Move { spot: None, version: None }.check(None),
-            Err(WriteRefusal::Missing)
-        );
+    fn update_preserves_the_position() {
+        let spot = Some(Spot::of(Position { x: 3.0, y: 1.0 }));
+        let position = Some(Box::new(ObjectPosition::new(&id(), spot, V1)));
+        let placed = Object { position, ..existing() };
+        let decision = write(Condition::Any).apply(&id(), Some(&placed), NOW, V2);
+        let WriteDecision::Store { object, created: false } = decision else { panic!("refused") };
+        assert_eq!(object.position, placed.position);
     }
 
     #[test]

@@ -42,6 +42,7 @@ fn decode_inner<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Change, D:
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures;
     use crate::model::edit::ValueEdit;
 
     #[test]
@@ -54,7 +55,7 @@ mod tests {
             (Change::Write { content: Content::of("{}".into()), condition }, true),
             (Change::Edit(Box::new(Edit::new(ValueEdit::Keep, None, condition))), true),
             (delete.clone(), true),
-            (Change::Move { spot: None, version: None }, false),
+            (fixtures::move_to(None), false),
             (conditional(delete), false),
         ] {
             let change = conditional(inner);

@@ -575,13 +575,6 @@ impl Object {
         Self { checksum: Some(Checksum::of(&self)), ..self }
     }
 
-    /// Former name of [`with_checksum`](Self::with_checksum).
-    #[deprecated(since = "0.2.0", note = "renamed to `with_checksum`")]
-    #[must_use]
-    pub fn sealed(self) -> Self {
-        self.with_checksum()
-    }
-
     /// Returns whether the object and its position match their checksums.
     pub fn is_intact(&self) -> bool {
         self.checksum.is_none_or(|checksum| checksum == Checksum::of(self))

@@ -11,15 +11,20 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// The newest wire version that this release speaks.
-pub const WIRE_VERSION: u8 = 11;
+pub const WIRE_VERSION: u8 = 12;
 
-/// The oldest one. It is also the first byte of every message, since later versions only add variants.
+/// The oldest one: that of the previous release.
+const OLDEST_SPOKEN: u8 = 11;
+
+/// The first byte of every message. It has stayed the same since wire version 8, because later versions only add or retire variants.
 pub const ENCODING: u8 = 8;
 
-/// The first negotiated version. Releases before it speak only their own.
-pub const FIRST_NEGOTIATED: u32 = 8;
+/// The content of a variant that no supported release sends. It cannot be built or decoded, and retains the variant's position,
+/// by which postcard numbers the later ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Retired {}
 
-/// An inclusive range of wire versions. As text it is `8` or `8-9`.
+/// An inclusive range of wire versions. As text it is `11` or `11-12`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WireVersions {
     pub min: u32,
@@ -28,7 +33,7 @@ pub struct WireVersions {
 
 /// Two nodes have no wire version in common.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("it speaks wire version {theirs}, this node version {ours}; {}", self.remedy())]
+#[error("it speaks wire version {theirs}, this node version {ours}; {UPGRADE_REMEDY}")]
 pub struct WireMismatch {
     theirs: WireVersions,
     ours: WireVersions,
@@ -39,160 +44,22 @@ pub struct WireMismatch {
 pub struct CommonVersion(pub u8);
 
 impl CommonVersion {
-    /// That of a table which records none.
+    /// That of a table which records none. Its nodes nonetheless have all that the previous release has.
     pub const OLDEST: Self = Self(ENCODING);
     pub const NEWEST: Self = Self(WIRE_VERSION);
 
     pub fn supports(self, feature: Feature) -> bool {
-        self >= feature.since()
+        match feature {
+            Feature::MemberFlushes => self >= Self(12),
+        }
     }
 }
 
-/// Messages and records that nodes of an older wire version cannot read.
+/// Messages and records that nodes of the previous release cannot read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Feature {
-    AdoptionReports,
-    Balancing,
-    /// A group asks to be listed in a way that shows its upgrade, and says whether it is empty.
-    Enlisting,
-    /// Filters, orders and searches for shapes.
-    Filters,
-    /// Small objects are stored as one record.
-    InlineRecords,
-    /// The zones and labels of members and groups.
-    Profiles,
-    /// A fast query asks only as many members as it needs.
-    QueryCovers,
-    RecordedMoves,
-    RegisterBatches,
-    /// The idempotency records of resent requests and of adoptions.
-    ResendRecords,
-    /// A transfer carries the object's version vector.
-    TransferHistory,
-    Triggers,
-    /// A group names the shape that it cannot compare with a search's area.
-    ComplexityRefusals,
-    /// A group tells a former member which forced changes have excluded it.
-    Exclusions,
-    /// One round applies several moves, each with its edit, and records the reports that have the same time.
-    Moves,
-    /// A group that asks to be listed states its wire version.
-    VersionedEnlisting,
-    /// A rule records that it is ready and has options for its webhook, a report names the subjects that the webhook
-    /// refuses, and a consumer releases events.
-    TriggerDelivery,
-    /// An object is restored with its events and the time of its position.
-    Restores,
-    /// A filter has functions.
-    FilterFunctions,
-    /// A group reports the progress of its import.
-    ImportProgress,
-    /// Several requests to another group share a message.
-    RequestBatches,
-    /// A search leaves out the positions before a time.
-    RecentPositions,
-    /// A trigger reports silent subjects, and may have no fences.
-    Silence,
-    /// A round checks moves against a speed limit, and records the allowance.
-    SpeedLimits,
-    /// History rules, and the pending lists in registers.
-    History,
-    /// A node reports its health and its counters.
-    NodeSummaries,
-    /// Only a delete ends a rule. A rule records its name's last deletion, and the rules that are united with it.
-    RuleLineage,
-    /// A salvaged value carries its tracking and its idempotency records.
-    CarriedState,
-    /// A register logs the order of its writes, and a merge names the writes that it has replaced.
-    WriteLogs,
-    /// A round reports a full pending list as an outcome of its own.
-    HistoryRefusals,
-    /// A member can be asked which members it reaches.
-    Reachability,
-    /// A store records the prefixes that its indexes skip. An older release would write under them without a check.
-    UnindexedPrefixes,
-    /// Segments and pending lists have format 2, a history rule has fields, and a round merges samples into a segment.
-    CompactHistory,
-    /// A sweep refreshes the published copies that have not changed, without their values.
-    CopyRefreshes,
-    /// A node compacts its store on request.
-    RequestedCompactions,
-    /// The count of a group's objects says how many of them are segments.
-    SegmentCounts,
-    /// A round applies heartbeats, and records the time of the last one.
-    Heartbeats,
-    /// A patch replaces one member whole.
-    ReplacingPatches,
-    /// A node names the reports of devices that it has not stored.
-    ReportProblems,
-    /// A group's table records that the group must not split, and its recovery from a lost majority.
-    SplitPrevention,
-    /// An operation has a filter as its condition.
-    ValueConditions,
-    /// A trigger pairs fences with subjects, alerts on values, or has fields in its events.
-    FleetTriggers,
-    /// A store indexes its segments by hour and place, and a replica names the candidates of a search in the history.
-    SegmentIndex,
-    /// A proposal for an existing object is sent as its differences from the last value.
-    ValueDeltas,
-    /// A proposer tells a replica that its value is chosen.
-    ChosenNotices,
-    /// Safe moves to another group share a message, and their responses may return in parts.
-    ReportBatches,
-}
-
-impl Feature {
-    /// Returns the wire version that added the feature. A released number never changes.
-    pub const fn since(self) -> CommonVersion {
-        CommonVersion(match self {
-            Self::AdoptionReports
-            | Self::Balancing
-            | Self::Enlisting
-            | Self::Filters
-            | Self::InlineRecords
-            | Self::Profiles
-            | Self::QueryCovers
-            | Self::RecordedMoves
-            | Self::RegisterBatches
-            | Self::ResendRecords
-            | Self::TransferHistory
-            | Self::Triggers => 9,
-            Self::ComplexityRefusals
-            | Self::Exclusions
-            | Self::FilterFunctions
-            | Self::History
-            | Self::ImportProgress
-            | Self::Moves
-            | Self::NodeSummaries
-            | Self::RecentPositions
-            | Self::RequestBatches
-            | Self::Restores
-            | Self::Silence
-            | Self::SpeedLimits
-            | Self::TriggerDelivery
-            | Self::VersionedEnlisting => 10,
-            Self::CarriedState
-            | Self::ChosenNotices
-            | Self::CompactHistory
-            | Self::CopyRefreshes
-            | Self::FleetTriggers
-            | Self::Heartbeats
-            | Self::HistoryRefusals
-            | Self::Reachability
-            | Self::ReplacingPatches
-            | Self::ReportBatches
-            | Self::ReportProblems
-            | Self::RequestedCompactions
-            | Self::RuleLineage
-            | Self::SegmentCounts
-            | Self::SegmentIndex
-            | Self::SplitPrevention
-            | Self::UnindexedPrefixes
-            | Self::ValueConditions
-            | Self::ValueDeltas
-            | Self::WriteLogs => 11,
-        })
-    }
+    /// A member replicates an object's entries in its outbox on request.
+    MemberFlushes,
 }
 
 impl Default for CommonVersion {
@@ -201,23 +68,12 @@ impl Default for CommonVersion {
     }
 }
 
-/// The way out when the other node's release predates negotiation.
-pub const STOP_ALL_REMEDY: &str =
-    "these releases cannot run together: stop all, start all on the new release";
-
-impl WireMismatch {
-    fn remedy(&self) -> &'static str {
-        if self.theirs.max < FIRST_NEGOTIATED {
-            STOP_ALL_REMEDY
-        } else {
-            "upgrade one release at a time, or stop all, start all on the new release"
-        }
-    }
-}
+/// The way out when two nodes have no wire version in common.
+pub const UPGRADE_REMEDY: &str = "these releases cannot run together: upgrade one release at a time, or stop all, start all on the new release";
 
 impl WireVersions {
     /// The versions that this release speaks.
-    pub const SPOKEN: Self = Self { min: ENCODING as u32, max: WIRE_VERSION as u32 };
+    pub const SPOKEN: Self = Self { min: OLDEST_SPOKEN as u32, max: WIRE_VERSION as u32 };
 
     /// Returns the highest version in both ranges.
     pub fn negotiate(self, theirs: Self) -> Result<u32, WireMismatch> {
@@ -266,10 +122,8 @@ mod tests {
 
     #[test]
     fn mismatch_names_both_versions_and_the_remedy() {
-        let old = negotiate("8", "5").unwrap_err();
-        assert!(old.contains("version 5") && old.contains("version 8"), "{old}");
-        assert!(old.contains("stop all, start all") && !old.contains("at a time"), "{old}");
-        let distant = negotiate("8", "9-10").unwrap_err();
-        assert!(distant.contains("9-10") && distant.contains("one release at a time"), "{distant}");
+        let old = negotiate(&WireVersions::SPOKEN.to_string(), "8-10").unwrap_err();
+        assert!(old.contains("version 8-10") && old.contains("version 11-12"), "{old}");
+        assert!(old.contains("stop all, start all") && old.contains("at a time"), "{old}");
     }
 }

@@ -16,11 +16,7 @@ use super::{
 };
 use crate::{
     group::advert::is_group_name,
-    model::{
-        GROUPS_MAX, GroupName,
-        time::UnixMs,
-        wire::{CommonVersion, Feature},
-    },
+    model::{GROUPS_MAX, GroupName, time::UnixMs, wire::CommonVersion},
     network::assignment::{Assignment, BalanceMode},
     world::Geometry,
 };
@@ -85,14 +81,7 @@ pub enum NetworkCommand {
         version: CommonVersion,
         groups: Vec<GroupName>,
     },
-    /// Lists the sender in a network of wire version 9. Only a group of at least that version sends it.
-    Enlist {
-        info: GroupInfo,
-        epoch: u64,
-        former: Vec<(GroupName, FormerState)>,
-        /// Whether the sender has no objects, and so nothing to import (network rule 9).
-        is_empty: bool,
-    },
+    Enlist(crate::model::wire::Retired),
     /// From the root's balancer: a new plan, with all balanced groups. Since wire version 9.
     Assign(Vec<(GroupName, Assignment)>),
     /// From an operator: changes the given settings. Since wire version 9.
@@ -100,11 +89,12 @@ pub enum NetworkCommand {
         mode: Option<BalanceMode>,
         is_paused: Option<bool>,
     },
-    /// Like `Enlist`, with the sender's wire version. Since wire version 10.
+    /// Lists the sender, unless its wire version is below the network's.
     EnlistAt {
         info: GroupInfo,
         epoch: u64,
         former: Vec<(GroupName, FormerState)>,
+        /// Whether the sender has no objects, and so nothing to import (network rule 9).
         is_empty: bool,
         version: CommonVersion,
     },
@@ -115,7 +105,6 @@ impl NetworkCommand {
     pub fn sender_version(&self) -> Option<CommonVersion> {
         match self {
             Self::Describe { .. } => Some(CommonVersion::OLDEST),
-            Self::Enlist { .. } => Some(Feature::Enlisting.since()),
             Self::EnlistAt { version, .. } => Some(*version),
             _ => None,
         }
@@ -188,8 +177,8 @@ impl<'a> TableDraft<'a> {
             NetworkCommand::Describe { info, epoch, former } => {
                 return self.describe(from, (info, *epoch), former);
             }
-            NetworkCommand::Enlist { info, epoch, former, is_empty }
-            | NetworkCommand::EnlistAt { info, epoch, former, is_empty, .. } => {
+            NetworkCommand::Enlist(retired) => match *retired {},
+            NetworkCommand::EnlistAt { info, epoch, former, is_empty, .. } => {
                 let is_active = *is_empty && !self.groups.contains_key(from);
                 self.describe(from, (info, *epoch), former)?;
                 if let Some(entry) = self.groups.get_mut(from).filter(|_| is_active) {
@@ -200,11 +189,6 @@ impl<'a> TableDraft<'a> {
                 if self.groups.iter().all(|(group, it)| !it.is_live() || groups.contains(group)) {
                     self.header.wire_version = self.header.wire_version.max(*version);
                 }
-            }
-            NetworkCommand::Assign(_) | NetworkCommand::SetBalance { .. }
-                if !self.header.wire_version.supports(Feature::Balancing) =>
-            {
-                return Err(NetworkError::NotUpgraded);
             }
             NetworkCommand::Assign(assignments) => return self.assign(from, assignments),
             NetworkCommand::SetBalance { mode, is_paused } => {
@@ -285,7 +269,6 @@ impl<'a> TableDraft<'a> {
         let named = former.iter().filter(is_named).map(|(group, _)| group);
         self.check_capacity(named.chain([from]), former.len())?;
         let importing = EntryState::Importing { since: self.header.version };
-        let info = &info.readable_at(self.header.wire_version);
         let entry = self.groups.entry(from.clone()).or_insert(GroupEntry::new(importing, None));
         if !entry.is_live() || entry.is_later_than(info, epoch) {
             return Ok(());
@@ -473,7 +456,7 @@ impl<'a> TableDraft<'a> {
         let importing = EntryState::Importing { since: self.header.version };
         for (group, theirs) in other.groups() {
             let state = if theirs.is_live() { importing } else { theirs.state };
-            let info = theirs.info.as_ref().map(|info| info.readable_at(self.header.wire_version));
+            let info = theirs.info.clone();
             let new = GroupEntry::new(state, info);
             let entry = self.groups.entry(group.clone()).or_insert(new);
             if entry.is_live() && theirs.is_live() {

@@ -53,10 +53,4 @@ pub enum NetworkError {
          data directory, or use another `network.name`"
     )]
     OtherGeometry { network: crate::world::Geometry },
-    /// The request needs a wire version that some node does not speak yet. Nothing was changed.
-    #[error(
-        "this needs all nodes of the network to run this release, and some may run an older one; \
-         finish the upgrade, and try again a few seconds later"
-    )]
-    NotUpgraded,
 }

@@ -18,12 +18,7 @@ use super::{
 };
 use crate::{
     group::layout::Zones,
-    model::{
-        GroupName,
-        node_id::NodeId,
-        time::UnixMs,
-        wire::{CommonVersion, Feature},
-    },
+    model::{GroupName, node_id::NodeId, time::UnixMs, wire::CommonVersion},
     network::assignment::{Assignment, BalanceSettings},
     world::{Geometry, Position, World},
 };
@@ -201,24 +196,14 @@ impl GroupInfo {
         self.member_count >= self.replication_factor
     }
 
-    /// Returns what a table is to say about the group (home rule 13, network rule 14).
+    /// Returns what a table is to say about the group (home rule 13).
     pub fn to_listed(&self, table: &NetworkTable) -> Self {
-        let mut listed = self.readable_at(table.header.wire_version);
+        let mut listed = self.clone();
         if self.member_count >= LARGE_GROUP {
             listed.profile.zones.clear();
             listed.members.retain(|_| table.is_adopting());
         }
         listed
-    }
-
-    /// Returns the description without what nodes of this wire version cannot read.
-    pub(crate) fn readable_at(&self, version: CommonVersion) -> Self {
-        let profile = if version.supports(Feature::Profiles) {
-            self.profile.clone()
-        } else {
-            ListedProfile::default()
-        };
-        Self { profile, ..self.clone() }
     }
 
     /// Returns whether this description can stand for `new`, whose group has `members`. That of a large
@@ -310,7 +295,7 @@ impl NetworkTable {
             changed_at: version.number,
             ..GroupEntry::new(
                 EntryState::Importing { since: version },
-                Some(info.readable_at(CommonVersion::OLDEST)),
+                Some(GroupInfo { profile: ListedProfile::default(), ..info }),
             )
         };
         let header = TableHeader {
@@ -340,11 +325,6 @@ impl NetworkTable {
 
     pub fn root(&self) -> &GroupName {
         &self.header.root
-    }
-
-    /// Returns whether all nodes have a feature (network rule 14).
-    pub fn supports(&self, feature: Feature) -> bool {
-        self.header.wire_version.supports(feature)
     }
 
     /// Returns the kind of world of all its groups (network rule 12).

@@ -317,10 +317,8 @@ fn wire_version_rises_only_for_all_live_groups_and_then_excludes_older_ones() {
         is_empty,
         version,
     };
-    let unversioned =
-        NetworkCommand::Enlist { info: info(3), epoch: 1, former: Vec::new(), is_empty: true };
     let absorb = NetworkCommand::Absorb(Box::new(older));
-    for command in [describe, unversioned, enlist(true, CommonVersion(9)), absorb] {
+    for command in [describe, enlist(true, CommonVersion(11)), absorb] {
         let result = TableDraft::new(&table, NetworkFaults::default()).apply(&name(2), &command);
         assert_eq!(result, Err(NetworkError::Busy));
     }

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     home::GroupName,
-    model::{backoff, time::MonotonicUs, wire::Feature},
+    model::{backoff, time::MonotonicUs},
     network::{
         FloorChange, TableVersion,
         command::NetworkCommand,
@@ -131,7 +131,7 @@ impl Step<'_> {
     /// Finds out whether this unlisted group has objects. Returns whether it may ask to be listed.
     fn count_objects(&mut self, agent: &mut Agent, table: &NetworkTable) -> bool {
         // Without a floor the group cannot become a home, so what the scan finds is final.
-        let can_tell = table.supports(Feature::Enlisting) && self.facts().floor.is_none();
+        let can_tell = self.facts().floor.is_none();
         let is_done = self.run_scan(agent, Lane::Report, can_tell.then_some(Goal::Emptiness));
         agent.scans.is_empty &= can_tell;
         self.facts().wire_version >= table.header.wire_version && (is_done || !can_tell)
@@ -238,13 +238,11 @@ impl Step<'_> {
         is_due.then(|| {
             let former = if listed.is_none() { self.former_groups(agent) } else { Vec::new() };
             let (epoch, is_empty) = (facts.epoch, agent.scans.is_empty);
-            if entry.is_some() || !table.supports(Feature::Enlisting) {
+            if entry.is_some() {
                 NetworkCommand::Describe { info, epoch, former }
-            } else if table.supports(Feature::VersionedEnlisting) {
+            } else {
                 let version = facts.wire_version;
                 NetworkCommand::EnlistAt { info, epoch, former, is_empty, version }
-            } else {
-                NetworkCommand::Enlist { info, epoch, former, is_empty }
             }
         })
     }
@@ -272,9 +270,7 @@ impl Step<'_> {
         }
         let mut timeout_us = RESPONSE_TIMEOUT_US;
         match command {
-            NetworkCommand::Describe { .. }
-            | NetworkCommand::Enlist { .. }
-            | NetworkCommand::EnlistAt { .. } => {
+            NetworkCommand::Describe { .. } | NetworkCommand::EnlistAt { .. } => {
                 agent.has_described = true;
                 agent.describe_at = self.now.monotonic.plus_us(DESCRIBE_INTERVAL_US);
             }

@@ -12,7 +12,6 @@ use super::{
 use crate::{
     home::GroupName,
     model::time::MonotonicUs,
-    model::wire::Feature,
     network::{command::NetworkCommand, status::NetworkError, table::NetworkTable},
     register::OpId,
     state_machine::NoResponse,
@@ -129,9 +128,6 @@ impl Step<'_> {
 
     pub(super) fn on_local_command(&mut self, op: OpId, command: NetworkCommand) {
         let table = self.table().ok_or(NetworkError::NotJoined);
-        let table = table.and_then(|it| {
-            it.supports(Feature::Balancing).then_some(it).ok_or(NetworkError::NotUpgraded)
-        });
         let Ok(table) = table else {
             return self.out.push(NetworkEffect::Complete { op, result: table });
         };

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     home::GroupName,
-    model::{change::Condition, time::MonotonicUs, wire::Feature},
+    model::{change::Condition, time::MonotonicUs},
     network::{
         NetworkId,
         command::{FormerState, NetworkCommand, TableDraft},
@@ -130,9 +130,7 @@ impl Step<'_> {
         if former.iter().all(|(_, state)| *state != FormerState::Named) {
             first.header.wire_version = version;
         }
-        if first.supports(Feature::Balancing) {
-            first.header.balance.mode = self.node.options.balance;
-        }
+        first.header.balance.mode = self.node.options.balance;
         let mut draft = TableDraft::new(&first, self.node.options.faults());
         let info = facts.info.clone();
         if draft

@@ -1,7 +1,8 @@
 //! The order of a subject's writes at one node (trigger rule 4).
 //!
-//! A subject's unreplicated writes form one sequence: first the entries in the outbox, then the live moves in
-//! memory. [`WriteOrder`] has the live moves, and tells each further write what must precede it.
+//! A subject's unreplicated writes form one sequence: first any entries that the outbox has from before the object became a
+//! subject, then the live moves in memory.
+//! [`WriteOrder`] has the live moves, and tells each further write what must precede it.
 //!
 //! Invariant: a sequence of live moves that leaves here begins with the oldest that is not stored. So several
 //! writers may send at once, and none overtakes a move.
@@ -12,7 +13,8 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-pub use self::runs::{Runs, position_of};
+pub use self::runs::Runs;
+use self::runs::position_of;
 use crate::{
     model::{
         change::Change,
@@ -43,8 +45,6 @@ struct LiveSubject {
 /// A write that is about to run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Writer {
-    /// It is to join the outbox.
-    Fast,
     /// It is to run a round, alone or in a transaction.
     Safe,
     /// It stores the live moves up to this one.
@@ -56,20 +56,17 @@ pub enum Writer {
 pub enum OrderStep {
     /// Wait until the subject's entries in the outbox are replicated.
     Flush,
-    /// Put these live moves into the outbox, then call [`WriteOrder::on_stored`].
-    Enqueue(Moves),
     /// Apply these live moves at the subject's home, then call [`WriteOrder::on_stored`].
     Send(Moves),
 }
 
-/// The entries in the outbox that a round follows if its object is no subject.
+/// Whether a round follows the entries in the outbox if its object is no subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dependency {
     None,
-    Value,
-    /// A report with a time is compared with the queued ones, and a queued upsert could undo a delete.
-    ValueAndMoves,
-    /// Both, and the round does not run without them: the moves' edit would replace a queued put.
+    /// It waits briefly for them.
+    Preferred,
+    /// It does not run without them: the moves' edit would replace a queued put.
     Required,
 }
 
@@ -79,17 +76,9 @@ impl Dependency {
         let was_fast = fallback.is_some_and(|it| it != Fallback::SoleMember);
         match change {
             Change::Moves(moves) if moves.has_edit() => Self::Required,
-            Change::Moves(moves) if moves.speed.is_some() => Self::ValueAndMoves,
-            _ if change.is_timed() || change.has_heartbeat() || change.is_delete() => {
-                Self::ValueAndMoves
-            }
-            _ if was_fast || change.reads_value() => Self::Value,
+            _ if was_fast || change.is_delete() || change.reads_value() => Self::Preferred,
             _ => Self::None,
         }
-    }
-
-    pub fn includes_moves(self) -> bool {
-        matches!(self, Self::ValueAndMoves | Self::Required)
     }
 }
 
@@ -133,7 +122,6 @@ impl WriteOrder {
             subject.last.take_if(|_| !matches!(writer, Writer::Live(..)));
             runs = subject.runs.clone();
         }
-        let is_fast = writer == Writer::Fast;
         if let Writer::Live(spot, version) = writer {
             runs.remove_after(version);
             // A later move of its run has replaced it, or another node has taken it.
@@ -144,13 +132,10 @@ impl WriteOrder {
         runs.remove_outdated(|a, b| catalog.is_same_place(id, position_of(a), position_of(b)));
         let moves = runs.into_moves();
         let parts = moves.chunks(ROUND_MOVES_MAX).map(|part| Moves::from(part.to_vec()));
-        match is_fast {
-            true => parts.map(OrderStep::Enqueue).collect(),
-            false => [OrderStep::Flush].into_iter().chain(parts.map(OrderStep::Send)).collect(),
-        }
+        [OrderStep::Flush].into_iter().chain(parts.map(OrderStep::Send)).collect()
     }
 
-    /// Releases live moves that the outbox or the home has stored, or whose object is gone.
+    /// Releases live moves that the home has stored, or whose object is gone.
     pub fn on_stored(&mut self, id: &ObjectId, moves: &Moves) {
         let last = moves.list.last().and_then(|last| last.accepted);
         if let Some((subject, last)) = self.subjects.get_mut(id).zip(last) {

@@ -21,13 +21,6 @@ pub fn position_of(moved: &Move) -> Option<Position> {
     moved.spot().map(|spot| spot.at)
 }
 
-/// Returns whether a move makes an earlier one in the same place superfluous. Only the home can tell a
-/// repeated report from a new one with the same time.
-fn supersedes(moved: &Move, earlier: &Move) -> bool {
-    (moved.creates || !earlier.creates)
-        && moved.recorded_at().is_none_or(|at| earlier.recorded_at() != Some(at))
-}
-
 impl Runs {
     pub fn len(&self) -> usize {
         self.0.len()
@@ -35,10 +28,6 @@ impl Runs {
 
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
-    }
-
-    pub fn run_count(&self) -> usize {
-        self.0.iter().filter(|it| it.begins_run).count()
     }
 
     pub fn moves(&self) -> impl DoubleEndedIterator<Item = &Move> {
@@ -53,15 +42,9 @@ impl Runs {
     pub fn push(&mut self, moved: Move, queued: Version, is_same_place: bool) {
         let begins_run = !is_same_place || self.0.is_empty();
         if !begins_run {
-            self.0.pop_if(|last| !last.begins_run && supersedes(&moved, &last.moved));
+            self.0.pop_if(|last| !last.begins_run);
         }
         self.0.push(Retained { moved, queued, begins_run });
-    }
-
-    /// Appends a move of an object that is no subject, so that only its last position matters.
-    pub fn replace(&mut self, moved: Move, queued: Version) {
-        self.0.retain(|earlier| !supersedes(&moved, &earlier.moved));
-        self.0.push(Retained { moved, queued, begins_run: true });
     }
 
     /// Removes the moves that were queued up to `version`. That ends their run.

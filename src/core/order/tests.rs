@@ -33,7 +33,7 @@ impl Subject {
         let steps = self.order.begin(&id("s1"), writer, &self.catalog);
         let mut track = Vec::new();
         for step in &steps {
-            if let OrderStep::Enqueue(moves) | OrderStep::Send(moves) = step {
+            if let OrderStep::Send(moves) = step {
                 track.extend(moves.list.iter().filter_map(position_of).map(|at| at.x));
                 self.order.on_stored(&id("s1"), moves);
             }
@@ -48,14 +48,12 @@ impl Subject {
 
 #[test]
 fn first_and_last_move_of_each_run_precede_another_write() {
-    for (writer, flushes) in [(Writer::Fast, false), (Writer::Safe, true)] {
-        let mut subject = Subject::new();
-        let track = [20.0, 19.0, 18.0, 9.0, 8.0, 7.0, 12.0];
-        let crossings = track.map(|x| subject.take(x).unwrap());
-        assert_eq!(crossings, [true, false, false, true, false, false, true]);
-        assert_eq!(subject.write(writer.clone()), (flushes, vec![20.0, 18.0, 9.0, 7.0, 12.0]));
-        assert_eq!(subject.write(writer), (flushes, Vec::new()));
-    }
+    let mut subject = Subject::new();
+    let track = [20.0, 19.0, 18.0, 9.0, 8.0, 7.0, 12.0];
+    let crossings = track.map(|x| subject.take(x).unwrap());
+    assert_eq!(crossings, [true, false, false, true, false, false, true]);
+    assert_eq!(subject.write(Writer::Safe), (true, vec![20.0, 18.0, 9.0, 7.0, 12.0]));
+    assert_eq!(subject.write(Writer::Safe), (true, Vec::new()));
 }
 
 /// Another node may have moved the subject out, so that the move to 6 is an entry.
@@ -87,10 +85,10 @@ fn crossing_beyond_the_limit_is_refused_and_the_last_run_continues() {
 }
 
 #[test]
-fn delete_follows_queued_moves_and_an_edit_of_a_move_requires_the_queued_value() {
+fn delete_follows_the_outbox_and_an_edit_of_a_move_requires_the_queued_value() {
     let moved = |expiry| Write::move_to(None, None, expiry, false).into_change();
     let delete = Change::Delete { condition: Condition::Any };
-    assert_eq!(Dependency::of(&delete, None), Dependency::ValueAndMoves);
-    assert_eq!(Dependency::of(&moved(ExpiryChange::Keep), None), Dependency::Value);
+    assert_eq!(Dependency::of(&delete, None), Dependency::Preferred);
+    assert_eq!(Dependency::of(&moved(ExpiryChange::Keep), None), Dependency::Preferred);
     assert_eq!(Dependency::of(&moved(ExpiryChange::to(None)), None), Dependency::Required);
 }

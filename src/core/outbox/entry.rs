@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 
-use super::subjects::ValueOrder;
 use crate::{
     home::GroupName,
     model::{object::Version, time::MonotonicUs, trace::TraceContext},
@@ -30,16 +29,10 @@ pub struct OutboxEntry {
     pub merging: Option<Version>,
     /// The version of the last merge that has succeeded.
     pub merged: Option<Version>,
-    /// Start of the merge in flight.
-    pub merge_started_at: MonotonicUs,
     /// Whether the entry is finished and awaits removal.
     pub is_removing: bool,
-    /// Whether the newest value is known to have no bytes. An entry of moves then has only its position.
-    pub is_empty: bool,
     /// Whether the object's other entry must be merged first.
     pub is_waiting: bool,
-    /// Values only.
-    pub(super) order: ValueOrder,
     /// Puts only: the writes that the newest one has replaced. `None` after a restart.
     pub replaced: Option<ReplacedWrites>,
     /// Moves only: the version of the last upsert, which later moves may follow.

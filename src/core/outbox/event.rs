@@ -3,11 +3,11 @@
 use thiserror::Error;
 
 use super::OutboxLimits;
-use super::position_update::{decode, last_upsert};
+use super::stored_moves::last_upsert;
 use crate::{
     home::GroupName,
     model::{
-        change::{Applied, Change, WriteRefusal, Written},
+        change::{Applied, Change, WriteRefusal},
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},
         trace::TraceContext,
@@ -15,7 +15,6 @@ use crate::{
     register::{CarriedState, GroupVersionVector, OpId, RegisterOutcome, ReplacedWrites, Value},
     state_machine::Ticket,
     trigger::Catalog,
-    write::{Fallback, FastEnd},
 };
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,8 +42,6 @@ pub enum OutboxEvent {
     Flush {
         op: OpId,
         id: ObjectId,
-        /// Whether its moves count too, or only its value.
-        with_moves: bool,
         /// The time at which the request is refused.
         until: MonotonicUs,
     },
@@ -81,7 +78,7 @@ pub enum OutboxEvent {
     Tick,
 }
 
-/// A fast write before it has a version.
+/// A fast put or delete before it has a version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FastWrite {
     pub change: Change,
@@ -90,8 +87,6 @@ pub struct FastWrite {
     pub seen: Value,
     /// The group that its merge is likely to wait for.
     pub unreachable_home: Option<GroupName>,
-    /// Whether every home orders writes by rule 29. Otherwise the write's version must exceed a device's time.
-    pub has_write_logs: bool,
 }
 
 /// The entries of an outbox that is to become empty.
@@ -122,7 +117,7 @@ pub struct LoadedEntry {
 
 impl LoadedEntry {
     pub fn of(id: ObjectId, value: &Value) -> Option<Self> {
-        let upsert = id.moved().and_then(|_| last_upsert(&decode(value)));
+        let upsert = id.moved().and_then(|_| last_upsert(value));
         Some(Self {
             id,
             version: value.version()?,
@@ -210,10 +205,7 @@ pub enum OutboxRefusal {
     /// The watermark could not be persisted.
     #[error("the watermark could not be made durable")]
     NotPersisted,
-    /// All moves are older than the position, which has this version.
-    #[error("the object has a newer position")]
-    Late(Version),
-    /// The change must not replace or overtake the subject's last one (trigger rule 4).
+    /// The change must not overtake the object's earlier ones (trigger rule 4).
     #[error(
         "the object's earlier fast or live changes are not replicated yet, and this write must not \
          overtake them; try again when its group has a quorum"
@@ -261,8 +253,6 @@ pub enum OutboxEffect {
         /// The originating request; `None` for a retry or a recovered entry.
         trace: Option<TraceContext>,
     },
-    /// The outbox has no moves of this object any more.
-    MovesGone(ObjectId),
     /// Respond to a flush.
     Flushed { op: OpId },
     /// Respond with a refusal.
@@ -309,22 +299,5 @@ pub trait OutboxEnv {
     /// Returns the triggers and their fences; `None` = there are none.
     fn catalog(&self) -> Option<&Catalog> {
         None
-    }
-}
-
-impl OutboxRefusal {
-    /// Returns what becomes of a write that the outbox has refused; `Err` if it fails.
-    pub fn end_of(self, change: &Change) -> Result<FastEnd, Self> {
-        Ok(match self {
-            Self::Closed => Err(Fallback::Leaving),
-            Self::Unordered => Err(Fallback::Unordered),
-            Self::Condition(WriteRefusal::Missing) if change.is_upsert() => Err(Fallback::Creation),
-            Self::Condition(refusal) => Ok(Err(refusal)),
-            Self::Late(version) => {
-                let count = if let Change::Moves(moves) = change { moves.list.len() } else { 1 };
-                Ok(Ok(Applied { results: vec![Written::Late(version); count], value: None }))
-            }
-            failure => return Err(failure),
-        })
     }
 }

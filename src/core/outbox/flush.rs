@@ -55,12 +55,12 @@ impl Flushes {
 }
 
 impl Outbox {
-    pub(super) fn flush(&mut self, op: OpId, id: &ObjectId, with_moves: bool, until: MonotonicUs) {
+    pub(super) fn flush(&mut self, op: OpId, id: &ObjectId, until: MonotonicUs) {
         if self.flushes.requests.len() >= FLUSHES_MAX {
             return self.out.push(OutboxEffect::Refuse { op, refused: OutboxRefusal::Unordered });
         }
         let mut keys = Vec::new();
-        for key in [id.clone()].into_iter().chain(with_moves.then(|| id.of_move())) {
+        for key in [id.clone(), id.of_move()] {
             // An object that was missing may exist by now, so its moves are tried once more.
             let entry = self.entries.get(&key).filter(|_| !self.retained.contains(&key));
             let removing = self.removing_value(&key);

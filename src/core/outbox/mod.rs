@@ -1,8 +1,8 @@
 //! The outbox of fast writes: persists each write locally, then merges it into its register, in
 //! order per object.
 //!
-//! Each object has at most one entry for its value and one for its moves; a newer write replaces
-//! an older one, unless a trigger could tell them apart. An entry is removed only once a quorum has that version or a newer one. The outbox
+//! Each object has at most one entry for its value, in which a newer write replaces an older one. A store of 0.5.0 or earlier
+//! may also have an entry for the object's moves. An entry is removed only once a quorum has that version or a newer one. The outbox
 //! decides what is persisted, when merges start and are retried, and the watermark at or below
 //! which this node submits nothing more (rule 12).
 //!
@@ -14,11 +14,10 @@ mod entry;
 mod event;
 mod flush;
 mod overflow;
-mod position_update;
 mod put;
 mod recovery;
 mod salvage;
-mod subjects;
+mod stored_moves;
 mod watermark;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,13 +26,15 @@ pub use self::event::{
     FastWrite, LoadedEntry, MergeOutcome, OutboxEffect, OutboxEnv, OutboxEvent, OutboxRefusal,
     OutboxStats, Undrained,
 };
+#[cfg(test)]
+pub(crate) use self::stored_moves::entry_of_moves;
 use self::{
     backlog::Backlog,
     entry::OutboxEntry,
     flush::Flushes,
     overflow::{Overflow, SalvageWindow},
 };
-pub use self::{overflow::SALVAGE_WINDOW_LEN, position_update::as_moves};
+pub use self::{overflow::SALVAGE_WINDOW_LEN, stored_moves::as_moves};
 use crate::{
     home::GroupName,
     model::{
@@ -127,8 +128,6 @@ pub struct Outbox {
     /// together.
     merges_started_at: MonotonicUs,
     batch_window_us: u64,
-    /// Moving average of the merge latency.
-    merge_us: u64,
     /// No merge starts before this time, because the registers are busy or not ready.
     backoff_until: MonotonicUs,
     backoffs: u32,
@@ -207,7 +206,6 @@ impl Outbox {
             in_flight: 0,
             merges_started_at: MonotonicUs(0),
             batch_window_us: 0,
-            merge_us: 0,
             backoff_until: MonotonicUs(0),
             backoffs: 0,
             done: Vec::new(),
@@ -290,12 +288,10 @@ impl Outbox {
                     Err(refused) => self.out.push(OutboxEffect::Refuse { op, refused }),
                 }
             }
-            OutboxEvent::Flush { op, id, with_moves, until } => {
-                match self.queue_from_overflow(now, &id, env) {
-                    Ok(()) => self.flush(op, &id, with_moves, until),
-                    Err(refused) => self.out.push(OutboxEffect::Refuse { op, refused }),
-                }
-            }
+            OutboxEvent::Flush { op, id, until } => match self.queue_from_overflow(now, &id, env) {
+                Ok(()) => self.flush(op, &id, until),
+                Err(refused) => self.out.push(OutboxEffect::Refuse { op, refused }),
+            },
             OutboxEvent::Watermark { op } => self.raise_watermark(now, op, env),
             OutboxEvent::Stored { ticket, is_durable } => {
                 self.on_stored(now, ticket, is_durable, env);
@@ -337,8 +333,6 @@ impl Outbox {
     ) -> OutboxEffect {
         let entry = self.entries.entry(id.clone()).or_default();
         entry.missing_since = None;
-        entry.is_empty = value.len_bytes() == 0;
-        entry.order = Default::default();
         entry.replaced = None;
         entry.is_delete = value.object().is_none();
         entry.pending.push_back(value.clone());
@@ -412,7 +406,7 @@ impl Outbox {
         if self.window.untried.contains(id) {
             self.admit_salvaged(id);
         }
-        self.schedule_if_idle(id, self.earliest_merge_at(id, now.monotonic));
+        self.schedule_if_idle(id, now.monotonic);
     }
 
     fn begin_merges(&mut self, now: Now, env: &dyn OutboxEnv) {
@@ -479,7 +473,6 @@ impl Outbox {
             return Some(self.reversion(now, id, value.clone(), here));
         }
         entry.merging = entry.persisted;
-        entry.merge_started_at = now.monotonic;
         let trace = entry.trace.take();
         let backlog = entry.backlog.clone();
         if entry.pending.is_empty() {
@@ -516,8 +509,7 @@ impl Outbox {
     }
 
     fn on_merged(&mut self, now: Now, id: &ObjectId, end: MergeOutcome) {
-        let (is_behind, turn) =
-            (self.is_behind_its_object(id), self.earliest_merge_at(id, now.monotonic));
+        let is_behind = self.is_behind_its_object(id);
         let Some(entry) = self.entries.get_mut(id) else { return };
         let Some(version) = entry.merging.take() else { return };
         let backlog = entry.backlog.clone();
@@ -525,10 +517,7 @@ impl Outbox {
             Some(backlog) => backlog.in_flight -= 1,
             None => self.in_flight -= 1,
         }
-        if !matches!(end, MergeOutcome::Stalled(_)) {
-            self.merge_us = (7 * self.merge_us + now.monotonic.since(entry.merge_started_at)) / 8;
-        }
-        let mut at = turn;
+        let mut at = now.monotonic;
         let is_behind = is_behind || entry.is_behind;
         let is_settled = match end {
             MergeOutcome::Missing => !is_behind,
@@ -634,10 +623,9 @@ impl Outbox {
     fn on_removed(&mut self, now: Now, entries: Vec<(ObjectId, Version)>, is_durable: bool) {
         self.is_removing = false;
         for (id, version) in entries {
-            let turn = self.earliest_merge_at(&id, now.monotonic);
             let Some(entry) = self.entries.get_mut(&id) else { continue };
             entry.is_removing = false;
-            let mut at = turn;
+            let mut at = now.monotonic;
             if is_durable && !entry.is_outcome_unknown && entry.persisted == Some(version) {
                 entry.persisted = None;
             } else if !is_durable {
@@ -694,7 +682,6 @@ impl Outbox {
                 self.window.remove(id);
                 self.retained.remove(id);
                 self.fresh.remove(id);
-                self.out.extend(id.moved().map(OutboxEffect::MovesGone));
                 self.on_settled(id, None);
             }
         }

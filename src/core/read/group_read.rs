@@ -20,6 +20,7 @@ use crate::{
     },
     history_jobs::search::{CandidatePage, CandidateQuery},
     home::{GroupName, remote_groups::ReplicaLocation},
+    model::wire::Retired,
     model::{
         node_id::NodeId,
         object::{Object, ObjectId},
@@ -32,13 +33,15 @@ use crate::{
 pub enum GroupReadRequest {
     /// Asks for an object's replicas. Response: [`GroupReadResponse::Replicas`].
     Replicas(ObjectId),
-    /// Asks for the members. Response: [`GroupReadResponse::Report`].
-    Report,
+    Report(Retired),
     /// Asks for a page of the group's own listing. Response: [`GroupReadResponse::Page`].
     List(ListingQuery),
     /// Asks for the ids that have a directory entry in the group. Response:
     /// [`GroupReadResponse::Quorum`].
-    Directory { network: NetworkId, query: ListingQuery },
+    Directory {
+        network: NetworkId,
+        query: ListingQuery,
+    },
     /// Asks for the objects whose home is the group. Response: [`GroupReadResponse::Quorum`].
     Objects {
         query: ListingQuery,
@@ -49,17 +52,25 @@ pub enum GroupReadRequest {
     Object(ObjectId),
     /// Asks for the group's part of the report on a lost group. Response:
     /// [`GroupReadResponse::Adoption`]. Since wire version 9.
-    Adoption { lost: GroupName, after: Option<String> },
+    Adoption {
+        lost: GroupName,
+        after: Option<String>,
+    },
     /// Like `Report`, with more. Response: [`GroupReadResponse::Details`]. Since wire version 9.
     Details,
     /// Asks for the load, with at most this many samples of each kind. Response:
     /// [`GroupReadResponse::Load`]. Since wire version 9.
-    Load { samples: u32 },
+    Load {
+        samples: u32,
+    },
     /// Asks which values match. Response: [`GroupReadResponse::Verdicts`]. Since wire version 9.
     Evaluate(super::listing::Evaluation),
     /// Asks how the membership has ended in which `node` has installed `epoch`. Response:
     /// [`GroupReadResponse::Exclusion`]. Since wire version 10.
-    Exclusion { node: NodeId, epoch: u64 },
+    Exclusion {
+        node: NodeId,
+        epoch: u64,
+    },
     /// Asks how many objects the group's import has covered. Response: [`GroupReadResponse::Imported`]. Since wire
     /// version 10.
     Imported,
@@ -68,7 +79,9 @@ pub enum GroupReadRequest {
     /// Passes a request on to the members. It changes no object. Response: [`GroupReadResponse::Compaction`]. Since wire version 11.
     Compaction(CompactionRequest),
     /// Asks for the problems of the devices whose ids have a prefix. Response: [`GroupReadResponse::ReportProblems`]. Since wire version 11.
-    ReportProblems { prefix: String },
+    ReportProblems {
+        prefix: String,
+    },
     /// Asks for the candidates of a search in the history. Response: [`GroupReadResponse::Candidates`]. Since wire version 11.
     Candidates(CandidateQuery),
 }
@@ -77,7 +90,7 @@ pub enum GroupReadRequest {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum GroupReadResponse {
     Replicas(Vec<ReplicaLocation>),
-    Report(GroupReport),
+    Report(Retired),
     Page(ListingPage),
     Quorum(QuorumPage),
     /// `None` does not show that the object is absent.

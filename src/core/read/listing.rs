@@ -137,6 +137,8 @@ pub enum ListingRequest {
     ReportProblems { group: String, prefix: String },
     /// Asks for the candidates of a search in the history. Since wire version 11.
     Candidates { group: String, query: CandidateQuery },
+    /// Asks the member to replicate an object's entries in its outbox. Since wire version 12.
+    Flush { group: String, id: ObjectId },
 }
 
 /// A request to test versions of objects. Its response has a verdict for each, or `None` if the version
@@ -161,6 +163,7 @@ impl ListingRequest {
             | Self::Compaction { group, .. }
             | Self::ReportProblems { group, .. }
             | Self::Candidates { group, .. }
+            | Self::Flush { group, .. }
             | Self::Evaluate { group, .. } => group,
         }
     }
@@ -194,6 +197,8 @@ pub enum ListingResponse {
     ReportProblems(super::report_problems::ProblemPage),
     /// `None` until the member's index of segments is complete.
     Candidates(Option<CandidatePage>),
+    /// Whether the entries have been replicated in time.
+    Flushed(bool),
 }
 
 /// One member's result of a spatial query.

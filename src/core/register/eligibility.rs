@@ -39,10 +39,6 @@ impl Registers {
         self.lease.until
     }
 
-    pub fn wire_version(&self) -> crate::model::wire::CommonVersion {
-        self.options.wire_version
-    }
-
     pub(super) fn is_lease_expired(&self) -> bool {
         self.lease.is_expired
     }

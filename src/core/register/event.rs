@@ -8,7 +8,6 @@ use smallvec::SmallVec;
 use super::{
     Ballot, Declined, Ownership, OwnershipChange, OwnershipState, Register, RegisterChange,
     RegisterMessage, ReplacedWrites, SalvagedValue, ShardState, Value,
-    error::HistoryFull,
     state::intent::{LockedObject, StepOutcome, TransactionStep},
 };
 use crate::{
@@ -20,7 +19,6 @@ use crate::{
         object::{Object, ObjectId, Version},
         time::MonotonicUs,
         trace::TraceContext,
-        wire::CommonVersion,
     },
     state_machine::{NoResponse, Ticket},
     trigger::{Catalog, ChosenTracking, Tracking, TriggerStep},
@@ -102,8 +100,6 @@ pub enum RegisterEvent {
     Leased {
         until: Option<MonotonicUs>,
     },
-    /// The group's table records a higher wire version.
-    Upgraded(CommonVersion),
     Tick,
 }
 
@@ -325,24 +321,6 @@ impl RegisterOp {
 }
 
 impl RegisterOutcome {
-    /// Returns the outcome in a form that nodes before wire version 11 read.
-    #[must_use]
-    pub fn downgraded(self) -> Self {
-        match self {
-            Self::HistoryFull => Self::Declined { reason: HistoryFull.to_string() },
-            Self::Tracked(tracking) => Self::Tracked(tracking.in_plain_formats()),
-            outcome => outcome,
-        }
-    }
-
-    /// The inverse of [`downgraded`](Self::downgraded).
-    #[must_use]
-    pub fn upgraded(self) -> Self {
-        let is_full =
-            matches!(self, Self::Declined { .. }) && self == Self::HistoryFull.downgraded();
-        if is_full { Self::HistoryFull } else { self }
-    }
-
     /// Returns the result of a trigger's step, which has a tracking, or of a repair.
     pub fn into_tracking(self) -> Result<Option<Tracking>, NoResponse> {
         match self {

@@ -5,11 +5,11 @@ use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
 use super::{
-    Ballot, BulkEntry, BulkState, Lineage, Ownership, PositionDelta, Value, ValueDelta,
+    Ballot, BulkEntry, BulkState, Lineage, Ownership, Value, ValueDelta,
     state::intent::LockedObject,
 };
 use crate::{
-    history::Pending,
+    model::wire::Retired,
     model::{GroupName, object::ObjectId, time::UnixMs},
 };
 
@@ -54,11 +54,23 @@ pub enum PaxosMessage {
         now: UnixMs,
     },
     /// Phase 2a: proposes a value.
-    Accept { id: ObjectId, ballot: Ballot, value: Value, lineage: Lineage },
+    Accept {
+        id: ObjectId,
+        ballot: Ballot,
+        value: Value,
+        lineage: Lineage,
+    },
     /// Phase 2b: the value is accepted.
-    Accepted { id: ObjectId, ballot: Ballot },
+    Accepted {
+        id: ObjectId,
+        ballot: Ballot,
+    },
     /// Rejection: the sender has promised a higher ballot.
-    Conflict { id: ObjectId, ballot: Ballot, promised: Ballot },
+    Conflict {
+        id: ObjectId,
+        ballot: Ballot,
+        promised: Ballot,
+    },
     /// Quorum read: requests the accepted value (rule 8).
     Query {
         id: ObjectId,
@@ -74,7 +86,10 @@ pub enum PaxosMessage {
         value: Value,
     },
     /// Every replica has accepted a tombstone under this ballot, so it can be dropped (rule 10).
-    Drop { id: ObjectId, ballot: Ballot },
+    Drop {
+        id: ObjectId,
+        ballot: Ballot,
+    },
     /// The sender's store refuses a write (rule 4). A member that does not know this message kind
     /// drops it.
     Declined {
@@ -93,16 +108,12 @@ pub enum PaxosMessage {
         accepted: Ballot,
         ownership: Ownership,
     },
-    /// Phase 2a of a move: proposes the value accepted under `base`, with a new position (rule 24).
-    Move {
+    Move(Retired),
+    /// The sender's value is not the base of a delta or a combined round. It needs a plain accept.
+    MissingBase {
         id: ObjectId,
         ballot: Ballot,
-        /// The ballot of the base value.
-        base: Ballot,
-        step: PositionDelta,
     },
-    /// The sender's value is not the base of a delta or a combined round. It needs a plain accept.
-    MissingBase { id: ObjectId, ballot: Ballot },
     /// A promise without the value, from a replica that has accepted the same one as the proposer
     /// (rule 24).
     PromiseSameValue {
@@ -130,7 +141,11 @@ pub enum PaxosMessage {
         entries: Vec<BulkEntry>,
     },
     /// The sender's state for each entry of a [`Bulk`](Self::Bulk), in order.
-    BulkResponse { id: ObjectId, number: u64, states: Vec<BulkState> },
+    BulkResponse {
+        id: ObjectId,
+        number: u64,
+        states: Vec<BulkState>,
+    },
     /// Phases 1a and 2a at once, from a replica that has promised the ballot itself (rule 26).
     PrepareAccept {
         id: ObjectId,
@@ -142,16 +157,14 @@ pub enum PaxosMessage {
         /// Asks for a promise ahead of the acceptance, so that the sender can write meanwhile.
         wants_promise: bool,
     },
-    /// A [`Move`](Self::Move) that also appends samples to the pending list (history rule 1). Since wire version 10.
-    RecordedMove {
+    RecordedMove(Retired),
+    /// Phase 2a as the differences from the value accepted under `base` (rule 24). Since wire version 11.
+    AcceptDelta {
         id: ObjectId,
         ballot: Ballot,
         base: Ballot,
-        step: PositionDelta,
-        appended: Pending,
+        delta: Box<ValueDelta>,
     },
-    /// Phase 2a as the differences from the value accepted under `base` (rule 24). Since wire version 11.
-    AcceptDelta { id: ObjectId, ballot: Ballot, base: Ballot, delta: Box<ValueDelta> },
     /// A [`PrepareAccept`](Self::PrepareAccept) in that form. Since wire version 11.
     PrepareAcceptDelta {
         id: ObjectId,
@@ -162,7 +175,11 @@ pub enum PaxosMessage {
     },
     /// A quorum has accepted the value of this ballot (trigger rule 5). With `wants_flush`, the sender
     /// is no replica, and leaves a list that is due to the receiver (history rule 2). Since wire version 11.
-    Chosen { id: ObjectId, ballot: Ballot, wants_flush: bool },
+    Chosen {
+        id: ObjectId,
+        ballot: Ballot,
+        wants_flush: bool,
+    },
 }
 
 /// The kind of write that a replica refuses because its store is full or failing.
@@ -193,8 +210,6 @@ impl PaxosMessage {
             | Self::Declined { id, .. }
             | Self::NotHome { id, .. }
             | Self::Locked { id, .. }
-            | Self::Move { id, .. }
-            | Self::RecordedMove { id, .. }
             | Self::AcceptDelta { id, .. }
             | Self::PrepareAcceptDelta { id, .. }
             | Self::Chosen { id, .. }
@@ -202,6 +217,7 @@ impl PaxosMessage {
             | Self::Bulk { id, .. }
             | Self::BulkResponse { id, .. }
             | Self::PromiseSameValue { id, .. } => id,
+            Self::Move(retired) | Self::RecordedMove(retired) => match *retired {},
         }
     }
 
@@ -240,9 +256,6 @@ impl PaxosMessage {
     /// Returns whether the payload matches its checksum.
     pub(super) fn is_intact(&self) -> bool {
         match self {
-            Self::Move { id, step, .. } | Self::RecordedMove { id, step, .. } => {
-                step.is_valid_for(id)
-            }
             Self::AcceptDelta { id, delta, .. } | Self::PrepareAcceptDelta { id, delta, .. } => {
                 delta.is_valid_for(id)
             }
@@ -253,13 +266,10 @@ impl PaxosMessage {
     /// Returns the value size of a request, for buffer limits; `None` = the message is a response.
     pub(super) fn request_bytes(&self) -> Option<usize> {
         match self {
-            Self::Prepare { .. } | Self::Query { .. } | Self::Drop { .. } | Self::Move { .. } => {
-                Some(0)
-            }
+            Self::Prepare { .. } | Self::Query { .. } | Self::Drop { .. } => Some(0),
             Self::Accept { value, lineage, .. } | Self::PrepareAccept { value, lineage, .. } => {
                 Some(value.len_bytes() + lineage.payload_bytes())
             }
-            Self::RecordedMove { appended, .. } => Some(appended.size_bytes()),
             Self::AcceptDelta { delta, .. } | Self::PrepareAcceptDelta { delta, .. } => {
                 Some(delta.size_bytes())
             }

@@ -40,7 +40,6 @@ mod test_status;
 
 pub use change_function::salvage::CarriedState;
 pub use cursor::RegisterCursor;
-pub use delta::position::PositionDelta;
 pub use delta::value::ValueDelta;
 pub use event::{
     OpId, RegisterEffect, RegisterEnv, RegisterEvent, RegisterOp, RegisterOutcome, RegisterWrites,

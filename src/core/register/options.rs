@@ -2,7 +2,7 @@
 
 use super::state::intent::TransactionFaults;
 use crate::{
-    model::{GroupName, node_id::NodeId, wire::CommonVersion},
+    model::{GroupName, node_id::NodeId},
     trigger::TriggerFaults,
 };
 
@@ -62,8 +62,6 @@ pub struct RegisterOptions {
     pub backoff_us: u64,
     /// Maximum backoff.
     pub backoff_max_us: u64,
-    /// The wire version of the group, which limits the kinds of records that are written.
-    pub wire_version: CommonVersion,
     /// Planted bugs.
     #[cfg(test)]
     pub faults: RegisterFaults,
@@ -92,7 +90,6 @@ impl Default for RegisterOptions {
             combine_window_us: 1_000_000,
             backoff_us: 2_000,
             backoff_max_us: 1_000_000,
-            wire_version: CommonVersion::NEWEST,
             #[cfg(test)]
             faults: RegisterFaults::default(),
         }

@@ -30,7 +30,6 @@ use crate::{
         object::{ObjectId, Version},
         time::MonotonicUs,
         trace::TraceContext,
-        wire::Feature,
     },
     state_machine::StateMachine,
 };
@@ -161,7 +160,6 @@ impl Registers {
                 self.on_responses_invalidated(step, node)
             }
             RegisterEvent::Leased { until } => self.on_leased(step, until),
-            RegisterEvent::Upgraded(version) => self.options.wire_version = version,
             RegisterEvent::Tick => {}
         }
         self.on_due(step);
@@ -218,12 +216,6 @@ impl Registers {
             RegisterOp::PurgeTombstone(version) => RoundTask::PurgeTombstone(version),
             RegisterOp::Repair => RoundTask::Repair { target: None },
             RegisterOp::RepairReplica(node) => RoundTask::Repair { target: Some(node) },
-            // Older members could not read a pin.
-            RegisterOp::ChangeOwnership(OwnershipChange::Pin)
-                if !self.options.wire_version.supports(Feature::Balancing) =>
-            {
-                RoundTask::ChangeOwnership(op, Box::new(OwnershipChange::query()))
-            }
             RegisterOp::ChangeOwnership(step) => RoundTask::ChangeOwnership(op, Box::new(step)),
             // Only a nested one gets here: `step` has unwrapped the outer one.
             RegisterOp::Create { .. } | RegisterOp::Granted { .. } => RoundTask::Identity,

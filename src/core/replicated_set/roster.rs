@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
     group::view::{Liveness, View},
-    model::{GroupName, node_id::NodeId, wire::Feature},
+    model::{GroupName, node_id::NodeId},
     network::status::NetworkStatus,
 };
 
@@ -54,25 +54,23 @@ impl Peer {
 }
 
 impl Roster {
-    /// Lists the peers. The members, or the groups, are left out until all of them have `feature`.
-    pub fn new(view: &View, network: &NetworkStatus, feature: Option<Feature>) -> Self {
+    /// Lists the peers.
+    pub fn new(view: &View, network: &NetworkStatus) -> Self {
         let this = view.this.node;
         let Some((group, entry)) = view.group().and_then(|it| Some((it, it.entries.get(&this)?)))
         else {
             return Self::default();
         };
         let (mut peers, mut digest) = (BTreeMap::new(), RosterDigest::default());
-        if feature.is_none_or(|it| group.wire_version().supports(it)) {
-            for (node, entry) in &group.entries {
-                let seed = digest.members ^ entry.incarnation;
-                digest.members = xxh3_64_with_seed(node.key(), seed);
-                let is_alive = view.observation(node).liveness == Liveness::Alive;
-                peers.extend((*node != this).then_some((Peer::Member(*node), is_alive)));
-            }
+
+        for (node, entry) in &group.entries {
+            let seed = digest.members ^ entry.incarnation;
+            digest.members = xxh3_64_with_seed(node.key(), seed);
+            let is_alive = view.observation(node).liveness == Liveness::Alive;
+            peers.extend((*node != this).then_some((Peer::Member(*node), is_alive)));
         }
         let table = network.table.as_deref();
-        let upgraded = table.filter(|table| feature.is_none_or(|it| table.supports(it)));
-        for (name, _) in upgraded.iter().flat_map(|table| table.live_groups()) {
+        for (name, _) in table.iter().flat_map(|table| table.live_groups()) {
             digest.groups = xxh3_64_with_seed(name.as_bytes(), digest.groups);
             if **name != *group.name {
                 peers.insert(Peer::Group(name.clone()), !network.unreachable.contains_key(name));

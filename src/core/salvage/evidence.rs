@@ -3,7 +3,7 @@
 use crate::{
     group::exclusion::Exclusion,
     history::Segment,
-    model::{object::Version, time::UnixMs, wire::Feature},
+    model::{object::Version, time::UnixMs},
     network::table::NetworkTable,
     register::Value,
 };
@@ -92,8 +92,7 @@ impl GroupState {
 
     fn if_gone(table: &NetworkTable, group: &str) -> Option<Self> {
         let lost = table.lost_at(group).map(|_| Self::Lost);
-        // A root of an older release retains no count.
-        let may_have_forced = has_forced(table, group) || !table.supports(Feature::Exclusions);
+        let may_have_forced = has_forced(table, group);
         lost.or(table.has_ended(group).then_some(Self::Ended { may_have_forced }))
     }
 

@@ -11,7 +11,7 @@ use crate::{
         exclusion::Exclusion,
         table::{Configuration, GroupTable},
     },
-    model::{GroupName, node_id::NodeId, object::ObjectId, time::UnixMs, wire::Feature},
+    model::{GroupName, node_id::NodeId, object::ObjectId, time::UnixMs},
     outbox,
     register::{
         Ballot, CarriedState, Contents, GroupVersionVector, Lineage, OwnershipPhase, Register,
@@ -261,13 +261,11 @@ impl FormerMembership {
             version_vector.observe(&self.group, value.version()?);
             origin = Origin { status: CopyStatus::First, ..earlier.origin };
         }
-        // Until all members are upgraded, the node may return to a release that cannot read it.
-        let carried =
-            self.present.wire_version().supports(Feature::CarriedState).then(|| CarriedState {
-                tracking: tracking.clone(),
-                idempotency_records: idempotency_records.to_vec(),
-                is_complete: origin.status == CopyStatus::Dissolved,
-            });
+        let carried = Some(CarriedState {
+            tracking: tracking.clone(),
+            idempotency_records: idempotency_records.to_vec(),
+            is_complete: origin.status == CopyStatus::Dissolved,
+        });
         let copy = FormerCopy { id, value, status: origin.status, commit };
         let evidence =
             Evidence { group: self.group_state(&origin), now: self.now, ..Evidence::default() };

@@ -13,7 +13,7 @@ use crate::{
         table::{GroupTable, MemberEntry, OldConfiguration},
         view::Founder,
     },
-    history::{SEGMENT_MEDIA_TYPE, SampleFormat, Segment},
+    history::{SEGMENT_MEDIA_TYPE, Segment},
     model::{
         HomeEpoch,
         object::{Object, Version},
@@ -155,7 +155,7 @@ fn doubtful_copy_asks_for_evidence_and_waits_before_it_is_reported() {
 #[test]
 fn doubtful_segment_is_united_with_a_segment_and_reported_beside_another_object() {
     let segment = |age_ms| {
-        let value = Segment::default().encode(SampleFormat::Compact);
+        let value = Segment::default().encode();
         let plain = Object::plain(id("history:a/2027011508"), value, version(age_ms), UnixSecs(1));
         Value::Live(Object { content_type: Some(SEGMENT_MEDIA_TYPE.into()), ..plain })
     };

@@ -154,7 +154,6 @@ impl Node {
                     assert!(self.merges.len() <= IN_FLIGHT_MAX);
                 }
                 OutboxEffect::Refuse { op, refused } => self.respond(op, Err(refused)),
-                OutboxEffect::MovesGone(_) => {}
                 OutboxEffect::Flushed { .. } => unreachable!("nothing flushes here"),
                 OutboxEffect::Promised { op, watermark } => self.promised.push((op, watermark)),
             }
@@ -173,10 +172,8 @@ impl Node {
     fn begin(&mut self, id: &str, change: Change, seen: Value) -> OpId {
         let op = self.op();
         let id = object(id);
-        let (write, trace) = (
-            Box::new(FastWrite { change, seen, unreachable_home: None, has_write_logs: true }),
-            TraceContext::default(),
-        );
+        let (write, trace) =
+            (Box::new(FastWrite { change, seen, unreachable_home: None }), TraceContext::default());
         self.step(OutboxEvent::Put { op, id, write, trace });
         op
     }
@@ -518,42 +515,16 @@ fn merges_are_batched_within_window() {
     assert_eq!(node.merges.len(), 2);
 }
 
-/// An object moves every 50 ms and a merge takes 100 ms. Some positions are never merged, but the
-/// last one is.
-#[test]
-fn slow_merges_coalesce_moves() {
-    let mut node = Node::ready();
-    let (seen, name) = (live("a", Version { time: 1, node: 1 }, None), object("a").of_move());
-    let (mut merged, mut takes) = (Vec::new(), 0);
-    let mut last = None;
-    for step in 0..120 {
-        if step < 100 {
-            let op = node.begin("a", Move::default().into(), seen.clone());
-            node.store_all();
-            let Ok(Written::Stored { version, .. }) = node.responses[&op] else { panic!() };
-            last = Some(version);
-        }
-        takes += usize::from(node.merges.contains_key(&name));
-        if takes == 2 {
-            takes = 0;
-            merged.push(node.merges.remove(&name).unwrap().version());
-            node.step(OutboxEvent::Merged { id: name.clone(), end: MergeOutcome::Done });
-            node.store_all();
-        }
-        node.advance(50_000);
-    }
-    assert!((10..30).contains(&merged.len()), "{} merges", merged.len());
-    assert_eq!((merged.last(), node.outbox.stats().entries), (Some(&last), 0));
-}
-
 /// The object may be missing because another member's fast create is not merged yet. Or the group
 /// ended long after the move, and other members are still salvaging the object.
 #[test]
 fn move_of_missing_object_expires_after_a_minute() {
-    let mut node = Node::ready();
-    let (seen, name) = (live("a", Version { time: 1, node: 1 }, None), object("a").of_move());
-    node.begin("a", Move::default().into(), seen);
+    let (mut node, name) = (Node::new(), object("a").of_move());
+    let moves = [Move::accepted(None, Version { time: 2, node: TAG })];
+    node.disk.entries.insert(name.clone(), crate::outbox::entry_of_moves(&object("a"), &moves));
+    node.step(OutboxEvent::Tick);
     node.store_all();
+    node.load_all();
     node.merges.remove(&name);
     node.step(OutboxEvent::Merged { id: name.clone(), end: MergeOutcome::NoQuorum });
     node.advance(600_000_000);

@@ -96,8 +96,6 @@ struct SlotExtra {
 struct LivePosition {
     spot: Spot,
     version: Version,
-    /// Whether it is in this node's outbox. It then counts regardless of its age.
-    is_queued: bool,
 }
 
 impl SlotExtra {
@@ -122,7 +120,7 @@ impl Slot {
 
     fn live(&self, now: UnixMs) -> Option<&LivePosition> {
         let live = self.extra.as_ref()?.live.as_deref();
-        live.filter(|live| live.is_queued || is_recent(live.version, now))
+        live.filter(|live| is_recent(live.version, now))
     }
 
     fn motion(&self) -> Motion {
@@ -190,27 +188,12 @@ impl PositionIndex {
     /// Records a live position, unless the object has a newer one.
     pub fn put_live(&mut self, id: &ObjectId, spot: &Spot, version: Version) {
         match self.by_id.get(id) {
-            Some(&slot) => self.put_newer(slot, spot, version, false),
+            Some(&slot) => self.put_newer(slot, spot, version),
             None => self.unplaced.put(id, spot, version),
         }
     }
 
-    /// Records the position of a move in this node's outbox, unless the object has a newer one or none.
-    pub fn put_queued(&mut self, id: &ObjectId, spot: &Spot, version: Version) {
-        if let Some(&slot) = self.by_id.get(id) {
-            self.put_newer(slot, spot, version, true);
-        }
-    }
-
-    /// Lets a position from the outbox lapse like a live one, because its entry is gone.
-    pub fn release_queued(&mut self, id: &ObjectId) {
-        let held = self.by_id.get(id).and_then(|slot| self.slots.get_mut(*slot as usize)?.as_mut());
-        if let Some(live) = held.and_then(|held| held.extra.as_mut()?.live.as_mut()) {
-            live.is_queued = false;
-        }
-    }
-
-    fn put_newer(&mut self, slot: u32, spot: &Spot, version: Version, is_queued: bool) {
+    fn put_newer(&mut self, slot: u32, spot: &Spot, version: Version) {
         let Some(Some(held)) = self.slots.get_mut(slot as usize) else { return };
         let Slot { at, moved, .. } = *held;
         let extra = held.extra.get_or_insert_with(|| Box::new(SlotExtra::plain(at, moved)));
@@ -221,7 +204,7 @@ impl PositionIndex {
         }
         let before = extra.motion;
         extra.motion = before.after_step(from, spot.at, self.tree.root()).including(at);
-        let position = LivePosition { spot: spot.clone(), version, is_queued };
+        let position = LivePosition { spot: spot.clone(), version };
         match &mut extra.live {
             Some(live) => **live = position,
             none => *none = Some(Box::new(position)),

@@ -55,7 +55,7 @@ impl PlacedObject {
         hlc::to_wall(self.moved)
     }
 
-    /// Takes the position of another copy of the object, if that is a newer live or queued one.
+    /// Takes the position of another copy of the object, if that is a newer live one.
     #[doc(hidden)]
     #[must_use]
     pub fn with_live_position(self, other: Self) -> Self {

@@ -94,11 +94,6 @@ impl SpatialSearch {
         self.is_plain() && !self.query.area.as_ref().is_some_and(Area::is_costly)
     }
 
-    /// Returns whether release 28ebe2e5 can run it.
-    pub fn is_released(&self) -> bool {
-        self.is_plain() && !self.query.area.as_ref().is_some_and(Area::has_corridors)
-    }
-
     /// Returns whether a [brief](super::Effort::Brief) attempt is likely to succeed.
     pub fn is_short(&self) -> bool {
         let SpatialQuery { area, after, limit, .. } = &self.query;

@@ -209,17 +209,6 @@ impl Catalog {
         a == b || !self.may_be_covered(id) && self.covering(id).all(is_same)
     }
 
-    /// Returns whether no trigger can tell two states of an object apart.
-    pub fn is_same_state(&self, id: &ObjectId, a: Option<&Object>, b: Option<&Object>) -> bool {
-        let at = |object: Option<&Object>| Some(object?.spot()?.at);
-        self.is_same_place(id, at(a), at(b)) && self.matches_alike(id, a, b)
-    }
-
-    /// Returns whether a trigger with a filter or with fields has the object as a subject.
-    pub fn has_filter(&self, id: &ObjectId) -> bool {
-        self.covering(id).any(|rule| rule.spec.filter.is_some() || !rule.spec.fields.is_empty())
-    }
-
     /// Returns whether each trigger's filter has the same result for two values of an object, and its events the same fields.
     pub fn matches_alike(&self, id: &ObjectId, a: Option<&Object>, b: Option<&Object>) -> bool {
         self.covering(id).map(|rule| &rule.spec).all(|spec| {

@@ -38,13 +38,9 @@ impl RuleLineage {
 }
 
 impl Rule {
-    /// Returns the clock for changes of rules. An identity with an odd time marks a rule that has a lineage. Unlike the lineage
-    /// itself, that mark passes through older releases.
-    pub fn clock(node: u64, latest: Option<Version>, has_lineage: bool) -> HybridClock {
-        match has_lineage {
-            true => HybridClock::for_outbox(node, latest),
-            false => HybridClock::new(node, latest),
-        }
+    /// Returns the clock for changes of rules. Its odd times tell a rule with a lineage from a stored one of 0.4.0 or earlier.
+    pub fn clock(node: u64, latest: Option<Version>) -> HybridClock {
+        HybridClock::for_outbox(node, latest)
     }
 
     /// Returns a new rule. `former` is the deleted rule of its name.

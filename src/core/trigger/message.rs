@@ -23,8 +23,7 @@ const NAMED_FENCES_MAX: usize = 20;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, strum::IntoStaticStr)]
 pub enum TriggerRequest {
     Exchange(RuleExchange),
-    /// Like `Status`, before wire version 10. The reports name no subjects.
-    Report(Vec<Version>),
+    Report(crate::model::wire::Retired),
     /// Asks whether events are available, and waits this long until some are.
     Wait {
         trigger: Version,

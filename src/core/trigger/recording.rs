@@ -6,10 +6,8 @@ use super::{
     Catalog, Rule, RuleSet, RuleState, Tracking, TriggerError, TriggerLog, TriggerSpec, check_name,
 };
 use crate::{
-    history::{HistorySpec, Hour, PENDING_MAX, Pending, SampleFormat, StoredSample},
+    history::{HistorySpec, Hour, PENDING_MAX, Pending, StoredSample},
     model::{
-        hlc,
-        moves::Move,
         object::{ObjectId, Version},
         time::UnixMs,
     },
@@ -170,17 +168,6 @@ impl Catalog {
         self.lacks_rules() && Hour::split(id).is_some()
     }
 
-    /// Returns whether the thinning discards an acknowledged move that follows another (history rule 1).
-    pub fn is_thinned(&self, id: &ObjectId, earlier: &Move, later: &Move) -> bool {
-        let Some(spec) = self.history_of(id).and_then(|rule| rule.spec.history.as_ref()) else {
-            return !self.may_be_covered(id);
-        };
-        let time = |moved: &Move| moved.spot().and(moved.given_version()).map(hlc::to_wall);
-        time(earlier).zip(time(later)).is_some_and(|(earlier, later)| {
-            earlier < later && spec.interval_of(earlier) == spec.interval_of(later)
-        })
-    }
-
     /// Returns whether a rule records an object, or one that this node has yet to learn may.
     pub fn may_record(&self, id: &ObjectId) -> bool {
         self.may_be_covered(id) || self.history_of(id).is_some()
@@ -212,7 +199,6 @@ impl Tracking {
         rule: &Rule,
         id: &ObjectId,
         sample: StoredSample,
-        format: SampleFormat,
         now: UnixMs,
     ) -> bool {
         let is_wanted = |spec: &&HistorySpec| {
@@ -223,7 +209,7 @@ impl Tracking {
         let list = self.log_mut(rule).state.pending.get_or_insert_default();
         let fits = list.len() < PENDING_MAX && id.as_str().len() <= spec.subject_bytes_max();
         match fits {
-            true => list.push(&sample, format, now),
+            true => list.push(&sample, now),
             false => list.dropped += 1,
         }
         fits
@@ -234,16 +220,6 @@ impl Tracking {
         if let Some(rest) = self.pending(rule).and_then(|list| list.without(keys, now)) {
             *self = self.with_list(|log| (log.created == rule).then(|| rest.clone()));
         }
-    }
-
-    /// Returns the samples that a round has appended to the list of `base`.
-    pub(crate) fn appended_to(&self, base: &Self) -> Option<Pending> {
-        self.lists().next()?.after(base.lists().next()?).filter(|tail| !tail.is_empty())
-    }
-
-    /// The inverse of [`appended_to`](Self::appended_to).
-    pub(crate) fn with_appended(&self, tail: &Pending) -> Self {
-        self.with_list(|log| Some(log.state.pending.as_ref()?.followed_by(tail)))
     }
 
     /// Returns the tracking with the lists that `replace` returns.

@@ -19,7 +19,6 @@ use crate::{
         object::{ObjectId, Version},
         trigger_error::{TRIGGERS_MAX, TriggerError},
         truncate::truncate,
-        wire::Feature,
     },
     replicated_set::{Difference, SetContent, SetOptions},
     trigger::spec_format::{EncodedRule, EncodedSpec},
@@ -104,32 +103,6 @@ impl Rule {
     pub fn marked_ready(&self) -> Self {
         Self { state: RuleState::Ready, ..self.clone() }
     }
-
-    /// Leaves what a peer can read of these rules. A group that joins its network may have more. Once the peer is upgraded,
-    /// the whole rule replaces this one, by its mark of readiness or by its lineage.
-    pub fn downgrade(rules: &mut Vec<Arc<Self>>, supports: impl Fn(Feature) -> bool) {
-        let has_all_options = supports(Feature::TriggerDelivery);
-        if supports(Feature::RuleLineage) {
-            return;
-        }
-        rules.retain_mut(|rule| {
-            let Self { name: _, created: _, version: _, state, spec, lineage } =
-                Arc::make_mut(rule);
-            // Without its deletion, a rule would be taken for the one that was deleted.
-            let follows_deletion = std::mem::take(lineage).deleted != Version::default();
-            spec.history.iter_mut().for_each(|history| history.fields.clear());
-            if !has_all_options && *state != RuleState::Deleted {
-                *state = RuleState::Created;
-                spec.webhook.iter_mut().for_each(|it| it.options = Default::default());
-            }
-            let has_newer_options = spec.filter.as_ref().is_some_and(Filter::has_functions)
-                || spec.silent_ms > 0
-                || spec.history.is_some();
-            (!follows_deletion || *state == RuleState::Deleted)
-                && !spec.has_fleet_options()
-                && (has_all_options || !has_newer_options)
-        });
-    }
 }
 
 /// Checks the name of a trigger, which is part of URLs and of metrics.
@@ -195,11 +168,6 @@ impl TriggerSpec {
     /// Returns whether a subject enters when its value matches, wherever it is (trigger rule 18).
     pub fn is_alert(&self) -> bool {
         !self.has_fences() && self.silent_ms == 0 && self.filter.is_some()
-    }
-
-    /// Returns whether the trigger needs [`Feature::FleetTriggers`].
-    pub fn has_fleet_options(&self) -> bool {
-        self.is_alert() || self.pair_by.is_some() || !self.fields.is_empty()
     }
 
     /// Validates all but the webhook's URL, which depends on the node's configuration.

@@ -312,18 +312,6 @@ mod tests {
     }
 
     #[test]
-    fn older_release_gets_neither_the_state_nor_the_events() {
-        let mut subject = Subject::new(None);
-        subject.report(100, 100);
-        subject.wait(100..200);
-        assert!(subject.tracking.has_subject_state() && subject.tracking.has_events());
-        let downgraded = subject.tracking.downgraded();
-        assert!(!downgraded.has_subject_state());
-        let kinds = downgraded.events(CREATED).iter().map(|event| event.kind);
-        assert_eq!(Vec::from_iter(kinds), [EventKind::Gap]);
-    }
-
-    #[test]
     fn trigger_without_fences_follows_none_and_can_be_deleted() {
         let mut catalog = Subject::new(None).catalog;
         assert_eq!(catalog.fence_sets().count(), 0);

@@ -394,23 +394,6 @@ proptest! {
 }
 
 #[test]
-fn rules_for_an_older_release_lack_what_it_cannot_read_and_lose_against_the_whole_ones() {
-    let mut webhook = Webhook::new("http://a/".to_owned(), vec![1; 32]);
-    let rule = |name, spec| RuleSet::default().put(name, spec, version(1)).unwrap();
-    let plain = rule("t", TriggerSpec { webhook: Some(webhook.clone()), ..spec() });
-    webhook.options.concurrency = 1;
-    let whole =
-        Arc::new(rule("t", TriggerSpec { webhook: Some(webhook), ..spec() }).marked_ready());
-    let filter = Some("CASEI(a) = 'a'".parse().unwrap());
-    let mut sent = vec![Arc::clone(&whole), Arc::new(rule("u", TriggerSpec { filter, ..spec() }))];
-    Rule::downgrade(&mut sent, |_| false);
-    assert_eq!(sent, [Arc::new(plain)]);
-    let mut set = RuleSet::default();
-    set.merge(sent.into_iter().chain([Arc::clone(&whole)]));
-    assert_eq!(set.trigger("t"), Ok(&whole));
-}
-
-#[test]
 fn paired_fence_has_only_the_events_of_the_subjects_that_it_names() {
     let mut subject =
         Subject::new(TriggerSpec { pair_by: Some("courier".into()), exit_buffer: 2.0, ..spec() });
@@ -489,7 +472,6 @@ fn alert_follows_the_value_of_a_subject_without_a_position() {
     );
     assert!(events.iter().all(|it| it.fence.is_none()) && !tracking.has_visits());
     assert_eq!(postcard::from_bytes(&tracking.encode()), Ok(tracking.clone()));
-    assert!(tracking.in_plain_formats().events(version(1)).iter().all(|it| it.fields.is_none()));
 }
 
 #[test]
@@ -514,9 +496,6 @@ fn options_for_fleets_are_checked_encoded_and_withheld_from_older_nodes() {
     }
     for spec in [paired, alert(), TriggerSpec { fields: Default::default(), ..alert() }] {
         let rule = RuleSet::default().put("t", spec, version(1)).unwrap();
-        assert_eq!(postcard::from_bytes(&postcard::to_allocvec(&rule).unwrap()), Ok(rule.clone()));
-        let mut sent = vec![Arc::new(rule)];
-        Rule::downgrade(&mut sent, |feature| feature.since().0 <= 10);
-        assert!(sent.is_empty());
+        assert_eq!(postcard::from_bytes(&postcard::to_allocvec(&rule).unwrap()), Ok(rule));
     }
 }

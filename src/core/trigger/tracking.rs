@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cause, Event, EventFields, EventKind, Rule, silence::Silence};
+use super::{Event, EventFields, Rule, silence::Silence};
 use crate::{
     history::{Pending, SampleFormat},
     model::{
@@ -242,33 +242,6 @@ impl Tracking {
     /// Returns whether a log has state that ends with the subject.
     pub fn has_subject_state(&self) -> bool {
         self.has_visits() || self.logs().iter().any(|log| log.state.silence != Silence::Reporting)
-    }
-
-    /// Returns what releases before wire version 10 can read. Each event of silence becomes a `gap`.
-    #[must_use]
-    pub fn downgraded(&self) -> Self {
-        let mut logs = self.in_plain_formats().logs().to_vec();
-        logs.retain(|log| log.state.pending.is_none());
-        for log in &mut logs {
-            log.state.silence = Silence::Reporting;
-            for event in log.events.iter_mut().filter(|event| event.kind.is_of_silence()) {
-                event.kind = EventKind::Gap;
-                event.cause = Cause::Merged;
-            }
-        }
-        logs.into()
-    }
-
-    /// Returns what releases before wire version 11 can read: plain lists, and events without fields.
-    #[must_use]
-    pub fn in_plain_formats(&self) -> Self {
-        let mut logs = self.logs().to_vec();
-        for log in &mut logs {
-            log.state.pending =
-                log.state.pending.take().map(|list| list.in_format(SampleFormat::Plain));
-            log.events.iter_mut().for_each(|event| event.fields = None);
-        }
-        logs.into()
     }
 
     /// Returns the tracking without these events; `None` if it has none of them.

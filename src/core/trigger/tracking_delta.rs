@@ -96,7 +96,7 @@ mod tests {
     use super::*;
     use crate::{
         fixtures::id,
-        history::{HistorySpec, Sample, SampleFormat},
+        history::{HistorySpec, Sample},
         model::{
             object::Version,
             position::{Position, Spot},
@@ -147,13 +147,7 @@ mod tests {
                 time: UnixMs(NOW.0 + 1_000 * step),
                 spot: Spot::of(Position { x: step as f64, y: 0.5 }),
             };
-            assert!(tracking.record(
-                &history,
-                &id("s1"),
-                sample.into(),
-                SampleFormat::Compact,
-                NOW
-            ));
+            assert!(tracking.record(&history, &id("s1"), sample.into(), NOW));
         };
         for seed in 0..20 {
             let mut rng = SmallRng::seed_from_u64(seed);

@@ -11,6 +11,7 @@ use super::*;
 use crate::{
     access::{Access, Grant},
     feed::{Feed, FeedEffect, FeedEvent, FeedGroup, FeedOptions, ScopeRange},
+    fixtures,
     home::remote_groups::Contact,
     model::{
         change::{Change, Condition, Content, WriteDecision},
@@ -223,10 +224,11 @@ impl Harness {
         let (id, version): (ObjectId, _) =
             (id.parse().unwrap(), Version { time: self.last_version, node: 1 });
         let found = self.store.remove(&id).unwrap_or_default();
-        let value = match change.apply(&id, found.object(), self.now().wall.secs(), version) {
-            WriteDecision::Store { object, .. } => Value::Live(object),
-            WriteDecision::Remove => Value::Tombstone(Tombstone { version }),
-        };
+        let value =
+            match fixtures::apply(change, &id, found.object(), self.now().wall.secs(), version) {
+                WriteDecision::Store { object, .. } => Value::Live(object),
+                WriteDecision::Remove => Value::Tombstone(Tombstone { version }),
+            };
         self.store.insert(id.clone(), value.clone());
         let change = RegisterChange {
             chosen: Some(value),
@@ -256,7 +258,7 @@ impl Harness {
     }
 
     fn move_to(&mut self, id: &str, x: f64) {
-        self.change(id, Change::Move { spot: Some(Spot::of(at(x))), version: None });
+        self.change(id, fixtures::move_to(Some(Spot::of(at(x)))));
     }
 
     fn delete(&mut self, id: &str) {

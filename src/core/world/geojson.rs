@@ -136,10 +136,7 @@ pub(super) fn read_parts(
     text: &[u8],
     default_radius: Option<f64>,
 ) -> Result<Vec<(Part, Option<LongSides>)>, String> {
-    if text.starts_with(b"\xff\xfe") || text.starts_with(b"\xfe\xff") {
-        return Err("it is UTF-16; save it as UTF-8".into());
-    }
-    let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
+    let text = crate::model::byte_order_mark::strip(text).map_err(|error| error.to_string())?;
     let text = str::from_utf8(text).map_err(|error| format!("{error}; save it as UTF-8"))?;
     let Document {
         r#type,

@@ -49,18 +49,6 @@ impl Position {
     pub fn is_nearer_by_margin(self, site: Position, than: Position, margin: f64) -> bool {
         Geometry::Plane.is_nearer_by_margin(self, (site, than), margin)
     }
-
-    /// Former name of [`distance_squared`](Self::distance_squared).
-    #[deprecated(since = "0.2.0", note = "renamed to `distance_squared`")]
-    pub fn square_to(self, other: Position) -> f64 {
-        self.distance_squared(other)
-    }
-
-    /// Former name of [`is_nearer_by_margin`](Self::is_nearer_by_margin).
-    #[deprecated(since = "0.2.0", note = "renamed to `is_nearer_by_margin`")]
-    pub fn is_well_nearer(self, site: Position, than: Position, margin: f64) -> bool {
-        self.is_nearer_by_margin(site, than, margin)
-    }
 }
 
 /// The valid positions, and how distances between them are measured.

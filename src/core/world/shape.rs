@@ -66,12 +66,6 @@ impl Bounds {
         point.distance_squared(Position { x, y })
     }
 
-    /// Former name of [`distance_squared`](Self::distance_squared).
-    #[deprecated(since = "0.2.0", note = "renamed to `distance_squared`")]
-    pub fn square_to(&self, point: Position) -> f64 {
-        self.distance_squared(point)
-    }
-
     /// Returns the corners, anticlockwise from `min`.
     pub fn corners(&self) -> [Position; 4] {
         let Self { min, max } = *self;

@@ -1,8 +1,7 @@
 //! Decides whether a device's time is accepted (trigger rule 8).
 
-use super::plan::{Plan, WriteMode};
 use crate::{
-    model::{hlc::Skew, time::UnixMs, wire::Feature},
+    model::{hlc::Skew, time::UnixMs},
     trigger::TriggerError,
 };
 
@@ -53,13 +52,10 @@ impl DeviceClock {
             false => DeviceTime::Plausible(at),
         }
     }
-}
 
-impl Plan {
-    /// Returns the plan for a move that was recorded at this time. Only a round can order one from the future, and
-    /// compare others with it.
-    pub fn with_time(self, at: UnixMs, clock: DeviceClock) -> Result<Self, TriggerError> {
-        let DeviceClock { now, skew, tolerance_ms } = clock;
+    /// Checks the time at which a move was recorded.
+    pub fn check(self, at: UnixMs) -> Result<(), TriggerError> {
+        let Self { now, skew, tolerance_ms } = self;
         let ahead_ms = at.0.saturating_sub(now.0);
         let reason = match at {
             _ if at.0 < SECONDS_MAX => {
@@ -68,13 +64,7 @@ impl Plan {
             _ if at < RECORDED_AT_MIN => format!(
                 "is {at}, but must be from {RECORDED_AT_MIN} on; the device's clock was probably not set, or its GPS week number has rolled over"
             ),
-            _ if ahead_ms <= skew.max_ms && tolerance_ms <= skew.max_ms => return Ok(self),
-            _ if ahead_ms <= skew.max_ms => return Ok(Self { mode: WriteMode::Safe, ..self }),
-            _ if ahead_ms <= tolerance_ms => {
-                let needed = self.feature.into_iter().chain([Feature::Moves]);
-                let feature = needed.max_by_key(|it| it.since());
-                return Ok(Self { feature, mode: WriteMode::Safe, ..self });
-            }
+            _ if ahead_ms <= skew.max_ms.max(tolerance_ms) => return Ok(()),
             _ if at.0 / 1_000 >= RECORDED_AT_MIN.0 => {
                 let is_nanos = at.0 / 1_000_000 >= RECORDED_AT_MIN.0;
                 let unit = if is_nanos { "nanoseconds" } else { "microseconds" };
@@ -125,8 +115,7 @@ mod tests {
 
     #[test]
     fn only_a_time_in_seconds_is_told_to_give_milliseconds() {
-        let plan = Plan { grants: &[], feature: None, mode: WriteMode::Safe };
-        let error = |at_ms| plan.with_time(UnixMs(at_ms), clock()).unwrap_err().to_string();
+        let error = |at_ms| clock().check(UnixMs(at_ms)).unwrap_err().to_string();
         assert!(error(NOW_MS / 1_000).contains("give milliseconds"));
         let old = error(935_280_000_000);
         assert!(old.contains("1999-08-22") && !old.contains("milliseconds"), "{old}");

@@ -1,4 +1,4 @@
-//! Decides when a fast write runs as a safe one, because the outbox cannot take it (rule 12, trigger rule 4).
+//! Decides when a fast write runs as a safe one, because the outbox cannot take it (rule 12).
 
 use crate::{
     model::change::{Applied, Change, WriteRefusal},
@@ -16,10 +16,8 @@ pub enum Fallback {
     StaleValue,
     /// The node is about to leave, and its outbox takes nothing more.
     Leaving,
-    /// The write must not replace or overtake the subject's earlier ones.
-    Unordered,
-    /// A move is to create its object. Only a round gives an object the empty value.
-    Creation,
+    /// The write's [`Plan`](super::Plan) says so.
+    Promoted,
 }
 
 /// What a node knows before it offers a write to its outbox.
@@ -32,11 +30,17 @@ pub struct FastCircumstances {
 /// The end of a fast write that has not failed.
 pub type FastEnd = Result<Result<Applied, WriteRefusal>, Fallback>;
 
-impl Fallback {
-    /// Returns whether a write whose round has been refused is offered to the outbox once more. Another member's outbox
-    /// may have the object, which the round does not see (rule 29).
-    pub fn needs_second_try(self, refusal: &WriteRefusal) -> bool {
-        matches!(self, Self::StaleValue | Self::Unordered) && *refusal == WriteRefusal::Missing
+impl WriteRefusal {
+    /// Returns whether a write in another member's outbox, which a round does not see, could lift this refusal (rule 29).
+    #[doc(hidden)]
+    pub fn depends_on_outboxes(&self) -> bool {
+        matches!(
+            self,
+            Self::Missing
+                | Self::Exists { .. }
+                | Self::VersionMismatch { .. }
+                | Self::Unmatched { exists: false }
+        )
     }
 }
 
@@ -52,7 +56,8 @@ impl FastCircumstances {
 
 impl Change {
     /// Returns whether this is a move that creates an absent object.
-    pub(crate) fn is_upsert(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_upsert(&self) -> bool {
         matches!(self, Self::Moves(moves) if moves.creates())
     }
 
@@ -62,12 +67,9 @@ impl Change {
         self.check(current.object()).is_err()
     }
 
-    /// Returns whether a fast write's result depends on the current value. The outbox orders a subject's put by what the
-    /// filters say of that value, unless it is empty.
+    /// Returns whether the result of a fast write, or of the lookup for a live move, depends on the current value.
     #[doc(hidden)]
-    pub fn depends_on(&self, current: &Value, has_filter: impl FnOnce() -> bool) -> bool {
-        let is_filtered = || current.len_bytes() > 0 && has_filter();
-        self.needs_confirmation(current)
-            || !self.is_move() && (self.check(None).is_err() || is_filtered())
+    pub fn depends_on(&self, current: &Value) -> bool {
+        self.needs_confirmation(current) || !self.is_move() && self.check(None).is_err()
     }
 }

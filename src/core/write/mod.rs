@@ -3,7 +3,6 @@
 mod device_time;
 mod fallback;
 mod move_sequence;
-mod older_nodes;
 mod plan;
 mod track;
 
@@ -15,7 +14,6 @@ pub use self::{
     device_time::{DeviceClock, DeviceTime, SECONDS_MAX},
     fallback::{Fallback, FastCircumstances, FastEnd},
     move_sequence::{MoveOutcome, MoveSequence},
-    older_nodes::{SplitMove, known_result, split},
     plan::{Plan, WriteDefaults, WriteMode},
     track::{TrackRound, track_rounds},
 };

@@ -4,7 +4,7 @@ use super::{ExpiryChange, Op, PositionChange, ValueChange, Write};
 use crate::{
     access::{Access, Denied, Verb},
     group::StorageMode,
-    model::{change::Condition, object::ObjectId, wire::Feature},
+    model::{change::Condition, object::ObjectId},
 };
 
 /// From where a write is acknowledged.
@@ -48,13 +48,19 @@ pub struct Plan {
     /// The grants that the caller needs. A move that creates its object also needs [`Verb::Write`], but only
     /// if the object is absent.
     pub grants: &'static [Verb],
-    /// What all nodes must understand.
-    pub feature: Option<Feature>,
     pub mode: WriteMode,
+    /// Whether the write runs as a safe one, although it has asked for another mode.
+    pub is_promoted: bool,
 }
 
 impl Write {
-    pub fn plan(&self, requested: Option<WriteMode>, defaults: WriteDefaults) -> Plan {
+    /// `is_subject` tells whether a trigger or a history rule covers the object (trigger rule 4).
+    pub fn plan(
+        &self,
+        requested: Option<WriteMode>,
+        defaults: WriteDefaults,
+        is_subject: impl Fn() -> bool,
+    ) -> Plan {
         let is_edit = match self.value {
             ValueChange::Keep => !self.is_move() || self.expiry != ExpiryChange::Keep,
             ValueChange::Patch(_)
@@ -74,29 +80,25 @@ impl Write {
             ValueChange::Increment(_) => &[Verb::Write, Verb::Read],
             _ => &[Verb::Write],
         };
-        let is_heartbeat = matches!(self.position, PositionChange::Heartbeat(_));
-        let feature = match self.value {
-            _ if has_filter => Some(Feature::ValueConditions),
-            ValueChange::ReplacingPatch { .. } => Some(Feature::ReplacingPatches),
-            _ if is_heartbeat => Some(Feature::Heartbeats),
-            ValueChange::Patch(_) if self.is_move() => Some(Feature::Moves),
-            _ => self.recorded_at().map(|_| Feature::RecordedMoves),
-        };
         let is_conditional = self.condition != Condition::Any && !self.is_condition_implied;
-        let mode = match requested {
-            _ if is_edit || is_heartbeat || has_filter => WriteMode::Safe,
-            Some(WriteMode::Live) if !self.can_be_live() => WriteMode::Fast,
+        let asked = match requested {
             Some(mode) => mode,
             None if is_conditional && defaults.has_safe_conditions => WriteMode::Safe,
             None => defaults.mode.into(),
         };
-        Plan { grants, feature, mode }
+        let needs_round = is_edit || has_filter || self.position != PositionChange::Keep;
+        let mode = match asked {
+            WriteMode::Live if self.can_be_live() => WriteMode::Live,
+            WriteMode::Live | WriteMode::Fast if !needs_round && !is_subject() => WriteMode::Fast,
+            _ => WriteMode::Safe,
+        };
+        Plan { grants, mode, is_promoted: mode == WriteMode::Safe && asked != mode }
     }
 
-    /// Returns the plan for a caller who may have a speed limit (watch rule 10).
-    pub fn restrict(&self, plan: Plan, id: &ObjectId, access: &Access) -> Result<Plan, Denied> {
+    /// Refuses a write with which a caller could evade its speed limit (watch rule 10).
+    pub fn check_evasion(&self, id: &ObjectId, access: &Access) -> Result<(), Denied> {
         if access.speed().is_none() {
-            return Ok(plan);
+            return Ok(());
         }
         let ends_object =
             self.value == ValueChange::Delete || matches!(self.expiry, ExpiryChange::Set(_));
@@ -107,14 +109,9 @@ impl Write {
             _ if ends_object && access.ids(Verb::Move).contains(id.as_str()) => {
                 "delete an object that it may move, or set its expiry"
             }
-            PositionChange::Keep | PositionChange::Heartbeat(_) => return Ok(plan),
-            // The outbox cannot check the limit.
-            PositionChange::Report(_) => {
-                let mode = if plan.mode == WriteMode::Fast { WriteMode::Safe } else { plan.mode };
-                return Ok(Plan { feature: Some(Feature::SpeedLimits), mode, ..plan });
-            }
+            _ => return Ok(()),
         };
-        access.check_unlimited(evasion).map(|()| plan)
+        access.check_unlimited(evasion)
     }
 
     /// A report with a time must be compared with the stored position.
@@ -143,7 +140,6 @@ mod tests {
     use bytes::Bytes;
 
     use super::{
-        Feature::{Heartbeats, Moves, RecordedMoves},
         WriteMode::{Fast, Live, Safe},
         *,
     };
@@ -156,86 +152,59 @@ mod tests {
     };
 
     #[test]
-    fn each_write_has_its_grants_its_feature_and_its_mode() {
+    fn each_write_has_its_grants_and_its_mode() {
         use ExpiryChange::{Keep, Remove};
-        let report =
-            |at| Some(Report { recorded_at: at, ..Report::now(Spot::of(Position::default())) });
+        use Verb::{Delete, Move, Read};
+        let spot = Spot::of(Position::default());
+        let report = |at| Some(Report { recorded_at: at, ..Report::now(spot.clone()) });
         let (now, timed, patch) = (report(None), report(Some(UnixMs(1))), Some(Bytes::new()));
         let put = |condition| Write::put(Content::of(Bytes::new()), condition);
+        let placed = Content { spot: Some(spot.clone()), ..Content::of(Bytes::new()) };
         let edit = |value| Write::edit(value, Remove, Condition::Any);
         // The modes are those for a request without a mode, in mode live, fast and safe.
-        let table: [(_, &[Verb], _, _); 14] = [
-            (Write::heartbeat(None, None, Keep, true), &[Verb::Move], Some(Heartbeats), [Safe; 4]),
+        let table: [(_, &[Verb], _); 15] = [
+            (Write::heartbeat(None, None, Keep, true), &[Move], [Safe; 4]),
             (
                 Write::heartbeat(Some(UnixMs(1)), patch.clone(), Keep, false),
-                &[Verb::Move, Verb::Write],
-                Some(Heartbeats),
+                &[Move, Verb::Write],
                 [Safe; 4],
             ),
-            (put(Condition::Any), &[Verb::Write], None, [Fast, Fast, Fast, Safe]),
-            (put(Condition::Absent), &[Verb::Write], None, [Safe, Fast, Fast, Safe]),
+            (put(Condition::Any), &[Verb::Write], [Fast, Fast, Fast, Safe]),
+            (put(Condition::Absent), &[Verb::Write], [Safe, Fast, Fast, Safe]),
             (
                 put(Condition::Absent).with_implied_condition(true),
                 &[Verb::Write],
-                None,
                 [Fast, Fast, Fast, Safe],
             ),
-            (Write::delete(Condition::Any), &[Verb::Delete], None, [Fast, Fast, Fast, Safe]),
-            (edit(ValueEdit::Keep), &[Verb::Write], None, [Safe; 4]),
-            (
-                edit(ValueEdit::Increment(Increment::by(1))),
-                &[Verb::Write, Verb::Read],
-                None,
-                [Safe; 4],
-            ),
-            (
-                Write::move_to(now.clone(), None, Keep, true),
-                &[Verb::Move],
-                None,
-                [Fast, Live, Fast, Safe],
-            ),
-            (
-                Write::move_to(None, None, Keep, false),
-                &[Verb::Move],
-                None,
-                [Fast, Fast, Fast, Safe],
-            ),
-            (
-                Write::move_to(timed.clone(), None, Keep, false),
-                &[Verb::Move],
-                Some(RecordedMoves),
-                [Fast, Fast, Fast, Safe],
-            ),
-            (
-                Write::move_to(now.clone(), None, Remove, false),
-                &[Verb::Move, Verb::Write],
-                None,
-                [Safe; 4],
-            ),
-            (
-                Write::move_to(now, patch.clone(), Keep, false),
-                &[Verb::Move, Verb::Write],
-                Some(Moves),
-                [Safe; 4],
-            ),
-            (
-                Write::move_to(timed, patch, Remove, true),
-                &[Verb::Move, Verb::Write],
-                Some(Moves),
-                [Safe; 4],
-            ),
+            (Write::put(placed, Condition::Any), &[Verb::Write], [Safe; 4]),
+            (Write::delete(Condition::Any), &[Delete], [Fast, Fast, Fast, Safe]),
+            (edit(ValueEdit::Keep), &[Verb::Write], [Safe; 4]),
+            (edit(ValueEdit::Increment(Increment::by(1))), &[Verb::Write, Read], [Safe; 4]),
+            (Write::move_to(now.clone(), None, Keep, true), &[Move], [Safe, Live, Safe, Safe]),
+            (Write::move_to(None, None, Keep, false), &[Move], [Safe; 4]),
+            (Write::move_to(timed.clone(), None, Keep, false), &[Move], [Safe; 4]),
+            (Write::move_to(now.clone(), None, Remove, false), &[Move, Verb::Write], [Safe; 4]),
+            (Write::move_to(now, patch.clone(), Keep, false), &[Move, Verb::Write], [Safe; 4]),
+            (Write::move_to(timed, patch, Remove, true), &[Move, Verb::Write], [Safe; 4]),
         ];
         let defaults = WriteDefaults { mode: StorageMode::Fast, has_safe_conditions: true };
-        for (write, grants, feature, modes) in table {
+        for (write, grants, modes) in table {
             for (requested, mode) in
                 [None, Some(Live), Some(Fast), Some(Safe)].into_iter().zip(modes)
             {
-                let plan = write.plan(requested, defaults);
-                assert_eq!(plan, Plan { grants, feature, mode }, "{write:?} in {requested:?}");
+                let plan = write.plan(requested, defaults, || false);
+                assert_eq!((plan.grants, plan.mode), (grants, mode), "{write:?} in {requested:?}");
                 assert!(mode != Live || write.clone().into_report().is_some(), "{write:?}");
+                let of_subject = write.plan(requested, defaults, || true);
+                assert_eq!(of_subject.mode, if mode == Live { Live } else { Safe }, "{write:?}");
+                if let Some(requested) = requested {
+                    assert_eq!(plan.is_promoted, mode == Safe && requested != Safe, "{write:?}");
+                }
             }
         }
+        assert!(!put(Condition::Absent).plan(None, defaults, || true).is_promoted);
+        assert!(put(Condition::Any).plan(None, defaults, || true).is_promoted);
         let lenient = WriteDefaults { has_safe_conditions: false, ..defaults };
-        assert_eq!(put(Condition::Absent).plan(None, lenient).mode, Fast);
+        assert_eq!(put(Condition::Absent).plan(None, lenient, || false).mode, Fast);
     }
 }

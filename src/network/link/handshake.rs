@@ -13,7 +13,7 @@ use nomad_core::{
     boot::{BootRecord, BootRejection},
     model::{
         node_id::NodeId,
-        wire::{STOP_ALL_REMEDY, WireVersions},
+        wire::{UPGRADE_REMEDY, WireVersions},
     },
 };
 use nomad_ports::Entropy;
@@ -225,9 +225,7 @@ pub(super) fn refusal_error(refusal: &Refusal, node: Option<NodeId>) -> Handshak
     let detail = sanitize(&refusal.detail);
     match (refusal.reason(), node) {
         (Reason::Stranger, _) if detail.contains(OLD_VERSION_REFUSAL) => {
-            HandshakeError::UnknownPeer(format!(
-                "it refused this node: {detail}; {STOP_ALL_REMEDY}"
-            ))
+            HandshakeError::UnknownPeer(format!("it refused this node: {detail}; {UPGRADE_REMEDY}"))
         }
         (Reason::Stranger, _) => {
             HandshakeError::UnknownPeer(format!("it refused this node: {detail}"))

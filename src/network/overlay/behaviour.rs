@@ -26,7 +26,7 @@ use sha2::{Digest as _, Sha256};
 use super::{OverlayOptions, authentication::Authenticator, codec::PacketCodec};
 use nomad_core::{
     group::advert::OverlayResponse,
-    model::wire::{ENCODING, FIRST_NEGOTIATED, WireVersions},
+    model::wire::{ENCODING, WireVersions},
     overlay::{OverlayRequest, identity::identity},
 };
 
@@ -202,7 +202,7 @@ fn behaviour(
         blocked: allow_block_list::Behaviour::default(),
         identify: identify::Behaviour::new(identify),
         // Its messages are libp2p's own, and all releases must share one routing table.
-        kad: kad(me, names.protocol("kad", FIRST_NEGOTIATED)?),
+        kad: kad(me, names.protocol("kad", ENCODING.into())?),
         gossip: gossip(names)?,
         ask,
         hold,

@@ -294,7 +294,6 @@ fn wire_revocations(
         view: Arc::clone(&node.view),
         transport: node.links.clone(),
         remote: Some(RemotePeers { groups, network: addresses.remote.network.clone() }),
-        feature: None,
     };
     let store = crate::revocations_file::store(&node.files, node.revocations.clone());
     let (handle, spec) = RevocationsHandle::new(NETWORK, client, store, node.security.is_some());

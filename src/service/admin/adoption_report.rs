@@ -15,9 +15,7 @@ use nomad_core::{
     model::{
         object::{ObjectId, Tier},
         time::UnixMs,
-        wire::Feature,
     },
-    network::status::NetworkError,
     read::{
         adoption_report::{AdoptionReport, ITEMS_MAX, count_prefix, item_prefix},
         group_read::{GroupReadRequest, GroupReadResponse},
@@ -84,7 +82,7 @@ impl AdminCall<'_> {
     /// retained for a week.
     ///
     /// # Errors
-    /// Fails if the group is not lost, if a live group does not respond, or if the network is not upgraded.
+    /// Fails if the group is not lost, or if a live group does not respond.
     pub async fn adoption_report(
         &mut self,
         lost: &GroupName,
@@ -95,9 +93,6 @@ impl AdminCall<'_> {
         let own = &view.group().filter(|_| view.is_federated()).ok_or_else(not_lost)?.name;
         let table = self.call.confirm_table(own).await?;
         let since = table.lost_at(lost).ok_or_else(not_lost)?;
-        if !table.supports(Feature::AdoptionReports) {
-            return Err(NetworkError::NotUpgraded.into());
-        }
         let request = GroupReadRequest::Adoption { lost: Arc::clone(lost), after };
         let (call, request) = (&*self.call, &request);
         let groups: Vec<_> = table.live_groups().map(|(group, _)| group.clone()).collect();

@@ -17,7 +17,6 @@ use nomad_core::{
         node_id::NodeId,
         object::{ObjectId, Tier},
         time::{MonotonicUs, UnixMs},
-        wire::Feature,
     },
     network::{
         command::NetworkCommand,
@@ -221,14 +220,14 @@ impl AdminCall<'_> {
     pub async fn balance_report(&self, floor: BalanceFloor) -> BalanceReport {
         let network = self.call.service.map.network();
         let groups = match &network.table {
-            Some(table) if table.supports(Feature::Balancing) => {
+            Some(table) => {
                 let live = table.live_groups().map(|(group, _)| group);
                 live.filter(|it| !network.unreachable.contains_key(*it))
                     .take(BALANCED_GROUPS_MAX)
                     .cloned()
                     .collect()
             }
-            _ => Vec::from_iter(
+            None => Vec::from_iter(
                 self.call.service.view.load().group().map(|own| own.name.as_str().into()),
             ),
         };
@@ -239,7 +238,7 @@ impl AdminCall<'_> {
     /// Changes the given settings for the whole network.
     ///
     /// # Errors
-    /// There is no network yet, it is being upgraded, or its root does not respond.
+    /// There is no network yet, or its root does not respond.
     pub async fn set_balance(
         &self,
         mode: Option<BalanceMode>,

@@ -7,7 +7,6 @@ use crate::{AdminCall, ReadPath, ServiceError, network::GROUPS_IN_FLIGHT_MAX};
 use nomad_core::{
     access::Access,
     home::GroupName,
-    model::wire::Feature,
     read::{
         compaction::{
             CompactionProgress, CompactionReport, CompactionRequest, CompactionStep, MemberProgress,
@@ -56,7 +55,6 @@ impl AdminCall<'_> {
     pub async fn compact_network(&self, ticket: u64) -> Result<CompactionReport, ServiceError> {
         self.call.authorize(Access::check_admin)?;
         self.call.service.await_group(self.call.cx).await?;
-        self.call.ensure_supported(Feature::RequestedCompactions)?;
         let request = |step| CompactionRequest { ticket, step };
         match self.run_step(request(CompactionStep::Replication)).await? {
             report if report.is_step_done() => {

@@ -118,8 +118,9 @@ impl AdminCall<'_> {
         for id in [key.value_id(), key.report_id()] {
             self.call.service.await_group(self.call.cx).await?;
             let change = Write::delete(Condition::Any).into_change();
-            let mode = self.call.service.view.load().settings.storage_mode;
-            let write = PreparedWrite { change, mode, is_creation_denied: false };
+            let mode = self.call.service.view.load().settings.storage_mode.into();
+            let plan = nomad_core::write::Plan { grants: &[], mode, is_promoted: false };
+            let write = PreparedWrite { change, plan, is_creation_denied: false };
             let outcome = self.call.run_write(self.call.cx, &id, write).await.swap_remove(0);
             self.call.record(&outcome);
             is_deleted = outcome.written_or_refused()?.is_ok();

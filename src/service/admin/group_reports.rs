@@ -10,7 +10,6 @@ use nomad_core::{
     group::advert::CAPACITY_MAX,
     home::GroupName,
     model::time::{MonotonicUs, UnixMs},
-    model::wire::Feature,
     network::{status::NetworkStatus, table::EntryState},
     read::group_read::{GroupReadRequest, GroupReadResponse, GroupReport},
     world::Position,
@@ -66,7 +65,7 @@ impl AdminCall<'_> {
                 Err(since) => drop(network.unreachable.insert(group, since)),
             }
         }
-        let table = network.table.as_ref().filter(|it| it.supports(Feature::ImportProgress));
+        let table = network.table.as_ref();
         let is_importing = |group: &&GroupName| {
             table
                 .and_then(|it| it.entry(group))
@@ -107,18 +106,7 @@ impl AdminCall<'_> {
             return outcome;
         }
         let (asked_at, cx) = (clock.wall(), self.call.context_within(REPORT_TIMEOUT));
-        let has_details = self
-            .call
-            .service
-            .map
-            .network()
-            .table
-            .as_ref()
-            .is_some_and(|it| it.supports(Feature::Profiles));
-        let request =
-            if has_details { GroupReadRequest::Details } else { GroupReadRequest::Report };
-        let outcome = match self.call.read_group(cx, group, &request).await {
-            Some(GroupReadResponse::Report(report)) => Ok(report),
+        let outcome = match self.call.read_group(cx, group, &GroupReadRequest::Details).await {
             Some(GroupReadResponse::Details(report, details)) => {
                 Ok(GroupReport { details: *details, ..report })
             }

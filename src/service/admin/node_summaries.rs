@@ -7,7 +7,7 @@ use futures::{StreamExt as _, stream};
 use crate::{AdminCall, ReadPath, network::GROUPS_IN_FLIGHT_MAX};
 use nomad_core::{
     home::GroupName,
-    model::{node_id::NodeId, wire::Feature},
+    model::node_id::NodeId,
     read::{
         group_read::{GroupReadRequest, GroupReadResponse},
         listing::{ListingRequest, ListingResponse},
@@ -23,14 +23,12 @@ pub(crate) const GROUP_TIMEOUT: Duration = Duration::from_micros(2 * MEMBER_TIME
 type Summaries = BTreeMap<NodeId, NodeSummary>;
 
 impl ReadPath {
-    /// Returns the summaries of the members that respond; during an upgrade, only that of this node.
+    /// Returns the summaries of the members that respond.
     pub(crate) async fn summaries(&self, cx: RequestContext) -> Summaries {
         let view = self.view.load_full();
         let own = self.summary.get().and_then(|build| build());
         let mut all = Summaries::from_iter(own.map(|summary| (view.this.node, summary)));
-        if let Some(table) =
-            view.group().filter(|it| it.wire_version().supports(Feature::NodeSummaries))
-        {
+        if let Some(table) = view.group() {
             let cx =
                 RequestContext { deadline: Some(self.deadline_after_us(MEMBER_TIMEOUT_US)), ..cx };
             let request = ListingRequest::Summary { group: table.name.clone() };
@@ -46,8 +44,7 @@ impl ReadPath {
 }
 
 impl AdminCall<'_> {
-    /// Returns the summaries of the nodes of these groups. Nodes that do not respond are left out, and so are other
-    /// groups until the network is upgraded.
+    /// Returns the summaries of the nodes of these groups. Nodes that do not respond are left out.
     pub async fn node_summaries(&self, groups: Vec<GroupName>) -> Summaries {
         let asked = stream::iter(groups).map(|group| self.summaries_of(group));
         asked.buffer_unordered(GROUPS_IN_FLIGHT_MAX).concat().await
@@ -56,9 +53,6 @@ impl AdminCall<'_> {
     async fn summaries_of(&self, group: GroupName) -> Summaries {
         if self.call.service.view.load().is_member_of(&group) {
             return self.call.service.reads.summaries(self.call.cx).await;
-        }
-        if self.call.ensure_supported(Feature::NodeSummaries).is_err() {
-            return Summaries::new();
         }
         match self
             .call

@@ -8,7 +8,6 @@ use super::node_summaries::{GROUP_TIMEOUT, MEMBER_TIMEOUT_US};
 use crate::{AdminCall, ReadPath, network::GROUPS_IN_FLIGHT_MAX};
 use nomad_core::{
     home::GroupName,
-    model::wire::Feature,
     read::{
         group_read::{GroupReadRequest, GroupReadResponse},
         listing::{ListingRequest, ListingResponse},
@@ -25,17 +24,15 @@ impl ReadPath {
         let Some(table) = view.group() else { return page };
         let mut silent =
             BTreeSet::from_iter(table.entries.keys().filter(|node| **node != view.this.node));
-        if table.wire_version().supports(Feature::ReportProblems) {
-            let cx =
-                RequestContext { deadline: Some(self.deadline_after_us(MEMBER_TIMEOUT_US)), ..cx };
-            let request = ListingRequest::ReportProblems { group: table.name.clone(), prefix };
-            let take = |node, response| {
-                let ListingResponse::ReportProblems(theirs) = response else { return false };
-                page.merge(theirs);
-                silent.remove(&node)
-            };
-            self.ask_members(cx, (&view, table), &request, take).await;
-        }
+
+        let cx = RequestContext { deadline: Some(self.deadline_after_us(MEMBER_TIMEOUT_US)), ..cx };
+        let request = ListingRequest::ReportProblems { group: table.name.clone(), prefix };
+        let take = |node, response| {
+            let ListingResponse::ReportProblems(theirs) = response else { return false };
+            page.merge(theirs);
+            silent.remove(&node)
+        };
+        self.ask_members(cx, (&view, table), &request, take).await;
         page.missing.extend(silent.iter().map(|node| format!("{}/{node}", table.name)));
         page
     }
@@ -56,11 +53,8 @@ impl AdminCall<'_> {
 
     async fn report_problems_of(&self, group: GroupName, prefix: &str) -> ProblemPage {
         let request = GroupReadRequest::ReportProblems { prefix: prefix.to_owned() };
-        if self.call.ensure_supported(Feature::ReportProblems).is_ok()
-            && let Some(GroupReadResponse::ReportProblems(page)) = self
-                .call
-                .read_group(self.call.context_within(GROUP_TIMEOUT), &group, &request)
-                .await
+        if let Some(GroupReadResponse::ReportProblems(page)) =
+            self.call.read_group(self.call.context_within(GROUP_TIMEOUT), &group, &request).await
         {
             return page;
         }

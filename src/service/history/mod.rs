@@ -14,7 +14,7 @@ use nomad_core::{
     access::{Access, Verb},
     history::{Backlog, HistorySpec, Segment, StoredSample, TimeRange},
     history_jobs::{Job, Read, ReadPending, Subject, TrackPage, TrackQuery, Update, Updated},
-    model::{object::ObjectId, time::UnixMs, wire::Feature},
+    model::{object::ObjectId, time::UnixMs},
     order::Dependency,
     register::error::ReplicationError,
     trigger::{Catalog, Rule, TriggerError, check_name},
@@ -105,10 +105,6 @@ impl HistoryCall<'_> {
         spec.check_size(self.call.service.limits.object_bytes_max)?;
         let is_reserved =
             self.with_catalog(|it| it.segment_prefixes().contains(&spec.into)).await?;
-        self.call.ensure_supported(Feature::History)?;
-        if !spec.fields.is_empty() {
-            self.call.ensure_supported(Feature::CompactHistory)?;
-        }
         if !is_reserved {
             self.check_unused(&spec.into).await?;
         }
@@ -156,7 +152,6 @@ impl HistoryCall<'_> {
         self.call.authorize(Access::check_admin)?;
         check_name(name)?;
         self.call.service.await_group(self.call.cx).await?;
-        self.call.ensure_supported(Feature::History)?;
         self.call
             .triggers()
             .peers()
@@ -189,11 +184,7 @@ impl HistoryCall<'_> {
         self.call.set_object(id);
         self.call.authorize(|access| access.check_history(id))?;
         let rule = self.with_catalog(|it| it.history_of(id).cloned()).await?;
-        let format = self.call.service.writes.homes.segment_format();
-        let subject =
-            Subject::new(id, rule.as_deref(), format, self.call.service.system.clock.wall())?;
-        self.call.ensure_supported(Feature::History)?;
-        Ok(subject)
+        Ok(Subject::new(id, rule.as_deref(), self.call.service.system.clock.wall())?)
     }
 
     async fn run_job<J: Job>(&mut self, job: &mut J) -> Result<J::Output, ServiceError> {
@@ -233,7 +224,7 @@ impl HistoryCall<'_> {
             self.call.from,
             self.call.cx,
             id,
-            Dependency::ValueAndMoves,
+            Dependency::Preferred,
         );
         replicated.await.map_err(ServiceError::Outbox)
     }
@@ -272,7 +263,6 @@ impl HistoryCall<'_> {
         [Verb::Delete, Verb::Move].into_iter().try_for_each(|verb| self.call.check(verb, id))?;
         self.call.authorize(|access| access.check_unlimited("replace a track"))?;
         let subject = self.subject(id).await?;
-        self.call.ensure_supported(Feature::CompactHistory)?;
         samples.iter().try_for_each(|sample| self.call.check_spot(&sample.spot))?;
         let replacement = Update::replace(subject, range, samples)?;
         self.replicate_moves(id).await?;
@@ -298,12 +288,11 @@ impl HistoryCall<'_> {
         let page =
             self.call.list_prefix(&ListingScope::Network, &prefix, after, PURGE_PAGE_LEN).await?;
         let clock = &self.call.service.system.clock;
-        let format = self.call.service.writes.homes.segment_format();
         let end = self.call.scan_end();
         let mut purged = PurgedPage { next: page.next, ..PurgedPage::default() };
         for items in page.items.chunks(PURGES_IN_FLIGHT_MAX) {
             let jobs = self.call.triggers().peers().catalog.with(|catalog| {
-                let job = |id| Update::purge(catalog, id, format, clock.wall());
+                let job = |id| Update::purge(catalog, id, clock.wall());
                 Vec::from_iter(items.iter().filter_map(|item| job(&item.id)))
             });
             let run = |mut job: Update| {
@@ -378,9 +367,6 @@ impl HistoryCall<'_> {
         let saved = Segment::decode(value, hour).ok_or_else(|| {
             TriggerError::invalid("value", "is no segment of this hour; send it as it was saved")
         })?;
-        if !saved.is_plain() {
-            self.call.ensure_supported(Feature::CompactHistory)?;
-        }
         let restore = Update::restore(self.subject(&subject).await?, hour, saved);
         self.run_update(restore).await.map(drop)
     }

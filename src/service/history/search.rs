@@ -9,7 +9,6 @@ use crate::{DurabilityScope, HistoryCall, ListingScope, ServiceError};
 use nomad_core::{
     access::IdRange,
     group::RetrievalMode,
-    history::SampleFormat,
     history_jobs::{
         Subject,
         search::{
@@ -18,7 +17,7 @@ use nomad_core::{
             VisitAreas, Visits,
         },
     },
-    model::{object::ObjectId, time::MonotonicUs, wire::Feature},
+    model::{object::ObjectId, time::MonotonicUs},
     register::error::ReplicationError,
     trigger::{FenceRecord, TriggerError},
     world::Bounds,
@@ -140,9 +139,8 @@ impl HistoryCall<'_> {
             Some(access) if *is_prefix => access.histories_under(text)?,
             _ => vec![search.subjects.clone()],
         };
-        match is_prefix {
-            true => self.call.ensure_supported(Feature::SegmentIndex)?,
-            false => drop(self.subject(&ObjectId::parse(text)?).await?),
+        if !is_prefix {
+            self.subject(&ObjectId::parse(text)?).await?;
         }
         let mut scopes = self.with_catalog(|catalog| Scope::all(&granted, catalog)).await?;
         if scopes.is_empty() {
@@ -202,9 +200,8 @@ impl HistoryCall<'_> {
             let jobs = self.call.triggers().peers().catalog.with(|catalog| {
                 let job = |(id, candidate): (ObjectId, Candidate)| {
                     let rule = catalog.history_of(&id).map(|rule| &**rule);
-                    // A search encodes no segment.
-                    let subject =
-                        Subject::new(&id, rule, SampleFormat::Plain, clock.wall()).ok()?;
+
+                    let subject = Subject::new(&id, rule, clock.wall()).ok()?;
                     let mut job = Analyse::new(subject, candidate, search, analysis);
                     Some(async move { self.run_concurrent_job(&mut job).await })
                 };

@@ -12,7 +12,6 @@ use nomad_core::{
     filter::{Criteria, Filter, Order, Ranking, Top},
     group::RetrievalMode,
     model::object::{Object, ObjectId, ObjectMeta, Version},
-    model::wire::Feature,
     read::{
         group_read::{GroupReadRequest, GroupReadResponse},
         listing::{Evaluation, LISTED_MAX, ListingPage, ListingRequest, ListingResponse, covers},
@@ -175,8 +174,6 @@ impl ServiceCall {
     ) -> Result<ListingPage, ServiceError> {
         let ListingPage { mut items, mut next } =
             self.list(scope, prefix, after, LISTED_MAX).await?;
-        self.ensure_supported(Feature::Filters)?;
-        self.ensure_filter_supported(criteria.filter.as_ref())?;
         let mut bytes = 0;
         let last = items.iter().position(|item| {
             bytes += item.size_bytes * (1 + criteria.passes() as u64);

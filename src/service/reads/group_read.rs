@@ -7,13 +7,17 @@ use std::{
 };
 
 use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{ReadPath, quantile::Quantile};
 use crate::{Provenance, ServiceError};
 use nomad_actors::{
     handles::shard_router::QUORUM_TIMEOUT,
-    shared::local_read::{self, Fetched},
+    rpc::codec,
+    shared::{
+        local_read::{self, Fetched},
+        store_job,
+    },
 };
 use nomad_core::{
     group::{
@@ -23,14 +27,18 @@ use nomad_core::{
     home::{group_message::ObjectOp, remote_groups::ReplicaLocation},
     model::{
         node_id::NodeId,
-        object::{Object, ObjectId},
+        object::{Object, ObjectId, Tier, Version},
         time::MonotonicUs,
         trace::TraceContext,
+        wire::Feature,
     },
-    outbox,
+    read::listing::ListingRequest,
     register::{Value, error::ReplicationError, placement::ReplicaSet},
 };
-use nomad_ports::peer_transport::{LinkError, Service};
+use nomad_ports::{
+    object_store::StoreJob,
+    peer_transport::{LinkError, Service},
+};
 use nomad_runtime::RequestContext;
 
 /// The initial estimate of the replicas' p95 latency, and the bounds of the hedge delay.
@@ -72,6 +80,13 @@ pub(super) enum AbsenceQuorum {
     Majority,
     /// The first that responds, because the caller goes on to ask the object's home.
     One,
+}
+
+fn reachable_members(view: &View) -> Vec<NodeId> {
+    let is_reachable = |node: &NodeId| {
+        *node != view.this.node && view.observation(node).liveness == Liveness::Alive
+    };
+    view.members().map(|member| member.node).filter(is_reachable).collect()
 }
 
 impl ReadPath {
@@ -169,49 +184,69 @@ impl ReadPath {
         suffices: impl Fn(&Value) -> bool,
     ) -> Value {
         let view = self.view.load_full();
-        let is_reachable = |node: &NodeId| {
-            *node != view.this.node && view.observation(node).liveness == Liveness::Alive
-        };
-        let mut members =
-            Vec::from_iter(view.members().map(|member| member.node).filter(is_reachable));
+        let mut members = reachable_members(&view);
         let (mut replicas, _) = self.other_replicas(id, &view);
-        let moves_key = id.of_move();
-        let mut keys = vec![id];
-        keys.extend(current.object().is_none().then_some(&moves_key));
-        let shown =
-            |current: &Value, key: &ObjectId, found: Value| match outbox::as_moves(key, &found) {
-                // A queued upsert creates an object that was deleted before it.
-                Some((_, moves)) if current.object().is_none() => {
-                    moves.created_object(id).map_or(Value::Absent, Value::Live)
-                }
-                Some(_) => Value::Absent,
-                None => found,
-            };
-        let own_moves = self.store.outbox_entry(&moves_key).ok().flatten().unwrap_or_default();
-        current = shown(&current, &moves_key, own_moves).merged(current);
         while !members.is_empty() && !suffices(&current) {
             let deadline = self.system.clock.monotonic().plus_us(MEMBERS_TIMEOUT_US);
             let deadline = cx.deadline.map_or(deadline, |end| end.min(deadline));
-            let mut asks = FuturesUnordered::new();
-            for node in std::mem::take(&mut members) {
-                asks.extend(keys.iter().map(|&key| async move {
-                    (node, key, self.fetch(cx.trace, node, key, deadline).await)
-                }));
-            }
-            while let Some((node, key, response)) = asks.next().await {
+            let ask = |node| async move { (node, self.fetch(cx.trace, node, id, deadline).await) };
+            let mut asks = FuturesUnordered::from_iter(members.drain(..).map(ask));
+            while let Some((node, response)) = asks.next().await {
                 let Ok(found) = response else { continue };
-                current = shown(&current, key, found.into_value()).merged(current);
+                current = found.into_value().merged(current);
                 if suffices(&current) {
                     return current;
                 }
                 members.extend(replicas.extract_if(.., |replica| *replica == node));
             }
-            keys.truncate(1);
         }
         let own = local_read::find(&*self.store, id, self.system.clock.wall());
         current.merged(
             own.map_or(Value::Absent, |own| self.unless_awaiting_purge(id, own).into_value()),
         )
+    }
+
+    /// Has the other reachable members replicate their fast writes of an object, which a round does not see (rule 29).
+    /// Returns whether there is such a member.
+    pub(crate) async fn flush_members(&self, cx: RequestContext, id: &ObjectId) -> bool {
+        let view = self.view.load_full();
+        let members = reachable_members(&view);
+        let Some(table) = view.group().filter(|_| !members.is_empty()) else { return false };
+        // The round that follows needs the rest of the time.
+        let left_us = cx.deadline.map_or(u64::MAX, |end| end.since(self.system.clock.monotonic()));
+        let limit = Duration::from_micros(MEMBERS_TIMEOUT_US.min(left_us / 2));
+        if !table.wire_version().supports(Feature::MemberFlushes) {
+            // An outbox also merges unasked.
+            sleep(limit / 4).await;
+            return true;
+        }
+        let request = ListingRequest::Flush { group: table.name.clone(), id: id.clone() };
+        let Ok(body) = codec::encode(codec::ENCODING, &request) else { return false };
+        let ask = |node| self.transport.ask(node, Service::Listing, cx.trace, body.clone(), limit);
+        join_all(members.into_iter().map(ask)).await;
+        true
+    }
+
+    /// Returns whether this node would have an object, and has none.
+    pub(crate) fn lacks(&self, id: &ObjectId) -> bool {
+        let now = self.system.clock.wall();
+        self.store.live_index().known(id, now).is_none()
+            && self.homes.remote_hint(id).is_none()
+            && self.is_replica(id, &self.view.load())
+            && matches!(self.store.get(Tier::Group, id, now), Ok(None))
+    }
+
+    /// Waits until this node's replica, if it is one, shows a position that a round of this node has chosen. The other replicas
+    /// may have formed the quorum.
+    pub(crate) async fn await_position(&self, id: &ObjectId, version: Version) {
+        let positions = self.store.live_index().positions(id, self.system.clock.wall());
+        if positions.is_none_or(|it| it.stored.version < version)
+            && self.is_replica(id, &self.view.load())
+        {
+            // The store ends its jobs in order.
+            let barrier = store_job::submit(&*self.store, |done| StoreJob::Local(Vec::new(), done));
+            let _ = timeout(Duration::from_micros(MEMBERS_TIMEOUT_US), barrier).await;
+        }
     }
 
     /// Returns each replica of an object with its liveness and version.

@@ -42,7 +42,6 @@ use nomad_core::{
     },
     read::listing::ListingQuery,
     register::{Value, error::ensure_serving},
-    world::Position,
 };
 use nomad_ports::{ObjectStore, PeerTransport, object_store::StoreError};
 use nomad_runtime::{ActorSystem, Address, AskError, RequestContext};
@@ -176,10 +175,10 @@ impl ReadPath {
         let mut provenance = home.map(|home| Provenance::new(Some(home), Source::Local));
         let fetched = match fetched {
             Fetched::Nothing | Fetched::Away(_) if provenance.is_some() => {
-                let found = Box::pin(self.read_remote(from, cx, id, mode, None)).await?;
+                let found = Box::pin(self.read_remote(from, cx, id, mode)).await?;
                 provenance = found.1;
                 match found.0 {
-                    Fetched::Live(object) => Fetched::Live(self.with_local_position(object)?),
+                    Fetched::Live(object) => Fetched::Live(self.with_local_position(object)),
                     found => found,
                 }
             }
@@ -229,8 +228,7 @@ impl ReadPath {
         let is_current = fetched == Fetched::Nothing
             || view.group().is_none_or(has_all)
             || self.is_replica(id, &view)
-            || self.store.outbox_entry(id).is_ok_and(|queued| queued.is_some())
-            || self.store.outbox_move(id).is_ok_and(|queued| queued.is_some());
+            || self.store.outbox_entry(id).is_ok_and(|queued| queued.is_some());
         if is_current { fetched } else { Fetched::Nothing }
     }
 
@@ -254,9 +252,7 @@ impl ReadPath {
         let newest = chosen.map_or(Value::Absent, Value::Live).merged(queued);
         match newest.live(self.system.clock.wall()) {
             Some(object) if Some(object.version) == found => None,
-            Some(object) => {
-                Some((Some(self.with_local_position(object.clone()).ok()?), provenance))
-            }
+            Some(object) => Some((Some(self.with_local_position(object.clone())), provenance)),
             None => Some((None, provenance)),
         }
     }
@@ -270,7 +266,6 @@ impl ReadPath {
     /// Returns the newest value visible without a quorum: the local one, or else another replica's.
     ///
     /// Set `needs_value` if the write has a condition, which a cached object of another group does not decide.
-    /// `moved_to` is the position that the write gives the object, which suggests its home.
     ///
     /// # Errors
     /// Fails if no possible replica responds.
@@ -280,7 +275,6 @@ impl ReadPath {
         cx: RequestContext,
         id: &ObjectId,
         needs_value: bool,
-        moved_to: Option<Position>,
     ) -> Result<Value, ServiceError> {
         let fetched = local_read::find(&*self.store, id, self.system.clock.wall())?;
         let fetched = self.unless_awaiting_purge(id, fetched);
@@ -291,13 +285,12 @@ impl ReadPath {
             }
             // Repeated writes to a remote object skip the lookup.
             if !needs_value && let Some(object) = self.homes.cached_remote_object(id) {
-                return Ok(Value::Live(self.with_local_position(object)?));
+                return Ok(Value::Live(self.with_local_position(object)));
             }
-            let found =
-                Box::pin(self.read_remote(from, cx, id, RetrievalMode::Fast, moved_to)).await?;
+            let found = Box::pin(self.read_remote(from, cx, id, RetrievalMode::Fast)).await?;
             let (found, provenance) = found;
             let Fetched::Live(object) = found else { return Ok(found.into_value()) };
-            let object = self.with_local_position(object)?;
+            let object = self.with_local_position(object);
             if let Some(home) = provenance.and_then(|provenance| provenance.home) {
                 self.homes.remember(&object, &home);
             }
@@ -319,9 +312,8 @@ impl ReadPath {
     }
 
     /// Applies this node's own moves to a remote object, whose fetched position may be older.
-    pub(super) fn with_local_position(&self, object: Object) -> Result<Object, StoreError> {
-        let waiting = self.store.outbox_move(&object.id)?.map(Box::new);
-        let moved = ObjectPosition::newer(waiting, self.homes.location_cache.position(&object.id));
-        Ok(Object { position: ObjectPosition::newer(object.position, moved), ..object })
+    pub(super) fn with_local_position(&self, object: Object) -> Object {
+        let moved = self.homes.location_cache.position(&object.id);
+        Object { position: ObjectPosition::newer(object.position, moved), ..object }
     }
 }

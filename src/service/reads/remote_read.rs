@@ -20,7 +20,6 @@ use nomad_core::{
     home::{GroupName, hedge_budget::SILENCE_US},
     model::object::{Object, ObjectId},
     register::error::ReplicationError,
-    world::Position,
 };
 use nomad_runtime::RequestContext;
 
@@ -48,7 +47,6 @@ impl ReadPath {
         cx: RequestContext,
         id: &ObjectId,
         mode: RetrievalMode,
-        moved_to: Option<Position>,
     ) -> Result<RemoteRead, ServiceError> {
         // A node that is no replica cannot tell whether its own group has the object.
         if self.homes.remote_hint(id).is_none() && !self.is_replica(id, &self.view.load()) {
@@ -58,7 +56,7 @@ impl ReadPath {
             }
         }
         let (clock, wall) = (&self.system.clock, self.system.clock.wall());
-        let home = self.homes.probable_home(id, moved_to);
+        let home = self.homes.remote_hint(id);
         let at_home = async {
             let start = clock.monotonic();
             let replica = self.homes.read_from_replica(cx, id, home.clone());

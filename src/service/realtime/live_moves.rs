@@ -42,9 +42,6 @@ impl ServiceCall {
             let Op::Write(write) = op else { unreachable!("a read is not live") };
             let creates = write.creates();
             let plan = self.plan(&id, &write, Some(WriteMode::Live));
-            if let Some(feature) = plan.as_ref().ok().and_then(|plan| plan.feature) {
-                self.ensure_supported(feature)?;
-            }
             let Some(Report { spot, .. }) = write.into_report() else {
                 unreachable!("a live move has a position")
             };
@@ -186,7 +183,7 @@ impl ServiceCall {
         durable
     }
 
-    /// Runs live moves as fast ones, or as safe ones under a speed limit.
+    /// Runs live moves as safe ones.
     async fn move_durably(&self, moves: Vec<PendingMove<'_>>) {
         let mut by_object = BTreeMap::<_, Vec<_>>::new();
         for (result, (id, spot, _)) in moves {
@@ -201,14 +198,20 @@ impl ServiceCall {
         // A live move has no idempotency key.
         let mut cx = self.cx;
         cx.trace.idempotency_key = None;
-        let mode = if self.speed_limit().is_some() { WriteMode::Safe } else { WriteMode::Fast };
         let mut sequence = MoveSequence::default();
         for (result, spot) in moves {
             let write = Write::move_to(Some(Report::now(spot)), None, ExpiryChange::Keep, false);
             let outcome = match sequence.failure() {
                 Some(failure) => failure,
                 None => {
-                    self.run_op(cx, &id, write.into(), Some(mode), &ResponseBudget::new(0)).await
+                    self.run_op(
+                        cx,
+                        &id,
+                        write.into(),
+                        Some(WriteMode::Fast),
+                        &ResponseBudget::new(0),
+                    )
+                    .await
                 }
             };
             sequence.record(&outcome);
@@ -216,7 +219,7 @@ impl ServiceCall {
         }
     }
 
-    /// Finds an object as a fast move does.
+    /// Finds an object as a fast write does.
     async fn look_up(&self, id: ObjectId) -> Result<KnownObject, ServiceError> {
         let (writes, change) = (&self.service.writes, Move::default().into());
         let current = writes.current_value(self.from, self.cx, &id, &change).await?;

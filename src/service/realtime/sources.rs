@@ -120,7 +120,8 @@ impl WatchSources for GroupSources {
         let loaded = async move {
             // A fence that this node has just written in mode fast counts. Without a quorum, the read fails anyway.
             let cx = paths.context(READ_TIMEOUT);
-            let _ = paths.writes.earlier.replicate(&paths.from, cx, &id, Dependency::Value).await;
+            let _ =
+                paths.writes.earlier.replicate(&paths.from, cx, &id, Dependency::Preferred).await;
             let (object, geometry) = (read.await?.object, paths.reads.view.load().world.geometry);
             let area = paths.map.geofences.area(geometry, &id, object).await;
             Some(area.map_err(|error| error.to_string()))

@@ -16,7 +16,6 @@ use nomad_core::{
     model::{
         object::{Object, ObjectId, Tier},
         time::MonotonicUs,
-        wire::Feature,
     },
     read::listing::{
         CurrentQuery, LISTED_MAX, ListingRequest, ListingResponse, MemberSpatialPage, cover_with,
@@ -183,10 +182,7 @@ impl ReadPath {
             let end = started.plus_us(limit.as_micros() as u64);
             RequestContext { deadline: Some(cx.deadline.map_or(end, |at| at.min(end))), ..cx }
         };
-        if !needs_quorum
-            && !configuration.is_joint()
-            && table.wire_version().supports(Feature::QueryCovers)
-        {
+        if !needs_quorum && !configuration.is_joint() {
             let cover: Vec<_> = cover_with(this, configuration).collect();
             let (body, mut pending) =
                 (encode_request(&table.name, search, positions, true), cover.len());

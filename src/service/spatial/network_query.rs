@@ -10,7 +10,6 @@ use nomad_actors::rpc::group_client::{GroupCallError, GroupService, LINK};
 use nomad_core::{
     group::RetrievalMode,
     home::GroupName,
-    model::wire::Feature,
     network::status::NetworkError,
     register::error,
     spatial::{
@@ -94,7 +93,7 @@ impl SpatialRpcHandler {
         let query = search.query.clone();
         let mode = if is_safe { RetrievalMode::Safe } else { RetrievalMode::Fast };
         match self.0.query_spatial(&LINK, cx, search, mode).await {
-            Err(ServiceError::Area(AreaError::TooComplex { shape })) if self.may_name_shape() => {
+            Err(ServiceError::Area(AreaError::TooComplex { shape })) => {
                 Ok(GroupSpatialResponse::TooComplex(shape))
             }
             found => {
@@ -103,14 +102,6 @@ impl SpatialRpcHandler {
                 Ok(GroupSpatialResponse::Found(partial))
             }
         }
-    }
-
-    /// Returns whether all nodes can decode [`GroupSpatialResponse::TooComplex`].
-    fn may_name_shape(&self) -> bool {
-        let status = self.0.homes.remote().map(|remote| remote.network.status());
-        status.is_some_and(|it| {
-            it.table.as_ref().is_some_and(|table| table.supports(Feature::ComplexityRefusals))
-        })
     }
 }
 
@@ -143,13 +134,6 @@ impl SearchCall<'_> {
         self.call.service.await_group(self.call.cx).await?;
         search.query = search.query.in_geometry(self.call.service.view.load().world.geometry)?;
         search.query.limit = search.query.limit.min(LONG_PAGE_MAX);
-        if !search.is_released() {
-            self.call.ensure_supported(Feature::Filters)?;
-            self.call.ensure_filter_supported(search.criteria.filter.as_ref())?;
-        }
-        if matches!(search.target, Target::PositionsSince(_)) {
-            self.call.ensure_supported(Feature::RecentPositions)?;
-        }
         let (result, scope) = match self.call.restriction() {
             Some(access) => Box::pin(self.find_readable(&access, &search, (mode, partial))).await?,
             None => self.find_anywhere(&search, mode, partial).await?,

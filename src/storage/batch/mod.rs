@@ -147,9 +147,9 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
                     PendingResponse::Write { done, result, queued_us: start.since(at) }
                 }
                 StoreJob::Sweep { limit, done } => PendingResponse::Sweep(done, self.sweep(limit)),
-                StoreJob::Registers(RegisterJob { commits, may_inline, done }) => {
+                StoreJob::Registers(RegisterJob { commits, done }) => {
                     self.staged.cache_updates.reserve(commits.len());
-                    let errors = commits.into_iter().map(|it| self.registers(it, may_inline).err());
+                    let errors = commits.into_iter().map(|it| self.registers(it).err());
                     let failed = errors.enumerate().filter_map(|(index, it)| Some((index, it?)));
                     PendingResponse::Registers(done, failed.collect())
                 }

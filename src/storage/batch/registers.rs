@@ -78,11 +78,7 @@ struct PlannedWrite {
 }
 
 impl<T: RecordTable> BatchBuilder<'_, T> {
-    pub(super) fn registers(
-        &mut self,
-        commit: ShardWrites,
-        may_inline: bool,
-    ) -> Result<(), StoreError> {
+    pub(super) fn registers(&mut self, commit: ShardWrites) -> Result<(), StoreError> {
         let ShardWrites { shard, removes_state, state, mut writes } = commit;
         let state = state.map(|state| records::encode_shard(&state)).transpose()?;
         // The last write of an object wins.
@@ -100,7 +96,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         // From here on nothing fails.
         for PlannedWrite { id, register, before, is_new } in planned {
             match register {
-                Some(register) => self.put_register(id, register, before, is_new, may_inline)?,
+                Some(register) => self.put_register(id, register, before, is_new)?,
                 None => self.remove_register(&id, before),
             }
         }
@@ -225,7 +221,6 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         register: Register,
         before: Footprint,
         is_new: bool,
-        may_inline: bool,
     ) -> Result<(), StoreError> {
         let mut record = RegisterRecord::of(&register);
         let mut corrupt_object = None;
@@ -247,9 +242,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             self.index_segment(&id, register.value.object());
         }
         let (inline, separate) = match register.value.object() {
-            Some(object) if may_inline && object.value.len() <= INLINE_BYTES_MAX => {
-                (Some(object), None)
-            }
+            Some(object) if object.value.len() <= INLINE_BYTES_MAX => (Some(object), None),
             object => (None, object),
         };
         let object_len = match separate {

@@ -106,14 +106,13 @@ fn tombstone(counter: u64) -> Register {
     Register { promised: ballot(counter), accepted: ballot(counter), value, ..Register::default() }
 }
 
-fn job(commit: ShardWrites, may_inline: bool) -> StoreJob {
-    let job = RegisterJob::single(commit, Box::new(Result::unwrap));
-    StoreJob::Registers(RegisterJob { may_inline, ..job })
+fn job(commit: ShardWrites) -> StoreJob {
+    StoreJob::Registers(RegisterJob::single(commit, Box::new(Result::unwrap)))
 }
 
 /// Writes a register and its object as two records.
 fn persist(id: &ObjectId, register: Option<Register>) -> StoreJob {
-    job(ShardWrites::of(id.clone(), register), false)
+    job(ShardWrites::of(id.clone(), register))
 }
 
 struct Done(mpsc::Sender<WriteResult>);
@@ -207,10 +206,10 @@ fn commit_removes_shard_state() {
         ceiling: Default::default(),
     };
     let commit = ShardWrites { shard, state: Some(state.clone().into()), ..ShardWrites::default() };
-    fixture.run(vec![job(commit, false)]);
+    fixture.run(vec![job(commit)]);
     assert_eq!(reader::shard_state(&fixture.records, shard).unwrap(), Some(state));
     let removal = ShardWrites { shard, removes_state: true, ..ShardWrites::default() };
-    fixture.run(vec![job(removal, false)]);
+    fixture.run(vec![job(removal)]);
     assert_eq!(reader::shard_state(&fixture.records, shard).unwrap(), None);
 }
 
@@ -249,16 +248,15 @@ fn sized(id: &ObjectId, counter: u64, len: usize) -> Register {
 #[test]
 fn small_object_is_one_record_and_raises_the_format() {
     let (mut fixture, a) = (Fixture::new(), id("a"));
-    let mut write = |counter, len, may_inline| {
+    let mut write = |counter, len| {
         let commit = ShardWrites::of(a.clone(), Some(sized(&a, counter, len)));
-        let written = fixture.run(vec![job(commit, may_inline)]).len();
+        let written = fixture.run(vec![job(commit)]).len();
         let stored = fixture.records.keys().filter(|key| key[0] != TAG_METADATA).count();
         (written, stored, reader::has_inline(&fixture.records).unwrap())
     };
-    assert_eq!(write(1, INLINE_BYTES_MAX, false), (2, 2, false));
-    assert_eq!(write(2, INLINE_BYTES_MAX + 1, true), (2, 2, false));
-    assert_eq!(write(3, INLINE_BYTES_MAX, true), (2, 1, true));
-    assert_eq!(write(4, 0, true), (1, 1, true));
+    assert_eq!(write(2, INLINE_BYTES_MAX + 1), (2, 2, false));
+    assert_eq!(write(3, INLINE_BYTES_MAX), (2, 1, true));
+    assert_eq!(write(4, 0), (1, 1, true));
 }
 
 #[test]
@@ -269,7 +267,7 @@ fn full_disk_refuses_only_the_commits_that_need_space() {
     let (sender, failed) = mpsc::channel();
     let done = Box::new(move |result| sender.send(result).unwrap());
     fixture.no_space_reason = Some("full");
-    fixture.run(vec![StoreJob::Registers(RegisterJob { commits, may_inline: true, done })]);
+    fixture.run(vec![StoreJob::Registers(RegisterJob { commits, done })]);
     let refused = |index| (index, StoreError::ReadOnly { reason: "full".into() });
     assert_eq!(failed.recv().unwrap(), Ok(vec![refused(0), refused(2)]));
     assert_eq!((fixture.register(&a), fixture.register(&b)), (None, Some(tombstone(1))));
@@ -296,7 +294,7 @@ fn both_layouts_read_alike() {
                     _ => Some(sized(id, counter, INLINE_BYTES_MAX + rng.random_range(0..2))),
                 };
                 model.insert(id.clone(), register.clone());
-                jobs.push(job(ShardWrites::of(id.clone(), register), rng.random_bool(0.7)));
+                jobs.push(job(ShardWrites::of(id.clone(), register)));
             }
             fixture.run(jobs);
             for (id, register) in model.iter().filter(|_| rng.random_bool(0.5)) {

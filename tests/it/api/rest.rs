@@ -115,33 +115,29 @@ async fn get_of_missing_object_is_404() {
 async fn update_preserves_creation_time() {
     let (node, ttl) = (NODE.get(), unix_now() + 900);
     let http = node.http();
-    for method in ["PUT", "POST"] {
-        let id = unique("update");
-        let body = json!({ "id": id, "creationTime": 1_700_000_000, "value": base64("old") });
-        http.post("/nomad/storage/put", &body).await.ok();
-        let before = unix_now();
-        let body = json!({ "id": id, "creationTime": 5, "ttl": ttl, "value": base64("new") });
-        let response = http.call(method, "/nomad/storage/update").json(&body).send().await;
-        assert_eq!(response.durability("local").ok(), json!({ "result": true }));
-        let object = get(&http, &id).await.ok();
-        assert_eq!(value_of(&object), b"new");
-        assert_eq!(int_of(&object, "creationTime"), 1_700_000_000);
-        assert_eq!(int_of(&object, "ttl"), ttl);
-        assert!(int_of(&object, "lastModified") >= before, "{object}");
-    }
+    let id = unique("update");
+    let body = json!({ "id": id, "creationTime": 1_700_000_000, "value": base64("old") });
+    http.post("/nomad/storage/put", &body).await.ok();
+    let before = unix_now();
+    let body = json!({ "id": id, "creationTime": 5, "ttl": ttl, "value": base64("new") });
+    let response = http.call("PUT", "/nomad/storage/update").json(&body).send().await;
+    assert_eq!(response.durability("local").ok(), json!({ "result": true }));
+    let object = get(&http, &id).await.ok();
+    assert_eq!(value_of(&object), b"new");
+    assert_eq!(int_of(&object, "creationTime"), 1_700_000_000);
+    assert_eq!(int_of(&object, "ttl"), ttl);
+    assert!(int_of(&object, "lastModified") >= before, "{object}");
 }
 
 #[tokio::test]
 async fn update_of_missing_object_is_404() {
     let node = NODE.get();
     let http = node.http();
-    for method in ["PUT", "POST"] {
-        let id = unique("update-missing");
-        let body = json!({ "id": id, "value": base64("x") });
-        let response = http.call(method, "/nomad/storage/update").json(&body).send().await;
-        crate::support::assert_mentions(&response.problem(404, "NOT_FOUND"), &id);
-        get(&http, &id).await.problem(404, "NOT_FOUND");
-    }
+    let id = unique("update-missing");
+    let body = json!({ "id": id, "value": base64("x") });
+    let response = http.call("PUT", "/nomad/storage/update").json(&body).send().await;
+    crate::support::assert_mentions(&response.problem(404, "NOT_FOUND"), &id);
+    get(&http, &id).await.problem(404, "NOT_FOUND");
 }
 
 #[tokio::test]

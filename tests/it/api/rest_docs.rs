@@ -13,7 +13,6 @@ const OPERATIONS: &[(&str, &str)] = &[
     ("get", "/nomad/storage/get/{id}"),
     ("post", "/nomad/storage/put"),
     ("put", "/nomad/storage/update"),
-    ("post", "/nomad/storage/update"),
     ("delete", "/nomad/storage/delete/{id}"),
     ("get", "/nomad/storage/get/peer-ledger"),
     ("get", "/nomad/storage/get/object-ledger"),

@@ -140,20 +140,10 @@ async fn config_endpoints_change_settings() {
 }
 
 #[tokio::test]
-async fn config_endpoints_accept_legacy_query_parameters() {
+async fn mode_of_a_call_overrides_the_configured_one() {
     let node = Node::start();
     let http = node.http();
-    let calls = [
-        ("storage?storageMode=safe", "storageMode", json!("safe")),
-        ("retrieval?retrievalMode=parallel", "retrievalMode", json!("parallel")),
-        ("groups/migration?enabled=true", "migration", json!(true)),
-        ("groups/replication-factor?rf=4", "replicationFactor", json!(4)),
-    ];
-    for (path, key, value) in calls {
-        let response = http.call("POST", &format!("/nomad/config/{path}")).send().await;
-        assert_eq!(response.ok()[key], value, "{path}");
-        assert_eq!(setting(&http, key).await, value, "{path} in the status");
-    }
+    http.post("/nomad/config/storage", &json!({ "mode": "safe" })).await.ok();
     put(&http, &unique("safe-by-config")).await.expect(200).durability("quorum");
     let id = unique("fast-by-call");
     let body = json!({ "id": id, "value": base64("x") });
@@ -181,10 +171,7 @@ async fn bad_settings_are_refused_and_change_nothing() {
         ("groups/replication-factor", json!({ "replicationFactor": -3 }), "-3"),
         ("groups/replication-factor", json!({ "replicationFactor": 1e30 }), ""),
         ("groups/replication-factor", json!({ "replicationFactor": "many" }), "many"),
-        ("storage?storageMode=quick", json!(null), "quick"),
-        ("retrieval?retrievalMode=slow", json!(null), "slow"),
-        ("groups/migration?enabled=perhaps", json!(null), "perhaps"),
-        ("groups/replication-factor?rf=0", json!(null), "0"),
+        ("storage?storageMode=safe", json!(null), "storageMode"),
     ];
     for (path, body, needle) in bad {
         let mut call = http.call("POST", &format!("/nomad/config/{path}"));

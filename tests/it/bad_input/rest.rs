@@ -119,12 +119,10 @@ async fn invalid_updates_change_nothing() {
     let http = node.http();
     http.post("/nomad/storage/put", &json!({ "id": "victim", "value": base64("safe") })).await.ok();
     let before = http.get("/nomad/storage/get/victim").await.ok();
-    for method in ["PUT", "POST"] {
-        for (body, needle) in bad_objects() {
-            let call = http.call(method, "/nomad/storage/update").body(body);
-            let response = call.header("content-type", "application/json").send().await;
-            assert_refused(&response, INVALID, needle);
-        }
+    for (body, needle) in bad_objects() {
+        let call = http.call("PUT", "/nomad/storage/update").body(body);
+        let response = call.header("content-type", "application/json").send().await;
+        assert_refused(&response, INVALID, needle);
     }
     assert_eq!(http.get("/nomad/storage/get/victim").await.ok(), before);
     assert_eq!(listed(&http, "", 100).await, BTreeSet::from(["victim".to_owned()]));
@@ -261,8 +259,9 @@ async fn unsupported_media_type_is_415() {
     let (node, id) = (NODE.get(), unique("media"));
     let http = node.http();
     let body = json!({ "id": id, "value": base64("x") }).to_string();
-    for path in PUT_PATHS.into_iter().chain(["/nomad/storage/update", "/nomad/config/storage"]) {
-        let call = http.call("POST", path).header("content-type", "application/xml");
+    let posted = PUT_PATHS.into_iter().chain(["/nomad/config/storage"]).map(|path| ("POST", path));
+    for (method, path) in posted.chain([("PUT", "/nomad/storage/update")]) {
+        let call = http.call(method, path).header("content-type", "application/xml");
         let response = call.body(body.clone()).send().await;
         assert_refused(&response, (415, "UNSUPPORTED_MEDIA_TYPE"), "application/xml");
     }
@@ -291,7 +290,7 @@ async fn unsupported_method_is_405_with_allow_header() {
         ("POST", "/nomad/storage/get/a", "GET"),
         ("POST", "/nomad/storage/get/health", "GET"),
         ("GET", "/nomad/storage/delete/a", "DELETE"),
-        ("GET", "/nomad/storage/update", "PUT, POST"),
+        ("POST", "/nomad/storage/update", "PUT"),
         ("PUT", "/nomad/group-storage/safe-put", "POST"),
         ("POST", "/nomad/group-storage/parallel-get/a", "GET"),
         ("DELETE", "/nomad/overlay-storage/get/a", "GET"),

@@ -109,17 +109,8 @@ const METHODS: [(&str, &str); 28] = [
 /// These save round trips, which a method call does not have.
 const TRANSPORTS: [&str; 2] = ["batch", "pipeline"];
 /// Operators run these, through the node's REST listener.
-const OPERATIONS: [&str; 9] = [
-    "deleteConflict",
-    "dropLost",
-    "getConflict",
-    "getLost",
-    "listConflicts",
-    "listLost",
-    "locateObject",
-    "moveObject",
-    "recentEvents",
-];
+const OPERATIONS: [&str; 6] =
+    ["dropLost", "getLost", "listLost", "locateObject", "moveObject", "recentEvents"];
 
 fn read(path: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()

@@ -474,9 +474,10 @@ async fn long_group_merge_records_concurrent_writes_as_conflicts() {
     let mut last = Vec::new();
     let page = cluster
         .eventually("all conflicts at every member", CONVERGE_TIMEOUT, async || {
-            let pages = join_all((0..3).map(async |number| {
-                cluster.node(number).http().get("/nomad/v1/conflicts").await.ok()
-            }));
+            let pages =
+                join_all((0..3).map(async |number| {
+                    cluster.node(number).http().get("/nomad/v1/lost").await.ok()
+                }));
             let pages = pages.await;
             let reported = pages.iter().map(|page| page["items"].as_array().unwrap());
             let reported: Vec<Vec<_>> = reported
@@ -516,7 +517,7 @@ async fn long_group_merge_records_concurrent_writes_as_conflicts() {
         let of = |side: &str| item[side]["group"].as_str().unwrap().to_owned();
         assert!(of("lost") != of("stayed") && groups.contains(&&of("lost")), "{item} in {whole:?}");
         assert!(item["lost"]["version"].as_str() < item["stayed"]["version"].as_str(), "{item}");
-        let path = format!("/nomad/v1/conflicts/{}", item["key"].as_str().unwrap());
+        let path = format!("/nomad/v1/lost/{}", item["key"].as_str().unwrap());
         assert_eq!(Some(http.get(&path).await.expect(200).text().as_str()), lost, "{id}");
         wait_for_value(id, stayed).await;
         http.delete(&path).await.expect(204);

@@ -272,11 +272,12 @@ impl Generator {
 fn is_specified(model: &Model, request: &Request, operation: &Operation, now_ms: u64) -> bool {
     let Operation { id, action, .. } = operation;
     let record = model.record(id);
-    let mode = request.mode_of(operation);
-    // Only edits, conditions, transactions and the writes of a subject wait for the node's own fast write.
+    let mode = model.mode_of(request, operation);
+    // Only edits, conditions, transactions, writes that ask for another mode and those of a subject wait for the node's own fast write.
     let waits = operation.is_always_safe()
         || *action.condition() != Condition::Any
         || request.interface.is_transaction()
+        || request.mode != Mode::Safe
         || model.trigger.is_subject(id);
     if mode == Mode::Safe && *action != Action::Get && record.has_queued_value() && !waits {
         return false;
@@ -304,7 +305,7 @@ fn is_specified(model: &Model, request: &Request, operation: &Operation, now_ms:
         let earliest_ms = record.position_ms.max(record.written_ms);
         let is_newest = Some(recorded_ms) >= earliest_ms.max(record.removed_ms)
             && recorded_ms > model.last_response_ms;
-        // Between the two, the home may not have the newer position yet. In mode `fast`, neither may the node.
+        // Between the two, the home may not have the newer position yet.
         if !(is_newest || is_late) {
             return false;
         }

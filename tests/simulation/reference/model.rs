@@ -77,13 +77,25 @@ impl Model {
         }
     }
 
+    /// Returns the mode in which an operation runs.
+    pub fn mode_of(&self, request: &Request, operation: &Operation) -> Mode {
+        let Operation { id, action, .. } = operation;
+        let is_recorded = self.tracks.is_some() && id.0.starts_with(SUBJECTS);
+        let is_subject = is_recorded || self.trigger.is_subject(id);
+        match request.mode_of(operation) {
+            Mode::Fast if is_subject && *action != Action::Get => Mode::Safe,
+            mode => mode,
+        }
+    }
+
     /// Applies one operation of a request, and returns its permitted replies.
     pub fn apply(&mut self, request: &Request, operation: &Operation, now_ms: u64) -> Vec<Reply> {
         if request.has_token && is_denied(operation) {
             return vec![Reply::of(403)];
         }
         let context = Context {
-            mode: request.mode_of(operation),
+            mode: self.mode_of(request, operation),
+            is_promoted: request.mode != Mode::Safe,
             now_ms,
             is_transaction: request.interface.is_transaction(),
             is_replica: self.is_replica,
@@ -138,12 +150,7 @@ impl Model {
             // The time of a heartbeat dates no position.
             let recorded_ms =
                 operation.action.recorded_ms().filter(|_| operation.action.sets_position());
-            let is_fast_put = request.mode_of(operation) == Mode::Fast
-                && matches!(operation.action, Action::Put { .. });
-            self.observe(
-                &operation.id,
-                Observation { recorded_ms, is_fast_put, ..Observation::of(cause) },
-            );
+            self.observe(&operation.id, Observation { recorded_ms, ..Observation::of(cause) });
         }
         permitted
     }
@@ -244,6 +251,7 @@ impl Model {
 
     pub fn expire(&mut self, now_ms: u64) {
         let context = Context {
+            is_promoted: false,
             mode: Mode::Safe,
             now_ms,
             is_transaction: false,

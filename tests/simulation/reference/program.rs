@@ -208,13 +208,11 @@ impl Program {
     fn is_visible_to_queries(&self, id: &Id) -> bool {
         let record = self.writer.model.record(id);
         let unsettled = &record.unsettled;
-        let is_queued_move = unsettled.has_fast_move
-            && matches!(unsettled.positions[..], [Some(_)])
-            && record.position_mode == Some(Mode::Fast);
+        let is_own_move = unsettled.has_fast_move && matches!(unsettled.positions[..], [Some(_)]);
         self.writer.model.is_replica
             && record.position.is_some()
             && !record.has_queued_value()
-            && (unsettled.positions.is_empty() || is_queued_move)
+            && (unsettled.positions.is_empty() || is_own_move)
     }
 
     async fn create_trigger(&mut self) -> Result<(), String> {

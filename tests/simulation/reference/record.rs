@@ -13,6 +13,8 @@ pub const STALE_CACHE_MS: u64 = 7_000;
 pub struct Context {
     pub mode: Mode,
     pub now_ms: u64,
+    /// Whether a safe write has asked for another mode.
+    pub is_promoted: bool,
     pub is_transaction: bool,
     /// Whether the writer's node stores every object.
     pub is_replica: bool,
@@ -53,6 +55,7 @@ pub struct Unsettled {
     pub contents: Vec<Option<Content>>,
     /// The positions that a lagging replica may have.
     pub positions: Vec<Option<Position>>,
+    /// Whether the last write of the position has asked for mode `fast`.
     pub has_fast_move: bool,
 }
 
@@ -156,16 +159,10 @@ impl Record {
                 .collect();
         }
         if report.recorded_ms.is_some() && report.recorded_ms < self.position_ms {
-            if context.mode == Mode::Safe {
-                // Adjacent reports with a patch share a round, which is refused as a whole.
-                let is_text = self.content.as_ref().is_some_and(|it| it.value.is_string());
-                let refusal = (is_text && report.patch.is_some()).then(|| Reply::of(409));
-                return [Reply::ignored()].into_iter().chain(refusal).collect();
-            }
-            // A node that lacks the newer position queues the report, and shows it until then.
-            self.unsettled.positions.push(report.to);
-            self.unsettled.has_fast_move = true;
-            return vec![Reply::ignored(), Reply::of(204)];
+            // Adjacent reports with a patch share a round, which is refused as a whole.
+            let is_text = self.content.as_ref().is_some_and(|it| it.value.is_string());
+            let refusal = (is_text && report.patch.is_some()).then(|| Reply::of(409));
+            return [Reply::ignored()].into_iter().chain(refusal).collect();
         }
         let may_be_queued =
             self.may_accept_move_in_vain(context.mode, context.is_replica, context.now_ms);
@@ -186,7 +183,6 @@ impl Record {
             return vec![Reply::written(is_created)];
         }
         self.set_position(report.to, report.recorded_ms.unwrap_or(context.now_ms), context);
-        self.unsettled.has_fast_move |= context.mode == Mode::Fast;
         let mut replies = vec![Reply::written(is_created)];
         // The node queues an upsert of an object that it believes to exist, and learns later that it creates.
         replies.extend(may_be_queued.then(|| Reply::of(204)));
@@ -232,6 +228,8 @@ impl Record {
         self.former_positions.push(former);
         self.position_ms = Some(time_ms);
         self.position_mode = Some(context.mode);
+        self.unsettled.has_fast_move =
+            position.is_some() && context.mode == Mode::Safe && context.is_promoted;
         match context.mode {
             Mode::Safe => self.durable_position_ms = Some(time_ms),
             Mode::Live => self.last_live_move_ms = Some(context.now_ms),

@@ -277,12 +277,14 @@ impl Request {
         Self { interface, mode, operations, key: None, has_token: false }
     }
 
-    /// Returns the mode in which an operation of this request runs.
+    /// Returns the mode in which an operation of this request runs, unless its object is a subject.
     pub fn mode_of(&self, operation: &Operation) -> Mode {
         let has_times = || self.operations.iter().any(|it| it.action.recorded_ms().is_some());
         match self.mode {
             _ if operation.is_always_safe() => Mode::Safe,
-            Mode::Live if has_times() => Mode::Fast,
+            Mode::Live if !has_times() => Mode::Live,
+            _ if operation.action.sets_position() => Mode::Safe,
+            Mode::Live => Mode::Fast,
             mode => mode,
         }
     }

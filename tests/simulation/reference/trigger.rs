@@ -58,8 +58,6 @@ pub struct Observation {
     /// The cause of its events, unless the filter decides.
     pub cause: &'static str,
     pub recorded_ms: Option<u64>,
-    /// A later fast put within the same fences may replace a fast put, and gives the events its position.
-    pub is_fast_put: bool,
     /// A live position may be stored only after a fence has changed. That move then causes the events (trigger rule 3).
     pub awaits_live_move: bool,
 }
@@ -139,7 +137,7 @@ impl Fence {
 
 impl Observation {
     pub fn of(cause: &'static str) -> Self {
-        Self { cause, recorded_ms: None, is_fast_put: false, awaits_live_move: false }
+        Self { cause, recorded_ms: None, awaits_live_move: false }
     }
 }
 
@@ -206,7 +204,7 @@ impl Trigger {
             kind: if visits.contains(fence) { "enter" } else { "exit" }.to_owned(),
             fence: fence.clone(),
             cause: cause.to_owned(),
-            position: position.filter(|_| cause == "moved" && !observation.is_fast_put),
+            position: position.filter(|_| cause == "moved"),
             time_ms: observation.recorded_ms,
             fields: value.as_ref().map_or(Value::Null, fields_of),
             has_truncated_fields: value.as_ref().is_some_and(|it| it.get(LONG_FIELD).is_some()),

@@ -190,7 +190,6 @@ def encode_operation(operation: BatchOperation, *, in_batch: bool) -> dict[str, 
             f"a batch cannot check the condition of the {name} of {operation.id!r:.80}; "
             "use a transaction"
         )
-    # Nodes of 0.4.0 ignore an `if` in a batch's `delete`, but refuse this operation.
     if in_batch and name == "delete" and operation.if_ is not None:
         name = "deleteIf"
     condition: dict[str, object] = {

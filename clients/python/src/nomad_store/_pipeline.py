@@ -30,7 +30,6 @@ class Pipelined(NamedTuple):
     id: str
     mode: str
     text: bytes
-    is_move: bool
 
     @classmethod
     def of(cls, operation: BatchOperation, mode: str) -> "Pipelined | None":
@@ -44,8 +43,7 @@ class Pipelined(NamedTuple):
         ):
             return None
         text = to_json(encode_operation(operation, in_batch=True))
-        is_move = isinstance(operation, Move)
-        return cls(operation.id, mode, text, is_move) if len(text) <= OPERATION_BYTES_MAX else None
+        return cls(operation.id, mode, text) if len(text) <= OPERATION_BYTES_MAX else None
 
 
 class Pipeline:

@@ -292,13 +292,8 @@ class Transport:
                         response = await self._attempt_on_pipeline(
                             node, token, pipelined, key, deadline
                         )
-                    except Failure as failure:
-                        # Nodes of 0.3.0 take no move in a batch.
-                        if pipelined.is_move and isinstance(failure.error, NotDone):
-                            failure.error.request_id = failure.error.request_id or key
-                            key = secrets.token_hex(16)
-                        else:
-                            request = request.as_retry_of(pipelined)
+                    except Failure:
+                        request = request.as_retry_of(pipelined)
                         raise
                 response = response or await self._attempt(node, request, headers, deadline)
                 self._router.learn(subject, response.headers.get("nomad-home"))

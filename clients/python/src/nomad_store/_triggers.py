@@ -150,7 +150,7 @@ class Consumer:
         await self.acknowledge()
         async with self._lock:
             ids, self._page, self._has_current = [it["id"] for it in self._page], deque(), False
-            # Later, another consumer may have them. A node of release 0.3.0 has no such route.
+            # Later, another consumer may have them.
             if ids and time.monotonic() - self._taken_at < self._lease * RELEASE_FRACTION:
                 with suppress(NomadError):
                     await self._post("releases", ids)

@@ -22,7 +22,7 @@ metadata:
   name: {{ .Release.Name }}-client
   labels: { {{ $labels }}, app.kubernetes.io/component: client }
 spec:
-  # A subject's fast moves keep their order only at one node.
+  # An object's live moves, and the retries of a fast write, must reach one node.
   sessionAffinity: {{ .Values.sessionAffinity | default "ClientIP" }}
   selector: { {{ $labels }} }
   ports:

@@ -272,7 +272,7 @@ async fn lost_and_found_has_only_readable_objects() {
     let all = fixture.get(&fixture.admin, "/nomad/v1/lost").await;
     let ids = all.column("items", "id");
     assert_eq!(ids.len(), 3);
-    let own = fixture.get(&player, "/nomad/v1/conflicts?limit=2").await;
+    let own = fixture.get(&player, "/nomad/v1/lost?limit=2").await;
     assert!(own.column("items", "id").len() == 2 && !own.text.contains("player:10"), "{own:?}");
     assert!(own.json()["next"].is_null());
     for (id, key) in ids.iter().zip(all.column("items", "key")) {

@@ -22,7 +22,6 @@ use crate::{
         triggers::read,
     },
 };
-use nomad_core::history::SampleFormat;
 
 /// The history rules that the caller may save.
 #[derive(Serialize)]
@@ -109,7 +108,7 @@ pub async fn pending(call: &mut Call, request: &RestRequest) -> RestResult {
     let segments = call.history().pending_segments(&request.id()?).await?;
     let items = segments.iter().map(|(id, segment)| SavedSegment {
         id: id.as_str().to_owned(),
-        value: STANDARD.encode(segment.encode(SampleFormat::Plain)),
+        value: STANDARD.encode(segment.encode()),
     });
     Ok(response::ok(&SavedSegments { items: items.collect() }))
 }

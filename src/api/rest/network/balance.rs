@@ -26,7 +26,7 @@ pub struct Balance {
     /// Whether the plan stays as it is, and no object is transferred for it.
     paused: bool,
     /// `even`, `uneven`, `below-floor`, `measuring`, `changing`, `unreachable`, `too-few-groups`,
-    /// `too-many-groups`, `paused`, `off`, `upgrading` or `standalone`.
+    /// `too-many-groups`, `paused`, `off` or `standalone`.
     state: &'static str,
     /// What the state means, and what to do about it.
     reason: String,
@@ -77,7 +77,6 @@ fn reason(report: &BalanceReport, config: &NetworkConfig) -> String {
         BalanceState::Standalone => {
             "there is only one group; start more nodes than node.maxPeers to get another".to_owned()
         }
-        BalanceState::Upgrading => "some nodes may still run an older release".to_owned(),
         BalanceState::Off => "balancing is off; `nomad balance all` turns it on".to_owned(),
         BalanceState::Paused => "balancing is paused; `nomad balance resume` continues".to_owned(),
         BalanceState::TooFewGroups => "fewer than two groups can take objects from others: they \

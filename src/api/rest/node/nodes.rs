@@ -103,7 +103,7 @@ impl NodeItem {
 
 /// Returns the version, health, counters and disk space of each node.
 ///
-/// The node asks its own group and the 128 nearest others. During an upgrade from 0.3.0, other nodes may be `missing`.
+/// The node asks its own group and the 128 nearest others.
 #[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/nodes", operation_id = "listNodes", tag = "node",
     responses((status = 200, description = "The nodes", body = NodeList))

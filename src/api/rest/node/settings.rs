@@ -1,4 +1,4 @@
-//! The four endpoints that change a setting at runtime. Older clients pass the value in the query.
+//! The four endpoints that change a setting at runtime.
 
 use serde::Serialize;
 
@@ -6,10 +6,7 @@ use crate::{
     backend::Call,
     error::ApiError,
     rest::{
-        parsing::{
-            fields::members,
-            json::{Members, decimal, shorten},
-        },
+        parsing::{fields::members, json::Members},
         request::{RestRequest, RestResult},
         response,
     },
@@ -71,8 +68,6 @@ members! {
 }
 
 /// Sets the default write mode.
-///
-/// Older clients pass `storageMode` in the query instead of a body.
 #[cfg_attr(test, utoipa::path(
     post, path = "/nomad/config/storage", operation_id = "setStorageMode", tag = "config",
     request_body = NewStorageMode,
@@ -80,13 +75,11 @@ members! {
 ))]
 pub async fn storage(call: &mut Call, request: &RestRequest) -> RestResult {
     let in_body = |members: &Members<'_>, _| Ok(NewStorageMode::read(members)?.mode);
-    let mode = value(request, "mode", "storageMode", in_body, |text| Some(text.to_owned()))?;
+    let mode = value(request, "mode", in_body)?;
     set(call, SettingChange::StorageMode(mode.parse()?)).await
 }
 
 /// Sets the default read mode.
-///
-/// Older clients pass `retrievalMode` in the query instead of a body.
 #[cfg_attr(test, utoipa::path(
     post, path = "/nomad/config/retrieval", operation_id = "setRetrievalMode", tag = "config",
     request_body = NewRetrievalMode,
@@ -94,26 +87,18 @@ pub async fn storage(call: &mut Call, request: &RestRequest) -> RestResult {
 ))]
 pub async fn retrieval(call: &mut Call, request: &RestRequest) -> RestResult {
     let in_body = |members: &Members<'_>, _| Ok(NewRetrievalMode::read(members)?.mode);
-    let mode = value(request, "mode", "retrievalMode", in_body, |text| Some(text.to_owned()))?;
+    let mode = value(request, "mode", in_body)?;
     set(call, SettingChange::RetrievalMode(mode.parse()?)).await
 }
 
 /// Sets whether nodes migrate to the group of their cell.
-///
-/// Older clients pass `enabled` in the query instead of a body.
 #[cfg_attr(test, utoipa::path(
     post, path = "/nomad/config/groups/migration", operation_id = "setMigration", tag = "config",
     request_body = Migration,
     responses((status = 200, description = "The new setting", body = Migration), (status = 400), (status = 415))
 ))]
 pub async fn migration(call: &mut Call, request: &RestRequest) -> RestResult {
-    let on = value(
-        request,
-        "migration",
-        "enabled",
-        |members, name| members.flag(name),
-        |text| text.parse().ok(),
-    )?;
+    let on = value(request, "migration", |members, name| members.flag(name))?;
     set(call, SettingChange::Migration(on)).await
 }
 
@@ -121,16 +106,13 @@ pub async fn migration(call: &mut Call, request: &RestRequest) -> RestResult {
 ///
 /// Any member accepts the request and forwards it to the super-peer. During a membership change, or
 /// without a super-peer, the response is 503 and the request should be retried.
-///
-/// Older clients pass `rf` in the query instead of a body.
 #[cfg_attr(test, utoipa::path(
     post, path = "/nomad/config/groups/replication-factor", operation_id = "setReplicationFactor", tag = "config",
     request_body = ReplicationFactor,
     responses((status = 200, description = "The new setting", body = ReplicationFactor), (status = 400), (status = 415))
 ))]
 pub async fn replication_factor(call: &mut Call, request: &RestRequest) -> RestResult {
-    let factor =
-        value(request, "replicationFactor", "rf", |members, name| members.number(name), decimal)?;
+    let factor = value(request, "replicationFactor", |members, name| members.number(name))?;
     set(call, SettingChange::ReplicationFactor(factor)).await
 }
 
@@ -150,34 +132,17 @@ async fn set(call: &mut Call, change: SettingChange) -> RestResult {
     })
 }
 
-/// Reads the setting's value from either a body member or a query parameter, but not both.
+/// Reads the setting's value from a member of the body.
 fn value<T>(
     request: &RestRequest,
     member: &'static str,
-    parameter: &'static str,
-    in_body: impl Fn(&Members<'_>, &'static str) -> Result<Option<T>, ApiError>,
-    in_query: impl Fn(&str) -> Option<T>,
+    read: impl Fn(&Members<'_>, &'static str) -> Result<Option<T>, ApiError>,
 ) -> Result<T, ApiError> {
     let body = request.body()?;
-    let from_body = if body.is_empty() { None } else { in_body(&Members::read(&body)?, member)? };
-    match (from_body, request.query(parameter)?) {
-        (Some(value), None) => Ok(value),
-        (None, Some(text)) => in_query(&text).ok_or_else(|| {
-            let text = shorten(&text);
-            ApiError::invalid(
-                parameter,
-                format!("{parameter} is {text:?}, which is not valid for this setting"),
-            )
-        }),
-        (None, None) => {
-            let detail =
-                format!("{member} is missing: give it in a JSON body, as {{\"{member}\": ...}}");
-            Err(ApiError::invalid(member, detail))
-        }
-        (Some(_), Some(_)) => {
-            let detail =
-                format!("{member} is in the body and {parameter} in the query; give one of them");
-            Err(ApiError::invalid(member, detail))
-        }
-    }
+    let given = if body.is_empty() { None } else { read(&Members::read(&body)?, member)? };
+    given.ok_or_else(|| {
+        let detail =
+            format!("{member} is missing: give it in a JSON body, as {{\"{member}\": ...}}");
+        ApiError::invalid(member, detail)
+    })
 }

@@ -52,7 +52,7 @@ pub struct SavedTriggers<'a> {
     hidden_count: usize,
     /// Whether the caller gets webhooks and secrets, and may restore triggers and events.
     admin: bool,
-    /// Whether all nodes have a release that saves and restores events.
+    /// Always true. The command line of 0.5.0 requires the member.
     supported: bool,
 }
 
@@ -201,8 +201,7 @@ impl SavedState {
     responses((status = 200, description = "The triggers", body = SavedTriggers))
 ))]
 pub async fn triggers(call: &mut Call, _: &RestRequest) -> RestResult {
-    let SavedRules { rules, hidden_count, is_admin, is_supported } =
-        call.backup().saved_rules().await?;
+    let SavedRules { rules, hidden_count, is_admin } = call.backup().saved_rules().await?;
     let items = rules.iter().map(|rule| {
         // A restore creates the rule anew (rule 30).
         let Rule { name, spec, created: _, version: _, state: _, lineage: _ } = &**rule;
@@ -213,12 +212,7 @@ pub async fn triggers(call: &mut Call, _: &RestRequest) -> RestResult {
         }
     });
     let items = items.collect();
-    Ok(response::ok(&SavedTriggers {
-        items,
-        hidden_count,
-        admin: is_admin,
-        supported: is_supported,
-    }))
+    Ok(response::ok(&SavedTriggers { items, hidden_count, admin: is_admin, supported: true }))
 }
 
 /// Lists the deleted subjects that have waiting events.

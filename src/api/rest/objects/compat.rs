@@ -1,4 +1,4 @@
-//! Compatibility API: objects as JSON with a base64 value, in the group and overlay tiers.
+//! Objects as JSON with a base64 value, in the group and overlay tiers.
 
 use http::header;
 use serde::Serialize;
@@ -76,19 +76,6 @@ pub async fn update(call: &mut Call, request: &RestRequest) -> RestResult {
     let written = execute(call, &id, Write::put(content, condition), mode).await?;
     written.map_err(|refusal| refused(&id, refusal))?;
     Ok(response::ok(&Done { result: true }))
-}
-
-/// Replaces an existing object; the POST form for older clients.
-#[cfg_attr(test, utoipa::path(
-    post, path = "/nomad/storage/update", operation_id = "updateByPost", tag = "storage",
-    params(WriteModeHeader, KeyHeaders, IfMatch), request_body = NewObject,
-    responses(
-        (status = 200, description = "The object was replaced", body = Done),
-        (status = 400), (status = 404), (status = 412), (status = 413), (status = 415), (status = 422)
-    )
-))]
-pub async fn update_by_post(call: &mut Call, request: &RestRequest) -> RestResult {
-    update(call, request).await
 }
 
 /// Deletes an object.

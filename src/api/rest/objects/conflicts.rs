@@ -1,6 +1,4 @@
 //! The lost-and-found: endpoints that list, read and delete conflict losers.
-//!
-//! `/nomad/v1/conflicts` is an alias of `/nomad/v1/lost`.
 
 use http::StatusCode;
 use serde::Serialize;
@@ -170,41 +168,4 @@ fn missing(key: &ConflictKey) -> ApiError {
         key.as_str()
     );
     ApiError::new(ErrorCode::NotFound, detail)
-}
-
-/// Lists conflicts, such as objects changed concurrently in two groups that merged.
-///
-/// An alias of `/nomad/v1/lost`. The newer version wins; the loser is retained for seven days.
-#[cfg_attr(test, utoipa::path(
-    get, path = "/nomad/v1/conflicts", operation_id = "listConflicts", tag = "objects",
-    params(PageQuery),
-    responses((status = 200, description = "A page", body = ConflictList), (status = 400))
-))]
-pub async fn conflicts(call: &mut Call, request: &RestRequest) -> RestResult {
-    lost(call, request).await
-}
-
-/// Reads the losing value of a conflict. To restore it, put it under the object's id.
-#[cfg_attr(test, utoipa::path(
-    get, path = "/nomad/v1/conflicts/{key}", operation_id = "getConflict", tag = "objects",
-    params(("key" = String, Path, description = "The conflict's key", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
-    responses(
-        (status = 200, description = "The value, with its stored media type", body = inline(RawBytes), content_type = "application/octet-stream",
-         headers(("ETag" = String, description = "The losing version, in quotes"), ("Last-Modified" = String))),
-        (status = 204, description = "The loser is a deletion"),
-        (status = 400), (status = 404)
-    )
-))]
-pub async fn get_conflict(call: &mut Call, request: &RestRequest) -> RestResult {
-    get(call, request).await
-}
-
-/// Deletes a conflict and its losing value.
-#[cfg_attr(test, utoipa::path(
-    delete, path = "/nomad/v1/conflicts/{key}", operation_id = "deleteConflict", tag = "objects",
-    params(("key" = String, Path, description = "The conflict's key", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
-    responses((status = 204, description = "The entry was deleted"), (status = 400), (status = 404))
-))]
-pub async fn delete_conflict(call: &mut Call, request: &RestRequest) -> RestResult {
-    delete(call, request).await
 }

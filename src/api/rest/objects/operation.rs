@@ -75,7 +75,7 @@ pub enum NewOperation<'a> {
     /// Reports that an object's device is alive. It counts as a move, and leaves the position alone.
     #[cfg_attr(test, schema(value_type = BatchHeartbeat))]
     Heartbeat(Members<'a>),
-    /// Deletes an object whose value meets the condition in `if`. Release 0.4.0 refuses this operation, but ignores an `if` in a `delete`.
+    /// Deletes an object whose value meets the condition in `if`.
     #[serde(rename = "deleteIf")]
     #[cfg_attr(test, schema(value_type = ConditionalDelete))]
     DeleteIf(Members<'a>),

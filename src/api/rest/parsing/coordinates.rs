@@ -11,7 +11,7 @@ pub const POINT_MEMBERS: [&str; 5] = ["x", "y", "z", "lon", "lat"];
 pub fn read(members: &Members<'_>) -> Result<Position, ApiError> {
     let (x, y) = (members.float("x")?, members.float("y")?);
     if let (Some(x), Some(y)) = (x, y) {
-        // Earlier releases ignored `lon` and `lat`, so programs may send them as well.
+        // A position in a response has both pairs, so a program may send both back.
         return Ok(Position { x, y });
     }
     point((x, y), (members.float("lon")?, members.float("lat")?))

@@ -10,24 +10,20 @@ use nomad_config::Config;
 use nomad_ports::object_store::StoreHealth;
 
 #[tokio::test]
-async fn settings_are_set_by_body_or_query() {
+async fn settings_are_set_by_their_bodies() {
     let client = Client::start().await;
     let post = async |path: &str, body: &str| {
         client.send(&format!("POST /nomad/config/{path}"), &[], body.to_owned()).await
     };
     let table = [
         ("storage", r#"{"mode":"safe"}"#, json!({ "storageMode": "safe" })),
-        ("storage?storageMode=fast", "", json!({ "storageMode": "fast" })),
         ("retrieval", r#"{"mode":"parallel"}"#, json!({ "retrievalMode": "parallel" })),
-        ("retrieval?retrievalMode=safe", "{}", json!({ "retrievalMode": "safe" })),
         ("groups/migration", r#"{"migration":true}"#, json!({ "migration": true })),
-        ("groups/migration?enabled=false", "", json!({ "migration": false })),
         (
             "groups/replication-factor",
             r#"{"replicationFactor":4}"#,
             json!({ "replicationFactor": 4 }),
         ),
-        ("groups/replication-factor?rf=2", "", json!({ "replicationFactor": 2 })),
     ];
     for (path, body, expected) in table {
         let response = post(path, body).await;
@@ -37,16 +33,13 @@ async fn settings_are_set_by_body_or_query() {
     for (path, body, named) in [
         ("storage", "", "mode"),
         ("storage", "{}", "mode"),
+        ("groups/replication-factor?rf=2", "", "rf"),
         ("storage", r#"{"mode":"parallel"}"#, "parallel"),
         ("storage", r#"{"mode":7}"#, "7"),
-        ("storage?storageMode=fast", r#"{"mode":"safe"}"#, "storageMode"),
-        ("retrieval?retrievalMode=slow", "", "slow"),
         ("groups/migration", r#"{"migration":"yes"}"#, "yes"),
-        ("groups/migration?enabled=1", "", "1"),
         ("groups/replication-factor", r#"{"replicationFactor":0}"#, "0"),
         ("groups/replication-factor", r#"{"replicationFactor":65}"#, "65"),
         ("groups/replication-factor", r#"{"replicationFactor":"4"}"#, "\"4\""),
-        ("groups/replication-factor?rf=many", "", "many"),
     ] {
         let (status, _, detail) = post(path, body).await.problem();
         assert!(status == 400 && detail.contains(named), "{path} {body}: {detail}");

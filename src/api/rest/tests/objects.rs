@@ -97,8 +97,8 @@ async fn crud_works_over_compat_paths() {
     assert_eq!((&found["creationTime"], &found["ttl"]), (&json!(NOW), &json!(NOW + 10)));
     let version = found["version"].as_str().unwrap();
     let update = json!({ "id": "a", "value": "", "version": version });
-    assert_eq!(client.post("/nomad/storage/update", &update).await.status, 200);
-    let stale = client.post("/nomad/storage/update", &update).await.problem();
+    assert_eq!(client.send("PUT /nomad/storage/update", &[], update.to_string()).await.status, 200);
+    let stale = client.send("PUT /nomad/storage/update", &[], update.to_string()).await.problem();
     assert!(stale.0 == 412 && stale.2.contains(version), "{stale:?}");
     let quoted = format!("\"{version}\"");
     let headers = [("if-match", &*quoted), ("nomad-mode", "safe")];
@@ -111,7 +111,10 @@ async fn crud_works_over_compat_paths() {
         let deleted = client.send("DELETE /nomad/storage/delete/a", &[], "").await;
         assert_eq!((deleted.status, deleted.json()), (200, json!({ "result": result })));
     }
-    let missing = client.post("/nomad/storage/update", &json!({ "id": "a" })).await.problem();
+    let missing = client
+        .send("PUT /nomad/storage/update", &[], json!({ "id": "a" }).to_string())
+        .await
+        .problem();
     assert!(missing.0 == 404 && missing.2.contains("\"a\""), "{missing:?}");
     client.node.stop().await;
 }

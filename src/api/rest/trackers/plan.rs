@@ -1,9 +1,6 @@
 //! Decides which writes a report amounts to.
 
-use super::{
-    remark::Remark,
-    report::{AttributeMember, DeviceReport},
-};
+use super::{remark::Remark, report::DeviceReport};
 use crate::metrics::trackers::HeartbeatReason;
 use nomad_core::{
     model::time::UnixMs,
@@ -19,9 +16,7 @@ pub struct Planner {
     pub geometry: Geometry,
     /// 0 for no limit.
     pub max_accuracy_m: u64,
-    pub attributes: Option<AttributeMember>,
-    /// Whether all nodes know heartbeats.
-    pub has_heartbeats: bool,
+    pub attributes: Option<std::sync::Arc<str>>,
     /// The earliest time that the object's history retains, if a rule records the object.
     pub horizon: Option<UnixMs>,
 }
@@ -60,10 +55,7 @@ impl Planner {
             // A ping usually repeats the stored position, but may be the first report that has it.
             let recorded_at = at.and(self.time(report.recorded_at).0);
             plan.writes.extend(recorded_at.map(|time| write(at, Some(time))));
-            match self.has_heartbeats {
-                true => plan.writes.push(write(None, time)),
-                false => plan.remarks.push(Remark::NotUpgraded),
-            }
+            plan.writes.push(write(None, time));
         }
         match self.attributes {
             None if report.attributes.has_alarm() => plan.remarks.push(Remark::DroppedAlarm),

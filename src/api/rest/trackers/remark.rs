@@ -31,7 +31,6 @@ pub enum Remark {
     },
     DroppedAlarm,
     DroppedAttributes,
-    NotUpgraded,
 }
 
 impl Remark {
@@ -59,7 +58,6 @@ impl Remark {
             Self::Superseded | Self::Late { .. } => WarningReason::Late,
             Self::BeyondRetention { .. } => WarningReason::BeyondRetention,
             Self::DroppedAlarm | Self::DroppedAttributes => WarningReason::DroppedAttributes,
-            Self::NotUpgraded => WarningReason::NotUpgraded,
         })
     }
 
@@ -103,9 +101,6 @@ impl Remark {
                 format!(
                     "some fields were dropped, since a report may have {ATTRIBUTES_MAX} attributes of {ATTRIBUTE_BYTES_MAX} bytes in all"
                 )
-            }
-            Self::NotUpgraded => {
-                "the heartbeat was dropped, since some nodes run an earlier release".to_owned()
             }
         }
     }

@@ -41,26 +41,18 @@ pub struct DeviceReport {
     pub attributes: Attributes,
 }
 
-/// Where a report's attributes are stored.
-#[derive(Debug, Clone)]
-pub struct AttributeMember {
-    pub name: Arc<str>,
-    /// Until all nodes are upgraded, the attributes are merged with the earlier ones.
-    pub is_replaced: bool,
-}
-
 /// Devices send -1 for what they do not know. Two decimals hide the conversion of units.
 fn known(number: Option<f64>) -> Option<f64> {
     number.filter(|it| *it >= 0.0).map(|it| (it * 100.0).round() / 100.0)
 }
 
 impl DeviceReport {
-    /// Returns a move to `at`, or else a heartbeat.
+    /// Returns a move to `at`, or else a heartbeat. `attributes` names the member that the attributes replace.
     pub fn to_write(
         &self,
         at: Option<Position>,
         recorded_at: Option<UnixMs>,
-        attributes: Option<&AttributeMember>,
+        attributes: Option<&Arc<str>>,
     ) -> Write {
         let of_position = [
             ("speed", self.speed_mps),
@@ -72,7 +64,7 @@ impl DeviceReport {
         let mut patch = Map::from_iter(of_position.into_iter().filter(|_| at.is_some()));
         patch.extend(known(self.battery_percent).map(|it| ("battery".to_owned(), json!(it))));
         patch.extend(self.is_charging.map(|it| ("charging".to_owned(), json!(it))));
-        patch.extend(attributes.map(|member| (member.name.to_string(), self.attributes.to_json())));
+        patch.extend(attributes.map(|member| (member.to_string(), self.attributes.to_json())));
         let patch = (!patch.is_empty()).then(|| Value::Object(patch).to_string().into());
         let write = match at {
             Some(at) => {
@@ -82,8 +74,8 @@ impl DeviceReport {
             }
             None => Write::heartbeat(recorded_at, patch, ExpiryChange::Keep, true),
         };
-        match attributes.filter(|member| member.is_replaced) {
-            Some(member) => write.replacing(Arc::clone(&member.name)),
+        match attributes {
+            Some(member) => write.replacing(Arc::clone(member)),
             None => write,
         }
     }

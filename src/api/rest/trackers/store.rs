@@ -8,7 +8,7 @@ use super::{
     plan::{Planner, ReportPlan},
     problems,
     remark::Remark,
-    report::{AttributeMember, DeviceReport, Upload},
+    report::{DeviceReport, Upload},
     url,
 };
 use crate::{
@@ -17,7 +17,7 @@ use crate::{
 };
 use nomad_config::TrackersConfig;
 use nomad_core::{
-    model::{change::Written, object::ObjectId, wire::Feature},
+    model::{change::Written, object::ObjectId},
     write::WriteMode,
 };
 use nomad_service::ServiceError;
@@ -123,15 +123,13 @@ async fn execute(
 }
 
 fn planner(call: &Call, config: &TrackersConfig, id: &ObjectId, offset_ms: i64) -> Planner {
-    let is_replaced = call.ensure_supported(Feature::ReplacingPatches).is_ok();
     let name = Some(&*config.attributes).filter(|name| !name.is_empty());
     Planner {
         clock: call.device_clock(),
         offset_ms,
         geometry: call.backend().service.view.load().world.geometry,
         max_accuracy_m: config.max_accuracy,
-        attributes: name.map(|name| AttributeMember { name: name.into(), is_replaced }),
-        has_heartbeats: call.ensure_supported(Feature::Heartbeats).is_ok(),
+        attributes: name.map(Into::into),
         horizon: call.history_horizon(id),
     }
 }

@@ -67,7 +67,6 @@ enum ExportFormat {
     /// With a header
     Csv,
     /// GeoParquet 1.1
-    #[value(alias = "geoparquet")]
     Parquet,
 }
 

@@ -58,7 +58,7 @@ proptest! {
         let mut list = Pending::default();
         for sample in &samples {
             let base = list.clone();
-            list.push(sample, SampleFormat::Compact, UnixMs(START));
+            list.push(sample, UnixMs(START));
             let tail = list.after(&base).filter(|_| !base.is_empty());
             prop_assert!(tail.is_none_or(|tail| base.followed_by(&tail) == list));
         }
@@ -66,8 +66,8 @@ proptest! {
         prop_assert_eq!(&Vec::from_iter(list.samples()), &samples);
         samples.sort_by_key(|it| it.time);
         let segment = Segment { erased: Vec::new(), samples };
-        for format in [SampleFormat::Plain, SampleFormat::Compact] {
-            prop_assert_eq!(decode(&segment.encode(format)), Some(segment.clone()));
+        for value in segment.encode_plain().into_iter().chain([segment.encode()]) {
+            prop_assert_eq!(decode(&value), Some(segment.clone()));
         }
     }
 
@@ -76,11 +76,11 @@ proptest! {
         mut samples in vec(any_sample(), 1..4), at: prop::sample::Index, byte: u8,
     ) {
         samples.sort_by_key(|it| it.time);
-        let mut value = Segment { erased: Vec::new(), samples }.encode(SampleFormat::Compact).to_vec();
+        let mut value = Segment { erased: Vec::new(), samples }.encode().to_vec();
         prop_assert_eq!(decode(&value[..at.index(value.len())]), None);
         *at.get_mut(&mut value) = byte;
         if let Some(segment) = decode(&value) {
-            prop_assert_eq!(decode(&segment.encode(SampleFormat::Compact)), Some(segment));
+            prop_assert_eq!(decode(&segment.encode()), Some(segment));
         }
     }
 }
@@ -103,7 +103,7 @@ fn segment_of_format_2_has_these_bytes() {
     let layout = b"\xa1\x1f\x07\x02\x00\x02on\x01\x01v";
     let values = b"\x3d\x0b\x02\0\0\0\0\0\0\0\x80\x02ab\x01\x04\x1e";
     let bytes = [&header[..], first, layout, values].concat();
-    assert_eq!(segment.encode(SampleFormat::Plain), bytes);
+    assert_eq!(segment.encode(), bytes);
     assert_eq!(Segment::decode(&bytes, Hour::of(UnixMs(0))), Some(segment));
 }
 
@@ -132,9 +132,9 @@ fn drive(seed: u64) -> Vec<StoredSample> {
 fn position_of_a_drive_takes_8_bytes_and_13_with_three_fields() {
     for seed in 0..20 {
         let mut segment = Segment { erased: Vec::new(), samples: drive(seed) };
-        let with_fields = segment.encode(SampleFormat::Compact).len();
+        let with_fields = segment.encode().len();
         segment.samples.iter_mut().for_each(|it| it.fields = SampleFields::default());
-        let without = segment.encode(SampleFormat::Compact).len();
+        let without = segment.encode().len();
         assert!(without <= 8 * 360 && with_fields <= 13 * 360, "{seed}: {without}, {with_fields}");
     }
 }
@@ -153,9 +153,8 @@ fn fullest_segment_is_within_its_bound() {
             erased: vec![Hour::of(UnixMs(START)).range().into(); MARKERS_MAX],
             samples: times.map(|time| StoredSample { time, ..full.clone() }).collect(),
         };
-        for format in [SampleFormat::Plain, SampleFormat::Compact] {
-            let size_bytes = segment.encode(format).len() as u64;
-            assert!(size_bytes <= size_bytes_max(interval_ms, count), "{interval_ms} {format:?}");
+        for value in segment.encode_plain().into_iter().chain([segment.encode()]) {
+            assert!(value.len() as u64 <= size_bytes_max(interval_ms, count), "{interval_ms}");
         }
     }
 }

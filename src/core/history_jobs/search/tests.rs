@@ -8,9 +8,7 @@ use super::{cleaning::Cleaner, *};
 use crate::{
     access::IdRange,
     fixtures::id,
-    history::{
-        Fix, HistorySpec, Hour, Sample, SampleFormat, Segment, StoredSample, segment::HOUR_MS,
-    },
+    history::{Fix, HistorySpec, Hour, Sample, Segment, StoredSample, segment::HOUR_MS},
     history_jobs::{Job, Progress, Subject},
     home::group_message::ObjectOp,
     model::{
@@ -236,7 +234,7 @@ impl Stored {
         let rule = RuleSet::default()
             .put_history("fleet", HistorySpec::new("van:", 100 * HOUR_MS), version)
             .unwrap();
-        let subject = Subject::new(&id("van:1"), Some(&rule), SampleFormat::Compact, NOW).unwrap();
+        let subject = Subject::new(&id("van:1"), Some(&rule), NOW).unwrap();
         let mut tracking = Tracking::default();
         let mut segments = BTreeMap::<Hour, Segment>::new();
         for fix in fixes {
@@ -248,18 +246,14 @@ impl Stored {
                 StoredSample { fields, ..Sample { time: fix.time, spot: Spot::of(fix.at) }.into() };
             match is_pending() {
                 true => {
-                    assert!(tracking.record(&rule, &subject.id, sample, SampleFormat::Compact, NOW))
+                    assert!(tracking.record(&rule, &subject.id, sample, NOW))
                 }
                 false => segments.entry(Hour::of(fix.time)).or_default().samples.push(sample),
             }
         }
         let object = |(hour, segment): (Hour, Segment)| {
-            let plain = Object::plain(
-                subject.segment_id(hour),
-                segment.encode(SampleFormat::Compact),
-                version,
-                NOW.secs(),
-            );
+            let plain =
+                Object::plain(subject.segment_id(hour), segment.encode(), version, NOW.secs());
             (
                 hour,
                 Object { content_type: Some(crate::history::SEGMENT_MEDIA_TYPE.into()), ..plain },

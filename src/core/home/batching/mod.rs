@@ -20,10 +20,7 @@ use super::{
     directory::{DirectoryOp, DirectoryRequest},
     group_message::{GroupRequest, ObjectOp},
 };
-use crate::model::{
-    trace::{SpanId, TraceContext, TraceId},
-    wire::Feature,
-};
+use crate::model::trace::{SpanId, TraceContext, TraceId};
 
 /// Limits of a batch.
 const REQUESTS_MAX: usize = 256;
@@ -95,9 +92,7 @@ impl BatchKind {
                 Some(Self::Entries)
             }
             GroupRequest::QueryOwnership { refuse: HomeEpoch::NONE, .. } => Some(Self::Probes),
-            GroupRequest::Install(_)
-            | GroupRequest::InstallWithVector(..)
-            | GroupRequest::InstallWithLog(..) => Some(Self::Installs),
+            GroupRequest::InstallWithLog(..) => Some(Self::Installs),
             GroupRequest::Release { .. } => Some(Self::Releases),
             // Its response may have a value.
             GroupRequest::Execute { operation: ObjectOp::Salvage(_), .. } => None,
@@ -107,11 +102,6 @@ impl BatchKind {
             }
             _ => None,
         }
-    }
-
-    /// Returns what all nodes must understand before such a batch is sent.
-    pub fn feature(self) -> Feature {
-        if self == Self::Reports { Feature::ReportBatches } else { Feature::RequestBatches }
     }
 
     fn encode(self, request: &GroupRequest, trace: TraceContext) -> Option<Encoded> {

@@ -12,7 +12,6 @@ use crate::{
     },
     model::time::MonotonicUs,
     model::trace::TraceContext,
-    model::wire::Feature,
     register::{OpId, RegisterOutcome},
 };
 
@@ -71,14 +70,6 @@ impl CoordinatorStep<'_> {
             _ => 0,
         };
         let kind = match *request {
-            GroupRequest::Install(payload) => HomeOpKind::TransferIn(payload),
-            GroupRequest::InstallWithVector(payload, version_vector, tracking) => {
-                HomeOpKind::TransferIn(Box::new(TransferPayload {
-                    version_vector,
-                    tracking,
-                    ..*payload
-                }))
-            }
             GroupRequest::InstallWithLog(payload, version_vector, tracking, writes) => {
                 HomeOpKind::TransferIn(Box::new(TransferPayload {
                     version_vector,
@@ -139,14 +130,6 @@ impl CoordinatorStep<'_> {
     }
 
     pub(super) fn respond(&mut self, requester: Requester, response: GroupResponse) {
-        let is_upgraded =
-            || self.env.table().is_some_and(|it| it.supports(Feature::HistoryRefusals));
-        let response = match response {
-            GroupResponse::Executed(outcome) if !is_upgraded() => {
-                GroupResponse::Executed(Box::new(outcome.downgraded()))
-            }
-            response => response,
-        };
         self.out.extend(match requester {
             Requester::Single(op) => Some(HomeEffect::Respond { op, response }),
             Requester::Part(part) => self.coordinator.received_batches.respond(part, &response),

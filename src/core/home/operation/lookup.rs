@@ -143,7 +143,7 @@ impl HomeOp {
                 }
                 // A round on the local register failed.
                 _ if matches!(self.kind, HomeOpKind::TransferOut(_)) => self.restart(cx),
-                outcome => Some(self.end(Some(group.clone()), Ok(outcome.upgraded()))),
+                outcome => Some(self.end(Some(group.clone()), Ok(outcome))),
             },
             Ok(GroupResponse::Ownership(state)) if state.is_home => {
                 self.on_home_found(cx, group, &state.ownership)

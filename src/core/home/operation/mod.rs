@@ -39,7 +39,6 @@ use crate::{
         object::{ObjectId, Version},
         time::MonotonicUs,
         trace::{IdempotencyKey, TraceContext},
-        wire::Feature,
     },
     register::{RegisterOp, RegisterOutcome},
     state_machine::{Now, Ticket},
@@ -513,15 +512,8 @@ impl HomeOp {
         cx: &mut HomeOpContext<'_>,
         state: HomeOpState,
         group: GroupName,
-        mut request: GroupRequest,
+        request: GroupRequest,
     ) -> Option<HomeOpResult> {
-        if !cx.table().is_some_and(|table| table.supports(Feature::CarriedState)) {
-            // The logs wait until the other group is known to read them (rule 30).
-            if request.has_backlog() {
-                return self.restart(cx);
-            }
-            request.drop_carried_state();
-        }
         self.transition_remote(state);
         let ticket = self.ticket(cx);
         // A transfer may take the operation's whole deadline.
@@ -533,9 +525,8 @@ impl HomeOp {
         let is_transfer = matches!(self.kind, HomeOpKind::TransferOut(_));
         let batch = BatchKind::of(&request).filter(|it| *it != BatchKind::Probes || is_transfer);
         let may_wait = group != cx.options.group
-            && batch.zip(cx.table()).is_some_and(|(kind, table)| {
-                table.supports(kind.feature()) && table.is_live(&group)
-            });
+            && batch.is_some()
+            && cx.table().is_some_and(|table| table.is_live(&group));
         let queued = QueuedRequest {
             ticket,
             group,

@@ -14,7 +14,7 @@ use crate::{
         group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp, TransferPayload},
         holder_message::HomeClaim,
     },
-    model::{time::UnixMs, wire::Feature},
+    model::time::UnixMs,
     register::{GroupVersionVector, RegisterOp, RegisterOutcome, Value},
     trigger::Tracking,
 };
@@ -332,12 +332,7 @@ impl HomeOp {
         if cx.is_gone(&to) {
             return self.unseal(cx);
         }
-        let supports = |feature| cx.table().is_some_and(|it| it.supports(feature));
-        // An older form of the request would drop the logs (rule 30).
-        if payload.tracking.has_backlog() && !supports(Feature::History) {
-            return self.restart(cx);
-        }
-        let request = GroupRequest::install(payload, supports);
+        let request = GroupRequest::install(payload);
         self.ask_group(cx, HomeOpState::TransferOut(TransferStage::Install), to, request)
     }
 

@@ -13,7 +13,6 @@ use crate::{
         MembershipResponse, PendingRequest, ProposeFailure, RequestId, group_choice,
     },
     model::node_id::NodeId,
-    model::wire::Feature,
     world::Position,
 };
 
@@ -190,12 +189,6 @@ impl Membership {
         let profile = match &response {
             _ if by != Some(node) => None,
             Ok(MembershipResponse::Bound) => Some(MemberProfile::default()),
-            // Older members could not read it. The node reports it again after their upgrade.
-            Ok(MembershipResponse::BoundWithProfile(_))
-                if !table.wire_version().supports(Feature::Profiles) =>
-            {
-                Some(MemberProfile::default())
-            }
             Ok(MembershipResponse::BoundWithProfile(it)) => it.is_valid().then(|| it.clone()),
             _ => None,
         };

@@ -29,7 +29,6 @@ use crate::{
         table::{Applied, GroupTable, TableCommand},
     },
     model::node_id::NodeId,
-    model::wire::Feature,
     state_machine::Ticket,
     world::Extent,
 };
@@ -259,10 +258,7 @@ impl Membership {
         let is_blocked =
             table.configuration().is_joint() || lead.is_changing() || lead.is_dissolving();
         let change_at = lead.change_at;
-        if table.wire_version().supports(Feature::Profiles)
-            && !is_blocked
-            && self.clock.is_due(change_at)
-        {
+        if !is_blocked && self.clock.is_due(change_at) {
             self.propose_change(TableCommand::SetProfile { node, incarnation, profile });
         }
     }

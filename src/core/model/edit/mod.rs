@@ -172,8 +172,9 @@ impl Increment {
             self.add_to(current.transpose()?.unwrap_or(0))
         };
         if tokens.is_empty() {
-            let text = value.map(String::from_utf8_lossy);
-            let sum = add(text.as_deref().map(|text| text.trim_start_matches('\u{feff}').trim()))?;
+            let text = value
+                .map(|it| String::from_utf8_lossy(super::byte_order_mark::strip(it).unwrap_or(it)));
+            let sum = add(text.as_deref().map(str::trim))?;
             return Ok((sum.to_string(), sum));
         }
         let document = value.map(parse_value).transpose()?;

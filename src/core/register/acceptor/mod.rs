@@ -101,15 +101,6 @@ impl Registers {
             PaxosMessage::Accept { id, ballot, value, lineage } => {
                 self.serve_accept(step, id, ballot, (value, lineage))
             }
-            PaxosMessage::Move { id, ballot, base, step: moved } => {
-                self.serve_delta(step, id, ballot, base, |value, lineage| {
-                    moved.apply(value, lineage, ballot, None)
-                })
-            }
-            PaxosMessage::RecordedMove { id, ballot, base, step: moved, appended } => self
-                .serve_delta(step, id, ballot, base, |value, lineage| {
-                    moved.apply(value, lineage, ballot, Some(&appended))
-                }),
             PaxosMessage::AcceptDelta { id, ballot, base, delta } => {
                 self.serve_delta(step, id, ballot, base, |value, lineage| {
                     delta.apply(value, lineage, ballot)
@@ -320,8 +311,6 @@ impl Registers {
             PaxosMessage::Prepare { id, .. }
             | PaxosMessage::Accept { id, .. }
             | PaxosMessage::PrepareAccept { id, .. }
-            | PaxosMessage::Move { id, .. }
-            | PaxosMessage::RecordedMove { id, .. }
             | PaxosMessage::AcceptDelta { id, .. }
             | PaxosMessage::PrepareAcceptDelta { id, .. }
             | PaxosMessage::Query { id, .. }
@@ -347,9 +336,7 @@ impl Registers {
             }
             PaxosMessage::Accept { .. } | PaxosMessage::PrepareAccept { .. } => return false,
             // `PaxosMessage::is_intact` has checked these.
-            PaxosMessage::Move { ballot, .. }
-            | PaxosMessage::RecordedMove { ballot, .. }
-            | PaxosMessage::AcceptDelta { ballot, .. }
+            PaxosMessage::AcceptDelta { ballot, .. }
             | PaxosMessage::PrepareAcceptDelta { ballot, .. } => *ballot,
             _ => return true,
         };

@@ -27,10 +27,9 @@ pub(super) fn proposed_bytes(request: &PaxosMessage) -> Option<usize> {
         PaxosMessage::Accept { value, .. } | PaxosMessage::PrepareAccept { value, .. } => {
             Some(value.len_bytes())
         }
-        PaxosMessage::Move { .. }
-        | PaxosMessage::RecordedMove { .. }
-        | PaxosMessage::AcceptDelta { .. }
-        | PaxosMessage::PrepareAcceptDelta { .. } => Some(request.value_bytes()),
+        PaxosMessage::AcceptDelta { .. } | PaxosMessage::PrepareAcceptDelta { .. } => {
+            Some(request.value_bytes())
+        }
         _ => None,
     }
 }

@@ -154,8 +154,6 @@ impl Registers {
             }
             PaxosMessage::Accept { id, ballot, .. }
             | PaxosMessage::PrepareAccept { id, ballot, .. }
-            | PaxosMessage::Move { id, ballot, .. }
-            | PaxosMessage::RecordedMove { id, ballot, .. }
             | PaxosMessage::AcceptDelta { id, ballot, .. }
             | PaxosMessage::PrepareAcceptDelta { id, ballot, .. } => {
                 let round = self.queues.get(&id).and_then(|queue| queue.round.as_ref());

@@ -70,6 +70,7 @@ impl Value {
 
 #[cfg(test)]
 mod tests {
+    use crate::fixtures;
     use rand::{Rng, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
 
     use super::*;
@@ -100,13 +101,13 @@ mod tests {
             };
             let (change, seen) = match rng.random_range(0..5) {
                 0 => (Change::Delete { condition: Condition::Any }, all),
-                1 | 2 => (Change::Move { spot: spot(time as f64), version: None }, all),
+                1 | 2 => (fixtures::move_to(spot(time as f64)), all),
                 _ => (Change::Write { content, condition: Condition::Any }, seen),
             };
             if change.check(seen.object()).is_err() {
                 continue;
             }
-            known.push(match change.apply(&id, seen.object(), UnixSecs(1), version) {
+            known.push(match fixtures::apply(change, &id, seen.object(), UnixSecs(1), version) {
                 WriteDecision::Store { object, created: true } if seen != Value::Absent => {
                     Value::Live(object.begun_anew())
                 }

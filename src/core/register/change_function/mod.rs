@@ -15,14 +15,13 @@ use super::{
     state::intent::Intent,
 };
 use crate::{
-    history::{SampleFormat, Segment},
+    history::Segment,
     model::{
         change::{Change, WriteDecision, WriteRefusal, Written},
         hlc::{self, Skew},
         object::{ObjectId, Version},
         time::UnixMs,
         trace::IdempotencyKey,
-        wire::Feature,
     },
     trigger::Tracking,
 };
@@ -132,9 +131,7 @@ impl Registers {
         task: &RoundTask,
         (found, lineage): (&Value, &Lineage),
     ) -> Evaluation {
-        let format =
-            SampleFormat::newest_if(self.options.wire_version.supports(Feature::CompactHistory));
-        let mut update = TrackingUpdate::new((step, time), id, (found, lineage), format);
+        let mut update = TrackingUpdate::new((step, time), id, (found, lineage));
         let mut evaluation = self.apply_task((time, &mut update), id, task, (found, lineage));
         if let (RoundTask::Step(..) | RoundTask::Salvage(..), Some(mut value)) =
             (task, evaluation.value.clone())
@@ -163,20 +160,13 @@ impl Registers {
         self.counts.dropped_events += update.dropped;
         self.counts.dropped_samples += update.dropped_samples;
         evaluation.tracking = Some(update.tracking).filter(|it| it != lineage.tracking());
-        evaluation.writes.take_if(|writes| writes == lineage.writes() || !self.has_write_logs());
+        evaluation.writes.take_if(|writes| writes == lineage.writes());
         evaluation
     }
 
-    pub(super) fn has_write_logs(&self) -> bool {
-        self.options.wire_version.supports(Feature::WriteLogs)
-    }
-
-    /// Returns the version that a round's write must exceed. Without a write log, that is also a device's time.
+    /// Returns the version that a round's write must exceed.
     pub(super) fn last_write(&self, value: &Value, writes: &WriteLog) -> Option<Version> {
-        match self.has_write_logs() {
-            true => value.clock_version().max(value.object().and_then(|it| writes.clock_rank(it))),
-            false => value.latest_version(),
-        }
+        value.clock_version().max(value.object().and_then(|it| writes.clock_rank(it)))
     }
 
     /// Marks the value that a forced change takes over, or else the first one written afterwards (rule 28).
@@ -244,8 +234,7 @@ impl Registers {
                 let mut writes = lineage.writes().clone();
                 let merged = match value.clone() {
                     value if is_unrecoverable_one => value,
-                    value if self.has_write_logs() => writes.merge(found, value, *replaced),
-                    value => found.clone().merged(value),
+                    value => writes.merge(found, value, *replaced),
                 };
                 let ownership = self.ownership_on_create((found, lineage), self.create_epoch(*op));
                 let value =
@@ -335,12 +324,6 @@ impl Registers {
                 evaluation.results.push((*op, RegisterOutcome::Refused(refusal)));
                 continue;
             }
-            if let Change::Move { version: Some(given), .. } = change
-                && let Some(ended) = self.move_precheck((now, skew), *given, value)
-            {
-                evaluation.results.push((*op, ended));
-                continue;
-            }
             let resolved = match change {
                 Change::MergeSegment(merge) => {
                     let stored =
@@ -369,10 +352,7 @@ impl Registers {
             let least = self
                 .last_write(value, writes)
                 .max(new_ownership.as_ref().map(|ownership| ownership.epoch.0));
-            let version = match change {
-                Change::Move { version: Some(given), .. } => *given,
-                _ => self.counters.next_version(now, least, skew),
-            };
+            let version = self.counters.next_version(now, least, skew);
             evaluation.ownership = evaluation.ownership.or(new_ownership);
             let (mut next, written, created) =
                 match resolved.apply(id, current, now.secs(), version) {
@@ -425,27 +405,10 @@ impl Registers {
         number: Option<i64>,
     ) -> RecordedEffect {
         let is_resent = key.is_some_and(|key| key.resend.is_some());
-        match is_resent && self.options.wire_version.supports(Feature::ResendRecords) {
+        match is_resent {
             true => RecordedEffect::Resent { created, number },
             false => RecordedEffect::new(created, number),
         }
-    }
-
-    /// Returns the outcome of a fast move that changes nothing: a newer position exists, whose
-    /// version it then has, or its version is in the future (rule 23).
-    fn move_precheck(
-        &mut self,
-        (now, skew): (UnixMs, Skew),
-        given: Version,
-        value: &Value,
-    ) -> Option<RegisterOutcome> {
-        if self.is_future_version(now, skew, Some(given), value.latest_version()) {
-            self.counts.future_versions += 1;
-            return Some(RegisterOutcome::FutureVersion { here: value.latest_version() });
-        }
-        let held = value.position_version().filter(|held| *held >= given)?;
-        self.counts.late_moves += u64::from(held > given);
-        Some(RegisterOutcome::Written { version: Some(held), created: false })
     }
 
     /// Returns the tombstone for an object that has expired by `clock`. It has the object's own

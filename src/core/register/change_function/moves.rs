@@ -122,7 +122,7 @@ impl Registers {
             }
             record_moves(update, &target.value, moves, &results);
             evaluation.idempotency_records.extend(records);
-            let is_logged = self.has_write_logs() && writes != *target.lineage.writes();
+            let is_logged = writes != *target.lineage.writes();
             evaluation.writes = Some(writes);
             if update.tracking != *target.lineage.tracking() || is_logged || heartbeat.is_some() {
                 let stored = target.lineage.version_vector();
@@ -180,8 +180,7 @@ impl Registers {
             return self.apply_heartbeat(time, target, floor, moved, current, evaluation, progress);
         }
         let held = current.and_then(|object| object.position.as_ref()).map(|it| it.version);
-        if let Some((object, accepted)) =
-            current.zip(moved.accepted).filter(|_| self.has_write_logs())
+        if let Some((object, accepted)) = current.zip(moved.accepted)
             && is_ordered_by_rank(&progress.writes, object, moved, accepted)
         {
             let object = object.clone();
@@ -205,9 +204,7 @@ impl Registers {
         });
         // An object that was created again has an empty position, with which no report is compared.
         let placed = current.filter(|object| {
-            !(self.has_write_logs()
-                && moved.recorded_at().is_some()
-                && progress.writes.is_unplaced(object))
+            !(moved.recorded_at().is_some() && progress.writes.is_unplaced(object))
         });
         let position_time = placed.and_then(|object| progress.writes.position_time(object));
         let compared = position_time.map(|held| held.max(ahead.unwrap_or_default()));

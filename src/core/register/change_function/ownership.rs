@@ -6,7 +6,7 @@
 
 use super::{Evaluation, tracking::TrackingUpdate};
 use crate::{
-    model::{HomeEpoch, object::ObjectId, wire::Feature},
+    model::{HomeEpoch, object::ObjectId},
     register::{
         IdempotencyRecord, Lineage, OpId, Ownership, OwnershipChange, OwnershipPhase,
         OwnershipState, RegisterOutcome, Registers, Value, WriteLog,
@@ -150,9 +150,7 @@ impl Registers {
                     taken.idempotency_records.clone_from(idempotency_records);
                     taken.version_vector.clone_from(version_vector);
                 }
-                OwnershipChange::Adopt { epoch, .. }
-                    if self.options.wire_version.supports(Feature::ResendRecords) =>
-                {
+                OwnershipChange::Adopt { epoch, .. } => {
                     taken.idempotency_records.push(IdempotencyRecord::of_adoption(*epoch));
                 }
                 _ => {}

@@ -5,10 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{Evaluation, TaskTime, tracking::TrackingUpdate};
 use crate::{
     history::Segment,
-    model::{
-        object::{Object, Version},
-        wire::Feature,
-    },
+    model::object::{Object, Version},
     register::{
         GroupVersionVector, IDEMPOTENCY_RECORDS_MAX, IdempotencyRecord, Lineage, OpId,
         RegisterOutcome, Registers, SalvageOutcome, SalvagedValue, Tombstone, Value,
@@ -86,8 +83,7 @@ impl Registers {
             SalvageOutcome::Unchanged => {}
         }
         let value = evaluation.value.clone().unwrap_or_else(|| found.clone());
-        let wire_version = self.options.wire_version;
-        let carried = salvaged.carried.as_ref().filter(|_| wire_version.supports(Feature::History));
+        let carried = salvaged.carried.as_ref();
         if let Some(CarriedState { tracking, idempotency_records, is_complete: _ }) = carried {
             let has_record =
                 |key| lineage.idempotency_records().contains(&IdempotencyRecord::of_arrival(key));
@@ -95,13 +91,12 @@ impl Registers {
             if !update.unite(tracking, Arrival { has_position, is_known: &has_record }, &value) {
                 return Evaluation::no_change(op, RegisterOutcome::HistoryFull);
             }
-            if wire_version.supports(Feature::CarriedState) {
-                // Records are in order (rule 6), so those of two registers cannot be mixed.
-                let taken = idempotency_records.iter().filter(|_| *found == Value::Absent);
-                let arrivals = tracking.last_keys().filter(|key| !has_record(*key));
-                evaluation.idempotency_records =
-                    taken.copied().chain(arrivals.map(IdempotencyRecord::of_arrival)).collect();
-            }
+
+            // Records are in order (rule 6), so those of two registers cannot be mixed.
+            let taken = idempotency_records.iter().filter(|_| *found == Value::Absent);
+            let arrivals = tracking.last_keys().filter(|key| !has_record(*key));
+            evaluation.idempotency_records =
+                taken.copied().chain(arrivals.map(IdempotencyRecord::of_arrival)).collect();
         }
         let is_changed = value.differs_from(found);
         let has_news = update.tracking != *lineage.tracking();

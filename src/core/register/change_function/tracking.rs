@@ -3,7 +3,7 @@
 
 use super::{Evaluation, TaskTime};
 use crate::{
-    history::{HistorySpec, Pending, SampleFields, SampleFormat, StoredSample},
+    history::{HistorySpec, Pending, SampleFields, StoredSample},
     model::{
         change::Change,
         hlc,
@@ -27,8 +27,6 @@ pub(in crate::register) struct TrackingUpdate<'a> {
     pub tracking: Tracking,
     now: UnixMs,
     entropy: u64,
-    /// That of the pending lists.
-    format: SampleFormat,
     pub dropped: u64,
     pub dropped_samples: u64,
 }
@@ -39,12 +37,11 @@ impl<'a> TrackingUpdate<'a> {
         (step, time): (StepContext<'a>, TaskTime),
         id: &'a ObjectId,
         (found, lineage): (&Value, &Lineage),
-        format: SampleFormat,
     ) -> Self {
         let (catalog, tracking) = (step.env.catalog(), lineage.tracking().clone());
         let (now, entropy) = (time.earliest, step.now.entropy);
         let mut update =
-            Self { catalog, id, tracking, now, entropy, format, dropped: 0, dropped_samples: 0 };
+            Self { catalog, id, tracking, now, entropy, dropped: 0, dropped_samples: 0 };
         if let Some(union) = catalog.and_then(|it| it.take_over(id, &update.tracking)) {
             update.take(union, found);
         }
@@ -56,9 +53,6 @@ impl<'a> TrackingUpdate<'a> {
 
     /// Adds the logs of another register (trigger rule 15). Returns `false` if the pending list has no room.
     pub fn unite(&mut self, brought: &Tracking, arrival: Arrival<'_>, value: &Value) -> bool {
-        // The logs may come from a group that was upgraded before this one.
-        let plain = (self.format == SampleFormat::Plain).then(|| brought.in_plain_formats());
-        let brought = plain.as_ref().unwrap_or(brought);
         self.tracking.united(brought, arrival).map(|union| self.take(union, value)).is_some()
     }
 
@@ -116,7 +110,7 @@ impl<'a> TrackingUpdate<'a> {
             fields: fields.unwrap_or_default(),
             generation: 0,
         };
-        let is_recorded = self.tracking.record(rule, self.id, sample, self.format, self.now);
+        let is_recorded = self.tracking.record(rule, self.id, sample, self.now);
         self.dropped_samples += u64::from(!is_recorded);
     }
 

@@ -1,4 +1,4 @@
 //! Sends a proposal as its differences from a value that the replica has (rule 24).
 
-pub(super) mod position;
+pub(super) mod base;
 pub(super) mod value;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::position::Base;
+use super::base::Base;
 use crate::{
     model::{
         object::{Object, ObjectId},

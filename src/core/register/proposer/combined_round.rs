@@ -11,7 +11,7 @@ use crate::{
         Ballot, Lineage, PaxosMessage, Register, Registers, ReplicaMask, StepContext, Value,
         acceptor::{ReplicaResponse, pending_writes::OnDurable},
         change_function::TaskTime,
-        delta::position::Base,
+        delta::base::Base,
     },
 };
 

@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     model::object::ObjectId,
-    register::{Ballot, Lineage, RegisterOptions, Value, delta::position::Base},
+    register::{Ballot, Lineage, RegisterOptions, Value, delta::base::Base},
 };
 
 #[derive(Debug, Default)]

@@ -4,7 +4,7 @@
 
 use super::round::Round;
 use crate::{
-    model::{node_id::NodeId, object::ObjectId, wire::Feature},
+    model::{node_id::NodeId, object::ObjectId},
     register::{
         Ballot, PaxosMessage, RegisterEffect, Registers, StepContext,
         acceptor::pending_writes::OnDurable,
@@ -38,7 +38,6 @@ impl Registers {
         let wants_flush = is_flush_due && !flushes_here;
         if let Some(to) = responsible.filter(|node| *node != this)
             && (has_other_events || wants_flush)
-            && self.options.wire_version.supports(Feature::ChosenNotices)
         {
             let notice = PaxosMessage::Chosen { id: id.clone(), ballot: round.ballot, wants_flush };
             self.send(to, notice, round.trace);

@@ -20,7 +20,7 @@ use super::{
     Ballot, Lineage, OpId, PaxosMessage, RegisterOutcome, Registers, StepContext, Timer, Value,
     acceptor::pending_writes::OnDurable,
     change_function::TaskTime,
-    delta::position::Base,
+    delta::base::Base,
     message::COUNTER_MAX,
     placement::{ReplicaMask, ReplicaSet},
 };

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use super::round::Round;
 use crate::{
     model::object::ObjectId,
-    register::{Ballot, Registers, StepContext, delta::position::Base},
+    register::{Ballot, Registers, StepContext, delta::base::Base},
 };
 
 /// The exceptions to that trust. Nearly all proposals succeed, so they need little memory.

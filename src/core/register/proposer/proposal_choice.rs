@@ -6,7 +6,7 @@ use crate::{
     register::{
         Ballot, Lineage, RegisterOutcome, Registers, StepContext, Value,
         change_function::{Evaluation, TaskTime},
-        delta::position::Base,
+        delta::base::Base,
         placement::{ReplicaMask, ReplicaSet},
     },
 };

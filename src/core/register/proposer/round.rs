@@ -17,7 +17,7 @@ use crate::{
     register::{
         Ballot, Lineage, OpId, Ownership, OwnershipChange, PaxosMessage, PriorState,
         RegisterOutcome, ReplacedWrites, SalvagedValue, Value,
-        delta::position::Base,
+        delta::base::Base,
         placement::{ReplicaMask, ReplicaSet},
         state::intent::{LockedObject, TransactionStep},
     },

@@ -329,12 +329,6 @@ impl IdempotencyRecord {
         let RecordedEffect::Reached { at_ns } = self.effect else { return None };
         (self.version == Some(position)).then_some(at_ns)
     }
-
-    /// Returns what a node of the oldest wire version can store of this record.
-    pub(crate) fn downgraded(self) -> Option<Self> {
-        let effect = self.effect.without_resend();
-        (effect != RecordedEffect::Adopted).then_some(Self { effect, ..self })
-    }
 }
 
 impl RecordedEffect {
@@ -445,15 +439,6 @@ impl Lineage {
                 !is_evicted
             });
         }
-    }
-
-    /// Returns those of the records that a lineage record would retain.
-    pub(crate) fn retained_records(
-        records: impl IntoIterator<Item = IdempotencyRecord>,
-    ) -> Vec<IdempotencyRecord> {
-        let mut lineage = Self::default();
-        lineage.add_idempotency_records(records);
-        lineage.idempotency_records().to_vec()
     }
 
     pub(in crate::register) fn idempotency_records(&self) -> &[IdempotencyRecord] {

@@ -289,8 +289,6 @@ impl World {
     ) {
         let n = self.index_of(group);
         if let GroupRequest::Batch(batch) = &*request {
-            let is_readable = self.wire_version(n).supports(batch.kind.feature());
-            assert!(is_readable, "{group} cannot read a batch");
             *self.batches.entry(batch.kind).or_default() += 1;
         }
         self.reports.partial_responses +=

@@ -67,12 +67,11 @@ fn node_id(group: usize, member: usize) -> NodeId {
 }
 
 impl World {
-    /// In one run of four, the groups are upgraded one after another, from either older version.
+    /// In one run of four, the groups are upgraded one after another, from the previous or the oldest version.
     pub fn wire_version(&self, n: usize) -> CommonVersion {
         let step = if self.plan.is_long { 6 * HOUR } else { 2 * S };
         let is_old = self.seed % 4 == 3 && !self.is_healed && self.now < (n as u64 + 1) * step;
-        let old = if self.seed % 8 == 3 { CommonVersion::OLDEST } else { CommonVersion(9) };
-        let old = if self.plan.has_reports { CommonVersion(10) } else { old };
+        let old = if self.seed % 8 == 3 { CommonVersion::OLDEST } else { CommonVersion(11) };
         if is_old { old } else { CommonVersion::NEWEST }
     }
 

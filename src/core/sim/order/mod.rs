@@ -1,6 +1,6 @@
 //! Simulation of the order of one node's writes (trigger rule 4): a real outbox, live positions, write order
-//! and register, with one sequential client that mixes the modes live, fast and safe on one subject. A
-//! transaction is a safe write here. The node is outside the home, whose clock is ahead.
+//! and register, with one sequential client that mixes the modes live and safe on one subject. A transaction is a
+//! safe write here. The node is outside the home, whose clock is ahead. It starts with fast writes of 0.5.0 in its outbox.
 //!
 //! At rest, the register must have exactly the entries and exits of the acknowledged writes.
 
@@ -26,13 +26,14 @@ use crate::{
     live::{LiveEvent, LiveOptions, LivePositions},
     model::{
         change::{Change, Condition, Content},
-        moves::Report,
+        hlc,
+        moves::{Move, Report},
         object::{Object, ObjectId, Version},
         position::{ObjectPosition, Position, Spot},
         time::{MonotonicUs, UnixMs, UnixSecs},
     },
     order::WriteOrder,
-    outbox::{Outbox, OutboxEffect, OutboxEvent, OutboxLimits},
+    outbox::{self, Outbox, OutboxEffect, OutboxEvent, OutboxLimits},
     register::{OpId, RegisterOp, Value},
     state_machine::Now,
     trigger::{Catalog, EventKind, TriggerSpec},
@@ -97,8 +98,6 @@ struct World {
     latest: Version,
     /// What the node believes to be stored.
     cached: Object,
-    /// The last live move, which a replica shows if it has received it.
-    forwarded: Option<Box<ObjectPosition>>,
 
     state: State,
     /// The state after the client's write in flight.
@@ -136,7 +135,6 @@ impl World {
             jobs: BTreeMap::new(),
             last_op: 0,
             latest: Version::default(),
-            forwarded: None,
             cached: Object::plain(id.clone(), Default::default(), Version::default(), UnixSecs(0)),
             id,
             catalog,
@@ -145,9 +143,41 @@ impl World {
             expected: Vec::new(),
             counts: Counts::default(),
         };
-        world.next = Some(world.state);
-        world.begin_client(put(world.state, true), false);
+        world.at_home(RegisterOp::Change(put(world.state, true)));
+        world.refresh_cache();
+        world.fill_outbox();
         world
+    }
+
+    /// Stores fast moves and perhaps a fast put, which carries the last position, before the node starts.
+    fn fill_outbox(&mut self) {
+        let mut moves = Vec::new();
+        for _ in 0..self.rng.random_range(1..8) {
+            self.next = Some(State { x: self.some_x(), ..self.state });
+            self.end_write(true);
+            moves.push(Move::accepted(Some(self.state.spot()), self.next_version()));
+        }
+        let entry = outbox::entry_of_moves(&self.id, &moves);
+        if self.rng.random() {
+            self.next = Some(State { is_busy: false, ..self.state });
+            self.end_write(true);
+            let moved = ObjectPosition::new(&self.id, Some(self.state.spot()), self.latest);
+            let (value, version) = (self.state.value(), self.next_version());
+            let put =
+                Object { value, version, position: Some(moved.into()), ..self.cached.clone() };
+            self.disk.insert(self.id.clone(), Value::Live(put.with_checksum()));
+        }
+        self.disk.insert(self.id.of_move(), entry);
+    }
+
+    fn next_version(&mut self) -> Version {
+        self.now_us += 250 * MS;
+        self.latest = Version { time: hlc::from_wall(self.now().wall) | 1, node: 7 };
+        self.latest
+    }
+
+    fn some_x(&mut self) -> f64 {
+        f64::from(self.rng.random_range(0..200)) / 10.0 + 0.05
     }
 
     fn now(&self) -> Now {
@@ -159,27 +189,26 @@ impl World {
     }
 
     fn begin_write(&mut self) {
-        let x = f64::from(self.rng.random_range(0..200)) / 10.0 + 0.05;
+        let x = self.some_x();
         let is_busy = self.rng.random_bool(0.7);
         let (moved, both) = (State { x, ..self.state }, State { x, is_busy });
         let move_to = |state: State, patch| {
             Write::move_to(Some(Report::now(state.spot())), patch, ExpiryChange::Keep, false)
                 .into_change()
         };
-        let is_fast = self.rng.random_bool(0.7);
-        let (next, change, is_fast) = match self.rng.random_range(0..12) {
+        let (next, change) = match self.rng.random_range(0..12) {
             0..5 => {
                 self.next = Some(moved);
                 let is_taken = self.take_live(&moved.spot());
                 return self.end_write(is_taken);
             }
-            5..9 => (moved, move_to(moved, None), is_fast),
-            9 => (both, move_to(both, Some(both.value())), false),
-            10 => (both, put(both, true), is_fast),
-            _ => (State { is_busy, ..self.state }, put(both, false), is_fast),
+            5..9 => (moved, move_to(moved, None)),
+            9 => (both, move_to(both, Some(both.value()))),
+            10 => (both, put(both, true)),
+            _ => (State { is_busy, ..self.state }, put(both, false)),
         };
         self.next = Some(next);
-        self.begin_client(change, is_fast);
+        self.begin_client(change);
     }
 
     fn end_write(&mut self, is_acknowledged: bool) {
@@ -262,7 +291,7 @@ fn put(state: State, has_spot: bool) -> Change {
 #[test]
 fn mixed_modes_give_the_events_of_the_acknowledged_writes() {
     let sums = assert_pass(seeds(SEEDS, 0, 1), |seed| World::new(seed, None).run());
-    assert_occurred(&sums, &["refused", "fast writes that ran safely"]);
+    assert_occurred(&sums, &["refused"]);
 }
 
 fn assert_detected(bug: Bug) {

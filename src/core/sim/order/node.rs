@@ -10,12 +10,13 @@ use crate::{
     model::{
         change::Change,
         moves::Moves,
-        object::{Object, ObjectId, Version},
-        position::{ObjectPosition, Spot},
-        trace::TraceContext,
+        object::{ObjectId, Version},
+        position::Spot,
     },
     order::{OrderStep, Writer},
-    outbox::{self, FastWrite, MergeOutcome, OutboxEffect, OutboxEnv, OutboxEvent, OutboxRefusal},
+    outbox::{
+        self, LoadedEntry, MergeOutcome, OutboxEffect, OutboxEnv, OutboxEvent, OutboxRefusal,
+    },
     register::{OpId, RegisterOp, RegisterOutcome, ReplacedWrites, Value},
     sim::kernel::S,
     state_machine::StateMachine,
@@ -39,7 +40,6 @@ pub struct Job {
 
 enum JobEnd {
     Persist,
-    Fast(Change),
     Safe(Change),
 }
 
@@ -68,10 +68,6 @@ impl LiveEnv for Env<'_> {
         None
     }
 
-    fn queued_move(&self, id: &ObjectId) -> Option<ObjectPosition> {
-        self.disk.get(&id.of_move())?.object()?.position.as_deref().cloned()
-    }
-
     fn latest_write(&self) -> Version {
         self.latest
     }
@@ -88,21 +84,12 @@ impl World {
         let (now, found) = (self.now(), Some(KnownObject { persisted, ..KnownObject::default() }));
         let env = Env { disk: &self.disk, catalog: &self.catalog, latest: self.latest };
         let taken = self.live.take(now, (&self.id, spot), found, &mut self.order, &env);
-        if let Ok(version) = taken
-            && self.rng.random_bool(0.5)
-        {
-            let position = ObjectPosition::new(&self.id, Some(spot.clone()), version);
-            self.forwarded = Some(Box::new(position));
-        }
         self.step_live(LiveEvent::Tick);
         taken.is_ok()
     }
 
-    pub(super) fn begin_client(&mut self, change: Change, is_fast: bool) {
-        match is_fast {
-            true => self.begin(Writer::Fast, JobEnd::Fast(change)),
-            false => self.begin(Writer::Safe, JobEnd::Safe(change)),
-        }
+    pub(super) fn begin_client(&mut self, change: Change) {
+        self.begin(Writer::Safe, JobEnd::Safe(change));
     }
 
     fn begin(&mut self, writer: Writer, end: JobEnd) {
@@ -125,17 +112,12 @@ impl World {
             (Some(OrderStep::Flush), _) => {
                 job.is_waiting = true;
                 let (id, until) = (self.id.clone(), self.now().monotonic.plus_us(S));
-                self.step_outbox(OutboxEvent::Flush { op, id, with_moves: true, until });
+                self.step_outbox(OutboxEvent::Flush { op, id, until });
             }
-            (Some(OrderStep::Enqueue(moves)), _) => self.put(op, Change::Moves(moves)),
             (Some(OrderStep::Send(moves)), _) => {
                 let is_done =
                     self.deliver(RegisterOp::Change(Change::Moves(moves))) == MergeOutcome::Done;
                 self.end_step(op, is_done);
-            }
-            (None, JobEnd::Fast(change)) => {
-                let change = change.clone();
-                self.put(op, change);
             }
             (None, JobEnd::Safe(change)) => {
                 let operation = RegisterOp::Change(change.clone());
@@ -148,28 +130,11 @@ impl World {
         }
     }
 
-    fn put(&mut self, op: OpId, change: Change) {
-        self.jobs.get_mut(&op).unwrap().is_waiting = true;
-        let queued = self.disk.get(&self.id.of_move()).and_then(|it| it.object()?.position.clone());
-        let shown = ObjectPosition::newer(self.cached.position.clone(), self.forwarded.clone());
-        let position = ObjectPosition::newer(shown, queued);
-        // The location cache has no values.
-        let is_bare = self.rng.random_bool(0.3);
-        let value = if is_bare { Default::default() } else { self.cached.value.clone() };
-        let seen = Value::Live(Object { position, value, ..self.cached.clone() });
-        let write =
-            Box::new(FastWrite { change, seen, unreachable_home: None, has_write_logs: true });
-        let (id, trace) = (self.id.clone(), TraceContext::default());
-        self.step_outbox(OutboxEvent::Put { op, id, write, trace });
-    }
-
     fn end_step(&mut self, op: OpId, is_done: bool) {
         let job = self.jobs.get_mut(&op).unwrap();
         job.is_waiting = false;
         match job.steps.pop_front() {
-            Some(OrderStep::Enqueue(moves) | OrderStep::Send(moves)) if is_done => {
-                self.release(&moves)
-            }
+            Some(OrderStep::Send(moves)) if is_done => self.release(&moves),
             Some(OrderStep::Flush) if is_done => {}
             _ => self.end_job(op, is_done),
         }
@@ -187,11 +152,7 @@ impl World {
                     if is_done { PersistOutcome::Done(None) } else { PersistOutcome::Failed };
                 self.step_live(LiveEvent::Persisted { id: self.id.clone(), outcome });
             }
-            JobEnd::Fast(change) if !is_done => {
-                self.count("fast writes that ran safely");
-                self.begin_client(change, false);
-            }
-            JobEnd::Fast(_) | JobEnd::Safe(_) => self.end_write(is_done),
+            JobEnd::Safe(_) => self.end_write(is_done),
         }
     }
 
@@ -216,13 +177,10 @@ impl World {
                 }
                 OutboxEffect::Flushed { op } => self.end_step(op, true),
                 OutboxEffect::Refuse { op, refused } => {
-                    assert!(
-                        matches!(refused, OutboxRefusal::Unordered | OutboxRefusal::Late(_)),
-                        "{refused}"
-                    );
-                    self.end_step(op, refused != OutboxRefusal::Unordered);
+                    assert_eq!(refused, OutboxRefusal::Unordered);
+                    self.end_step(op, false);
                 }
-                OutboxEffect::MovesGone(_) | OutboxEffect::Promised { .. } => {}
+                OutboxEffect::Promised { .. } => {}
                 job => self.disk_jobs.push_back(job),
             }
         }
@@ -230,19 +188,18 @@ impl World {
 
     pub(super) fn complete_disk_job(&mut self) {
         let ticket = match self.disk_jobs.pop_front() {
-            Some(OutboxEffect::Persist { ticket, reply, id, value, .. }) => {
-                self.latest = self.latest.max(value.version().unwrap());
-                self.disk.insert(id, value);
-                self.end_step(reply.unwrap().0, true);
-                ticket
-            }
             Some(OutboxEffect::Remove { ticket, entries }) => {
                 self.disk
                     .retain(|id, value| !entries.contains(&(id.clone(), value.version().unwrap())));
                 ticket
             }
             Some(OutboxEffect::RaiseWatermark { ticket, .. }) => ticket,
-            Some(_) => return self.step_outbox(OutboxEvent::Loaded { page: Vec::new() }),
+            Some(OutboxEffect::Load { after }) => {
+                let entries = self.disk.iter().filter(|_| after.is_none());
+                let page = entries.filter_map(|(id, it)| LoadedEntry::of(id.clone(), it)).collect();
+                return self.step_outbox(OutboxEvent::Loaded { page });
+            }
+            Some(job) => unreachable!("{job:?}"),
             None => return,
         };
         self.step_outbox(OutboxEvent::Stored { ticket, is_durable: true });

@@ -5,6 +5,7 @@ use super::{
     scenario::{ALL, Scenario, node, scenario},
 };
 use crate::{
+    fixtures,
     model::{
         change::{Change, Condition, Content},
         object::{Object, Version},
@@ -81,8 +82,7 @@ fn clock_of_a_sole_replica_expires_an_object_for_good() {
     scenario.run_to_outcome(0, write(Some(1_600)));
     let replica = usize::from(scenario.held(0).is_none());
     scenario.ahead_s.insert(replica, HOUR);
-    let op = scenario
-        .run_op(1 - replica, RegisterOp::Change(Change::Move { spot: None, version: None }));
+    let op = scenario.run_op(1 - replica, RegisterOp::Change(fixtures::move_to(None)));
     // The first ballot may conflict with the replica's own.
     scenario.advance(1 - replica, S);
     scenario.deliver_all();

@@ -8,6 +8,7 @@ use super::{
     },
 };
 use crate::{
+    fixtures,
     model::{
         change::{self, Change, Content},
         object::ObjectId,
@@ -128,7 +129,7 @@ fn detects_combined_delta_on_an_older_base() {
         });
         scenario.run_op(0, edit(0));
         let spot = Some(Spot::of(Position { x: 1.0, y: 0.0 }));
-        scenario.submit(0, RegisterOp::Change(Change::Move { spot, version: None }));
+        scenario.submit(0, RegisterOp::Change(fixtures::move_to(spot)));
         scenario.deliver_only_among(&[0, 1]);
         let op = scenario.submit(1, edit(1));
         scenario.round_trip(1, 2, PrepareAccept);

@@ -1,6 +1,7 @@
 //! The registers' guarantees to their callers, with one schedule each.
 
 use crate::{
+    fixtures,
     model::{
         change::{Change, Condition, Content, WriteRefusal},
         hlc,
@@ -100,7 +101,7 @@ fn move_sends_no_value() {
     };
     let to = |x| {
         let spot = Some(Spot::of(Position { x, y: 0.0 }));
-        RegisterOp::Change(Change::Move { spot, version: None })
+        RegisterOp::Change(fixtures::move_to(spot))
     };
     scenario.run_op(0, write(1));
     let version = scenario.held(0).and_then(Value::version);
@@ -143,7 +144,7 @@ fn move_from_non_replica_sends_no_value() {
     scenario.run_op(0, RegisterOp::Change(Change::Write { content, condition: Condition::Any }));
     for (x, is_first) in [(1.0, true), (2.0, false), (3.0, false)] {
         let spot = Some(Spot::of(Position { x, y: 0.0 }));
-        let op = scenario.submit(3, RegisterOp::Change(Change::Move { spot, version: None }));
+        let op = scenario.submit(3, RegisterOp::Change(fixtures::move_to(spot)));
         while scenario.is_pending(3, op) {
             while let Some((from, to, message)) = scenario.net.pop_front() {
                 let len_bytes = postcard::to_allocvec(&message).unwrap().len();

@@ -1,4 +1,4 @@
-//! Moves that run concurrently with writes. Some are safe; others come from an outbox with their
+//! Moves that run concurrently with writes. Some are safe; others are acknowledged already, under their
 //! own version. The oracle still requires one value per ballot and version, so it catches a move
 //! that changes more than the position. At the end, no object may have a position older than an
 //! acknowledged move.
@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 
 use crate::{
+    fixtures,
     model::{
-        change::Change,
         hlc::Skew,
+        moves::Move,
         object::{ObjectId, Version},
         position::Spot,
     },
@@ -48,18 +49,20 @@ impl World {
         let objects = safe_objects();
         let id = objects[moves.rng.random_range(0..objects.len())].clone();
         let n = moves.rng.random_range(0..self.machines.len());
-        let (is_fast, x) = (moves.rng.random_bool(0.4), moves.rng.random_range(0..1_000));
+        let (is_live, x) = (moves.rng.random_bool(0.4), moves.rng.random_range(0..1_000));
         if self.machines[n].process.is_none() || self.is_frozen(n) {
             return;
         }
         let spot = Some(Spot::of(Position { x: f64::from(x), y: 0.0 }));
-        let version = is_fast.then(|| self.fast_move_version(n, &id));
-        let operation = RegisterOp::Change(Change::Move { spot, version });
+        let operation = RegisterOp::Change(match is_live {
+            true => Move::accepted(spot, self.accepted_version(n, &id)).into(),
+            false => fixtures::move_to(spot),
+        });
         self.begin(n, &id, operation, 2 * S, PendingRequest::Move(id.clone()));
     }
 
-    /// Returns the version that an outbox would give a move.
-    fn fast_move_version(&mut self, n: usize, id: &ObjectId) -> Version {
+    /// Returns the version under which a node would acknowledge a move.
+    fn accepted_version(&mut self, n: usize, id: &ObjectId) -> Version {
         let wall = self.clocks(n).wall;
         let machine = &mut self.machines[n];
         let seen = machine.disk.registers.get(id).and_then(|held| held.value.latest_version());
@@ -71,10 +74,12 @@ impl World {
     pub fn on_moved(&mut self, id: ObjectId, ended: &RegisterOutcome) {
         let now = self.now;
         let Some(moves) = &mut self.moves else { return };
-        if let RegisterOutcome::Written { version: Some(version), .. } = ended {
+        if let RegisterOutcome::Moved(applied) = ended
+            && let Some(version) = applied.results[0].version()
+        {
             moves.count += 1;
             let newest = moves.done.entry(id).or_default();
-            *newest = (*newest).max((*version, now));
+            *newest = (*newest).max((version, now));
         }
     }
 

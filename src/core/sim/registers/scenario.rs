@@ -64,9 +64,8 @@ fn message_kind(body: &PaxosMessage) -> Kind {
         | PaxosMessage::Locked { .. } => Kind::Reading,
         PaxosMessage::Drop { .. } => Kind::Drop,
         PaxosMessage::Declined { .. } => Kind::Declined,
-        PaxosMessage::Move { .. }
-        | PaxosMessage::RecordedMove { .. }
-        | PaxosMessage::AcceptDelta { .. } => Kind::Move,
+        PaxosMessage::AcceptDelta { .. } => Kind::Move,
+        PaxosMessage::Move(retired) | PaxosMessage::RecordedMove(retired) => match *retired {},
         PaxosMessage::Chosen { .. } => Kind::Chosen,
         PaxosMessage::MissingBase { .. } => Kind::MissingBase,
         PaxosMessage::Bulk { .. } => Kind::Bulk,
@@ -434,7 +433,10 @@ impl Scenario {
     }
 
     pub fn is_written(&self, n: usize, op: OpId) -> bool {
-        matches!(self.ended.get(&(n, op)), Some(RegisterOutcome::Written { .. }))
+        matches!(
+            self.ended.get(&(n, op)),
+            Some(RegisterOutcome::Written { .. } | RegisterOutcome::Moved(_))
+        )
     }
 
     pub fn create(&mut self, n: usize, token: Token) -> OpId {

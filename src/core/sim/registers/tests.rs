@@ -3,12 +3,9 @@
 //! stop, all requests finish.
 
 use super::{FIRST_COMBINED_SEED, PlantedBugs, World};
-use crate::{
-    model::wire::CommonVersion,
-    sim::{
-        kernel::Counts,
-        seeds::{assert_pass, assert_some_seed_fails, cases, number, planted, seeds},
-    },
+use crate::sim::{
+    kernel::Counts,
+    seeds::{assert_pass, assert_some_seed_fails, cases, number, planted, seeds},
 };
 
 /// Size of the fixed seed range, over all tests that share it.
@@ -70,17 +67,6 @@ cases! {
     /// A sole replica chains three writes and a deletion. Its store refuses the writes and accepts the deletion. The writes
     /// before the deletion then count as applied, and the one after it does not.
     fn refused_write_commits_with_later_write: assert_variant_passes(World::new, [9_587, 17_425]);
-}
-
-/// A node that restarts sends its moves in the messages of wire version 10, among the others' deltas (rule 24).
-#[test]
-fn moves_are_durable_and_preserve_value_with_older_messages() {
-    let variant = |seed, bugs| {
-        let mut world = World::with_moves(seed, bugs);
-        world.plan.options.wire_version = CommonVersion(10);
-        world
-    };
-    assert_variant_passes(variant, seeds(VARIANT_SEEDS, 0, 1));
 }
 
 /// A joiner may be dropped although it holds a lease (rule 14).

@@ -124,6 +124,7 @@ impl Request {
         let is_done = match outcome {
             RegisterOutcome::Written { .. }
             | RegisterOutcome::Incremented { .. }
+            | RegisterOutcome::Moved(_)
             | RegisterOutcome::Done => true,
             RegisterOutcome::Step(step) => matches!(**step, StepOutcome::Executed(_)),
             _ => false,

@@ -151,7 +151,7 @@ impl Effect<'_> {
             let Some(done) = self.request.done() else { continue };
             let (output, stored) = (&done.outputs[index], slot.stored);
             let fits = match (operation, output) {
-                (Operation::Change(Change::Move { .. }), _) => continue,
+                (Operation::Change(Change::Moves(_)), _) => continue,
                 (Operation::Change(change), OperationOutput::Written(written)) => {
                     let is_newer = written.version().is_none_or(|it| Some(it) > least);
                     is_newer && *written == expected(change, *written, created, stored)
@@ -229,11 +229,11 @@ impl Slot {
         let stored = match operation.change() {
             None => return self,
             Some(Change::Delete { .. }) if self.stored.is_none() => return self,
-            Some(Change::Move { spot, .. }) => {
-                return Self { stored: Some(Stored { x: x_of(spot.as_ref()), ..old }), ..self };
+            Some(change @ Change::Moves(_)) => {
+                return Self { stored: Some(Stored { x: x_of(change.spot()), ..old }), ..self };
             }
-            Some(Change::CreateAt { .. } | Change::Moves(_) | Change::Restore(_)) => {
-                panic!("no transaction has a recorded move")
+            Some(Change::Move(_) | Change::CreateAt(_) | Change::Restore(_)) => {
+                panic!("no transaction has a restore")
             }
             Some(Change::If(_) | Change::MergeSegment(_)) => {
                 panic!("no operation has a filter or samples")

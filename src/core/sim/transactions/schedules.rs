@@ -11,8 +11,9 @@ use super::{
     tests::NO_ORDER,
 };
 use crate::{
+    fixtures,
     model::{
-        change::{Change, Condition, Content},
+        change::{Condition, Content},
         object::ObjectId,
         time::Expiry,
     },
@@ -171,7 +172,7 @@ fn tombstone_of_an_absent_object_is_purged_only_after_its_lock() {
 fn moves_find_a_locked_object_after_its_expiry() {
     let mut world = locked_across_expiry(PlantedBugs::default());
     let moves = [(); 3].map(|()| {
-        let change = Change::Move { spot: Some(world.new_spot()), version: None };
+        let change = fixtures::move_to(Some(world.new_spot()));
         world.request(3, RequestKind::Single, vec![(object(1), Operation::Change(change))])
     });
     world.run(50 * MS);

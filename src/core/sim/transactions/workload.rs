@@ -10,6 +10,7 @@ use super::{
     object,
 };
 use crate::{
+    fixtures,
     model::{
         change::{Change, Condition, Content},
         hlc::HybridClock,
@@ -111,7 +112,7 @@ impl World {
             }
             17..19 => {
                 let spot = Some(self.new_spot());
-                (RequestKind::Single, Operation::Change(Change::Move { spot, version: None }))
+                (RequestKind::Single, Operation::Change(fixtures::move_to(spot)))
             }
             19 | 20 => {
                 // It has waited in an outbox.

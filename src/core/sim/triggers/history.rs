@@ -12,7 +12,7 @@ use rand::{Rng, seq::IteratorRandom};
 use super::{Purpose, START_MS, SimEvent, World};
 use crate::{
     fixtures::id,
-    history::{HistorySpec, Pending, Sample, SampleFormat, TimeRange},
+    history::{HistorySpec, Pending, Sample, TimeRange},
     history_jobs::{
         HistoryFaults, Job, JobError, PAGE_LEN_MAX, Progress, Read, Request, Subject, TrackPage,
         TrackQuery, Update,
@@ -151,8 +151,7 @@ impl World {
     }
 
     fn subject(&self, id: &ObjectId) -> Subject {
-        let mut subject =
-            Subject::new(id, Some(&rule()), SampleFormat::Compact, self.wall()).unwrap();
+        let mut subject = Subject::new(id, Some(&rule()), self.wall()).unwrap();
         subject.faults = self.recorder.faults;
         subject
     }

@@ -6,6 +6,7 @@ use rand::Rng as _;
 use super::{MS, S, SimEvent, World, requests::Purpose};
 use crate::{
     feed::WATCH_VALUE_BYTES_MAX,
+    fixtures,
     home::OwnershipChange,
     live::{KnownObject, LiveEnv, LiveEvent},
     model::{
@@ -112,7 +113,7 @@ impl World {
             11..17 if self.plan.has_live_moves => return self.move_live(n, &id, &Spot::of(at)),
             _ => {
                 let spot = spot.filter(|_| self.rng.random_bool(0.9));
-                RegisterOp::Change(Change::Move { spot, version: None })
+                RegisterOp::Change(fixtures::move_to(spot))
             }
         };
         self.trace(n, || format!("changes {id}: {operation:?}"));

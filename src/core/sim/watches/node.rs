@@ -12,6 +12,7 @@ use crate::{
     feed::{Feed, FeedEffect, FeedEvent, FeedGroup, FeedOptions},
     home::{HomeEpoch, OwnershipChange, remote_groups::Contact},
     live::{LiveEffect, LiveEvent, LiveOptions, LivePositions},
+    model::moves::Move,
     model::{
         change::Change, hlc::ClockStatus, node_id::NodeId, object::ObjectId, time::MonotonicUs,
         trace::TraceContext,
@@ -335,7 +336,7 @@ impl World {
                     self.send(n, self.origin(to), SimEvent::Forwarded(moves));
                 }
                 LiveEffect::Persist { id, spot, version } => {
-                    let change = Change::Move { spot: Some(spot), version: Some(version) };
+                    let change = Change::from(Move::accepted(Some(spot), version));
                     self.execute_at_home(n, &id, RegisterOp::Change(change), Purpose::Persist);
                 }
             }

@@ -195,7 +195,7 @@ impl World {
             (Purpose::Persist, outcome) => {
                 let is_remote = self.homes[&id] != self.nodes[n].group;
                 let outcome = match outcome {
-                    Some(RegisterOutcome::Written { .. }) => {
+                    Some(RegisterOutcome::Moved(_)) => {
                         PersistOutcome::Done(is_remote.then_some(home))
                     }
                     Some(RegisterOutcome::Refused(WriteRefusal::Missing)) => {

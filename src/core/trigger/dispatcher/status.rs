@@ -90,9 +90,4 @@ impl WebhookProblems {
         self.stuck.sort_unstable();
         self.stuck.truncate(NAMED_SUBJECTS_MAX);
     }
-
-    /// Leaves what releases before wire version 10 can read.
-    pub fn remove_subjects(&mut self) {
-        (self.stuck_count, self.stuck) = Default::default();
-    }
 }

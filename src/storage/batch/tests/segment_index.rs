@@ -6,7 +6,7 @@ use crate::{
     segment_index::{self, TAG_SEGMENT},
 };
 use nomad_core::{
-    history::{Hour, Pending, SEGMENT_MEDIA_TYPE, Sample, SampleFormat, TimeRange},
+    history::{Hour, Pending, SEGMENT_MEDIA_TYPE, Sample, TimeRange},
     history_jobs::search::{CandidateQuery, CandidateSource},
     model::position::{Position, Spot},
     world::Bounds,
@@ -20,17 +20,8 @@ fn write(van: u32, number: u64, x: Option<f64>) -> StoreJob {
     let version = Version { time: number, node: 1 };
     let value = x.map_or(Value::Tombstone(Tombstone { version }), |x| {
         let mut list = Pending::default();
-        list.push(
-            &Sample { time: TIME, spot: Spot::of(Position { x, y: 0.0 }) }.into(),
-            SampleFormat::Plain,
-            TIME,
-        );
-        let value = list
-            .into_segments()
-            .into_values()
-            .next()
-            .unwrap()
-            .encode(SampleFormat::newest_if(van.is_multiple_of(2)));
+        list.push(&Sample { time: TIME, spot: Spot::of(Position { x, y: 0.0 }) }.into(), TIME);
+        let value = list.into_segments().into_values().next().unwrap().encode();
         let plain = Object::plain(id.clone(), value, version, UnixSecs(1));
         Value::Live(
             Object { content_type: Some(SEGMENT_MEDIA_TYPE.into()), ..plain }.with_checksum(),

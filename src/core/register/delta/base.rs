@@ -1,36 +1,16 @@
 //! Rounds with deltas (rule 24): a value that both proposer and replica have is not sent. In
 //! phase 1 the replica reports that it has the same value. Phase 2 sends the base ballot and the
-//! differences, which before wire version 11 can only be those of a move. A replica without the
+//! differences. A replica without the
 //! base requests the full value.
 
-use serde::{Deserialize, Serialize};
-
 use crate::{
-    history::Pending,
-    model::{
-        node_id::NodeId,
-        object::{Object, ObjectId},
-        position::ObjectPosition,
-        wire::Feature,
-    },
+    model::{node_id::NodeId, object::ObjectId},
     register::{
-        Ballot, IdempotencyRecord, Lineage, PaxosMessage, Register, Registers, StepContext, Value,
-        ValueDelta,
+        Ballot, Lineage, PaxosMessage, Register, Registers, StepContext, Value, ValueDelta,
         acceptor::{ReplicaResponse, pending_writes::OnDurable},
         proposer::round::{Round, RoundPhase},
-        state::lineage::IDEMPOTENCY_RECORDS_MAX,
     },
-    trigger::Tracking,
 };
-
-/// The changes that a move makes to a register.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PositionDelta {
-    /// The new position.
-    position: Box<ObjectPosition>,
-    /// Records of the moves that have an idempotency key.
-    idempotency_records: Vec<IdempotencyRecord>,
-}
 
 /// An accepted value, with its ballot and lineage record.
 #[derive(Debug, Clone)]
@@ -38,63 +18,6 @@ pub(in crate::register) struct Base {
     pub ballot: Ballot,
     pub value: Value,
     pub lineage: Lineage,
-}
-
-impl PositionDelta {
-    /// Returns the delta from `base` to the value proposed under `ballot`; `None` = the change is
-    /// not purely one of position.
-    fn between(
-        base: &Base,
-        (value, lineage): (&Value, &Lineage),
-        ballot: Ballot,
-        appended: Option<&Pending>,
-    ) -> Option<Self> {
-        let (Value::Live(before), Value::Live(after)) = (&base.value, value) else { return None };
-        let position = after.position.clone().filter(|_| before.position != after.position)?;
-        let idempotency_records =
-            lineage.idempotency_records().iter().filter(|idempotency_records| {
-                !base.lineage.idempotency_records().contains(*idempotency_records)
-            });
-        let step = Self { position, idempotency_records: idempotency_records.copied().collect() };
-        // Compare by pointer: a move shares the base's buffer.
-        let is_same = before.value.as_ptr_range() == after.value.as_ptr_range();
-        let (Value::Live(moved), next_lineage) =
-            step.apply(&base.value, &base.lineage, ballot, appended)?
-        else {
-            return None;
-        };
-        let bare = |object: Object| Object { value: bytes::Bytes::new(), ..object };
-        (is_same && next_lineage == *lineage && bare(moved) == bare(after.clone())).then_some(step)
-    }
-
-    /// Applies the delta, and the samples that follow the pending list. Returns `None` if the result is invalid.
-    pub(in crate::register) fn apply(
-        &self,
-        value: &Value,
-        lineage: &Lineage,
-        ballot: Ballot,
-        appended: Option<&Pending>,
-    ) -> Option<(Value, Lineage)> {
-        let (mut value, mut lineage) = (value.clone(), lineage.clone());
-        if let Value::Live(object) = &mut value {
-            object.position = Some(self.position.clone());
-        }
-        lineage.add(ballot);
-        lineage.add_idempotency_records(self.idempotency_records.iter().copied());
-        lineage.record_change(&value, None);
-        if let Some(tail) = appended {
-            // Appended samples are differences to the earlier ones, so only the whole list can be checked.
-            lineage.set_tracking(
-                Some(lineage.tracking().with_appended(tail)).filter(Tracking::is_valid)?,
-            );
-        }
-        Some((value, lineage))
-    }
-
-    /// Validates a delta received from another member.
-    pub(in crate::register) fn is_valid_for(&self, id: &ObjectId) -> bool {
-        self.position.is_intact(id) && self.idempotency_records.len() <= IDEMPOTENCY_RECORDS_MAX
-    }
 }
 
 impl Round {
@@ -164,12 +87,10 @@ impl Registers {
         );
     }
 
-    /// Returns the differences between a round's proposal and its base, if all replicas can apply them.
+    /// Returns the differences between a round's proposal and its base.
     pub(in crate::register) fn value_delta(&self, round: &Round) -> Option<Box<ValueDelta>> {
         let RoundPhase::Accept { value, lineage, .. } = &round.phase else { return None };
-        let base = round
-            .identified_base()
-            .filter(|_| self.options.wire_version.supports(Feature::ValueDeltas))?;
+        let base = round.identified_base()?;
         ValueDelta::between(base, value, lineage, round.ballot).map(Box::new)
     }
 
@@ -179,25 +100,8 @@ impl Registers {
         id: &ObjectId,
         round: &Round,
     ) -> Option<PaxosMessage> {
-        let RoundPhase::Accept { value, lineage, .. } = &round.phase else { return None };
-        let base = round.identified_base()?;
-        let ballot = round.ballot;
-        if self.options.wire_version.supports(Feature::ValueDeltas) {
-            let delta = self.value_delta(round)?;
-            return Some(PaxosMessage::AcceptDelta {
-                id: id.clone(),
-                ballot,
-                base: base.ballot,
-                delta,
-            });
-        }
-        let appended = lineage.tracking().appended_to(base.lineage.tracking());
-        let step = PositionDelta::between(base, (value, lineage), ballot, appended.as_ref())?;
-        let (id, base) = (id.clone(), base.ballot);
-        Some(match appended {
-            Some(appended) => PaxosMessage::RecordedMove { id, ballot, base, step, appended },
-            None => PaxosMessage::Move { id, ballot, base, step },
-        })
+        let (base, delta) = (round.identified_base()?.ballot, self.value_delta(round)?);
+        Some(PaxosMessage::AcceptDelta { id: id.clone(), ballot: round.ballot, base, delta })
     }
 
     /// Accepts the result of `apply` if `base` is the ballot of the last value accepted here.
