@@ -1,6 +1,5 @@
 """Concurrent calls share a pipeline, and behave as they do alone."""
 
-import json
 import re
 
 import pytest

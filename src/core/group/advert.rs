@@ -179,7 +179,6 @@ pub struct Seeker {
     pub node: NodeId,
     /// Whether it was started as a super-peer.
     pub permanent: bool,
-    /// Only releases with wire version 9 send this and the following fields.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -212,7 +211,7 @@ pub struct OverlayResponse {
     /// The responder's current address and group.
     #[serde(default)]
     pub whereabouts: Option<Whereabouts>,
-    /// Profiles of `adverts`, in the same order. Older releases ignore the field.
+    /// Profiles of `adverts`, in the same order.
     #[serde(default, skip_serializing_if = "are_empty")]
     pub profiles: Vec<GroupProfile>,
 }

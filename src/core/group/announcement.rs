@@ -39,12 +39,7 @@ pub enum Announcement {
 #[derive(Serialize, Deserialize)]
 enum EncodedAnnouncement {
     Advert(SignedAdvert),
-    Withdrawn {
-        super_peer: NodeId,
-        seq: u64,
-        signature: Option<AdvertSignature>,
-    },
-    /// Since wire version 9.
+    Withdrawn { super_peer: NodeId, seq: u64, signature: Option<AdvertSignature> },
     AdvertWithProfile(SignedAdvert, GroupProfile),
 }
 

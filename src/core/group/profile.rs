@@ -1,5 +1,4 @@
-//! What operators configure about members and groups: names, zones, labels and pinning. All of it is
-//! sent and stored only since wire version 9.
+//! What operators configure about members and groups: names, zones, labels and pinning.
 
 use std::{collections::BTreeMap, sync::Arc};
 

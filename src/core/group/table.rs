@@ -79,7 +79,7 @@ enum EncodedKind {
     Joint(OldConfiguration),
     Federated(HomeEpoch, Option<OldConfiguration>),
     Listed(HomeEpoch, Option<OldConfiguration>, TableVersion),
-    /// With the new and the old zones. Since wire version 9.
+    /// With the new and the old zones.
     Zoned(Option<HomeEpoch>, Option<OldConfiguration>, Option<TableVersion>, [Zones; 2]),
 }
 
@@ -210,7 +210,6 @@ enum EncodedTail {
     Empty,
     World(World),
     Versioned(Option<World>, CommonVersion, BTreeMap<NodeId, MemberProfile>),
-    /// Since wire version 11.
     WithSplitPrevention(
         Option<World>,
         CommonVersion,
@@ -318,13 +317,13 @@ pub enum TableCommand {
     RaiseTableFloor { floor: TableVersion },
     /// Records that all members of this stable epoch speak a wire version (network rule 14).
     RaiseWireVersion { epoch: u64, version: CommonVersion },
-    /// Like `Change`, with the profiles of the added members. Since wire version 9.
+    /// Like `Change`, with the profiles of the added members.
     ChangeWithProfiles { add: Vec<(MemberEntry, MemberProfile)>, remove: Vec<(NodeId, u64)> },
-    /// Replaces a member's profile. A new zone starts a change (rule 27). Since wire version 9.
+    /// Replaces a member's profile. A new zone starts a change (rule 27).
     SetProfile { node: NodeId, incarnation: u64, profile: MemberProfile },
-    /// Records whether a member forbids a split (rule 31). Since wire version 11.
+    /// Records whether a member forbids a split (rule 31).
     ForbidSplit { node: NodeId, incarnation: u64, is_forbidden: bool },
-    /// Forces all members but the survivors out, at an operator's command (rule 32). Since wire version 11.
+    /// Forces all members but the survivors out, at an operator's command (rule 32).
     Recover {
         survivors: BTreeSet<NodeId>,
         /// The survivor that has written the command.

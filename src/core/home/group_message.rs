@@ -47,9 +47,9 @@ pub enum ObjectOp {
     Transfer { to: GroupName },
     /// A step of a transaction.
     Transaction(Box<TransactionStep>),
-    /// A step on a subject's events or pending list. Since wire version 9.
+    /// A step on a subject's events or pending list.
     Trigger(TriggerStep),
-    /// Like `Merge`, for a put that has replaced other writes (rule 29). Since wire version 11.
+    /// Like `Merge`, for a put that has replaced other writes (rule 29).
     MergeAfter(Value, Box<ReplacedWrites>),
 }
 
@@ -101,7 +101,7 @@ pub enum GroupRequest {
     Pin {
         id: ObjectId,
     },
-    /// Several of the above (home rule 22). Response: [`GroupResponse::Batch`]. Since wire version 10.
+    /// Several of the above (home rule 22). Response: [`GroupResponse::Batch`].
     Batch(RequestBatch),
     /// Become the object's home (home rule 4), with its version vector (home rule 14), its tracking and its write log (rule 29).
     /// Response: [`GroupResponse::Installed`] or [`GroupResponse::Refused`].
@@ -149,9 +149,8 @@ pub enum GroupResponse {
     /// The request had no effect.
     Failed(HomeError),
     Directory(DirectoryResponse),
-    /// Since wire version 10.
     Batch(ResponseBatch),
-    /// Some responses to a batch of reports, whose other requests are still running. Since wire version 11.
+    /// Some responses to a batch of reports, whose other requests are still running.
     PartialBatch(ResponseBatch, BatchToken),
 }
 

@@ -98,7 +98,7 @@ pub struct PublishedObject {
     /// Version of the last change.
     pub version: Version,
     pub copy: PublishedValue,
-    /// The state for triggers. Empty until the network has wire version 9.
+    /// The state for triggers.
     pub tracking: Tracking,
     /// Publication time, by the home's wall clock.
     pub at: UnixMs,
@@ -184,7 +184,7 @@ pub enum HolderRequest {
     Chunk(Chunk),
     /// Read a further part of a long response. Response: [`HolderResponse::Chunk`].
     NextChunk { transfer: u64, offset: u64 },
-    /// Renew published copies. Response: [`HolderResponse::Refreshed`]. Since wire version 11.
+    /// Renew published copies. Response: [`HolderResponse::Refreshed`].
     Refresh(Box<RefreshBatch>),
 }
 

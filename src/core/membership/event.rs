@@ -136,7 +136,7 @@ pub enum AdminCommand {
     Init,
     /// Count the members that this node cannot reach as having acknowledged its boot (rule 18).
     ConfirmRestart,
-    /// Force these members out, with or without a majority (rule 32). Since wire version 11.
+    /// Force these members out, with or without a majority (rule 32).
     Recover(BTreeSet<NodeId>),
 }
 

@@ -86,11 +86,11 @@ pub enum MembershipRequest {
     ReserveSlot { group: String, node: NodeId },
     /// From a member to its super-peer: a forwarded admin command. Never forwarded again.
     Admin { group: String, incarnation: u64, command: AdminCommand },
-    /// To the super-peer: the sender's profile changed. Since wire version 9.
+    /// To the super-peer: the sender's profile changed.
     SetProfile { group: String, incarnation: u64, profile: MemberProfile },
-    /// To the super-peer: whether the sender forbids a split. Since wire version 11.
+    /// To the super-peer: whether the sender forbids a split.
     ForbidSplit { group: String, incarnation: u64, is_forbidden: bool },
-    /// To any member: describe its table and log. Since wire version 11.
+    /// To any member: describe its table and log.
     Describe { group: String, incarnation: u64 },
 }
 
@@ -193,9 +193,9 @@ pub enum MembershipResponse {
     },
     /// To `Join`: like `Done`, with the group credentials.
     Admitted(Box<GroupCredentials>),
-    /// To `Confirm`: like `Bound`, from a joining node that has a profile. Since wire version 9.
+    /// To `Confirm`: like `Bound`, from a joining node that has a profile.
     BoundWithProfile(MemberProfile),
-    /// To `Health`: like `Dissolved`, about a group that has never forced a change. Since wire version 10.
+    /// To `Health`: like `Dissolved`, about a group that has never forced a change.
     DissolvedUnforced { into: Option<String> },
     /// To `Describe`.
     Described(Box<LogDescription>),
@@ -227,7 +227,6 @@ pub enum MembershipRefusal {
         "its world is {group}, this node's is {node}: give both the same `node.world`, or another `network.name`"
     )]
     OtherWorld { group: World, node: World },
-    /// Since wire version 9.
     #[error("its label differs from this node's `node.group.name`")]
     OtherLabel,
 }

@@ -74,13 +74,13 @@ pub enum Change {
     Edit(Box<Edit>),
     #[doc(hidden)]
     CreateAt(Retired),
-    /// Apply moves in order. Since wire version 10.
+    /// Apply moves in order.
     Moves(Moves),
-    /// Create an absent object as a snapshot has it. Since wire version 10.
+    /// Create an absent object as a snapshot has it.
     Restore(Box<Restored>),
-    /// Apply a change if the object's value matches a filter. Since wire version 11.
+    /// Apply a change if the object's value matches a filter.
     If(Box<ConditionalChange>),
-    /// Add samples to a segment of history, or create it. Only a round can do that. Since wire version 11.
+    /// Add samples to a segment of history, or create it. Only a round can do that.
     MergeSegment(Box<SegmentMerge>),
 }
 

@@ -58,7 +58,7 @@ struct EncodedMove {
     accepted: Option<Version>,
 }
 
-// The first two variants have the bytes of an `Option`. The last exists since wire version 11.
+// The first two variants have the bytes of an `Option`.
 #[derive(Serialize, Deserialize)]
 enum EncodedReport {
     Removal,
@@ -87,7 +87,7 @@ impl From<EncodedMove> for Move {
     }
 }
 
-/// The moves of one object that one round applies, in order. Since wire version 10.
+/// The moves of one object that one round applies, in order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moves {
     /// 1 to [`ROUND_MOVES_MAX`].

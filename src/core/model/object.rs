@@ -151,8 +151,7 @@ impl ObjectId {
         Self("is-anybody-there".into())
     }
 
-    /// Returns the outbox key of this object's last fast move, which is stored separately from its
-    /// last fast write.
+    /// Returns the outbox key of the moves of this object that release 0.5.0 has queued.
     #[must_use]
     pub fn of_move(&self) -> Self {
         Self([Self::MOVE, &self.0].concat().into())

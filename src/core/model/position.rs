@@ -97,7 +97,7 @@ impl Spot {
     pub fn recorded_version(&self, at: UnixMs) -> Version {
         let numbers = self.numbers().map(|number| number.unwrap_or_default().to_le_bytes());
         let node = Checksum::over(&[numbers.as_flattened(), &self.detail]).number();
-        // Odd, like the version of a fast move: it does not tell when the move was written.
+        // Odd, like the version of a fast write: it does not tell when the move was written.
         Version { time: hlc::from_wall(at) | 1, node }
     }
 

@@ -82,9 +82,9 @@ pub enum NetworkCommand {
         groups: Vec<GroupName>,
     },
     Enlist(crate::model::wire::Retired),
-    /// From the root's balancer: a new plan, with all balanced groups. Since wire version 9.
+    /// From the root's balancer: a new plan, with all balanced groups.
     Assign(Vec<(GroupName, Assignment)>),
-    /// From an operator: changes the given settings. Since wire version 9.
+    /// From an operator: changes the given settings.
     SetBalance {
         mode: Option<BalanceMode>,
         is_paused: Option<bool>,

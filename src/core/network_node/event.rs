@@ -33,7 +33,7 @@ pub enum NetworkEvent {
     Confirm { op: OpId },
     /// An operator's declaration (network rule 8). Ends with [`NetworkEffect::Complete`].
     DeclareLost { op: OpId, groups: Vec<GroupName> },
-    /// A local caller's command of wire version 9. Ends with [`NetworkEffect::Complete`].
+    /// A local caller's command. Ends with [`NetworkEffect::Complete`].
     Commit { op: OpId, command: Box<NetworkCommand> },
     /// A request from another node. Ends with [`NetworkEffect::Respond`].
     Request { op: OpId, from: Peer, request: Box<NetworkRequest> },

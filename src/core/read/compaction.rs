@@ -22,7 +22,7 @@ pub enum CompactionStep {
     Rewrite,
 }
 
-/// Starts a step at a node, or asks for its progress. Since wire version 11.
+/// Starts a step at a node, or asks for its progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompactionRequest {
     /// Identifies the compaction.

@@ -51,22 +51,22 @@ pub enum GroupReadRequest {
     /// Asks for an object from one replica. Response: [`GroupReadResponse::Object`].
     Object(ObjectId),
     /// Asks for the group's part of the report on a lost group. Response:
-    /// [`GroupReadResponse::Adoption`]. Since wire version 9.
+    /// [`GroupReadResponse::Adoption`].
     Adoption {
         lost: GroupName,
         after: Option<String>,
     },
-    /// Like `Report`, with more. Response: [`GroupReadResponse::Details`]. Since wire version 9.
+    /// Asks for a report on the group. Response: [`GroupReadResponse::Details`].
     Details,
     /// Asks for the load, with at most this many samples of each kind. Response:
-    /// [`GroupReadResponse::Load`]. Since wire version 9.
+    /// [`GroupReadResponse::Load`].
     Load {
         samples: u32,
     },
-    /// Asks which values match. Response: [`GroupReadResponse::Verdicts`]. Since wire version 9.
+    /// Asks which values match. Response: [`GroupReadResponse::Verdicts`].
     Evaluate(super::listing::Evaluation),
     /// Asks how the membership has ended in which `node` has installed `epoch`. Response:
-    /// [`GroupReadResponse::Exclusion`]. Since wire version 10.
+    /// [`GroupReadResponse::Exclusion`].
     Exclusion {
         node: NodeId,
         epoch: u64,
@@ -74,15 +74,15 @@ pub enum GroupReadRequest {
     /// Asks how many objects the group's import has covered. Response: [`GroupReadResponse::Imported`]. Since wire
     /// version 10.
     Imported,
-    /// Asks for the summaries of the members. Response: [`GroupReadResponse::Summaries`]. Since wire version 10.
+    /// Asks for the summaries of the members. Response: [`GroupReadResponse::Summaries`].
     Summaries,
-    /// Passes a request on to the members. It changes no object. Response: [`GroupReadResponse::Compaction`]. Since wire version 11.
+    /// Passes a request on to the members. It changes no object. Response: [`GroupReadResponse::Compaction`].
     Compaction(CompactionRequest),
-    /// Asks for the problems of the devices whose ids have a prefix. Response: [`GroupReadResponse::ReportProblems`]. Since wire version 11.
+    /// Asks for the problems of the devices whose ids have a prefix. Response: [`GroupReadResponse::ReportProblems`].
     ReportProblems {
         prefix: String,
     },
-    /// Asks for the candidates of a search in the history. Response: [`GroupReadResponse::Candidates`]. Since wire version 11.
+    /// Asks for the candidates of a search in the history. Response: [`GroupReadResponse::Candidates`].
     Candidates(CandidateQuery),
 }
 
@@ -117,7 +117,7 @@ pub struct GroupReport {
     pub capacity: u32,
     pub epoch: u64,
     pub members: Vec<MemberReport>,
-    /// They travel beside the report. Empty for a group that may run an older release.
+    /// They travel beside the report.
     #[serde(skip)]
     pub details: GroupDetails,
 }

@@ -117,7 +117,7 @@ pub enum ListingRequest {
         /// The group's name.
         group: String,
     },
-    /// Like `Spatial`, for a search that is not plain. This and the following exist since wire version 9.
+    /// Like `Spatial`, for a search that is not plain.
     Search {
         group: String,
         search: SpatialSearch,
@@ -126,19 +126,37 @@ pub enum ListingRequest {
         needs_current: bool,
     },
     /// Asks where the member has shapes.
-    ShapeExtent { group: String },
+    ShapeExtent {
+        group: String,
+    },
     /// Asks which of at most [`LISTED_MAX`] values match.
-    Evaluate { group: String, evaluation: Evaluation },
-    /// Asks for the member's summary. Since wire version 10.
-    Summary { group: String },
-    /// Since wire version 11.
-    Compaction { group: String, request: super::compaction::CompactionRequest },
-    /// Asks for the problems of the devices whose ids have a prefix. Since wire version 11.
-    ReportProblems { group: String, prefix: String },
-    /// Asks for the candidates of a search in the history. Since wire version 11.
-    Candidates { group: String, query: CandidateQuery },
+    Evaluate {
+        group: String,
+        evaluation: Evaluation,
+    },
+    /// Asks for the member's summary.
+    Summary {
+        group: String,
+    },
+    Compaction {
+        group: String,
+        request: super::compaction::CompactionRequest,
+    },
+    /// Asks for the problems of the devices whose ids have a prefix.
+    ReportProblems {
+        group: String,
+        prefix: String,
+    },
+    /// Asks for the candidates of a search in the history.
+    Candidates {
+        group: String,
+        query: CandidateQuery,
+    },
     /// Asks the member to replicate an object's entries in its outbox. Since wire version 12.
-    Flush { group: String, id: ObjectId },
+    Flush {
+        group: String,
+        id: ObjectId,
+    },
 }
 
 /// A request to test versions of objects. Its response has a verdict for each, or `None` if the version

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What an operator needs to compare a node with the others. Since wire version 10.
+/// What an operator needs to compare a node with the others.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSummary {
     /// The program's version.

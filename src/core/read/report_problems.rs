@@ -27,7 +27,7 @@ pub struct ReportProblem {
 #[derive(Debug)]
 pub struct ReportProblems(LruCache<String, ReportProblem>);
 
-/// The latest problems of some nodes. Since wire version 11.
+/// The latest problems of some nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProblemPage {
     /// One for each device, the latest first.

@@ -198,11 +198,11 @@ pub enum RegisterOutcome {
     Blocked,
     /// The result of a read, if a transaction has locked the object (transaction rule 8).
     Locked(Box<LockedObject>),
-    /// The chosen tracking after a trigger's step. Since wire version 9.
+    /// The chosen tracking after a trigger's step.
     Tracked(Tracking),
-    /// The results of [`Change::Moves`]. Since wire version 10.
+    /// The results of [`Change::Moves`].
     Moved(Applied),
-    /// Not applied: the subject's pending list has no room for further positions (history rule 4). Since wire version 11.
+    /// Not applied: the subject's pending list has no room for further positions (history rule 4).
     HistoryFull,
 }
 

@@ -158,14 +158,14 @@ pub enum PaxosMessage {
         wants_promise: bool,
     },
     RecordedMove(Retired),
-    /// Phase 2a as the differences from the value accepted under `base` (rule 24). Since wire version 11.
+    /// Phase 2a as the differences from the value accepted under `base` (rule 24).
     AcceptDelta {
         id: ObjectId,
         ballot: Ballot,
         base: Ballot,
         delta: Box<ValueDelta>,
     },
-    /// A [`PrepareAccept`](Self::PrepareAccept) in that form. Since wire version 11.
+    /// A [`PrepareAccept`](Self::PrepareAccept) in that form.
     PrepareAcceptDelta {
         id: ObjectId,
         ballot: Ballot,
@@ -174,7 +174,7 @@ pub enum PaxosMessage {
         wants_promise: bool,
     },
     /// A quorum has accepted the value of this ballot (trigger rule 5). With `wants_flush`, the sender
-    /// is no replica, and leaves a list that is due to the receiver (history rule 2). Since wire version 11.
+    /// is no replica, and leaves a list that is due to the receiver (history rule 2).
     Chosen {
         id: ObjectId,
         ballot: Ballot,

@@ -90,7 +90,7 @@ pub enum RepairRequest {
     /// Requests the member's watermark: it will never again submit a fast write at or below that
     /// version (rule 12).
     Watermark { group: String, epoch: u64 },
-    /// Requests the accepted ballots of at most [`HEADS_MAX`] objects, for which no value is read. Since wire version 11.
+    /// Requests the accepted ballots of at most [`HEADS_MAX`] objects, for which no value is read.
     Ballots { group: String, epoch: u64, ids: Vec<ObjectId> },
 }
 

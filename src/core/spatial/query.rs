@@ -243,14 +243,14 @@ pub enum GroupSpatialRequest {
     },
     /// Asks for the density of the group's objects. Response: [`GroupSpatialResponse::Counted`].
     Count,
-    /// Like `Find`, for a search that is not [plain](SpatialSearch::is_plain). Since wire version 9.
+    /// Like `Find`, for a search that is not [plain](SpatialSearch::is_plain).
     Search {
         /// The search to run.
         search: SpatialSearch,
         /// As in `Find`.
         is_safe: bool,
     },
-    /// Asks where the group has shapes. Response: [`GroupSpatialResponse::ShapeExtent`]. Since wire version 9.
+    /// Asks where the group has shapes. Response: [`GroupSpatialResponse::ShapeExtent`].
     ShapeExtent,
 }
 
@@ -263,7 +263,7 @@ pub enum GroupSpatialResponse {
     Counted(Density),
     /// Where the group has shapes; `None` if too few members know.
     ShapeExtent(Option<Extent>),
-    /// The area cannot be compared with this shape within the limit of steps. Since wire version 10.
+    /// The area cannot be compared with this shape within the limit of steps.
     TooComplex(String),
 }
 

@@ -17,7 +17,7 @@ pub enum Target {
     Positions,
     /// The shapes in their values.
     Shapes,
-    /// The positions whose time is this or later. Since wire version 10.
+    /// The positions whose time is this or later.
     PositionsSince(UnixMs),
 }
 

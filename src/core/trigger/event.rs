@@ -122,7 +122,7 @@ struct EncodedEvent {
     count: u64,
 }
 
-// The first two variants have the bytes of an `Option`. The last exists since wire version 11.
+// The first two variants have the bytes of an `Option`.
 #[derive(Serialize, Deserialize)]
 enum EncodedFence {
     None,

@@ -15,7 +15,7 @@ const UNITED_MAX: usize = 16;
 /// Precedes the eight digits that end the name of a rule which has lost its own.
 const CONFLICT_INFIX: &str = "-conflict-";
 
-/// How a rule relates to the other rules that its name has had. Since wire version 11.
+/// How a rule relates to the other rules that its name has had.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuleLineage {
     /// The name's last deletion before this rule; the default version = none is known.

@@ -1,5 +1,4 @@
-//! Requests about triggers to a member, or to a group, which passes them on to its members. They exist
-//! since wire version 9.
+//! Requests about triggers to a member, or to a group, which passes them on to its members.
 
 use std::sync::Arc;
 
@@ -40,24 +39,24 @@ pub enum TriggerRequest {
         trigger: Version,
         since: UnixMs,
     },
-    /// Asks for a report on each of these triggers. Since wire version 10.
+    /// Asks for a report on each of these triggers.
     Status {
         triggers: Vec<Version>,
         roster: RosterDigest,
     },
-    /// Ends the leases of these events. Since wire version 10.
+    /// Ends the leases of these events.
     Release {
         trigger: Version,
         ids: Vec<EventId>,
     },
     /// Asks for one event of each deleted subject that has some, by subject. For a history rule, an event
-    /// only names a subject with pending samples. Since wire version 10.
+    /// only names a subject with pending samples.
     Deleted {
         trigger: Version,
         after: Option<ObjectId>,
     },
     /// Names members that the asker does not reach. The response has those as missing that the receiver reaches, since it
-    /// leaves subjects to them. Since wire version 11.
+    /// leaves subjects to them.
     Unreachable(Vec<NodeId>),
 }
 

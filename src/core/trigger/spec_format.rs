@@ -19,7 +19,7 @@ pub(super) struct EncodedSpec {
     options: EncodedOptions,
 }
 
-// The first two variants have the bytes of an `Option`. The next three exist since wire version 10, and the last two since 11.
+// The first two variants have the bytes of an `Option`.
 #[derive(Serialize, Deserialize)]
 enum EncodedOptions {
     None,
@@ -125,7 +125,7 @@ pub(super) struct EncodedRule {
     spec: TriggerSpec,
 }
 
-// The first three variants have the bytes of a `RuleState`. The last exists since wire version 11.
+// The first three variants have the bytes of a `RuleState`.
 #[derive(Serialize, Deserialize)]
 enum EncodedState {
     Created,

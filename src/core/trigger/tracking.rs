@@ -55,7 +55,7 @@ pub(super) struct SubjectState {
     pub pending: Option<Pending>,
 }
 
-// The first two variants have the bytes of a `bool`. The next two exist since wire version 10, and the last since 11.
+// The first two variants have the bytes of a `bool`.
 #[derive(Serialize, Deserialize)]
 enum EncodedState {
     Plain,
@@ -127,9 +127,9 @@ pub enum TriggerStep {
     Evaluate,
     /// Removes the events with these keys.
     Acknowledge { trigger: Version, keys: Vec<u64> },
-    /// Changes nothing. Since wire version 10.
+    /// Changes nothing.
     Read,
-    /// Removes the pending samples with these keys. Since wire version 10.
+    /// Removes the pending samples with these keys.
     Flushed { rule: Version, keys: Vec<Version> },
 }
 

@@ -1,4 +1,4 @@
-//! The differences between a subject's tracking and that of the round before (rule 24). Since wire version 11.
+//! The differences between a subject's tracking and that of the round before (rule 24).
 
 use serde::{Deserialize, Serialize};
 

@@ -19,7 +19,6 @@ pub struct Webhook {
     pub options: WebhookOptions,
 }
 
-/// Any but the defaults need wire version 10.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WebhookOptions {
     /// The time until a response's status.

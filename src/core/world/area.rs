@@ -64,7 +64,6 @@ enum EncodedArea {
     Polygon(Vec<Position>),
     Earth(Shape),
     Polygons(Geometry, Arc<[Rings]>),
-    /// Since wire version 9.
     Parts(Geometry, Parts),
 }
 
@@ -380,12 +379,6 @@ impl Area {
         let corridors = self.corridors.as_ref().map(|corridors| Arc::clone(&corridors.given));
         (rings.is_some() || corridors.is_some())
             .then(|| (rings.unwrap_or_default(), corridors.unwrap_or_default()))
-    }
-
-    /// Returns whether the area has corridors, which release 28ebe2e5 cannot decode.
-    #[doc(hidden)]
-    pub fn has_corridors(&self) -> bool {
-        self.corridors.is_some()
     }
 
     /// Returns the number of vertices of its polygons and corridors.

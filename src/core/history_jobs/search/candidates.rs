@@ -1,4 +1,4 @@
-//! The subjects and hours that a search must read, as replicas name them (history rules 13 and 14). They exist since wire version 11.
+//! The subjects and hours that a search must read, as replicas name them (history rules 13 and 14).
 
 use serde::{Deserialize, Serialize};
 

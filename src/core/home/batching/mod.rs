@@ -40,7 +40,7 @@ pub enum BatchKind {
     Releases,
     /// Fast writes on their way to the home.
     Deliveries,
-    /// Safe moves and heartbeats. Each is encoded with its trace. Since wire version 11.
+    /// Safe moves and heartbeats. Each is encoded with its trace.
     Reports,
 }
 

@@ -48,7 +48,7 @@ pub enum ValueEdit {
     Increment(Increment),
     /// Applies a JSON merge patch (RFC 7396).
     Patch(#[serde(with = "plain_bytes")] Bytes),
-    /// Removes a field, and then applies a merge patch. Since wire version 11.
+    /// Removes a field, and then applies a merge patch.
     ReplacingPatch {
         /// The name of the field.
         member: Arc<str>,

@@ -13,7 +13,7 @@ use crate::{
     trigger::{Arrival, Cause, Tracking},
 };
 
-/// What a salvaged value brings along from its register, besides its version vector. Since wire version 11.
+/// What a salvaged value brings along from its register, besides its version vector.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CarriedState {
     pub tracking: Tracking,

@@ -1,4 +1,4 @@
-//! Delta encoding of any change to an existing object (rule 24). Since wire version 11.
+//! Delta encoding of any change to an existing object (rule 24).
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

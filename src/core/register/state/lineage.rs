@@ -189,9 +189,9 @@ enum Extension {
     Ownership(Box<(GroupVersionVector, Ownership)>),
     /// Both of these, and an intent.
     Locked(Box<(GroupVersionVector, Option<Ownership>, Intent)>),
-    /// Any of these, and the state for triggers. Since wire version 9.
+    /// Any of these, and the state for triggers.
     Tracked(Box<ExtensionParts>),
-    /// Any of these, and the write log. Since wire version 11.
+    /// Any of these, and the write log.
     Logged(Box<(ExtensionParts, WriteLog)>),
 }
 
@@ -259,24 +259,24 @@ pub enum RecordedEffect {
         created: bool,
         number: Option<i64>,
     },
-    /// A change that a resend executed. Since wire version 9.
+    /// A change that a resend executed.
     Resent {
         created: bool,
         number: Option<i64>,
     },
-    /// No request: the object was adopted, and all earlier records are lost. Since wire version 9.
+    /// No request: the object was adopted, and all earlier records are lost.
     Adopted,
-    /// No request: a report was applied that has the time of another. Since wire version 10.
+    /// No request: a report was applied that has the time of another.
     Reported,
-    /// No request: a report was applied whose time was ahead of the clock. Since wire version 10.
+    /// No request: a report was applied whose time was ahead of the clock.
     ReportedAhead,
-    /// No request: the earliest arrival at the position of this version, under a speed limit. Since wire version 10.
+    /// No request: the earliest arrival at the position of this version, under a speed limit.
     Reached {
         at_ns: u64,
     },
-    /// No request: a log that ended with this event has arrived from another register. Since wire version 11.
+    /// No request: a log that ended with this event has arrived from another register.
     Arrived,
-    /// No request: the time of the last heartbeat. Since wire version 11.
+    /// No request: the time of the last heartbeat.
     Heartbeat {
         at: UnixMs,
     },
@@ -468,7 +468,7 @@ impl Lineage {
             // The version of a read is that of an earlier write.
             let is_read =
                 matches!(record.effect, RecordedEffect::Transaction { is_change: false, .. });
-            // A fast move is recorded some time after it has succeeded.
+            // A fast write is recorded some time after it has succeeded.
             if !is_read && record.version.is_some_and(hlc::HybridClock::is_fast) {
                 return false;
             }

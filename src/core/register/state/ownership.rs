@@ -35,7 +35,7 @@ pub struct Ownership {
     pub receipts: Vec<TransferReceipt>,
     /// Set from an adoption until the object's next change (home rule 14).
     pub adopted: Option<Adopted>,
-    /// Whether an operator has chosen this home (balance rule 2). Set only since wire version 9.
+    /// Whether an operator has chosen this home (balance rule 2).
     pub is_pinned: bool,
 }
 

@@ -197,7 +197,7 @@ pub struct SalvagedValue {
     /// Whether the former group was declared lost. If so, changes made by others since then win,
     /// regardless of version (home rule 14).
     pub from_lost_group: bool,
-    /// `None` for a fast write, and if an older release has queued the value or must read it.
+    /// `None` for a fast write, and if an older release has queued the value.
     pub carried: Option<CarriedState>,
 }
 
@@ -210,7 +210,7 @@ struct EncodedSalvage {
     source: EncodedSource,
 }
 
-// The first two variants have the bytes of `from_lost_group`. The last exists since wire version 11.
+// The first two variants have the bytes of `from_lost_group`.
 #[derive(Serialize, Deserialize)]
 enum EncodedSource {
     Former,

@@ -18,7 +18,7 @@ use crate::{
     register::{Tombstone, Value},
 };
 
-/// The default version stands for a write that is not known. Since wire version 11.
+/// The default version stands for a write that is not known.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteLog {
     /// The last delete.

@@ -39,7 +39,7 @@ pub struct StuckSubject {
     pub attempts: u32,
 }
 
-// The first two variants have the bytes of an `Option`. The third exists since wire version 10.
+// The first two variants have the bytes of an `Option`.
 #[derive(Serialize, Deserialize)]
 enum EncodedProblems {
     None,

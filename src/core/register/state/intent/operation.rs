@@ -30,7 +30,7 @@ pub enum Operation {
     Check(Condition),
     /// Writes, deletes or edits the object.
     Change(Change),
-    /// Like `Get`, if the value also matches. This and the next exist since wire version 11.
+    /// Like `Get`, if the value also matches.
     GetIf(Condition, Filter),
     /// Like `Check`, with a filter.
     CheckIf(Condition, Filter),
