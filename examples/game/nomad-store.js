@@ -1310,11 +1310,11 @@ var Transport = class {
   #pipelined({ operation, body }) {
     if (!operation || !this.#usesPipeline || this.platform.isClosing || this.#inFlight < OTHER_CALLS_MIN || (body?.length ?? 0) > OPERATION_CHARS_MAX) return void 0;
     const text = pipelinedOperation(operation);
-    return text && text.length <= OPERATION_CHARS_MAX ? { id: operation.id, text, isMove: operation.op === "move" } : void 0;
+    return text && text.length <= OPERATION_CHARS_MAX ? { id: operation.id, text } : void 0;
   }
   async #attempts(call, deadline, pipelined) {
     await this.discover(deadline);
-    let requestId = call.resend && newRequestId();
+    const requestId = call.resend && newRequestId();
     const headers = { ...call.headers, ...requestId && { "Nomad-Request-Id": requestId } };
     const previousKey = this.#lastKeys.get(call.id), startedAt = performance.now();
     const windowMs = { untilDeadline: Infinity, withinWindow: this.#resendWindowMs, never: 0 }[call.resend ?? "never"];
@@ -1342,10 +1342,6 @@ var Transport = class {
       const { end, error, retryAfterMs = 0 } = outcome;
       if (error.code !== void 0 && error instanceof Unavailable) lastRefusal = error;
       if (end === "uncertain" && call.resend) window ??= windowFromNow;
-      if (!window && pipelined?.isMove && pipelined.form === "operation") {
-        pipelined.form = "request";
-        headers["Nomad-Request-Id"] = requestId = newRequestId();
-      }
       if (end !== "decided" && error.status !== 429) {
         this.nodes.leave(origin);
         this.#router.recordFailure(origin);

@@ -242,7 +242,7 @@ fn read_text(value: &ValueKind, form: Syntax) -> Result<ValueKind, ValueError> {
         ValueKind::String(text) if form == Syntax::Durability => {
             Err(unit::parse_durability(text).err().map_or(ValueError::NotAllowed, ValueError::from))
         }
-        ValueKind::I64(_) | ValueKind::Float(_) | ValueKind::Boolean(_) => {
+        ValueKind::I64(_) | ValueKind::U64(_) | ValueKind::Float(_) | ValueKind::Boolean(_) => {
             Err(ValueError::Unquoted)
         }
         _ => Err(ValueError::NotAllowed),

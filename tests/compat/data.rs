@@ -172,6 +172,10 @@ async fn restore_at_its_time(release: &str, name: &str, backup: Backup) {
     if let Some(key) = &key {
         args.extend(["--network-key", key.to_str().unwrap()]);
     }
+    // A token that the command signed itself would date from the node's future.
+    if let Some(tokens) = &fixture.tokens {
+        args.extend(["--token", &tokens.admin]);
+    }
     match backup {
         Backup::Snapshot => {
             let snapshot = read(&release_dir(release).join(format!("{name}.snapshot")));

@@ -112,7 +112,8 @@ fn other_encodings_need_their_name() {
     let named = ReadOptions { encoding: Some(encoding_rs::WINDOWS_1251), ..Default::default() };
     check_with(&cyrillic, &named, &["a", r#"c - {"name":"Москва"}"#]);
     check(b"id,n\na,\xc3\xa9\nb,\xe9\n", &["a", "stop line 3: the text is not valid UTF-8;"]);
-    check(b"id,n\na,\xe9\nb,\xc3\xa9\n", &["a", "stop line 3: the text is not valid UTF-8 and"]);
+    let japanese = encoding_rs::SHIFT_JIS.encode("id,name\na,東京\n").0;
+    check(&japanese, &["stop line 2: the text is not valid UTF-8 and looks like Shift_JIS"]);
     check(b"PK\x03\x04..", &["stop line 1: the input is a workbook"]);
     check("", &["stop line 1: the input is empty"]);
 }

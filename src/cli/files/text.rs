@@ -11,7 +11,9 @@ use super::{FileError, ROW_BYTES_MAX};
 const CHUNK_BYTES: usize = 64 * 1024;
 /// The size at which `peek` stops reading ahead.
 const PEEK_BYTES_MAX: usize = 1024 * 1024;
-/// The length of the longest signature, and of the longest character in UTF-8.
+/// The bytes by which text that is not UTF-8 is judged.
+const SAMPLE_BYTES: usize = 64 * 1024;
+/// The length of the longest signature.
 const SIGNATURE_BYTES: usize = 4;
 
 /// The bytes in which the declaration of an XML document must end.
@@ -38,6 +40,8 @@ pub(super) struct Text<R> {
     raw: Vec<u8>,
     /// `None` while all bytes so far are ASCII.
     decoder: Option<Decoder>,
+    /// Has seen the ASCII bytes so far.
+    detector: EncodingDetector,
     /// Whether Windows-1252 is assumed.
     is_guessed: bool,
     decoded: Vec<u8>,
@@ -57,6 +61,7 @@ impl<R: Read> Text<R> {
             has_ended: false,
             raw: Vec::new(),
             decoder: encoding.map(Encoding::new_decoder_without_bom_handling),
+            detector: EncodingDetector::new(Iso2022JpDetection::Deny),
             is_guessed: false,
             decoded: Vec::new(),
             consumed_bytes: 0,
@@ -179,26 +184,21 @@ impl<R: Read> Text<R> {
         Ok(())
     }
 
-    fn lacks_signature(&self) -> bool {
-        self.raw.len() < SIGNATURE_BYTES && !self.has_ended
-    }
-
     fn decode(&mut self) -> Result<(), String> {
         if !self.has_started {
             let lacks_declaration = self.raw.starts_with(DECLARATION_START)
                 && !self.raw.contains(&b'>')
                 && self.raw.len() < DECLARATION_BYTES_MAX;
-            if self.lacks_signature() || lacks_declaration && !self.has_ended {
+            if (self.raw.len() < SIGNATURE_BYTES || lacks_declaration) && !self.has_ended {
                 return Ok(());
             }
             self.start()?;
         }
         if self.decoder.is_none() {
-            self.decoded.extend(self.raw.drain(..Encoding::ascii_valid_up_to(&self.raw)));
-            if self.raw.is_empty() || self.lacks_signature() {
-                return Ok(());
-            }
-            let encoding = guess(&self.raw)?;
+            let ascii = self.raw.drain(..Encoding::ascii_valid_up_to(&self.raw));
+            self.detector.feed(ascii.as_slice(), false);
+            self.decoded.extend(ascii);
+            let Some(encoding) = self.guess()? else { return Ok(()) };
             self.decoder = Some(encoding.new_decoder_without_bom_handling());
             self.is_guessed = encoding != UTF_8;
         }
@@ -215,6 +215,25 @@ impl<R: Read> Text<R> {
         (result == DecoderResult::InputEmpty).then_some(()).ok_or_else(|| {
             format!("the text is not valid {name}; name its encoding with --encoding")
         })
+    }
+
+    /// Returns the encoding of `raw`, which begins outside ASCII; `None` if that takes more bytes.
+    fn guess(&mut self) -> Result<Option<&'static Encoding>, String> {
+        if Encoding::utf8_valid_up_to(&self.raw) > 0 {
+            return Ok(Some(UTF_8));
+        }
+        if self.raw.is_empty() || self.raw.len() < SAMPLE_BYTES && !self.has_ended {
+            return Ok(None);
+        }
+        self.detector.feed(self.raw.get(..SAMPLE_BYTES).unwrap_or(&self.raw), false);
+        // With a Western domain, the detector names another encoding only on strong evidence.
+        match self.detector.guess(Some(b"fr"), Utf8Detection::Deny) {
+            encoding if encoding == WINDOWS_1252 => Ok(Some(encoding)),
+            encoding => Err(format!(
+                "the text is not valid UTF-8 and looks like {}; name its encoding with --encoding",
+                encoding.name()
+            )),
+        }
     }
 
     /// Examines the first bytes.
@@ -250,21 +269,4 @@ fn declared_encoding(start: &[u8]) -> Option<&'static Encoding> {
 
 pub(super) fn is_line_end(byte: u8) -> bool {
     matches!(byte, b'\r' | b'\n')
-}
-
-/// Returns the encoding of text that begins with a character outside ASCII.
-fn guess(bytes: &[u8]) -> Result<&'static Encoding, String> {
-    if Encoding::utf8_valid_up_to(bytes) > 0 {
-        return Ok(UTF_8);
-    }
-    let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
-    detector.feed(bytes, false);
-    // With a Western domain, the detector names another encoding only on strong evidence.
-    match detector.guess(Some(b"fr"), Utf8Detection::Deny) {
-        encoding if encoding == WINDOWS_1252 => Ok(encoding),
-        encoding => Err(format!(
-            "the text is not valid UTF-8 and looks like {}; name its encoding with --encoding",
-            encoding.name()
-        )),
-    }
 }

@@ -83,12 +83,13 @@ fn ballot(counter: u64) -> Ballot {
     Ballot { epoch: 1, counter, node: 1 }
 }
 
+/// The value is too large to share the register's record.
 fn live(id: &ObjectId, counter: u64) -> Register {
     let object = Object {
         expires_at: Some(UnixSecs(5_000).into()),
         ..Object::plain(
             id.clone(),
-            Bytes::from_static(b"value"),
+            vec![b'v'; INLINE_BYTES_MAX + 1].into(),
             Version { time: counter, node: 1 },
             UnixSecs(1),
         )
@@ -110,7 +111,6 @@ fn job(commit: ShardWrites) -> StoreJob {
     StoreJob::Registers(RegisterJob::single(commit, Box::new(Result::unwrap)))
 }
 
-/// Writes a register and its object as two records.
 fn persist(id: &ObjectId, register: Option<Register>) -> StoreJob {
     job(ShardWrites::of(id.clone(), register))
 }
@@ -151,7 +151,7 @@ fn object_is_rewritten_only_when_changed() {
     assert_eq!(fixture.register(&a), Some(again.clone()));
     // A different value is written even if a bug elsewhere gave it the same version.
     let Value::Live(mut object) = again.value else { panic!() };
-    object.value = Bytes::from_static(b"another");
+    object.value = vec![b'w'; INLINE_BYTES_MAX + 1].into();
     let other = Register {
         promised: ballot(7),
         accepted: ballot(7),

@@ -16,7 +16,7 @@ async fn overwrite_and_prefix_bring_back_only_the_chosen_objects() {
     for id in ["a:1", "a:2", "b"] {
         text(&node, &format!("update {id} new --at 2,2")).await;
     }
-    let limited = snapshot.replacen(r#""format":1"#, r#""format":1,"limitedTo":"ada""#, 1);
+    let limited = snapshot.replacen(r#""format":3"#, r#""format":3,"limitedTo":"ada""#, 1);
     nomad(["restore", "--overwrite", "--prefix", "a:2"]).on(&node).stdin(limited).ok().await;
     assert_eq!(node.http().get("/nomad/v1/objects/a:2").await.header("nomad-position"), "2,2");
 

@@ -66,9 +66,9 @@ async fn snapshot_without_revocations_says_so_when_it_is_made_and_restored() {
         assert_mentions(&nomad(["restore"]).on(&node).stdin(snapshot).ok().await.stderr, LACKS);
     }
 
-    // An empty list is complete, and earlier releases can restore its snapshot.
+    // An empty list is complete.
     let complete = nomad(["snapshot"]).on(&node).ok().await.text();
-    assert_mentions(&complete, r#""format":1"#);
+    assert_mentions(&complete, r#""hasRevocations":true"#);
     let restored = nomad(["restore"]).on(&node).stdin(complete).ok().await;
     assert!(!restored.stderr.contains(LACKS), "{}", restored.stderr);
 }

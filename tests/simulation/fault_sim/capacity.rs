@@ -14,10 +14,10 @@ use crate::{Machine, World, until};
 use nomad_core::{model::position::Spot, world::Position};
 use nomad_service::{ErrorKind, WriteOptions};
 
-async fn move_fast(machine: &Machine, ids: &[String], to: Position) {
+async fn move_all(machine: &Machine, ids: &[String], to: Position) {
     let request = async |id: &String| {
         let spot = Some(Spot::of(to));
-        retry(machine, async |node| node.move_to(id, spot.clone(), WriteOptions::fast()).await)
+        retry(machine, async |node| node.move_to(id, spot.clone(), WriteOptions::safe()).await)
             .await
     };
     join_all(ids.iter().map(request)).await;
@@ -31,7 +31,7 @@ async fn assert_positions(group: &Group, ids: &[String], at: Position) {
 }
 
 #[test]
-fn moves_at_another_group_need_no_lookup_and_survive_wrong_guesses() {
+fn moves_at_another_group_need_one_lookup_and_survive_stale_hints() {
     run(
         |config| config.spatial.settle_after = Duration::from_secs(3_600),
         async |_, [home, other, third]: [Group; 3]| {
@@ -39,16 +39,12 @@ fn moves_at_another_group_need_no_lookup_and_survive_wrong_guesses() {
             home.put(&vans, "", Some(home.site)).await;
             seconds(1).await;
             let lookups = |machine: &Machine| machine.metric("nomad_homes_look_ups_total");
-            let [guessing, misled, _] = &other.members[..] else { unreachable!() };
-            move_fast(guessing, &vans, near).await;
-            assert_eq!(lookups(guessing), 0.0);
-            assert_positions(&home, &vans, near).await;
-
-            for _ in 0..2 {
-                move_fast(misled, &vans, third.site).await;
-                assert_eq!(lookups(misled), 50.0, "the hints outlast what is known of existence");
+            let sender = &other.members[0];
+            for to in [near, third.site] {
+                move_all(sender, &vans, to).await;
+                assert_eq!(lookups(sender), 50.0);
+                assert_positions(&home, &vans, to).await;
             }
-            assert_positions(&home, &vans, third.site).await;
 
             // The hints become stale, and one object ends.
             let (deleted, vans) = vans.split_first().unwrap();
@@ -58,11 +54,11 @@ fn moves_at_another_group_need_no_lookup_and_survive_wrong_guesses() {
             retry(&home.members[0], async |node| node.delete(deleted, WriteOptions::safe()).await)
                 .await;
             seconds(10).await;
-            move_fast(guessing, vans, home.site).await;
+            move_all(sender, vans, home.site).await;
             assert_positions(&third, vans, home.site).await;
             let spot = Some(Spot::of(near));
             let moved =
-                guessing.call(async |node| node.move_to(deleted, spot, WriteOptions::fast()).await);
+                sender.call(async |node| node.move_to(deleted, spot, WriteOptions::safe()).await);
             assert_eq!(moved.await.unwrap().unwrap_err().kind(), ErrorKind::Missing);
         },
     );

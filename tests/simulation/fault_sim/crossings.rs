@@ -1,4 +1,4 @@
-//! Fast moves with idempotency keys, as the clients send them, across the border of a fence.
+//! Moves with idempotency keys, as the clients send them, across the border of a fence.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -9,7 +9,7 @@ use super::{
     SETTLE_TIMEOUT,
     scenario::{Group, heal, ids, isolate, keyed_call, move_to, retry, run, seconds},
 };
-use crate::{Machine, World, network::ALL_SIDES, until};
+use crate::{Machine, World, network::ALL_SIDES};
 use nomad_core::{
     model::{change::Condition, object::ObjectId, position::Spot},
     trigger::{EventKind, SubjectEvent, TriggerSpec},
@@ -42,12 +42,12 @@ pub async fn create_trigger(group: &Group) {
 }
 
 /// Sends each move as soon as the previous one is acknowledged.
-async fn drive(machine: &Machine, id: &str, first_key: u128) {
+async fn drive(machine: &Machine, id: &str, first_key: u128, mode: WriteMode) {
     for (key, x) in (first_key..).zip(TRACK) {
         let op = move_to(Spot::of(Position { x, y: 1.0 }));
         let send = |node: Arc<Node>| async move {
-            let (id, mode) = (ObjectId::parse(id).unwrap(), Some(WriteMode::Fast));
-            keyed_call(&node, key, None).execute(&id, op, mode).await.written()
+            let id = ObjectId::parse(id).unwrap();
+            keyed_call(&node, key, None).execute(&id, op, Some(mode)).await.written()
         };
         machine.call(send).await.unwrap().unwrap();
     }
@@ -87,13 +87,11 @@ fn keyed_fast_moves_through_a_fence_keep_every_event_and_the_last_position() {
             // Half of the vans report to a node of another group than their home.
             let senders = [&home.members[1], &other.members[1]];
             let tracks = vans.iter().zip(senders.iter().cycle()).zip((1..).step_by(TRACK.len()));
-            join_all(tracks.map(|((id, sender), first_key)| drive(sender, id, first_key))).await;
-            let is_drained = || {
-                let queued = senders.iter().filter_map(|it| it.read(Node::status));
-                let count: u64 = queued.map(|status| status.outbox.entries).sum();
-                (count == 0).then_some(()).ok_or(format!("{count} moves are queued"))
-            };
-            until(SETTLE_TIMEOUT, is_drained).await.unwrap();
+            join_all(
+                tracks
+                    .map(|((id, sender), first_key)| drive(sender, id, first_key, WriteMode::Fast)),
+            )
+            .await;
 
             let events = take_all(&home.members[0]).await;
             let outcome = async |id: &String| {
@@ -135,7 +133,7 @@ struct Partition {
     partial_ms: u64,
 }
 
-/// Makes visits at the node that is cut off, and then a safe write of each subject. Returns the number of subjects that lack
+/// Makes live visits at the node that is cut off, and then a safe write of each subject. Returns the number of subjects that lack
 /// events when a poll first finds a page empty and complete.
 async fn subjects_without_events(world: &World, group: &Group, partition: Partition) -> usize {
     let vans = ids("van", 24);
@@ -145,7 +143,7 @@ async fn subjects_without_events(world: &World, group: &Group, partition: Partit
     let cut_off = &group.members[partition.cut_off];
     isolate(world, std::slice::from_ref(cut_off));
     let tracks = vans.iter().zip((1..).step_by(TRACK.len()));
-    join_all(tracks.map(|(id, first_key)| drive(cut_off, id, first_key))).await;
+    join_all(tracks.map(|(id, first_key)| drive(cut_off, id, first_key, WriteMode::Live))).await;
     seconds(6).await;
 
     let reconnect = async {

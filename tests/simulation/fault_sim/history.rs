@@ -187,7 +187,6 @@ fn full_list_refuses_reports_until_it_is_flushed() {
                 .await
                 .unwrap();
             assert!(read.is_err(), "a track without its segment was returned");
-            send(last, WriteMode::Fast).await.unwrap();
             seconds(30).await;
             let backlog =
                 retry(sender, async |node| call(&node).history().rule("fleet").await).await.backlog;
@@ -195,8 +194,9 @@ fn full_list_refuses_reports_until_it_is_flushed() {
 
             heal(&world);
             seconds(60).await;
+            assert_eq!(waiting(sender).await, 0);
+            send(last, WriteMode::Safe).await.unwrap();
             assert_eq!(track(sender, "van:1").await, samples);
-            assert_eq!(waiting(sender).await, 1);
         },
     );
 }

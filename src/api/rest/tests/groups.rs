@@ -154,7 +154,7 @@ async fn groups_lists_own_and_advertised_groups() {
     let root = "group-TestNode";
     assert_eq!(
         groups,
-        json!({ "network": null, "version": 0, "root": root, "wireVersion": 11, "groups": [own, other] })
+        json!({ "network": null, "version": 0, "root": root, "wireVersion": 12, "groups": [own, other] })
     );
     let one = client.get("/nomad/v1/groups/group-b").await.json();
     assert_eq!(one["groups"], json!([groups["groups"][1]]));

@@ -144,7 +144,7 @@ cases! {
     fn detects_group_ending_before_drain: assert_detected(3, 300, "", |bugs| bugs.ends_early = true);
     fn detects_create_in_draining_group: assert_detected(216, 4_000, "", |bugs| bugs.creates_while_draining = true);
     fn detects_adoption_of_stale_copy: assert_detected(643, 4_000, "", |bugs| bugs.faults.adopts_any_copy = true);
-    fn detects_blind_merge: assert_detected(103, 500, "", |bugs| bugs.faults.merges_blindly = true);
+    fn detects_blind_merge: assert_detected(841, 4_000, "overwrote a later delete", |bugs| bugs.faults.merges_blindly = true);
     fn detects_returning_value_overwriting_newer: assert_detected(26, 1_000, "returned from a lost group", |bugs| bugs.returns_win = true);
     fn detects_lost_group_serving_again: assert_detected(4, 1_000, "", |bugs| bugs.returns_serving = true);
 }

@@ -112,7 +112,7 @@ fn move_sends_no_value() {
             assert!(postcard::to_allocvec(message).unwrap().len() <= 200);
         }
         scenario.deliver_all();
-        assert!(matches!(scenario.outcome(0, op), RegisterOutcome::Written { created: false, .. }));
+        assert!(matches!(scenario.outcome(0, op), RegisterOutcome::Moved(_)));
         assert_eq!(scenario.held(1).and_then(Value::version), version);
     }
     scenario.submit(0, write(2));
@@ -131,7 +131,7 @@ fn move_sends_no_value() {
         scenario.receive(from, to, message);
     }
     assert_eq!((same_value, moved), (2, 2));
-    assert!(matches!(scenario.outcome(1, op), RegisterOutcome::Written { created: false, .. }));
+    assert!(matches!(scenario.outcome(1, op), RegisterOutcome::Moved(_)));
 }
 
 /// A non-replica fetches a large object's value once, and then moves it with small messages.
@@ -156,7 +156,7 @@ fn move_from_non_replica_sends_no_value() {
                 scenario.retry(3);
             }
         }
-        assert!(matches!(scenario.outcome(3, op), RegisterOutcome::Written { created: false, .. }));
+        assert!(matches!(scenario.outcome(3, op), RegisterOutcome::Moved(_)));
     }
     assert!(ALL.iter().all(|n| scenario.held(*n) == scenario.held(0)));
 }

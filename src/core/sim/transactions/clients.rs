@@ -139,11 +139,11 @@ impl World {
             Ok(RegisterOutcome::Locked(locked)) => return self.wait(n, index, Some(locked)),
             Ok(RegisterOutcome::Read(object)) => return self.respond(index, read(object)),
             Ok(RegisterOutcome::Done) => return self.respond(index, done(Vec::new())),
-            Ok(outcome) => outcome.written().map_err(StepError::Replication),
+            Ok(outcome) => outcome.applied().map_err(StepError::Replication),
             Err(error) => Err(error),
         };
         let response = match written {
-            Ok(Ok(written)) => done(vec![OperationOutput::Written(written)]),
+            Ok(Ok(applied)) => done(vec![OperationOutput::Written(applied.results[0])]),
             Ok(Err(refusal)) => Response::Refused { index: 0, refusal, current: None },
             Err(error) => return self.fail(index, &error),
         };

@@ -103,8 +103,8 @@ impl Writer {
 
     async fn visit_ten_times(&mut self) -> Result<(), String> {
         for visit in 0..10 {
-            self.write(Mode::Fast, VAN, move_to(near(INSIDE, visit))).await?;
-            self.write(Mode::Fast, VAN, move_to(near(OUTSIDE, visit))).await?;
+            self.write(Mode::Live, VAN, move_to(near(INSIDE, visit))).await?;
+            self.write(Mode::Live, VAN, move_to(near(OUTSIDE, visit))).await?;
         }
         Ok(())
     }

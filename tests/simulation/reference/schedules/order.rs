@@ -14,7 +14,7 @@ fn live_visit_after_a_safe_exit_outside_the_home_has_its_events() {
 }
 
 #[test]
-fn transaction_after_fast_visits_on_a_slow_network_loses_none() {
+fn transaction_after_live_visits_on_a_slow_network_loses_none() {
     let settings = Settings { delay_ms: 30.0, ..Settings::of(Topology::Group) };
     check(settings, async |writer| {
         writer.park(VAN).await?;
@@ -24,7 +24,7 @@ fn transaction_after_fast_visits_on_a_slow_network_loses_none() {
 }
 
 #[test]
-fn transaction_after_fast_visits_at_a_node_that_was_cut_off_loses_none() {
+fn transaction_after_live_visits_at_a_node_that_was_cut_off_loses_none() {
     let settings = Settings { delay_ms: 10.0, ..Settings::of(Topology::Group) };
     check(settings, async |writer| {
         writer.park(VAN).await?;

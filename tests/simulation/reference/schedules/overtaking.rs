@@ -1,7 +1,4 @@
-//! Schedules in which the outbox could replicate a fast put before the moves that precede it, or a transaction
-//! could overtake them.
-//!
-//! The network is slow, and a move waits for several times the latency of the earlier merges, which a put does not.
+//! Schedules in which a put or a transaction could overtake the moves that precede it, on a slow network or through a partition.
 
 use std::time::Duration;
 
@@ -15,7 +12,7 @@ const FLEET_SIZE: usize = 24;
 /// How long a transaction may get 503, the partition included.
 const REPEAT_MAX_MS: u64 = 40_000;
 
-/// A partition that cuts the writer's node off while it has queued moves.
+/// A partition that cuts the writer's node off while it has live moves.
 #[derive(Debug, Clone, Copy)]
 struct Outage {
     seed: u64,
@@ -38,7 +35,7 @@ fn slow(topology: Topology) -> Settings {
 }
 
 #[test]
-fn exit_has_the_position_of_the_first_move_outside_although_a_put_overtakes_it() {
+fn exit_has_the_position_of_the_first_move_outside_although_a_put_follows() {
     check(slow(Topology::Group), async |writer| {
         writer.write(Mode::Fast, VAN, put(INSIDE)).await?;
         writer.rest().await?;
@@ -49,7 +46,7 @@ fn exit_has_the_position_of_the_first_move_outside_although_a_put_overtakes_it()
     });
 }
 
-/// The put takes the subject out of the filter, and the node has cached the object without its value.
+/// The put takes the subject out of the filter.
 #[test]
 fn fast_put_outside_the_home_does_not_overtake_an_entry() {
     check(slow(TWO_GROUPS), async |writer| {
@@ -62,9 +59,8 @@ fn fast_put_outside_the_home_does_not_overtake_an_entry() {
     });
 }
 
-/// The put carries the second report's position.
 #[test]
-fn second_of_two_fast_reports_with_one_time_wins_although_a_put_overtakes_them() {
+fn second_of_two_fast_reports_with_one_time_wins_although_a_put_follows() {
     check(slow(Topology::Group), async |writer| {
         writer.park("item:1").await?;
         writer.write(Mode::Fast, "item:1", move_to(near(OUTSIDE, 1))).await?;
@@ -93,7 +89,7 @@ fn transactions_repeated_through_a_partition_lose_no_visit_of_a_fleet() {
 }
 
 impl Writer {
-    /// Each subject makes ten fast visits at the cut-off node, and then repeats a transaction there.
+    /// Each subject makes ten live visits at the cut-off node, and then repeats a transaction there.
     async fn drive_fleet(&mut self, outage: Outage) -> Result<(), String> {
         let vans: Vec<_> = (0..FLEET_SIZE).map(|number| format!("van:{number}")).collect();
         for (number, van) in vans.iter().enumerate() {
@@ -105,8 +101,8 @@ impl Writer {
         isolate(&world, &[self.cluster.writer()]);
         for visit in 0..10 {
             for van in &vans {
-                self.write(Mode::Fast, van, move_to(near(INSIDE, visit))).await?;
-                self.write(Mode::Fast, van, move_to(near(OUTSIDE, visit))).await?;
+                self.write(Mode::Live, van, move_to(near(INSIDE, visit))).await?;
+                self.write(Mode::Live, van, move_to(near(OUTSIDE, visit))).await?;
             }
         }
 

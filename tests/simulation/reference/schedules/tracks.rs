@@ -60,7 +60,7 @@ fn long_track_takes_few_rounds() {
     });
 }
 
-/// The first round gives up on the queued move, and the partition heals during the time of the second.
+/// The first round gives up on the live move, and the partition heals during the time of the second.
 #[test]
 fn track_does_not_continue_after_a_round_that_is_to_be_repeated() {
     const REPORTS: u64 = 300;
@@ -69,7 +69,7 @@ fn track_does_not_continue_after_a_round_that_is_to_be_repeated() {
         let world = writer.cluster.world.clone();
         world.machines().iter().for_each(|machine| world.network.set_sides(machine.host, 1));
         world.network.set_sides(writer.cluster.writer().host, 2);
-        writer.write(Mode::Fast, VAN, move_to(near(OUTSIDE, 1))).await?;
+        writer.write(Mode::Live, VAN, move_to(near(OUTSIDE, 1))).await?;
         writer.pause(2 * REPORTS).await;
         let first_ms = writer.now_ms() - REPORTS;
         let reports = (0..REPORTS).map(|number| report(near(INSIDE, number), first_ms + number));
