@@ -33,11 +33,11 @@ use nomad_core::{
         node_id::NodeId,
         object::{Object, ObjectId, Version},
         time::{UnixMs, UnixSecs},
+        wire::{ENCODING, WIRE_VERSION},
     },
 };
 use nomad_ports::{Clock as _, SystemClock};
 
-const VERSION: u8 = nomad_core::model::wire::ENCODING;
 /// The value of every forged object.
 pub const LIE: &str = "a lie";
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -315,16 +315,17 @@ struct LiarBehaviour {
 
 fn swarm(network: &str, key: Keypair) -> Swarm<LiarBehaviour> {
     let me = key.public().to_peer_id();
-    let protocol = |part: &str| {
-        StreamProtocol::try_from_owned(format!("/nomad/{network}/{part}/{VERSION}")).unwrap()
+    let protocol = |part: &str, version: u8| {
+        StreamProtocol::try_from_owned(format!("/nomad/{network}/{part}/{version}")).unwrap()
     };
-    let identify = identify::Config::new(format!("nomad/{network}/{VERSION}"), key.public());
+    let identify = identify::Config::new(format!("nomad/{network}/{WIRE_VERSION}"), key.public());
     let store = kad::store::MemoryStore::new(me);
-    let mut kad = kad::Behaviour::with_config(me, store, kad::Config::new(protocol("kad")));
+    let mut kad =
+        kad::Behaviour::with_config(me, store, kad::Config::new(protocol("kad", ENCODING)));
     kad.set_mode(Some(kad::Mode::Server));
     let hold = request_response::Behaviour::with_codec(
         RawCodec,
-        [(protocol("holders"), ProtocolSupport::Full)],
+        [(protocol("holders", WIRE_VERSION), ProtocolSupport::Full)],
         request_response::Config::default(),
     );
     let identify = identify::Behaviour::new(identify);

@@ -101,7 +101,7 @@ async fn restart_with_pending_writes(network: &mut Network, largest: &mut [objec
         network.cluster.stop(number).await;
     }
     for object in &mut *largest {
-        object.write(&network.http(0), "fast").await;
+        object.write_fast(&network.http(0)).await;
     }
     let entries = network.node(0).status().await["outbox"]["entries"].as_u64().unwrap();
     assert!(entries >= largest.len() as u64, "the outbox has only {entries} entries");

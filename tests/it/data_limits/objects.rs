@@ -10,7 +10,7 @@ use super::{
 use crate::{
     network::fixture::Network,
     support::{
-        http::{Http, HttpResponse},
+        http::{Call, Http, HttpResponse},
         json::base64,
         objects::resource_path,
     },
@@ -37,15 +37,33 @@ impl Largest {
         Self { id, value: Bytes::new(), content_type, detail, rng: SmallRng::seed_from_u64(seed) }
     }
 
-    /// Changes all parts but the id. The value is random, so that no compression shrinks it.
-    pub async fn write(&mut self, http: &Http, mode: &str) {
+    /// The value is random, so that no compression shrinks it.
+    fn change_content(&mut self) {
         let mut value = vec![0; VALUE_BYTES_MAX];
         self.rng.fill_bytes(&mut value);
-        self.rng.fill_bytes(&mut self.detail);
         self.value = value.into();
         self.content_type = padded(&format!("a/{}", self.rng.next_u32()), CONTENT_TYPE_BYTES_MAX);
-        let response = self.send_put(http, mode).await;
+    }
+
+    async fn create(&mut self, http: &Http, mode: &str) {
+        self.change_content();
+        self.rng.fill_bytes(&mut self.detail);
+        self.send_put(http, mode).await.expect(201);
+    }
+
+    /// Puts another value in mode `fast`. A position would make the write safe.
+    pub async fn write_fast(&mut self, http: &Http) {
+        self.change_content();
+        let path = resource_path(&self.id);
+        let response = send(|| self.put(http, &path, "fast")).await;
         assert!([201, 204].contains(&response.status), "{}", response.text());
+    }
+
+    fn put<'a>(&self, http: &'a Http, path: &str, mode: &str) -> Call<'a> {
+        http.call("PUT", path)
+            .header("nomad-mode", mode)
+            .header("content-type", &self.content_type)
+            .body(self.value.clone())
     }
 
     async fn change_detail(&mut self, http: &Http, mode: &str) {
@@ -56,12 +74,9 @@ impl Largest {
     async fn send_put(&self, http: &Http, mode: &str) -> HttpResponse {
         let ((x, y), path) = (CELLS[0], resource_path(&self.id));
         send(|| {
-            http.call("PUT", &path)
-                .header("nomad-mode", mode)
-                .header("content-type", &self.content_type)
+            self.put(http, &path, mode)
                 .header("nomad-position", format!("{x},{y}"))
                 .header("nomad-position-detail", base64(&self.detail))
-                .body(self.value.clone())
         })
         .await
     }
@@ -102,7 +117,7 @@ pub async fn create(network: &Network) -> Vec<Largest> {
     let mut created = Vec::new();
     for ((id, mode), seed) in ids.into_iter().zip(["safe", "fast"]).zip(0..) {
         let mut object = Largest::new(id, seed);
-        object.write(&network.http(1), mode).await;
+        object.create(&network.http(1), mode).await;
         wait_for_empty_outboxes(&network.cluster).await;
         object.assert_served(network, 0).await;
         created.push(object);
