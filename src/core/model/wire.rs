@@ -46,6 +46,8 @@ pub struct CommonVersion(pub u8);
 impl CommonVersion {
     /// That of a table which records none. Its nodes nonetheless have all that the previous release has.
     pub const OLDEST: Self = Self(ENCODING);
+    /// That of the previous release. No node that can be reached speaks less.
+    pub const PREVIOUS: Self = Self(OLDEST_SPOKEN);
     pub const NEWEST: Self = Self(WIRE_VERSION);
 
     pub fn supports(self, feature: Feature) -> bool {

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     home::GroupName,
-    model::{change::Condition, time::MonotonicUs},
+    model::{change::Condition, time::MonotonicUs, wire::CommonVersion},
     network::{
         NetworkId,
         command::{FormerState, NetworkCommand, TableDraft},
@@ -126,10 +126,11 @@ impl Step<'_> {
         let (facts, own) = (self.facts(), self.own().clone());
         let mut first =
             NetworkTable::found(NetworkId(self.now.entropy), own.clone(), facts.info.clone());
-        // A group that is only named may run an older release.
-        if former.iter().all(|(_, state)| *state != FormerState::Named) {
-            first.header.wire_version = version;
-        }
+        // A group that is only named may run the previous release.
+        first.header.wire_version = match former.iter().any(|(_, it)| *it == FormerState::Named) {
+            true => version.min(CommonVersion::PREVIOUS),
+            false => version,
+        };
         first.header.balance.mode = self.node.options.balance;
         let mut draft = TableDraft::new(&first, self.node.options.faults());
         let info = facts.info.clone();

@@ -120,11 +120,12 @@ fn tables(old: CommonVersion, upgraded_s: u64) -> Vec<(u64, CommonVersion)> {
 
 #[test]
 fn network_waits_for_the_upgrade_of_a_group_that_it_has_not_listed() {
-    for old in [CommonVersion::OLDEST, CommonVersion(9)] {
+    // The first does not tell its version. Below its own, the previous release would send retired messages.
+    for old in [CommonVersion::OLDEST, CommonVersion::PREVIOUS] {
         assert_eq!(tables(old, 0)[0].1, CommonVersion::NEWEST);
         let tables = tables(old, 30);
         let upgraded = tables.iter().find(|(_, version)| *version == CommonVersion::NEWEST);
-        assert!(tables[0].0 < 10 && tables[0].1 == old, "{tables:?}");
+        assert!(tables[0].0 < 10 && tables[0].1 == CommonVersion::PREVIOUS, "{tables:?}");
         assert!(upgraded.is_some_and(|(second, _)| *second >= 30), "{tables:?}");
     }
 }

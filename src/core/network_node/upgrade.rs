@@ -89,7 +89,7 @@ impl Step<'_> {
     ) {
         let version = match response {
             Ok(NetworkResponse::WireVersion(version)) => *version,
-            _ => CommonVersion::OLDEST,
+            _ => CommonVersion::PREVIOUS,
         };
         let Some(agent) = &mut self.node.agent else { return };
         let known = agent.upgrade.versions.entry(group).or_default();
