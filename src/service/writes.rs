@@ -41,6 +41,8 @@ use nomad_runtime::RequestContext;
 const REMOTE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time that a fast write waits for the node's earlier delete before it is refused.
 const OWN_DELETE_TIMEOUT: Duration = Duration::from_millis(250);
+/// How often a round is repeated for a write that waits in another member's outbox.
+const MEMBER_FLUSHES_MAX: u32 = 4;
 
 /// The results of a change, or its refusal, which has changed nothing.
 pub(crate) struct ChangeEnd {
@@ -236,11 +238,20 @@ impl WritePath {
             Box::pin(self.reads.flush_members(cx, id)).await;
         }
         let has_position = change.is_move() && !change.has_heartbeat() || change.spot().is_some();
-        let mut end = self.write_safe(from, cx, id, change.clone(), Some(fallback)).await?;
-        if end.result.as_ref().is_err_and(WriteRefusal::depends_on_outboxes)
-            && Box::pin(self.reads.flush_members(cx, id)).await
-        {
-            end = Box::pin(self.write_safe(from, cx, id, change, Some(fallback))).await?;
+        let run = || self.write_safe(from, cx, id, change.clone(), Some(fallback));
+        let mut end = run().await?;
+        let (mut flushes, mut may_pass) = (0, true);
+        while may_pass && end.result.as_ref().is_err_and(WriteRefusal::depends_on_outboxes) {
+            if flushes == MEMBER_FLUSHES_MAX {
+                let reason =
+                    "a fast write of it still waits at another member; try again in a moment";
+                return Err(ReplicationError::Declined { reason: reason.into() }.into());
+            }
+            flushes += 1;
+            let Some(is_flushed) = Box::pin(self.reads.flush_members(cx, id)).await else { break };
+            let newest = || Box::pin(self.reads.read_members(cx, id, Value::Absent, |_| false));
+            may_pass = !is_flushed && change.passes_after(&newest().await);
+            end = Box::pin(run()).await?;
         }
         // The replicas that lag lack this write, too.
         if let Ok(Applied { value: Some(written), .. }) = &end.result {

@@ -67,6 +67,12 @@ impl Change {
         self.check(current.object()).is_err()
     }
 
+    /// Returns whether a change that a round has refused would pass once the members' newest value is replicated (rule 29).
+    #[doc(hidden)]
+    pub fn passes_after(&self, newest: &Value) -> bool {
+        *newest != Value::Absent && !self.needs_confirmation(newest)
+    }
+
     /// Returns whether the result of a fast write, or of the lookup for a live move, depends on the current value.
     #[doc(hidden)]
     pub fn depends_on(&self, current: &Value) -> bool {

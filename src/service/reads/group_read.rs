@@ -32,7 +32,7 @@ use nomad_core::{
         trace::TraceContext,
         wire::Feature,
     },
-    read::listing::ListingRequest,
+    read::listing::{ListingRequest, ListingResponse},
     register::{Value, error::ReplicationError, placement::ReplicaSet},
 };
 use nomad_ports::{
@@ -207,24 +207,26 @@ impl ReadPath {
     }
 
     /// Has the other reachable members replicate their fast writes of an object, which a round does not see (rule 29).
-    /// Returns whether there is such a member.
-    pub(crate) async fn flush_members(&self, cx: RequestContext, id: &ObjectId) -> bool {
+    /// Returns whether all have confirmed that; `None` if there is no such member.
+    pub(crate) async fn flush_members(&self, cx: RequestContext, id: &ObjectId) -> Option<bool> {
         let view = self.view.load_full();
         let members = reachable_members(&view);
-        let Some(table) = view.group().filter(|_| !members.is_empty()) else { return false };
+        let table = view.group().filter(|_| !members.is_empty())?;
         // The round that follows needs the rest of the time.
         let left_us = cx.deadline.map_or(u64::MAX, |end| end.since(self.system.clock.monotonic()));
         let limit = Duration::from_micros(MEMBERS_TIMEOUT_US.min(left_us / 2));
         if !table.wire_version().supports(Feature::MemberFlushes) {
             // An outbox also merges unasked.
             sleep(limit / 4).await;
-            return true;
+            return Some(false);
         }
         let request = ListingRequest::Flush { group: table.name.clone(), id: id.clone() };
-        let Ok(body) = codec::encode(codec::ENCODING, &request) else { return false };
+        let body = codec::encode(codec::ENCODING, &request).ok()?;
         let ask = |node| self.transport.ask(node, Service::Listing, cx.trace, body.clone(), limit);
-        join_all(members.into_iter().map(ask)).await;
-        true
+        let responses = join_all(members.into_iter().map(ask)).await;
+        let mut responses =
+            responses.into_iter().map(|it| codec::decode(codec::ENCODING, &it.ok()?).ok());
+        Some(responses.all(|it| matches!(it, Some(ListingResponse::Flushed(true)))))
     }
 
     /// Returns whether this node would have an object, and has none.

@@ -17,7 +17,7 @@ use nomad_core::{
     world::Position,
 };
 use nomad_node::Node;
-use nomad_service::{ReadOptions, ServiceError, WriteOptions};
+use nomad_service::{ErrorKind, ReadOptions, ServiceError, WriteOptions};
 
 async fn put_fast(machine: &Machine, id: &str, value: &'static str) -> Result<(), ServiceError> {
     let options = WriteOptions::fast().when(Condition::Any);
@@ -173,6 +173,39 @@ fn live_move_after_a_removed_position_wins_throughout() {
                     }
                 };
                 group.members[0].call(check).await.unwrap();
+            }
+        },
+    );
+}
+
+/// The member that has taken the puts cannot reach the group that records the homes of some of their ids.
+#[test]
+fn move_does_not_miss_a_put_whose_member_cannot_flush_it() {
+    run(
+        |_| {},
+        async |world, [home, other]: [Group; 2]| {
+            let (items, [first, second, _]) = (ids("item", 16), &home.members[..]) else {
+                unreachable!()
+            };
+            world.network.set_sides(first.host, 1);
+            other.members.iter().for_each(|member| world.network.set_sides(member.host, 2));
+            for result in join_all(items.iter().map(|id| put_fast(first, id, "new"))).await {
+                result.unwrap();
+            }
+
+            let send = async |id: &String, node: Arc<Node>| {
+                node.move_to(id, Some(Spot::of(home.site)), WriteOptions::fast()).await
+            };
+            let moves = items.iter().map(|id| second.call(|node| send(id, node)));
+            let results = join_all(moves).await.into_iter().map(Option::unwrap);
+            let refusals = Vec::from_iter(results.filter_map(Result::err));
+            assert!(!refusals.is_empty(), "no put waits");
+            assert!(refusals.iter().all(|it| it.kind() == ErrorKind::Unavailable), "{refusals:?}");
+
+            heal(&world);
+            seconds(10).await;
+            for id in &items {
+                second.call(|node| send(id, node)).await.unwrap().unwrap();
             }
         },
     );
