@@ -6,7 +6,7 @@ use super::{
     cluster::{Settings, Topology, simulate},
     generator::{Generator, REPORT_WINDOW_MS},
     model::RESTRICTED,
-    request::{Action, Id, Mode, Request, Response},
+    request::{Action, Id, Mode, Move, Operation, Request, Response},
     trigger::{Coverage, FENCES, Fence, Rule},
     writer::Writer,
 };
@@ -260,12 +260,22 @@ impl Program {
     }
 }
 
-/// Nodes remember neither reads nor refusals, and live moves and timed reports have no key.
+/// Nodes remember neither reads nor refusals, and live moves and timed reports have no key. Nor has a heartbeat that changes
+/// no value, so its repeat notices a delete that follows it in the request.
 fn is_repeatable(request: &Request, response: &Response) -> bool {
     let Response::Replies(replies) = response else { return false };
     let has_key = |action: &Action| *action != Action::Get && action.recorded_ms().is_none();
+    let is_deleted_after_heartbeat = |(index, operation): (usize, &Operation)| {
+        let is_delete =
+            |it: &Operation| it.id == operation.id && matches!(it.action, Action::Delete { .. });
+        matches!(
+            operation.action,
+            Action::Move(Move { is_heartbeat: true, expiry: None, patch: None, .. })
+        ) && request.operations[index..].iter().any(is_delete)
+    };
     request.key.is_some()
         && request.mode != Mode::Live
+        && !request.operations.iter().enumerate().any(is_deleted_after_heartbeat)
         && request.operations.iter().all(|operation| has_key(&operation.action))
         && replies.iter().all(|received| received.reply.is_success())
 }
