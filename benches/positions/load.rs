@@ -26,7 +26,7 @@ pub enum Protocol {
     Grpc,
     /// The same, with radii in metres.
     GrpcOnEarth,
-    /// Fast moves on one pipeline, which all clients share.
+    /// Moves on one pipeline, which all clients share.
     Pipeline,
     /// Redis.
     Resp,

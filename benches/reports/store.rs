@@ -1,4 +1,4 @@
-//! The rows of one node that stores both points and polygons: its restart, its queries and its fast moves.
+//! The rows of one node that stores both points and polygons: its restart, its queries and its moves.
 
 use std::{path::Path, time::Duration};
 

@@ -61,7 +61,7 @@ pub fn run<T>(seed: u64, conditions: Conditions, main: impl AsyncFnOnce(World) -
     result
 }
 
-/// In debug builds, `.cargo/rustc` enables this part of tokio.
+/// In debug builds, `.cargo/seeded-tokio` enables this part of tokio.
 #[cfg(any(debug_assertions, tokio_unstable))]
 fn configure(builder: &mut Builder, seed: u64, is_logged: bool) {
     builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()));

@@ -644,7 +644,7 @@ export interface components {
             /**
              * Format: int64
              * @description When the device has recorded the position, in Unix milliseconds or as a text in RFC 3339; default now.
-             *     The move is ignored if the object has a newer position. In mode live, such a move is a fast write.
+             *     The move is ignored if the object has a newer position. In mode live, such a move is a safe write.
              */
             recordedAt?: number | null;
             /**

@@ -163,7 +163,6 @@ impl GroupLoad {
         }
         let mean_bytes =
             mean_size_bytes(self.stored.iter().copied().filter(|it| it.position.is_some()));
-        // Release 0.4.0 sends samples only on request.
         let mean_bytes = mean_bytes.unwrap_or(self.bytes as f64 / self.objects.max(1) as f64);
         self.objects.saturating_sub(self.unpositioned) as f64 * (mean_bytes + OBJECT_OVERHEAD_BYTES)
     }

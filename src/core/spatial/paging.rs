@@ -4,7 +4,7 @@ use super::{SPATIAL_PAGE_MAX, SpatialPage, SpatialQuery};
 use crate::model::object::ObjectId;
 
 /// Maximum number of objects in a page that a node reads for itself. Each page of an area examines all objects in the area, so one
-/// long page is cheaper than ten short ones. A node of 0.3.0 responds with [`SPATIAL_PAGE_MAX`] objects and a cursor.
+/// long page is cheaper than ten short ones.
 pub const LONG_PAGE_MAX: usize = 10_000;
 
 /// The largest encoding of a hit, apart from the text of its id.

@@ -56,8 +56,7 @@ parameters! {
     /// Unless a move is live, its mode is that of a write.
     pub struct MoveModeHeader in Header {
         /// The write mode for this request: respond from this node's memory (`live`), or once durable on
-        /// this node (`fast`) or on a quorum (`safe`); defaults to the node's setting. A live move takes
-        /// no expiry.
+        /// a quorum (`safe`, the default). `fast` runs as `safe`. A live move takes no expiry.
         #[cfg_attr(test, param(value_type = Option<String>, pattern = "^(fast|safe|live)$"))]
         "Nomad-Mode" => is_live: bool = header_is(moves::LIVE_MODE),
     }

@@ -106,7 +106,7 @@ members! {
         /// The height; optional, and ignored in distances.
         "z" => z: Option<f64> = float,
         /// When the device has recorded the position, in Unix milliseconds or as a text in RFC 3339; default now.
-        /// The move is ignored if the object has a newer position. In mode live, such a move is a fast write.
+        /// The move is ignored if the object has a newer position. In mode live, such a move is a safe write.
         #[cfg_attr(test, schema(value_type = Option<u64>))]
         "recordedAt" => recorded_at: Option<UnixMs> = instant,
         /// A JSON merge patch (RFC 7396) of the value, not in base64. It takes effect together with the position, in a safe
@@ -140,7 +140,7 @@ members! {
         /// The height; optional.
         "z" => z: Option<f64> = float,
         /// When the device has recorded the position, as in a single move. In mode live, it makes all moves of
-        /// the request fast writes.
+        /// the request safe writes.
         #[cfg_attr(test, schema(value_type = Option<u64>))]
         "recordedAt" => recorded_at: Option<UnixMs> = instant,
         /// A JSON merge patch (RFC 7396) of the value, not in base64. As in a single move.
