@@ -262,10 +262,7 @@ impl StateMachine for LivePositions {
         let time = now.monotonic;
         match event {
             LiveEvent::Forwarded(moves) => moves.into_iter().for_each(|it| self.adopt(now, it)),
-            LiveEvent::Deleted(id) => {
-                let object = self.slots.get(&id).and_then(|slot| self.objects.get_mut(*slot));
-                object.into_iter().for_each(|object| object.needs_lookup = true);
-            }
+            LiveEvent::Deleted(id) => self.on_deleted(time, &id),
             LiveEvent::Persisted { id, outcome } => self.on_persisted(time, &id, outcome),
             LiveEvent::Stop => {
                 self.is_stopping = true;
@@ -510,6 +507,16 @@ impl LivePositions {
             let phase_us = (self.options.persist_us / PHASES).max(1);
             object.persist_at = MonotonicUs((now.0 / phase_us + phases) * phase_us);
             effects.push(LiveEffect::Persist { id, spot, version });
+        }
+    }
+
+    /// The tombstone voids the last move. Once the tombstone is purged, that move would position the next object with the id.
+    fn on_deleted(&mut self, now: MonotonicUs, id: &ObjectId) {
+        let Some(&slot) = self.slots.get(id) else { return };
+        let Some(object) = self.objects.get_mut(slot) else { return };
+        (object.needs_lookup, object.persist_at) = (true, now);
+        if self.timers.remove(&(object.timer_at, slot)) {
+            self.set_timer(slot, now);
         }
     }
 

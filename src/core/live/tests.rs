@@ -189,6 +189,15 @@ fn stop_persists_every_move_at_once() {
 }
 
 #[test]
+fn last_move_before_a_delete_is_persisted_at_once() {
+    let mut harness = Harness::new();
+    harness.take("a", 1.0, None).unwrap();
+    harness.take("a", 2.0, None).unwrap();
+    harness.step(LiveEvent::Deleted("a".parse().unwrap()));
+    assert_eq!(harness.persisted, [(0, 1.0), (0, 2.0)]);
+}
+
+#[test]
 fn move_after_a_delete_needs_a_lookup() {
     let mut harness = Harness::new();
     harness.replica = Replica(None);
