@@ -315,7 +315,8 @@ impl WritePath {
         let (version, is_live) = (current.version(), current.object().is_some());
         let now = self.reads.system.clock.monotonic();
         self.reads.commits.is_missed_by(id, version, is_live, now)
-            || change.depends_on(current)
+            // After a delete, a put's response must say that it creates.
+            || (change.depends_on(current) || is_live && self.reads.own_writes.is_deleted(id, now))
                 && self.reads.own_writes.is_missed_by(id, version, is_live, now)
                 && Box::pin(self.reads.read_own_write(from, cx, id, version)).await.is_some()
     }

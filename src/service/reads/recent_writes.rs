@@ -94,6 +94,11 @@ impl RecentWrites {
         self.get(id, now).is_some_and(|write| !write.is_visible(found, is_live))
     }
 
+    /// Returns whether the object's last write is a delete.
+    pub fn is_deleted(&self, id: &ObjectId, now: MonotonicUs) -> bool {
+        matches!(self.get(id, now), Some(LastWrite::Removed(_)))
+    }
+
     /// Returns those of the objects whose last write is a delete.
     pub fn deleted_among<'a>(
         &self,

@@ -136,6 +136,23 @@ fn fast_delete_after_a_replicated_one_finds_no_object() {
     });
 }
 
+/// The home responds so late that the put finds a published copy from before the delete.
+#[test]
+fn fast_put_after_a_replicated_delete_creates() {
+    check(Settings::of(TWO_GROUPS), async |writer| {
+        writer.park("item:1").await?;
+        writer.pause(3_000).await;
+        writer.write(Mode::Safe, "item:1", DELETE).await?;
+        let world = writer.cluster.world.clone();
+        isolate(&world, &writer.cluster.home_members());
+        let reconnect = async {
+            tokio::time::sleep(Duration::from_millis(150)).await;
+            heal(&world);
+        };
+        tokio::join!(writer.write(Mode::Fast, "item:1", put_state("on")), reconnect).0
+    });
+}
+
 /// The subject has no open visit, so nothing examines it when it expires.
 #[test]
 fn backup_has_the_waiting_events_of_a_subject_that_has_just_expired() {
