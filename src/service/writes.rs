@@ -39,8 +39,8 @@ use nomad_runtime::RequestContext;
 
 /// The time that a fast write which may create its object waits for other groups.
 const REMOTE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
-/// The time that a fast write waits for the node's earlier delete before it is refused.
-const OWN_DELETE_TIMEOUT: Duration = Duration::from_millis(250);
+/// The time that a fast write waits for the outcome of an earlier delete before it is refused.
+const DELETE_TIMEOUT: Duration = Duration::from_millis(250);
 /// How often a round is repeated for a write that waits in another member's outbox.
 const MEMBER_FLUSHES_MAX: u32 = 4;
 
@@ -376,6 +376,24 @@ impl WritePath {
         }
     }
 
+    /// Returns the chosen object if it has moved after another member's delete. An upsert outlasts that delete, but until the
+    /// delete is merged, the object's version does not show it (rule 29).
+    async fn moved_after_delete(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        id: &ObjectId,
+        current: &Value,
+    ) -> Option<Value> {
+        let deleted = current.version()?;
+        if matches!(self.store.outbox_entry(id).ok()?, Some(Value::Tombstone(_))) {
+            return None;
+        }
+        let read = timeout(DELETE_TIMEOUT, self.reads.read_safe(from, cx, id)).await;
+        let chosen = Value::Live(read.ok()?.ok()?.0?);
+        (chosen.latest_version() > Some(deleted)).then_some(chosen)
+    }
+
     /// Looks for a value that lets a write pass which `current` would refuse (rule 29). A fast write is in its member's
     /// outbox until a quorum has it, so the members are asked first, and the replicas or the home after them.
     async fn confirm(
@@ -389,12 +407,15 @@ impl WritePath {
         // This node's delete hides the object until the home has compared it with the later upserts.
         if matches!(self.store.outbox_entry(id)?, Some(Value::Tombstone(_))) {
             let flush = self.earlier.replicate(from, cx, id, Dependency::Preferred);
-            let _ = timeout(OWN_DELETE_TIMEOUT, flush).await;
+            let _ = timeout(DELETE_TIMEOUT, flush).await;
         }
         let current =
             self.reads.read_members(cx, id, current, |it| !change.needs_confirmation(it)).await;
         if !change.needs_confirmation(&current) || current.object().is_some() {
             return Ok(current);
+        }
+        if let Some(chosen) = Box::pin(self.moved_after_delete(from, cx, id, &current)).await {
+            return Ok(chosen);
         }
         let is_federated = {
             let view = self.view.load();

@@ -269,6 +269,12 @@ fn upsert_creates_an_object_whose_earlier_delete_arrives_later() {
     }
 }
 
+/// In this run, only the third member has accepted the first delete when an upsert overtakes that delete.
+#[test]
+fn delete_finds_an_upsert_that_has_overtaken_an_earlier_delete() {
+    run_seed(3_919_658_854_424_590_593).unwrap_or_else(|error| panic!("{error}"));
+}
+
 #[test]
 fn upsert_retains_the_value_of_an_earlier_put_that_arrives_later() {
     check_sequence(async |client, id| {
