@@ -269,10 +269,25 @@ fn upsert_creates_an_object_whose_earlier_delete_arrives_later() {
     }
 }
 
-/// In this run, only the third member has accepted the first delete when an upsert overtakes that delete.
+/// The upsert's round races with the merge of the first delete. `NOMAD_SOAK` sets the number of runs.
 #[test]
 fn delete_finds_an_upsert_that_has_overtaken_an_earlier_delete() {
-    run_seed(3_919_658_854_424_590_593).unwrap_or_else(|error| panic!("{error}"));
+    for seed in 0..crate::fault_sim::number("NOMAD_SOAK").unwrap_or(1) {
+        let result = simulate(seed, Settings::of(Topology::Group), async |cluster| {
+            let members = cluster.home_members();
+            let mut client = Balancer::new(Writer::new(cluster), members);
+            let all = ids("item", 200);
+            client.park(&all, || false).await?;
+            for (number, id) in all.iter().enumerate() {
+                client.turn = number;
+                for action in [DELETE, client.report(true, None), DELETE] {
+                    client.send(Mode::Fast, id, action).await?;
+                }
+            }
+            client.check().await
+        });
+        result.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+    }
 }
 
 #[test]
