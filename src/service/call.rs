@@ -295,7 +295,7 @@ impl ServiceCall {
         else {
             return Ok(found);
         };
-        Ok((Some(self.service.reads.with_local_position(object)), provenance))
+        Ok((Some(self.service.reads.homes.location_cache.with_own_move(object)), provenance))
     }
 
     /// Reads an object, and returns it with its provenance and durability scope.

@@ -17,6 +17,7 @@ use hashlink::LruCache;
 use nomad_core::{
     home::{GroupName, hints::HomeHints},
     model::{
+        hlc,
         object::{Object, ObjectId},
         position::ObjectPosition,
         time::MonotonicUs,
@@ -25,7 +26,7 @@ use nomad_core::{
 use nomad_ports::Clock;
 use parking_lot::Mutex;
 
-/// The maximum number of objects whose existence is cached.
+/// The maximum number of objects whose existence is cached, and of positions.
 const CAPACITY: usize = 16_384;
 /// The time for which an object is assumed to still exist. A move of an object deleted in that time
 /// is accepted and has no effect.
@@ -36,6 +37,8 @@ const PRESENCE_TTL_US: u64 = 5_000_000;
 pub struct LocationCache {
     hints: Arc<Mutex<HomeHints>>,
     seen: Arc<Mutex<LruCache<ObjectId, SeenObject>>>,
+    /// The positions that this node has set. A safe move needs no lookup, so `seen` may lack the object.
+    moved: Arc<Mutex<LruCache<ObjectId, Box<ObjectPosition>>>>,
     clock: Arc<dyn Clock>,
 }
 
@@ -52,6 +55,7 @@ impl LocationCache {
         Self {
             hints: Arc::new(Mutex::new(hints)),
             seen: Arc::new(Mutex::new(LruCache::new(CAPACITY))),
+            moved: Arc::new(Mutex::new(LruCache::new(CAPACITY))),
             clock: Arc::clone(clock),
         }
     }
@@ -78,16 +82,19 @@ impl LocationCache {
 
     /// Records a move by this node that the object's home has accepted.
     pub fn update_position(&self, id: &ObjectId, position: ObjectPosition) {
-        if let Some(SeenObject { object, at }) = self.seen.lock().get_mut(id) {
-            let before = object.position.take();
-            object.position = ObjectPosition::newer(before, Some(Box::new(position)));
-            *at = self.clock.monotonic();
+        if let Some(seen) = self.seen.lock().get_mut(id) {
+            seen.at = self.clock.monotonic();
+        }
+        let mut moved = self.moved.lock();
+        if moved.peek(id).is_none_or(|before| before.version < position.version) {
+            moved.insert(id.clone(), Box::new(position));
         }
     }
 
     /// Evicts what is known of an object, apart from its home.
     pub fn forget_object(&self, id: &ObjectId) {
         self.seen.lock().remove(id);
+        self.moved.lock().remove(id);
     }
 
     /// Returns an object without its value, if it was recently known to exist.
@@ -95,12 +102,17 @@ impl LocationCache {
         let mut seen = self.seen.lock();
         let SeenObject { object, at } = seen.get(id)?;
         let is_fresh = self.clock.monotonic().since(*at) < PRESENCE_TTL_US;
-        is_fresh.then(|| object.clone())
+        is_fresh.then(|| self.with_own_move(object.clone()))
     }
 
-    /// Returns the object's last known position.
-    pub fn position(&self, id: &ObjectId) -> Option<Box<ObjectPosition>> {
-        self.seen.lock().peek(id)?.object.position.clone()
+    /// Applies this node's last move to an object whose fetched position may be older.
+    pub fn with_own_move(&self, object: Object) -> Object {
+        // Another node may have deleted the moved object, and created this one.
+        let is_of_object = |moved: &ObjectPosition| {
+            object.position.is_some() || hlc::to_wall(moved.version).secs() >= object.creation_time
+        };
+        let moved = self.moved.lock().peek(&object.id).filter(|it| is_of_object(it)).cloned();
+        Object { position: ObjectPosition::newer(object.position, moved), ..object }
     }
 }
 
@@ -130,12 +142,12 @@ mod tests {
         let (cache, id, home) =
             (LocationCache::new(&clock, 0), ObjectId::parse("a").unwrap(), GroupName::from("x"));
         cache.update_position(&id, position(&id, 1));
-        assert_eq!((cache.recent(&id), cache.position(&id)), (None, None));
+        assert_eq!(cache.recent(&id), None);
         let object = Object {
             position: Some(Box::new(position(&id, 5))),
             ..Object::plain(id.clone(), "large".into(), version(5), UnixSecs(1))
         };
-        cache.insert(&object.with_checksum());
+        cache.insert(&object.clone().with_checksum());
         cache.set_home(&id, Some(&home));
         for time in [7, 6] {
             manual.advance_ms(PRESENCE_TTL_US / 1_000 - 1);
@@ -146,12 +158,20 @@ mod tests {
         assert_eq!(recent.position, Some(Box::new(position(&id, 7))));
         manual.advance_ms(PRESENCE_TTL_US / 1_000);
         assert_eq!(cache.recent(&id), None);
-        assert_eq!(
-            cache.position(&id),
-            Some(Box::new(position(&id, 7))),
-            "the position outlives the ttl"
-        );
+        let shown = || cache.with_own_move(object.clone()).position.unwrap().version;
+        assert_eq!(shown(), version(7), "the position outlives the ttl");
         cache.forget_object(&id);
-        assert_eq!((cache.position(&id), cache.home(&id)), (None, Some(home)));
+        assert_eq!((shown(), cache.home(&id)), (version(5), Some(home)));
+    }
+
+    #[test]
+    fn move_without_a_lookup_is_shown_but_not_on_a_later_object() {
+        let clock: Arc<dyn Clock> = Arc::new(ManualClock::at(UnixMs(1_000)));
+        let (cache, id) = (LocationCache::new(&clock, 0), ObjectId::parse("a").unwrap());
+        let moved = position(&id, 5_000 << 16);
+        cache.update_position(&id, moved.clone());
+        let created = |at| Object::plain(id.clone(), "v".into(), version(1), UnixSecs(at));
+        assert_eq!(cache.with_own_move(created(4)).position, Some(Box::new(moved)));
+        assert_eq!(cache.with_own_move(created(6)).position, None);
     }
 }

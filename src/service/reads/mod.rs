@@ -38,7 +38,6 @@ use nomad_core::{
     model::{
         change::Written,
         object::{Object, ObjectId, Tier, Version},
-        position::ObjectPosition,
     },
     read::listing::ListingQuery,
     register::{Value, error::ensure_serving},
@@ -178,7 +177,9 @@ impl ReadPath {
                 let found = Box::pin(self.read_remote(from, cx, id, mode)).await?;
                 provenance = found.1;
                 match found.0 {
-                    Fetched::Live(object) => Fetched::Live(self.with_local_position(object)),
+                    Fetched::Live(object) => {
+                        Fetched::Live(self.homes.location_cache.with_own_move(object))
+                    }
                     found => found,
                 }
             }
@@ -252,7 +253,9 @@ impl ReadPath {
         let newest = chosen.map_or(Value::Absent, Value::Live).merged(queued);
         match newest.live(self.system.clock.wall()) {
             Some(object) if Some(object.version) == found => None,
-            Some(object) => Some((Some(self.with_local_position(object.clone())), provenance)),
+            Some(object) => {
+                Some((Some(self.homes.location_cache.with_own_move(object.clone())), provenance))
+            }
             None => Some((None, provenance)),
         }
     }
@@ -285,12 +288,12 @@ impl ReadPath {
             }
             // Repeated writes to a remote object skip the lookup.
             if !needs_value && let Some(object) = self.homes.cached_remote_object(id) {
-                return Ok(Value::Live(self.with_local_position(object)));
+                return Ok(Value::Live(object));
             }
             let found = Box::pin(self.read_remote(from, cx, id, RetrievalMode::Fast)).await?;
             let (found, provenance) = found;
             let Fetched::Live(object) = found else { return Ok(found.into_value()) };
-            let object = self.with_local_position(object);
+            let object = self.homes.location_cache.with_own_move(object);
             if let Some(home) = provenance.and_then(|provenance| provenance.home) {
                 self.homes.remember(&object, &home);
             }
@@ -309,11 +312,5 @@ impl ReadPath {
         Ok(Box::pin(self.read_hedged(cx, id, &view, (RetrievalMode::Fast, enough)))
             .await?
             .into_value())
-    }
-
-    /// Applies this node's own moves to a remote object, whose fetched position may be older.
-    pub(super) fn with_local_position(&self, object: Object) -> Object {
-        let moved = self.homes.location_cache.position(&object.id);
-        Object { position: ObjectPosition::newer(object.position, moved), ..object }
     }
 }
