@@ -1,5 +1,6 @@
 # A node reachable from the network, on the ports of the shipped deployments. Set SECURITY_NETWORKKEY
-# (docs/operation/security.md); without it, run the node only on a trusted network.
+# (docs/operation/security.md). Without it the node does not start, unless
+# SECURITY_MODE=open gives full access to whoever reaches it.
 
 node:
   dataDir: /var/lib/nomad

@@ -21,7 +21,7 @@
 //!     Err(error) => println!("try again after {:?}: {error}", error.retry_after()),
 //!     Ok(written) => println!("now at {:?}, {}", written.version, written.assurance),
 //! }
-//! for item in node.list_network("item:", None, 100).await?.items {
+//! for item in node.list("item:", None, 100).await?.items {
 //!     println!("{} has {} bytes", item.id, item.size_bytes);
 //! }
 //! node.delete("item:1", WriteOptions::default()).await?;

@@ -177,7 +177,7 @@ impl Systems {
             Subject::Single => {
                 let address =
                     std::iter::once(self.single.as_ref().with_context(missing)?.storage()?);
-                nodes(NodeClient::connect(address, count, None).await?)
+                nodes(NodeClient::connect(address, count, Some(Mode::Fast)).await?)
             }
             Subject::Etcd => {
                 let etcd = self.etcd.as_ref().with_context(missing)?;

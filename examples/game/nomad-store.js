@@ -273,18 +273,20 @@ function objectOfResponse(id, response) {
     expiresAt: Number(response.header("nomad-expires")) || void 0,
     position: x === void 0 || y === void 0 ? void 0 : new Point(x, y, z),
     ...decodeDetail(response.header("nomad-position-detail")),
-    ...decodePositionTime(response.header("nomad-position-time"))
+    ...decodePositionTime(response.header("nomad-position-time")),
+    ...decodePositionLive(response.header("nomad-position-live"))
   });
 }
-function objectOfJson({ id, value, version, contentType, ttl, position, positionDetail, positionTime }) {
+function objectOfJson({ id, value, version, contentType, ttl, position, positionDetail, positionTime, positionLive }) {
   const point = position ? decodePoint(position) : void 0;
-  return withDecoders({ id, value: fromBase64(value), version, contentType: contentType ?? void 0, expiresAt: ttl || void 0, position: point, ...decodeDetail(positionDetail), ...decodePositionTime(positionTime) });
+  return withDecoders({ id, value: fromBase64(value), version, contentType: contentType ?? void 0, expiresAt: ttl || void 0, position: point, ...decodeDetail(positionDetail), ...decodePositionTime(positionTime), ...decodePositionLive(positionLive) });
 }
-function hitOf({ id, version, position, positionTime, distance, value, sortKey }, hasValues) {
+function hitOf({ id, version, position, positionTime, positionLive, distance, value, sortKey }, hasValues) {
   const bytes = hasValues ? fromBase64(value ?? "") : void 0;
-  return withDecoders({ id, version, position: decodePoint(position), distance: distance ?? void 0, value: bytes, ...decodeSortKey(sortKey), ...decodePositionTime(positionTime) });
+  return withDecoders({ id, version, position: decodePoint(position), distance: distance ?? void 0, value: bytes, ...decodeSortKey(sortKey), ...decodePositionTime(positionTime), ...decodePositionLive(positionLive) });
 }
 var decodePositionTime = (time) => time ? { positionTime: Number(time) } : {};
+var decodePositionLive = (isLive) => isLive ? { positionLive: true } : {};
 var decodeSortKey = (sortKey) => typeof sortKey === "number" || typeof sortKey === "string" ? { sortKey } : {};
 
 // src/operations.ts
@@ -1065,7 +1067,8 @@ function responseOf(result, requestId) {
     "nomad-expires": String(object?.ttl ?? 0),
     "nomad-position": position ? [position.x, position.y, position.z ?? []].flat().join() : void 0,
     "nomad-position-detail": object?.positionDetail ?? void 0,
-    "nomad-position-time": object?.positionTime?.toString()
+    "nomad-position-time": object?.positionTime?.toString(),
+    "nomad-position-live": object?.positionLive ? "true" : void 0
   };
   return { status, header: (name) => headers[name], body: object ? fromBase64(object.value) : toBytes(JSON.stringify({ ...result, requestId })) };
 }

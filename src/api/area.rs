@@ -84,7 +84,7 @@ impl ClaimedShape {
         let (Self(value), geometry) = (shape?, call.backend().service.view.load().world.geometry);
         let parsed = parsers::run(value.len(), move || {
             Ok(match Area::from_any_geojson(geometry, &value) {
-                Ok(area) => area.warning().or_else(|| area.defect()),
+                Ok(area) => area.defect(),
                 Err(AreaError::GeoJson(reason)) => {
                     Some(format!("{NO_SHAPE}: it is not valid GeoJSON: {reason}"))
                 }

@@ -226,6 +226,7 @@ pub fn service_limits(config: &Config) -> ServiceLimits {
         device_skew: config.clock.max_device_skew,
         object_bytes_max: config.node.storage.max_object_bytes,
         durability: config.node.storage.durability,
+        query_mode: config.node.storage.query_mode,
         has_safe_conditions: config.node.storage.conditional_mode
             == nomad_config::ConditionalMode::Safe,
     }

@@ -86,9 +86,9 @@ pub async fn page(call: &mut Call, params: ListingParams<'_>) -> Result<Listed, 
 /// Parses the fields `scope` and `group`.
 fn scope(scope: &str, group: &str) -> Result<ListingScope, ApiError> {
     match (scope, group) {
-        ("" | "group", "") => Ok(ListingScope::OwnGroup),
+        ("group", "") => Ok(ListingScope::OwnGroup),
+        ("" | "network", "") => Ok(ListingScope::Network),
         ("" | "group", group) => group_name("group", group).map(ListingScope::Group),
-        ("network", "") => Ok(ListingScope::Network),
         ("network", _) => {
             Err(ApiError::invalid("group", "scope=network covers all groups; omit scope or group"))
         }

@@ -166,8 +166,7 @@ pub async fn find(
     let pinned = resumed.as_ref().and_then(|resumed| resumed.origin);
     let (from, area) = resolve(call, world, (search, pinned), mode).await?;
     let origin = from.filter(|_| around.is_some());
-    let warnings = area.iter().flat_map(|area| [outside_warning(area, world), area.warning()]);
-    let mut warnings: Vec<_> = warnings.flatten().collect();
+    let mut warnings = Vec::from_iter(area.as_ref().and_then(|area| outside_warning(area, world)));
     let query = SpatialQuery {
         from: from.filter(|_| !is_count),
         area,
@@ -293,7 +292,8 @@ async fn position_of(
     id: &ObjectId,
     mode: Option<RetrievalMode>,
 ) -> Result<Position, ApiError> {
-    let object = call.get_with_position(id, mode).await?;
+    let mode = call.query_mode(mode);
+    let object = call.get_with_position(id, Some(mode)).await?;
     let reason = if object.is_some() { "has no position" } else { "does not exist" };
     let spot = object.and_then(|object| object.position?.spot);
     spot.map(|spot| spot.at).ok_or_else(|| {

@@ -356,6 +356,15 @@ impl TestNode {
         self.backend.service.view.publish(view);
     }
 
+    /// Makes requests without a mode fast, so that they need no other member.
+    pub fn use_fast_modes(&self) {
+        use nomad_core::group::{RetrievalMode, StorageMode};
+        self.update_view(|view| {
+            view.settings.storage_mode = StorageMode::Fast;
+            view.settings.retrieval_mode = RetrievalMode::Fast;
+        });
+    }
+
     /// Adds a live voter to the group.
     pub fn add_member(&self, key: u8) {
         let entry =

@@ -199,6 +199,14 @@ pub enum ConfigProblem {
         /// The valid range, and the likely cause.
         reason: String,
     },
+    /// A value does not go with that of another key.
+    #[error("{setting}: {reason}")]
+    Contradiction {
+        /// The key and its value.
+        setting: Setting,
+        /// Names the other key, and the way out.
+        reason: String,
+    },
     /// A key of the section `security` lacks or contradicts another, or a role is invalid.
     #[error("{setting}: {reason}")]
     Security {

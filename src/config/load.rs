@@ -98,6 +98,12 @@ fn deserialise(mut values: BTreeMap<&str, ValueKind>) -> Result<Config, config::
     };
     let lame_duck = if is_local { "0s" } else { "2s" };
     values.entry("limits.lameDuck").or_insert(ValueKind::String(lame_duck.to_owned()));
+    if values.get("group.quorumLossGrace") == Some(&ValueKind::from("never")) {
+        values.entry("bootstrap.requireInit").or_insert(ValueKind::Boolean(true));
+    }
+    if let Some(mode) = values.get("node.storage.retrievalMode").cloned() {
+        values.entry("node.storage.queryMode").or_insert(mode);
+    }
     // A size that is set is a limit, even if it equals the default.
     for (size, percent) in [
         ("overlay.maxBytes", "overlay.diskPercent"),

@@ -115,8 +115,8 @@ sections! {
         pub dns: Vec<String>,
         /// Whether to discover nodes on the local network.
         pub mdns: bool = true,
-        /// Whether a new node that reaches no group waits for `nomad init`, instead of starting a network. It always
-        /// does if `group.quorumLossGrace` is `never`.
+        /// Whether a new node that reaches no group waits for `nomad init`, instead of starting a network. When
+        /// loaded, the default is true if a source sets `group.quorumLossGrace` to `never`.
         pub require_init: bool,
     }
 
@@ -139,7 +139,7 @@ sections! {
         /// membership change is forced or a restart counts as acknowledged. It must be the same on all
         /// members.
         #[serde(with = "unit::duration_or_never")]
-        pub quorum_loss_grace: Duration = Duration::from_secs(300),
+        pub quorum_loss_grace: Duration = GroupConfig::NEVER,
         /// Minimum time in a newly joined group before a node may migrate to the group of its cell, 10
         /// ms to 1 day.
         #[serde(with = "unit::duration")]
@@ -186,9 +186,9 @@ sections! {
         /// What precedes a device's name in the id of its object.
         pub prefix: String = "device:".to_owned(),
         /// The worst accuracy in metres with which a report moves its object; 0 for no limit.
-        pub max_accuracy: u64,
+        pub max_accuracy: u64 = 100,
         /// The field of the value that takes a report's further fields; empty for none.
-        pub attributes: String,
+        pub attributes: String = "attributes".to_owned(),
     }
 
     /// Section `overlay`.

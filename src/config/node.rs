@@ -86,11 +86,13 @@ sections! {
         /// Replicas per object in its group, 1 to 64.
         pub replication_factor: usize = 3,
         /// The default write mode.
-        pub storage_mode: StorageMode = StorageMode::Fast,
+        pub storage_mode: StorageMode = StorageMode::Safe,
         /// The default mode of a write with an explicit condition.
         pub conditional_mode: ConditionalMode = ConditionalMode::Safe,
-        /// The default read mode.
-        pub retrieval_mode: RetrievalMode = RetrievalMode::Fast,
+        /// The default mode of a read by id.
+        pub retrieval_mode: RetrievalMode = RetrievalMode::Safe,
+        /// The default mode of a query by position. When loaded, the default is that of a source's `retrieval_mode`.
+        pub query_mode: RetrievalMode = RetrievalMode::Fast,
         /// When a write reaches the disk.
         #[serde(with = "unit::durability")]
         pub durability: Durability = Durability::Always,

@@ -10,16 +10,14 @@ pub enum Preset {
     /// Every key has its documented default.
     #[default]
     None,
-    /// Consistency before availability, and the limits for real phones.
+    /// A network starts only with `nomad init`, and a dead member is replaced only after a day.
     Production,
 }
 
 /// The keys that [`Preset::Production`] sets, unless a source does.
-pub(super) const PRODUCTION: [(&str, &str); 5] = [
-    ("node.storage.storageMode", "safe"),
+pub(super) const PRODUCTION: [(&str, &str); 2] = [
+    // Set explicitly, this implies `bootstrap.requireInit`.
     ("group.quorumLossGrace", "never"),
     // A machine that is down for a night returns as the same member.
     ("group.removeAfter", "24h"),
-    ("trackers.maxAccuracy", "100"),
-    ("trackers.attributes", "attributes"),
 ];

@@ -14,7 +14,9 @@ pub(super) fn key_or_section(unknown: &str) -> &'static str {
     let paths = Config::keys().iter().map(|key| key.path).chain(sections);
     let unknown = normalize(unknown);
     paths
-        .min_by_key(|path| (weighted_distance(&unknown, &normalize(path)), path.len()))
+        .min_by_key(|path| {
+            (weighted_distance(&unknown, &normalize(path)), path.matches('.').count())
+        })
         .expect("the table of keys is not empty")
 }
 

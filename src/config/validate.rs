@@ -179,11 +179,12 @@ impl<'a> Validator<'a> {
             && (trackers.osmand || trackers.owntracks)
         {
             let setting = self.setting("node.world.kind");
-            self.findings.warnings.push(format!("{setting}: phones report longitudes and latitudes, which need earth. A network retains the world of its first start"));
+            let reason = "phones report longitudes and latitudes, so trackers need the world earth; set that before the network's first start, or turn the trackers off".to_owned();
+            self.findings.problems.push(ConfigProblem::Contradiction { setting, reason });
         }
     }
 
-    /// A copy of `configs/config.yaml` sets every key, and so overrides the preset.
+    /// A file may set every key, and so override the preset.
     fn production_forbids_split(&mut self) {
         let Config { node, group, .. } = self.config;
         if node.preset == Preset::Production && group.quorum_loss_grace != GroupConfig::NEVER {

@@ -86,6 +86,14 @@ impl Validator<'_> {
         let security = &self.config.security;
         let securing = SECURING.into_iter().find(|path| self.is_set(path));
         match (security.mode, securing) {
+            // An overlay that adds a key to an open deployment must not stay open.
+            (Some(SecurityMode::Open), Some(path)) if self.config.is_exposed() => {
+                let reason = format!(
+                    "it would be ignored because {}; remove one of them",
+                    self.setting(MODE)
+                );
+                self.report(path, reason);
+            }
             (Some(SecurityMode::Open), Some(path)) => {
                 let text =
                     format!("{}: ignored because {}", self.setting(path), self.setting(MODE));
@@ -99,6 +107,12 @@ impl Validator<'_> {
             (None, None) if matches!(self.origins.of(NETWORK_KEY), Origin::Env { .. }) => {
                 let reason = format!("empty; give it the key, or set {MODE} to open");
                 self.report(NETWORK_KEY, reason);
+            }
+            (None, None) if self.config.is_exposed() => {
+                let reason = format!(
+                    "anyone who reaches this address could read, change and delete everything; set {IDENTITY}, or set {MODE} to open"
+                );
+                self.report("node.listen", reason);
             }
             (None, None) => {}
         }

@@ -9,7 +9,7 @@ use nomad_core::{
     group::control::ControlRequest,
     model::{
         change::{Condition, Content, Written},
-        object::{Object, ObjectId, Tier, Version},
+        object::{Object, ObjectId, Version},
     },
     read::listing::ListingPage,
     spatial::SpatialQuery,
@@ -53,7 +53,7 @@ impl Node {
         }
     }
 
-    /// Lets this node found the first group of a network, as `nomad init` does. Where `group.quorumLossGrace` is `never` or
+    /// Lets this node found the first group of a network, as `nomad init` does. Where
     /// `bootstrap.requireInit` is set, call it on one node, at the network's first start only. It has no effect on a node that has a group or finds one.
     ///
     /// # Errors
@@ -127,13 +127,29 @@ impl Node {
     ) -> Result<Option<Object>, ServiceError> {
         let id = ObjectId::parse(id)?;
         let mut call = self.begin("get", options.timeout);
-        let found = call.get(Tier::Group, &id, options.mode).await;
+        let found = call.get(&id, options.mode).await;
         end(call, found)
     }
 
-    /// Lists the objects of the node's group whose ids start with `prefix`, in id order: at most
-    /// `limit`, starting after the id `after`. The page's `next` is the cursor of the next page.
+    /// Lists the objects whose ids start with `prefix`, in id order: at most `limit`, starting after
+    /// the id `after`. The page's `next` is the cursor of the next page. Each object that exists from
+    /// the first page to the last appears exactly once, even if it moves between groups.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Unavailable`] if a group does not respond. The error names it.
     pub async fn list(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<ListingPage, ServiceError> {
+        let mut call = self.begin("list", None);
+        let page = call.list(&ListingScope::Network, prefix, after, limit).await;
+        end(call, page)
+    }
+
+    /// Like [`list`](Self::list), but only for the objects of this node's group.
+    pub async fn list_group(
         &self,
         prefix: &str,
         after: Option<&str>,
@@ -144,20 +160,14 @@ impl Node {
         end(call, page)
     }
 
-    /// Like [`list`](Self::list), but for all groups of the network. Each object that exists from
-    /// the first page to the last appears exactly once, even if it moves between groups.
-    ///
-    /// # Errors
-    /// [`ErrorKind::Unavailable`] if a group does not respond. The error names it.
+    /// The same as [`list`](Self::list).
     pub async fn list_network(
         &self,
         prefix: &str,
         after: Option<&str>,
         limit: usize,
     ) -> Result<ListingPage, ServiceError> {
-        let mut call = self.begin("list", None);
-        let page = call.list(&ListingScope::Network, prefix, after, limit).await;
-        end(call, page)
+        self.list(prefix, after, limit).await
     }
 
     /// Finds objects by position, across all groups. Build a query with [`SpatialQuery::near`] or
@@ -183,7 +193,8 @@ impl Node {
     pub async fn geofence(&self, id: &str, options: ReadOptions) -> Result<Area, ServiceError> {
         let id = ObjectId::parse(id)?;
         let mut call = self.begin("get", options.timeout);
-        let area = call.search().geofence(&id, options.mode).await;
+        let mode = options.mode.unwrap_or(self.backend.service.view.load().settings.retrieval_mode);
+        let area = call.search().geofence(&id, Some(mode)).await;
         end(call, area)
     }
 

@@ -176,14 +176,15 @@ impl Node {
     }
 
     /// Like [`trips`](Self::trips), for the visits to areas. An object leaves an area once it is further from it than `exit_buffer`.
+    /// `None` is 30 metres on Earth, and 0 on a plane.
     pub async fn visits(
         &self,
         query: HistoryQuery,
         areas: VisitAreas,
-        exit_buffer: f64,
+        exit_buffer: impl Into<Option<f64>>,
     ) -> Result<HistoryPage<Visit>, ServiceError> {
         let mut call = self.begin("getVisits", None);
-        let result = call.history().visits(query, areas, exit_buffer).await;
+        let result = call.history().visits(query, areas, exit_buffer.into()).await;
         end(call, result)
     }
 

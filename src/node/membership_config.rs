@@ -16,8 +16,8 @@ use nomad_ports::overlay::OverlaySources;
 /// discovery. On a local network, one arrives within a second.
 const MULTICAST_WAIT: Duration = Duration::from_secs(2);
 
-/// The length of a lease where `group.quorumLossGrace` is `never`. It equals that key's default, which other members
-/// may still have.
+/// The length of a lease where `group.quorumLossGrace` is `never`. It equals the grace period that members
+/// of the previous release have by default.
 const LEASE: Duration = Duration::from_secs(300);
 
 /// Returns this node's member description, and the settings of a group that it would found.

@@ -23,7 +23,7 @@ impl Node {
         let mut call = self.begin_search(&search, &options);
         let world = self.backend.service.view.load().world;
         let found = match search.query.from.map(|from| world.position(from.x, from.y)).transpose() {
-            Ok(_) => call.search().find(search, options.mode, None).await,
+            Ok(_) => call.search().find(search, options.mode, Some(options.allows_partial)).await,
             Err(error) => Err(error.into()),
         };
         end(call, found)
@@ -40,19 +40,22 @@ impl Node {
         options: ReadOptions,
     ) -> Result<Top<PlacedObject>, ServiceError> {
         let mut call = self.begin_search(&search, &options);
-        let top =
-            call.search().rank(search, order, options.mode, None).await.map(|(keys, found)| {
+        let top = call
+            .search()
+            .rank(search, order, options.mode, Some(options.allows_partial))
+            .await
+            .map(|(keys, found)| {
                 let hits = found.items.into_iter().map(|(_, hit)| hit);
                 Top::new(keys.into_iter().zip(hits).collect(), found.is_complete)
             });
         end(call, top)
     }
 
-    /// Like [`list_network`](Self::list_network), for the objects whose values match. A page may be short or
+    /// Like [`list`](Self::list), for the objects whose values match. A page may be short or
     /// empty although it has a `next`.
     ///
     /// # Errors
-    /// As for [`list_network`](Self::list_network).
+    /// As for [`list`](Self::list).
     pub async fn list_matching(
         &self,
         prefix: &str,
@@ -69,7 +72,7 @@ impl Node {
     /// in all groups.
     ///
     /// # Errors
-    /// As for [`list_network`](Self::list_network).
+    /// As for [`list`](Self::list).
     pub async fn list_top(
         &self,
         prefix: &str,

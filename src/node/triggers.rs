@@ -6,6 +6,7 @@ use crate::{Node, client_api::end};
 use nomad_core::{
     filter::Filter,
     model::{object::ObjectId, position::Spot, time::UnixMs},
+    trigger::OmittedOptions,
     trigger::{
         Cause, Event, EventKind, SubjectEvent, TriggerError, TriggerSpec, Webhook, WebhookOptions,
     },
@@ -16,7 +17,7 @@ use nomad_service::{EventQuery, SecretChange, ServiceError, TriggerInfo};
 /// The definition of a trigger, for [`Node::put_trigger`].
 #[derive(Debug, Clone)]
 #[must_use = "a trigger does nothing until it is passed to Node::put_trigger"]
-pub struct Trigger(Result<TriggerSpec, TriggerError>);
+pub struct Trigger(Result<TriggerSpec, TriggerError>, OmittedOptions);
 
 /// A trigger, and its state in the whole network.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -103,17 +104,17 @@ impl Trigger {
     /// Creates a trigger for the entries and exits of the objects with the prefix `subjects`, in the areas with
     /// the prefix `fences`.
     pub fn new(subjects: impl Into<String>, fences: impl Into<String>) -> Self {
-        Self(Ok(TriggerSpec::new(subjects, fences)))
+        Self(Ok(TriggerSpec::new(subjects, fences)), OmittedOptions::ALL)
     }
 
     /// Creates a trigger without fences, for the objects that have had no new position for this long.
     pub fn of_silence(subjects: impl Into<String>, after: Duration) -> Self {
-        Self(Ok(TriggerSpec::of_silence(subjects, millis(after))))
+        Self(Ok(TriggerSpec::of_silence(subjects, millis(after))), OmittedOptions::ALL)
     }
 
     /// Creates an alert: an object enters when its value begins to match, and exits when it ceases to. It needs no position.
     pub fn of_values(subjects: impl Into<String>, filter: Filter) -> Self {
-        Self(Ok(TriggerSpec::of_values(subjects, filter)))
+        Self(Ok(TriggerSpec::of_values(subjects, filter)), OmittedOptions::ALL)
     }
 
     /// Applies each fence only to the subjects that this property of the fence names, as an id or a list of ids.
@@ -156,13 +157,16 @@ impl Trigger {
         })
     }
 
-    /// Sets how far a subject must be from a fence to have left it.
-    pub fn exit_buffer(self, distance: f64) -> Self {
+    /// Sets how far a subject must be from a fence to have left it. The default is the stored value, or else 30 metres
+    /// on Earth and 0 on a plane.
+    pub fn exit_buffer(mut self, distance: f64) -> Self {
+        self.1.exit_buffer = false;
         self.with(|spec| spec.exit_buffer = distance)
     }
 
-    /// Sets how long unacknowledged events are retained, by default a week.
-    pub fn retention(self, retention: Duration) -> Self {
+    /// Sets how long unacknowledged events are retained. The default is the stored value, or else a week.
+    pub fn retention(mut self, retention: Duration) -> Self {
+        self.1.retention = false;
         self.with(|spec| spec.retention_ms = millis(retention))
     }
 
@@ -170,7 +174,9 @@ impl Trigger {
     pub fn webhook(self, url: impl Into<String>, secret: &str) -> Self {
         match parse_secret(secret) {
             Some(secret) => self.with(|spec| spec.webhook = Some(Webhook::new(url.into(), secret))),
-            None => Self(Err(TriggerError::invalid("secret", format!("must be {SECRET_FORM}")))),
+            None => {
+                Self(Err(TriggerError::invalid("secret", format!("must be {SECRET_FORM}"))), self.1)
+            }
         }
     }
 
@@ -185,11 +191,15 @@ impl Trigger {
     }
 
     fn with_webhook(self, field: &'static str, change: impl FnOnce(&mut WebhookOptions)) -> Self {
-        Self(self.0.and_then(|mut spec| {
-            let missing = || TriggerError::invalid(field, "goes with a webhook; set that first");
-            change(&mut spec.webhook.as_mut().ok_or_else(missing)?.options);
-            Ok(spec)
-        }))
+        Self(
+            self.0.and_then(|mut spec| {
+                let missing =
+                    || TriggerError::invalid(field, "goes with a webhook; set that first");
+                change(&mut spec.webhook.as_mut().ok_or_else(missing)?.options);
+                Ok(spec)
+            }),
+            self.1,
+        )
     }
 
     fn with(mut self, change: impl FnOnce(&mut TriggerSpec)) -> Self {
@@ -247,7 +257,7 @@ impl Node {
         trigger: Trigger,
     ) -> Result<TriggerStatus, ServiceError> {
         let (spec, call) = (trigger.0?, self.begin("putTrigger", None));
-        let result = call.triggers().put(name, spec, SecretChange::default()).await;
+        let result = call.triggers().put(name, spec, trigger.1, SecretChange::default()).await;
         end(call, result.map(|(info, _)| TriggerStatus::of(info)))
     }
 

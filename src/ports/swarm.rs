@@ -75,6 +75,7 @@ pub enum SwarmRequest {
 
 /// The response to the [`SwarmRequest`] of the same name.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a response is moved once, and never stored")]
 pub enum SwarmResponse {
     Groups(OverlayResponse),
     Holder(Vec<u8>),

@@ -11,7 +11,7 @@ use crate::{DurabilityScope, ListingScope, ServiceCall, ServiceError};
 use nomad_core::{
     access::{Access, Denied, IdRange, Verb},
     group::RetrievalMode,
-    model::object::{Object, ObjectId, Tier},
+    model::object::{Object, ObjectId},
     read::listing::ListingPage,
     register::error::ReplicationError,
     world::{Area, Circle, Position, Shape},
@@ -205,7 +205,7 @@ impl ServiceCall {
         id: &ObjectId,
         mode: Option<RetrievalMode>,
     ) -> Result<(Option<Object>, Arc<str>, DurabilityScope), ServiceError> {
-        let (found, scope) = self.fetch(Tier::Group, id, mode).await?;
+        let (found, scope) = self.fetch_current(id, mode).await?;
         let (object, provenance) = self.with_current_position(id, found).await?;
         let own = || self.service.view.load().group().map_or("", |table| &*table.name).into();
         Ok((object, provenance.and_then(|it| it.home).unwrap_or_else(own), scope))

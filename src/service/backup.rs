@@ -10,7 +10,7 @@ use nomad_core::{
     home::group_message::ObjectOp,
     model::{
         change::{Change, Condition, Content, Restored, Written},
-        object::{Object, ObjectId, Tier, Version},
+        object::{Object, ObjectId, Version},
         time::UnixMs,
     },
     order::Dependency,
@@ -101,7 +101,7 @@ impl BackupCall<'_> {
         replicated.map_err(ServiceError::Outbox)?;
         let mut before = self.logs(id, &rules).await?;
         for _ in 0..READS_MAX {
-            let object = self.call.get(Tier::Group, id, Some(RetrievalMode::Safe)).await?;
+            let object = self.call.get_committed(id).await?;
             let logs = self.logs(id, &rules).await?;
             if logs == before {
                 return Ok(SavedObject { object, logs });
@@ -109,7 +109,7 @@ impl BackupCall<'_> {
             before = logs;
         }
         // A restore adds the events that lie between the earlier logs and the later position.
-        let object = self.call.get(Tier::Group, id, Some(RetrievalMode::Safe)).await?;
+        let object = self.call.get_committed(id).await?;
         Ok(SavedObject { object, logs: before })
     }
 
@@ -149,6 +149,7 @@ impl BackupCall<'_> {
         logs: Vec<TriggerLog>,
     ) -> Result<Written, ServiceError> {
         self.call.set_object(id);
+        self.call.allow_long_sides();
         if content.is_none() || !logs.is_empty() {
             self.call.authorize(|access| access.check_admin())?;
         }
@@ -184,8 +185,7 @@ impl BackupCall<'_> {
                 )));
             }
             for fence in log.visited_fences().filter(|_| rule.spec.has_fences()) {
-                let ((object, _), _) =
-                    self.call.fetch(Tier::Group, fence, Some(RetrievalMode::Safe)).await?;
+                let ((object, _), _) = self.call.fetch(fence, Some(RetrievalMode::Safe)).await?;
                 versions.extend(object.map(|object| (object.id, object.version)));
             }
             let now = self.call.service.system.clock.wall();

@@ -22,7 +22,7 @@ use nomad_core::{
     group::RetrievalMode,
     model::{
         change::Change,
-        object::{Object, ObjectId, Tier},
+        object::{Object, ObjectId},
     },
     write::{MoveSequence, Op, Plan, TrackRound, Write, WriteMode, track_rounds},
 };
@@ -226,7 +226,8 @@ impl ServiceCall {
         mode: Option<RetrievalMode>,
     ) -> Result<Vec<Option<Bytes>>, ServiceError> {
         ids.iter().try_for_each(|id| self.check(Verb::Read, id))?;
-        let read = |id: ObjectId| async move { self.fetch(Tier::Group, &id, mode).await };
+        let mode = Some(self.query_mode(mode));
+        let read = |id: ObjectId| async move { self.fetch(&id, mode).await };
         let mut reads = stream::iter(ids).map(read).buffered(VALUE_READS_MAX);
         let (mut values, mut size_bytes) = (Vec::new(), 0);
         while let Some(read) = reads.next().await {

@@ -28,6 +28,7 @@ use nomad_core::{
         time::{MonotonicUs, UnixMs},
         trace::{IdempotencyKey, Resend, SpanId, TraceContext, TraceId},
     },
+    order::Dependency,
     read::listing::{ListingPage, ListingQuery},
     register::error,
 };
@@ -36,6 +37,9 @@ use nomad_runtime::{Outcome, RequestContext, trace_recorder::TraceRecord};
 /// The time to wait for an object's current position from its home, if a published copy is
 /// available.
 const HOME_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// An object that was read, its provenance, and the durability scope of the read.
+pub(super) type Fetch = ((Option<Object>, Option<Provenance>), DurabilityScope);
 
 /// The interface through which a request arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,6 +94,7 @@ pub struct ServiceCall {
     pub(super) access: Option<Arc<Access>>,
     /// Whether listings leave out the segments of history, even if the caller may read them.
     pub(super) omits_history: bool,
+    pub(super) allows_long_sides: bool,
     is_ended: bool,
     /// The exported root span of the request, which ends with the call.
     _span: tracing::Span,
@@ -136,6 +141,7 @@ impl ServiceCall {
             replicas: None,
             access: None,
             omits_history: false,
+            allows_long_sides: false,
             is_ended: false,
             _span: nomad_telemetry::attach_to_trace(span, trace, own),
         }
@@ -237,48 +243,86 @@ impl ServiceCall {
         )
     }
 
-    /// Reads an object in `mode`, or by default in the node's mode. The overlay tier always reads
-    /// the nearest copy.
+    /// Reads an object in `mode`, or by default in the node's mode. Its position may be a live one.
     pub async fn get(
         &mut self,
-        tier: Tier,
         id: &ObjectId,
         mode: Option<RetrievalMode>,
     ) -> Result<Option<Object>, ServiceError> {
+        self.begin_read(id)?;
+        let found = self.fetch_current(id, mode).await?;
+        self.end_read(id, found).await
+    }
+
+    /// Reads an object from a quorum, with its committed position.
+    pub(super) async fn get_committed(
+        &mut self,
+        id: &ObjectId,
+    ) -> Result<Option<Object>, ServiceError> {
+        self.begin_read(id)?;
+        let found = self.fetch(id, Some(RetrievalMode::Safe)).await?;
+        self.end_read(id, found).await
+    }
+
+    /// Reads an object that the caller may write. The object must not reach the caller.
+    pub async fn read_device(
+        &self,
+        id: &ObjectId,
+        mode: RetrievalMode,
+    ) -> Result<Option<Object>, ServiceError> {
+        self.check(Verb::Write, id)?;
+        let ((object, _), _) = self.fetch(id, Some(mode)).await?;
+        Ok(object)
+    }
+
+    /// Lets this call write shapes whose long sides have no stated direction, as stored ones may have.
+    pub fn allow_long_sides(&mut self) {
+        self.allows_long_sides = true;
+    }
+
+    fn begin_read(&mut self, id: &ObjectId) -> Result<(), ServiceError> {
         self.set_object(id);
         (self.scope, self.provenance) = (DurabilityScope::Local, None);
-        self.check(Verb::Read, id)?;
-        let ((mut object, provenance), scope) = self.fetch(tier, id, mode).await?;
+        self.check(Verb::Read, id)
+    }
+
+    /// Removes what the caller may not know, and records the rest for the response.
+    async fn end_read(
+        &mut self,
+        id: &ObjectId,
+        ((mut object, provenance), scope): Fetch,
+    ) -> Result<Option<Object>, ServiceError> {
         self.hide_position(&mut object).await?;
         (self.scope, self.provenance) = (scope, provenance);
         self.hide_home(id);
         Ok(object)
+    }
+
+    /// Returns the mode of a query by position, and of the reads that belong to it.
+    pub fn query_mode(&self, requested: Option<RetrievalMode>) -> RetrievalMode {
+        requested.unwrap_or(self.service.limits.query_mode)
     }
 
     /// Returns whether an object exists; `None` if that is unknown. The response's durability and
     /// provenance are unaffected.
     pub async fn exists(&self, id: &ObjectId, mode: Option<RetrievalMode>) -> Option<bool> {
         self.check(Verb::Read, id).ok()?;
-        let ((object, _), _) = self.fetch(Tier::Group, id, mode).await.ok()?;
+        let ((object, _), _) = self.fetch(id, mode).await.ok()?;
         Some(object.is_some())
     }
 
-    /// Reads an object with its current position. A published copy has the position as of its
+    /// Reads an object for its current position; the caller may lack the right to its value. A published copy has the position as of its
     /// publication, so in that case the home is asked too, with a short timeout.
     pub async fn get_with_position(
         &mut self,
         id: &ObjectId,
         mode: Option<RetrievalMode>,
     ) -> Result<Option<Object>, ServiceError> {
-        self.set_object(id);
-        (self.scope, self.provenance) = (DurabilityScope::Local, None);
-        self.check(Verb::Read, id)?;
-        let (found, scope) = self.fetch(Tier::Group, id, mode).await?;
-        let (mut object, provenance) = self.with_current_position(id, found).await?;
-        self.hide_position(&mut object).await?;
-        (self.scope, self.provenance) = (scope, provenance);
-        self.hide_home(id);
-        Ok(object)
+        let begun = self.begin_read(id);
+        begun.or_else(|_| self.authorize(|access| access.check_position(id)))?;
+        let (found, scope) = self.fetch_current(id, mode).await?;
+        let found = self.with_current_position(id, found).await?;
+        self.end_read(id, (found, scope)).await
     }
 
     /// Replaces a published copy with the home's object, if that responds in time.
@@ -298,22 +342,37 @@ impl ServiceCall {
         Ok((Some(self.service.reads.homes.location_cache.with_own_move(object)), provenance))
     }
 
-    /// Reads an object, and returns it with its provenance and durability scope.
-    pub(super) async fn fetch(
+    /// Like [`fetch`](Self::fetch), but a safe read has the newest live position too.
+    pub(super) async fn fetch_current(
         &self,
-        tier: Tier,
         id: &ObjectId,
         mode: Option<RetrievalMode>,
-    ) -> Result<((Option<Object>, Option<Provenance>), DurabilityScope), ServiceError> {
+    ) -> Result<Fetch, ServiceError> {
+        let ((mut object, provenance), scope) = self.fetch(id, mode).await?;
+        if let Some(object) = object.as_mut().filter(|_| scope == DurabilityScope::Quorum) {
+            self.service.reads.add_live_position(self.cx, object, provenance.as_ref()).await;
+        }
+        Ok(((object, provenance), scope))
+    }
+
+    /// Reads an object. A safe read has its committed position.
+    pub(super) async fn fetch(
+        &self,
+        id: &ObjectId,
+        requested: Option<RetrievalMode>,
+    ) -> Result<Fetch, ServiceError> {
         let service = &self.service;
         service.await_group(self.cx).await?;
-        let mode = {
-            let view = service.view.load();
-            match tier {
-                Tier::Group => mode.unwrap_or(view.settings.retrieval_mode),
-                Tier::Overlay => RetrievalMode::Fast,
-            }
-        };
+        let mode = requested.unwrap_or_else(|| service.view.load().settings.retrieval_mode);
+        // A client that names no mode expects to read its own fast write.
+        if requested.is_none()
+            && mode == RetrievalMode::Safe
+            && service.writes.store.outbox_entry(id).is_ok_and(|queued| queued.is_some())
+        {
+            let flush =
+                service.writes.earlier.replicate(self.from, self.cx, id, Dependency::Required);
+            Box::pin(flush).await.map_err(|it| service.with_outage(ServiceError::Outbox(it)))?;
+        }
         let start = service.system.clock.monotonic();
         let read = service.in_any_group(self.cx, || self.read(id, mode)).await;
         service.latencies.on_read(mode, service.system.clock.monotonic().since(start));
@@ -385,7 +444,7 @@ impl ServiceCall {
     pub async fn set(&mut self, change: SettingChange) -> Result<Settings, ServiceError> {
         let make = |reply| MembershipMsg::Set { change, reply };
         let asked = self.service.membership.ask(self.from, self.cx, make).await;
-        asked.map_err(ServiceError::of_change)??;
+        asked.map_err(ServiceError::of_change)?.map_err(|it| self.service.with_outage(it))?;
         let mut settings = self.service.view.load().settings();
         settings.set(change)?;
         Ok(settings)

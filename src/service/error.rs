@@ -9,15 +9,17 @@ use super::{ListingError, LossRefusal};
 use nomad_actors::{home_path::HomePathError, messages::outbox::OutboxError};
 use nomad_core::{
     access::Denied,
+    group::view::View,
     group::{ReplicationFactorError, clock_skew::ClockFault, control::ControlError},
     home::group_message::HomeError,
     model::{
+        GroupName,
         change::{ContentError, WriteRefusal},
         edit::EditError,
         object::{ObjectId, ObjectIdError, Version},
         position::SpotError,
     },
-    network::status::NetworkError,
+    network::{status::NetworkError, table::NetworkTable},
     outbox::OutboxRefusal,
     register::error::ReplicationError,
     revocation::RevocationError,
@@ -56,18 +58,24 @@ pub enum ServiceError {
     /// Replication failed, or the object has no replicas.
     #[error(transparent)]
     NotDone(#[from] ReplicationError),
+    /// Too many members of a group are down. Nothing was changed.
+    #[error("{cause}. {outage}")]
+    MembersDown {
+        /// What has failed.
+        cause: Box<ServiceError>,
+        /// Names those members, and the way out.
+        outage: String,
+    },
     /// The object may live in another group, and its lookup or the operation there failed.
     #[error(transparent)]
     Home(#[from] HomeError),
     /// A spatial query is incomplete, because these groups did not respond.
     #[error(
-        "the result is incomplete, because these groups do not respond: {0}; try again in a moment, \
-         or accept a partial result (partial=allow)"
+        "the result is incomplete, because these groups do not respond: {}; try again in a moment, \
+         or accept a partial result (partial=allow)",
+        .0.join(", ")
     )]
-    SilentGroups(String),
-    /// Never returned: a spatial query can ask any number of groups.
-    #[error("too many groups may have matching objects")]
-    ManyGroups,
+    SilentGroups(Vec<GroupName>),
     /// Some objects of a lost group may be in no group yet.
     #[error(
         "the result is incomplete, because the objects of a lost group are still being adopted; try \
@@ -146,7 +154,7 @@ pub enum ServiceError {
     /// The node is moving as many objects in mode `live` as it may.
     #[error(
         "this node is moving {max} objects in mode live, the limit set by limits.liveObjects; use \
-         another node, or mode fast"
+         another node, or mode safe"
     )]
     LiveFull {
         /// The limit.
@@ -229,7 +237,6 @@ impl ServiceError {
                 ReplicationError::NoGroup { .. }
                 | ReplicationError::NoQuorum { .. }
                 | ReplicationError::NoAgreement
-                | ReplicationError::NoMajority { .. }
                 | ReplicationError::Declined { .. }
                 | ReplicationError::NoReplica { .. }
                 | ReplicationError::TooFewMembers { .. }
@@ -299,15 +306,14 @@ impl ServiceError {
             | Self::LiveClock(_)
             | Self::SilentGroups(_)
             | Self::Listing(_)
-            | Self::Adopting
-            | Self::ManyGroups => Kind::Unavailable,
+            | Self::Adopting => Kind::Unavailable,
             Self::Ask(AskError::DeadlinePassed { .. })
             | Self::Interrupted { .. }
             | Self::Silent(_) => Kind::OutcomeUnknown,
             Self::Control(error) => control_error_kind(error),
             Self::Geofence { reason: None, .. } => Kind::Missing,
             Self::LiveFull { .. } => Kind::Busy,
-            Self::Operation { cause, .. } => cause.kind(),
+            Self::Operation { cause, .. } | Self::MembersDown { cause, .. } => cause.kind(),
             Self::Transaction(error) => match error {
                 TransactionError::Count { .. } | TransactionError::Move => Kind::Invalid,
                 TransactionError::TooLarge { .. } => Kind::TooLarge,
@@ -355,6 +361,53 @@ impl ServiceError {
             error if PlantedBug::DroppedWaiterIsUnavailable.is_planted() => error,
             Self::Ask(AskError::Gone { actor }) => Self::Interrupted { actor },
             error => error,
+        }
+    }
+
+    /// Adds the members that are down to an error for a missing majority.
+    pub(crate) fn with_outage(self, view: &View, network: Option<&NetworkTable>) -> Self {
+        if let Self::Operation { index, id, current, cause } = self {
+            let cause = Box::new(cause.with_outage(view, network));
+            return Self::Operation { index, id, current, cause };
+        }
+        let outage_of = |group: &str| {
+            if view.group().is_some_and(|own| *own.name == *group) {
+                return view.outage();
+            }
+            // Of another group, this node knows only the listed addresses.
+            let contacts = &network?.entry(group)?.info.as_ref()?.contacts;
+            let addresses = Vec::from_iter(contacts.iter().map(|it| it.rest.as_str())).join(", ");
+            Some(format!(
+                "Members of {group} are at {addresses}; `nomad status` against one that runs shows which are down"
+            ))
+        };
+        let outage = match &self {
+            // The write may wait for another group.
+            Self::Outbox(OutboxRefusal::Unordered) if view.is_federated() && view.has_majority => {
+                None
+            }
+            Self::NotDone(
+                ReplicationError::NoQuorum { .. }
+                | ReplicationError::TooFewMembers { .. }
+                | ReplicationError::NotReady,
+            )
+            | Self::Outbox(OutboxRefusal::Unordered)
+            | Self::Trigger(TriggerError::NoMajority) => view.outage(),
+            Self::Control(
+                ControlError::Election { .. } | ControlError::SuperPeerUnreachable { .. },
+            ) if !view.has_majority => view.outage(),
+            Self::Home(
+                HomeError::GroupUnreachable { group } | HomeError::DirectoryUnreachable { group },
+            )
+            | Self::Network(NetworkError::Unreachable { group }) => outage_of(group),
+            Self::SilentGroups(groups) | Self::Listing(ListingError::Unreachable { groups }) => {
+                groups.first().and_then(|group| outage_of(group))
+            }
+            _ => None,
+        };
+        match outage {
+            Some(outage) => Self::MembersDown { cause: Box::new(self), outage },
+            None => self,
         }
     }
 

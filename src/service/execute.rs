@@ -4,7 +4,7 @@ use futures::FutureExt as _;
 
 use crate::{
     DurabilityGuarantee, DurabilityScope, ErrorKind, NodeService, Provenance, ServiceCall,
-    ServiceError, batch::ResponseBudget, writes::ChangeEnd,
+    ServiceError, batch::ResponseBudget, shape_input::ShapeInput, writes::ChangeEnd,
 };
 use nomad_core::{
     access::Verb,
@@ -12,10 +12,11 @@ use nomad_core::{
     model::{
         change::{Change, Condition, ContentError, WriteRefusal, Written},
         edit::Edit,
-        object::{Object, ObjectId, Tier},
+        object::{Object, ObjectId},
         position::Spot,
     },
     register::error::ReplicationError,
+    world::Geometry,
     write::{DeviceClock, MoveOutcome, Op, Plan, Write, WriteDefaults, WriteMode},
 };
 use nomad_runtime::RequestContext;
@@ -147,7 +148,7 @@ impl ServiceCall {
             WriteMode::Live | WriteMode::Fast => RetrievalMode::Fast,
             WriteMode::Safe => RetrievalMode::Safe,
         });
-        let ((mut object, _), scope) = self.fetch(Tier::Group, id, mode).await?;
+        let ((mut object, _), scope) = self.fetch_current(id, mode).await?;
         condition.check(object.as_ref())?;
         self.hide_position(&mut object).await?;
         budget.take(object.as_ref())?;
@@ -197,8 +198,14 @@ impl ServiceCall {
         joined?;
         let is_creation_denied =
             write.creates() && self.authorize(|access| access.check_upsert(id)).is_err();
+        let is_checked =
+            !self.allows_long_sides && self.service.view.load().world.geometry == Geometry::Earth;
+        let shape = is_checked.then(|| ShapeInput::of(&write)).flatten();
         let mut change = write.into_change();
         self.validate(&mut change)?;
+        if let Some(shape) = shape {
+            Box::pin(shape.check_long_sides()).await?;
+        }
         if let Change::Moves(moves) = &mut change {
             moves.list.iter_mut().for_each(|moved| moved.creates &= !is_creation_denied);
         }

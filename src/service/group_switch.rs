@@ -35,10 +35,16 @@ impl NodeService {
             let result = operation().await;
             let is_not_done = result.as_ref().is_err_and(|it| it.kind() == ErrorKind::Unavailable);
             if !(is_not_done && self.view.is_switching() && std::mem::take(&mut may_repeat)) {
-                return result;
+                return result.map_err(|error| self.with_outage(error));
             }
             self.await_group(cx).await?;
         }
+    }
+
+    /// Converts an error, and names the members that are down if it is for a missing majority.
+    pub(crate) fn with_outage(&self, error: impl Into<ServiceError>) -> ServiceError {
+        let table = self.reads.homes.remote().and_then(|it| it.network.status().table.clone());
+        error.into().with_outage(&self.view.load(), table.as_deref())
     }
 
     /// Runs a read that takes this node's replicas for those of its group, and repeats it once if the node
@@ -53,7 +59,7 @@ impl NodeService {
             let before = self.view.load_full();
             let result = read().await;
             if group_name(&self.view.load()) == group_name(&before) {
-                return result;
+                return result.map_err(|error| self.with_outage(error));
             }
         }
         Err(ReplicationError::NotReady.into())

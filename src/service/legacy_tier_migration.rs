@@ -109,9 +109,10 @@ impl NodeService {
         let creation_time = Some(creation_time);
         let content = Content { value, creation_time, expires_at, content_type, spot: None };
         let create = Write::put(content, Condition::Absent).into();
+        call.allow_long_sides();
         let outcome = call.execute(id, create, Some(WriteMode::Fast)).await;
         if let Err(refusal) = outcome.written_or_refused()? {
-            let existing = call.get(Tier::Group, id, Some(RetrievalMode::Fast)).await?;
+            let existing = call.get(id, Some(RetrievalMode::Fast)).await?;
             let existing = existing.ok_or(refusal)?;
             // An equal value means that the object was migrated before the node was last stopped.
             if existing.value != object.value {

@@ -32,6 +32,7 @@ mod network;
 mod options;
 mod reads;
 mod realtime;
+mod shape_input;
 mod spatial;
 #[cfg(test)]
 mod tests;
@@ -106,6 +107,8 @@ pub struct ServiceLimits {
     pub durability: Durability,
     /// Whether a condition makes a write safe by default (`node.storage.conditionalMode`).
     pub has_safe_conditions: bool,
+    /// `node.storage.queryMode`.
+    pub query_mode: nomad_core::group::RetrievalMode,
 }
 
 /// The handles to a node's actors and state that requests need.

@@ -12,7 +12,7 @@ use nomad_core::{
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WriteOptions {
     /// The storage mode, which sets when the write is acknowledged. `None` uses the node's setting,
-    /// which is `safe` for a write with a `condition`.
+    /// which is `safe` by default.
     pub mode: Option<StorageMode>,
     /// The precondition. `None` uses the method's default.
     pub condition: Option<Condition>,
@@ -50,6 +50,8 @@ impl WriteOptions {
 pub struct ReadOptions {
     /// The retrieval mode, which sets the replicas to read. `None` uses the node's setting.
     pub mode: Option<RetrievalMode>,
+    /// Whether a query by position may return an incomplete result, instead of failing.
+    pub allows_partial: bool,
     /// The timeout. `limits.requestTimeout` is both the default and the maximum.
     pub timeout: Option<Duration>,
 }

@@ -63,7 +63,7 @@ impl ServiceCall {
         let ids: Vec<_> = operations.iter().map(|(id, _)| id.clone()).collect();
         let earlier = |id| service.writes.earlier.replicate(self.from, self.cx, id, dependency);
         let distinct: Vec<_> = BTreeSet::from_iter(&ids).into_iter().map(earlier).collect();
-        try_join_all(distinct).await.map_err(ServiceError::Outbox)?;
+        try_join_all(distinct).await.map_err(|it| service.with_outage(ServiceError::Outbox(it)))?;
 
         let start = service.system.clock.monotonic();
         let make = |reply| TransactionsMsg::Begin { operations, reply };
@@ -74,7 +74,7 @@ impl ServiceCall {
         if matches!(result, Ok(_) | Err(TransactionFailure::Refused { .. })) {
             self.scope = DurabilityScope::Quorum;
         }
-        let mut committed = result?;
+        let mut committed = result.map_err(|failure| service.with_outage(failure))?;
         self.replicas = replicas;
         for (id, output) in ids.into_iter().zip(&mut committed.outputs) {
             if let OperationOutput::Written(written) = output {

@@ -62,7 +62,7 @@ pub struct TriggerInfo {
 /// What a change of a trigger does with its webhook's secret.
 #[derive(Debug, Clone)]
 pub struct SecretChange {
-    /// Taken if neither the request nor the trigger has a secret.
+    /// Taken if the request has no secret, and the trigger has none for the same host.
     pub generated: Vec<u8>,
     /// How long a secret that is replaced goes on signing.
     pub overlap_ms: u64,
@@ -218,6 +218,7 @@ impl<'a> TriggerCall<'a> {
         &self,
         name: &str,
         mut spec: TriggerSpec,
+        omitted: nomad_core::trigger::OmittedOptions,
         secret: SecretChange,
     ) -> Result<(TriggerInfo, bool), ServiceError> {
         self.call.authorize(|access| access.check_admin())?;
@@ -231,12 +232,15 @@ impl<'a> TriggerCall<'a> {
         let may_overlap = secret.overlap_ms > 0;
         let until =
             UnixMs(self.call.service.system.clock.wall().0.saturating_add(secret.overlap_ms));
+        let geometry = self.call.service.view.load().world.geometry;
         let mut is_new = false;
         let changed = self.peers().change(|rules, version| {
             let before = rules.trigger(name).ok();
             is_new = before.is_none();
+            omitted.fill(&mut spec, before.map(|rule| &rule.spec), geometry);
             let before = before.and_then(|rule| rule.spec.webhook.as_ref());
             if let Some(webhook) = &mut spec.webhook {
+                let before = before.filter(|before| before.has_same_host(webhook));
                 if webhook.secret.is_empty() {
                     webhook.secret =
                         before.map_or(secret.generated, |before| before.secret.clone());
@@ -245,7 +249,9 @@ impl<'a> TriggerCall<'a> {
             }
             rules.put(name, spec, version)
         });
-        let info = self.await_ready(changed.await?).await?;
+        let info = self
+            .await_ready(changed.await.map_err(|it| self.call.service.with_outage(it))?)
+            .await?;
         Ok((info, is_new))
     }
 
@@ -270,7 +276,8 @@ impl<'a> TriggerCall<'a> {
         self.call.authorize(|access| access.check_admin())?;
         check_name(name)?;
         self.call.service.await_group(self.call.cx).await?;
-        self.peers().change(|rules, version| rules.delete(name, version)).await?;
+        let deleted = self.peers().change(|rules, version| rules.delete(name, version)).await;
+        deleted.map_err(|error| self.call.service.with_outage(error))?;
         Ok(())
     }
 

@@ -186,7 +186,7 @@ impl Run<'_> {
     ) -> (usize, Option<PlacedObject>) {
         let read = self.searcher.store.get(Tier::Group, &candidate.id, self.now);
         // The store is ahead of the index, and of the time of the last departure: the object may have moved away.
-        let is_gone = self.positions == Positions::Persisted && matches!(read, Ok(None));
+        let is_gone = self.positions != Positions::Live && matches!(read, Ok(None));
         self.unreadable.extend((read.is_err() || is_gone).then(|| candidate.id.clone()));
         let Ok(Some(object)) = read else { return (READ_WORK, None) };
         let bytes_per_work = if self.area.is_some() { PARSED_BYTES } else { SCANNED_BYTES };

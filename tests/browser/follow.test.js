@@ -23,7 +23,7 @@ const linkTo = (parameters) => `${node.url}/nomad/follow#${new URLSearchParams(p
 const tokenFor = (subject, grant, ttl = "15m") => node.run("token", "create", subject, "--grant", grant, "--ttl", ttl);
 
 test("a link follows its object through a lost connection, until the token is revoked", async (t) => {
-  const id = "courier:<b>&7", token = await tokenFor("order-1", `read:${id}`), urls = [], received = [];
+  const id = "courier:<b>&7", token = await tokenFor("order-1", `position:${id}`), urls = [], received = [];
   let socket, isDown = false;
   const prepare = async (tab) => {
     tab.on("request", (request) => urls.push(request.url().split("#")[0]));

@@ -7,7 +7,18 @@ use crate::{
 };
 
 /// Commands and flags that are removed or changed on purpose, such as `nomad get --flag`.
-const REMOVED: &[&str] = &[];
+const REMOVED: &[&str] = &[
+    // It is the default now, and takes an optional value.
+    "nomad history show --cut-antimeridian",
+    // A long side needs the flag.
+    "nomad history visits --long-sides default",
+    "nomad import --long-sides default",
+    "nomad intersects --long-sides default",
+    "nomad watch --long-sides default",
+    "nomad within --long-sides default",
+    // An existing trigger retains its value.
+    "nomad trigger create --retention default",
+];
 
 /// The subcommands, arguments and flags of a help text, each on one line.
 fn entries(help: &str) -> Vec<String> {

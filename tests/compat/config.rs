@@ -9,7 +9,13 @@ use crate::{
 };
 
 /// Keys and sections that are removed on purpose or have another default, as dotted paths.
-const REMOVED: &[&str] = &[];
+const REMOVED: &[&str] = &[
+    "group.quorumLossGrace",
+    "node.storage.retrievalMode",
+    "node.storage.storageMode",
+    "trackers.attributes",
+    "trackers.maxAccuracy",
+];
 
 fn flatten(key: &str, value: &Value) -> Contract {
     let Some(fields) = value.as_object() else {

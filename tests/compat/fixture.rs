@@ -131,7 +131,7 @@ pub async fn get(http: &Http, path: &str) -> HttpResponse {
 
 /// The ids of all objects of the node's group.
 async fn list(http: &Http) -> Vec<String> {
-    let page = get(http, "/nomad/v1/objects").await.ok();
+    let page = get(http, "/nomad/v1/objects?scope=group").await.ok();
     let items = page["items"].as_array().unwrap().iter();
     items.map(|item| item["id"].as_str().unwrap().to_owned()).collect()
 }

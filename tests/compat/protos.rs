@@ -12,7 +12,10 @@ use crate::{
 };
 
 /// What is removed on purpose, such as `File.proto / message Name / string field`.
-const REMOVED: &[&str] = &[];
+const REMOVED: &[&str] = &[
+    // It is `optional` now, with the same encoding.
+    "SpatialService.proto / message GetVisitsRequest / double exitBuffer",
+];
 
 /// Parses one file. Each statement is an item, under the blocks that enclose it.
 fn parse(file: &str, source: &str) -> Contract {

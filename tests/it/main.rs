@@ -11,6 +11,7 @@ mod backup;
 mod bad_input;
 mod command_line;
 mod data_limits;
+mod defaults;
 mod earth;
 mod embedded;
 mod groups;

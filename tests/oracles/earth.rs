@@ -119,13 +119,11 @@ fn encloses(ring: &[Point], at: Point) -> Option<bool> {
 pub fn geojson(polygons: &[Vec<Ring>]) -> Value {
     let closed = |ring: &Ring| [ring, &ring[..1]].concat();
     let rings = |polygon: &Vec<Ring>| polygon.iter().map(closed).collect::<Vec<_>>();
-    match polygons {
-        [polygon] => json!({ "type": "Polygon", "coordinates": rings(polygon) }),
-        _ => {
-            let coordinates: Vec<_> = polygons.iter().map(rings).collect();
-            json!({ "type": "MultiPolygon", "coordinates": coordinates })
-        }
-    }
+    let (kind, coordinates) = match polygons {
+        [polygon] => ("Polygon", json!(rings(polygon))),
+        _ => ("MultiPolygon", polygons.iter().map(|it| json!(rings(it))).collect()),
+    };
+    json!({ "type": kind, "coordinates": coordinates, "longSides": "across" })
 }
 
 /// A query, over as many pages as it takes.

@@ -247,6 +247,11 @@ impl Machine {
         self.call(|node| call(begin(&node))).await
     }
 
+    /// Lets the node found a network, as `nomad init` does.
+    pub async fn init(&self) {
+        self.call(async |node| node.init().await).await.unwrap().unwrap();
+    }
+
     /// Returns whether the control call has succeeded.
     pub async fn control(&self, request: ControlRequest) -> bool {
         let result = self.operate(|mut call| async move { call.control(request).await }).await;

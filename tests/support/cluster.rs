@@ -263,7 +263,17 @@ impl Cluster {
         });
         let builders: Vec<_> = builders.collect();
         let (lead, others) = builders.split_at(1);
-        self.add_all(lead.iter().cloned()).await;
+        // With the second address, the first node would wait for its answer.
+        let founder = self.base.clone().env("NODE_PORTS_OVERLAY", ports[0]);
+        let is_permanent = first == Role::SuperPeer;
+        self.add_all([if is_permanent {
+            founder.arg("--type").arg("super-peer")
+        } else {
+            founder
+        }])
+        .await;
+        let dir = self.dir.path().join("node-0");
+        self.reconfigure(0, |_| lead[0].clone().data_dir(&dir));
         self.add_all(others.iter().cloned()).await;
         self.wait_for_group(0..members, CONVERGE_TIMEOUT * 2).await
     }

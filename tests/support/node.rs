@@ -183,6 +183,7 @@ impl Builder {
 
     /// Runs the node in a network namespace.
     pub fn netns(mut self, netns: &NetNamespace) -> Self {
+        self.env.entry("SECURITY_MODE".to_owned()).or_insert_with(|| "open".to_owned());
         self.netns = netns.clone();
         self
     }

@@ -71,3 +71,18 @@ fn compose_replicas_have_a_variable_number_and_a_directory_each() {
         assert_eq!(definition["working_dir"].as_str(), Some(DATA_DIR), "{name}");
     }
 }
+
+#[test]
+fn compose_publishes_only_client_ports_and_only_on_loopback() {
+    let ports = |service: &Service| {
+        let ports = service.definition["ports"].as_sequence().into_iter().flatten();
+        Vec::from_iter(ports.map(|port| port.as_str().unwrap().to_owned()))
+    };
+    assert!(!names_where(|service| !ports(service).is_empty()).is_empty());
+    let is_exposed = |port: &String| {
+        let is_local =
+            port.starts_with("127.0.0.1:") || port.starts_with("${NOMAD_ADDRESS:-127.0.0.1}:");
+        !is_local || !(port.ends_with(":8080") || port.ends_with(":6735"))
+    };
+    assert_eq!(names_where(|service| ports(service).iter().any(is_exposed)), [""; 0]);
+}

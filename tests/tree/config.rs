@@ -73,16 +73,29 @@ fn shipped_files_load_without_warnings() {
     let files = config_files();
     assert!(files.len() > 1, "{files:?}");
     for file in files {
-        let loaded = load_file(&file, &Vars::new(), &[]);
+        // `server.yaml` listens beyond loopback.
+        let loaded = load_file(&file, &vars(&[("SECURITY_NETWORKKEY", "key")]), &[]);
         let loaded = loaded.unwrap_or_else(|errors| panic!("{}: {errors}", file.display()));
         assert_eq!(loaded.warnings, Vec::<String>::new(), "{}", file.display());
     }
 }
 
 #[test]
-fn default_file_lists_every_key_with_its_default() {
+fn default_file_sets_nothing_and_lists_every_key_with_its_default() {
     let file = crate::root().join(nomad_config::DEFAULT_FILE);
     let loaded = load_file(&file, &Vars::new(), &[]).unwrap();
+    for key in Config::keys() {
+        assert_eq!(loaded.origins.of(key.path), Origin::Default, "the file sets {}", key.path);
+    }
+    let uncomment = |line: &str| {
+        let key = line.trim_start().strip_prefix("# ").and_then(|rest| rest.split_once(": "));
+        // The comments on their own lines begin in the first column, or in that of the other comments.
+        let depth = line.len() - line.trim_start().len();
+        let is_key = (1..10).contains(&depth) && key.is_some_and(|it| it.0 != "lameDuck");
+        if is_key { line.replacen("# ", "", 1) } else { line.to_owned() }
+    };
+    let lines = Vec::from_iter(fs::read_to_string(file).unwrap().lines().map(uncomment));
+    let loaded = load_all(&lines.join("\n"), &[], &[]).unwrap();
     assert_eq!(loaded.config, Config::default());
     for key in Config::keys() {
         let is_listed = matches!(loaded.origins.of(key.path), Origin::File { line: Some(_), .. });
@@ -97,8 +110,8 @@ fn contract_keys_have_contract_defaults() {
         ("node.group.migration", "false"),
         ("node.group.voronoiGrouping", "false"),
         ("node.storage.replicationFactor", "3"),
-        ("node.storage.storageMode", "fast"),
-        ("node.storage.retrievalMode", "fast"),
+        ("node.storage.storageMode", "safe"),
+        ("node.storage.retrievalMode", "safe"),
         ("node.networkHostnames.peerServer", "\"\""),
         ("node.networkHostnames.peerStorageServer", "\"\""),
         ("node.networkHostnames.overlayHostname", "\"\""),
@@ -146,7 +159,8 @@ fn position_on_earth_takes_lon_and_lat_and_reports_a_swap() {
 
 #[test]
 fn lame_duck_default_depends_on_listen_address() {
-    let after = |yaml| load_all(yaml, &[], &[]).unwrap().config.limits.lame_duck;
+    let after =
+        |yaml| load_all(yaml, &[("SECURITY_MODE", "open")], &[]).unwrap().config.limits.lame_duck;
     assert_eq!(after(""), Duration::ZERO);
     assert_eq!(after("node: { listen: '::1' }"), Duration::ZERO);
     assert_eq!(after("node: { listen: 0.0.0.0 }"), Duration::from_secs(2));
@@ -158,8 +172,7 @@ fn production_preset_changes_defaults_that_a_source_can_override() {
     let Loaded { config, warnings, .. } =
         load_all("node: {preset: production}", &[("GROUP_REMOVEAFTER", "1h")], &[]).unwrap();
     assert_eq!(config.group.quorum_loss_grace, nomad_config::GroupConfig::NEVER);
-    assert_eq!(config.node.storage.storage_mode, nomad_config::StorageMode::Safe);
-    assert_eq!((config.trackers.max_accuracy, &*config.trackers.attributes), (100, "attributes"));
+    assert!(config.bootstrap.require_init && !load_env(&[]).unwrap().config.bootstrap.require_init);
     assert_eq!((config.group.remove_after.as_secs(), warnings.len()), (3_600, 0));
     assert!(config.to_yaml().contains("quorumLossGrace: never"));
     let overridden =
@@ -231,10 +244,11 @@ fn non_default_value(key: &ConfigKey) -> String {
         ValueType::Count { max, .. } => (max - 1).to_string(),
         ValueType::Real { .. } => "0.25".to_owned(),
         ValueType::Duration { max, .. } if max.as_millis() < 1234 => "123ms".to_owned(),
-        ValueType::Duration { .. } => "1234ms".to_owned(),
-        ValueType::DurationOrNever { .. } => "never".to_owned(),
+        ValueType::Duration { .. } | ValueType::DurationOrNever { .. } => "1234ms".to_owned(),
         ValueType::Size { max, .. } => (max - 1).to_string(),
-        ValueType::Choice(choices) => choices.last().unwrap().to_string(),
+        ValueType::Choice(choices) => {
+            choices.iter().rfind(|it| **it != key.default_text()).unwrap().to_string()
+        }
         ValueType::List(Syntax::Origin) => {
             "https://one.example.org,http://two.example.org:2".to_owned()
         }
@@ -274,6 +288,7 @@ fn prerequisites(key: &ConfigKey) -> &'static str {
             "security: { networkKey: n, tokens: { keys: [k], issuer: i, audience: a } }"
         }
         path if path.starts_with("security.") => "security: { networkKey: n }",
+        "trackers.osmand" | "trackers.owntracks" => "node: { world: { kind: earth } }",
         _ => "",
     }
 }

@@ -259,9 +259,6 @@ impl HomePath {
             (RegisterOutcome::NotHome(ownership), Some(_)) => {
                 Box::pin(self.run_remote(from, cx, id, operation.clone(), Some(ownership))).await
             }
-            (RegisterOutcome::NoQuorum { .. }, Some(group)) if !self.view.load().has_majority => {
-                Err(ReplicationError::NoMajority { group }.into())
-            }
             (ended, Some(group)) => Ok((ended, Some(Provenance::new(Some(group), Source::Group)))),
             (ended, None) => Ok((ended, None)),
         }
@@ -306,6 +303,12 @@ impl HomePath {
         let exists = object_remains && end.result.as_ref().is_ok_and(|ended| !is_missing(ended));
         if !exists || end.home.is_none() {
             self.location_cache.forget_object(id);
+        }
+        // The client must learn which group lacks the majority.
+        if let Some(group) = end.home.clone().filter(|_| is_for_client && end.home != here)
+            && matches!(end.result, Ok(RegisterOutcome::NoQuorum { responded, needed }) if responded < needed)
+        {
+            return Err(HomeError::GroupUnreachable { group }.into());
         }
         let source = if end.home == here { Source::Group } else { Source::Home };
         let provenance = Provenance { home: end.home, source, adopted: end.adopted };

@@ -110,12 +110,10 @@ fn log_report(report: &MembershipReport) {
         MembershipReport::Migrated { group } => {
             info!(group, "the node has migrated to the group of its cell");
         }
-        MembershipReport::Discovering { may_found: true } => {
+        MembershipReport::Discovering { wait: None } => {
             info!("discovering groups; if none is found, this node founds its own");
         }
-        MembershipReport::Discovering { may_found: false } => {
-            info!("discovering groups; to start a new network, run `nomad init` against one node");
-        }
+        MembershipReport::Discovering { wait: Some(wait) } => info!("discovering groups; {wait}"),
         MembershipReport::RecoveredWithout { group } => {
             warn!(group, "an operator has recovered the group without this node");
         }

@@ -416,7 +416,7 @@ impl MembershipActor {
             // A shard that opens only during the drain needs the last lease too.
             lease: if self.is_stopping { old.lease } else { machine.lease() },
             forbids_split: machine.forbids_split(),
-            needs_init: !machine.may_found_alone(),
+            founding_wait: machine.founding_wait(),
             is_drained: machine.is_drained(),
             world: self.world(),
             settings: old.settings,

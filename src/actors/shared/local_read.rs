@@ -178,7 +178,7 @@ pub fn list(
     Ok((page, locked))
 }
 
-/// Runs a spatial query over the local replicas. For persisted positions, it also returns the objects
+/// Runs a spatial query over the local replicas. For a safe query, it also returns the objects
 /// whose locks may change the result. There is no page if they are too many to read.
 pub fn query(
     store: &dyn ObjectStore,
@@ -187,7 +187,7 @@ pub fn query(
     (positions, effort): (Positions, Effort),
 ) -> MemberSpatialPage {
     let query = &search.query;
-    let limit = if positions == Positions::Persisted { LOCKED_MAX } else { 0 };
+    let limit = if positions == Positions::Live { 0 } else { LOCKED_MAX };
     let locks = locks(store, &ListingQuery { prefix: query.prefix.clone(), after: None, limit });
     let is_complete = locks.len() < LOCKED_MAX;
     let (tested_bytes, is_brief) = (Cell::new(0), effort == Effort::Brief && !search.is_plain());
@@ -195,7 +195,8 @@ pub fn query(
     let is_match = |value: &Value| {
         value.object().is_some_and(|object| {
             tested_bytes.update(|bytes| bytes + object.value.len());
-            is_too_much() || search.may_match(object, now)
+            let is_moving = || store.live_index().get(&object.id, now).is_some();
+            is_too_much() || search.may_match(object, now) || is_moving()
         })
     };
     let matters = |(id, lock): &(ObjectId, Version)| {

@@ -15,6 +15,8 @@ pub enum Need {
     Credential,
     /// One of these verbs, on some id.
     Objects(&'static [Verb]),
+    /// Like `Objects`, or the grant `position` on some object.
+    Positions(&'static [Verb]),
     /// `events`, on some trigger.
     Events,
     /// `history`, on some id.
@@ -39,14 +41,16 @@ pub const OPERATE: Need = Need::Objects(&[Verb::Read, Verb::Write, Verb::Delete]
 pub const OPERATE_OR_MOVE: Need =
     Need::Objects(&[Verb::Read, Verb::Write, Verb::Delete, Verb::Move]);
 /// For a stream of watches and moves.
-pub const READ_OR_MOVE: Need = Need::Objects(&[Verb::Read, Verb::Move]);
+pub const READ_OR_MOVE: Need = Need::Positions(&[Verb::Read, Verb::Move]);
+pub const READ_POSITION: Need = Need::Positions(&[Verb::Read]);
 
 impl Need {
     /// Checks a client's grants.
     pub fn check(self, access: &Access) -> Result<(), Denied> {
         match self {
             Self::Probe | Self::Public | Self::Credential => Ok(()),
-            Self::Objects(verbs) => {
+            Self::Positions(_) if access.has_position_grant() => Ok(()),
+            Self::Objects(verbs) | Self::Positions(verbs) => {
                 let is_granted = verbs.iter().any(|verb| !access.ids(*verb).is_empty());
                 let missing = verbs.first().filter(|_| !is_granted);
                 missing.map_or(Ok(()), |verb| access.check_any(*verb))

@@ -9,10 +9,7 @@ use crate::{
     edit::{self, EditRequest},
     error::{ApiError, ErrorCode},
 };
-use nomad_core::model::{
-    change::{WriteRefusal, Written},
-    object::Tier,
-};
+use nomad_core::model::change::{WriteRefusal, Written};
 use nomad_proto::groupstorage::{
     BatchResult, HeartbeatRequest, HeartbeatResponse, IncrementRequest, IncrementResponse,
     WriteIfRequest,
@@ -71,5 +68,5 @@ pub(super) async fn change_existing(
 async fn execute(ctx: &mut GrpcCall, request: EditRequest) -> Result<Option<Written>, ApiError> {
     edit::check_mode(ctx.mode()?)?;
     let (id, op) = request.into_item()?;
-    storage::execute(ctx, Tier::Group, &id, op).await
+    storage::execute(ctx, &id, op).await
 }

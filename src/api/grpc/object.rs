@@ -94,6 +94,7 @@ pub(super) fn qualify_field(mut error: ApiError) -> ApiError {
 /// Encodes an object without copying its value.
 pub(super) fn encode(object: Object) -> GameObjectGrpc {
     let position_time = object.position_time().unwrap_or_default().0;
+    let position_live = object.position.as_ref().is_some_and(|position| position.is_live());
     let moved = object.position.map(|position| (position.version.to_string(), position.spot));
     let (position_version, spot) = moved.unwrap_or_default();
     let detail = spot.as_ref().map(|spot| spot.detail.clone());
@@ -101,6 +102,7 @@ pub(super) fn encode(object: Object) -> GameObjectGrpc {
         position: spot.map(|spot| point(spot.at, spot.z)),
         position_version,
         position_time,
+        position_live,
         position_detail: detail.unwrap_or_default(),
         home: String::new(),
         id: object.id.as_str().to_owned(),

@@ -129,6 +129,7 @@ pub(super) fn encode_page(found: SpatialHits) -> QueryResponse {
         version: hit.version.to_string(),
         position: Some(object::point(hit.at, hit.z)),
         position_version: hit.moved.to_string(),
+        position_live: hit.has_live_position(),
         position_time: position_time.unwrap_or_default().0,
         distance,
         home: home.as_ref().to_owned(),

@@ -1,5 +1,5 @@
 //! `GroupStorageService` and `PeerStorageService`. Their message types are distinct but have the
-//! same fields; only the tier differs.
+//! same fields and the same behaviour.
 
 use tonic::{Request, Streaming};
 
@@ -14,7 +14,7 @@ use nomad_core::{
     group::StorageMode,
     model::{
         change::{Condition, WriteRefusal, Written},
-        object::{ObjectId, Tier},
+        object::ObjectId,
     },
     write::{Op, Write},
 };
@@ -31,13 +31,13 @@ use nomad_proto::{
 unary_service! {
     GroupStorageService, ctx {
         get(request: group::GetObjectRequest) -> group::GetObjectResponse { result, object } =
-            get(ctx, Tier::Group, &request.id);
+            get(ctx, &request.id);
         put(request: group::PutObjectRequest) -> group::PutObjectResponse { result, version, durability } =
-            put(ctx, Tier::Group, request.object);
+            put(ctx, request.object);
         update(request: group::UpdateObjectRequest) -> group::UpdateObjectResponse { result, version, durability } =
-            update(ctx, Tier::Group, request.object);
+            update(ctx, request.object);
         delete(request: group::DeleteObjectRequest) -> group::DeleteObjectResponse { result } =
-            delete(ctx, Tier::Group, &request.id, &request.version);
+            delete(ctx, &request.id, &request.version);
         upsert(request: group::UpsertObjectRequest) -> group::UpsertObjectResponse { created, version, durability } =
             upsert(ctx, request.object);
         increment(request: group::IncrementRequest) -> group::IncrementResponse =
@@ -99,25 +99,21 @@ unary_service! {
 unary_service! {
     PeerStorageService, ctx {
         get(request: overlay::GetObjectRequest) -> overlay::GetObjectResponse { result, object } =
-            get(ctx, Tier::Overlay, &request.id);
+            get(ctx, &request.id);
         put(request: overlay::PutObjectRequest) -> overlay::PutObjectResponse { result, version, durability } =
-            put(ctx, Tier::Overlay, request.object);
+            put(ctx, request.object);
         update(request: overlay::UpdateObjectRequest) -> overlay::UpdateObjectResponse { result, version, durability } =
-            update(ctx, Tier::Overlay, request.object);
+            update(ctx, request.object);
         delete(request: overlay::DeleteObjectRequest) -> overlay::DeleteObjectResponse { result } =
-            delete(ctx, Tier::Overlay, &request.id, &request.version);
+            delete(ctx, &request.id, &request.version);
     } {}
 }
 
 /// Reads an object. Returns whether it exists, and the object.
-async fn get(
-    ctx: &mut GrpcCall,
-    tier: Tier,
-    id: &str,
-) -> Result<(bool, Option<GameObjectGrpc>), ApiError> {
+async fn get(ctx: &mut GrpcCall, id: &str) -> Result<(bool, Option<GameObjectGrpc>), ApiError> {
     let id = ObjectId::parse(id)?;
     let mode = ctx.mode()?;
-    let found = ctx.call.get(tier, &id, mode).await?;
+    let found = ctx.call.get(&id, mode).await?;
     ctx.set_value_bytes(found.as_ref().map_or(0, |object| object.value.len()));
     let home =
         ctx.call.provenance().and_then(|provenance| provenance.home.as_deref()).unwrap_or_default();
@@ -132,12 +128,11 @@ pub(super) type WriteResponse = (bool, String, String);
 /// Creates an object. Returns `false` if the id exists.
 async fn put(
     ctx: &mut GrpcCall,
-    tier: Tier,
     object: Option<GameObjectGrpc>,
 ) -> Result<WriteResponse, ApiError> {
     let object::GrpcObject { id, content, .. } = object::decode(object)?;
     let request = Write::put(content, Condition::Absent);
-    let written = write(ctx, tier, &id, request).await.map_err(object::qualify_field)?;
+    let written = write(ctx, &id, request).await.map_err(object::qualify_field)?;
     Ok(write_response(ctx, written))
 }
 
@@ -149,13 +144,12 @@ pub(super) fn write_response(ctx: &GrpcCall, written: Option<Written>) -> WriteR
 /// Replaces an object. Returns `false` if it is missing; a version mismatch is an error.
 async fn update(
     ctx: &mut GrpcCall,
-    tier: Tier,
     object: Option<GameObjectGrpc>,
 ) -> Result<WriteResponse, ApiError> {
     let object::GrpcObject { id, content, version } = object::decode(object)?;
     let condition = condition(&version).map_err(object::qualify_field)?;
     let request = Write::put(content, condition);
-    let written = write(ctx, tier, &id, request).await.map_err(object::qualify_field)?;
+    let written = write(ctx, &id, request).await.map_err(object::qualify_field)?;
     Ok(write_response(ctx, written))
 }
 
@@ -168,9 +162,7 @@ async fn upsert(
     let version = object::version(&version).map_err(object::qualify_field)?;
     let condition = version.map_or(Condition::Any, Condition::Version);
     let request = Write::put(content, condition);
-    let Some(written) =
-        write(ctx, Tier::Group, &id, request).await.map_err(object::qualify_field)?
-    else {
+    let Some(written) = write(ctx, &id, request).await.map_err(object::qualify_field)? else {
         let detail =
             format!("there is no object {:?} whose version could be replaced", id.as_str());
         return Err(ApiError::new(ErrorCode::FailedPrecondition, detail));
@@ -181,10 +173,10 @@ async fn upsert(
 }
 
 /// Deletes an object. Returns `false` if it is missing; a version mismatch is an error.
-async fn delete(ctx: &mut GrpcCall, tier: Tier, id: &str, version: &str) -> Result<bool, ApiError> {
+async fn delete(ctx: &mut GrpcCall, id: &str, version: &str) -> Result<bool, ApiError> {
     let id = ObjectId::parse(id)?;
     let request = Write::delete(condition(version)?);
-    Ok(write(ctx, tier, &id, request).await?.is_some())
+    Ok(write(ctx, &id, request).await?.is_some())
 }
 
 /// Returns the precondition of an update or a delete.
@@ -195,24 +187,21 @@ fn condition(version: &str) -> Result<Condition, ApiError> {
 /// Executes a put or a delete. Only a version is a condition that the client has asked for.
 async fn write(
     ctx: &mut GrpcCall,
-    tier: Tier,
     id: &ObjectId,
     write: Write,
 ) -> Result<Option<Written>, ApiError> {
     let is_implied = !matches!(write.condition(), Condition::Version(_));
-    execute(ctx, tier, id, write.with_implied_condition(is_implied).into()).await
+    execute(ctx, id, write.with_implied_condition(is_implied).into()).await
 }
 
 /// Executes a write. An unexpectedly present or missing object is a normal result, `None`; a
 /// version mismatch is an error.
 pub(super) async fn execute(
     ctx: &mut GrpcCall,
-    tier: Tier,
     id: &ObjectId,
     op: Op,
 ) -> Result<Option<Written>, ApiError> {
-    let (requested, shape) = (ctx.mode()?, ClaimedShape::of(&op));
-    let mode = if tier == Tier::Overlay { Some(StorageMode::Fast) } else { requested };
+    let (mode, shape) = (ctx.mode::<StorageMode>()?, ClaimedShape::of(&op));
     match ctx.call.execute(id, op, mode.map(Into::into)).await.written_or_refused()? {
         Ok(written) => {
             ctx.warning = ClaimedShape::warning(shape, &ctx.call).await;

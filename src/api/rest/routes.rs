@@ -38,7 +38,7 @@ use crate::access::{
     need::{
         DELETE, MOVE,
         Need::{Admin, AdminChange, Credential, Events, History, Metrics, Probe, Public, Report},
-        OPERATE, OPERATE_OR_MOVE, READ, READ_OR_MOVE, WRITE,
+        OPERATE, OPERATE_OR_MOVE, READ, READ_OR_MOVE, READ_POSITION, WRITE,
     },
 };
 
@@ -121,7 +121,7 @@ routes! {
     "/nomad/v1/objects/{id}/location" { GET: READ => location::location as sub_resource }
     "/nomad/v1/objects/{id}/home".body(Small) { POST: AdminChange => location::move_home }
     "/nomad/v1/objects/{id}/position".body(SmallOrRaw).query(&[positions::UpsertQuery::NAMES]) {
-        GET: READ => positions::get as sub_resource,
+        GET: READ_POSITION => positions::get as sub_resource,
         PUT: MOVE => positions::put as sub_resource,
         DELETE: MOVE => positions::delete as sub_resource,
     }
@@ -186,13 +186,13 @@ routes! {
     "/nomad/v1/ogc/collections/{collection}/items".query(&[ogc::FormatQuery::NAMES, items::ItemsQuery::NAMES, AntimeridianQuery::NAMES]) {
         GET: READ => items::items,
     }
-    "/nomad/v1/ogc/collections/{collection}/queryables".query(&[ogc::FormatQuery::NAMES]) { GET: READ => collections::queryables }
-    "/nomad/v1/ogc/collections/{collection}/schema".query(&[ogc::FormatQuery::NAMES]) { GET: READ => collections::schema }
-    "/nomad/v1/ogc/collections/{collection}".query(&[ogc::FormatQuery::NAMES]) { GET: READ => collections::collection }
-    "/nomad/v1/ogc/collections".query(&[ogc::FormatQuery::NAMES]) { GET: READ => collections::list }
-    "/nomad/v1/ogc/conformance".query(&[ogc::FormatQuery::NAMES]) { GET: Credential => ogc::conformance }
-    "/nomad/v1/ogc/api".query(&[ogc::FormatQuery::NAMES]) { GET: Credential => ogc::definition }
-    "/nomad/v1/ogc".query(&[ogc::FormatQuery::NAMES]) { GET: Credential => ogc::landing_page }
+    "/nomad/v1/ogc/collections/{collection}/queryables".query(&[ogc::FormatQuery::NAMES, AntimeridianQuery::NAMES]) { GET: READ => collections::queryables }
+    "/nomad/v1/ogc/collections/{collection}/schema".query(&[ogc::FormatQuery::NAMES, AntimeridianQuery::NAMES]) { GET: READ => collections::schema }
+    "/nomad/v1/ogc/collections/{collection}".query(&[ogc::FormatQuery::NAMES, AntimeridianQuery::NAMES]) { GET: READ => collections::collection }
+    "/nomad/v1/ogc/collections".query(&[ogc::FormatQuery::NAMES, AntimeridianQuery::NAMES]) { GET: READ => collections::list }
+    "/nomad/v1/ogc/conformance".query(&[ogc::FormatQuery::NAMES, AntimeridianQuery::NAMES]) { GET: Credential => ogc::conformance }
+    "/nomad/v1/ogc/api".query(&[ogc::FormatQuery::NAMES, AntimeridianQuery::NAMES]) { GET: Credential => ogc::definition }
+    "/nomad/v1/ogc".query(&[ogc::FormatQuery::NAMES, AntimeridianQuery::NAMES]) { GET: Credential => ogc::landing_page }
     "/nomad/v1/backup/objects/{id}".body(Saved) { GET: READ => backup::object, PUT: WRITE => backup::restore }
     "/nomad/v1/backup/triggers" { GET: Credential => backup::triggers }
     "/nomad/v1/backup/triggers/{name}/deleted".query(&[backup::DeletedQuery::NAMES]) { GET: Events => backup::deleted }
@@ -285,7 +285,7 @@ routes! {
     ALIASES:
 
     // The standard writes the landing page with a final slash.
-    "/nomad/v1/ogc/".query(&[ogc::FormatQuery::NAMES]) { GET: Credential => ogc::landing_page }
+    "/nomad/v1/ogc/".query(&[ogc::FormatQuery::NAMES, AntimeridianQuery::NAMES]) { GET: Credential => ogc::landing_page }
 }
 
 routes! {

@@ -100,14 +100,14 @@ pub struct NewTrigger {
     /// The time without a new position after which a subject has a `silent` event: from twice `spatial.persistEvery` to 30 days.
     #[serde(skip_serializing_if = "Option::is_none")]
     silent_ms: Option<u64>,
-    /// How far a subject must be from a fence to have left it; default 0. On Earth, in metres.
+    /// How far a subject must be from a fence to have left it. Default: the stored value, or else 30 metres on Earth and 0 on a plane.
     exit_buffer: Option<f64>,
-    /// How long an event waits for its acknowledgement, `1s` to `30d`; default `7d`.
+    /// How long an event waits for its acknowledgement, `1s` to `30d`. Default: the stored value, or else `7d`.
     retention: Option<String>,
     /// The URL to which each event is posted. Its host must be in `triggers.webhookHosts`.
     webhook: Option<String>,
-    /// The key of the webhook's signatures: `whsec_` and 24 to 64 bytes in base64. Default: the present one, or
-    /// else a new one.
+    /// The key of the webhook's signatures: `whsec_` and 24 to 64 bytes in base64. Default: the present one if
+    /// the host stays, or else a new one.
     secret: Option<String>,
     /// How long a secret that is replaced signs beside the new one; default `24h`. With `0s`, it stops at once.
     secret_overlap: Option<String>,
@@ -452,7 +452,11 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
         generated: (0..4).flat_map(|_| OsEntropy.next_u64().to_le_bytes()).collect(),
         overlap_ms: duration_ms("secretOverlap", trigger.secret_overlap.as_deref(), default_ms)?,
     };
-    let (info, is_new) = call.triggers().put(&name, trigger.into_spec()?, secret).await?;
+    let omitted = nomad_core::trigger::OmittedOptions {
+        exit_buffer: trigger.exit_buffer.is_none(),
+        retention: trigger.retention.is_none(),
+    };
+    let (info, is_new) = call.triggers().put(&name, trigger.into_spec()?, omitted, secret).await?;
     let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
     let warnings = info.rule.spec.filter.as_ref().map(Filter::hints).filter(|it| !it.is_empty());
     Ok(response::json(status, &Trigger { warnings, ..Trigger::new(call, &info) }))

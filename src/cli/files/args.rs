@@ -108,7 +108,7 @@ pub(super) struct ReadOptions {
     /// Store each point that has a column radius as a circle, which can be a fence
     #[arg(long, conflicts_with = "no_position")]
     pub circles: bool,
-    /// On Earth, how a polygon's side runs that spans more than 180 degrees [default: across]
+    /// On Earth, how a polygon's side runs that spans more than 180 degrees; needed if there is one
     #[arg(long, value_enum)]
     pub long_sides: Option<LongSides>,
     /// Store this column as text, even where it looks like a number; may be repeated

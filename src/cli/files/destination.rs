@@ -55,7 +55,7 @@ async fn to_file(
     let permissions = match fs::metadata(&path) {
         Ok(existing) if existing.is_file() => existing.permissions(),
         Ok(_) => Err(io::Error::other("it is not a regular file; use standard output"))?,
-        Err(_) => Permissions::from_mode(0o666),
+        Err(_) => Permissions::from_mode(0o600),
     };
     let directory = path.parent().unwrap_or(&path);
     let mut builder = tempfile::Builder::new();

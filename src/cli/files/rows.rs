@@ -190,7 +190,9 @@ impl<R: Read> Rows<R> {
         self.shapes += 1;
         match Area::from_any_geojson(self.geometry.unwrap_or_default(), value) {
             Ok(area) => {
-                area.warning().into_iter().for_each(|it| self.doubtful_shapes.add(line, it));
+                if let Err(error) = area.check_long_sides() {
+                    self.doubtful_shapes.add(line, error.to_string());
+                }
                 area.defect().into_iter().for_each(|it| self.defective_shapes.add(line, it));
             }
             Err(error) => self.invalid_shapes.add(line, one_line(&error.to_string())),
@@ -234,7 +236,7 @@ impl<R: Read> Rows<R> {
         }
         if let Problems(count, Some((line, reason))) = &self.doubtful_shapes {
             let shapes = pluralize(*count, "shape");
-            warnings.push(format!("{shapes} with a long side, first on line {line}: {reason}; --long-sides adds that field"));
+            warnings.push(format!("{shapes} cannot be stored because of a long side, first on line {line}: {reason}; --long-sides adds that field"));
         }
         if let Problems(count, Some((line, reason))) = &self.defective_shapes {
             let shapes = pluralize(*count, "shape");

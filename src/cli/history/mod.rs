@@ -105,6 +105,7 @@ pub(super) struct RecordArgs {
     #[arg(long, value_name = "PREFIX")]
     into: Option<String>,
     /// Also record up to eight fields of each move's patch, if they are numbers or truth values
+    /// [default on Earth: accuracy]
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     fields: Vec<String>,
     #[command(flatten)]
@@ -131,7 +132,7 @@ pub(super) struct TrackArgs {
     #[arg(long, value_enum, default_value_t)]
     output: TrackFormat,
     /// In GeoJSON, divide the track where it crosses the antimeridian, as GIS tools expect
-    #[arg(long)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set, value_name = "BOOL")]
     cut_antimeridian: bool,
     #[command(flatten)]
     connection: ConnectionArgs,

@@ -76,7 +76,7 @@ pub(crate) struct SpatialArgs {
     /// Include the values
     #[arg(long, conflicts_with = "count")]
     pub value: bool,
-    /// Whether an incomplete result is acceptable [default: allow in mode fast, refuse in mode safe]
+    /// Whether an incomplete result is acceptable [default: refuse]
     #[arg(long, value_parser = ["allow", "refuse"])]
     pub partial: Option<String>,
     /// Consistency of the result [default: the node's setting]
@@ -166,7 +166,7 @@ pub(crate) struct AreaArgs {
     /// GeoJSON file with polygons of up to 100,000 vertices in all
     #[arg(long, value_name = "FILE", group = "area")]
     pub geojson: Option<PathBuf>,
-    /// On Earth, how a side of that GeoJSON runs that spans more than 180 degrees [default: across]
+    /// On Earth, how a side of that GeoJSON runs that spans more than 180 degrees; needed if there is one
     #[arg(long, value_enum, conflicts_with_all = ["bbox", "polygon", "geofence"])]
     pub long_sides: Option<crate::args::area_file::LongSides>,
     /// The object whose value is such GeoJSON

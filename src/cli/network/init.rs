@@ -21,8 +21,9 @@ Examples:
   nomad init
   nomad init --url http://10.0.0.1:8080 --within 5m
 
-With node.preset: production, group.quorumLossGrace: never or bootstrap.requireInit, a node that reaches no group
-waits: it may only be cut off from its network. Run this once, against one node, when you set a network up. The other nodes then join.
+A node that reaches no group waits if it may only be cut off from its network: if a bootstrap address has not
+answered, if its data directory has belonged to a network, or with bootstrap.requireInit. nomad status says which.
+If there is no network yet, run this once, against one node. The other nodes then join.
 The command changes nothing if the node has a group or finds one. Do not run it at every start.";
 
 /// `nomad init`.

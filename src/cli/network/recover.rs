@@ -27,7 +27,7 @@ Examples:
   nomad recover                  confirm, then continue without them
   nomad recover node-2 node-3    continue without exactly these
 
-For a group with group.quorumLossGrace: never, when so many members are lost for good that it has no majority of its
+For a group that has lost so many members for good that it has no majority of its
 voters or of some objects' replicas. Run it against any surviving member, while all survivors run. First make sure that
 the lost machines are off: members that are merely cut off go on accepting writes. This cannot be undone.
 If lost members do return, they join as new ones and bring their copies: see nomad lost list.";
@@ -153,15 +153,21 @@ fn describe_losses(status: &Status, lost: &[&MemberStatus]) -> String {
     }
     text.push_str("this may lose:\n  fast writes that those members had not replicated\n");
     let replicas = (status.settings.replication_factor as usize).min(members);
-    if 2 * count >= replicas {
+    // A safe write is on a majority of the replicas. During a change, the members include joiners without copies.
+    if count > replicas / 2 || status.change.is_some() {
         text.push_str(
             "  acknowledged safe writes that only they had: an object gets the newest surviving value, so a deleted one may \
              return, and a transaction may be applied in part\n",
         );
+    } else {
+        text.push_str("no acknowledged safe write is lost, since a survivor has each\n");
     }
     if count >= replicas {
         text.push_str("  every object that had all its replicas on them; nomad restore brings those back from a snapshot\n");
     }
+    text.push_str(
+        "those machines must be off: a member that is only cut off may go on accepting writes\n",
+    );
     text
 }
 
@@ -227,10 +233,15 @@ mod tests {
         let status = status();
         let mentions = |count: usize| {
             let text = describe_losses(&status, &Vec::from_iter(&status.members[..count]));
-            ["fast writes", "safe writes", "all its replicas"].map(|loss| text.contains(loss))
+            ["fast writes", "safe writes that only", "all its replicas"]
+                .map(|loss| text.contains(loss))
         };
         assert_eq!(mentions(1), [true, false, false]);
         assert_eq!(mentions(2), [true, true, false]);
         assert_eq!(mentions(3), [true, true, true]);
+        let mut pair = status.clone();
+        pair.members.truncate(2);
+        let text = describe_losses(&pair, &[&pair.members[1]]);
+        assert!(text.contains("no acknowledged safe write is lost"), "{text}");
     }
 }

@@ -126,7 +126,11 @@ fn page(status: &Status, lost: &ConflictList) -> String {
         row("majority", majority(status));
     }
     if status.can_split {
-        row("partition", "the group can split after group.quorumLossGrace; never prevents that, as does node.preset: production".to_owned());
+        row(
+            "partition",
+            "the group can split after group.quorumLossGrace; remove that setting to prevent it"
+                .to_owned(),
+        );
     }
     if let Some(survives) = status.survives_zone_loss {
         let zones: Vec<_> =
@@ -352,7 +356,7 @@ bootstrap  no node answers at 10.0.0.9:4001, for 7s: Connection refused
 position   (5, 2.5), in the cell of group-b, which is full: the node stays
 group      g-abc, epoch 3, term 2, led by 12D3KooWdef, 3 of 5 members
 majority   2 of 2 voters are up, the group can lose 1 now
-partition  the group can split after group.quorumLossGrace; never prevents that, as does node.preset: production
+partition  the group can split after group.quorumLossGrace; remove that setting to prevent it
 change     under way, joining 12D3KooWghi, lost 12D3KooWjkl, waits for 12D3KooWabc, 12D3KooWdef
 settings   writes fast, reads safe, 3 replicas, migration off
 store      read-only, 2.0 MiB on disk, 1.0 MiB of it live, fsync before each response, 7 writes, 3 fsyncs, 0 waiting, 0 recoveries, 2 damaged objects to repair

@@ -25,21 +25,21 @@ Examples:
   nomad list
   nomad list --no-history
   nomad list --prefix item: --limit 20
-  nomad list --all --output json
-  nomad list --all --prefix van: --where \"state = 'free'\"
-  nomad list --all --prefix player: --order-by 'score DESC' --limit 10
-  nomad list --all --prefix player: --where 'score > 1200' --count
+  nomad list --output json
+  nomad list --prefix van: --where \"state = 'free'\"
+  nomad list --prefix player: --order-by 'score DESC' --limit 10
+  nomad list --prefix player: --where 'score > 1200' --count
 
-With --all, each object appears once, even if it moves between groups meanwhile. The command then fails
+Each object appears once, even if it moves between groups meanwhile. The command fails
 if a group does not answer.";
 
 /// `nomad list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
-    /// List the objects of all groups, not only those of the node's group
+    /// List the objects of all groups, which is the default
     #[arg(long)]
     pub all: bool,
-    /// List the objects of this group [default: the node's group]
+    /// List the objects of this group only
     #[arg(long, value_name = "NAME", conflicts_with = "all", value_parser = NonEmptyStringValueParser::new())]
     pub group: Option<String>,
     /// Only objects with this id prefix
@@ -112,7 +112,6 @@ pub(crate) struct ObjectsPage<T> {
 /// The objects to list.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Scope<'a> {
-    OwnGroup,
     Group(&'a str),
     Network,
 }
@@ -126,7 +125,6 @@ impl<'a> Scope<'a> {
     /// Builds the request for the first page.
     pub(crate) fn request(self, prefix: &str) -> CliRequest {
         let scope = match self {
-            Self::OwnGroup => ("scope", None),
             Self::Group(group) => ("group", Some(group.to_owned())),
             Self::Network => ("scope", Some("network".to_owned())),
         };
@@ -145,11 +143,7 @@ pub(crate) struct Found<T> {
 
 pub(crate) async fn run(client: &ApiClient, args: &ListArgs) -> Result<Vec<u8>, CliError> {
     let (prefix, limit) = (args.prefix.as_deref().unwrap_or_default(), args.limit as usize);
-    let scope = match &args.group {
-        Some(group) => Scope::Group(group),
-        None if args.all => Scope::Network,
-        None => Scope::OwnGroup,
-    };
+    let scope = Scope::network_or(args.group.as_deref());
     // An order has a single page.
     let page_size = args.order.text.is_some().then(|| limit.to_string());
     let request = &scope.request(prefix).query([
@@ -189,7 +183,9 @@ pub(crate) async fn run(client: &ApiClient, args: &ListArgs) -> Result<Vec<u8>, 
 fn mention_others(other_groups: u64) {
     if other_groups > 0 {
         let others = pluralize(other_groups, "other group");
-        print_status(&format!("this leaves out the objects of {others}; --all lists them"));
+        print_status(&format!(
+            "this leaves out the objects of {others}; omit --group to list them"
+        ));
     }
 }
 

@@ -468,6 +468,13 @@ pub(super) async fn read(
             found = [found, fast].into_iter().flatten().max_by_key(|it| versions(Some(it)));
         }
     }
+    // A live position is no part of a snapshot.
+    if found.as_ref().is_some_and(|it| it.header("nomad-position-live").is_some())
+        && let Some(SnapshotLine::Object(committed)) =
+            triggers::read_subject(client, &listed.id).await?
+    {
+        return Ok(Some(committed));
+    }
     Ok(found.map(|response| SavedObject::of(listed, &response)))
 }
 

@@ -423,6 +423,11 @@ async fn put(
     };
     let request = || {
         let mut request = safe(Method::PUT, "").body(value.clone());
+        // A stored shape retains its meaning.
+        request = request.header(
+            header::HeaderName::from_static("nomad-long-sides"),
+            HeaderValue::from_static("across"),
+        );
         if !overwrites {
             request = request.header(header::IF_NONE_MATCH, HeaderValue::from_static("*"));
         }

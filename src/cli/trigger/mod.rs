@@ -97,10 +97,10 @@ pub(super) struct CreateArgs {
     /// Report a subject that has had no new position for this long, and its next position
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     silent: Option<Duration>,
-    /// How far a subject must be from a fence to have left it; on Earth, in metres
+    /// How far a subject must be from a fence to have left it [default: the stored value, or else 30 metres on Earth and 0 on a plane]
     #[arg(long, value_name = "DISTANCE", allow_negative_numbers = true, value_parser = distance)]
     exit_buffer: Option<f64>,
-    /// How long an event waits for its acknowledgement [default: 7d]
+    /// How long an event waits for its acknowledgement [default: the stored value, or else 7d]
     #[arg(long, value_name = "DURATION")]
     retention: Option<String>,
     /// Post each event to this URL

@@ -63,7 +63,7 @@ pub(crate) struct WatchArgs {
     /// The objects in the polygons of a GeoJSON file
     #[arg(long, value_name = "FILE", group = "selector", help_heading = SELECTION)]
     geojson: Option<PathBuf>,
-    /// On Earth, how a side of that GeoJSON runs that spans more than 180 degrees [default: across]
+    /// On Earth, how a side of that GeoJSON runs that spans more than 180 degrees; needed if there is one
     #[arg(long, value_enum, requires = "geojson", help_heading = SELECTION)]
     long_sides: Option<LongSides>,
     /// The objects in the GeoJSON shape that is this object's value, whenever that changes

@@ -58,6 +58,8 @@ pub enum Grant {
     Speed(f64),
     /// `history:van:*`: the recorded positions of these objects.
     History(Pattern),
+    /// `position:van:7`: the positions of these objects, without their values.
+    Position(Pattern),
     /// `report:device:{sub}`: reports of trackers for these objects.
     Report(Pattern),
 }
@@ -144,6 +146,7 @@ impl Grant {
             }
             ("events", name) => Ok(Self::Events(Pattern::parse(name)?)),
             ("history", subjects) => Ok(Self::History(Pattern::parse(subjects)?)),
+            ("position", objects) => Ok(Self::Position(Pattern::parse(objects)?)),
             ("report", devices) => Ok(Self::Report(Pattern::parse(devices)?)),
             ("within", rest) => {
                 let (radius, id) = rest.split_once(':').unwrap_or((rest, ""));
@@ -157,7 +160,7 @@ impl Grant {
             (verbs, pattern) => {
                 let verbs = verbs.split(',').map(str::parse).collect::<Result<_, _>>().map_err(|_| {
                     "is unknown; give read, write, move or delete with an id or a prefix, as in \
-                     read,write:item:*, or admin, metrics, events:TRIGGER, history:ID, report:ID, within:RADIUS:ID, speed:N or rate:N"
+                     read,write:item:*, or admin, metrics, events:TRIGGER, history:ID, position:ID, report:ID, within:RADIUS:ID, speed:N or rate:N"
                 })?;
                 Ok(Self::Objects(verbs, Pattern::parse(pattern)?))
             }
@@ -176,6 +179,7 @@ impl fmt::Display for Grant {
             Self::Metrics => f.write_str("metrics"),
             Self::Events(name) => write!(f, "events:{name}"),
             Self::History(subjects) => write!(f, "history:{subjects}"),
+            Self::Position(objects) => write!(f, "position:{objects}"),
             Self::Report(devices) => write!(f, "report:{devices}"),
             Self::Within(radius, id) => write!(f, "within:{radius}:{id}"),
             Self::Rate(Rate::PerSecond(rate)) => write!(f, "rate:{rate}"),

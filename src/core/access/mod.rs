@@ -51,6 +51,8 @@ pub struct Access {
     triggers: IdSet,
     /// The objects whose history it may read.
     histories: IdSet,
+    /// The objects whose position it may get and watch, even without `read`.
+    positions: IdSet,
     /// The objects for which it may send reports of trackers.
     devices: Vec<IdRange>,
     is_admin: bool,
@@ -84,6 +86,7 @@ impl Access {
             ids: Default::default(),
             triggers: IdSet::default(),
             histories: IdSet::default(),
+            positions: IdSet::default(),
             devices: Vec::new(),
             is_admin: false,
             has_metrics: false,
@@ -147,6 +150,10 @@ impl Access {
             Grant::History(pattern) => {
                 let range = IdRange { text: resolve(pattern)?, is_prefix: pattern.is_prefix };
                 self.histories.insert(range);
+            }
+            Grant::Position(pattern) => {
+                let range = IdRange { text: resolve(pattern)?, is_prefix: pattern.is_prefix };
+                self.positions.insert(range);
             }
             Grant::Report(pattern) => {
                 let range = IdRange { text: resolve(pattern)?, is_prefix: pattern.is_prefix };
@@ -244,6 +251,18 @@ impl Access {
         self.check(Verb::Read, id)?;
         let bound = self.bound.as_ref().filter(|bound| bound.centre != *id);
         bound.map_or(Ok(()), |bound| Err(self.outside(bound, ", so it can locate only that")))
+    }
+
+    /// Checks that it may get or watch an object's position.
+    pub fn check_position(&self, id: &ObjectId) -> Result<(), Denied> {
+        match self.positions.contains(id.as_str()) && !id.is_hidden() {
+            true => Ok(()),
+            false => self.check(Verb::Read, id),
+        }
+    }
+
+    pub fn has_position_grant(&self) -> bool {
+        !self.positions.is_empty()
     }
 
     /// Checks that it may take and acknowledge a trigger's events.
@@ -344,6 +363,8 @@ impl Access {
         covers_bound
             && (self.may_read_segments() || !other.may_read_segments())
             && self.ids(Verb::Read).covers(other.ids(Verb::Read))
+            && (self.positions.covers(&other.positions)
+                || self.ids(Verb::Read).covers(&other.positions))
     }
 
     fn require(&self, is_granted: bool, grant: impl Display) -> Result<(), Denied> {

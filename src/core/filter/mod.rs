@@ -70,6 +70,12 @@ impl Filter {
         &self.0.0
     }
 
+    /// Returns the top-level fields that the filter tests.
+    #[doc(hidden)]
+    pub fn fields(&self) -> impl Iterator<Item = &str> {
+        self.0.1.members.iter().filter_map(|member| Some(&**member.path.first()?))
+    }
+
     /// Returns why the filter may not mean what its author has intended.
     pub fn hints(&self) -> Vec<String> {
         self.0.1.hints.clone()

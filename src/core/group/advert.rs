@@ -6,6 +6,7 @@ use thiserror::Error;
 
 use super::{
     advert_signature::AdvertSignature,
+    founding::{BootstrapNodes, CONTACTS_MAX, Candidacy},
     profile::{GroupProfile, Zone},
 };
 use crate::{
@@ -186,12 +187,25 @@ pub struct Seeker {
     /// `None` for the world's centre.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<Position>,
+    /// `None` if the node knows of a network.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub candidacy: Option<Candidacy>,
 }
 
 impl Seeker {
     /// Returns a seeker without a label, a zone or a position.
     pub fn new(node: NodeId, permanent: bool) -> Self {
-        Self { node, permanent, label: None, zone: None, position: None }
+        Self { node, permanent, label: None, zone: None, position: None, candidacy: None }
+    }
+
+    /// Gives the seeker the rank and the contacts that follow from its bootstrap addresses.
+    #[must_use]
+    pub fn ranked_by(mut self, bootstrap: &BootstrapNodes) -> Self {
+        if let Some(candidacy) = &mut self.candidacy {
+            candidacy.rank = bootstrap.rank(candidacy.rank);
+            candidacy.contacts = bootstrap.connected.keys().take(CONTACTS_MAX).copied().collect();
+        }
+        self
     }
 }
 
@@ -258,6 +272,7 @@ pub struct FoundGroups {
     /// Whether an unresponsive bootstrap address has not yet been tried for the whole discovery
     /// window.
     pub is_trying: bool,
+    pub bootstrap: BootstrapNodes,
 }
 
 impl FoundGroups {

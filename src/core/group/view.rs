@@ -9,6 +9,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
+use super::founding::FoundingWait;
 pub use super::member_status::{ForeignCell, JoinStatus, JoinWait, MemberPosition};
 use crate::{
     group::{
@@ -134,8 +135,8 @@ pub struct View {
     pub lease: Option<MonotonicUs>,
     /// Whether this node or its group forbids a split (rule 31).
     pub forbids_split: bool,
-    /// Whether this node founds no group unless it reaches another.
-    pub needs_init: bool,
+    /// Why this node founds no group unless it reaches another.
+    pub founding_wait: Option<FoundingWait>,
     /// Whether this node leads a draining group that has transferred all its objects.
     pub is_drained: bool,
     pub world: World,
@@ -204,7 +205,7 @@ impl View {
             has_voters: false,
             lease: None,
             forbids_split: false,
-            needs_init: false,
+            founding_wait: None,
             is_drained: false,
             world: founder.world,
             settings: founder.settings,
@@ -370,7 +371,7 @@ impl View {
         self.critical_zones_without(|node| self.is_gone(node)).map(|zones| zones.is_empty())
     }
 
-    fn is_gone(&self, node: &NodeId) -> bool {
+    pub(super) fn is_gone(&self, node: &NodeId) -> bool {
         let old = self.group().and_then(|table| table.configuration().old.as_ref());
         old.is_some_and(|old| old.lost.contains(node))
             || self.observation(node).liveness != Liveness::Alive
@@ -392,7 +393,7 @@ impl View {
     }
 
     /// Returns the voters, each of which is a replica of the group table.
-    fn voter_layout(&self) -> Layout<'_> {
+    pub(super) fn voter_layout(&self) -> Layout<'_> {
         let zones = &Configuration::empty().zones;
         Layout { members: &self.voters, replication_factor: u32::MAX, zones }
     }
@@ -422,12 +423,12 @@ impl View {
             (RoleState::Dissolved, None) => "its group was dissolved; looking for another one",
             (_, None) => match &self.waits_for {
                 Some(wait) => return Some(wait.to_string().into()),
-                None => match &self.refused {
-                    Some(refused) => return Some(format!("{DISCOVERING}; {refused}").into()),
-                    None if self.needs_init => {
-                        "looking for a group; to start a new network, run `nomad init` against one node"
+                None => match (&self.refused, &self.founding_wait) {
+                    (Some(refused), _) => return Some(format!("{DISCOVERING}; {refused}").into()),
+                    (None, Some(wait)) => {
+                        return Some(format!("looking for a group; {wait}").into());
                     }
-                    None => DISCOVERING,
+                    (None, None) => DISCOVERING,
                 },
             },
         };
@@ -452,8 +453,8 @@ impl View {
                 false => "",
             };
             return Some(format!(
-                "the group has no majority: {alive} of its {} voters are {state}; fast reads and \
-                 writes continue, but its members and settings cannot change{remedy}",
+                "the group has no majority: {alive} of its {} voters are {state}; its members and \
+                 settings cannot change, nor can objects without a quorum{remedy}",
                 self.voters.len()
             ));
         }

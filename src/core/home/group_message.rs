@@ -168,15 +168,16 @@ pub struct OwnershipStatus {
 pub enum HomeError {
     /// A group that may be the home is unreachable.
     #[error(
-        "the group {group} may have the object, and too few of its members answer; try again when \
-         they are back, or, if they are gone for good, let other groups adopt its objects with \
-         `nomad adopt {group}`"
+        "the group {group} may have the object, and too few of its members answer; `nomad groups` \
+         shows it. Start them again; if they are lost for good, run `nomad recover` against a \
+         surviving member or, if there is none, `nomad adopt {group}`"
     )]
     GroupUnreachable { group: GroupName },
     /// The owner of the id's directory slot is unreachable, and no other group has the object.
     #[error(
-        "the group {group} records where objects of this id live, and it does not answer; try \
-         again when it is back, or, if it is gone for good, run `nomad adopt {group}`"
+        "the group {group} records where objects of this id live, and it does not answer; start \
+         its members again; if they are lost for good, run `nomad recover` against a surviving member \
+         or, if there is none, `nomad adopt {group}`"
     )]
     DirectoryUnreachable { group: GroupName },
     /// The id's directory slot is being handed over.

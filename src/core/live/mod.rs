@@ -51,14 +51,6 @@ const QUEUEING_DELAY_MAX_US: u64 = 400_000;
 const RETRY_DELAY_US: u64 = 500_000;
 /// How long a move waits for an object that its home lacks: it may still be in an outbox.
 const MISSING_TIMEOUT_US: u64 = 60_000_000;
-/// Marks the versions of live moves. It is the highest bit of the counter, which other clocks
-/// reach only under extreme load; a false mark costs a few messages.
-const LIVE_MARK: u64 = 1 << 15;
-
-/// Returns whether a position's version was issued for a live move.
-pub fn is_live(version: Version) -> bool {
-    version.time & LIVE_MARK != 0
-}
 
 /// A live move, with the positions at which a watcher may have the object.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -93,7 +85,7 @@ impl KnownObject {
         let is_device =
             |spot: Option<&Spot>, version| version == self.version && !is_from_clock(spot, version);
         hlc::to_wall(self.version) > now
-            && !is_live(self.version)
+            && !hlc::is_live(self.version)
             && (self.is_from_device
                 || env.read_waypoint(id).is_some_and(|it| is_device(Some(&it.spot), it.version)))
     }
@@ -384,8 +376,8 @@ impl LivePositions {
     /// Returns a version above `base`. It lies just before the present millisecond, so that a
     /// durable write which follows at once is newer.
     fn next_version(&self, now: UnixMs, base: Version) -> Version {
-        let time = hlc::from_wall(now).saturating_sub(LIVE_MARK);
-        Version { time: time.max(base.time.saturating_add(1) | LIVE_MARK), node: self.tag }
+        let time = hlc::from_wall(now).saturating_sub(hlc::LIVE_MARK);
+        Version { time: time.max(base.time.saturating_add(1) | hlc::LIVE_MARK), node: self.tag }
     }
 
     fn adopt(&mut self, now: Now, taken: LiveMove) {

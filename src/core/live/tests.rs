@@ -102,7 +102,7 @@ fn only_the_newest_move_of_a_tick_is_sent() {
     let versions = [1.0, 2.0, 3.0].map(|x| harness.take("a", x, None).unwrap());
     harness.wait(50);
     assert_eq!(harness.sent, [(None, 1.0), (None, 3.0)]);
-    assert!(versions.is_sorted_by(|a, b| a < b) && versions.into_iter().all(is_live));
+    assert!(versions.is_sorted_by(|a, b| a < b) && versions.into_iter().all(hlc::is_live));
 }
 
 #[test]

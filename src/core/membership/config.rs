@@ -140,7 +140,7 @@ pub struct MembershipFaults {
     pub even_voters: bool,
     /// A member goes by its own `group.quorumLossGrace`, although the table forbids a split.
     pub ignores_forbidden_split: bool,
-    /// A node that forbids a split founds a group when it reaches none.
+    /// A former member that forbids a split founds a group when it reaches none.
     pub founds_without_init: bool,
     /// A recovery continues the log of the member that has received the command, instead of the longest committed one.
     pub recovers_from_any_log: bool,

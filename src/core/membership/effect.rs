@@ -141,9 +141,20 @@ pub enum SearchGoal {
     SuperPeer(NodeId),
     /// This group.
     Group(String),
+    /// The responses that decide a claim to found the network, or that of a member of any group.
+    Answers {
+        expected: BTreeSet<NodeId>,
+        /// The bootstrap nodes that have answered before; `None` if none has to.
+        answered: Option<BTreeSet<NodeId>>,
+    },
 }
 
 impl SearchGoal {
+    /// Returns whether the goal would end a search before any node can respond.
+    pub(super) fn is_met_by_nobody(&self) -> bool {
+        self.is_met(&FoundGroups::default())
+    }
+
     /// Returns whether `found` satisfies the goal.
     pub fn is_met(&self, found: &FoundGroups) -> bool {
         let mut adverts = found.adverts.iter();
@@ -170,6 +181,13 @@ impl SearchGoal {
             }
             Self::SuperPeer(node) => adverts.any(|advert| advert.super_peer == *node),
             Self::Group(name) => adverts.any(|advert| advert.group == *name),
+            Self::Answers { expected, answered } => {
+                let seekers = BTreeSet::from_iter(found.seekers.iter().map(|it| it.node));
+                let is_answered =
+                    |before| found.bootstrap.unanswered(&(before | &seekers)).is_empty();
+                !found.whereabouts.is_empty()
+                    || expected.is_subset(&seekers) && answered.as_ref().is_none_or(is_answered)
+            }
         }
     }
 }
@@ -242,8 +260,8 @@ pub enum MembershipReport {
     Migrated { group: String },
     /// This node is still searching for a group.
     Discovering {
-        /// Whether it founds a group if it finds none.
-        may_found: bool,
+        /// Why it founds no group if it finds none.
+        wait: Option<crate::group::founding::FoundingWait>,
     },
     /// This node is still waiting to join a group.
     WaitingToJoin(JoinStatus),

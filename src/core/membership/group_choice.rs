@@ -91,13 +91,7 @@ mod tests {
     #[test]
     fn one_node_founds_for_each_full_group_of_seekers() {
         for (nodes, expected) in [(1, 1), (5, 1), (9, 1), (10, 2), (100, 20)] {
-            let seeker = |n| Seeker {
-                node: NodeId::from_key([n; 32]),
-                permanent: false,
-                label: None,
-                position: None,
-                zone: None,
-            };
+            let seeker = |n| Seeker::new(NodeId::from_key([n; 32]), false);
             let founds = |this: &u8| {
                 let others: Vec<_> = (0..nodes).filter(|n| n != this).map(seeker).collect();
                 !others_found_first(&others, seeker(*this).node, 5)

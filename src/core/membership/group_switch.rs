@@ -81,6 +81,14 @@ impl Membership {
     pub(super) fn on_started(&mut self, log: LogState) {
         let is_member = log.table.as_ref().is_some_and(|table| self.is_member_in(table));
         let own_group = self.hard_state.group.clone();
+        // A node that has stopped while it founded its first group is still fresh.
+        let first_group = group_name(&self.node(), 1);
+        let is_fresh = self.hard_state.incarnation == 1
+            && log.table.is_none()
+            && own_group.as_ref().is_none_or(|group| *group == first_group);
+        if !is_fresh {
+            self.founding.on_former_membership();
+        }
         if is_member {
             self.log = log;
             self.become_member();
@@ -226,7 +234,7 @@ impl Membership {
 
     fn found(&mut self, name: String) {
         let is_federated = match self.config.forbids_split {
-            true => !self.may_found_alone(),
+            true => self.founding.knows_network() && !self.may_split_off(),
             false => self.knows_other_groups(),
         };
         let found = if is_federated { GroupTable::found_federated } else { GroupTable::found };

@@ -10,9 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{
     AVOID_MAX, ActiveTime, AskFailure, AskResult, Membership, MembershipEffect, MembershipRefusal,
     MembershipReport, MembershipRequest, MembershipResponse, MembershipStage, PendingRequest,
-    SearchGoal, group_choice,
+    SearchGoal,
+    founding::Verdict,
+    group_choice,
     group_switch::SwitchGoal,
-    split_prevention::FirstStart,
     start_plan::{self, GroupShape},
 };
 use crate::{
@@ -46,6 +47,8 @@ const AVOID_REFUSED_US: u64 = 10_000_000;
 /// `JOIN_PENALTY_MAX` on, only those are tried.
 const JOIN_PENALTY_WARY: u32 = 2;
 const JOIN_PENALTY_MAX: u32 = 8;
+/// Time between a claim to found the network and the search that confirms it.
+const CLAIM_DELAY_US: u64 = 10_000;
 /// Time for which members may still name a super-peer that has failed.
 const STALE_LEAD_US: u64 = 3_000_000;
 
@@ -169,6 +172,7 @@ impl Joining {
 impl Membership {
     pub(super) fn start_discovery(&mut self, prefer: Option<String>) {
         let now = self.clock.now();
+        self.founding.withdraw_claim();
         self.enter(MembershipStage::Discovering(Discovery {
             since: now,
             windows: 0,
@@ -193,9 +197,17 @@ impl Membership {
         {
             return;
         }
-        if !self.config.has_sources && self.may_found_alone() {
+        if !self.config.has_sources && self.founding_wait().is_none() {
             self.switch_group(SwitchGoal::Found);
             return;
+        }
+        if let Some(goal) = self.founding.confirmation() {
+            let expects_nobody = goal.is_met_by_nobody() && self.founding.wait().is_none();
+            let (goal, window_us) = match expects_nobody {
+                true => (SearchGoal::Never, self.search_interval_us()),
+                false => (goal, self.config.discovery_window_us),
+            };
+            return self.find(PendingRequest::Search, window_us, goal);
         }
         let spent = self.clock.now().since(since);
         let window_us = (self.window_us() * (windows + 1)).saturating_sub(spent);
@@ -222,7 +234,9 @@ impl Membership {
     pub(super) fn on_groups_found(&mut self, found: FoundGroups) {
         let mut found = self.without_banned(found);
         self.on_adverts(&found.adverts);
-        let may_found = self.has_reached_network(&found) || self.may_found_alone();
+        let may_found = self.has_reached_network(&found) || self.may_split_off();
+        // A network has one founder, whatever the labels.
+        let unfiltered = (!may_found).then(|| found.clone());
         let label = &self.config.profile.label;
         found.adverts.retain(|advert| advert.profile.label == *label);
         found.seekers.retain(|seeker| seeker.label == *label);
@@ -269,20 +283,24 @@ impl Membership {
                 self.switch_group(SwitchGoal::Join(target));
                 return;
             }
-            if !may_found {
-                return self.start_discovery(None);
-            }
+            let is_forged = penalty >= JOIN_PENALTY_MAX;
+            let verdict = unfiltered.map(|found| {
+                let has_doubts = self.suspects_network(&found, is_forged);
+                self.founding.decide(&FoundGroups { is_trying, ..found }, has_doubts)
+            });
             let (this, capacity) = (self.node(), self.config.capacity);
             let waits = match planned {
+                _ if verdict == Some(Verdict::Wait) => return self.start_discovery(None),
+                _ if verdict == Some(Verdict::Confirm) => return self.confirm_claim(),
                 // The other nodes wait for this one.
-                _ if self.first_start == FirstStart::Permitted && self.requires_init() => false,
+                _ if verdict == Some(Verdict::Found) => false,
                 Some(founder) => founder != this,
                 None => {
                     !self.permanent
                         && group_choice::others_found_first(&found.seekers, this, capacity)
                 }
             };
-            if !is_trying && (!waits || windows >= WINDOWS_MAX) {
+            if verdict.is_some() || !is_trying && (!waits || windows >= WINDOWS_MAX) {
                 if found.seekers.len() >= 2 * capacity as usize || planned.is_some() {
                     self.merges_after = now.plus(2 * window_us);
                 }
@@ -298,6 +316,13 @@ impl Membership {
         }
     }
 
+    /// Searches again in a later step, so that the claim is announced before the search begins.
+    fn confirm_claim(&mut self) {
+        if let MembershipStage::Discovering(discovery) = &mut self.stage {
+            discovery.next_at = self.clock.now().plus(CLAIM_DELAY_US);
+        }
+    }
+
     /// Returns whether this node's position or zone decides its group, so that it must see all groups first.
     fn is_selective(&self) -> bool {
         self.prefers_nearest() || self.config.profile.zone.is_some()
@@ -308,6 +333,7 @@ impl Membership {
             label: self.config.profile.label.clone(),
             zone: self.config.profile.zone.clone(),
             position: Some(self.this.position).filter(|at| *at != self.config.world.centre()),
+            candidacy: self.founding.candidacy(),
             ..Seeker::new(self.node(), self.permanent)
         }
     }

@@ -33,7 +33,7 @@ impl Membership {
                 SLOW_REPORT_INTERVAL_US
             };
             self.report_wait_at = self.clock.now().plus(every_us);
-            let discovering = MembershipReport::Discovering { may_found: self.may_found_alone() };
+            let discovering = MembershipReport::Discovering { wait: self.founding_wait() };
             let report = self.waits_for().map_or(discovering, MembershipReport::WaitingToJoin);
             self.report(report);
         }

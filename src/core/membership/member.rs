@@ -8,7 +8,7 @@ use super::{
     MembershipEffect, MembershipRefusal, MembershipReport, MembershipRequest, MembershipResponse,
     MembershipStage, PendingRequest, SearchGoal, group_switch::SwitchGoal,
     leader::joint_change::JointChange, lease::UnreachableSince, leave::PendingLeave,
-    recovery_check::RecoveryChecks, split_prevention::FirstStart, voters::zoned_voter_count,
+    recovery_check::RecoveryChecks, voters::zoned_voter_count,
 };
 use crate::{
     group::{
@@ -157,7 +157,7 @@ impl Membership {
         let now = self.clock.now();
         let member_state = MemberState::new(now, now.plus(self.config.election_timeout_us));
         self.has_log = true;
-        self.first_start = FirstStart::Excluded;
+        self.founding.on_network_reached();
         self.join_penalty = 0;
         self.refused = None;
         self.on_joined();

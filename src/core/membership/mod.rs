@@ -27,6 +27,7 @@ mod effect;
 mod event;
 mod extent;
 mod failure_detector;
+mod founding;
 mod group_choice;
 mod group_switch;
 mod join;
@@ -64,12 +65,12 @@ pub use voters::voter_count;
 use admin::{AdminState, completion::CompletionCondition};
 use announce::Announced;
 use failure_detector::FailureDetector;
+use founding::Founding;
 use group_switch::GroupSwitch;
 use join::{AvoidedGroup, Discovery, Joining};
 use leader::LeaderState;
 use member::MemberState;
 use migration::MigrationState;
-use split_prevention::FirstStart;
 use timer::{ActiveClock, ActiveTime};
 
 use crate::{
@@ -139,7 +140,7 @@ pub struct Membership {
     /// `Some` only on the super-peer.
     lead: Option<LeaderState>,
     avoid: BTreeMap<String, AvoidedGroup>,
-    first_start: FirstStart,
+    founding: Founding,
     /// Penalty for failed joins since this node was last a member.
     join_penalty: u32,
     /// Until this time, a group that this node has founded waits for joiners instead of merging.
@@ -346,6 +347,7 @@ impl Membership {
         seed: u64,
     ) -> Self {
         Self {
+            founding: Founding::new(this.node, permanent, config.requires_init),
             config,
             this,
             is_description_pending: true,
@@ -363,7 +365,6 @@ impl Membership {
             wire_versions: BTreeMap::new(),
             lead: None,
             avoid: BTreeMap::new(),
-            first_start: FirstStart::Possible,
             join_penalty: 0,
             merges_after: ActiveTime::default(),
             groupless_since: ActiveTime::default(),

@@ -6,7 +6,7 @@
 use std::{cmp::Ordering, collections::BTreeSet};
 
 use super::{
-    ActiveTime, AskResult, LogDescription, MajorityState, Membership, MembershipEffect,
+    ActiveTime, AskFailure, AskResult, LogDescription, MajorityState, Membership, MembershipEffect,
     MembershipReport, MembershipRequest, MembershipResponse, PendingRequest, SearchGoal,
 };
 use crate::{
@@ -35,7 +35,7 @@ pub(super) struct RecoveryChecks {
     first_searches: u32,
     /// Whether all bootstrap addresses had been tried at the end of the last search.
     has_tried_addresses: bool,
-    /// Whether the first searches are over.
+    /// Whether the first searches are over, or cannot find a member.
     has_searched: bool,
     /// The term in which this node, as the super-peer, has asked all members.
     asked_in_term: Option<u64>,
@@ -72,7 +72,10 @@ impl Membership {
         let (this, term, leads) = (self.node(), self.log.term, self.leads());
         let others = || table.entries.keys().copied().filter(|node| *node != this);
         let has_majority = self.has_quorum_now();
+        // Any other member would be in this node's log.
+        let is_alone = leads && !self.log.lags && others().next().is_none();
         let Some(checks) = self.recovery_checks() else { return };
+        checks.has_searched |= is_alone;
         let next_at = checks.next_at;
         if leads && checks.asked_in_term.replace(term) != Some(term) {
             checks.unanswered.extend(others());
@@ -152,6 +155,10 @@ impl Membership {
 
     /// Asks by address, since the link of a node that has just started is not up yet.
     fn check_recovery_at(&mut self, node: NodeId, address: String) {
+        // This node has replaced that member.
+        if address == self.this.peer {
+            return self.on_recovery_checked(node, None, Err(AskFailure::Unreachable));
+        }
         let pending = PendingRequest::RecoveryCheck { node };
         if let Some((group, incarnation)) = self.group_and_incarnation()
             && self.checks_recoveries()

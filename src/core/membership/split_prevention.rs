@@ -4,21 +4,12 @@ use super::{AdminResult, Membership, MembershipRequest, PendingRequest};
 use crate::{
     group::{
         advert::FoundGroups,
+        founding::FoundingWait,
         table::{GroupTable, TableCommand},
     },
     model::node_id::NodeId,
     salvage::DepartureCause,
 };
-
-/// Whether this process founds a network's first group, where that requires `Init`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum FirstStart {
-    /// It does once an operator permits that.
-    Possible,
-    Permitted,
-    /// It has reached a group, so there is a network already.
-    Excluded,
-}
 
 impl Membership {
     /// Returns whether this node or its group forbids a split.
@@ -54,9 +45,9 @@ impl Membership {
         self.propose_once((node, u64::MAX - 1), command);
     }
 
-    /// Returns whether this node needs an operator's `Init` to found a group where it reaches no other. Under
-    /// `bootstrap.requireInit` alone, the survivors of a group that has ended need none.
-    pub(super) fn requires_init(&self) -> bool {
+    /// Returns whether this node continues by itself after it has lost the network that it knows. Under
+    /// `bootstrap.requireInit`, only the survivors of a group that has ended do.
+    pub(super) fn may_split_off(&self) -> bool {
         let has_group_ended = self.hard_state.departures.last().is_some_and(|last| {
             matches!(
                 last.cause,
@@ -65,33 +56,45 @@ impl Membership {
                     | DepartureCause::Abandoned
             )
         });
-        self.config.forbids_split
-            || self.config.requires_init && !has_group_ended && !self.is_member()
+        let is_allowed =
+            !self.config.forbids_split && (!self.config.requires_init || has_group_ended);
+        self.founding.knows_network() && (is_allowed || self.config.faults().founds_without_init)
     }
 
-    /// Returns whether this node may found a group although it reaches no other.
-    pub fn may_found_alone(&self) -> bool {
-        !self.requires_init()
-            || self.first_start == FirstStart::Permitted
-            || self.config.faults().founds_without_init
+    /// Returns why this node founds no group unless it reaches another.
+    pub fn founding_wait(&self) -> Option<FoundingWait> {
+        self.founding.wait().filter(|_| !self.is_member() && !self.may_split_off())
     }
 
     /// Returns whether a search has reached a group whose network a new group could join.
     pub(super) fn has_reached_network(&mut self, found: &FoundGroups) -> bool {
         let has_reached = self.other_groups().any(|advert| found.has_live_member(&advert.group));
-        if has_reached {
-            self.first_start = FirstStart::Excluded;
+        if has_reached || found.whereabouts.len() > self.count_foreign_members(found) {
+            self.founding.on_network_reached();
         }
         has_reached
     }
 
+    /// Returns whether a search suggests a network, although no member of one has responded. Adverts
+    /// that lead to no group again and again are forged.
+    pub(super) fn suspects_network(&self, found: &FoundGroups, is_forged: bool) -> bool {
+        found.responders > found.seekers.len() + self.count_foreign_members(found)
+            || !is_forged && self.other_groups().next().is_some()
+    }
+
+    /// Counts the responders in another kind of world, which belong to another network (network rule 12).
+    fn count_foreign_members(&self, found: &FoundGroups) -> usize {
+        let geometry = self.world().geometry;
+        let is_foreign = |group: &String| {
+            found.adverts.iter().any(|it| it.group == *group && it.world.geometry != geometry)
+        };
+        found.whereabouts.iter().filter(|member| is_foreign(&member.group)).count()
+    }
+
     /// Executes the `Init` command. The node founds a group if it finds none in a whole discovery window from now.
     pub(super) fn admin_init(&mut self) -> AdminResult {
-        if self.first_start == FirstStart::Possible {
-            self.first_start = FirstStart::Permitted;
-            if self.requires_init() {
-                self.restart_discovery_window();
-            }
+        if !self.may_split_off() && self.founding.permit() {
+            self.restart_discovery_window();
         }
         Ok(Some(()))
     }

@@ -6,6 +6,15 @@
 
 use crate::model::{object::Version, time::UnixMs};
 
+/// Marks the versions of live moves. It is the highest bit of the counter, which other clocks
+/// reach only under extreme load; a false mark costs a few messages.
+pub const LIVE_MARK: u64 = 1 << 15;
+
+/// Returns whether a position's version was issued for a live move.
+pub fn is_live(version: Version) -> bool {
+    version.time & LIVE_MARK != 0
+}
+
 const COUNTER_BITS: u32 = 16;
 
 /// A source of versions. Each version is greater than all issued or observed before.

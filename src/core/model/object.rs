@@ -537,6 +537,16 @@ pub(crate) mod optional_bytes {
 }
 
 impl Object {
+    /// Takes the position of a replica's copy, if that is a newer live one. A replica that lags may
+    /// have an earlier object with this id.
+    #[doc(hidden)]
+    pub fn take_live_position(&mut self, copy: Self) {
+        let is_same = copy.creation_time == self.creation_time
+            && (copy.version == self.version || self.position.is_some());
+        let live = copy.position.filter(|position| is_same && position.is_live());
+        self.position = ObjectPosition::newer(self.position.take(), live);
+    }
+
     /// Returns an object that was created at `now`, without any optional field.
     #[doc(hidden)]
     pub fn plain(id: ObjectId, value: Bytes, version: Version, now: UnixSecs) -> Self {

@@ -225,6 +225,11 @@ impl ObjectPosition {
         self.clock_version().is_none() && !hlc::HybridClock::is_fast(self.version)
     }
 
+    /// Returns whether a live move has set the position, which may then be in memory only.
+    pub fn is_live(&self) -> bool {
+        super::hlc::is_live(self.version)
+    }
+
     /// Returns the newer of two positions of one object; `None` if it never had one.
     pub fn newer(one: Option<Box<Self>>, other: Option<Box<Self>>) -> Option<Box<Self>> {
         let version = |position: &Option<Box<Self>>| position.as_ref().map(|held| held.version);

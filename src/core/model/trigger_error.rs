@@ -23,9 +23,7 @@ pub enum TriggerError {
          which cannot change; delete it first, which drops its events, or use another name"
     )]
     OtherPrefixes { name: String, subjects: String, fences: String },
-    #[error(
-        "no majority of this group responds, so no trigger or history rule can change; try again when it is back"
-    )]
+    #[error("no majority of this group responds, so no trigger or history rule can change")]
     NoMajority,
     #[error(
         "no majority of this group has confirmed the change, so it may not last; repeat the request"

@@ -52,7 +52,7 @@ impl CommonVersion {
 
     pub fn supports(self, feature: Feature) -> bool {
         match feature {
-            Feature::MemberFlushes => self >= Self(12),
+            Feature::MemberFlushes | Feature::LiveInSafeQueries => self >= Self(12),
         }
     }
 }
@@ -62,6 +62,8 @@ impl CommonVersion {
 pub enum Feature {
     /// A member replicates an object's entries in its outbox on request.
     MemberFlushes,
+    /// A member serves a safe query with live positions.
+    LiveInSafeQueries,
 }
 
 impl Default for CommonVersion {

@@ -25,8 +25,8 @@ pub enum NetworkError {
     NotJoined,
     /// A group that is needed does not respond. Nothing was changed.
     #[error(
-        "the group {group} does not answer; try again when it is back, or, if it is gone for \
-         good, run `nomad adopt {group}`"
+        "the group {group} does not answer; try again when it is back, or, if members are gone for \
+         good, run `nomad recover` against a surviving one, or else `nomad adopt {group}`"
     )]
     Unreachable { group: GroupName },
     /// A group that was to be declared lost responds. Nothing was changed.

@@ -62,11 +62,12 @@ impl Step<'_> {
             }
             return;
         }
-        // It was founded beside a group that has objects, and may only be cut off from that one.
-        if facts.forbids_split && !facts.is_unpublished {
+        let former = self.former_groups(agent);
+        // It was founded beside a group that has objects, and may only be cut off from that one. A group whose registers
+        // name others is older than network tables instead.
+        if facts.forbids_split && !facts.is_unpublished && former.is_empty() {
             return;
         }
-        let former = self.former_groups(agent);
         let named = former.iter().filter(|(_, state)| *state == FormerState::Named);
         let own = order(&(self.own().clone(), facts.is_unpublished));
         // A federated group has known another one, whose advertisement a restart may have lost.

@@ -11,7 +11,10 @@ use std::{
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
 use super::{ADDRESSES_MAX, OverlayAddress};
-use crate::model::{backoff, node_id::NodeId, time::MonotonicUs};
+use crate::{
+    group::founding::BootstrapNodes,
+    model::{backoff, node_id::NodeId, time::MonotonicUs},
+};
 
 /// With this many peers connected, no more learned peers are dialed.
 pub const CONNECTED_TARGET: usize = 8;
@@ -115,6 +118,21 @@ impl BootstrapTarget {
     fn is_satisfied(&self, connected: &BTreeSet<NodeId>) -> bool {
         self.found.iter().any(|peer| connected.contains(peer))
             || (self.pruning == Pruning::Pruned && connected.len() >= CONNECTED_TARGET)
+    }
+
+    /// Returns how many other nodes the address leads to. A name has one for each foreign address of
+    /// an IP version, and a host has at most one.
+    fn node_count(&self, own: &BTreeSet<OverlayAddress>) -> usize {
+        if self.resolved.is_empty() {
+            return 1;
+        }
+        let mut by_version = BTreeMap::<_, usize>::new();
+        for address in &self.resolved {
+            let count = by_version.entry(address.starts_with("/ip6/")).or_default();
+            *count += usize::from(!own.contains(address));
+        }
+        let count = by_version.into_values().min().unwrap_or_default();
+        if self.is_name { count } else { count.min(1) }
     }
 }
 
@@ -355,6 +373,35 @@ impl AddressBook {
             }
         }
         (silent, is_trying)
+    }
+
+    /// Returns what has been found at the bootstrap addresses. `own` has those of this node.
+    pub fn bootstrap_nodes(
+        &self,
+        connected: &BTreeSet<NodeId>,
+        own: &BTreeSet<OverlayAddress>,
+    ) -> BootstrapNodes {
+        let is_foreign = |it: &BootstrapTarget| !it.is_self && !it.resolved.is_empty();
+        let are_all_foreign = !self.targets.is_empty() && self.targets.iter().all(is_foreign);
+        let mut nodes = BootstrapNodes { are_all_foreign, ..BootstrapNodes::default() };
+        for target in &self.targets {
+            let found = Vec::from_iter(target.found.intersection(connected));
+            if found.len() < target.node_count(own) {
+                nodes.silent.push(target.text.clone());
+            }
+            nodes.connected.extend(found.into_iter().map(|node| (*node, target.text.clone())));
+        }
+        nodes
+    }
+
+    /// Records a peer as found at every bootstrap address that leads to one of its `addresses`.
+    pub fn on_identified(&mut self, peer: NodeId, addresses: &[OverlayAddress]) {
+        for index in 0..self.targets.len() {
+            let resolved = self.targets.get(index).map_or(&[][..], |target| &target.resolved);
+            if resolved.iter().any(|address| addresses.contains(address)) {
+                self.on_bootstrap_connected(index, peer);
+            }
+        }
     }
 
     /// Records the peer found at a bootstrap address.

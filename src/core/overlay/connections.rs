@@ -90,12 +90,15 @@ impl OverlayPolicy {
         addresses.truncate(ADDRESSES_MAX);
         peer.addresses.clone_from(&addresses);
         self.command(SwarmCommand::AddRoute(node, addresses.clone()));
+        self.address_book.on_identified(node, &addresses);
         self.address_book.learn(now.monotonic, node, addresses, 0);
         self.address_book.on_connected(&node);
         if self.connected.insert(node) {
             self.routes.met_at.get_or_insert(now.monotonic);
             self.dialing.is_unsaved = true;
             self.effects.push(OverlayEffect::ConnectedChanged);
+            // The requests have this node's rank, which depends on its bootstrap nodes.
+            self.report_bootstrap_nodes();
             self.send_discovery_requests(now, env);
             self.sync_with_new_peer(now, node);
         }

@@ -9,6 +9,7 @@ use super::{
     blocklist::Blocklist,
 };
 use crate::{
+    group::founding::BootstrapNodes,
     model::{node_id::NodeId, time::MonotonicUs},
     state_machine::Now,
 };
@@ -31,6 +32,7 @@ pub(super) struct Dialing {
     /// The last report about the bootstrap addresses.
     unreachable: Vec<UnreachableBootstrap>,
     is_trying: Option<bool>,
+    nodes: Option<BootstrapNodes>,
     /// Whether a peer was met since the peer cache was written.
     pub is_unsaved: bool,
     pub saved_at: Option<MonotonicUs>,
@@ -46,6 +48,7 @@ impl Dialing {
             discovery_window_us,
             unreachable: Vec::new(),
             is_trying: None,
+            nodes: None,
             is_unsaved: false,
             saved_at: None,
         }
@@ -112,7 +115,7 @@ impl OverlayPolicy {
                 || self.dialing.own_addresses.contains(&address)
                 || env.is_listening_on(&address)
             {
-                self.address_book.mark_self(index);
+                self.mark_own(Some(index), address);
                 continue;
             }
             let there = self.peers.iter().find(|(id, peer)| {
@@ -148,10 +151,7 @@ impl OverlayPolicy {
             }
             DialFailure::Itself { address } => {
                 self.remove_address(node, &address);
-                if self.dialing.own_addresses.len() < OWN_ADDRESSES_MAX {
-                    self.dialing.own_addresses.insert(address);
-                }
-                return bootstrap.into_iter().for_each(|index| self.address_book.mark_self(index));
+                return self.mark_own(bootstrap, address);
             }
         };
         if let Some(index) = bootstrap {
@@ -160,6 +160,13 @@ impl OverlayPolicy {
         if let Some(node) = node.filter(|node| is_routed && !self.peers.contains_key(node)) {
             self.mark_absent(now, node);
         }
+    }
+
+    fn mark_own(&mut self, bootstrap: Option<usize>, address: OverlayAddress) {
+        if self.dialing.own_addresses.len() < OWN_ADDRESSES_MAX {
+            self.dialing.own_addresses.insert(address);
+        }
+        bootstrap.into_iter().for_each(|index| self.address_book.mark_self(index));
     }
 
     fn remove_address(&mut self, node: Option<NodeId>, address: &OverlayAddress) {
@@ -182,6 +189,14 @@ impl OverlayPolicy {
             self.address_book.forget(&node);
             self.clear_absent(node);
             self.forget_route(node);
+        }
+    }
+
+    pub(super) fn report_bootstrap_nodes(&mut self) {
+        let nodes = self.address_book.bootstrap_nodes(&self.connected, &self.dialing.own_addresses);
+        if self.dialing.nodes.as_ref() != Some(&nodes) {
+            self.dialing.nodes = Some(nodes.clone());
+            self.effects.push(OverlayEffect::BootstrapNodesChanged(nodes));
         }
     }
 

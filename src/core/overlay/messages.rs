@@ -5,7 +5,11 @@ use std::{collections::BTreeSet, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::UnreachableBootstrap;
-use crate::{group::advert::Seeker, model::node_id::NodeId, world::Position};
+use crate::{
+    group::{advert::Seeker, founding::BootstrapNodes},
+    model::node_id::NodeId,
+    world::Position,
+};
 
 /// A multiaddr without a peer id. Only the swarm interprets it.
 pub type OverlayAddress = Arc<str>;
@@ -214,6 +218,7 @@ pub enum OverlayEffect {
         unreachable: Vec<UnreachableBootstrap>,
         is_trying: bool,
     },
+    BootstrapNodesChanged(BootstrapNodes),
     /// Count and log a refused node.
     Refused {
         node: NodeId,

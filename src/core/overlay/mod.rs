@@ -139,6 +139,7 @@ impl OverlayPolicy {
         self.send_discovery_requests(now, env);
         self.save_peers(at);
         self.report_unreachable_bootstrap(at);
+        self.report_bootstrap_nodes();
         self.check_absent(at);
         self.update_known_peers(at);
     }

@@ -30,7 +30,7 @@ pub enum ReplicationError {
     /// Too few replicas responded. Nothing changed.
     #[error(
         "{responded} of the object's replicas answered, and {needed} are needed: a safe operation \
-         needs a majority of them. Try again once they are back, or use fast mode"
+         needs a majority of them"
     )]
     NoQuorum { responded: u32, needed: u32 },
     /// A quorum responded, but the deadline passed before it agreed. Nothing changed.
@@ -39,15 +39,6 @@ pub enum ReplicationError {
          between them are being lost. Nothing has changed; try again in a moment"
     )]
     NoAgreement,
-    /// The group has lost its majority, and other groups may have to adopt its objects (home rule
-    /// 20). Nothing changed.
-    #[error(
-        "the group {group} has lost the majority of its members, so its objects cannot be read or \
-         changed in safe mode. Start the members again; or, if they are gone for good, run \
-         `nomad adopt {group}` against a node of another group, so that other groups take over the \
-         objects. Fast mode still works"
-    )]
-    NoMajority { group: GroupName },
     /// This node's store, or too many replicas' stores, refused the write. Nothing changed.
     #[error("the object is not written, and nothing has changed: {reason}")]
     Declined {
@@ -71,8 +62,7 @@ pub enum ReplicationError {
     NoReplica { asked: usize },
     /// Too few members responded to a listing: some object may have no replica among them.
     #[error(
-        "{responded} of the group's {members} members responded, too few for a complete listing; \
-         try again once more are back"
+        "{responded} of the group's {members} members responded, too few for a complete listing"
     )]
     TooFewMembers { responded: usize, members: usize },
     /// The operation may have taken effect, or may still do so.
@@ -239,13 +229,6 @@ mod tests {
         let table = Arc::make_mut(view.table.as_mut().unwrap());
         table.apply(&TableCommand::Change { add: vec![entry], remove: Vec::new() });
         view
-    }
-
-    #[test]
-    fn no_majority_error_names_both_remedies() {
-        let text = ReplicationError::NoMajority { group: "group-x".into() }.to_string();
-        assert!(text.contains("Start the members again"), "{text}");
-        assert!(text.contains("`nomad adopt group-x`"), "{text}");
     }
 
     #[test]

@@ -219,7 +219,7 @@ fn polygons_agree_with_oracle_at_and_near_their_corners() {
         let plain = Area::with_geometry(Geometry::Earth, Shape::Polygon(corners));
         assert!(plain.is_ok(), "NOMAD_SEED={seed}: {plain:?} {:?}", rings[0]);
         let outline = Search::within(Region::Polygons(vec![rings[..1].to_vec()]));
-        fixture.check_area(&outline, plain.ok(), 1_000);
+        fixture.check_area(&outline, plain.ok().map(Area::into_stored), 1_000);
         fixture.check(&Search::within(Region::Polygons(vec![rings])), 1_000);
     }
 }

@@ -42,6 +42,8 @@ pub enum Positions {
     Persisted,
     /// Live positions where they are newer.
     Live,
+    /// Like `Live`, for a safe query, which must also learn of locks.
+    LiveAndLocked,
 }
 
 /// The time of a query, and its positions.
@@ -133,7 +135,7 @@ impl Slot {
             Some(extra) => (extra.version, extra.z, extra.expires_at),
             None => (moved, None, None),
         };
-        let live = self.live(now).filter(|_| positions == Positions::Live);
+        let live = self.live(now).filter(|_| positions != Positions::Persisted);
         let (at, z, moved) = live.map_or((at, z, moved), |it| (it.spot.at, it.spot.z, it.version));
         PlacedObject { id: self.id.clone(), at, z, moved, version, expires_at }
     }

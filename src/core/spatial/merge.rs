@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{PlacedObject, Positions, Rank, SpatialPage, SpatialQuery};
 use crate::{
     group::table::Configuration,
-    live::is_live,
+    model::hlc::is_live,
     model::{node_id::NodeId, object::ObjectId, time::UnixMs},
     register::ReplicaSet,
 };
@@ -94,7 +94,7 @@ impl SpatialMerge {
             copies.sort_by_key(|(_, copy)| stamp(copy));
             let (oldest, count) = (copies.first().map(|(_, copy)| stamp(copy)), copies.len());
             let Some((_, newest)) = copies.pop() else { continue };
-            let is_moving = self.positions == Positions::Live
+            let is_moving = self.positions != Positions::Persisted
                 && is_live(newest.moved)
                 && oldest.is_some_and(|(version, _)| version == newest.version);
             let is_one = count == asked && (is_moving || oldest == Some(stamp(&newest)));

@@ -55,12 +55,17 @@ impl PlacedObject {
         hlc::to_wall(self.moved)
     }
 
+    /// Returns whether a live move has set the position, which may then be in memory only.
+    pub fn has_live_position(&self) -> bool {
+        crate::model::hlc::is_live(self.moved)
+    }
+
     /// Takes the position of another copy of the object, if that is a newer live one.
     #[doc(hidden)]
     #[must_use]
     pub fn with_live_position(self, other: Self) -> Self {
         let Self { at, z, moved, version, .. } = other;
-        if moved > self.moved && (crate::live::is_live(moved) || version >= self.version) {
+        if moved > self.moved && (crate::model::hlc::is_live(moved) || version >= self.version) {
             Self { at, z, moved, ..self }
         } else {
             self
@@ -142,6 +147,7 @@ impl SpatialQuery {
             Some(area) => Some(area.in_geometry(geometry)?),
             None => (geometry == Geometry::Earth).then(Area::earth),
         };
+        self.area.as_ref().map_or(Ok(()), Area::check_long_sides)?;
         Ok(self)
     }
 
@@ -238,12 +244,12 @@ pub enum GroupSpatialRequest {
     Find {
         /// The query to run.
         query: SpatialQuery,
-        /// Whether the result must reflect every write acknowledged before the request.
+        /// Whether the result must reflect every write acknowledged before the request. It then has no live positions.
         is_safe: bool,
     },
     /// Asks for the density of the group's objects. Response: [`GroupSpatialResponse::Counted`].
     Count,
-    /// Like `Find`, for a search that is not [plain](SpatialSearch::is_plain).
+    /// Like `Find`, for a search that is not [plain](SpatialSearch::is_plain), or a safe one with live positions.
     Search {
         /// The search to run.
         search: SpatialSearch,

@@ -62,8 +62,8 @@ pub use self::{
     lineage::RuleLineage,
     message::{PAGE_EVENTS_MAX, RuleExchange, TriggerReport, TriggerRequest, TriggerResponse},
     rule::{
-        EXIT_BUFFER_MAX, RETENTION_DEFAULT_MS, RULE_OPTIONS, RULES_MAX, Rule, RuleSet, RuleState,
-        TriggerSpec, check_name,
+        EXIT_BUFFER_MAX, OmittedOptions, RETENTION_DEFAULT_MS, RULE_OPTIONS, RULES_MAX, Rule,
+        RuleSet, RuleState, TriggerSpec, check_name, default_exit_buffer,
     },
     tracking::{EVENTS_MAX, Tracking, TriggerLog, TriggerStep},
     tracking_delta::TrackingDelta,

@@ -22,6 +22,7 @@ use crate::{
     },
     replicated_set::{Difference, SetContent, SetOptions},
     trigger::spec_format::{EncodedRule, EncodedSpec},
+    world::Geometry,
 };
 
 /// Maximum number of rules, including deleted ones. The oldest deletions are forgotten.
@@ -34,6 +35,36 @@ const RETENTION_MIN_MS: u64 = 1_000;
 const SILENT_MIN_MS: u64 = 2_000;
 pub(super) const RETENTION_MAX_MS: u64 = 30 * DAY_MS;
 pub const EXIT_BUFFER_MAX: f64 = 1e6;
+
+/// Returns the exit buffer that applies unless one is given. On Earth, it exceeds the jitter of a parked phone.
+pub fn default_exit_buffer(geometry: Geometry) -> f64 {
+    match geometry {
+        Geometry::Earth => 30.0,
+        Geometry::Plane => 0.0,
+    }
+}
+
+/// The options that a put of a trigger has left out. They retain their stored values.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct OmittedOptions {
+    pub exit_buffer: bool,
+    pub retention: bool,
+}
+
+impl OmittedOptions {
+    pub const ALL: Self = Self { exit_buffer: true, retention: true };
+
+    /// Gives the omitted options their stored values, or else their defaults.
+    pub fn fill(self, spec: &mut TriggerSpec, stored: Option<&TriggerSpec>, geometry: Geometry) {
+        if self.exit_buffer && !spec.fences.is_empty() {
+            let stored = stored.filter(|it| !it.fences.is_empty());
+            spec.exit_buffer = stored.map_or(default_exit_buffer(geometry), |it| it.exit_buffer);
+        }
+        if let Some(stored) = stored.filter(|_| self.retention) {
+            spec.retention_ms = stored.retention_ms;
+        }
+    }
+}
 
 /// Changes wait while a node starts, so that wait is shorter than the time of a round.
 pub const RULE_OPTIONS: SetOptions =

@@ -63,6 +63,17 @@ impl fmt::Debug for Webhook {
 }
 
 impl Webhook {
+    /// Returns whether both post to one host, which may then know the secret of either.
+    pub fn has_same_host(&self, other: &Self) -> bool {
+        let host = |url: &str| {
+            let authority =
+                url.split(['/', '?', '#']).nth(2).unwrap_or_default().to_ascii_lowercase();
+            let port = authority.rfind(':').filter(|_| !authority.ends_with(']'));
+            authority.split_at(port.unwrap_or(authority.len())).0.to_owned()
+        };
+        host(&self.url) == host(&other.url)
+    }
+
     pub fn new(url: String, secret: Vec<u8>) -> Self {
         Self { url, secret, options: WebhookOptions::default() }
     }

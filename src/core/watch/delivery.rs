@@ -154,7 +154,9 @@ impl Watcher {
         }
         watch.has_events |= batch.events.len() > len;
         if watch.phase == Phase::Following && std::mem::take(&mut watch.needs_bookmark) {
-            let warning = watch.view.area.as_ref().and_then(Area::warning);
+            // Only a stored geofence can have such a side.
+            let doubt = watch.view.area.as_ref().map(Area::check_long_sides).and_then(Result::err);
+            let warning = doubt.map(|error| error.to_string());
             if std::mem::replace(&mut watch.warning, warning) != watch.warning {
                 batch
                     .events

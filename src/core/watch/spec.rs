@@ -107,6 +107,9 @@ impl Access {
     /// Checks a new watch. Its objects are filtered separately.
     pub fn check_watch(&self, spec: &WatchSpec) -> Result<(), Denied> {
         match &spec.selector {
+            Selector::Ids(ids) if spec.shows_only_positions() => {
+                return ids.iter().try_for_each(|id| self.check_position(id));
+            }
             Selector::Ids(ids) => return ids.iter().try_for_each(|id| self.check(Verb::Read, id)),
             Selector::All => return self.check_prefix(Verb::Read, &spec.prefix),
             Selector::Area(_) | Selector::Around { .. } | Selector::Geofence(_) => {}
@@ -177,8 +180,10 @@ impl WatchSpec {
     /// Reads the area's numbers in the world's geometry.
     pub(super) fn in_geometry(mut self, geometry: Geometry) -> Result<Self, WatchError> {
         if let Selector::Area(area) = self.selector {
-            self.selector = Selector::Area(area.in_geometry(geometry).map_err(|error| {
-                WatchError::Invalid { field: "area", reason: format!("is invalid: {error}") }
+            let area = area.in_geometry(geometry).and_then(|it| it.check_long_sides().map(|()| it));
+            self.selector = Selector::Area(area.map_err(|error| WatchError::Invalid {
+                field: "area",
+                reason: format!("is invalid: {error}"),
             })?);
         }
         Ok(self)
@@ -214,7 +219,14 @@ impl WatchSpec {
     }
 
     pub(super) fn may_read(&self, id: &ObjectId) -> bool {
-        self.access.as_ref().is_none_or(|access| access.may_read(id))
+        self.access.as_ref().is_none_or(|access| {
+            access.may_read(id) || self.shows_only_positions() && access.check_position(id).is_ok()
+        })
+    }
+
+    /// Returns whether the watch names its objects, and reveals nothing of their values.
+    fn shows_only_positions(&self) -> bool {
+        matches!(self.selector, Selector::Ids(_)) && !self.with_values && self.filter.is_none()
     }
 
     /// Returns whether events may include an object's position. An area lies within the client's bound.

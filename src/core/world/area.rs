@@ -70,6 +70,17 @@ enum EncodedArea {
 /// Reason why a shape is not a valid area.
 #[derive(Debug, Clone, PartialEq, Error)]
 pub enum AreaError {
+    /// A side could run either way around the globe.
+    #[error(
+        "the side from longitude {from} to {to} could run either way around the globe; give GeoJSON with the \
+         field \"longSides\": \"direct\" to pass longitude 0, as in RFC 7946, or \"across\" to cross the antimeridian"
+    )]
+    LongSide {
+        /// The longitude at which it begins.
+        from: f64,
+        /// The longitude at which it ends.
+        to: f64,
+    },
     /// A coordinate is NaN or out of range.
     #[error("{given} is not a valid coordinate of an area: it is not between -1e12 and 1e12")]
     Coordinate {
@@ -341,13 +352,19 @@ impl Area {
         }
     }
 
-    /// Returns why the area may be another than its author has meant.
-    pub fn warning(&self) -> Option<String> {
-        let (from, to) = self.doubtful_side?;
-        Some(format!(
-            "the side from longitude {from} to {to} was taken to cross the antimeridian; to choose, \
-             give GeoJSON with the member \"longSides\": \"across\", or \"direct\" as in RFC 7946"
-        ))
+    /// Checks that new input says which way each long side runs.
+    ///
+    /// # Errors
+    /// A side could run either way around the globe.
+    pub fn check_long_sides(&self) -> Result<(), AreaError> {
+        self.doubtful_side.map_or(Ok(()), |(from, to)| Err(AreaError::LongSide { from, to }))
+    }
+
+    /// Returns the area of a stored shape, whose long sides cross the antimeridian unless it says otherwise.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn into_stored(self) -> Self {
+        Self { doubtful_side: None, ..self }
     }
 
     /// Describes a polygon whose rings cross, or whose hole lies outside. That takes several times as long as reading the area.

@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn long_sides_run_as_chosen_and_cause_a_warning_if_not() {
+    fn long_sides_run_as_chosen_and_are_refused_if_not() {
         use crate::world::{Area, Geometry};
         let ring =
             r#""type":"Polygon","coordinates":[[[-25,0],[170,0],[170,10],[-25,10],[-25,0]]]"#;
@@ -328,10 +328,15 @@ mod tests {
             let sent: Area = postcard::from_bytes(&postcard::to_allocvec(&area).unwrap()).unwrap();
             let found = [10.0, -100.0].map(|x| sent.contains(Position { x, y: 5.0 }));
             assert_eq!(found, [is_direct, !is_direct], "{text}");
-            assert_eq!(area.warning().is_some(), has_warning, "{text}");
+            assert_eq!(area.check_long_sides().is_err(), has_warning, "{text}");
         }
-        let warning =
-            |geometry, text: &str| Area::from_geojson(geometry, text.as_bytes()).unwrap().warning();
+        let warning = |geometry, text: &str| {
+            Area::from_geojson(geometry, text.as_bytes())
+                .unwrap()
+                .check_long_sides()
+                .err()
+                .map(|it| it.to_string())
+        };
         assert_eq!(warning(Geometry::Plane, &feature), None);
         assert_eq!(
             warning(Geometry::Earth, &feature.replace("-25", "-180").replace("170", "180")),

@@ -1,5 +1,6 @@
 //! The one model of a request on an object. Every interface translates to an [`Op`].
 
+mod clock_offset;
 mod device_time;
 mod fallback;
 mod move_sequence;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 pub use self::{
+    clock_offset::ClockOffset,
     device_time::{DeviceClock, DeviceTime, SECONDS_MAX},
     fallback::{Fallback, FastCircumstances, FastEnd},
     move_sequence::{MoveOutcome, MoveSequence},
@@ -248,6 +250,14 @@ impl Write {
     /// Returns the value of a put.
     pub fn new_value(&self) -> Option<&NewValue> {
         if let ValueChange::Set(value) = &self.value { Some(value) } else { None }
+    }
+
+    /// Returns the write's merge patch.
+    pub fn merge_patch(&self) -> Option<&Bytes> {
+        match &self.value {
+            ValueChange::Patch(patch) | ValueChange::ReplacingPatch { patch, .. } => Some(patch),
+            _ => None,
+        }
     }
 
     /// Returns the time of a move's report, if it has one.

@@ -17,6 +17,7 @@ use super::{
     state::{SearchHandle, SharedOverlayState},
 };
 use nomad_core::{
+    group::founding::BootstrapNodes,
     model::{log_limiter::LogLimiter, node_id::NodeId},
     overlay::{
         BootstrapEntry, OverlayAddress, OverlayEffect, OverlayEnv, OverlayEvent, OverlayPolicy,
@@ -87,6 +88,8 @@ impl SwarmLoop {
         let peer_cache = options.files.clone().map(|files| PeerCache::new(files, &options.network));
         let bootstrap = bootstrap_entries(options);
         shared.is_trying.store(!bootstrap.is_empty(), Relaxed);
+        let silent = bootstrap.iter().map(|entry| entry.text.clone()).collect();
+        *shared.bootstrap.lock() = BootstrapNodes { silent, ..BootstrapNodes::default() };
         let policy_options = PolicyOptions {
             node: shared.node,
             bootstrap,
@@ -232,6 +235,7 @@ impl SwarmLoop {
                 self.shared.is_trying.store(is_trying, Relaxed);
                 self.publish_unreachable(unreachable);
             }
+            OverlayEffect::BootstrapNodesChanged(nodes) => *self.shared.bootstrap.lock() = nodes,
             OverlayEffect::Refused { node, from, reason } => {
                 // A peer can generate a new key for each attempt, so rate-limit by reason.
                 if let Some(count) = self.log_limiter.admit(self.shared.clock.monotonic(), &reason)

@@ -334,6 +334,7 @@ impl GroupSearch {
             whereabouts: self.responses.values().filter_map(|a| a.whereabouts.clone()).collect(),
             responders: self.responses.len(),
             is_trying: self.shared.is_trying.load(Relaxed),
+            bootstrap: self.shared.bootstrap.lock().clone(),
         };
         let is_reachable = |advert: &GroupAdvert| found.has_live_member(&advert.group);
         let (now, cache) = (self.shared.clock.monotonic(), self.shared.cache.lock());

@@ -22,6 +22,7 @@ use nomad_core::{
         advert_cache::{AdvertCache, AnnounceOutcome, ReceivedAdvert, merged},
         advert_signature::SignedAdvert,
         announcement::Announcement,
+        founding::BootstrapNodes,
     },
     home::{HomeEpoch, holder_message::HomeClaim},
     model::{GROUPS_MAX, node_id::NodeId, time::MonotonicUs},
@@ -81,6 +82,7 @@ pub struct SharedOverlayState {
     last_search: AtomicU64,
     /// Whether an unconnected bootstrap address is still within the discovery window.
     pub is_trying: AtomicBool,
+    pub bootstrap: Mutex<BootstrapNodes>,
 }
 
 impl SharedOverlayState {
@@ -102,6 +104,7 @@ impl SharedOverlayState {
             holders: HolderService::new(node),
             last_search: AtomicU64::new(0),
             is_trying: AtomicBool::new(false),
+            bootstrap: Mutex::default(),
         }
     }
 
@@ -197,6 +200,7 @@ impl SharedOverlayState {
             let own = self.own();
             (own.advert().cloned(), own.seeker.clone(), own.whereabouts.clone())
         };
+        let seeker = seeker.map(|it| it.ranked_by(&self.bootstrap.lock()));
         let cache = self.cache.lock();
         let of_asker = cache.by_super_peer(now, from);
         let others =
@@ -213,6 +217,7 @@ impl SharedOverlayState {
 
     pub fn build_request(&self, near: Position) -> OverlayRequest {
         let seeker = self.own().seeker.clone();
+        let seeker = seeker.map(|it| it.ranked_by(&self.bootstrap.lock()));
         OverlayRequest { near, seeker, digest: Some(self.digest(self.node)) }
     }
 

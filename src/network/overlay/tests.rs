@@ -238,33 +238,15 @@ async fn concurrent_seekers_discover_each_other() {
     let seen = || -> Box<dyn Fn(&FoundGroups) -> bool + Send> {
         Box::new(|found| !found.seekers.is_empty())
     };
-    a.overlay.seek(Some(Seeker {
-        node: a.node(),
-        permanent: false,
-        label: None,
-        position: None,
-        zone: None,
-    }));
+    a.overlay.seek(Some(Seeker::new(a.node(), false)));
     let of_a = tokio::spawn(a.overlay.find(HERE, TIMEOUT, seen()));
     // On this single thread, yielding lets the search start first.
     tokio::task::yield_now().await;
     assert_eq!(a.overlay.shared.searches().len(), 1);
-    b.overlay.seek(Some(Seeker {
-        node: b.node(),
-        permanent: true,
-        label: None,
-        position: None,
-        zone: None,
-    }));
+    b.overlay.seek(Some(Seeker::new(b.node(), true)));
     let of_b = b.overlay.find(HERE, TIMEOUT, seen()).await;
-    assert_eq!(
-        of_b.seekers,
-        [Seeker { node: a.node(), permanent: false, label: None, position: None, zone: None }]
-    );
-    assert_eq!(
-        of_a.await.unwrap().seekers,
-        [Seeker { node: b.node(), permanent: true, label: None, position: None, zone: None }]
-    );
+    assert_eq!(of_b.seekers, [Seeker::new(a.node(), false)]);
+    assert_eq!(of_a.await.unwrap().seekers, [Seeker::new(b.node(), true)]);
 }
 
 /// A signing key without a running node.
@@ -315,13 +297,7 @@ fn search_stores_no_relayed_adverts_and_rejects_forgeries() {
     ];
     let forgeries = forged.len() as u64;
     let received = OverlayResponse {
-        seeker: Some(Seeker {
-            node: third.id(),
-            permanent: true,
-            label: None,
-            position: None,
-            zone: None,
-        }),
+        seeker: Some(Seeker::new(third.id(), true)),
         whereabouts: Some(Whereabouts {
             node: third.id(),
             peer: "a:1".into(),

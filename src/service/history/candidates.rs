@@ -107,7 +107,7 @@ impl HistoryCall<'_> {
                 )) if self.call.service.system.clock.monotonic() < until => {
                     tokio::time::sleep(RETRY_DELAY).await;
                 }
-                page => return page,
+                page => return page.map_err(|error| self.call.service.with_outage(error)),
             }
         }
     }

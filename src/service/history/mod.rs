@@ -98,9 +98,15 @@ impl HistoryCall<'_> {
     pub async fn put_rule(
         &self,
         name: &str,
-        spec: HistorySpec,
+        mut spec: HistorySpec,
     ) -> Result<(HistoryInfo, bool), ServiceError> {
         self.call.authorize(Access::check_admin)?;
+        // Trips and visits skip inaccurate fixes by this field.
+        if spec.fields.is_empty()
+            && self.call.service.view.load().world.geometry == nomad_core::world::Geometry::Earth
+        {
+            spec.fields.insert("accuracy".to_owned());
+        }
         check_name(name).and(spec.check())?;
         spec.check_size(self.call.service.limits.object_bytes_max)?;
         let is_reserved =
@@ -114,7 +120,10 @@ impl HistoryCall<'_> {
             rules.put_history(name, spec, version)
         });
         let info = HistoryInfo::of(
-            self.call.triggers().await_ready(changed.await?).await?,
+            self.call
+                .triggers()
+                .await_ready(changed.await.map_err(|it| self.call.service.with_outage(it))?)
+                .await?,
             self.call.service.system.clock.wall(),
         );
         Ok((info.ok_or(TriggerError::Unconfirmed)?, is_new))
@@ -280,7 +289,7 @@ impl HistoryCall<'_> {
         self.ensure_clock()?;
         // This node must not act on a retention that another has lengthened.
         if !self.call.triggers().peers().synchronize(Vec::new()).await {
-            return Err(TriggerError::NoMajority.into());
+            return Err(self.call.service.with_outage(TriggerError::NoMajority));
         }
         let rule = self.with_catalog(|it| it.rules().history(name).cloned()).await??;
         let into = rule.spec.history.as_ref().map_or("", |spec| &spec.into);

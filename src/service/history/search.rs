@@ -82,11 +82,12 @@ impl HistoryCall<'_> {
         &mut self,
         query: HistoryQuery,
         areas: VisitAreas,
-        exit_buffer: f64,
+        exit_buffer: Option<f64>,
     ) -> Result<HistoryPage<Visit>, ServiceError> {
-        Visits::check_exit_buffer(exit_buffer)?;
+        exit_buffer.map_or(Ok(()), Visits::check_exit_buffer)?;
         let running = self.begin_search(query).await?;
         let geometry = self.call.service.view.load().world.geometry;
+        let exit_buffer = exit_buffer.unwrap_or(nomad_core::trigger::default_exit_buffer(geometry));
         let mut warnings = Vec::new();
         let visits = match areas {
             VisitAreas::Fences(prefix) => {
@@ -106,7 +107,9 @@ impl HistoryCall<'_> {
                 Visits::of_area(Some(id), area, exit_buffer)
             }
             VisitAreas::Area(area) => {
-                Visits::of_area(None, area.in_geometry(geometry)?, exit_buffer)
+                let area = area.in_geometry(geometry)?;
+                area.check_long_sides()?;
+                Visits::of_area(None, area, exit_buffer)
             }
         };
         let mut page = self.analyse(&running, &visits).await?;

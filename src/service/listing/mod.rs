@@ -40,7 +40,7 @@ pub enum ListingScope {
 pub enum ListingError {
     #[error(
         "the listing needs these groups, which do not answer: {}; try again when they are back, \
-         or, if they are gone for good, run `nomad adopt {}`",
+         or, if members are gone for good, run `nomad recover` against a surviving one, or else `nomad adopt {}`",
         .groups.join(", "),
         .groups.join(" ")
     )]

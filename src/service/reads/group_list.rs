@@ -15,6 +15,7 @@ use nomad_actors::{
 };
 use nomad_core::{
     group::{
+        RetrievalMode,
         table::GroupTable,
         view::{Liveness, View},
     },
@@ -27,6 +28,7 @@ use nomad_core::{
         ListingResponse, covers,
     },
     register::error::{ReplicationError, ensure_member},
+    spatial::covers_all_writes,
 };
 use nomad_ports::peer_transport::Service;
 use nomad_runtime::RequestContext;
@@ -43,8 +45,8 @@ impl ReadPath {
     /// Returns a page of the group's objects, whichever members hold them.
     ///
     /// # Errors
-    /// Fails like [`get`](Self::get), and if so few members respond that some object may have no
-    /// replica among them.
+    /// Fails like [`get`](Self::get), and if so few members respond that they may lack a write or,
+    /// unless the node's retrieval mode is `safe`, every replica of an object.
     pub async fn list(
         &self,
         from: &Arc<str>,
@@ -92,7 +94,11 @@ impl ReadPath {
         let view = self.view.load_full();
         let Some(table) = view.group() else { return Err(ReplicationError::NotReady.into()) };
         let mut merge = self.collect_pages(from, cx, (&view, table), query, true).await?;
-        if !covers(table.configuration(), merge.responded()) {
+        let is_complete = match view.settings.retrieval_mode {
+            RetrievalMode::Safe => covers_all_writes(table.configuration(), merge.responded()),
+            _ => covers(table.configuration(), merge.responded()),
+        };
+        if !is_complete {
             let (responded, members) = (merge.responded().len(), table.entries.len());
             return Err(ReplicationError::TooFewMembers { responded, members }.into());
         }

@@ -10,6 +10,7 @@
 
 mod group_list;
 mod group_read;
+mod live_position;
 mod quantile;
 mod recent_writes;
 mod remote_read;

@@ -12,7 +12,6 @@ use nomad_actors::{
 };
 use nomad_core::{
     feed::{FeedRequest, FeedResponse, ScopeRange},
-    group::RetrievalMode,
     home::{GroupName, remote_groups::Contact},
     model::object::ObjectId,
     order::Dependency,
@@ -196,7 +195,12 @@ impl Paths {
         let query = SpatialQuery { prefix, after, ..SpatialQuery::within(area, SPATIAL_PAGE_MAX) };
         let cx = self.context(READ_TIMEOUT);
         let page = if self.is_own(group) {
-            let read = self.reads.query_spatial(&self.from, cx, query.into(), RetrievalMode::Safe);
+            let read = self.reads.query_spatial(
+                &self.from,
+                cx,
+                query.into(),
+                nomad_core::spatial::Positions::Persisted,
+            );
             let found = self.read_own(group, read).await?;
             found.missing.is_none().then_some(found.page)?
         } else {

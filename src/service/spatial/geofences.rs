@@ -10,7 +10,7 @@ use crate::{SearchCall, ServiceError};
 use nomad_core::{
     access::Verb,
     group::RetrievalMode,
-    model::object::{Object, ObjectId, Tier, Version},
+    model::object::{Object, ObjectId, Version},
     world::{Area, AreaError, Geometry},
 };
 
@@ -70,8 +70,8 @@ impl SearchCall<'_> {
         mode: Option<RetrievalMode>,
     ) -> Result<Area, ServiceError> {
         self.call.check(Verb::Read, id)?;
-        let ((object, _), _) = self.call.fetch(Tier::Group, id, mode).await?;
+        let ((object, _), _) = self.call.fetch(id, Some(self.call.query_mode(mode))).await?;
         let geometry = self.call.service.view.load().world.geometry;
-        self.call.service.map.geofences.area(geometry, id, object).await
+        self.call.service.map.geofences.area(geometry, id, object).await.map(Area::into_stored)
     }
 }

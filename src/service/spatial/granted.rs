@@ -62,7 +62,8 @@ impl SearchCall<'_> {
             let Ok(id) = ObjectId::parse(&range.text) else {
                 return Ok((merge(query, []), DurabilityScope::Local));
             };
-            let (object, home, scope) = self.call.read_current(&id, mode).await?;
+            let (object, home, scope) =
+                self.call.read_current(&id, Some(self.call.query_mode(mode))).await?;
             let hit = hit_of(search, object).await?.filter(|hit| {
                 query.wants(hit, now)
                     && search.is_recent(hit)

@@ -13,6 +13,7 @@ use nomad_actors::{
 };
 use nomad_core::{
     group::RetrievalMode,
+    model::wire::Feature,
     model::{
         object::{Object, ObjectId, Tier},
         time::MonotonicUs,
@@ -70,15 +71,17 @@ impl ReadPath {
         self.store.has_indexes()
     }
 
-    /// Returns a page of the objects that match a query. Fails only if this node itself cannot
+    /// Returns a page of the objects that match a query, which is safe unless `positions` is `Live`. Fails only if this node itself cannot
     /// serve it, or if a shape is too complex for its area.
     pub async fn query_spatial(
         &self,
         from: &Arc<str>,
         cx: RequestContext,
         mut search: SpatialSearch,
-        mode: RetrievalMode,
+        positions: Positions,
     ) -> Result<GroupSpatialResult, ServiceError> {
+        let mode =
+            if positions == Positions::Live { RetrievalMode::Fast } else { RetrievalMode::Safe };
         let mut whole = GroupSpatialResult {
             page: SpatialPage::default(),
             missing: None,
@@ -90,8 +93,7 @@ impl ReadPath {
         let end = cx.deadline.map(|deadline| start.plus_us(deadline.since(start) / 2));
         for _ in 0..limit.div_ceil(SPATIAL_PAGE_MAX) + PARTS_MAX {
             search.query.limit = limit.saturating_sub(whole.page.items.len()).min(LONG_PAGE_MAX);
-            let found =
-                self.query_spatial_part(from, cx, &search, mode == RetrievalMode::Safe).await?;
+            let found = self.query_spatial_part(from, cx, &search, positions).await?;
             whole.missing = whole.missing.or(found.missing);
             whole.departure_age_ms = whole.departure_age_ms.min(found.departure_age_ms);
             Box::pin(self.add_live(from, cx, found.page.items, mode, &mut whole)).await;
@@ -145,12 +147,14 @@ impl ReadPath {
         from: &Arc<str>,
         cx: RequestContext,
         search: &SpatialSearch,
-        is_safe: bool,
+        positions: Positions,
     ) -> Result<GroupSpatialResult, ServiceError> {
         let view = self.view.load_full();
         let Some(table) = view.group() else { return Err(ReplicationError::NotReady.into()) };
         let (now, this) = (self.system.clock.wall(), view.this.node);
-        let positions = if is_safe { Positions::Persisted } else { Positions::Live };
+        let is_safe = positions != Positions::Live;
+        let is_supported = table.wire_version().supports(Feature::LiveInSafeQueries);
+        let positions = if is_safe && !is_supported { Positions::Persisted } else { positions };
         let (own, locked, mut departure_age_ms) =
             self.query_local_index(from, cx, search, positions).await?;
         let mut locked = BTreeSet::from_iter(locked);
@@ -213,9 +217,9 @@ impl ReadPath {
         let disputed = merge.find_disputed(configuration).into_iter();
         unresolved.extend(disputed.map(|newest| (Some(newest.clone()), newest.id)));
         let mut reads = stream::iter(unresolved)
-            .map(async |(newest, id)| match self.read_safe(from, cx, &id).await {
-                Ok((object, _)) => match (hit_of(search, object).await, newest) {
-                    (Ok(Some(read)), Some(newest)) if !is_safe => {
+            .map(async |(newest, id)| match self.read_for_query(from, cx, &id, positions).await {
+                Ok(object) => match (hit_of(search, object).await, newest) {
+                    (Ok(Some(read)), Some(newest)) if !is_safe || newest.has_live_position() => {
                         Ok((Some(read.with_live_position(newest)), None))
                     }
                     (read, _) => read.map(|read| (read, None)),
@@ -231,6 +235,21 @@ impl ReadPath {
         }
         drop(reads);
         Ok(GroupSpatialResult { page: merge.page(), missing, departure_age_ms })
+    }
+
+    /// Reads an object whose replicas disagree. Its live position may lie outside the area, where no member lists it.
+    async fn read_for_query(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        id: &ObjectId,
+        positions: Positions,
+    ) -> Result<Option<Object>, ServiceError> {
+        let (mut object, provenance) = self.read_safe(from, cx, id).await?;
+        if let Some(object) = object.as_mut().filter(|_| positions == Positions::LiveAndLocked) {
+            self.add_live_position(cx, object, provenance.as_ref()).await;
+        }
+        Ok(object)
     }
 
     /// Counts the group's objects by position. The counts are approximate while objects move. Fails

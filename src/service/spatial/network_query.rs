@@ -12,6 +12,7 @@ use nomad_core::{
     home::GroupName,
     network::status::NetworkError,
     register::error,
+    spatial::Positions,
     spatial::{
         Density, FanOutResult, GroupSpatialRequest, GroupSpatialResponse, GroupState,
         LONG_PAGE_MAX, PlacedObject, Rank, SPATIAL_PAGE_MAX, SpatialFanOut, SpatialSearch, Target,
@@ -71,9 +72,12 @@ impl GroupService for SpatialRpcHandler {
                 self.0.density(&LINK, cx).await.map(GroupSpatialResponse::Counted)
             }
             GroupSpatialRequest::Find { query, is_safe } => {
-                self.find(cx, query.into(), is_safe).await
+                let positions = if is_safe { Positions::Persisted } else { Positions::Live };
+                self.find(cx, query.into(), positions).await
             }
-            GroupSpatialRequest::Search { search, is_safe } => self.find(cx, search, is_safe).await,
+            GroupSpatialRequest::Search { search, is_safe } => {
+                self.find(cx, search, positions_of(is_safe)).await
+            }
             GroupSpatialRequest::ShapeExtent => {
                 self.0.shape_extent(&LINK, cx).await.map(GroupSpatialResponse::ShapeExtent)
             }
@@ -87,12 +91,11 @@ impl SpatialRpcHandler {
         &self,
         cx: RequestContext,
         mut search: SpatialSearch,
-        is_safe: bool,
+        positions: Positions,
     ) -> Result<GroupSpatialResponse, ServiceError> {
         search.query.limit = search.query.limit.min(LONG_PAGE_MAX);
         let query = search.query.clone();
-        let mode = if is_safe { RetrievalMode::Safe } else { RetrievalMode::Fast };
-        match self.0.query_spatial(&LINK, cx, search, mode).await {
+        match self.0.query_spatial(&LINK, cx, search, positions).await {
             Err(ServiceError::Area(AreaError::TooComplex { shape })) => {
                 Ok(GroupSpatialResponse::TooComplex(shape))
             }
@@ -107,8 +110,7 @@ impl SpatialRpcHandler {
 
 impl SearchCall<'_> {
     /// Finds objects by position, or shapes, across all groups: at most the query's `limit`, capped at
-    /// `limits.pageSize`. `partial` says whether an incomplete result is acceptable; by default it
-    /// is, unless the mode is `safe`.
+    /// `limits.pageSize`. `partial` says whether an incomplete result is acceptable; by default it is not.
     ///
     /// # Errors
     /// Fails if the result is incomplete and that is not acceptable.
@@ -163,7 +165,7 @@ impl SearchCall<'_> {
             let view = service.view.load();
             error::ensure_serving(&view)?;
             let home = view.group().map_or("", |table| &*table.name).into();
-            let mode = mode.unwrap_or(view.settings.retrieval_mode);
+            let mode = self.call.query_mode(mode);
             (mode, home, view.is_federated(), view.world)
         };
         let is_safe = mode == RetrievalMode::Safe;
@@ -182,12 +184,18 @@ impl SearchCall<'_> {
             Box::pin(self.replace_with_shape_extents(&mut extents)).await;
         }
         let mut fan_out = SpatialFanOut::new(search.query.clone(), world, extents, queries_all);
-        let request = match search.is_plain() {
+        let request = match search.is_plain() && !is_safe {
             true => GroupSpatialRequest::Find { query: search.query.clone(), is_safe },
             false => GroupSpatialRequest::Search { search: search.clone(), is_safe },
         };
-        let query_own =
-            || service.reads.query_spatial(self.call.from, self.call.cx, search.clone(), mode);
+        let query_own = || {
+            service.reads.query_spatial(
+                self.call.from,
+                self.call.cx,
+                search.clone(),
+                positions_of(is_safe),
+            )
+        };
         let start = service.system.clock.monotonic();
         let mut missing = {
             let mut responses = Box::pin(self.ask_groups(fan_out.next_groups(), &request, is_safe));
@@ -219,14 +227,14 @@ impl SearchCall<'_> {
             let responses = Box::pin(self.ask_groups(again, &request, is_safe).collect::<Vec<_>>());
             responses.await.into_iter().try_for_each(|response| merge(&mut fan_out, response))?;
         }
-        let mut silent: Vec<_> = fan_out.incomplete_groups().map(|group| &**group).collect();
+        let mut silent: Vec<_> = fan_out.incomplete_groups().cloned().collect();
         silent.sort_unstable();
         if !silent.is_empty() {
-            missing.get_or_insert(ServiceError::SilentGroups(silent.join(", ")));
+            missing.get_or_insert(ServiceError::SilentGroups(silent));
         }
         let missing = missing.or(unconfirmed);
         let is_complete = missing.is_none();
-        if let Some(missing) = missing.filter(|_| !partial.unwrap_or(!is_safe)) {
+        if let Some(missing) = missing.filter(|_| partial != Some(true)) {
             return Err(missing);
         }
         let FanOutResult { items, next, groups, .. } = fan_out.finish();
@@ -338,6 +346,11 @@ impl SearchCall<'_> {
             }
         })
     }
+}
+
+/// Returns the positions that a client's query shows.
+fn positions_of(is_safe: bool) -> Positions {
+    if is_safe { Positions::LiveAndLocked } else { Positions::Live }
 }
 
 fn merge(fan_out: &mut SpatialFanOut, (group, response): GroupOutcome) -> Result<(), AreaError> {

@@ -89,7 +89,7 @@ def many(stub):
     prefix = f"python/many/{time.time_ns()}/"
     objects = [GameObject_pb2.GameObjectGrpc(id=f"{prefix}{n}", value=b"x") for n in range(5)]
     put = stub.put(group.PutObjectRequest(object=objects[0]), timeout=TIMEOUT)
-    assert put.result and put.version and put.durability == "local", put
+    assert put.result and put.version and put.durability == "quorum", put
     upsert = stub.upsert(group.UpsertObjectRequest(object=objects[0]), timeout=TIMEOUT)
     assert not upsert.created and upsert.version > put.version, upsert
 

@@ -1,4 +1,4 @@
-//! A write that has an explicit condition and names no mode is safe.
+//! A write that has an explicit condition and names no mode is safe, also where other writes are fast.
 
 use futures::future::join_all;
 use nomad_proto::{
@@ -11,15 +11,33 @@ use nomad_proto::{
 use serde_json::json;
 
 use crate::{
-    api::edits::{clients, group, read},
+    api::edits::read,
     network::homes::{object_path, put},
     support::{
         cluster::{Cluster, Role},
         grpc::{self, assert_metadata, object, with_mode},
         http::{Http, HttpResponse},
+        shared::SharedCluster,
         unique,
     },
 };
+
+fn with_fast_writes() -> Cluster {
+    Cluster::new().env("NODE_STORAGE_STORAGEMODE", "fast")
+}
+
+fn group() -> &'static Cluster {
+    static GROUP: SharedCluster = SharedCluster::new();
+    GROUP.get(async || {
+        let mut cluster = with_fast_writes();
+        cluster.add_group(Role::SuperPeer, 3).await;
+        cluster
+    })
+}
+
+fn clients() -> [Http; 3] {
+    std::array::from_fn(|number| group().node(number).http())
+}
 
 async fn put_if(http: &Http, id: &str, value: &str, (name, tag): (&str, &str)) -> HttpResponse {
     http.call("PUT", &object_path(id)).header(name, tag).body(value.to_owned()).send().await
@@ -85,7 +103,7 @@ async fn grpc_write_is_safe_only_with_version() {
             fast.durability,
             overlay.durability
         ],
-        ["local", "quorum", "quorum", "local", "local"]
+        ["local", "quorum", "quorum", "local", "quorum"]
     );
     let request = DeleteObjectRequest { id: id.clone(), version: overlay.version };
     let deleted = client.delete(request).await.unwrap();
@@ -105,7 +123,7 @@ async fn batch_runs_only_conditional_operations_safe() {
 
 #[tokio::test]
 async fn key_restores_default_mode_for_conditions() {
-    let mut cluster = Cluster::new().env("NODE_STORAGE_CONDITIONALMODE", "default");
+    let mut cluster = with_fast_writes().env("NODE_STORAGE_CONDITIONALMODE", "default");
     cluster.add_group(Role::SuperPeer, 2).await;
     let (http, id) = (cluster.node(0).http(), unique("item"));
     let created = put_if(&http, &id, "one", ("if-none-match", "*")).await.expect(201);

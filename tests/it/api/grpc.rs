@@ -69,10 +69,10 @@ async fn put_and_get_round_trip_all_fields() {
         ..object(&id, "body")
     };
     let response = client.put(put_request(sent.clone())).await.unwrap();
-    assert_metadata(&response, "local");
+    assert_metadata(&response, "quorum");
     assert!(response.into_inner().result);
     let response = client.get(GetObjectRequest { id: id.clone() }).await.unwrap();
-    assert_metadata(&response, "local");
+    assert_metadata(&response, "quorum");
     let found = response.into_inner().object.unwrap();
     assert!((before..=unix_now()).contains(&found.last_modified), "{found:?}");
     assert!(!found.version.is_empty());
@@ -112,7 +112,7 @@ async fn update_preserves_creation_time() {
     let first = get(&mut client, &id).await.unwrap();
     let new = GameObjectGrpc { creation_time: 5, ttl, ..object(&id, "new") };
     let response = client.update(update_request(new)).await.unwrap();
-    assert_metadata(&response, "local");
+    assert_metadata(&response, "quorum");
     assert!(response.into_inner().result);
     let second = get(&mut client, &id).await.unwrap();
     assert_eq!(second.value, "new");
@@ -127,7 +127,7 @@ async fn delete_removes_object() {
     let mut client = group(&node).await;
     put(&mut client, &id, "x").await;
     let response = client.delete(delete_request(&id)).await.unwrap();
-    assert_metadata(&response, "local");
+    assert_metadata(&response, "quorum");
     assert!(response.into_inner().result);
     assert_eq!(get(&mut client, &id).await, None);
     assert!(!client.delete(delete_request(&id)).await.unwrap().into_inner().result);
@@ -169,9 +169,9 @@ async fn mode_metadata_applies_to_one_call() {
         assert_eq!(response.into_inner().object.unwrap().value, "x");
     }
     let response =
-        client.update(with_mode("safe", update_request(object(&id, "y")))).await.unwrap();
-    assert_metadata(&response, "quorum");
-    assert_metadata(&client.update(update_request(object(&id, "z"))).await.unwrap(), "local");
+        client.update(with_mode("fast", update_request(object(&id, "y")))).await.unwrap();
+    assert_metadata(&response, "local");
+    assert_metadata(&client.update(update_request(object(&id, "z"))).await.unwrap(), "quorum");
     let response = client.delete(with_mode("safe", delete_request(&id))).await.unwrap();
     assert_metadata(&response, "quorum");
     assert_status(
@@ -194,7 +194,7 @@ async fn request_id_is_caller_trace_id() {
     let mut request = tonic::Request::new(GetObjectRequest { id: unique("traced") });
     let parent = format!("00-{trace}-b7ad6b7169203331-01");
     request.metadata_mut().insert("traceparent", parent.parse().unwrap());
-    assert_eq!(assert_metadata(&client.get(request).await.unwrap(), "local"), trace);
+    assert_eq!(assert_metadata(&client.get(request).await.unwrap(), "quorum"), trace);
 }
 
 #[tokio::test]
@@ -245,7 +245,7 @@ async fn writes_return_versions_and_listing_is_paged() {
     for number in 0..5 {
         let object = object(&format!("{prefix}/{number}"), "x");
         let written = client.put(put_request(object.clone())).await.unwrap().into_inner();
-        assert_eq!((written.result, &*written.durability), (true, "local"));
+        assert_eq!((written.result, &*written.durability), (true, "quorum"));
         let upsert = UpsertObjectRequest { object: Some(object) };
         let replaced = client.upsert(upsert).await.unwrap().into_inner();
         assert!(!replaced.created && replaced.version > written.version, "{replaced:?}");

@@ -36,10 +36,10 @@ async fn put_and_get_round_trip_all_fields() {
     let ttl = before + 1_000;
     let body =
         json!({ "id": id, "creationTime": 1_700_000_000, "ttl": ttl, "value": base64("body") });
-    let response = http.post("/nomad/storage/put", &body).await.expect(200).durability("local");
+    let response = http.post("/nomad/storage/put", &body).await.expect(200).durability("quorum");
     assert_eq!(response.header("content-type"), "application/json");
     assert_eq!(response.json(), json!({ "result": true }));
-    let response = get(&http, &id).await.expect(200).durability("local");
+    let response = get(&http, &id).await.expect(200).durability("quorum");
     assert_eq!(response.header("content-type"), "application/json");
     let object = response.json();
     assert_eq!(object["id"], id);
@@ -121,7 +121,7 @@ async fn update_preserves_creation_time() {
     let before = unix_now();
     let body = json!({ "id": id, "creationTime": 5, "ttl": ttl, "value": base64("new") });
     let response = http.call("PUT", "/nomad/storage/update").json(&body).send().await;
-    assert_eq!(response.durability("local").ok(), json!({ "result": true }));
+    assert_eq!(response.durability("quorum").ok(), json!({ "result": true }));
     let object = get(&http, &id).await.ok();
     assert_eq!(value_of(&object), b"new");
     assert_eq!(int_of(&object, "creationTime"), 1_700_000_000);
@@ -146,7 +146,7 @@ async fn delete_reports_whether_object_existed() {
     let http = node.http();
     put(&http, &id, "x").await.expect(200);
     let path = format!("/nomad/storage/delete/{}", segment(&id));
-    let response = http.delete(&path).await.expect(200).durability("local");
+    let response = http.delete(&path).await.expect(200).durability("quorum");
     assert_eq!(response.json(), json!({ "result": true }));
     get(&http, &id).await.problem(404, "NOT_FOUND");
     assert_eq!(delete(&http, &id).await, json!({ "result": false }));
@@ -212,17 +212,17 @@ async fn group_storage_path_selects_mode() {
     }
 }
 
-/// A safe call must not make the next plain one safe.
+/// A fast call must not make the next plain one fast.
 #[tokio::test]
 async fn call_mode_does_not_change_node_default() {
     let node = NODE.get();
     let http = node.http();
-    let body = json!({ "id": unique("safe-call"), "value": base64("x") });
-    http.post("/nomad/group-storage/safe-put", &body).await.expect(200).durability("quorum");
-    http.get(&format!("/nomad/group-storage/safe-get/{}", body["id"].as_str().unwrap())).await.ok();
-    put(&http, &unique("plain"), "x").await.expect(200).durability("local");
+    let body = json!({ "id": unique("fast-call"), "value": base64("x") });
+    http.post("/nomad/group-storage/fast-put", &body).await.expect(200).durability("local");
+    http.get(&format!("/nomad/group-storage/fast-get/{}", body["id"].as_str().unwrap())).await.ok();
+    put(&http, &unique("plain"), "x").await.expect(200).durability("quorum");
     let update = json!({ "id": body["id"], "value": base64("y") });
-    http.put("/nomad/storage/update", &update).await.expect(200).durability("local");
+    http.put("/nomad/storage/update", &update).await.expect(200).durability("quorum");
 }
 
 #[tokio::test]

@@ -190,7 +190,7 @@ async fn interval_durability_is_reported_in_header() {
     let builder = Node::builder().env("NODE_STORAGE_DURABILITY", "interval:50ms");
     let node = builder.start();
     let http = node.http();
-    put(&http, "a").await.expect(200).durability("local;fsync=interval:50ms");
+    put(&http, "a").await.expect(200).durability("quorum;fsync=interval:50ms");
 }
 
 #[tokio::test]

@@ -37,13 +37,13 @@ fn etag(response: &HttpResponse) -> String {
 async fn put_upserts_and_get_returns_bytes() {
     let (node, id) = (NODE.get(), unique("upsert"));
     let http = node.http();
-    let created = put(&http, &id, "one").await.expect(201).durability("local");
-    let first = http.get(&path(&id)).await.expect(200).durability("local");
+    let created = put(&http, &id, "one").await.expect(201).durability("quorum");
+    let first = http.get(&path(&id)).await.expect(200).durability("quorum");
     assert_eq!(first.body, "one");
     assert_eq!(first.header("content-type"), "application/octet-stream");
     assert_eq!(first.find_header("nomad-expires"), None);
     assert_eq!(etag(&created), etag(&first));
-    let replaced = put(&http, &id, "two").await.expect(204).durability("local");
+    let replaced = put(&http, &id, "two").await.expect(204).durability("quorum");
     assert!(replaced.body.is_empty());
     let second = http.get(&path(&id)).await.expect(200);
     assert_eq!(second.body, "two");
@@ -154,7 +154,7 @@ async fn head_matches_get_without_body() {
     let call = http.call("PUT", &path(&id)).header("nomad-ttl", "500").body("12345");
     call.send().await.expect(201);
     let get = http.get(&path(&id)).await.expect(200);
-    let head = http.head(&path(&id)).await.expect(200).durability("local");
+    let head = http.head(&path(&id)).await.expect(200).durability("quorum");
     assert!(head.body.is_empty());
     assert_eq!(head.header("content-length"), "5");
     for name in ["etag", "last-modified", "content-type", "nomad-expires"] {
@@ -318,8 +318,8 @@ async fn mode_header_applies_to_one_request() {
         let agreed = if mode == "safe" { "quorum" } else { "local" };
         assert_eq!(call.send().await.expect(200).durability(agreed).body, "fast");
     }
-    put("safe").await.expect(204).durability("quorum");
-    http.call("PUT", &path(&id)).body("plain").send().await.expect(204).durability("local");
+    put("fast").await.expect(204).durability("local");
+    http.call("PUT", &path(&id)).body("plain").send().await.expect(204).durability("quorum");
     let call = http.call("DELETE", &path(&id)).header("nomad-mode", "safe");
     call.send().await.expect(204).durability("quorum");
 }

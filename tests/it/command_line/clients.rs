@@ -350,7 +350,7 @@ async fn config_check_prints_effective_config() {
     assert_eq!(config["node"]["maxPeers"], 7, "from the file");
     assert_eq!(config["node"]["world"]["width"], 100.0, "from the environment");
     assert_eq!(config["node"]["storage"]["replicationFactor"], 4, "environment over file");
-    assert_eq!(config["node"]["storage"]["storageMode"], "fast", "the default");
+    assert_eq!(config["node"]["storage"]["storageMode"], "safe", "the default");
     assert_eq!(config["schedule"]["healthCheck"], "20s", "the default");
 }
 

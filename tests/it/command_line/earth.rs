@@ -64,7 +64,7 @@ async fn import_checks_rows_against_the_node_s_world_and_export_retains_signs() 
 }
 
 #[tokio::test]
-async fn long_sides_run_as_chosen_and_cause_a_warning_if_not() {
+async fn long_sides_run_as_chosen_and_are_refused_if_not() {
     let node = Node::builder().env("NODE_WORLD_KIND", "earth").started().await;
     let dir = tempfile::tempdir().unwrap();
     let ring = "[[-25,0,7],[170,0,7],[170,10,7],[-25,10,7],[-25,0,7]]";
@@ -72,19 +72,18 @@ async fn long_sides_run_as_chosen_and_cause_a_warning_if_not() {
     let shape = format!(r#"{{"type":"Polygon","coordinates":[{ring}]}}"#);
     fs::write(dir.path().join("shape"), shape).unwrap();
     nomad(["import"]).on(&node).stdin("id,x,y\nlagos,3,6\nquito,-78,1\nniue,-175,1\n").ok().await;
-    for (area, found, missed, has_warning) in [
-        ("--geojson shape", "quito", "lagos", true),
-        ("--geojson shape --long-sides across", "quito", "lagos", false),
-        ("--geojson shape --long-sides direct", "lagos", "quito", false),
-        ("--polygon corners", "quito", "lagos", true),
-        ("--bbox 170,-20,190,5", "niue", "quito", false),
-    ] {
-        for command in ["within", "watch --until-snapshot"] {
-            let line = format!("{command} {area}");
-            let output = nomad(line.split(' ')).cwd(dir.path()).on(&node).ok().await;
-            let text = output.combined_output();
-            assert!(text.contains(found) && !text.contains(missed), "{line}: {text}");
-            assert_eq!(text.contains("antimeridian"), has_warning, "{line}: {text}");
+    for command in ["within", "watch --until-snapshot"] {
+        let run = |area| nomad(format!("{command} {area}").split(' ')).cwd(dir.path()).on(&node);
+        for (area, found, missed) in [
+            ("--geojson shape --long-sides across", "quito", "lagos"),
+            ("--geojson shape --long-sides direct", "lagos", "quito"),
+            ("--bbox 170,-20,190,5", "niue", "quito"),
+        ] {
+            let text = run(area).ok().await.combined_output();
+            assert!(text.contains(found) && !text.contains(missed), "{command} {area}: {text}");
+        }
+        for area in ["--geojson shape", "--polygon corners"] {
+            assert_mentions(&run(area).fails(1).await, "longSides");
         }
     }
 }

@@ -64,7 +64,7 @@ async fn track_is_printed_exported_and_erased() {
     assert!(found.ends_with(".250Z  0.125,2.5,9\n") && found.lines().count() == 1, "{found}");
     let csv = show(&node, id, "csv").await;
     assert!(
-        csv.starts_with("id,time,lon,lat,z,detail\r\n\"van:<a & \"\"b\"\">,\",20")
+        csv.starts_with("id,time,lon,lat,z,detail,\"accuracy\"\r\n\"van:<a & \"\"b\"\">,\",20")
             && csv.lines().count() == 4,
         "{csv}"
     );

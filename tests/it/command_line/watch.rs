@@ -44,12 +44,15 @@ impl Running {
 
     /// Returns the next event of this kind, with `--output json`.
     async fn event(&mut self, kind: &str) -> Value {
-        loop {
-            let event: Value = serde_json::from_str(&self.line().await).unwrap();
-            if event["kind"] == kind {
-                return event;
+        let next = async {
+            loop {
+                let event: Value = serde_json::from_str(&self.line().await).unwrap();
+                if event["kind"] == kind {
+                    return event;
+                }
             }
-        }
+        };
+        within(kind, RESPONSE_TIMEOUT, next).await
     }
 }
 

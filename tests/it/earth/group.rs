@@ -77,20 +77,22 @@ async fn watches_follow_objects_across_antimeridian_and_poles() {
     let circle =
         |(x, y), radius| (Shape::Circle(Circle { x, y, radius }), Region::Circle((x, y), radius));
     let bbox = |min, max| (rectangle(min, max), Region::Box(min, max));
-    let polygon = |ring: Ring| {
-        let corners = ring.iter().map(|&(x, y)| Corner { x, y }).collect();
-        (Shape::Polygon(Polygon { corners }), Region::Polygons(vec![vec![ring]]))
+    let polygon = |rings: Vec<Ring>| {
+        let polygons = vec![rings];
+        (Shape::Geojson(oracle::geojson(&polygons).to_string()), Region::Polygons(polygons))
     };
+    let triangle = vec![(179.0, -1.0), (180.0, -1.0), (180.0, 1.0)];
+    let corners = triangle.iter().map(|&(x, y)| Corner { x, y }).collect();
     let cap = |lat| vec![(0.0, lat), (120.0, lat), (-120.0, lat)];
-    let with_hole = vec![vec![cap(-89.0), cap(-89.7)]];
     let areas = [
         circle((179.8, 0.0), 80_000.0),
         circle((30.0, 89.8), 60_000.0),
         bbox((179.5, -0.5), (-179.5, 0.5)),
         bbox((100.0, -90.0), (-100.0, -89.2)),
-        polygon(vec![(179.0, -1.0), (-179.0, -1.0), (180.0, 1.0)]),
-        polygon(cap(89.5)),
-        (Shape::Geojson(oracle::geojson(&with_hole).to_string()), Region::Polygons(with_hole)),
+        (Shape::Polygon(Polygon { corners }), Region::Polygons(vec![vec![triangle]])),
+        polygon(vec![vec![(179.0, -1.0), (-179.0, -1.0), (180.0, 1.0)]]),
+        polygon(vec![cap(89.5)]),
+        polygon(vec![cap(-89.0), cap(-89.7)]),
     ];
     let spots = [(180.0, 0.0), (-180.0, 0.0), (-75.0, 90.0), (15.0, -90.0)];
     let mut scatter = || {

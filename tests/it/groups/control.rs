@@ -447,6 +447,11 @@ async fn any_member_forwards_migrate() {
     report(&cluster.assert_one_history());
 }
 
+async fn wait_until_without_group(cluster: &Cluster, number: usize) {
+    let is_out = async || cluster.view(number).await.filter(|view| view.group.is_empty());
+    cluster.eventually("the node has no group", CONVERGE_TIMEOUT, is_out).await;
+}
+
 /// Any member forwards `addPeer` and `removePeer`. A removed node returns only when it is added.
 #[tokio::test]
 async fn any_member_forwards_add_and_remove_peer() {
@@ -458,8 +463,7 @@ async fn any_member_forwards_add_and_remove_peer() {
     assert!(peers.remove_peer(remove.clone()).await.unwrap().into_inner().response);
     let after = cluster.wait_for_group([0, 1], CONVERGE_TIMEOUT).await;
     assert!(!peers.remove_peer(remove).await.unwrap().into_inner().response, "already removed");
-    let standalone = cluster.wait_for_group([2], CONVERGE_TIMEOUT).await;
-    assert_ne!(standalone.group, before.group);
+    wait_until_without_group(&cluster, 2).await;
     // Longer than it takes to discover a better group and switch to it.
     tokio::time::sleep(Duration::from_secs(6)).await;
     assert_eq!(
@@ -475,9 +479,16 @@ async fn any_member_forwards_add_and_remove_peer() {
     let remove = RemovePeerRequest { host: cluster.id(2).to_owned() };
     let removed = peer(cluster.node(2)).await.remove_peer(remove).await.unwrap();
     assert!(removed.into_inner().response);
-    cluster.wait_for_group([2], CONVERGE_TIMEOUT).await;
-    let mut control = super_peer(cluster.node(0)).await;
-    let joined = control.handle_join(join_request(&host, &host, at(1.0, 1.0))).await.unwrap();
+    wait_until_without_group(&cluster, 2).await;
+    // The node is closing its links, which may leave an invitation's outcome unknown.
+    let invite = async || {
+        let mut control = super_peer(cluster.node(0)).await;
+        match control.handle_join(join_request(&host, &host, at(1.0, 1.0))).await {
+            Err(status) if status.code() == tonic::Code::DeadlineExceeded => None,
+            result => Some(result.unwrap()),
+        }
+    };
+    let joined = cluster.eventually("a known outcome", CONVERGE_TIMEOUT, invite).await;
     assert!(joined.into_inner().accepted);
     cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
     cluster.assert_one_history();

@@ -410,21 +410,20 @@ async fn foreign_network_node_is_refused_and_logged() {
     cluster.add(Role::SuperPeer).await;
     let other = format!("{}-other", cluster.network());
     let builder = cluster.builder(Role::Peer).env("NETWORK_NAME", &other);
-    let unknown_peer = cluster.add_all([builder]).await.start;
-    for (number, name) in [(0, other.as_str()), (unknown_peer, cluster.network())] {
+    let foreign = builder.listening().await;
+    for (node, name) in [(cluster.node(0), other.as_str()), (&foreign, cluster.network())] {
         // Match the whole name, since one network name is a prefix of the other.
         let quoted = |line: &Value| {
             let text = line.to_string();
             let names = text.split(|c: char| !(c.is_alphanumeric() || "-_.".contains(c)));
             names.into_iter().any(|fragment| fragment == name)
         };
-        wait_for_log(cluster.node(number), &format!("that names the network {name}"), quoted).await;
+        wait_for_log(node, &format!("that names the network {name}"), quoted).await;
     }
     tokio::time::sleep(Duration::from_secs(3)).await;
-    for number in [0, unknown_peer] {
-        let view = cluster.wait_for_group([number], CONVERGE_TIMEOUT).await;
-        assert_eq!(view.members.len(), 1, "{}", view.summary());
-    }
+    let view = cluster.wait_for_group([0], CONVERGE_TIMEOUT).await;
+    assert_eq!(view.members.len(), 1, "{}", view.summary());
+    assert_eq!(foreign.status().await["ready"], false);
 }
 
 #[tokio::test]

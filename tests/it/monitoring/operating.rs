@@ -45,8 +45,9 @@ async fn unreachable_bootstrap_addresses_are_reported() {
     let silent = [free_port(), free_port()].map(|port| format!("127.0.0.1:{port}"));
     let start = instant_now();
     let builder = Node::builder().env("BOOTSTRAP_DISCOVERYWINDOW", "1s");
-    let node =
-        builder.arg("--bootstrap").arg(&silent[0]).arg("--bootstrap").arg(&silent[1]).start();
+    let builder = builder.arg("--bootstrap").arg(&silent[0]).arg("--bootstrap").arg(&silent[1]);
+    let node = builder.listening().await;
+    nomad(["init"]).on(&node).ok().await;
     assert!(start.elapsed() >= window, "after {:?}", start.elapsed());
     let lines = node.output().json_lines();
     let warnings: Vec<_> = lines.iter().filter(|line| line["places"].is_string()).collect();

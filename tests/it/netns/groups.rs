@@ -129,13 +129,13 @@ async fn long_nodes_bootstrap_by_dns_name() {
     names.set([Ipv4Addr::new(10, 99, 7, 77)]);
     let queries = names.query_count();
     let fourth = on_host(&hosts[3], cluster.builder_without_bootstrap());
-    cluster.add_all([fourth]).await;
-    cluster
-        .eventually("the name is looked up", CONVERGE_TIMEOUT, async || {
-            (names.query_count() > queries).then_some(())
-        })
-        .await;
-    names.set(hosts[..3].iter().map(|host| host.address));
+    let correct_name = async {
+        let is_looked_up = async || (names.query_count() > queries).then_some(());
+        crate::support::eventually("the name is looked up", CONVERGE_TIMEOUT, is_looked_up).await;
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        names.set(hosts[..3].iter().map(|host| host.address));
+    };
+    tokio::join!(cluster.add_all([fourth]), correct_name);
     let after = cluster.wait_for_group(0..4, CONVERGE_TIMEOUT * 2).await;
     assert_eq!(after.group, before.group);
     report(&cluster.assert_one_history());

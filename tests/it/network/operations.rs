@@ -35,7 +35,7 @@ async fn listing_snapshot_and_delete_cover_all_groups() {
     let (node, http) = (network.node(1), network.http(1));
 
     assert_eq!(list_network(&http).await, all);
-    assert_eq!(item_ids(&http.get("/nomad/v1/objects").await.ok()), of_group(1));
+    assert_eq!(item_ids(&http.get("/nomad/v1/objects?scope=group").await.ok()), of_group(1));
     let listed = nomad(["list", "--all", "--output", "json"]).on(node).ok().await;
     assert_eq!(item_ids(&listed.json()), all);
 
@@ -79,7 +79,7 @@ async fn undersized_group_forwards_new_objects() {
     }
     put(&http, "fast", "fast", "fast", &[]).await.expect(201);
     eventually("the fast create reaches the full group", CONVERGE_TIMEOUT, async || {
-        let page = network.http(full).get("/nomad/v1/objects?prefix=fast").await.ok();
+        let page = network.http(full).get("/nomad/v1/objects?scope=group&prefix=fast").await.ok();
         (item_ids(&page) == ["fast"]).then_some(())
     })
     .await;

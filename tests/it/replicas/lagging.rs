@@ -69,7 +69,7 @@ async fn returning_member_reports_writes_that_it_missed() {
     // Alone, it cannot know what it has missed.
     cluster.kill_9(0);
     cluster.kill_9(1);
-    let path = "/nomad/v1/nearby?x=0&y=1&radius=9&prefix=nearby";
+    let path = "/nomad/v1/nearby?x=0&y=1&radius=9&prefix=nearby&partial=allow";
     let partial = async || {
         let page = http.call("GET", path).header("nomad-mode", "fast").send().await.ok();
         (page["complete"] == false).then_some(page)

@@ -160,7 +160,10 @@ async fn wait_for_crowd(network: &Network, what: &str, is_wanted: fn([usize; GRO
     let has_counts = async || {
         let mut counts = [0; GROUPS];
         for (count, http) in counts.iter_mut().zip(&clients) {
-            let page = result_of(|| http.call("GET", "/nomad/v1/objects?prefix=crowd:")).await.ok();
+            let page =
+                result_of(|| http.call("GET", "/nomad/v1/objects?prefix=crowd:&scope=group"))
+                    .await
+                    .ok();
             *count = page["items"].as_array().unwrap().len();
         }
         is_wanted(counts).then_some(())

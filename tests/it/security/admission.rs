@@ -173,6 +173,14 @@ fn assert_warnings_are_limited(node: &Node) {
     }
 }
 
+/// Adds a node that has a network of its own, and then gets a bootstrap address.
+async fn add_outsider(cluster: &mut Cluster, builder: crate::support::node::Builder, port: u16) {
+    let number = cluster.add_all([builder]).await.start;
+    cluster.stop(number).await;
+    cluster.reconfigure(number, |it| it.arg("--bootstrap").arg(&format!("127.0.0.1:{port}")));
+    cluster.start([number]).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_node_without_valid_certificate_stays_outside() {
     if crate::support::skip_long() {
@@ -181,22 +189,24 @@ async fn long_node_without_valid_certificate_stays_outside() {
     let (network, other, port) = (SecureNetwork::new(), SecureNetwork::new(), free_port());
     let mut cluster = Cluster::new();
     let base = cluster.builder_without_bootstrap();
-    let joining = base.clone().arg("--bootstrap").arg(&format!("127.0.0.1:{port}"));
     let (expired, revoked) = (
         CertificateFiles::of_node(&network, "expired"),
         CertificateFiles::of_node(&network, "gone"),
     );
-    cluster.add_all([expired.configure(joining.clone(), &network)]).await;
+    add_outsider(&mut cluster, expired.configure(base.clone(), &network), port).await;
     expire(cluster.node(0), &expired, &network).await;
-    let member = base.secure(&network, "enforced").env("NODE_PORTS_OVERLAY", port).started().await;
+    let member =
+        base.clone().secure(&network, "enforced").env("NODE_PORTS_OVERLAY", port).started().await;
     put(&member.http(), "inside", "secret", "safe", &[]).await.expect(201);
     revoke_node(&member, "gone").await;
 
     // The foreign node trusts this network too, so only the member objects.
     let both = network.key().certificates_pem() + &other.key().certificates_pem();
     let foreign = CertificateFiles::new(&both, &issue(&other, "foreign", LIFETIME));
-    let secure = [&revoked, &foreign].map(|files| files.configure(joining.clone(), &network));
-    cluster.add_all(secure.into_iter().chain([joining])).await;
+    let secure = [&revoked, &foreign].map(|files| files.configure(base.clone(), &network));
+    for builder in secure.into_iter().chain([base]) {
+        add_outsider(&mut cluster, builder, port).await;
+    }
     let reasons = [
         "expired at",
         "is revoked",

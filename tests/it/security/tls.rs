@@ -244,7 +244,7 @@ async fn node_signs_with_the_new_authority_once_its_key_file_says_so() {
 #[tokio::test]
 async fn only_an_open_node_that_others_can_reach_warns() {
     let network = SecureNetwork::new();
-    let reachable = Node::builder().env("NODE_LISTEN", "0.0.0.0");
+    let reachable = Node::builder().env("NODE_LISTEN", "0.0.0.0").env("SECURITY_MODE", "open");
     let secure = reachable.clone().secure(&network, "enforced");
     for (builder, is_exposed) in [(reachable, true), (secure, false), (Node::builder(), false)] {
         let log = builder.started().await.output().text();

@@ -170,7 +170,7 @@ async fn long_gdal_reads_all_features_and_a_full_tile_is_thinned() {
 }
 
 #[tokio::test]
-async fn long_gdal_reads_a_fraction_after_whole_numbers_and_compares_times_as_the_manual_says() {
+async fn long_gdal_reads_a_fraction_after_whole_numbers_and_compares_times() {
     if crate::support::skip_long() {
         return;
     }
@@ -181,13 +181,12 @@ async fn long_gdal_reads_a_fraction_after_whole_numbers_and_compares_times_as_th
     nomad(["import"]).on(&node).stdin(table).ok().await;
     let source = format!("OAPIF:http://{}/nomad/v1/ogc", node.rest);
     assert_mentions(&ogrinfo(&[&source]).await, "speed (Real) = 0.75");
-    let as_text = [
-        "--config",
-        "OGR_GEOJSON_DATE_AS_STRING",
-        "YES",
-        "-where",
-        "seen >= '2026-05-29'",
-        &source,
-    ];
-    assert_eq!(ids(&ogrinfo(&as_text).await), ["van:29", "van:30"]);
+    for (condition, expected) in [
+        ("seen >= '2026-05-29'", &["van:29", "van:30"][..]),
+        ("seen < '2026/05/11 09:30:00'", &["van:10"]),
+        ("speed IS NOT NULL AND speed > 0", &["van:30"]),
+    ] {
+        assert_eq!(ids(&ogrinfo(&["-where", condition, &source]).await), expected, "{condition}");
+    }
+    assert_eq!(ids(&ogrinfo(&[&format!("{source}?antimeridian=keep")]).await).len(), 21);
 }

@@ -88,7 +88,9 @@ async fn existing_triggers_and_subjects_retain_theirs_and_an_overwrite_is_never_
     let (node, _) = fleet(now_ms() - 600_000).await;
     let (http, saved) = (node.http(), snapshot(&node).await);
     consume(&http, 5).await;
-    http.put(TRIGGER, &json!({ "subjects": "van:", "fences": "site:" })).await.ok();
+    http.put(TRIGGER, &json!({ "subjects": "van:", "fences": "site:", "retention": "7d" }))
+        .await
+        .ok();
     drive(&http, "safe", "van:parked", &[OUTSIDE]).await;
     http.delete("/nomad/v1/objects/van:busy").await.expect(204);
     consume(&http, 2).await;

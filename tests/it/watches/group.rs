@@ -68,6 +68,14 @@ async fn position(http: &Http, id: &str, mode: &str) -> Option<Point> {
     Some((at["x"].as_f64()?, at["y"].as_f64()?))
 }
 
+/// A transaction sees no live position.
+async fn persisted_position(http: &Http, id: &str) -> Option<Point> {
+    let get = serde_json::json!({ "operations": [{ "get": { "id": id } }] });
+    let response = http.post("/nomad/v1/transaction", &get).await.json();
+    let at = &response["results"][0]["object"]["position"];
+    Some((at["x"].as_f64()?, at["y"].as_f64()?))
+}
+
 fn object(event: Event) -> GameObjectGrpc {
     event.object.unwrap()
 }
@@ -306,7 +314,7 @@ async fn killed_member_degrades_watch_and_its_live_moves_end_at_persisted_positi
         mover.move_to("moving", (6.0, step)).await;
         all.catch_up();
         area.catch_up();
-        let is_persisted = position(&http, "resting", "safe").await == Some((4.0, 1.0));
+        let is_persisted = persisted_position(&http, "resting").await == Some((4.0, 1.0));
         let is_shown = all.mirror.position("moving").is_some_and(|(x, _)| x == 6.0);
         (is_persisted && is_shown && area.mirror.ids() == ["moving"]).then_some(())
     })
@@ -319,12 +327,13 @@ async fn killed_member_degrades_watch_and_its_live_moves_end_at_persisted_positi
     }
     create(&cluster.node(1).http(), "meanwhile", (9.0, 9.0)).await;
     let agree = async |all: &mut Watcher, area: &mut Watcher| {
-        let Some(persisted) = position(&http, "moving", "safe").await else { return false };
+        let Some(persisted) = persisted_position(&http, "moving").await else { return false };
         all.catch_up();
         area.catch_up();
         all.mirror.position("moving") == Some(persisted)
             && area.mirror.position("moving") == Some(persisted).filter(|(x, _)| *x >= 5.0)
             && position(&http, "moving", "fast").await == Some(persisted)
+            && position(&http, "moving", "safe").await == Some(persisted)
             && [&all, &area].iter().all(|watcher| watcher.mirror.position("meanwhile").is_some())
     };
     let what = "the watchers agree with a safe read";

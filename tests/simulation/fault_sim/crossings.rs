@@ -35,7 +35,7 @@ pub async fn create_trigger(group: &Group) {
     let create = async |node: Arc<Node>| {
         call(&node)
             .triggers()
-            .put(TRIGGER, TriggerSpec::new("van:", "site:"), Default::default())
+            .put(TRIGGER, TriggerSpec::new("van:", "site:"), Default::default(), Default::default())
             .await
     };
     while !retry(&group.members[0], &create).await.0.report.is_loaded {}

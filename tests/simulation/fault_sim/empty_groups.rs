@@ -27,6 +27,7 @@ async fn start_apart(world: &World, other: &Group) -> Group {
     for member in &group.members {
         member.start().await;
     }
+    founder.init().await;
     let has_formed = || {
         let tolerates = founder.read(|node| node.status().tolerates);
         let is_stable = founder.group().is_some_and(|it| !it.configuration().is_joint());

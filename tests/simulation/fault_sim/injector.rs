@@ -55,8 +55,9 @@ impl<'a> Injector<'a> {
             n if n % 7 == 3 => self.build_backlog().await?,
             _ => {}
         }
-        match self.random.below(4) {
-            n if n == 1 || seed % 64 == 63 => self.lose_group().await?,
+        // The seed decides, so that the fixed ones have each kind of loss.
+        match seed % 5 {
+            n if n == 1 || seed % 64 == 63 => self.lose_group(seed % 20 < 10).await?,
             0 => self.destroy_node().await?,
             _ => {}
         }

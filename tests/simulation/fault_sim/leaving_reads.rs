@@ -185,7 +185,12 @@ fn node_without_a_group_reports_nothing_as_absent_or_empty() {
         let create = async |node: Arc<Node>| {
             call(&node)
                 .triggers()
-                .put("visits", TriggerSpec::new(PREFIX, "site:"), Default::default())
+                .put(
+                    "visits",
+                    TriggerSpec::new(PREFIX, "site:"),
+                    Default::default(),
+                    Default::default(),
+                )
                 .await
         };
         retry(last, create).await;
@@ -196,7 +201,7 @@ fn node_without_a_group_reports_nothing_as_absent_or_empty() {
             let events = call(&node).triggers().take_events("visits", EventQuery::default()).await;
             let results = [
                 ("fast get", node.get(id.as_str(), ReadOptions::fast()).await.is_ok()),
-                ("group's listing", node.list(PREFIX, None, 10).await.is_ok()),
+                ("group's listing", node.list_group(PREFIX, None, 10).await.is_ok()),
                 ("location", call(&node).admin().locate(&id).await.is_ok()),
                 ("densities", call(&node).search().densities().await.is_ok()),
                 ("ledger", call(&node).ledger(None, 10).await.is_ok()),

@@ -150,8 +150,9 @@ fn fast_query_far_from_a_group_that_is_down_stays_complete() {
             for (centre, is_complete) in [(up.site, true), (down.site, false)] {
                 let area = Area::new(Shape::Circle(Circle { centre, radius: 0.5 })).unwrap();
                 let query = async |node: Arc<Node>| {
-                    node.find_spatial(SpatialQuery::within(area.clone(), 10), ReadOptions::fast())
-                        .await
+                    let options =
+                        ReadOptions { allows_partial: !is_complete, ..ReadOptions::fast() };
+                    node.find_spatial(SpatialQuery::within(area.clone(), 10), options).await
                 };
                 assert_eq!(retry(&up.members[0], query).await.is_complete, is_complete);
             }
@@ -192,6 +193,7 @@ async fn join_and_lose_majority(world: &World, other: &Group, has_object: bool) 
     Group { name: String::new(), site, members }.isolate(world);
     founder.start().await;
     member.start().await;
+    founder.init().await;
     let has_formed = || {
         let group = founder.group().filter(|it| it.count() == 2 && !it.configuration().is_joint());
         group.map(drop).ok_or("the group has not formed".to_owned())

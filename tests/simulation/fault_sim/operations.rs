@@ -67,9 +67,8 @@ impl Injector<'_> {
         until(SETTLE_TIMEOUT, || self.world.check_settled()).await
     }
 
-    /// Loses a group while objects are transferred and transactions commit, and declares it lost. In
-    /// half of the runs it returns afterwards.
-    pub(super) async fn lose_group(&self) -> Result<(), String> {
+    /// Loses a group while objects are transferred and transactions commit, and declares it lost.
+    pub(super) async fn lose_group(&self, returns: bool) -> Result<(), String> {
         let paused = self.clients.pause().await;
         self.wait_until_quiet(Duration::ZERO).await?;
         // Each group creates objects, so that the lost one has some.
@@ -82,7 +81,7 @@ impl Injector<'_> {
         if self.world.running().len() < members.len() + 3 {
             return Ok(());
         }
-        let (returns, began) = (self.random.chance(0.5), self.world.elapsed());
+        let began = self.world.elapsed();
         let lose = async {
             sleep(self.random.millis(0..1_500)).await;
             let unpublished = match returns {

@@ -65,10 +65,6 @@ async fn wait_for_both_groups(world: &World, context: &str) -> BTreeMap<String, 
     groups(world)
 }
 
-async fn init(machine: &Machine) {
-    machine.call(async |node| node.init().await).await.unwrap().unwrap();
-}
-
 /// Runs `scenario` on installed pods, in both layouts. It gets a description of the run for its messages.
 fn with_pods(scenario: impl AsyncFn(&World, &[Arc<Machine>], &str)) {
     for seed in 0..number("NOMAD_SOAK").unwrap_or(1) {
@@ -77,7 +73,7 @@ fn with_pods(scenario: impl AsyncFn(&World, &[Arc<Machine>], &str)) {
                 let (pods, context) =
                     (add_pods(&world, layout), format!("{layout:?}, seed {seed}"));
                 start_all(&world, &pods).await;
-                init(&pods[0]).await;
+                pods[0].init().await;
                 let before = wait_for_both_groups(&world, &context).await;
                 scenario(&world, &pods, &context).await;
                 assert_eq!(wait_for_both_groups(&world, &context).await, before, "{context}");
@@ -137,7 +133,7 @@ fn pods_that_cannot_reach_each_other_start_one_network() {
             world.network.set_sides(pod.host, 1 << side);
         }
         start_all(&world, &pods).await;
-        init(&pods[0]).await;
+        pods[0].init().await;
         seconds(35).await;
         assert_eq!(Vec::from_iter(groups(&world).into_values()), [[0]]);
         assert!(pods[0].is_ready() && !pods[1..].iter().any(|pod| pod.is_ready()));
@@ -156,7 +152,7 @@ fn survivor_of_a_group_needs_no_init() {
         };
         let pods = Vec::from_iter((0..REPLICAS).map(add));
         start_all(&world, &pods).await;
-        init(&pods[0]).await;
+        pods[0].init().await;
         until(SETTLE_TIMEOUT, || world.check_settled()).await.unwrap();
         pods[1..].iter().for_each(|pod| pod.destroy());
         until(SETTLE_TIMEOUT, || world.check_settled()).await.unwrap();

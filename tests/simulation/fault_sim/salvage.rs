@@ -126,6 +126,7 @@ fn node_that_has_left_salvages_nothing_after_a_restart() {
             // Alone, it founds a group, and could merge nothing that it has salvaged.
             isolate(&world, std::slice::from_ref(leaver));
             leaver.start().await;
+            leaver.init().await;
             wait_until("it has no group", || is_in_another_group(leaver, &home)).await;
             seconds(10).await;
             assert!(!ids.iter().any(|id| leaver.has_value(id) || leaver.has_fast_write(id)));

@@ -49,7 +49,8 @@ async fn change_after_interrupted_transfers(
         interrupt();
     };
     tokio::join!(join_all((0..).zip(&ids).map(transfer)), fault);
-    let arrived = retry(&to.members[0], async |node| node.list("", None, 1_000).await).await.items;
+    let arrived =
+        retry(&to.members[0], async |node| node.list_group("", None, 1_000).await).await.items;
     assert!((1..ids.len()).contains(&arrived.len()), "{} have arrived", arrived.len());
     let mut left = BTreeSet::from_iter(ids);
     for object in arrived {

@@ -75,7 +75,12 @@ impl Visits {
         }
         let create = async |call: nomad_service::ServiceCall| {
             call.triggers()
-                .put(TRIGGER, TriggerSpec::new("van:", "site:"), Default::default())
+                .put(
+                    TRIGGER,
+                    TriggerSpec::new("van:", "site:"),
+                    Default::default(),
+                    Default::default(),
+                )
                 .await
         };
         let is_ready = async || {

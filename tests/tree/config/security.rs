@@ -31,7 +31,8 @@ fn mode_follows_from_the_keys_unless_set() {
 #[test]
 fn node_is_exposed_if_others_reach_it_without_credentials() {
     let is_exposed = |listen, mode| {
-        let env = [("NODE_LISTEN", listen), ("SECURITY_MODE", mode), ("SECURITY_NETWORKKEY", "k")];
+        let key = if mode == "open" { "" } else { "k" };
+        let env = [("NODE_LISTEN", listen), ("SECURITY_MODE", mode), ("SECURITY_NETWORKKEY", key)];
         load_env(&env).unwrap().config.is_exposed()
     };
     assert!(is_exposed("0.0.0.0", "open") && is_exposed("10.0.0.1", "permissive"));

@@ -82,6 +82,7 @@ node:
   listen: '::'
   storage: { durability: 'interval:50ms', maxObjectBytes: 512KiB, storageMode: SAFE, retrievalMode: parallel }
   networkHostnames: { peerServer: 'node-0:6731' }
+security: { mode: open }
 schedule: { repair: 1h 40m }
 otlp: { endpoint: 'http://collector:4317', sampleRatio: 0.5 }
 ";
@@ -198,7 +199,7 @@ proptest! {
             }
             Err(errors) => {
                 let of_rules = |problem: &ConfigProblem| matches!(problem,
-                    ConfigProblem::ObjectExceedsRequests { .. } | ConfigProblem::ObjectExceedsOutbox { .. } | ConfigProblem::SamePort { .. } | ConfigProblem::OutsideWorld { .. } | ConfigProblem::Position { .. } | ConfigProblem::Security { .. });
+                    ConfigProblem::ObjectExceedsRequests { .. } | ConfigProblem::ObjectExceedsOutbox { .. } | ConfigProblem::SamePort { .. } | ConfigProblem::OutsideWorld { .. } | ConfigProblem::Position { .. } | ConfigProblem::Security { .. } | ConfigProblem::Contradiction { .. });
                 prop_assert!(errors.problems().iter().all(of_rules), "{}", errors);
             }
         }

@@ -51,7 +51,9 @@ fn grants(need: Need) -> (String, String) {
     let all = ["read:*", "write:*", "move:*", "report:*", "delete:*", "events:*", "metrics"];
     let enough: Vec<_> = match need {
         Need::Probe | Need::Public | Need::Credential => Vec::new(),
-        Need::Objects(verbs) => verbs.iter().map(|verb| format!("{verb}:*")).collect(),
+        Need::Objects(verbs) | Need::Positions(verbs) => {
+            verbs.iter().map(|verb| format!("{verb}:*")).collect()
+        }
         Need::Report => vec!["report:*".into(), "move:*".into()],
         Need::History => vec!["history:*".into()],
         Need::Events => vec!["events:*".into()],
@@ -117,6 +119,7 @@ async fn attempt(fixture: &Fixture, sender: &Sender, call: &str) -> Outcome {
     };
     let parameters = ["{id}", "{name}", "{key}", "{group}", "{file}"];
     let target = parameters.iter().fold(call.to_owned(), |call, name| call.replace(name, "old"));
+    let target = if call.ends_with("owntracks") { target + "?retain=false" } else { target };
     let sender = match call.ends_with("touch") {
         true => sender.with("nomad-expires", "0"),
         false => sender.clone(),

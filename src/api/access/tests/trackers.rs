@@ -53,7 +53,7 @@ async fn grant_report_allows_only_the_reports_of_its_device() {
 }
 
 #[tokio::test]
-async fn refusal_has_a_status_that_owntracks_retains_if_the_url_asks_and_is_listed() {
+async fn refusal_has_a_status_that_owntracks_retains_unless_the_url_declines_and_is_listed() {
     let fixture = Fixture::with(|config| config.trackers.owntracks = true).await;
     let phone = fixture.sender("a", "report:device:{sub} rate:1");
     let send = async |query: &str| {
@@ -63,10 +63,10 @@ async fn refusal_has_a_status_that_owntracks_retains_if_the_url_asks_and_is_list
     for _ in 0..2 {
         send("&retain=true").await.expect(200, "[]");
     }
-    send("").await.expect(429, "");
-    assert!(send("&retain=true").await.expect(503, "429").headers.contains_key("retry-after"));
+    send("&retain=false").await.expect(429, "");
+    assert!(send("").await.expect(503, "429").headers.contains_key("retry-after"));
     fixture.node.clock.advance_ms(2 * HOUR.as_millis() as u64);
-    send("").await.expect(401, "expired");
+    send("&retain=false").await.expect(401, "expired");
     send("&retain=true").await.expect(503, "expired");
     let list =
         fixture.get(&fixture.admin, "/nomad/v1/trackers/problems").await.expect(200, "expired");

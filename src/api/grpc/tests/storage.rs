@@ -236,7 +236,8 @@ async fn responses_include_request_id_and_durability() {
     assert!(response.unwrap().result);
     assert_eq!(head["nomad-durability"], "quorum");
     assert_eq!(head["nomad-request-id"], trace);
-    let (head, _) = call_with::<PutObjectResponse>(&edge, &path, &[], &put("b")).await;
+    let fast = [("nomad-mode", "fast")];
+    let (head, _) = call_with::<PutObjectResponse>(&edge, &path, &fast, &put("b")).await;
     assert_eq!(head["nomad-durability"], "local");
     let id: TraceId = head["nomad-request-id"].to_str().unwrap().parse().unwrap();
     assert_ne!(id, TraceId(0));

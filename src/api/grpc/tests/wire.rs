@@ -83,7 +83,7 @@ async fn generated_client_round_trips_small_and_large_objects() {
             GameObjectGrpc { id: id.into(), value: value.clone(), ..GameObjectGrpc::default() };
         let put = PutObjectRequest { object: Some(object) };
         let response = client.put(put).await.unwrap();
-        assert_eq!(response.metadata().get("nomad-durability").unwrap(), "local");
+        assert_eq!(response.metadata().get("nomad-durability").unwrap(), "quorum");
         assert!(response.into_inner().result);
         let got = client.get(GetObjectRequest { id: id.into() }).await.unwrap().into_inner();
         assert_eq!(got.object.unwrap().value, value);

@@ -39,7 +39,7 @@ pub struct NewHistoryRule {
     min_interval: Option<String>,
     /// The prefix of the objects that store the history; default `history:`. It cannot change.
     into: Option<String>,
-    /// Up to eight fields of a move's patch whose numbers or truth values are recorded with its position.
+    /// Up to eight fields of a move's patch whose numbers or truth values are recorded with its position. Without any, `accuracy` on Earth.
     #[serde(skip_serializing_if = "Option::is_none")]
     fields: Option<Vec<String>>,
 }

@@ -75,7 +75,7 @@ parameters! {
 
 parameters! {
     pub struct BufferQuery in Query {
-        /// How far an object must be from an area to have left it; default 0. On Earth, in metres.
+        /// How far an object must be from an area to have left it. Default: 30 metres on Earth, 0 on a plane.
         #[cfg_attr(test, param(minimum = 0))]
         "exitBuffer" => exit_buffer: Option<f64> = query_float,
     }
@@ -252,7 +252,7 @@ pub async fn trips(call: &mut Call, request: &RestRequest) -> RestResult {
 ))]
 pub async fn visits(call: &mut Call, request: &RestRequest) -> RestResult {
     let query = history_query(request)?;
-    let exit_buffer = BufferQuery::read(request)?.exit_buffer.unwrap_or_default();
+    let exit_buffer = BufferQuery::read(request)?.exit_buffer;
     let has_area = *request.method() == Method::POST
         || AreaQuery::NAMES.iter().any(|name| request.has_query(name));
     let shape = if has_area { Some(nearby::shape(request).await?) } else { None };

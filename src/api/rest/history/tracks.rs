@@ -168,7 +168,7 @@ pub fn track_feature(id: &str, samples: &[Sample], fields: &[SampleFields], is_c
 pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     let RangeQuery { id, from, to } = RangeQuery::read(request)?;
     let PageQuery { at, limit, is_geojson, partial } = PageQuery::read(request)?;
-    let is_cut = antimeridian::is_requested(request)?;
+    let is_cut = antimeridian::is_requested(request, true)?;
     let query = TrackQuery::new(from, to, limit, at).map_err(ServiceError::from)?;
     let TrackPage { samples, fields, next, dropped, warnings, missing_hours, .. } =
         call.history().track(&id, query, partial == Some(true)).await?;

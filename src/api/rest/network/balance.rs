@@ -97,13 +97,13 @@ fn reason(report: &BalanceReport, config: &NetworkConfig) -> String {
              (network.balanceOperations)",
             config.balance_objects, config.balance_operations
         ),
-        BalanceState::Even => "no group has much more than its fair part".to_owned(),
         BalanceState::Uneven if misplaced > 0 => {
             format!("about {misplaced} objects are still to be transferred")
         }
-        BalanceState::Uneven if has_unmovable_objects(report) => "objects without a position stay \
-            where they are; `nomad balance all` spreads them too"
-            .to_owned(),
+        BalanceState::Even | BalanceState::Uneven if has_unmovable_objects(report) => {
+            "objects without a position stay where they are; `nomad balance all` spreads them too".to_owned()
+        }
+        BalanceState::Even => "no group has much more than its fair part".to_owned(),
         BalanceState::Uneven => format!(
             "a new plan is made if this lasts {} (network.balanceAfter), and if one would help",
             humantime::format_duration(config.balance_after)

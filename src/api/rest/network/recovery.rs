@@ -24,8 +24,9 @@ parameters! {
 
 /// Lets this node start a new network.
 ///
-/// If `group.quorumLossGrace` is `never`, a node that reaches no group founds none without this call. The call has no effect on a
-/// node that has a group or finds one, and a restart cancels it. The status shows when the node has a group.
+/// A node that reaches no group waits for this call if a bootstrap address has not answered,
+/// if its data directory has belonged to a network, or with `bootstrap.requireInit`.
+/// The call has no effect on a node that has a group or finds one, and a restart cancels it. The status shows when the node has a group.
 #[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/init", operation_id = "initNetwork", tag = "node",
     responses((status = 204, description = "The node has a group, or will have one after its next search"), (status = 503))

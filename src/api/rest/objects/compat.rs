@@ -24,7 +24,7 @@ use nomad_core::{
     group::{RetrievalMode, StorageMode},
     model::{
         change::{Condition, WriteRefusal, Written},
-        object::{ObjectId, Tier, Version},
+        object::{ObjectId, Version},
     },
     write::Write,
 };
@@ -44,7 +44,7 @@ pub struct Done {
     responses((status = 200, description = "The object", body = GameObject), (status = 400), (status = 404))
 ))]
 pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
-    read(call, request, Tier::Group, None).await
+    read(call, request, None).await
 }
 
 /// Creates an object.
@@ -57,7 +57,7 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     )
 ))]
 pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
-    create(call, request, Tier::Group, None).await
+    create(call, request, None).await
 }
 
 /// Replaces an existing object, preserving its creation time.
@@ -94,24 +94,23 @@ pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
     Ok(response::ok(&Done { result }))
 }
 
-/// Defines the handler and OpenAPI operation of each read whose path fixes the tier and
-/// mode.
+/// Defines the handler and OpenAPI operation of each read whose path fixes the mode.
 macro_rules! reads {
-    ($($(#[$doc:meta])* $handler:ident: $path:tt, $name:tt, $tag:tt => $tier:expr, $mode:expr;)+) => {$(
+    ($($(#[$doc:meta])* $handler:ident: $path:tt, $name:tt, $tag:tt => $mode:expr;)+) => {$(
         $(#[$doc])*
         #[cfg_attr(test, utoipa::path(
             get, path = $path, operation_id = $name, tag = $tag, params(IdPath),
             responses((status = 200, description = "The object", body = GameObject), (status = 400), (status = 404))
         ))]
         pub async fn $handler(call: &mut Call, request: &RestRequest) -> RestResult {
-            read(call, request, $tier, $mode).await
+            read(call, request, $mode).await
         }
     )+};
 }
 
 /// Like `reads`, for creates.
 macro_rules! creates {
-    ($($(#[$doc:meta])* $handler:ident: $path:tt, $name:tt, $tag:tt => $tier:expr, $mode:expr;)+) => {$(
+    ($($(#[$doc:meta])* $handler:ident: $path:tt, $name:tt, $tag:tt => $mode:expr;)+) => {$(
         $(#[$doc])*
         #[cfg_attr(test, utoipa::path(
             post, path = $path, operation_id = $name, tag = $tag, request_body = NewObject,
@@ -121,7 +120,7 @@ macro_rules! creates {
             )
         ))]
         pub async fn $handler(call: &mut Call, request: &RestRequest) -> RestResult {
-            create(call, request, $tier, $mode).await
+            create(call, request, $mode).await
         }
     )+};
 }
@@ -129,57 +128,46 @@ macro_rules! creates {
 reads! {
     /// Reads an object from the nearest replica.
     fast_get: "/nomad/group-storage/fast-get/{id}", "fastGet", "group-storage"
-        => Tier::Group, Some(RetrievalMode::Fast);
+        => Some(RetrievalMode::Fast);
     /// Reads an object from the first replica that has it.
     parallel_get: "/nomad/group-storage/parallel-get/{id}", "parallelGet", "group-storage"
-        => Tier::Group, Some(RetrievalMode::Parallel);
+        => Some(RetrievalMode::Parallel);
     /// Reads an object with a quorum read.
     safe_get: "/nomad/group-storage/safe-get/{id}", "safeGet", "group-storage"
-        => Tier::Group, Some(RetrievalMode::Safe);
-    /// Reads the nearest copy of an object, whichever group is its home.
+        => Some(RetrievalMode::Safe);
+    /// Reads an object in the node's mode, whichever group is its home.
     overlay_get: "/nomad/overlay-storage/get/{id}", "overlayGet", "overlay-storage"
-        => Tier::Overlay, None;
+        => None;
 }
 
 creates! {
     /// Creates an object; responds once it is durable on this node.
     fast_put: "/nomad/group-storage/fast-put", "fastPut", "group-storage"
-        => Tier::Group, Some(StorageMode::Fast);
+        => Some(StorageMode::Fast);
     /// Creates an object; responds once it is durable on a quorum of its replicas.
     safe_put: "/nomad/group-storage/safe-put", "safePut", "group-storage"
-        => Tier::Group, Some(StorageMode::Safe);
-    /// Creates an object in the overlay tier; responds once it is durable on this node.
+        => Some(StorageMode::Safe);
+    /// Creates an object in the overlay tier, in the node's mode.
     overlay_put: "/nomad/overlay-storage/put", "overlayPut", "overlay-storage"
-        => Tier::Overlay, None;
+        => None;
 }
 
-async fn read(
-    call: &mut Call,
-    request: &RestRequest,
-    tier: Tier,
-    mode: Option<RetrievalMode>,
-) -> RestResult {
+async fn read(call: &mut Call, request: &RestRequest, mode: Option<RetrievalMode>) -> RestResult {
     let id = request.id()?;
     let mode = match mode {
         None => request.retrieval_mode()?,
         given => given,
     };
-    let object = call.get(tier, &id, mode).await?.ok_or_else(|| missing(&id))?;
+    let object = call.get(&id, mode).await?.ok_or_else(|| missing(&id))?;
     Ok(response::ok(&GameObject::of(&object)))
 }
 
-async fn create(
-    call: &mut Call,
-    request: &RestRequest,
-    tier: Tier,
-    mode: Option<StorageMode>,
-) -> RestResult {
+async fn create(call: &mut Call, request: &RestRequest, mode: Option<StorageMode>) -> RestResult {
     let mode = match mode {
         None => request.storage_mode()?,
         given => given,
     };
     let RestObject { id, content, .. } = RestObject::read(&request.body()?)?;
-    let mode = if tier == Tier::Overlay { Some(StorageMode::Fast) } else { mode };
     let written = execute(call, &id, Write::put(content, Condition::Absent), mode).await?;
     written.map_err(|refusal| refused(&id, refusal))?;
     Ok(response::ok(&Done { result: true }))

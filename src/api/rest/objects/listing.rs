@@ -45,10 +45,10 @@ parameters! {
         /// The `next` of the previous page.
         #[cfg_attr(test, param(max_length = 1366, pattern = "^([A-Za-z0-9_-]{4})*([A-Za-z0-9_-][AQgw]|[A-Za-z0-9_-]{2}[AEIMQUYcgkosw048])?$"))]
         "cursor" => cursor: Option<String> = query_cursor,
-        /// `group` (the default) or `network`.
+        /// `network` (the default) or `group`.
         #[cfg_attr(test, param(pattern = "^(group|network)$"))]
         "scope" => scope: Option<String> = query,
-        /// The group to list; default this node's. Not with `scope=network`.
+        /// The one group to list. With `scope=group`, the default is this node's.
         #[cfg_attr(test, param(max_length = 64, pattern = "^[0-9A-Za-z._-]*$"))]
         "group" => group: Option<String> = query,
         /// Only objects whose JSON value meets this condition, in a subset of CQL2 text.
@@ -155,7 +155,7 @@ pub struct LedgerEntry {
 
 /// Lists the objects of a group, or of the whole network.
 ///
-/// Each object appears once; with `scope=network` also if it moves between groups meanwhile. A page
+/// Each object appears once, also if it moves between groups meanwhile. A page
 /// may be shorter than its limit even if more objects follow: only `next` marks the end. Returns 503
 /// if too few members respond for a complete list, or if a group that is needed does not.
 #[cfg_attr(test, utoipa::path(

@@ -61,6 +61,10 @@ pub struct GameObject<'a> {
     /// When the position was recorded, or else when a node took it, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     position_time: Option<u64>,
+    /// Whether a live move has set the position. It may then be in memory only, and is exempt from linearizability.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[cfg_attr(test, schema(required = false))]
+    position_live: bool,
     /// The payload attached to the position, in standard base64.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<String>, format = Byte))]
@@ -115,6 +119,7 @@ impl<'a> GameObject<'a> {
             position: spot.map(PointJson::of),
             position_version: object.position.as_ref().map(|position| AsText(position.version)),
             position_time: object.position_time().map(|time| time.0),
+            position_live: object.position.as_ref().is_some_and(|position| position.is_live()),
             position_detail: detail.map(Base64),
             id: object.id.as_str(),
             creation_time: object.creation_time.0,

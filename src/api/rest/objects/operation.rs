@@ -82,7 +82,7 @@ pub enum NewOperation<'a> {
 }
 
 /// The fields of a position that only a response sets.
-const READ_ONLY_MEMBERS: [&str; 2] = ["positionVersion", "positionTime"];
+const READ_ONLY_MEMBERS: [&str; 3] = ["positionVersion", "positionTime", "positionLive"];
 
 /// The fields of a put: those of an object that was read, and `create`.
 static PUT_MEMBERS: LazyLock<Vec<&str>> =

@@ -41,7 +41,7 @@ use crate::{
 use nomad_core::{
     model::{
         change::{Content, WriteRefusal, Written},
-        object::{Object, ObjectId, Tier, Version},
+        object::{Object, ObjectId, Version},
         position::Spot,
         time::UnixSecs,
     },
@@ -104,6 +104,7 @@ pub fn escaped_uri(method: &Method, uri: &Uri) -> Option<Uri> {
                  ("Nomad-Creation-Time" = i64, description = "Creation time, in Unix seconds"),
                  ("Nomad-Position" = String, description = "The position: x,y or x,y,z"),
                  ("Nomad-Position-Detail" = String, description = "The payload attached to the position, in standard base64"),
+                 ("Nomad-Position-Live" = bool, description = "Present if a live move has set the position, which may then be in memory only"),
                  ("Nomad-Position-Time" = i64, description = "When the position was recorded, or else when a node took it, in Unix milliseconds"),
                  ("Nomad-Position-Version" = String, description = "The version of its last move. A move does not change the ETag"))),
         (status = 206, description = "The bytes of the range", body = inline(RawBytes), content_type = "application/octet-stream",
@@ -117,7 +118,7 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     let (id, mode) = (request.id()?, request.retrieval_mode()?);
     let (if_none_match, if_match) =
         (IfNoneMatch::read(request)?.tags, IfMatch::read(request)?.tags);
-    let object = call.get(Tier::Group, &id, mode).await?;
+    let object = call.get(&id, mode).await?;
     let object = match object {
         Some(object) => object,
         None if if_match.is_some() => return Err(precondition_failed(&id, WriteRefusal::Missing)),
@@ -304,6 +305,9 @@ fn set_object_headers(headers: &mut HeaderMap, object: &Object, modified: LastMo
             }
         }
         set_position_version(headers, position.version);
+        if position.is_live() {
+            headers.insert("nomad-position-live", HeaderValue::from_static("true"));
+        }
     }
 }
 
@@ -332,6 +336,8 @@ fn set(headers: &mut HeaderMap, name: HeaderName, text: String) {
          description = "The position: x,y or x,y,z; on Earth, the longitude comes first. If absent, an existing object retains its position"),
         ("Nomad-Position-Detail" = Option<String>, Header, max_length = 84, pattern = "^([A-Za-z0-9+/]{4})*$",
          description = "A payload attached to Nomad-Position: at most 64 bytes, in standard base64"),
+        ("Nomad-Long-Sides" = Option<String>, Header, pattern = "^across$",
+         description = "Stores a shape unchanged that has a side of more than 180 degrees of longitude and no `longSides`. That side crosses the antimeridian"),
     ),
     request_body(content = inline(RawBytes), description = "The value; its Content-Type is stored", content_type = "application/octet-stream"),
     responses(
@@ -360,6 +366,9 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
     let value = request.body()?;
     let creation_time = request.seconds("nomad-creation-time")?.filter(|at| *at > 0).map(UnixSecs);
     let content = Content { value, creation_time, expires_at, content_type, spot };
+    if request.headers().get("nomad-long-sides").is_some_and(|choice| choice == "across") {
+        call.allow_long_sides();
+    }
     let make = |condition| Write::put(content.clone(), condition);
     let mut response = written_response(&id, expected.write(call, &id, mode, make).await?);
     let warning = ClaimedShape::warning(ClaimedShape::of_content(&content), call).await;

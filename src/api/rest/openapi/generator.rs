@@ -123,6 +123,10 @@ fn denial(need: Need) -> Option<String> {
         Need::Objects(verbs) => {
             verbs.iter().map(ToString::to_string).collect::<Vec<_>>().join("` or `")
         }
+        Need::Positions(verbs) => {
+            let verbs = verbs.iter().map(ToString::to_string);
+            Vec::from_iter(verbs.chain(["position".to_owned()])).join("` or `")
+        }
         Need::Report => "report:ID` or `move:ID".into(),
         Need::History => "history:ID".into(),
         Need::Events => "events:NAME".into(),

@@ -14,7 +14,7 @@ const METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, PUT, POST, PAT
 const EXPOSED: HeaderValue = HeaderValue::from_static(
     "Accept-Ranges, Content-Range, ETag, Location, Nomad-Adopted, Nomad-Complete, \
      Nomad-Creation-Time, Nomad-Durability, Nomad-Expires, Nomad-Home, Nomad-Next-Cursor, \
-     Nomad-Ignored, Nomad-Position, Nomad-Position-Detail, Nomad-Position-Time, Nomad-Position-Version, Nomad-Replicas, \
+     Nomad-Ignored, Nomad-Position, Nomad-Position-Detail, Nomad-Position-Live, Nomad-Position-Time, Nomad-Position-Version, Nomad-Replicas, \
      Nomad-Request-Id, Nomad-Source, Nomad-Thinned, Nomad-Warning, Nomad-World, Retry-After, WWW-Authenticate",
 );
 /// Lifetime of a cached preflight, in seconds.

@@ -29,19 +29,18 @@ pub fn check(method: &Method, headers: &HeaderMap, config: &Config) -> Result<()
     check_writer(headers, &config.rest)
 }
 
-/// Checks that `Host` cannot have been rebound to the loopback address.
+/// Checks that `Host` cannot have been rebound to this node.
 pub fn check_host(headers: &HeaderMap, config: &Config) -> Result<(), ApiError> {
-    let (listen, security) = (config.node.listen, &config.security);
+    let security = &config.security;
     // A page that has rebound its name has no credential.
-    let is_at_risk =
-        listen.to_canonical().is_loopback() && security.mode() != SecurityMode::Enforced;
+    let is_at_risk = security.mode() != SecurityMode::Enforced;
     let is_public = |host| PublicUrl::of(&config.rest).has_host(host);
     if let Some(foreign) = values(headers, &header::HOST)
         .find(|host| is_at_risk && !is_trusted(host, &security.hostnames) && !is_public(host))
     {
         let detail = format!(
-            "the request was sent to the host {}, but this node listens on {listen} alone; send it \
-             to that address or to localhost, or give your proxy's URL as rest.publicUrl, or its name in security.hostnames",
+            "the request was sent to the host {}, which this open node does not know as its own; send it \
+             to an address or to localhost, or give your proxy's URL as rest.publicUrl, or the name in security.hostnames",
             quoted(foreign)
         );
         return refuse("Host", detail);
@@ -93,7 +92,7 @@ fn values<'a>(
     headers.get_all(name).into_iter()
 }
 
-/// Returns whether the host is independent of DNS, or one of `names`, which may start with `*.`.
+/// Returns whether the host is independent of the public DNS, or one of `names`, which may start with `*.`.
 fn is_trusted(host: &HeaderValue, names: &[String]) -> bool {
     // Fast path: an address and a port.
     if host.to_str().is_ok_and(|host| host.parse::<SocketAddr>().is_ok()) {
@@ -107,8 +106,14 @@ fn is_trusted(host: &HeaderValue, names: &[String]) -> bool {
         _ => name.eq_ignore_ascii_case(listed),
     };
     bare.parse::<IpAddr>().is_ok()
-        || matches("localhost")
+        || is_private_name(&name.to_ascii_lowercase())
         || names.iter().any(|listed| matches(listed.trim_end_matches('.')))
+}
+
+/// Returns whether nobody can register a name: a single label, or a name of a cluster or a local network.
+fn is_private_name(name: &str) -> bool {
+    let domain = name.rsplit_once('.').map(|(_, domain)| domain);
+    domain.map_or(!name.is_empty(), |it| ["svc", "local", "localhost", "internal"].contains(&it))
 }
 
 fn quoted(value: &HeaderValue) -> String {
@@ -168,21 +173,28 @@ mod tests {
     }
 
     #[test]
-    fn dns_rebinding_host_is_rejected_on_loopback() {
-        for host in ["127.0.0.1", "127.0.0.1:80", "localhost", "LOCALHOST:9", "[::1]", "[::1]:80"] {
+    fn dns_rebinding_host_is_rejected_on_every_open_node() {
+        for host in [
+            "127.0.0.1",
+            "127.0.0.1:80",
+            "localhost",
+            "LOCALHOST:9",
+            "[::1]",
+            "[::1]:80",
+            "peer-1:8080",
+            "nomad.default.svc",
+            "a.svc.cluster.local",
+        ] {
             assert_eq!(check(Method::GET, &[(header::HOST, host)], LOOPBACK), Ok(()), "{host}");
         }
-        for host in ["evil.example", "evil.example:80", "localhost.evil.example", "", "a b"] {
+        for host in
+            ["evil.example", "evil.example:80", "localhost.evil.example", "evil.", "", "a b"]
+        {
             let headers = [(header::HOST, host)];
-            for listen in [LOOPBACK, IpAddr::V6(Ipv6Addr::LOCALHOST)] {
+            for listen in [LOOPBACK, IpAddr::V6(Ipv6Addr::LOCALHOST), ANY] {
                 let text = check(Method::GET, &headers, listen).unwrap_err();
                 assert!(text.contains(&format!("{host:?}")), "{text}");
             }
-            assert_eq!(
-                check(Method::GET, &headers, ANY),
-                Ok(()),
-                "any name is allowed off loopback"
-            );
         }
         assert_eq!(check(Method::GET, &[], LOOPBACK), Ok(()), "HTTP/1.0 names no host");
     }

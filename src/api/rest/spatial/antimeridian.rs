@@ -16,16 +16,16 @@ const UNITS_PER_DEGREE: f64 = 1e6;
 
 parameters! {
     pub struct AntimeridianQuery in Query {
-        /// In GeoJSON on Earth: cut = divide each geometry that crosses the antimeridian, as GIS tools expect. Default: keep.
+        /// In GeoJSON on Earth: cut = divide each geometry that crosses the antimeridian, as GIS tools expect. Default: cut, but keep for `intersects`.
         #[cfg_attr(test, param(value_type = Option<String>, pattern = "^(cut|keep)$"))]
         "antimeridian" => is_cut: Option<bool> = query_choice("cut", "keep"),
     }
 }
 
 /// Returns whether a request's geometries are to be cut.
-pub fn is_requested(request: &RestRequest) -> Result<bool, ApiError> {
+pub fn is_requested(request: &RestRequest, by_default: bool) -> Result<bool, ApiError> {
     let is_earth = request.backend().service.view.load().world.geometry == Geometry::Earth;
-    Ok(AntimeridianQuery::read(request)?.is_cut == Some(true) && is_earth)
+    Ok(AntimeridianQuery::read(request)?.is_cut.unwrap_or(by_default) && is_earth)
 }
 
 /// Divides a track wherever it crosses. Each part gets one more position at each of its cuts.

@@ -130,8 +130,7 @@ parameters! {
         /// Return a single page, with the first objects of the area by a field of their values. Not with `cursor`.
         #[cfg_attr(test, param(example = "score DESC", max_length = 4096))]
         "orderBy" => order_by: Option<String> = query,
-        /// If too few nodes respond: allow = return a partial result, refuse = 503. Default: allow in fast mode,
-        /// refuse in safe mode.
+        /// If too few nodes respond: allow = return a partial result, refuse (the default) = 503.
         #[cfg_attr(test, param(value_type = Option<String>, pattern = "^(allow|refuse)$"))]
         "partial" => partial: Option<bool> = query_choice("allow", "refuse"),
         /// Return the number of objects instead of the objects; default false. Not with `limit` or
@@ -316,7 +315,7 @@ async fn run_query(call: &mut Call, request: &RestRequest, search: Search) -> Re
         (cursor.unwrap_or_default(), count.unwrap_or_default(), order_by.unwrap_or_default());
     // The geometry of a shape is in its value.
     let (with_values, has_shapes) = (filter.value, matches!(search, Search::Intersects(_)));
-    let is_cut = has_shapes && antimeridian::is_requested(request)?;
+    let is_cut = has_shapes && antimeridian::is_requested(request, false)?;
     let value = with_values || is_geojson && has_shapes && !count;
     let filter = Filter {
         cursor,

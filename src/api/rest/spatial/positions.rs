@@ -49,7 +49,7 @@ use nomad_core::{
 };
 
 /// The fields of a move in bulk. A single move has no id.
-pub const MOVE_MEMBERS: [&str; 11] = [
+pub const MOVE_MEMBERS: [&str; 12] = [
     "id",
     "x",
     "y",
@@ -61,6 +61,7 @@ pub const MOVE_MEMBERS: [&str; 11] = [
     "patch",
     "positionVersion",
     "positionTime",
+    "positionLive",
 ];
 
 /// Says that a move has changed nothing.
@@ -90,6 +91,10 @@ pub struct PositionDocument {
     position_version: AsText<Version>,
     /// When the position was recorded, or else when a node took it, in Unix milliseconds.
     position_time: u64,
+    /// Whether a live move has set the position. It may then be in memory only, and is exempt from linearizability.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[cfg_attr(test, schema(required = false))]
+    position_live: bool,
 }
 
 members! {
@@ -234,6 +239,7 @@ async fn show(call: &mut Call, request: &RestRequest) -> RestResult {
         detail: STANDARD.encode(&spot.detail),
         position_version: AsText(position.version),
         position_time: hlc::to_wall(position.version).0,
+        position_live: position.is_live(),
     }))
 }
 

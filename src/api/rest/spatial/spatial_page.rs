@@ -61,6 +61,10 @@ pub struct PlaceItem<'a> {
     /// When the position was recorded, or else when a node took it, in Unix milliseconds; absent for a shape.
     #[serde(skip_serializing_if = "Option::is_none")]
     position_time: Option<u64>,
+    /// Whether a live move has set the position. It may then be in memory only, and is exempt from linearizability.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[cfg_attr(test, schema(required = false))]
+    position_live: bool,
     /// Its distance from the query point; on Earth, in metres.
     #[serde(skip_serializing_if = "Option::is_none")]
     distance: Option<f64>,
@@ -226,6 +230,10 @@ pub struct FeatureProperties<'a> {
     /// When the position was recorded, or else when a node took it, in Unix milliseconds; absent for a shape.
     #[serde(skip_serializing_if = "Option::is_none")]
     position_time: Option<u64>,
+    /// Whether a live move has set the position. It may then be in memory only, and is exempt from linearizability.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[cfg_attr(test, schema(required = false))]
+    position_live: bool,
     /// Its distance from the query point; on Earth, in metres.
     #[serde(skip_serializing_if = "Option::is_none")]
     distance: Option<f64>,
@@ -258,6 +266,7 @@ impl<'a> PlaceItem<'a> {
             position: PointJson { x: object.at.x, y: object.at.y, z: object.z },
             position_version: AsText(object.moved),
             position_time: position_time.map(|time| time.0),
+            position_live: object.has_live_position(),
             distance: *distance,
             home,
             value: value.as_deref().map(Base64),
@@ -346,6 +355,7 @@ impl<'a> Feature<'a> {
             position,
             position_version,
             position_time,
+            position_live,
             distance,
             home,
             value,
@@ -365,6 +375,7 @@ impl<'a> Feature<'a> {
                 version,
                 position_version,
                 position_time,
+                position_live,
                 distance,
                 home,
                 value,
@@ -384,6 +395,7 @@ fn members(value: &[u8]) -> IndexMap<String, &RawValue> {
 
 /// Returns whether a field of a value needs another name as a property.
 pub fn is_reserved(name: &str) -> bool {
-    const TAKEN: [&str; 6] = ["id", "version", "positionVersion", "distance", "home", "value"];
+    const TAKEN: [&str; 7] =
+        ["id", "version", "positionVersion", "positionLive", "distance", "home", "value"];
     TAKEN.contains(&name) || name.starts_with("value.")
 }

@@ -111,6 +111,7 @@ async fn node_without_group_is_unready_and_refuses_objects() {
 async fn fast_write_needs_no_peer_and_reads_back_locally() {
     let client = Client::start().await;
     client.node.add_member(8);
+    client.node.use_fast_modes();
     let put = client.send("PUT /nomad/v1/objects/a", &[], "x").await;
     assert_eq!((put.status, put.header("nomad-durability")), (201, "local"));
     let got = client.get("/nomad/v1/objects/a").await;

@@ -24,7 +24,7 @@ async fn live_moves_are_acknowledged_from_memory_one_by_one() {
     let version = moved.header("nomad-position-version");
     assert_eq!(
         position,
-        json!({"x": 2.0, "y": 3.0, "positionVersion": version, "positionTime": time_of(version)})
+        json!({"x": 2.0, "y": 3.0, "positionVersion": version, "positionTime": time_of(version), "positionLive": true})
     );
     let unknown =
         client.send("PUT /nomad/v1/objects/b/position", &[LIVE], r#"{"x":2,"y":3}"#).await;

@@ -76,7 +76,8 @@ async fn unreachable_group_is_shown_everywhere() {
 async fn spatial_query_names_unreachable_group() {
     let client = start().await;
     let path = "GET /nomad/v1/within?bbox=0,0,10,10";
-    let fast = client.send(path, &[], "").await.json();
+    client.send(path, &[], "").await.assert_problem(503, "", "group-b");
+    let fast = client.send(&format!("{path}&partial=allow"), &[], "").await.json();
     assert_eq!((&fast["complete"], &fast["items"][0]["id"]), (&json!(false), &json!("a")));
     assert_eq!(fast["groups"][1], json!({ "name": "group-b", "state": "unreachable" }));
     let (status, _, detail) = client.send(path, &[("nomad-mode", "safe")], "").await.problem();
@@ -88,7 +89,7 @@ async fn spatial_query_names_unreachable_group() {
 async fn federated_group_without_table_has_no_complete_result() {
     let client = start().await;
     client.node.network.lock().unwrap().table = None;
-    let found = client.get("/nomad/v1/within?bbox=0,0,10,10").await.json();
+    let found = client.get("/nomad/v1/within?bbox=0,0,10,10&partial=allow").await.json();
     assert_eq!((&found["complete"], &found["items"][0]["id"]), (&json!(false), &json!("a")));
     let (status, _, detail) = client.get("/nomad/v1/objects?scope=network").await.problem();
     assert!(status == 503 && detail.contains("not joined"), "{detail}");
@@ -98,11 +99,12 @@ async fn federated_group_without_table_has_no_complete_result() {
 #[tokio::test]
 async fn listing_of_one_group_counts_the_others() {
     let client = start().await;
-    for query in ["", "?scope=group", "?group=group-TestNode"] {
+    for query in ["?scope=group", "?group=group-TestNode"] {
         let page = client.get(&format!("/nomad/v1/objects{query}")).await.json();
         assert_eq!((&page["items"][0]["id"], &page["otherGroups"]), (&json!("a"), &json!(1)));
     }
     for (query, expected, text) in [
+        ("", 503, "not joined"),
         ("group=group-b", 503, "nomad adopt group-b"),
         ("group=group-c", 404, "group-c"),
         ("group=a%20b", 400, "\"a b\""),
@@ -133,6 +135,7 @@ async fn standalone_group_is_the_whole_network() {
 #[tokio::test]
 async fn small_group_warns_and_writes_state_their_replicas() {
     let client = Client::start().await;
+    client.node.use_fast_modes();
     let batch = json!({ "operations": [{ "put": { "id": "b" } }] });
     for (new_member, replicas, is_small) in [(8, "2", true), (9, "3", false), (10, "3", false)] {
         client.node.add_member(new_member);

@@ -14,7 +14,6 @@ use crate::test_backend::{NODE, NOW};
 use nomad_actors::messages::local_store::LocalStoreMsg;
 use nomad_config::Config;
 use nomad_core::{
-    group::StorageMode,
     model::{
         change::{Change, Condition, Content},
         object::{ObjectId, Tier},
@@ -88,7 +87,7 @@ async fn crud_works_over_compat_paths() {
     let object = json!({ "id": "a", "value": "eyJ4IjoxfQ==", "ttl": NOW + 10 });
     let put = client.post("/nomad/storage/put", &object).await;
     assert_eq!((put.status, put.json()), (200, json!({ "result": true })));
-    assert_eq!(put.header("nomad-durability"), "local");
+    assert_eq!(put.header("nomad-durability"), "quorum");
     assert_eq!(put.header("content-type"), "application/json");
     let again = client.post("/nomad/group-storage/safe-put", &object).await;
     assert_eq!(again.status, 409);
@@ -198,11 +197,13 @@ async fn unknown_parameters_are_rejected() {
 }
 
 #[tokio::test]
-async fn overlay_tier_shares_objects_and_uses_fast_mode() {
+async fn overlay_tier_shares_objects_and_follows_the_nodes_mode() {
     let client = Client::start().await;
-    client.node.add_member(8);
+    let safe = client.post("/nomad/overlay-storage/put", &json!({ "id": "b" })).await;
+    assert_eq!((safe.status, safe.header("nomad-durability")), (200, "quorum"));
     // The other member does not respond, so a safe write would block.
-    client.node.update_view(|view| view.settings.storage_mode = StorageMode::Safe);
+    client.node.add_member(8);
+    client.node.use_fast_modes();
     let put = client.post("/nomad/overlay-storage/put", &json!({ "id": "a" })).await;
     assert_eq!((put.status, put.header("nomad-durability")), (200, "local"));
     assert_eq!(client.get("/nomad/overlay-storage/get/a").await.status, 200);
@@ -327,7 +328,7 @@ async fn reads_honour_conditions_and_ranges() {
         ("x-content-type-options", "nosniff"),
         ("accept-ranges", "bytes"),
         ("content-security-policy", "sandbox; default-src 'none'"),
-        ("nomad-durability", "local"),
+        ("nomad-durability", "quorum"),
         ("last-modified", "Sun, 15 Jun 2025 15:06:40 GMT"),
     ] {
         assert_eq!(whole.header(name), value, "{name}");

@@ -179,9 +179,10 @@ async fn geometry_keeps_the_long_sides_of_its_feature_or_collection() {
         (&all, "/geometries/0", Some("across")),
         (&all, "/geometries/1", Some("direct")),
     ] {
-        let headers = [("nomad-mode", "safe"), ("content-type", "application/geo+json")];
+        let headers = [("nomad-long-sides", "across"), ("content-type", "application/geo+json")];
         client.send("PUT /nomad/v1/objects/a", &headers, value.to_string()).await;
-        let feature = client.get(&format!("{COLLECTIONS}/*/items/a")).await.json();
+        let feature =
+            client.get(&format!("{COLLECTIONS}/*/items/a?antimeridian=keep")).await.json();
         let geometry = feature["geometry"].pointer(path).unwrap();
         assert_eq!(geometry["longSides"].as_str(), expected, "{value}");
         assert_eq!(geometry["coordinates"], line["coordinates"]);
@@ -221,7 +222,7 @@ async fn definition_queryables_and_filter_meet_the_standard() {
     );
 
     let definition = client.get("/nomad/v1/ogc/api").await.json();
-    let parameters = definition["paths"]["/collections/{collection}/items"]["get"]["parameters"]
+    let parameters = definition["paths"]["/collections/{collectionId}/items"]["get"]["parameters"]
         .as_array()
         .unwrap();
     let parameter = |name| parameters.iter().find(|it| it["name"] == name).unwrap();
@@ -229,6 +230,6 @@ async fn definition_queryables_and_filter_meet_the_standard() {
         parameter("bbox")["schema"]["type"] == "array" && parameter("bbox")["explode"] == false
     );
     assert_eq!(["default", "maximum"].map(|it| &parameter("limit")["schema"][it]), [1_000; 2]);
-    assert_eq!(parameter("filter-lang")["schema"]["enum"], json!(["cql2-text"]));
+    assert_eq!(parameter("filter-lang")["schema"]["enum"], json!(["cql2-text", "cql-text"]));
     client.node.stop().await;
 }

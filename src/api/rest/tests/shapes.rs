@@ -146,7 +146,8 @@ async fn invalid_shape_is_stored_with_a_warning() {
 async fn shapes_cross_the_antimeridian_and_cover_a_pole() {
     let client = Client::on_earth().await;
     let islands = json!([square(179.0, -1.0, -179.0, 1.0)]);
-    client.put_shape("islands", feature("Polygon", &islands, &json!({}))).await;
+    let islands = json!({ "type": "Polygon", "coordinates": islands, "longSides": "across" });
+    client.put_shape("islands", islands.to_string()).await;
     client
         .put_shape("ice", feature("Point", &json!([10, 89.5]), &json!({ "radius": 100_000 })))
         .await;
@@ -161,12 +162,16 @@ async fn shapes_cross_the_antimeridian_and_cover_a_pole() {
     ] {
         assert_eq!(client.shapes(query).await.join(" "), ids, "{query}");
     }
-    for (url, pointer) in [
-        ("intersects?lon=180&lat=0&format=geojson", "/features/0/geometry/type"),
-        ("ogc/collections/isl/items?f=json", "/features/0/geometry/type"),
-        ("ogc/collections/isl/items/islands?f=json", "/geometry/type"),
+    for (url, pointer, by_default) in [
+        ("intersects?lon=180&lat=0&format=geojson", "/features/0/geometry/type", "Polygon"),
+        ("ogc/collections/isl/items?f=json", "/features/0/geometry/type", "MultiPolygon"),
+        ("ogc/collections/isl/items/islands?f=json", "/geometry/type", "MultiPolygon"),
     ] {
-        for (option, expected) in [("", "Polygon"), ("&antimeridian=cut", "MultiPolygon")] {
+        for (option, expected) in [
+            ("", by_default),
+            ("&antimeridian=keep", "Polygon"),
+            ("&antimeridian=cut", "MultiPolygon"),
+        ] {
             let page = client.get(&format!("/nomad/v1/{url}{option}")).await.json();
             assert_eq!(page.pointer(pointer), Some(&json!(expected)), "{url}{option}: {page}");
         }

@@ -77,7 +77,9 @@ async fn each_form_stores_position_time_speed_and_battery() {
             "{call}"
         );
         let value = json!({ "speed": 10.0, "heading": 90.0, "accuracy": 8.0, "battery": 57.0, "charging": true });
-        assert_eq!(object.json(), value, "{call}");
+        let mut stored = object.json();
+        stored.as_object_mut().unwrap().remove("attributes");
+        assert_eq!(stored, value, "{call}");
     }
     client.node.stop().await;
 }
@@ -95,7 +97,9 @@ async fn report_retains_other_members_and_is_not_called_stored_if_late_or_in_the
         assert_eq!(receipt.json()["stored"], is_stored, "{:?}", receipt.body);
     }
     let object = client.get(path).await;
-    assert_eq!(object.json(), json!({ "driver": "ada", "battery": 50 }));
+    let clock =
+        json!({ "offsetMs": 0, "deviceTime": (NOW + 3_600) * 1_000, "arrivalTime": NOW * 1_000 });
+    assert_eq!(object.json(), json!({ "driver": "ada", "battery": 50, "deviceClock": clock }));
     assert_eq!(object.header("nomad-position-time"), (NOW * 1_000).to_string());
     client.node.stop().await;
 }
@@ -149,6 +153,7 @@ async fn neither_a_page_nor_a_head_request_nor_a_default_node_writes() {
 
     let client = Client::start().await;
     client.get(&report).await.assert_problem(404, "", "trackers.osmand");
-    client.post(OWNTRACKS, &json!({})).await.assert_problem(404, "", "trackers.owntracks");
+    let owntracks = format!("{OWNTRACKS}?retain=false");
+    client.post(&owntracks, &json!({})).await.assert_problem(404, "", "trackers.owntracks");
     client.node.stop().await;
 }

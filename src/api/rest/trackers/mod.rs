@@ -68,7 +68,7 @@ pub async fn osmand_body(call: &mut Call, request: &RestRequest) -> RestResult {
 /// Takes a message of OwnTracks in HTTP mode.
 ///
 /// Needs `trackers.owntracks`, and the grant `report`, or `move` and `write`. Only messages of the type `location` are stored. The token
-/// may be the parameter `token`, a further part of the path, or the password of basic authentication. With `retain=true`, each refusal has the status 503.
+/// may be the parameter `token`, a further part of the path, or the password of basic authentication. Each refusal has the status 503, unless the URL has `retain=false`.
 /// Browsers are refused.
 #[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/trackers/owntracks", operation_id = "reportOwnTracks", tag = "trackers",

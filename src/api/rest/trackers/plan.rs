@@ -5,7 +5,7 @@ use crate::metrics::trackers::HeartbeatReason;
 use nomad_core::{
     model::time::UnixMs,
     world::{Geometry, Position},
-    write::{DeviceClock, DeviceTime, Write},
+    write::{ClockOffset, DeviceClock, DeviceTime, Write},
 };
 
 /// All that the plan of a report depends on.
@@ -13,6 +13,12 @@ pub struct Planner {
     pub clock: DeviceClock,
     /// How far the device's clock is ahead.
     pub offset_ms: i64,
+    /// The new value of the field `deviceClock`, if the request changes that.
+    pub clock_change: Option<Option<ClockOffset>>,
+    /// Whether `offset_ms` is the node's estimate.
+    pub is_offset_estimated: bool,
+    /// The device's time of a report that counts from its arrival too.
+    pub overtaken_time: Option<UnixMs>,
     pub geometry: Geometry,
     /// 0 for no limit.
     pub max_accuracy_m: u64,
@@ -43,10 +49,12 @@ impl Planner {
             (None, None) => Some(HeartbeatReason::NoPosition),
             (None, Some(_)) => report.repeated_at.map(|_| HeartbeatReason::Ping),
         };
-        let (time, remark) = self.time(report.repeated_at.or(report.recorded_at));
+        let device_time = report.repeated_at.or(report.recorded_at);
+        let (time, remark) = self.time(device_time);
         plan.time = time;
         plan.remarks.extend(remark);
-        let write = |at, time| report.to_write(at, time, self.attributes.as_ref());
+        let write =
+            |at, time| report.to_write(at, time, self.attributes.as_ref(), self.clock_change);
         if plan.heartbeat.is_none() {
             plan.writes.push(write(at, time));
             let expired = time.filter(|time| Some(*time) < self.horizon);
@@ -56,6 +64,9 @@ impl Planner {
             let recorded_at = at.and(self.time(report.recorded_at).0);
             plan.writes.extend(recorded_at.map(|time| write(at, Some(time))));
             plan.writes.push(write(None, time));
+        }
+        if time.is_some() && device_time == self.overtaken_time {
+            plan.writes.push(write(at.filter(|_| plan.heartbeat.is_none()), None));
         }
         match self.attributes {
             None if report.attributes.has_alarm() => plan.remarks.push(Remark::DroppedAlarm),
@@ -87,7 +98,10 @@ impl Planner {
         let corrected = given.map(|at| UnixMs(at.0.saturating_add_signed(-self.offset_ms)));
         match corrected.map(|at| self.clock.assess(at)) {
             None => (None, None),
-            Some(DeviceTime::Plausible(at)) => (Some(at), None),
+            Some(DeviceTime::Plausible(at)) => {
+                let shifted = Remark::Shifted { offset_ms: self.offset_ms.unsigned_abs() };
+                (Some(at), self.is_offset_estimated.then_some(shifted))
+            }
             Some(DeviceTime::RolledOver(corrected)) => {
                 (Some(corrected), Some(Remark::RolledOver { corrected }))
             }

@@ -21,6 +21,9 @@ pub enum Remark {
     RolledOver {
         corrected: UnixMs,
     },
+    Shifted {
+        offset_ms: u64,
+    },
     /// A batch has several reports without a usable time, and this is not the last.
     Superseded,
     Late {
@@ -36,7 +39,7 @@ pub enum Remark {
 impl Remark {
     /// Returns whether the report counts as stored all the same.
     pub fn is_stored(self) -> bool {
-        matches!(self, Self::RolledOver { .. })
+        matches!(self, Self::RolledOver { .. } | Self::Shifted { .. })
     }
 
     /// Returns the counter of a position that is not usable.
@@ -53,7 +56,7 @@ impl Remark {
     pub fn warning_reason(self) -> Option<WarningReason> {
         Some(match self {
             Self::Invalid | Self::ZeroPosition | Self::Inaccurate { .. } => return None,
-            Self::Future { .. } => WarningReason::FutureTime,
+            Self::Future { .. } | Self::Shifted { .. } => WarningReason::FutureTime,
             Self::RolledOver { .. } => WarningReason::WeekRollover,
             Self::Superseded | Self::Late { .. } => WarningReason::Late,
             Self::BeyondRetention { .. } => WarningReason::BeyondRetention,
@@ -80,6 +83,10 @@ impl Remark {
                     "the device's GPS week number has rolled over, so the report's time was corrected to {corrected}"
                 )
             }
+            Self::Shifted { offset_ms } => format!(
+                "the device's clock is ahead, so its times are set back by {}; correct the clock, or add clockOffset to the URL",
+                humantime::format_duration(Duration::from_secs(offset_ms.div_ceil(1_000)))
+            ),
             Self::Superseded => {
                 "the report has no usable time, and a later one of the batch counts".to_owned()
             }

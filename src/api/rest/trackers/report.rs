@@ -11,11 +11,14 @@ use crate::error::ApiError;
 use nomad_core::{
     model::{moves::Report, position::Spot, time::UnixMs},
     world::Position,
-    write::{ExpiryChange, Write},
+    write::{ClockOffset, ExpiryChange, Write},
 };
 
 /// In metres a second.
 pub const KILOMETRE_PER_HOUR: f64 = 1_000.0 / 3_600.0;
+
+/// The field of a device's value that has its [`ClockOffset`].
+pub const CLOCK_FIELD: &str = "deviceClock";
 
 /// The reports of one request, which are all of one device.
 #[derive(Debug, PartialEq)]
@@ -53,6 +56,7 @@ impl DeviceReport {
         at: Option<Position>,
         recorded_at: Option<UnixMs>,
         attributes: Option<&Arc<str>>,
+        clock_change: Option<Option<ClockOffset>>,
     ) -> Write {
         let of_position = [
             ("speed", self.speed_mps),
@@ -65,6 +69,7 @@ impl DeviceReport {
         patch.extend(known(self.battery_percent).map(|it| ("battery".to_owned(), json!(it))));
         patch.extend(self.is_charging.map(|it| ("charging".to_owned(), json!(it))));
         patch.extend(attributes.map(|member| (member.to_string(), self.attributes.to_json())));
+        patch.extend(clock_change.map(|it| (CLOCK_FIELD.to_owned(), json!(it))));
         let patch = (!patch.is_empty()).then(|| Value::Object(patch).to_string().into());
         let write = match at {
             Some(at) => {

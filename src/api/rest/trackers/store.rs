@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use serde::Serialize;
+use serde_json::json;
 
 use super::{
     plan::{Planner, ReportPlan},
     problems,
     remark::Remark,
-    report::{DeviceReport, Upload},
+    report::{CLOCK_FIELD, DeviceReport, Upload},
     url,
 };
 use crate::{
@@ -17,8 +18,15 @@ use crate::{
 };
 use nomad_config::TrackersConfig;
 use nomad_core::{
-    model::{change::Written, object::ObjectId},
-    write::WriteMode,
+    group::RetrievalMode,
+    model::{
+        change::{Condition, Written},
+        edit::ValueEdit,
+        json::members,
+        object::ObjectId,
+        time::UnixMs,
+    },
+    write::{ClockOffset, DeviceTime, ExpiryChange, Write, WriteMode},
 };
 use nomad_service::ServiceError;
 
@@ -87,7 +95,10 @@ async fn execute(
     }
     call.count_items(reports.len())?;
     // An operator can correct the URL, so the device retains its reports.
-    let planner = planner(call, config, id, url::clock_offset_ms(query)?);
+    let planner = match url::clock_offset_ms(query)? {
+        Some(offset_ms) => planner(call, config, id, offset_ms),
+        None => estimate_offset(call, id, &reports, planner(call, config, id, 0)).await?,
+    };
     let mut fates = Vec::from_iter(reports.into_iter().map(|report| Ok(planner.plan(&report?))));
     // Each would take a round of its own, and all would have one time.
     let untimed =
@@ -112,6 +123,16 @@ async fn execute(
         outcomes.into_iter().map(|it| it.written().map_err(|error| of_object(id, error))),
     );
     check_complete(&results)?;
+    // A late report changes no value, so the offset needs a write of its own.
+    if let Some(offset) = planner.clock_change
+        && !results.is_empty()
+        && results.iter().all(|it| matches!(it, Ok(Written::Late(_))))
+    {
+        let patch = ValueEdit::Patch(json!({ CLOCK_FIELD: offset }).to_string().into());
+        let write = Write::edit(patch, ExpiryChange::Keep, Condition::Any);
+        // If this fails, the next request estimates the offset again.
+        call.execute(id, write.into(), Some(WriteMode::Safe)).await;
+    }
     let mut results = indexes.into_iter().zip(results).peekable();
     while let Some((index, result)) = results.next() {
         let is_last = results.peek().is_none_or(|(next, _)| *next != index);
@@ -122,11 +143,47 @@ async fn execute(
     Ok(fates)
 }
 
+/// Gives the planner the device's clock offset after these reports.
+async fn estimate_offset(
+    call: &Call,
+    id: &ObjectId,
+    reports: &[Result<DeviceReport, ApiError>],
+    planner: Planner,
+) -> Result<Planner, ApiError> {
+    let times = reports.iter().flatten().filter_map(|it| it.repeated_at.or(it.recorded_at));
+    let (times, clock) = (Vec::from_iter(times), call.device_clock());
+    if times.is_empty() {
+        return Ok(planner);
+    }
+    // The report of a device whose clock is right costs no further round.
+    let is_future = |time: &UnixMs| matches!(clock.assess(*time), DeviceTime::Future { .. });
+    let mode = if times.iter().any(is_future) { RetrievalMode::Safe } else { RetrievalMode::Fast };
+    let device = call.read_device(id, mode).await.map_err(|error| of_object(id, error))?;
+    let field =
+        device.as_ref().and_then(|it| members(str::from_utf8(&it.value).ok()?, [CLOCK_FIELD])[0]);
+    let stored = field.and_then(|json| serde_json::from_str(json).ok());
+    let position_time = device.and_then(|it| it.position_time());
+    let new = ClockOffset::after(stored, position_time, times, clock);
+    let offset_ms = new.map_or(0, |it| i64::try_from(it.offset_ms).unwrap_or(i64::MAX));
+    let overtaken = new
+        .filter(|it| stored.zip(position_time).is_some_and(|(last, at)| it.is_overtaken(last, at)));
+    Ok(Planner {
+        offset_ms,
+        clock_change: (stored != new).then_some(new),
+        is_offset_estimated: offset_ms > 0,
+        overtaken_time: overtaken.map(|it| UnixMs(it.device_time)),
+        ..planner
+    })
+}
+
 fn planner(call: &Call, config: &TrackersConfig, id: &ObjectId, offset_ms: i64) -> Planner {
     let name = Some(&*config.attributes).filter(|name| !name.is_empty());
     Planner {
         clock: call.device_clock(),
         offset_ms,
+        clock_change: None,
+        is_offset_estimated: false,
+        overtaken_time: None,
         geometry: call.backend().service.view.load().world.geometry,
         max_accuracy_m: config.max_accuracy,
         attributes: name.map(Into::into),

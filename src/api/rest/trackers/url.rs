@@ -21,29 +21,35 @@ pub fn with_query(uri: &Uri) -> Option<Uri> {
     format!("{PREFIX}{endpoint}?{query}").parse().ok()
 }
 
-/// Returns whether a request asks for 503 in place of each 4xx, on which OwnTracks for iOS deletes its report.
+/// Returns whether a request gets 503 in place of each 4xx. That is the default for OwnTracks, whose app for iOS would
+/// delete its report.
 pub fn asks_to_retain(uri: &Uri) -> bool {
     let Some(path) = uri.path().strip_prefix(PREFIX) else { return false };
-    path.split('/').chain(uri.query().unwrap_or_default().split('&')).any(|it| it == "retain=true")
+    let mut parts = path.split('/').chain(uri.query().unwrap_or_default().split('&'));
+    match parts.find_map(|it| it.strip_prefix("retain=")) {
+        Some(choice) => choice == "true",
+        None => path.split('/').next() == Some("owntracks"),
+    }
 }
 
 /// Only the status changes. The problem document still has the original one.
 pub fn retain(response: &mut Response) {
-    if response.status().is_client_error() {
+    // No app sends another method.
+    if response.status().is_client_error() && response.status() != StatusCode::METHOD_NOT_ALLOWED {
         *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
         response.headers_mut().entry(header::RETRY_AFTER).or_insert(HeaderValue::from_static("60"));
     }
 }
 
-/// Returns how far the device's clock is ahead, in milliseconds.
-pub fn clock_offset_ms(query: &str) -> Result<i64, ApiError> {
+/// Returns how far the device's clock is ahead, in milliseconds, if the URL says so.
+pub fn clock_offset_ms(query: &str) -> Result<Option<i64>, ApiError> {
     let fields = Fields::of_forms(&[query.as_bytes()], &["clockOffset"]);
-    let Some(text) = fields.text("clockOffset") else { return Ok(0) };
+    let Some(text) = fields.text("clockOffset") else { return Ok(None) };
     let (sign, span) =
         text.strip_prefix('-').map_or((1, text.trim_start_matches('+')), |span| (-1, span));
     let span_ms =
         humantime::parse_duration(span).ok().and_then(|span| i64::try_from(span.as_millis()).ok());
-    span_ms.map(|ms| sign * ms).ok_or_else(|| {
+    span_ms.map(|ms| Some(sign * ms)).ok_or_else(|| {
         fields.invalid("clockOffset", "how far the device's clock is ahead, such as 2h or -90m")
     })
 }

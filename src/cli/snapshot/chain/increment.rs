@@ -24,7 +24,7 @@ pub struct NewFile {
 
 impl NewFile {
     fn create(path: PathBuf) -> Result<Self, ChainError> {
-        let file = File::create(&path).map_err(ChainError::at(&path))?;
+        let file = super::create_private(&path).map_err(ChainError::at(&path))?;
         Ok(Self { path, writer: BufWriter::new(GzEncoder::new(file, Compression::new(2))) })
     }
 
@@ -86,7 +86,7 @@ impl Increment {
             return Err(ChainError::new(&chain.dir, reason));
         }
         let dir = chain.dir.join(INCOMPLETE);
-        fs::create_dir_all(&dir).map_err(ChainError::at(&dir))?;
+        super::create_private_dir(&dir).map_err(ChainError::at(&dir))?;
         NewFile::create(dir.join(OBJECTS))
     }
 
@@ -206,7 +206,7 @@ impl Increment {
         }
         let new = dir.join("manifest.new");
         let write = || {
-            fs::write(&new, serde_json::to_vec(manifest)?)?;
+            super::create_private(&new)?.write_all(&serde_json::to_vec(manifest)?)?;
             sync(&new)?;
             sync(dir)?;
             rename(&new, &dir.join(MANIFEST))

@@ -18,6 +18,7 @@ mod tests;
 use std::{
     fmt::Display,
     fs::{self, File},
+    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
 };
 
@@ -164,4 +165,13 @@ impl Chain {
     pub fn segments(&self) -> Result<Entries, ChainError> {
         Entries::open(&self.snapshots, FileKind::Segments)
     }
+}
+
+/// A chain has tracks and the secrets of webhooks, so only its owner may read it.
+fn create_private(path: &Path) -> std::io::Result<File> {
+    File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
+}
+
+fn create_private_dir(path: &Path) -> std::io::Result<()> {
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
 }

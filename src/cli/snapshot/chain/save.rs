@@ -1,7 +1,7 @@
 //! `nomad snapshot --chain`: lists the segments, and reads those that the chain lacks.
 
 use std::{
-    fs::{self, File, TryLockError},
+    fs::{File, TryLockError},
     path::Path,
     pin::pin,
 };
@@ -54,8 +54,8 @@ pub async fn save(client: &ApiClient, dir: &Path) -> Result<(), CliError> {
 }
 
 fn lock(dir: &Path) -> Result<File, ChainError> {
-    let file = fs::create_dir_all(dir)
-        .and_then(|()| File::create(dir.join("lock")))
+    let file = super::create_private_dir(dir)
+        .and_then(|()| super::create_private(&dir.join("lock")))
         .map_err(ChainError::at(dir))?;
     match file.try_lock() {
         Err(TryLockError::WouldBlock) => Err(ChainError::new(

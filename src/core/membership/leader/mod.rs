@@ -266,24 +266,40 @@ impl Membership {
     /// Queues the removal of members that no node has reached for `group.removeAfter`.
     fn find_dead(&mut self, table: &GroupTable) {
         let (now, this) = (self.clock.now(), self.node());
-        for (node, entry) in &table.entries {
-            let known =
-                self.lead.as_ref().and_then(|lead| lead.known.get(&(*node, entry.incarnation)));
+        let is_dead = |node: &NodeId, incarnation: u64| {
+            let known = self.lead.as_ref().and_then(|lead| lead.known.get(&(*node, incarnation)));
             let since = known.copied().unwrap_or(now);
             let reached = if self.config.faults().remove_without_reports {
                 self.detector.contact_at(*node, now)
             } else {
                 self.detector.reached_at(*node, now)
             };
-            let silent_us = now.since(reached.unwrap_or(since).max(since));
-            if *node == this {
-                continue;
-            } else if silent_us >= self.config.remove_after_us {
-                self.queue_removal(*node, entry.incarnation, RemovalReason::Unreachable);
-            } else {
-                self.cancel_tentative_removal(*node);
+            now.since(reached.unwrap_or(since).max(since)) >= self.config.remove_after_us
+        };
+        let others = table.entries.iter().filter(|(node, _)| **node != this);
+        let (dead, alive): (Vec<_>, Vec<_>) =
+            others.partition(|(node, entry)| is_dead(node, entry.incarnation));
+        let linked = alive.iter().filter(|(node, _)| self.detector.is_linked(**node));
+        let may_remove = !dead.is_empty() && self.can_restore_replicas(table, linked.count() + 1);
+        for (node, entry) in dead {
+            match may_remove {
+                true => self.queue_removal(*node, entry.incarnation, RemovalReason::Unreachable),
+                false => self.cancel_tentative_removal(*node),
             }
         }
+        alive.into_iter().for_each(|(node, _)| self.cancel_tentative_removal(*node));
+    }
+
+    /// Returns whether `remaining` members and the nodes that wait for a slot are enough for every
+    /// replica. Otherwise a dead member is worth more than its slot, since it may return (rule 31).
+    fn can_restore_replicas(&self, table: &GroupTable, remaining: usize) -> bool {
+        let replicas = table.settings.replication_factor;
+        let is_spare = |advert: &&GroupAdvert| {
+            !advert.permanent && advert.members < replicas && self.has_same_label(advert)
+        };
+        let spares: u32 = self.other_groups().filter(is_spare).map(|it| it.members).sum();
+        let joiners = self.lead.as_ref().map_or(0, |lead| lead.waiting.len());
+        !self.forbids_split() || (remaining + joiners) as u32 + spares >= replicas
     }
 
     /// Asks members whose health report is overdue to confirm their incarnation.

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     fixtures::node,
+    group::founding::{BootstrapNodes, FoundingWait},
     group::{
         advert::{FoundGroups, GroupAdvert, Whereabouts},
         table::{MemberEntry, TableCommand},
@@ -279,18 +280,16 @@ fn founding_waits_for_bootstrap_addresses() {
     let founds = |harness: &Harness| {
         harness.out.iter().any(|effect| matches!(effect, MembershipEffect::FoundLog { .. }))
     };
-    for _ in 0..2 {
+    let bootstrap = BootstrapNodes { silent: vec!["n1:4001".into()], ..BootstrapNodes::default() };
+    for _ in 0..20 {
         harness.wait(6 * S);
-        harness.found(FoundGroups { is_trying: true, ..FoundGroups::default() });
+        harness.found(FoundGroups { bootstrap: bootstrap.clone(), ..FoundGroups::default() });
         assert!(!founds(&harness));
     }
+    let wait = harness.membership.founding_wait();
+    assert_eq!(wait, Some(FoundingWait::Addresses(bootstrap.silent)));
     harness.wait(S);
     harness.find_adverts(&[]);
-    assert!(founds(&harness));
-    // An address that is retried forever does not block founding.
-    let mut harness = Harness::groupless(2);
-    harness.wait(21 * S);
-    harness.found(FoundGroups { is_trying: true, ..FoundGroups::default() });
     assert!(founds(&harness));
 }
 

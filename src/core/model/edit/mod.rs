@@ -186,7 +186,9 @@ fn parse_value(value: &[u8]) -> Result<&json::RawValue, EditRefusal> {
     json::parse(value).map_err(|reason| EditRefusal::NotJson { reason })
 }
 
-fn patched(value: Option<&[u8]>, patch: &[u8]) -> Result<String, EditRefusal> {
+/// Applies a merge patch to a value, or to none.
+#[doc(hidden)]
+pub fn patched(value: Option<&[u8]>, patch: &[u8]) -> Result<String, EditRefusal> {
     let target = value.map(parse_value).transpose()?;
     let patched = json::parse(patch).and_then(|patch| json::patch(target, patch, 1));
     patched.map_err(|reason| EditRefusal::NotJson { reason })

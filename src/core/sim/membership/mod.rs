@@ -202,6 +202,8 @@ pub struct Sim {
     pub cut: Cuts,
     /// Start of each node pair's uninterrupted connectivity.
     pub connected_since: BTreeMap<(usize, usize), u64>,
+    /// The incarnations that no node reached when their removal was last proposed.
+    pub justified_removals: BTreeSet<(NodeId, u64)>,
     /// Per group: its epoch, and the time since which it has had a free slot.
     pub free_slots: BTreeMap<String, (u64, Option<u64>)>,
     /// Number of objects per group.
@@ -257,6 +259,7 @@ impl Sim {
             delay_us: 20 * MS,
             cut: BTreeSet::new(),
             connected_since: BTreeMap::new(),
+            justified_removals: BTreeSet::new(),
             free_slots: BTreeMap::new(),
             objects: 0,
             clones: None,

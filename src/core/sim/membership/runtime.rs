@@ -8,7 +8,7 @@ use crate::{
         advert::{ADVERTS_MAX, FoundGroups, GroupAdvert},
         advert_cache::merged,
         announcement::Announcement,
-        table::GroupTable,
+        table::{GroupTable, TableCommand},
         view::RoleState,
     },
     membership::{
@@ -120,6 +120,19 @@ impl Sim {
                 }
             },
         );
+    }
+
+    /// Records the removals that are justified when they are proposed. A partition may delay their commit for any time.
+    fn judge_removals(&mut self, n: usize, command: &TableCommand) {
+        let (TableCommand::Change { remove, .. }, Some(table)) = (command, self.table_of(n)) else {
+            return;
+        };
+        for &(node, incarnation) in remove {
+            self.justified_removals.remove(&(node, incarnation));
+            if !oracle::Reachability::was_reached(self, &table, node, incarnation) {
+                self.justified_removals.insert((node, incarnation));
+            }
+        }
     }
 
     fn open(&mut self, n: usize, ticket: Ticket, kind: TicketKind, limit_us: u64) {
@@ -237,6 +250,7 @@ impl Sim {
                 self.proposals += 1;
                 let limit = 200 + 4 * (self.now / S) * self.nodes.len() as u64;
                 assert!(self.proposals < limit, "too many proposals");
+                self.judge_removals(n, &command);
                 self.open(n, ticket, TicketKind::Propose, PROPOSE_TIMEOUT_US);
                 let raft = self.raft(n);
                 if !raft.is_some_and(|raft| raft.propose(ticket, command)) {
@@ -700,7 +714,8 @@ impl oracle::Reachability for Sim {
         let it = &self.nodes[n];
         let holds = it.hard_state.incarnation == incarnation
             && it.hard_state.group.as_deref() == Some(group);
-        if !holds || it.leave_requested || it.leaving_incarnation == Some(incarnation) {
+        let is_leaving = it.leave_requested || it.leaving_incarnation == Some(incarnation);
+        if !holds || is_leaving || self.justified_removals.contains(&(node, incarnation)) {
             return false;
         }
         let long = self.config.remove_after_us + 5 * self.config.health_check_us;

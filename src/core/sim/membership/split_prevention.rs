@@ -109,6 +109,29 @@ fn run_recovery(seed: u64, faults: MembershipFaults) -> Counts {
     Counts::from([("steps", sim.steps)])
 }
 
+/// Fresh nodes start in any order, some as super-peers, and one network is founded (rule 33).
+fn run_first_start(seed: u64) -> Counts {
+    let count = 2 + seed as usize % 11;
+    let mut sim = Sim::new(seed, count, config(MembershipFaults::default()));
+    let (mut order, gap_max_us) =
+        (Vec::from_iter(0..count), [MS, 500 * MS, 3 * S][seed as usize % 3]);
+    order.shuffle(&mut sim.rng);
+    for n in order {
+        (sim.nodes[n].forbids_split, sim.nodes[n].permanent) = (true, sim.rng.random_bool(0.2));
+        sim.start(n);
+        let gap_us = sim.rng.random_range(0..gap_max_us);
+        sim.run_for(gap_us);
+    }
+    sim.run_until_converged(CONVERGENCE_US);
+    assert_eq!(sim.oracle.first_groups(), 1);
+    Counts::from([("steps", sim.steps)])
+}
+
+#[test]
+fn invariants_hold_at_the_first_start() {
+    assert_pass(seeds(SEEDS, 0, 1), run_first_start);
+}
+
 #[test]
 fn invariants_hold_in_long_partitions_where_a_split_is_forbidden() {
     assert_pass(seeds(SEEDS, 0, 1), |seed| run_partitions(seed, MembershipFaults::default()));

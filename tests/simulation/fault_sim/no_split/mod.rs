@@ -1,5 +1,6 @@
-//! Networks whose `group.quorumLossGrace` is `never` (rules 31 and 32).
+//! Networks whose `group.quorumLossGrace` is `never` (rules 31 to 33).
 
+mod first_starts;
 mod partitions;
 mod recoveries;
 mod schedules;
@@ -8,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::{SETTLE_TIMEOUT, setup::start_all};
 use crate::{Machine, World, base_config, network::HostId, until};
-use nomad_config::{Config, GroupConfig};
+use nomad_config::Config;
 
 /// Every node bootstraps from this many of the first hosts.
 const BOOTSTRAP_HOSTS: u32 = 5;
@@ -16,7 +17,7 @@ const BOOTSTRAP_HOSTS: u32 = 5;
 fn config(group_size: usize) -> Config {
     let mut config = base_config();
     config.node.max_peers = group_size;
-    config.group.quorum_loss_grace = GroupConfig::NEVER;
+    config.bootstrap.require_init = true;
     config.group.remove_after = Duration::from_secs(86_400);
     config.bootstrap.discovery_window = Duration::from_secs(2);
     config.bootstrap.provisional_poll_interval = Duration::from_secs(3);
@@ -25,10 +26,6 @@ fn config(group_size: usize) -> Config {
     config.bootstrap.peers =
         (0..BOOTSTRAP_HOSTS).map(|host| format!("{}:{port}", HostId(host).ip())).collect();
     config
-}
-
-async fn init(machine: &Machine) {
-    machine.call(async |node| node.init().await).await.unwrap().unwrap();
 }
 
 /// Starts all nodes at once, lets one found the network, and waits until it has `groups` full groups.
@@ -40,7 +37,7 @@ async fn start_network(
     let count = groups * config.node.max_peers;
     let machines = Vec::from_iter((0..count).map(|_| world.add_configured(config.clone(), false)));
     start_all(world, &machines).await;
-    init(&machines[world.random.below(count)]).await;
+    machines[world.random.below(count)].init().await;
     settle(world, groups).await?;
     Ok(machines)
 }

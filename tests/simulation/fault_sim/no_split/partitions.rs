@@ -4,7 +4,7 @@ use std::{ops::Range, sync::Arc, time::Duration};
 
 use tokio::time::sleep;
 
-use super::{config, init, settle, start_all, start_network};
+use super::{config, first_starts::start_with_defaults, settle, start_all, start_network};
 use crate::{
     Machine, World,
     fault_sim::{
@@ -34,7 +34,7 @@ const LOAD_MS: Range<u64> = 500..2_500;
 async fn start_mixed_group(world: &World, size: usize) -> Result<(), String> {
     let founder = world.add_configured(config(size), false);
     founder.start().await;
-    init(&founder).await;
+    founder.init().await;
     settle(world, 1).await?;
     let mut others = config(size);
     others.group.quorum_loss_grace = SHORT_GRACE;
@@ -65,9 +65,22 @@ async fn run_seed(seed: u64, world: World) -> Result<Summary, String> {
     } else {
         "federated"
     });
+    check_partitions(clients, seed % 5 == 1).await
+}
+
+/// One or two groups of two to five, with no setting but the bootstrap addresses and the size.
+async fn run_default_seed(seed: u64, world: World) -> Result<Summary, String> {
+    let size = 2 + world.random.below(4);
+    let groups = if size == 3 && world.random.chance(0.4) { 2 } else { 1 };
+    start_with_defaults(&world, size, groups).await?;
+    check_partitions(Clients::new(&world), seed % 2 == 1).await
+}
+
+async fn check_partitions(clients: Arc<Clients>, has_long: bool) -> Result<Summary, String> {
+    let world = clients.world.clone();
     let (registers, bank) = (Registers::start(&clients), Bank::start(&clients).await?);
     for round in 0..ROUNDS {
-        let is_long = round == 0 && seed % 5 == 1;
+        let is_long = round == 0 && has_long;
         clients.count(if is_long { "long partition" } else { "partition" });
         partition(&clients, if is_long { LONG_PARTITION_MS } else { SHORT_PARTITION_MS }).await;
     }
@@ -118,6 +131,13 @@ async fn restart(world: &World, machine: &Arc<Machine>) {
         false => machine.power_off(),
     }
     machine.start().await;
+}
+
+#[test]
+fn default_settings_lose_nothing_in_partitions() {
+    let seeds = if number("NOMAD_LONG").is_some() { 8 } else { 1 };
+    let counts = check_seeds(seeds, |seed| run_with(seed, run_default_seed));
+    assert!(counts.contains_key("succeeded"), "the checks had nothing to check");
 }
 
 #[test]

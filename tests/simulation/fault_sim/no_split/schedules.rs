@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{config, init, recoveries::recover, settle, start_all, start_network};
+use super::{config, recoveries::recover, settle, start_all, start_network};
 use crate::{
     Machine, World,
     fault_sim::scenario::{heal, isolate, retry, seconds, simulate},
@@ -29,7 +29,7 @@ fn only_init_starts_a_network() {
         seconds(30).await;
         assert!(world.groups().is_empty());
         assert!(reason(&machines[0]).contains("nomad init"), "{}", reason(&machines[0]));
-        init(&machines[1]).await;
+        machines[1].init().await;
         settle(&world, 1).await.unwrap();
         assert!(!machines.iter().any(|machine| can_split(machine)));
 
@@ -42,7 +42,7 @@ fn only_init_starts_a_network() {
         heal(&world);
         // Its next dial is at most four seconds away, and its discovery window has two.
         seconds(2).await;
-        init(&machines[1]).await;
+        machines[1].init().await;
         seconds(30).await;
         assert_eq!(Vec::from_iter(world.groups().values().map(Vec::len)), [3]);
     });
@@ -79,6 +79,7 @@ fn reboot_beside_a_dead_member_waits_for_its_confirmation() {
             world.add_configured(config, false)
         });
         members[0].start().await;
+        members[0].init().await;
         settle(&world, 1).await.unwrap();
         assert!(can_split(&members[0]));
         start_all(&world, &members).await;

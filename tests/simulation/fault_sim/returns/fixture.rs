@@ -89,6 +89,7 @@ pub async fn found_apart(world: &World, shape: Shape) -> Result<Group, String> {
         .collect();
     set_sides(world, &members, FOUNDING_SIDE);
     members[0].start().await;
+    members[0].init().await;
     wait_until("no group is founded", || members[0].is_ready()).await?;
     start(&members).await;
     wait_until("the new group is incomplete", || form_a_group(&members)).await?;

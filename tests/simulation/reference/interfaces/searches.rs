@@ -113,7 +113,7 @@ impl Client {
             query,
             fences: if shape.is_none() { FENCES.to_owned() } else { String::new() },
             area: shape.map(|shape| spatial::Area { shape: Some(shape) }),
-            exit_buffer: *exit_buffer,
+            exit_buffer: Some(*exit_buffer),
         };
         let spatial::VisitPage { items, next, .. } =
             grpc::stream(self, head, format!("{SPATIAL}/GetVisits"), [request]).await?.remove(0);

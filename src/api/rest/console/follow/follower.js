@@ -62,7 +62,7 @@ export class Follower {
   async #checkToken() {
     /** @type {Identity} */
     const identity = await this.#connection.request("/nomad/v1/whoami");
-    if (identity.subject && denialOf(identity, "read", this.#id)) this.#end("invalid");
+    if (identity.subject && denialOf(identity, "position", this.#id) && denialOf(identity, "read", this.#id)) this.#end("invalid");
   }
 
   /** @param {Space} space */

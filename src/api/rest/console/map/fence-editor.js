@@ -145,7 +145,9 @@ export class FenceEditor {
       return { type: "Feature", geometry: { type: "Point", coordinates: points[0] }, properties: { radius } };
     }
     if (points.length < 3) throw new Error("A polygon needs at least three corners: click the map to add them.");
-    return { type: "Feature", geometry: { type: "Polygon", coordinates: [[...points, points[0]], ...this.#stored?.holes ?? []] }, properties: {} };
+    const hasLongSide = isEarth(this.#map.view.world) && points.some(([x = 0], index) => Math.abs(x - (points.at(index - 1)?.[0] ?? x)) > 180);
+    const sides = hasLongSide && { longSides: this.#stored?.isDirect ? "direct" : "across" };
+    return { type: "Feature", geometry: { type: "Polygon", coordinates: [[...points, points[0]], ...this.#stored?.holes ?? []], ...sides }, properties: {} };
   }
 
   async #save() {

@@ -107,7 +107,7 @@ async fn discover(
 /// At most 100 prefixes are listed. If some feature may have none of them, the list also has `*`, the collection of all
 /// features.
 #[cfg_attr(test, utoipa::path(
-    get, path = "/nomad/v1/ogc/collections", operation_id = "ogcCollections", tag = "maps", params(FormatQuery),
+    get, path = "/nomad/v1/ogc/collections", operation_id = "ogcCollections", tag = "maps", params(FormatQuery, crate::rest::spatial::antimeridian::AntimeridianQuery),
     responses((status = 200, description = "The collections", body = Object), (status = 400), (status = 503))
 ))]
 pub async fn list(call: &mut Call, request: &RestRequest) -> RestResult {
@@ -125,7 +125,7 @@ pub async fn list(call: &mut Call, request: &RestRequest) -> RestResult {
 /// Describes a collection. Any prefix is one, whether or not it is listed or has features.
 #[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/ogc/collections/{collection}", operation_id = "ogcCollection", tag = "maps",
-    params(("collection" = String, Path, description = "A prefix of ids, or `*` for all objects", min_length = 1), FormatQuery),
+    params(("collection" = String, Path, description = "A prefix of ids, or `*` for all objects", min_length = 1), FormatQuery, crate::rest::spatial::antimeridian::AntimeridianQuery),
     responses((status = 200, description = "The collection", body = Object), (status = 400))
 ))]
 pub async fn collection(_: &mut Call, request: &RestRequest) -> RestResult {
@@ -135,7 +135,7 @@ pub async fn collection(_: &mut Call, request: &RestRequest) -> RestResult {
 /// Names the fields that the values of a collection's first 100 features have. A filter may also test others.
 #[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/ogc/collections/{collection}/queryables", operation_id = "ogcQueryables", tag = "maps",
-    params(("collection" = String, Path, description = "A prefix of ids, or `*` for all objects", min_length = 1), FormatQuery),
+    params(("collection" = String, Path, description = "A prefix of ids, or `*` for all objects", min_length = 1), FormatQuery, crate::rest::spatial::antimeridian::AntimeridianQuery),
     responses((status = 200, description = "A JSON Schema", body = Object, content_type = SCHEMA), (status = 400), (status = 503))
 ))]
 pub async fn queryables(call: &mut Call, request: &RestRequest) -> RestResult {
@@ -148,7 +148,7 @@ pub async fn queryables(call: &mut Call, request: &RestRequest) -> RestResult {
 /// GDAL would otherwise take a field for an integer if its first page has no fraction.
 #[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/ogc/collections/{collection}/schema", operation_id = "ogcSchema", tag = "maps",
-    params(("collection" = String, Path, description = "A prefix of ids, or `*` for all objects", min_length = 1), FormatQuery),
+    params(("collection" = String, Path, description = "A prefix of ids, or `*` for all objects", min_length = 1), FormatQuery, crate::rest::spatial::antimeridian::AntimeridianQuery),
     responses((status = 200, description = "A JSON Schema", body = Object, content_type = SCHEMA), (status = 400), (status = 503))
 ))]
 pub async fn schema(call: &mut Call, request: &RestRequest) -> RestResult {

@@ -26,6 +26,7 @@ use crate::{
         spatial::{
             antimeridian,
             feature_search::{FeaturePage, FeatureSearch},
+            spatial_page,
             spatial_page::{Feature, GEOJSON, PlaceItem},
         },
     },
@@ -59,9 +60,9 @@ parameters! {
         /// A condition on the fields of the value, in the subset of CQL2 text that `where` takes.
         #[cfg_attr(test, param(max_length = 4096))]
         "filter" => condition: Option<String> = query,
-        /// Only `cql2-text`.
-        #[cfg_attr(test, param(value_type = Option<String>, pattern = "^cql2-text$"))]
-        "filter-lang" => _language: Option<()> = query_parsed("cql2-text", |text| (text == "cql2-text").then_some(())),
+        /// `cql2-text`, or its earlier name `cql-text`.
+        #[cfg_attr(test, param(value_type = Option<String>, pattern = "^cql2?-text$"))]
+        "filter-lang" => _language: Option<()> = query_parsed("cql2-text", |text| matches!(text, "cql2-text" | "cql-text").then_some(())),
         /// Only the URI of CRS84.
         #[cfg_attr(test, param(value_type = Option<String>))]
         "filter-crs" => _crs: Option<()> = query_parsed(CRS84, |text| (text == CRS84).then_some(())),
@@ -130,8 +131,17 @@ fn parse_limit(text: &str) -> Option<usize> {
 
 /// CQL2 also allows `\'` for a quote in a text. A filter that is valid without that keeps its meaning, in which a text may end with a backslash.
 fn parse_filter(text: &str) -> Result<Option<Filter>, ApiError> {
-    filter::parse("filter", text)
-        .or_else(|error| filter::parse("filter", &text.replace("\\'", "''")).map_err(|_| error))
+    let parsed: Option<Filter> = filter::parse("filter", text)
+        .or_else(|error| filter::parse("filter", &text.replace("\\'", "''")).map_err(|_| error))?;
+    let is_own = |name: &&str| spatial_page::is_reserved(name) || *name == "positionTime";
+    if let Some(name) = parsed.as_ref().and_then(|filter| filter.fields().find(is_own)) {
+        let detail = format!(
+            "filter tests {name:?}, which is a property of the node's own, but sees only the fields of a value; get one feature \
+             by /items/ID, select times by datetime, or test a value's field of this name with `where` of /nomad/v1/within"
+        );
+        return Err(ApiError::invalid("filter", detail));
+    }
+    Ok(parsed)
 }
 
 fn parse_cursor(text: &str) -> Option<ObjectId> {
@@ -195,7 +205,7 @@ pub async fn items(call: &mut Call, request: &RestRequest) -> RestResult {
     let (base, collection) = (base_url(request)?, Collection::parse(request.path_parameter())?);
     let ItemsQuery { limit, bbox, period, condition, mut after, .. } = ItemsQuery::read(request)?;
     let limit = limit.unwrap_or(usize::MAX).min(page_size(call));
-    let (period, is_cut) = (period.unwrap_or_default(), antimeridian::is_requested(request)?);
+    let (period, is_cut) = (period.unwrap_or_default(), antimeridian::is_requested(request, true)?);
     let mut search = FeatureSearch::new(call, request, collection.prefix())?;
     search.filter = parse_filter(&condition.unwrap_or_default())?;
     search.since = period.start;
@@ -262,6 +272,6 @@ pub async fn item(call: &mut Call, request: &RestRequest) -> RestResult {
     })?;
     Ok(response::ok_as(
         GEOJSON,
-        &Item { feature: feature(hit).cut_if(antimeridian::is_requested(request)?), links },
+        &Item { feature: feature(hit).cut_if(antimeridian::is_requested(request, true)?), links },
     ))
 }

@@ -56,7 +56,7 @@ fn link(relation: &str, media_type: &str, url: &str) -> Value {
 
 /// Returns the landing page of OGC API Features. Give this URL to a GIS tool.
 #[cfg_attr(test, utoipa::path(
-    get, path = "/nomad/v1/ogc", operation_id = "ogcLandingPage", tag = "maps", params(FormatQuery),
+    get, path = "/nomad/v1/ogc", operation_id = "ogcLandingPage", tag = "maps", params(FormatQuery, crate::rest::spatial::antimeridian::AntimeridianQuery),
     responses((status = 200, description = "Links to the other resources", body = Object), (status = 400))
 ))]
 pub async fn landing_page(_: &mut Call, request: &RestRequest) -> RestResult {
@@ -74,7 +74,7 @@ pub async fn landing_page(_: &mut Call, request: &RestRequest) -> RestResult {
 
 /// Lists the conformance classes of OGC API Features and CQL2 that the node implements.
 #[cfg_attr(test, utoipa::path(
-    get, path = "/nomad/v1/ogc/conformance", operation_id = "ogcConformance", tag = "maps", params(FormatQuery),
+    get, path = "/nomad/v1/ogc/conformance", operation_id = "ogcConformance", tag = "maps", params(FormatQuery, crate::rest::spatial::antimeridian::AntimeridianQuery),
     responses((status = 200, description = "The classes", body = Object), (status = 400))
 ))]
 pub async fn conformance(_: &mut Call, request: &RestRequest) -> RestResult {
@@ -85,7 +85,7 @@ pub async fn conformance(_: &mut Call, request: &RestRequest) -> RestResult {
 
 /// Describes the paths of OGC API Features in OpenAPI 3.0, from which GIS tools take the page size.
 #[cfg_attr(test, utoipa::path(
-    get, path = "/nomad/v1/ogc/api", operation_id = "ogcDefinition", tag = "maps", params(FormatQuery),
+    get, path = "/nomad/v1/ogc/api", operation_id = "ogcDefinition", tag = "maps", params(FormatQuery, crate::rest::spatial::antimeridian::AntimeridianQuery),
     responses((status = 200, description = "The document", body = Object, content_type = OPENAPI), (status = 400))
 ))]
 pub async fn definition(call: &mut Call, request: &RestRequest) -> RestResult {
@@ -104,7 +104,7 @@ pub async fn definition(call: &mut Call, request: &RestRequest) -> RestResult {
             "responses": { "200": item.pointer("/get/responses/200"), "default": { "description": "A problem (RFC 9457)" } },
         });
         paths.insert(
-            if path.is_empty() { "/" } else { path }.to_owned(),
+            if path.is_empty() { "/" } else { path }.replace("{collection}", "{collectionId}"),
             json!({ "get": operation }),
         );
     }
@@ -118,17 +118,22 @@ pub async fn definition(call: &mut Call, request: &RestRequest) -> RestResult {
     Ok(response::ok_as(OPENAPI, &document))
 }
 
-/// Returns a parameter with the schema and the style that the standard prescribes for it.
+/// Returns a parameter with the name, the schema and the style that the standard prescribes for it.
 fn standard_parameter(given: &Value, limit: &Value) -> Value {
     let mut parameter = given.as_object().cloned().unwrap_or_default();
     let schema = match parameter.get("name").and_then(Value::as_str) {
+        Some("collection") => {
+            parameter.insert("name".to_owned(), "collectionId".into());
+            return parameter.into();
+        }
         Some("limit") => limit.clone(),
         Some("bbox") => {
             let lengths = [4, 6].map(|count| json!({ "minItems": count, "maxItems": count }));
             json!({ "type": "array", "oneOf": lengths, "items": { "type": "number" } })
         }
+        // Without `cql-text`, GDAL sends a condition on any field of times as `datetime`, which tests the time of the position.
         Some("filter-lang") => {
-            json!({ "type": "string", "enum": ["cql2-text"], "default": "cql2-text" })
+            json!({ "type": "string", "enum": ["cql2-text", "cql-text"], "default": "cql2-text" })
         }
         Some("filter-crs") => json!({ "type": "string", "format": "uri-reference" }),
         Some("datetime" | "filter") => json!({ "type": "string" }),

@@ -113,7 +113,7 @@ async fn batch_is_applied_in_the_order_of_its_times_and_names_its_bad_reports() 
 
 #[tokio::test]
 async fn attributes_are_those_of_the_last_report_and_a_dropped_alarm_is_reported() {
-    let client = start().await;
+    let client = start_with(|config| config.trackers.attributes.clear()).await;
     assert_receipt(
         &client.send_report("lat=1&lon=1&alarm=sos").await,
         false,
