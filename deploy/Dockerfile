@@ -23,6 +23,7 @@ COPY --from=build /bundle/lib64/ /lib64/
 COPY --from=build /bundle/usr/ /usr/
 COPY --from=build --chown=65532:65532 /bundle/data/ /var/lib/nomad/
 
+# The node starts only with SECURITY_NETWORKKEY or SECURITY_MODE=open.
 # These override a configuration file. NOMAD_URL is for the client commands: docker exec CONTAINER nomad status
 ENV NODE_LISTEN=0.0.0.0 \
     NODE_DATADIR=/var/lib/nomad \

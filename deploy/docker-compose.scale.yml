@@ -28,6 +28,7 @@ x-node: &node
   environment: &environment
     NODE_PRESET: ${NOMAD_PRESET:-none}
     NODE_WORLD_KIND: ${NOMAD_WORLD:-plane}
+    SECURITY_MODE: open
     NODE_MAXPEERS: "3"
     NETWORK_BALANCE: all
     BOOTSTRAP_DNS: entry,node

@@ -5,6 +5,7 @@
 
 x-secure: &secure
   environment:
+    SECURITY_MODE: ${NOMAD_SECURITY_MODE:-enforced}
     SECURITY_NETWORKKEY: /run/secrets/network.key
     SECURITY_HOSTNAMES: super-peer-2,peer-4,${NOMAD_HOSTNAMES:-localhost}
     NOMAD_URL: https://127.0.0.1:8080

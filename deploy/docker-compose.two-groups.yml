@@ -7,6 +7,7 @@
 x-west: &west
   NODE_PRESET: ${NOMAD_PRESET:-none}
   NODE_WORLD_KIND: ${NOMAD_WORLD:-plane}
+  BOOTSTRAP_PEERS: super-peer:4001
   NODE_MAXPEERS: "3"
   NODE_GROUP_VORONOIGROUPING: "true"
   NODE_POSITION_X: "2.5"
@@ -39,15 +40,15 @@ services:
   super-peer-2:
     <<: *node
     command: [start, --type, super-peer]
-    environment: *east
-    ports: ["8084:8080", "6739:6735"]
+    environment: {<<: *east, SECURITY_MODE: open}
+    ports: ["${NOMAD_ADDRESS:-127.0.0.1}:8084:8080", "${NOMAD_ADDRESS:-127.0.0.1}:6739:6735"]
     volumes: ["super-peer-2:/var/lib/nomad"]
   peer-3:
     environment: {<<: [*east, *peer]}
   peer-4:
     <<: *node
-    environment: {<<: [*east, *peer]}
-    ports: ["8085:8080", "6740:6735"]
+    environment: {<<: [*east, *peer], SECURITY_MODE: open}
+    ports: ["${NOMAD_ADDRESS:-127.0.0.1}:8085:8080", "${NOMAD_ADDRESS:-127.0.0.1}:6740:6735"]
     volumes: ["peer-4:/var/lib/nomad"]
 
 volumes:

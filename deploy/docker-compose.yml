@@ -1,4 +1,4 @@
-# A super-peer and three peers, which discover each other by multicast DNS. From the repository root:
+# A super-peer and three peers, which list the super-peer, and also use multicast DNS. From the repository root:
 #
 #   deploy/build-image.sh
 #   docker compose -f deploy/docker-compose.yml up
@@ -8,8 +8,8 @@
 # NOMAD_WORLD=earth and NOMAD_PRESET=production belong in deploy/.env. The first start fixes the world. For production, run
 # `docker compose -f deploy/docker-compose.yml exec super-peer nomad init` once.
 #
-# These nodes are open: whoever reaches a published port has full access. On a machine that others can reach,
-# add docker-compose.secure.yml, or prefix the ports with 127.0.0.1:.
+# These nodes are open: whoever reaches a published port has full access. So the ports are published on 127.0.0.1.
+# For other machines, add docker-compose.secure.yml, and set NOMAD_ADDRESS=0.0.0.0.
 
 name: nomad
 
@@ -26,6 +26,8 @@ x-node: &node
   environment:
     NODE_PRESET: ${NOMAD_PRESET:-none}
     NODE_WORLD_KIND: ${NOMAD_WORLD:-plane}
+    SECURITY_MODE: open
+    BOOTSTRAP_PEERS: super-peer:4001
 
 services:
   super-peer:
@@ -34,19 +36,19 @@ services:
       context: ..
       dockerfile: deploy/Dockerfile
     command: [start, --type, super-peer]
-    ports: ["8080:8080", "6735:6735", "6731:6731"]
+    ports: ["${NOMAD_ADDRESS:-127.0.0.1}:8080:8080", "${NOMAD_ADDRESS:-127.0.0.1}:6735:6735"]
     volumes: ["super-peer:/var/lib/nomad"]
   peer-1:
     <<: *node
-    ports: ["8081:8080", "6736:6735"]
+    ports: ["${NOMAD_ADDRESS:-127.0.0.1}:8081:8080", "${NOMAD_ADDRESS:-127.0.0.1}:6736:6735"]
     volumes: ["peer-1:/var/lib/nomad"]
   peer-2:
     <<: *node
-    ports: ["8082:8080", "6737:6735"]
+    ports: ["${NOMAD_ADDRESS:-127.0.0.1}:8082:8080", "${NOMAD_ADDRESS:-127.0.0.1}:6737:6735"]
     volumes: ["peer-2:/var/lib/nomad"]
   peer-3:
     <<: *node
-    ports: ["8083:8080", "6738:6735"]
+    ports: ["${NOMAD_ADDRESS:-127.0.0.1}:8083:8080", "${NOMAD_ADDRESS:-127.0.0.1}:6738:6735"]
     volumes: ["peer-3:/var/lib/nomad"]
 
 volumes:

@@ -2,7 +2,7 @@
 
 node:
   dataDir: /var/lib/nomad-store
-  # Whoever reaches a node without a network key has full access. Give it a key before you set 0.0.0.0 here.
+  # Beyond loopback, the node needs a network key.
   listen: 127.0.0.1
   ports:
     rest: 8080

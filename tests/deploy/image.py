@@ -19,7 +19,7 @@ def main():
     [image] = json.loads(podman("image", "inspect", "nomad"))
     say(f"{image['Size'] / 1e6:.1f} MB, user {image['Config']['User']}")
     limits = ["--read-only", "--cap-drop=all", "--security-opt=no-new-privileges"]
-    podman("run", "-d", "--name", NAME, *limits, "-e", "BOOTSTRAP_MDNS=false", "nomad")
+    podman("run", "-d", "--name", NAME, *limits, "-e", "SECURITY_MODE=open", "-e", "BOOTSTRAP_MDNS=false", "nomad")
     host = address()
     wait("the node is ready", 30, lambda: ask(host, "/readyz")[0] == 200)
     say("ready, with a root file system that cannot be written to")

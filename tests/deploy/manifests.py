@@ -94,7 +94,7 @@ def check_chart():
         'allowedClients=[{"ipBlock": {"cidr": "192.0.2.0/24"}}]',
     )
     check("helm/ingress", text)
-    for expected in "kind: Ingress", '"https://geo.example/geo"', '"10.0.0.0/8"', "192.0.2.0/24", 'metadata.name: "ingress-nginx"':
+    for expected in "kind: Ingress", 'enable-access-log":"false"', '"https://geo.example/geo"', '"10.0.0.0/8"', "192.0.2.0/24", 'metadata.name: "ingress-nginx"':
         if expected not in text:
             sys.exit(f"the chart with an Ingress lacks {expected}")
     group = {"name": "a", "replicas": 3, "position": [1, 1]}

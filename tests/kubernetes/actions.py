@@ -48,7 +48,7 @@ def check_cells(deployment):
     wait(f"the cells are {expected}", 60, lambda: sites() == expected)
     for name in deployment.names:
         [phone] = [phone for phone, route in ROUTES.items() if route == [name]]
-        path, address = f"/nomad/v1/objects?prefix=device:{phone}", pods[f"nomad-{name}-0"]
+        path, address = f"/nomad/v1/objects?scope=group&prefix=device:{phone}", pods[f"nomad-{name}-0"]
         wait(f"{name} is the home of {phone}", 120, lambda address=address, path=path: deployment.client.request(address, path).json().get("items"))
 
 

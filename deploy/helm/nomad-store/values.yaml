@@ -8,7 +8,7 @@ image: nomad:latest
 # plane or earth. Phones and maps need earth. The first start fixes it for good.
 world: plane
 
-# node.preset: production. Writes are safe, and no partition splits a group.
+# node.preset: production, which removes a dead member only after 24 hours.
 production: false
 
 # One StatefulSet each, named RELEASE-NAME. A group's cell is the part of the world that is nearest to its position.

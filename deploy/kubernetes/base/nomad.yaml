@@ -125,6 +125,18 @@ spec:
             - name: NODE_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: NODE_LISTEN, value: 0.0.0.0}
+            # Any pod of the namespace has full access. ../secure enforces TLS and tokens instead.
+            - {name: SECURITY_MODE, value: open}
+            # For the check of `Host`, and with a key for the certificate.
+            - name: SECURITY_HOSTNAMES
+              value: "nomad-client,\
+                nomad-client.$(POD_NAMESPACE),\
+                nomad-client.$(POD_NAMESPACE).svc,\
+                nomad-client.$(POD_NAMESPACE).svc.cluster.local,\
+                $(NODE_NAME).nomad,\
+                $(NODE_NAME).nomad.$(POD_NAMESPACE),\
+                $(NODE_NAME).nomad.$(POD_NAMESPACE).svc,\
+                $(NODE_NAME).nomad.$(POD_NAMESPACE).svc.cluster.local"
             - {name: NODE_NETWORKHOSTNAMES_PEERSERVER, value: $(POD_IP)}
             - {name: NODE_NETWORKHOSTNAMES_SUPERPEERSERVER, value: $(POD_IP)}
             - {name: NODE_NETWORKHOSTNAMES_GROUPSTORAGESERVER, value: $(POD_IP)}

@@ -76,6 +76,7 @@ spec:
                 - -c
                 - |
                   set -eu -o pipefail
+                  umask 077
                   cd /backup
                   count() { if [ -d "$1" ]; then find "$1" -maxdepth 1 -name '[0-9][0-9][0-9]' | wc -l; else echo 1; fi; }
                   {{- if eq (int .Values.backup.chainLength) 0 }}

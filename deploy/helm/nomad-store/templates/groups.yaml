@@ -123,7 +123,6 @@ spec:
             {{- else }}
             {{- $env = merge $env (dict "NODE_GROUP_NAME" $name) }}
             {{- end }}
-            {{- if $.Values.networkKeySecret }}
             {{- $hosts := list }}
             {{- range $host := list (printf "%s-client" $release) (printf "$(NODE_NAME).%s" $release) }}
             {{- range $suffix := list "" ".%" ".%.svc" ".%.svc.cluster.local" }}
@@ -131,11 +130,11 @@ spec:
             {{- end }}
             {{- end }}
             {{- $hosts = compact (append $hosts (get $.Values.env "SECURITY_HOSTNAMES")) }}
-            {{- $env = merge $env (dict
-              "SECURITY_NETWORKKEY" "/etc/nomad/secrets/network.key"
-              "SECURITY_HOSTNAMES" (join "," $hosts)
-              "NOMAD_URL" "https://127.0.0.1:8080"
-            ) }}
+            {{- $_ := set $env "SECURITY_HOSTNAMES" (join "," $hosts) }}
+            {{- if $.Values.networkKeySecret }}
+            {{- $env = merge $env (dict "SECURITY_NETWORKKEY" "/etc/nomad/secrets/network.key" "NOMAD_URL" "https://127.0.0.1:8080") }}
+            {{- else }}
+            {{- $_ := set $env "SECURITY_MODE" "open" }}
             {{- end }}
             {{- if ($.Values.ingress).host }}
             {{- $ingress := $.Values.ingress }}

@@ -1,7 +1,9 @@
 {{- if (.Values.ingress).host }}
 {{- $ingress := .Values.ingress }}
+{{- /* The access log is off, because a tracker's URL may have its token. */}}
 {{- $annotations := dict
   "nginx.ingress.kubernetes.io/backend-protocol" (ternary "HTTP" "HTTPS" (empty .Values.networkKeySecret))
+  "nginx.ingress.kubernetes.io/enable-access-log" "false"
   "nginx.ingress.kubernetes.io/proxy-body-size" "0"
   "nginx.ingress.kubernetes.io/proxy-read-timeout" "120"
 }}

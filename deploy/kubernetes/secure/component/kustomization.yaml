@@ -6,7 +6,6 @@ apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:
   - target: {kind: StatefulSet, name: nomad}
-    # A JSON patch appends, and $(POD_NAMESPACE) is replaced only after its definition.
     patch: |
       - op: add
         path: /spec/template/spec/containers/0/env/-
@@ -14,20 +13,6 @@ patches:
       - op: add
         path: /spec/template/spec/containers/0/env/-
         value: {name: NOMAD_URL, value: "https://127.0.0.1:8080"}
-      - op: add
-        path: /spec/template/spec/containers/0/env/-
-        value: {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-      - op: add
-        path: /spec/template/spec/containers/0/env/-
-        value:
-          name: SECURITY_HOSTNAMES
-          value: "nomad-client,\
-            nomad-client.$(POD_NAMESPACE),\
-            nomad-client.$(POD_NAMESPACE).svc,\
-            nomad-client.$(POD_NAMESPACE).svc.cluster.local,\
-            $(POD_NAME).nomad,\
-            $(POD_NAME).nomad.$(POD_NAMESPACE).svc,\
-            $(POD_NAME).nomad.$(POD_NAMESPACE).svc.cluster.local"
   - target: {kind: StatefulSet, name: nomad}
     # Without a subPath, a change of the Secret reaches running pods. They read the file through fsGroup.
     patch: |
@@ -39,6 +24,8 @@ patches:
           spec:
             containers:
               - name: nomad
+                env:
+                  - {name: SECURITY_MODE, $patch: delete}
                 volumeMounts:
                   - {name: network-key, mountPath: /etc/nomad/secrets, readOnly: true}
             volumes:
