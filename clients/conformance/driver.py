@@ -74,6 +74,7 @@ def encode(value: Any) -> object:
     for name in "positionTime", "start", "end":
         if members.get(name):
             members[name] = round(members[name] * 1000)
+    members["positionLive"] = members.get("positionLive") or None
     return members
 
 

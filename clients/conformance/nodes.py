@@ -115,7 +115,10 @@ class Group:
     def restore(self):
         """Starts the nodes that are not running, and waits until all see each other."""
         if self.nodes[0].process is None:
+            # With its bootstrap addresses, the founder would wait for their answers.
+            peers = self.nodes[0].env.pop("BOOTSTRAP_PEERS")
             self.nodes[0].start()
+            self.nodes[0].env["BOOTSTRAP_PEERS"] = peers
             self.nodes[0].wait_until_ready()
         for node in self.nodes:
             if not node.is_running():

@@ -163,10 +163,16 @@ def test_link_recipe_reads_one_object_until_it_expires_or_is_revoked(link_node, 
         assert fragment["id"] == ["van:1"] and fragment["to"] == ["3,4"]
         return Client(link_node.address, token=fragment["token"][0], ca="secrets/ca.crt")
 
+    def position(store, id):
+        with store.watch([id]) as events:
+            return next(events).position
+
     with customer("order-1") as store:
-        assert store.get("van:1").position == Position(1, 2)
+        assert position(store, "van:1") == Position(1, 2)
         with pytest.raises(PermissionDenied):
-            store.get("van:10")
+            position(store, "van:10")
+        with pytest.raises(PermissionDenied):
+            store.get("van:1")
         with pytest.raises(PermissionDenied):
             store.move("van:1", (0, 0))
         with pytest.raises(PermissionDenied):

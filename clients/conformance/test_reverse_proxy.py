@@ -41,6 +41,29 @@ def test_requests_pipelines_and_watches_pass(driver, nginx):
     assert len(driver.list(prefix=driver.prefix)) == 102
 
 
+def test_no_log_has_a_trackers_token_while_the_node_is_down(tmp_path):
+    port, errors = free_port(), tmp_path / "errors"
+    command = [
+        ROOT / "tests/deploy/run-nginx",
+        tmp_path,
+        str(port),
+        f"http://127.0.0.1:{free_port()}",
+    ]
+    with errors.open("w") as stderr, subprocess.Popen(command, stderr=stderr) as process:
+        try:
+            eventually((tmp_path / "pid").exists, True)
+            for path in "trackers/osmand/SECRET?id=ada", "status":
+                url = f"https://localhost:{port}/geo/nomad/v1/{path}"
+                assert "502" in subprocess.check_output(
+                    ["curl", "-s", "--cacert", tmp_path / "proxy.crt", url], text=True
+                )
+            for log in errors, tmp_path / "access.log":
+                eventually(lambda log=log: "v1/status" in log.read_text(), True)
+                assert "SECRET" not in log.read_text()
+        finally:
+            process.kill()
+
+
 def test_gdal_reads_all_pages(nginx):
     with nomad.Client(nginx.node.address, timeout=PATIENCE_S) as store:
         for number in range(25):

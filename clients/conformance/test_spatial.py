@@ -65,6 +65,8 @@ def test_move_needs_an_object_unless_it_upserts(client):
     assert client.fails("move", id=id, position=[11, 1])["kind"] == "Invalid"
     client.move(id=id, position=[5, 5], mode="live")
     eventually(lambda: client.get(id=id)["position"], [5, 5])
+    hits = client.within(area={"circle": [5, 5, 0.1]}, prefix=id)
+    assert [it["positionLive"] for it in [client.get(id=id), *hits]] == [True, True]
 
 
 @pytest.fixture

@@ -72,7 +72,7 @@ SUPERSETS = {"NetworkGroup": "GroupSummary"}
 RENAMED = {"PlaceItem": "Hit", "PlacePage": "HitPage", "ShownResult": "OperationResult"}
 # A further field would break the programs that construct these released types.
 OMITTED = {
-    "GameObject": ["positionTime"],
+    "GameObject": ["positionLive", "positionTime"],
     "GroupLoad": ["freeBytes"],
     "GroupSummary": ["imported"],
     "MemberAddress": ["state"],
@@ -86,7 +86,7 @@ OMITTED = {
         "webhookTimeout",
     ],
     "ObjectPage": ["count", "warnings"],
-    "PlaceItem": ["positionTime"],
+    "PlaceItem": ["positionLive", "positionTime"],
     "ShownResult": ["ignored", "position"],
     "TransactionDelete": ["if"],
     "TransactionIncrement": ["if"],

@@ -36,6 +36,11 @@ pub(crate) fn time_of_version(version: &str) -> Option<SystemTime> {
     from_unix_ms(u64::from_str_radix(version.get(..12)?, 16).ok()?)
 }
 
+/// Returns whether a position's version is that of a live move, which has the first bit after the time set.
+pub(crate) fn is_live_version(version: &str) -> bool {
+    version.chars().nth(12).and_then(|digit| digit.to_digit(16)).is_some_and(|digit| digit >= 8)
+}
+
 pub(crate) fn after(duration: Duration) -> Instant {
     now() + duration.min(FOREVER)
 }

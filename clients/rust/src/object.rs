@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Error,
-    clock::time_of_version,
+    clock::{is_live_version, time_of_version},
     transport::{Failure, Response},
     wire,
 };
@@ -157,6 +157,8 @@ pub struct Object {
     pub position: Option<Position>,
     /// When the position was recorded, or else when a node took it.
     pub position_time: Option<SystemTime>,
+    /// Whether a live move has set the position, which may then be in memory only.
+    pub position_live: bool,
     /// The payload of the position.
     pub detail: Option<Bytes>,
 }
@@ -186,6 +188,7 @@ impl Object {
                 .header("nomad-position")
                 .and(response.header("nomad-position-version"))
                 .and_then(time_of_version),
+            position_live: response.header("nomad-position-live").is_some(),
             detail: response
                 .header("nomad-position-detail")
                 .and_then(|it| STANDARD.decode(it).ok())
@@ -217,6 +220,7 @@ impl From<wire::GameObject> for Object {
                 .as_ref()
                 .and(object.position_version.as_deref())
                 .and_then(time_of_version),
+            position_live: object.position_version.as_deref().is_some_and(is_live_version),
             position: object.position.map(Into::into),
             detail: object.position_detail.map(|detail| detail.0),
         }
@@ -233,6 +237,8 @@ pub struct Entry {
     pub position: Option<Position>,
     /// When the position was recorded, or else when a node took it.
     pub position_time: Option<SystemTime>,
+    /// In a hit: whether a live move has set the position, which may then be in memory only.
+    pub position_live: bool,
     /// Present if values were asked for; in a view, only up to 16 KiB.
     pub value: Option<Bytes>,
     /// From the centre, if there is one. On Earth, in metres.

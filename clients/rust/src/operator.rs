@@ -614,7 +614,8 @@ pub struct NewTrigger {
     /// The stay after which a visit has a `dwell` event; at most 30 days.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dwell_ms: Option<u64>,
-    /// How far a subject must be from a fence to have left it; default 0. On Earth, in metres.
+    /// How far a subject must be from a fence to have left it. Default: the stored value, or else
+    /// 30 metres on Earth and 0 on a plane.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_buffer: Option<f64>,
     /// The prefix of the objects whose values are the areas, in GeoJSON. It cannot change. With
@@ -632,11 +633,12 @@ pub struct NewTrigger {
     /// names, as an id or a list of ids.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pair_by: Option<String>,
-    /// How long an event waits for its acknowledgement, `1s` to `30d`; default `7d`.
+    /// How long an event waits for its acknowledgement, `1s` to `30d`. Default: the stored value,
+    /// or else `7d`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<String>,
     /// The key of the webhook's signatures: `whsec_` and 24 to 64 bytes in base64. Default: the
-    /// present one, or else a new one.
+    /// present one if the host stays, or else a new one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
     /// How long a secret that is replaced signs beside the new one; default `24h`. With `0s`, it

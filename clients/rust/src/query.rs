@@ -11,7 +11,7 @@ use http::Method;
 
 use crate::{
     Area, Call, Client, Entry, Error, Mode, Position, Target,
-    clock::{FOREVER, time_of_version},
+    clock::{FOREVER, is_live_version, time_of_version},
     router::Subject,
     transport::{Failure, Refusal, Request, Response},
     wire::{HitPage, ObjectItem, ObjectPage},
@@ -266,6 +266,7 @@ impl<K> Query<K> {
                 version: hit.version,
                 position: Some(hit.position.into()),
                 position_time: time_of_version(&hit.position_version),
+                position_live: is_live_version(&hit.position_version),
                 value: values.then(|| hit.value.unwrap_or_default().0),
                 distance: hit.distance,
                 detail: None,

@@ -123,6 +123,7 @@ impl State {
                         version,
                         position,
                         position_time,
+                        position_live: false,
                         value,
                         distance,
                         detail,

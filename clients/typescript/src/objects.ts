@@ -34,6 +34,8 @@ export interface Hit extends Entry {
   readonly version: string;
   /** For a shape, the centre of its bounding box. */
   readonly position: Point;
+  /** Present if a live move has set the position, which may then be in memory only. */
+  readonly positionLive?: true;
   /** With `orderBy`: the value by which the hit is sorted. */
   readonly sortKey?: number | string;
 }
@@ -48,6 +50,8 @@ export interface StoredObject extends Decoders {
   readonly position?: Point;
   /** When the position was recorded, or else when a node took it, in Unix milliseconds. */
   readonly positionTime?: number;
+  /** Present if a live move has set the position, which may then be in memory only. */
+  readonly positionLive?: true;
   /** The payload of the position. */
   readonly detail?: Uint8Array;
 }
@@ -86,19 +90,22 @@ export function objectOfResponse(id: string, response: HttpResponse): StoredObje
     position: x === undefined || y === undefined ? undefined : new Point(x, y, z),
     ...decodeDetail(response.header("nomad-position-detail")),
     ...decodePositionTime(response.header("nomad-position-time")),
+    ...decodePositionLive(response.header("nomad-position-live")),
   });
 }
 
-export function objectOfJson({ id, value, version, contentType, ttl, position, positionDetail, positionTime }: Schemas["GameObject"]): StoredObject {
+export function objectOfJson({ id, value, version, contentType, ttl, position, positionDetail, positionTime, positionLive }: Schemas["GameObject"]): StoredObject {
   const point = position ? decodePoint(position) : undefined;
-  return withDecoders({ id, value: fromBase64(value), version, contentType: contentType ?? undefined, expiresAt: ttl || undefined, position: point, ...decodeDetail(positionDetail), ...decodePositionTime(positionTime) });
+  return withDecoders({ id, value: fromBase64(value), version, contentType: contentType ?? undefined, expiresAt: ttl || undefined, position: point, ...decodeDetail(positionDetail), ...decodePositionTime(positionTime), ...decodePositionLive(positionLive) });
 }
 
-export function hitOf({ id, version, position, positionTime, distance, value, sortKey }: Schemas["PlaceItem"], hasValues: boolean): Hit {
+export function hitOf({ id, version, position, positionTime, positionLive, distance, value, sortKey }: Schemas["PlaceItem"], hasValues: boolean): Hit {
   const bytes = hasValues ? fromBase64(value ?? "") : undefined;
-  return withDecoders({ id, version, position: decodePoint(position), distance: distance ?? undefined, value: bytes, ...decodeSortKey(sortKey), ...decodePositionTime(positionTime) });
+  return withDecoders({ id, version, position: decodePoint(position), distance: distance ?? undefined, value: bytes, ...decodeSortKey(sortKey), ...decodePositionTime(positionTime), ...decodePositionLive(positionLive) });
 }
 
 const decodePositionTime = (time?: number | string | null): Pick<Entry, "positionTime"> => time ? { positionTime: Number(time) } : {};
+
+const decodePositionLive = (isLive?: boolean | string | null): Pick<Hit, "positionLive"> => isLive ? { positionLive: true } : {};
 
 export const decodeSortKey = (sortKey: unknown): Pick<Hit, "sortKey"> => typeof sortKey === "number" || typeof sortKey === "string" ? { sortKey } : {};

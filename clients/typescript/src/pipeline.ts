@@ -37,6 +37,7 @@ export function responseOf(result: WireResult, requestId?: string): HttpResponse
     "nomad-position": position ? [position.x, position.y, position.z ?? []].flat().join() : undefined,
     "nomad-position-detail": object?.positionDetail ?? undefined,
     "nomad-position-time": object?.positionTime?.toString(),
+    "nomad-position-live": object?.positionLive ? "true" : undefined,
   };
   return { status, header: (name) => headers[name], body: object ? fromBase64(object.value) : toBytes(JSON.stringify({ ...result, requestId })) };
 }

@@ -186,6 +186,8 @@ export interface components {
              * @description The payload attached to the position, in standard base64.
              */
             positionDetail?: string | null;
+            /** @description Whether a live move has set the position. It may then be in memory only, and is exempt from linearizability. */
+            positionLive?: boolean;
             /**
              * Format: int64
              * @description When the position was recorded, or else when a node took it, in Unix milliseconds.
@@ -532,7 +534,7 @@ export interface components {
          *     }
          */
         NewHistoryRule: {
-            /** @description Up to eight fields of a move's patch whose numbers or truth values are recorded with its position. */
+            /** @description Up to eight fields of a move's patch whose numbers or truth values are recorded with its position. Without any, `accuracy` on Earth. */
             fields?: string[] | null;
             /** @description The prefix of the objects that store the history; default `history:`. It cannot change. */
             into?: string | null;
@@ -682,7 +684,7 @@ export interface components {
             dwellMs?: number | null;
             /**
              * Format: double
-             * @description How far a subject must be from a fence to have left it; default 0. On Earth, in metres.
+             * @description How far a subject must be from a fence to have left it. Default: the stored value, or else 30 metres on Earth and 0 on a plane.
              */
             exitBuffer?: number | null;
             /**
@@ -699,11 +701,11 @@ export interface components {
             kinds?: string[] | null;
             /** @description A property of the fences. Each fence then applies only to the subjects that this property names, as an id or a list of ids. */
             pairBy?: string | null;
-            /** @description How long an event waits for its acknowledgement, `1s` to `30d`; default `7d`. */
+            /** @description How long an event waits for its acknowledgement, `1s` to `30d`. Default: the stored value, or else `7d`. */
             retention?: string | null;
             /**
-             * @description The key of the webhook's signatures: `whsec_` and 24 to 64 bytes in base64. Default: the present one, or
-             *     else a new one.
+             * @description The key of the webhook's signatures: `whsec_` and 24 to 64 bytes in base64. Default: the present one if
+             *     the host stays, or else a new one.
              */
             secret?: string | null;
             /** @description How long a secret that is replaced signs beside the new one; default `24h`. With `0s`, it stops at once. */
@@ -803,6 +805,8 @@ export interface components {
             id: string;
             /** @description Its position. For `intersects`, the centre of the shape's bounding box. */
             position: components["schemas"]["Point"];
+            /** @description Whether a live move has set the position. It may then be in memory only, and is exempt from linearizability. */
+            positionLive?: boolean;
             /**
              * Format: int64
              * @description When the position was recorded, or else when a node took it, in Unix milliseconds; absent for a shape.

@@ -156,6 +156,7 @@ class AsyncClient:
             position,
             decode_detail(headers.get("nomad-position-detail")),
             decode_time(headers.get("nomad-position-time")),
+            bool(headers.get("nomad-position-live")),
         )
 
     @checked

@@ -75,6 +75,8 @@ class Object(_Decodable):
     """The payload of the position."""
     position_time: float | None = field(default=None, compare=False)
     """When the position was recorded, or else when a node took it, in Unix seconds."""
+    position_live: bool = field(default=False, compare=False)
+    """Whether a live move has set the position, which may then be in memory only."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +107,8 @@ class Entry(_Decodable):
     """With `order_by`: the value by which the object is sorted."""
     position_time: float | None = field(default=None, compare=False)
     """When the position was recorded, or else when a node took it, in Unix seconds."""
+    position_live: bool = field(default=False, compare=False)
+    """In a hit: whether a live move has set the position, which may then be in memory only."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -227,10 +231,9 @@ def decode_object(item: _wire.GameObject) -> Object:
     value, position = base64.b64decode(item["value"]), decode_point(item.get("position"))
     content_type, expires_at = item.get("contentType"), item["ttl"] or None
     detail = decode_detail(item.get("positionDetail"))
-    time = decode_time(item.get("positionTime"))
-    return Object(
-        item["id"], value, item["version"], content_type, expires_at, position, detail, time
-    )
+    id, version = item["id"], item["version"]
+    time, is_live = decode_time(item.get("positionTime")), bool(item.get("positionLive"))
+    return Object(id, value, version, content_type, expires_at, position, detail, time, is_live)
 
 
 def decode_info(item: _wire.ObjectItem) -> ObjectInfo:
@@ -249,6 +252,7 @@ def decode_hit(item: _wire.PlaceItem, has_value: bool) -> Entry:
         value,
         sort_key=item.get("sortKey"),
         position_time=decode_time(item.get("positionTime")),
+        position_live=bool(item.get("positionLive")),
     )
 
 

@@ -136,6 +136,7 @@ def response_of(node: str, result: _wire.ShownResult) -> Response:
         )
     headers["nomad-position-detail"] = found.get("positionDetail") or ""
     headers["nomad-position-time"] = str(found.get("positionTime") or "")
+    headers["nomad-position-live"] = "true" if found.get("positionLive") else ""
     return Response(headers, base64.b64decode(found["value"]))
 
 

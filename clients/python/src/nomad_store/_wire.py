@@ -156,6 +156,7 @@ class FeatureProperties(TypedDict):
     distance: NotRequired[float | None]
     home: str
     id: str
+    positionLive: NotRequired[bool]
     positionTime: NotRequired[int | None]
     positionVersion: str
     sortKey: NotRequired[Any]
@@ -546,6 +547,7 @@ class PointGeometry(TypedDict):
 
 class PositionDocument(Point):
     detail: NotRequired[str]
+    positionLive: NotRequired[bool]
     positionTime: int
     positionVersion: str
 
@@ -1029,6 +1031,7 @@ class GameObject(TypedDict):
     lastModified: int
     position: NotRequired[Point | None]
     positionDetail: NotRequired[str | None]
+    positionLive: NotRequired[bool]
     positionTime: NotRequired[int | None]
     positionVersion: NotRequired[str | None]
     ttl: int
@@ -1168,6 +1171,7 @@ class PlaceItem(TypedDict):
     home: str
     id: str
     position: Point
+    positionLive: NotRequired[bool]
     positionTime: NotRequired[int | None]
     positionVersion: str
     sortKey: NotRequired[Any]
