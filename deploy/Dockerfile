@@ -4,8 +4,8 @@
 #   deploy/build-image.sh                                        with docker or podman
 #   docker build -f deploy/Dockerfile -t nomad .                 the same by hand
 
-# BUILD_IMAGE needs Rust 1.95, a C compiler, make and ca-certificates. RUN_IMAGE is scratch, or of the same distribution.
-ARG BUILD_IMAGE=docker.io/library/rust:1.95-bookworm
+# BUILD_IMAGE needs Rust 1.100, a C compiler, make and ca-certificates. RUN_IMAGE is scratch, or of the same distribution.
+ARG BUILD_IMAGE=docker.io/library/rust:1.100-bookworm
 ARG RUN_IMAGE=scratch
 
 FROM ${BUILD_IMAGE} AS build

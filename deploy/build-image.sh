@@ -3,7 +3,7 @@
 #
 #   deploy/build-image.sh [--binary FILE] [NAME[:TAG] [FLAG..]]
 #
-# NAME defaults to `nomad`. Flags are passed to the build, such as --build-arg BUILD_IMAGE=registry.local/rust:1.95 or --platform.
+# NAME defaults to `nomad`. Flags are passed to the build, such as --build-arg BUILD_IMAGE=registry.local/rust:1.100 or --platform.
 # --binary packages an existing binary. It must run on this machine, whose libraries are copied into the image.
 # ENGINE selects the program if both are installed: ENGINE=podman deploy/build-image.sh
 set -eu

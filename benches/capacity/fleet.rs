@@ -15,7 +15,7 @@ use nomad_client::{
     Client, Error, Mode, Position,
     op::{self, AnyOperation},
 };
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use serde_json::Value;
 use tokio::task::JoinSet;
 

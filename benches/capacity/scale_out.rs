@@ -4,7 +4,7 @@ use std::{path::Path, time::Duration};
 
 use anyhow::Result;
 use nomad_client::Client;
-use rand::Rng as _;
+use rand::RngExt as _;
 use serde::Serialize;
 use tokio::{task::spawn_blocking, time::sleep};
 

@@ -9,7 +9,7 @@ use nomad::proto::{
     spatial::{Move, PositionAck, PositionBatch},
 };
 use prost::Message as _;
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 use super::{
     FIELD, Point,

@@ -6,7 +6,7 @@ use std::{future::Future, sync::Arc, time::Duration};
 use anyhow::{Result, bail};
 use bytes::Bytes;
 use hdrhistogram::Histogram;
-use rand::{Rng as _, RngCore as _, SeedableRng as _, rngs::SmallRng};
+use rand::{Rng as _, RngExt as _, SeedableRng as _, rngs::SmallRng};
 use serde::Serialize;
 use tokio::task::JoinSet;
 

@@ -6,7 +6,7 @@ use std::{collections::HashMap, fmt, path::Path};
 use anyhow::{Context as _, Result, bail, ensure};
 use nomad::proto::spatial::{Filter, NearbyRequest, spatial_service_client::SpatialServiceClient};
 use nomad_core::world::EARTH_RADIUS_M;
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use serde::Serialize;
 use tonic::transport::Channel;
 

@@ -16,7 +16,7 @@ pub mod searches;
 use std::f64::consts::PI;
 
 use nomad_core::world::EARTH_RADIUS_M;
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 /// Side length of a node's default world. Redis and a node on Earth read it as degrees, next to
 /// the equator.

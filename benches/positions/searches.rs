@@ -7,7 +7,7 @@ use nomad::proto::{
     models::{GameObjectGrpc, Position},
     spatial::{Filter, NearbyRequest, spatial_service_client::SpatialServiceClient},
 };
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use serde::Serialize;
 use serde_json::json;
 

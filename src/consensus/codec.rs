@@ -10,7 +10,7 @@ pub const DISK: u8 = 1;
 /// Encodes `value` after a version byte. Fails only if the type cannot be serialized, which is a
 /// bug.
 pub fn encode(version: u8, value: &impl Serialize) -> Result<Vec<u8>, String> {
-    postcard::to_extend(value, vec![version]).map_err(|error| error.to_string())
+    postcard::to_vec(&(version, value)).map_err(|error| error.to_string())
 }
 
 /// Decodes a value. Rejects another version and trailing bytes.

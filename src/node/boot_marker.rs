@@ -137,7 +137,7 @@ fn remove_orphans() {
 
 fn read(bytes: &[u8]) -> Option<(BootMarker, PathBuf)> {
     let (numbers, dir) = bytes.split_at_checked(8 * NUMBERS)?;
-    let mut numbers = numbers.chunks_exact(8).filter_map(|bytes| bytes.try_into().ok());
+    let mut numbers = numbers.as_chunks::<8>().0.iter().copied();
     let mut next = || numbers.next().map(u64::from_be_bytes);
     let (boot, durable_seq) = (next()?, DurableSeq { store: next()?, log: next()? });
     let dir = std::ffi::OsStr::from_bytes(dir).into();

@@ -1,6 +1,6 @@
 //! Randomness port, so that a seed can reproduce a run.
 
-use rand::Rng;
+use rand::RngExt as _;
 
 /// A source of random numbers.
 pub trait Entropy: Send + Sync + 'static {

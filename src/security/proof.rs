@@ -35,7 +35,7 @@ pub(crate) fn create(identity: &CertifiedKey, message: &[u8]) -> Option<Vec<u8>>
     let signer = identity.key.choose_scheme(&SCHEMES)?;
     let signature = signer.sign(&[CONTEXT, message].concat()).ok()?;
     let chain = identity.cert.iter().map(|der| der.to_vec()).collect();
-    postcard::to_allocvec(&Proof { scheme: signer.scheme().into(), signature, chain }).ok()
+    postcard::to_vec(&Proof { scheme: signer.scheme().into(), signature, chain }).ok()
 }
 
 /// Returns the chain whose first certificate has signed `message`. The chain is not verified.

@@ -29,6 +29,10 @@ use crate::{
 };
 use nomad_ports::RevocationList;
 
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but needs no further build tool"
+)]
 pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
     LazyLock::new(|| Arc::new(crypto::ring::default_provider()));
 

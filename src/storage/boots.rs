@@ -20,7 +20,7 @@ pub fn add(batch: &mut RecordChanges, boots: &dyn BootChangeSource) -> u64 {
     batch.extend(forgotten.into_iter().map(|node| (key(node).into(), None)));
     for known in known {
         // Encoding integers and a 32-byte key cannot fail.
-        let record = postcard::to_extend(&known, vec![RECORD_FORMAT]).unwrap_or_default();
+        let record = postcard::to_vec(&(RECORD_FORMAT, &known)).unwrap_or_default();
         batch.insert(key(known.node).into(), Some(record.into()));
     }
     revision

@@ -218,7 +218,7 @@ impl RegisterCache {
 pub struct CacheWrite<'a> {
     cache: &'a RegisterCache,
     /// The hashes of the ids.
-    changed: SmallVec<[u64; 64]>,
+    changed: SmallVec<u64, 64>,
     is_written: bool,
 }
 

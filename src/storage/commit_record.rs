@@ -30,7 +30,7 @@ pub fn encode(
     sequence: &[u8],
     (version, latest): (Version, UnixMs),
     live_bytes: u64,
-) -> SmallVec<[u8; RECORD_BYTES]> {
+) -> SmallVec<u8, RECORD_BYTES> {
     let fields = [sequence, &encode_clock(version, latest), &live_bytes.to_be_bytes()];
     fields.into_iter().flatten().copied().collect()
 }

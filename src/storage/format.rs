@@ -115,7 +115,7 @@ pub fn decode_version(bytes: &[u8]) -> Option<Version> {
 }
 
 /// Encodes the greatest version known and the latest time seen.
-pub fn encode_clock(version: Version, latest: UnixMs) -> SmallVec<[u8; 24]> {
+pub fn encode_clock(version: Version, latest: UnixMs) -> SmallVec<u8, 24> {
     encode_version(version).into_iter().chain(latest.0.to_be_bytes()).collect()
 }
 
@@ -174,7 +174,7 @@ pub fn put_object(out: &mut Vec<u8>, object: &Object, position: Option<&ObjectPo
 /// Appends an encoded position.
 pub fn put_position(out: &mut Vec<u8>, position: &ObjectPosition) {
     // invariant: postcard can encode every position. A missing one would fail to decode.
-    let _ = postcard::to_io(position, out);
+    let _ = postcard::to_extend(position, out);
 }
 
 /// Decodes a position and returns the remaining bytes.
@@ -207,8 +207,10 @@ pub fn decode_unchecked(id: &ObjectId, record: Bytes) -> Result<Object, StoreErr
     let mut numbers = header
         .get(1..HEADER_BYTES - 2)
         .unwrap_or_default()
-        .chunks_exact(8)
-        .map(|chunk| chunk.iter().fold(0u64, |sum, &byte| sum << 8 | u64::from(byte)));
+        .as_chunks::<8>()
+        .0
+        .iter()
+        .map(|chunk| u64::from_be_bytes(*chunk));
     let mut next = || numbers.next().unwrap_or_default();
     let version = Version { time: next(), node: next() };
     let (creation_time, expires_secs, last_modified) = (UnixSecs(next()), next(), UnixSecs(next()));

@@ -105,7 +105,7 @@ impl Engine {
 mod tests {
     use std::collections::BTreeMap;
 
-    use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+    use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
     use super::*;
     use crate::{StoreOptions, recovery};

@@ -50,7 +50,7 @@ pub fn with_refresh(mut location: LocationRecord, refresh: Option<Bytes>) -> Loc
 pub fn encode_checked(content: &impl Serialize) -> Result<Bytes, StoreError> {
     let mut record = vec![LOCATION_FORMAT];
     record.extend_from_slice(&[0; CHECK_BYTES]);
-    let mut record = postcard::to_extend(content, record)
+    postcard::to_extend(content, &mut record)
         .map_err(|error| StoreError::Engine(format!("cannot encode an overlay record: {error}")))?;
     if let Some((head, content)) = record.split_at_mut_checked(1 + CHECK_BYTES) {
         let check = xxh3_64(content).to_be_bytes();

@@ -289,7 +289,7 @@ impl RegisterRecord {
             }
         }
         if !self.lineage.is_empty() {
-            postcard::to_io(&self.lineage, &mut *out).map_err(|error| {
+            postcard::to_extend(&self.lineage, &mut *out).map_err(|error| {
                 StoreError::Engine(format!("cannot encode a register's lineage: {error}"))
             })?;
         }
@@ -479,8 +479,8 @@ pub fn damaged_head(id: ObjectId) -> RegisterHead {
 }
 
 pub fn register_key(id: &ObjectId) -> Slice {
-    let mut key = SmallVec::<[u8; 128]>::from_slice(&[TAG_REGISTER, shard_of(id)]);
-    key.extend_from_slice(id.as_str().as_bytes());
+    let mut key = SmallVec::<u8, 128>::from([TAG_REGISTER, shard_of(id)]);
+    key.extend(id.as_str().as_bytes());
     Slice::new(&key)
 }
 
@@ -511,7 +511,7 @@ pub fn parse_expiring_key(key: &[u8]) -> Option<(UnixSecs, ObjectId)> {
 
 /// Encodes a shard's state. An error indicates a bug in its types.
 pub fn encode_shard(state: &ShardState) -> Result<Vec<u8>, StoreError> {
-    postcard::to_extend(state, vec![RECORD_FORMAT])
+    postcard::to_vec(&(RECORD_FORMAT, state))
         .map_err(|error| StoreError::Engine(format!("cannot encode a shard's state: {error}")))
 }
 
@@ -576,14 +576,15 @@ pub fn encode_outbox(
             (KIND_TOMBSTONE, encode_version(*version).to_vec())
         }
     };
-    let start = |flags| vec![RECORD_FORMAT, kind | flags];
+    let start = |flags: u8| [RECORD_FORMAT, kind | flags];
     let head = match carried {
-        None if version_vector.is_empty() => Ok(start(0)),
-        None => postcard::to_extend(version_vector, start(HAS_VERSION_VECTOR)),
-        Some(carried) => postcard::to_extend(
-            &(version_vector, carried),
+        None if version_vector.is_empty() => Ok(start(0).to_vec()),
+        None => postcard::to_vec(&(start(HAS_VERSION_VECTOR), version_vector)),
+        Some(carried) => postcard::to_vec(&(
             start(HAS_VERSION_VECTOR | HAS_CARRIED_STATE),
-        ),
+            version_vector,
+            carried,
+        )),
     };
     let head = head.map_err(|error| {
         StoreError::Engine(format!("cannot encode a salvaged outbox entry: {error}"))
@@ -597,7 +598,7 @@ fn parse_outbox<'a>(
     record: &'a [u8],
 ) -> Result<(u8, SalvagedParts, &'a [u8]), StoreError> {
     let (kind, mut rest) = split_kind(id, record)?;
-    let malformed = |error: postcard::Error| damaged(id, &error.to_string());
+    let malformed = |error: postcard::DeserializerError<_, _>| damaged(id, &error.to_string());
     let mut parts = SalvagedParts::default();
     if kind & HAS_VERSION_VECTOR != 0 {
         (parts.version_vector, rest) = postcard::take_from_bytes(rest).map_err(malformed)?;

@@ -92,10 +92,10 @@ impl SearchCache {
 
     /// Loads the entries of candidates into the processor's cache. The loads of each pass are independent.
     pub fn prefetch(&self, candidates: &[PlacedObject]) {
-        let keys: SmallVec<[_; PREFETCHED_MAX]> =
+        let keys: SmallVec<_, PREFETCHED_MAX> =
             candidates.iter().map(|it| self.key(&it.id)).collect();
         let state = self.state.read();
-        let entries: SmallVec<[_; PREFETCHED_MAX]> =
+        let entries: SmallVec<_, PREFETCHED_MAX> =
             keys.iter().filter_map(|key| state.get(*key)).collect();
         for Tested { document, shape, .. } in entries {
             let bytes = document.as_deref().map(str::as_bytes).unwrap_or_default();

@@ -258,7 +258,7 @@ impl MemoryLinks {
     fn frame(&self, service: Service, trace: TraceContext, body: &Bytes) -> Vec<u8> {
         let trace = (trace.trace.0, trace.span.0, trace.sampled);
         let frame = Frame { from: self.node, service: service as u32, trace, body: body.to_vec() };
-        postcard::to_allocvec(&frame).unwrap_or_default()
+        postcard::to_vec(&frame).unwrap_or_default()
     }
 }
 

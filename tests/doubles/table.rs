@@ -51,6 +51,6 @@ pub fn network_table(number: u64, groups: &[(&str, EntryState, GroupInfo)]) -> N
     let mut header = founded.header.clone();
     header.version.number = number;
     // The entries are private, but a table is encoded like this pair.
-    let bytes = postcard::to_allocvec(&(header, entries.collect::<BTreeMap<_, _>>()));
+    let bytes = postcard::to_vec(&(header, entries.collect::<BTreeMap<_, _>>()));
     postcard::from_bytes(&bytes.expect("encodes")).expect("decodes")
 }

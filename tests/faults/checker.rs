@@ -1,6 +1,6 @@
 //! Tests the linearizability checker with histories whose verdict is known.
 
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 use crate::{
     entry::{

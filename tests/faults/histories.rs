@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rand::{Rng as _, rngs::SmallRng, seq::IteratorRandom as _};
+use rand::{RngExt as _, rngs::SmallRng, seq::IteratorRandom as _};
 
 use crate::{
     entry::{Entry, NEVER, State, Value, check, format_history},

@@ -34,7 +34,7 @@ use faults::{FAULTS, Fault, FaultInjector};
 use final_checks::check_final_state;
 use nomad_oracles::linearizability;
 use nomad_test_support as support;
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use support::{
     cluster::{CONVERGE_TIMEOUT, Cluster, Role},
     eventually, fault_time, instant_now,

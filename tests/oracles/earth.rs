@@ -5,7 +5,7 @@ use std::{
     f64::consts::TAU,
 };
 
-use rand::{Rng as _, rngs::SmallRng};
+use rand::{RngExt as _, rngs::SmallRng};
 use serde_json::{Value, json};
 
 /// Longitude and latitude, in degrees.

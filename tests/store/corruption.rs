@@ -13,7 +13,7 @@ use crate::stores::{TestStore, channel};
 use nomad_core::model::durability::Durability;
 use nomad_ports::object_store::StoreJob;
 use nomad_storage::{Store, StoreOpenError, StoreOptions};
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use tempfile::{TempDir, tempdir};
 
 /// How often each object is written: the values of `k` are `k:0`, `k:1` and so on.

@@ -9,7 +9,7 @@ use std::{
 
 use futures::future::join_all;
 use nomad_storage::{Store, StoreOptions};
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use tempfile::tempdir;
 
 use crate::stores::{copy, edit};

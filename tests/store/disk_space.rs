@@ -6,7 +6,7 @@ use std::{fs, path::Path, process::Command, time::Duration};
 use futures::future::join_all;
 use nomad_ports::object_store::StoreError;
 use nomad_storage::{Store, StoreOptions, StoreWriteError};
-use rand::{RngCore as _, SeedableRng as _, rngs::SmallRng};
+use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use tempfile::{TempDir, tempdir};
 
 use crate::stores::edit;

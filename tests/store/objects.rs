@@ -22,7 +22,7 @@ use nomad_ports::object_store::{StoreError, StoreHealth};
 use nomad_storage::{
     FaultPoint, SPACE_OVERHEAD_BYTES, Store, StoreOpenError, StoreOptions, StoreWriteError,
 };
-use rand::{RngCore as _, SeedableRng as _, rngs::SmallRng};
+use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use tempfile::tempdir;
 
 const START: UnixMs = UnixMs(1_700_000_000_000);

@@ -9,7 +9,7 @@ use nomad_core::{
     register::{GroupVersionVector, Tombstone, Value},
 };
 use nomad_ports::object_store::{OutboxChange, StoreError};
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use std::collections::BTreeMap;
 
 fn put(id: &ObjectId, counter: u64) -> OutboxChange {

@@ -21,7 +21,7 @@ use nomad_ports::{
     Clock as _, SystemClock,
     object_store::{Expired, ListingQuery, RegisterHead, StoreError, StoreJob},
 };
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
 
 const BALLOT_OF_UNREGISTERED: Ballot = Ballot { epoch: 0, counter: 1, node: 0 };
 

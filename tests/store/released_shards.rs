@@ -18,7 +18,7 @@ fn shard_state_of_af6396f_within_forced_change_is_read() {
     test.edit_while_closed(|dir| {
         edit(dir, |records| {
             let format = records.get(KEY).unwrap().unwrap()[0];
-            records.insert(KEY, postcard::to_extend(&released, vec![format]).unwrap()).unwrap();
+            records.insert(KEY, postcard::to_vec(&(format, &released)).unwrap()).unwrap();
         });
     });
     let read = test.store.shard_state(0).unwrap().unwrap();

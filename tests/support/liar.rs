@@ -2,6 +2,8 @@
 //! with its own key, so that it can send what the product cannot. Other nodes treat it as an
 //! ordinary holder.
 
+#![expect(unreachable_code, reason = "`derive(NetworkBehaviour)` wraps `Infallible` events")]
+
 use std::{collections::BTreeMap, io, time::Duration};
 
 use futures::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, StreamExt as _};
@@ -203,7 +205,7 @@ impl LiarState {
             HolderRequest::Ping => HolderResponse::Pong { group: None },
             _ => HolderResponse::unavailable("this node serves only small copies"),
         };
-        postcard::to_allocvec(&response).unwrap()
+        postcard::to_vec(&response).unwrap()
     }
 
     fn store(&mut self, record: Signed<PublishedObject>) -> CopyOutcome {
@@ -257,8 +259,7 @@ impl LiarState {
         let id = ObjectId::parse("nobody's").unwrap();
         let now = SystemClock::new().wall();
         let batch = |at| SignedBatch::new(vec![self.invented(&id, at)], &self.credentials).unwrap();
-        let publish =
-            |batch| postcard::to_allocvec(&HolderRequest::Publish(Box::new(batch))).unwrap();
+        let publish = |batch| postcard::to_vec(&HolderRequest::Publish(Box::new(batch))).unwrap();
         let mut unsigned = batch(now);
         unsigned.signature[0] ^= 1;
         vec![

@@ -17,7 +17,7 @@ use nomad_proto::{
     },
     models::GameObjectGrpc,
 };
-use rand::{Rng as _, RngCore as _, SeedableRng as _, rngs::SmallRng};
+use rand::{Rng as _, RngExt as _, SeedableRng as _, rngs::SmallRng};
 use serde_json::{Value, json};
 use tokio::{sync::watch, time::sleep};
 use tonic::{Code, Status};

@@ -233,8 +233,8 @@ fn core_is_pure() {
         "rand::rng",
         "rand::random",
         "thread_rng",
-        "from_os_rng",
-        "OsRng",
+        "make_rng",
+        "SysRng",
     ];
     let mut wrong = Vec::new();
     for path in sources(&root().join("src/core")) {

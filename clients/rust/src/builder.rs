@@ -163,6 +163,10 @@ fn tls_config(ca: Option<&[u8]>) -> Result<Arc<ClientConfig>, Error> {
     if roots.is_empty() {
         return Err(Error::invalid(if_none));
     }
+    #[expect(
+        deprecated,
+        reason = "ring has no post-quantum key exchange, but needs no further build tool"
+    )]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

@@ -1,5 +1,5 @@
 // The entry point for Node.js. Its `fetch` takes no authority and hides whether a request was sent,
-// and version 20 has no `WebSocket`.
+// and its `WebSocket` takes no authority and cannot pause.
 
 import http from "node:http";
 import https from "node:https";

@@ -13,7 +13,7 @@ use nomad_core::{
 use nomad_runtime::RequestContext;
 
 /// A value that would create its object, and is too old to tell whether that was deleted since.
-pub(crate) struct Outdated(pub Value);
+pub(crate) struct Outdated(pub Box<Value>);
 
 impl HomePath {
     /// Merges a put or a delete, last writer wins.
@@ -40,7 +40,9 @@ impl HomePath {
                 }
                 Ok(end)
             }
-            (Err(HomePathError::Home(HomeError::Outdated)), Some(value)) => Err(Outdated(value)),
+            (Err(HomePathError::Home(HomeError::Outdated)), Some(value)) => {
+                Err(Outdated(value.into()))
+            }
             (Err(error), _) => Ok(postponed(id, &error)),
         }
     }
@@ -64,7 +66,7 @@ impl HomePath {
         };
         let is_withheld = end == MergeOutcome::Missing && !may_create;
         match creation.filter(|_| is_outdated || is_withheld) {
-            Some(object) => Err(Outdated(Value::Live(object))),
+            Some(object) => Err(Outdated(Value::Live(object).into())),
             None => Ok(end),
         }
     }

@@ -72,7 +72,7 @@ pub struct OutboxCompletion {
     /// The object concerned, for the trace.
     pub(crate) object_id: Option<ObjectId>,
     /// Several only for the writes of one job.
-    pub(crate) events: SmallVec<[OutboxEvent; 1]>,
+    pub(crate) events: SmallVec<OutboxEvent, 1>,
 }
 
 impl From<OutboxEvent> for OutboxCompletion {

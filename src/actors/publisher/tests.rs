@@ -125,7 +125,7 @@ impl FakeHolders {
 impl Holders for FakeHolders {
     fn closest(&self, id: &ObjectId) -> BoxFuture<'static, ClosestNodes> {
         let nodes = self.known_peers.borrow().by_distance(id, None);
-        let is_guess = self.guesses.fetch_update(SeqCst, SeqCst, |it| it.checked_sub(1)).is_ok();
+        let is_guess = self.guesses.try_update(SeqCst, SeqCst, |it| it.checked_sub(1)).is_ok();
         std::future::ready(ClosestNodes { nodes, is_guess }).boxed()
     }
 

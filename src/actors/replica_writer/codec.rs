@@ -32,8 +32,8 @@ const OVERHEAD_BYTES: usize = 256;
 pub fn encode(shard: u8, message: &RegisterMessage) -> Result<Bytes, String> {
     let mut bytes = Vec::with_capacity(OVERHEAD_BYTES + message.body.value_bytes());
     bytes.extend_from_slice(&[ENCODING, shard]);
-    let bytes = postcard::to_extend(message, bytes);
-    bytes.map(Bytes::from).map_err(|error| error.to_string())
+    postcard::to_extend(message, &mut bytes).map_err(|error| error.to_string())?;
+    Ok(bytes.into())
 }
 
 /// Decodes an untrusted message, and checks that its objects belong to the shard that it names.
@@ -105,8 +105,8 @@ impl Batch {
         };
         let before = self.bytes.len();
         let written = match self.len {
-            0 => postcard::to_io(&(BATCH_ENCODING, group, entry), &mut self.bytes),
-            _ => postcard::to_io(&entry, &mut self.bytes),
+            0 => postcard::to_extend(&(BATCH_ENCODING, group, entry), &mut self.bytes),
+            _ => postcard::to_extend(&entry, &mut self.bytes),
         };
         if written.is_err() || self.bytes.len() > BATCH_BYTES_MAX {
             self.bytes.truncate(before);

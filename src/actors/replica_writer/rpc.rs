@@ -30,7 +30,7 @@ const MAILBOX_LEN_MAX: u64 = 16_384;
 /// The room that is made for a batch at once.
 const BATCH_CAPACITY: usize = 15;
 
-type ReceivedMessages = SmallVec<[(TraceContext, Received); 1]>;
+type ReceivedMessages = SmallVec<(TraceContext, Received), 1>;
 
 /// Passes protocol messages to the worker of their shard, and serves plain reads directly from the
 /// store.
@@ -95,7 +95,7 @@ impl PeerHandler for ReplicaRpcHandler {
     }
 
     fn handle_notification(&self, from: NodeId, trace: TraceContext, body: Bytes) {
-        let mut by_host: SmallVec<[ReceivedMessages; 2]> =
+        let mut by_host: SmallVec<ReceivedMessages, 2> =
             self.workers.iter().map(|_| SmallVec::new()).collect();
         let mut receive = |trace, message: RegisterMessage| {
             let host = host_of(shard_of(message.body.object()), by_host.len());

@@ -7,7 +7,7 @@ pub use nomad_core::model::wire::ENCODING;
 
 /// Encodes a message. Fails only if its type has a serialization bug.
 pub fn encode(version: u8, message: &impl Serialize) -> Result<Bytes, String> {
-    let bytes = postcard::to_extend(message, vec![version]);
+    let bytes = postcard::to_vec(&(version, message));
     bytes.map(Bytes::from).map_err(|error| error.to_string())
 }
 

@@ -5,7 +5,7 @@ mod apps;
 
 use std::{collections::VecDeque, f64::consts::TAU};
 
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 pub use self::apps::{App, Endpoint, PhoneRequest};
 use nomad_core::{

@@ -285,7 +285,7 @@ impl Drop for Permit {
 /// Adds `more` to `counter` unless that would exceed `max`. Returns the previous value.
 fn try_reserve(counter: &AtomicU64, more: u64, max: u64) -> Option<u64> {
     let add_within_max = |now: u64| now.checked_add(more).filter(|&then| then <= max);
-    counter.fetch_update(SeqCst, Relaxed, add_within_max).ok()
+    counter.try_update(SeqCst, Relaxed, add_within_max).ok()
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::{f64::consts::TAU, time::Duration};
 
 use futures::{StreamExt as _, stream};
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 use super::{
     demo::{GROUPS, NODES, SITES},

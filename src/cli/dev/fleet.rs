@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use rand::{Rng as _, rngs::SmallRng, seq::IteratorRandom as _};
+use rand::{RngExt as _, rngs::SmallRng, seq::IteratorRandom as _};
 use serde_json::json;
 use tokio::sync::Mutex;
 

@@ -5,7 +5,7 @@
 use std::{error::Error, net::SocketAddr, time::Duration};
 
 use http::Method;
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use serde_json::{Value, json};
 
 use crate::client::{ApiClient, CliRequest};

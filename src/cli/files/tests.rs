@@ -5,7 +5,7 @@ mod tracks;
 
 use std::io::{self, Read};
 
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
 
 use super::{
     Format,

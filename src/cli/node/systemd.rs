@@ -18,7 +18,7 @@ pub(super) fn notify(state: NotifyState<'_>) {
 /// Sends two heartbeats per watchdog interval. They are sent from a runtime worker, so a node whose
 /// workers are all stuck is killed and restarted.
 pub(super) async fn run_watchdog() -> Infallible {
-    let Some(limit) = sd_notify::watchdog_enabled() else { return pending().await };
+    let Some(limit) = sd_notify::watchdog_enabled() else { match pending::<Infallible>().await {} };
     let mut heartbeats = tokio::time::interval((limit / 2).max(HEARTBEAT_INTERVAL_MIN));
     loop {
         heartbeats.tick().await;

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt::Write as _, path::PathBuf, time::Duration}
 
 use clap::Args;
 use http::{HeaderName, HeaderValue, Method};
-use rand::{TryRngCore as _, rngs::OsRng};
+use rand::{TryRng as _, rngs::SysRng};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -135,7 +135,7 @@ async fn run(client: &ApiClient, args: &TransactionArgs, body: &[u8]) -> Result<
 
 fn random_key() -> Result<TraceId, CliError> {
     let mut bytes = [0; 16];
-    OsRng.try_fill_bytes(&mut bytes).map_err(CliError::setup("make an idempotency key"))?;
+    SysRng.try_fill_bytes(&mut bytes).map_err(CliError::setup("make an idempotency key"))?;
     Ok(TraceId(u128::from_be_bytes(bytes).max(1)))
 }
 

@@ -48,7 +48,7 @@ fn members(configs: &[&[u8]], named: &[(u64, u8)]) -> RaftMembership {
     // Deserialized like a real message: openraft's constructor would fill in missing nodes.
     let context: (Vec<std::collections::BTreeSet<u64>>, BTreeMap<u64, Participant>) =
         (configs.collect(), nodes.collect());
-    postcard::from_bytes(&postcard::to_allocvec(&context).unwrap()).unwrap()
+    postcard::from_bytes(&postcard::to_vec(&context).unwrap()).unwrap()
 }
 
 fn append(vote: RaftVote, prev: Option<RaftLogId>, entries: Vec<RaftEntry>) -> Rpc {

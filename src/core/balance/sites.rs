@@ -73,9 +73,8 @@ impl SiteSearch {
 
     /// Returns positions at equal intervals of weight. Each `round` has other ones.
     fn candidates(&self, count: usize, round: usize) -> Vec<Position> {
-        const GOLDEN_RATIO: f64 = 1.618_033_988_749_895;
         let step = 1.0 / count.clamp(1, CANDIDATES_MAX) as f64;
-        let mut until_next = step * (0.5 + round as f64 * GOLDEN_RATIO).fract();
+        let mut until_next = step * (0.5 + round as f64 * std::f64::consts::GOLDEN_RATIO).fract();
         let picked = self.points.iter().filter(|point| {
             until_next -= point.weight;
             let is_picked = until_next < 0.0;

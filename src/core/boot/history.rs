@@ -224,7 +224,7 @@ mod tests {
         own.acknowledgers.insert(NodeId::from_key([7; 32]));
         assert_eq!((own.history.len(), own.count), (HISTORY_MAX, HISTORY_MAX as u64 + 2));
         assert_eq!((own.final_seq(2), own.final_seq(3)), (None, Some(at(4, 0))));
-        let bytes = postcard::to_allocvec(&own.introduce(at(1, 1)).history).unwrap();
+        let bytes = postcard::to_vec(&own.introduce(at(1, 1)).history).unwrap();
         assert!(bytes.len() < 20_000);
     }
 }

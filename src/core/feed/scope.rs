@@ -210,7 +210,7 @@ impl<V: Default + PartialEq> PrefixMap<V> {
 mod tests {
     use std::collections::BTreeSet;
 
-    use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+    use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
     use super::*;
 

@@ -51,7 +51,7 @@ pub(super) enum Operand {
 /// A document, in which each field is looked up at most once.
 struct Evaluation<'a> {
     document: &'a str,
-    members: SmallVec<[(&'a Member, OnceCell<Scalar<'a>>); 4]>,
+    members: SmallVec<(&'a Member, OnceCell<Scalar<'a>>), 4>,
 }
 
 impl Expression {

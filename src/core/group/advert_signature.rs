@@ -185,7 +185,7 @@ fn statement(advert: &GroupAdvert, boot: u64, lifetime_s: u32) -> Vec<u8> {
     if !profile.is_empty() {
         // No extent begins with this number of ranges.
         text.extend(u32::MAX.to_be_bytes());
-        text.extend(postcard::to_allocvec(profile).unwrap_or_default());
+        text.extend(postcard::to_vec(profile).unwrap_or_default());
     }
     text
 }

@@ -43,7 +43,7 @@ impl<'a> Layout<'a> {
     /// Returns a function that tells, for each member that it is given, how many of the same zone it was
     /// given before.
     pub fn zone_counter(self) -> impl FnMut(&NodeId) -> usize + use<'a> {
-        let mut counts = SmallVec::<[(&Zone, usize); 8]>::new();
+        let mut counts = SmallVec::<(&Zone, usize), 8>::new();
         move |node| {
             let Some(zone) = self.zones.get(node) else { return 0 };
             let Some((_, count)) = counts.iter_mut().find(|(known, _)| *known == zone) else {

@@ -26,7 +26,7 @@ const TOKEN_FIRST_DIFFERENCE: u64 = TOKEN_FIRST_SCALE + SCALES.len() as u64;
 
 pub(super) fn put<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) {
     // Encoding cannot fail.
-    let _ = postcard::to_io(value, out);
+    let _ = postcard::to_extend(value, out);
 }
 
 pub(super) fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Option<T> {

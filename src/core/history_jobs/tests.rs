@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use rand::{Rng, SeedableRng, rngs::SmallRng, seq::SliceRandom};
+use rand::{RngExt as _, SeedableRng, rngs::SmallRng, seq::SliceRandom};
 
 use crate::{
     fixtures::id,

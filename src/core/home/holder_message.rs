@@ -358,7 +358,7 @@ impl Statement for PublishedObject {
         if !self.tracking.is_empty() {
             // The encoding is self-delimiting, and cannot fail.
             more.push(4);
-            more.extend(postcard::to_stdvec(&self.tracking).unwrap_or_default());
+            more.extend(postcard::to_vec(&self.tracking).unwrap_or_default());
         }
         match &self.copy {
             PublishedValue::Tombstone => more.push(0),

@@ -222,9 +222,9 @@ impl Refresh {
             published_at: std::mem::replace(&mut record.payload.at, self.at),
             copy_proof: std::mem::take(&mut record.signature),
         };
+        record.signature = [signature, &[PROOF_TAG]].concat();
         // Encoding cannot fail.
-        record.signature =
-            postcard::to_extend(&proof, [signature, &[PROOF_TAG]].concat()).unwrap_or_default();
+        let _ = postcard::to_extend(&proof, &mut record.signature);
     }
 }
 

@@ -125,7 +125,7 @@ mod tests {
     /// Returns the sorted members of each group, by their indexes in `nodes`, each an x and a zone.
     fn groups(nodes: &[(f64, &str)], permanent: &[u8], capacity: u32) -> Vec<Vec<u8>> {
         let seeker = |(key, (x, zone)): (u8, &(f64, &str))| Seeker {
-            zone: Some((*zone).into()).filter(|_| !zone.is_empty()),
+            zone: (!zone.is_empty()).then(|| (*zone).into()),
             position: Some(Position { x: *x, y: 5.0 }),
             ..Seeker::new(NodeId::from_key([key; 32]), permanent.contains(&key))
         };

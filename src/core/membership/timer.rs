@@ -3,7 +3,7 @@
 //! If the process is suspended or its clock jumps, that time must not count as silence of other
 //! nodes. One step therefore advances the time by at most two seconds.
 
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 use crate::model::time::MonotonicUs;
 

@@ -23,8 +23,8 @@ impl Checksum {
         let expiry = expires_at.unwrap_or_default();
         let numbers = [version.time, version.node, creation_time.0, expiry.secs, last_modified.0];
         let mut bytes = [0; 42];
-        for (chunk, number) in bytes.chunks_exact_mut(8).zip(numbers) {
-            chunk.copy_from_slice(&number.to_le_bytes());
+        for (chunk, number) in bytes.as_chunks_mut::<8>().0.iter_mut().zip(numbers) {
+            *chunk = number.to_le_bytes();
         }
         // Whole-second expiries omit the milliseconds, to stay compatible with stored checksums.
         let numbers = if expiry.ms == 0 {

@@ -59,7 +59,7 @@ mod tests {
             (conditional(delete), false),
         ] {
             let change = conditional(inner);
-            let decoded = postcard::from_bytes::<Change>(&postcard::to_allocvec(&change).unwrap());
+            let decoded = postcard::from_bytes::<Change>(&postcard::to_vec(&change).unwrap());
             assert_eq!(decoded.ok(), is_valid.then_some(change));
         }
     }

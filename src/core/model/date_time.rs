@@ -94,7 +94,7 @@ fn number<const DIGITS: usize, const MAX: u16>(input: &mut &str) -> Result<u16> 
 mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
-    use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+    use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
     use super::*;
 

@@ -278,13 +278,10 @@ mod tests {
     fn move_retains_its_bytes_and_a_heartbeat_is_no_removal() {
         for moved in [timed(1.0, 5), Move::default()] {
             let former = (&moved.report, &moved.edit, moved.creates, moved.accepted);
-            assert_eq!(postcard::to_allocvec(&moved), postcard::to_allocvec(&former));
+            assert_eq!(postcard::to_vec(&moved), postcard::to_vec(&former));
         }
         let heartbeat = Move { heartbeat: Some(Heartbeat::default()), ..Move::default() };
-        assert_eq!(
-            postcard::from_bytes(&postcard::to_allocvec(&heartbeat).unwrap()),
-            Ok(heartbeat)
-        );
+        assert_eq!(postcard::from_bytes(&postcard::to_vec(&heartbeat).unwrap()), Ok(heartbeat));
     }
 
     #[test]

@@ -680,15 +680,12 @@ mod tests {
                 UnixSecs(1),
             )
         };
-        assert_eq!(
-            postcard::to_allocvec(&object).unwrap(),
-            [1, b'a', 1, b'v', 1, 0, 2, 3, 4, 0, 0]
-        );
+        assert_eq!(postcard::to_vec(&object).unwrap(), [1, b'a', 1, b'v', 1, 0, 2, 3, 4, 0, 0]);
         object.checksum = Checksum::from_number(9);
-        let written = postcard::to_allocvec(&object).unwrap();
+        let written = postcard::to_vec(&object).unwrap();
         assert_eq!(written, [1, b'a', 1, b'v', 1, 0, 2, 3, 4, 0, 1, 9]);
         object.position = Some(Box::new(ObjectPosition::new(&id, None, object.version)));
-        let written = postcard::to_allocvec(&object).unwrap();
+        let written = postcard::to_vec(&object).unwrap();
         assert_eq!(postcard::from_bytes::<Object>(&written).unwrap(), object);
     }
 

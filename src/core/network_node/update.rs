@@ -65,7 +65,7 @@ pub fn table_id(network: NetworkId) -> ObjectId {
 impl NetworkTable {
     /// Returns the statement with which the group `by` signs this table.
     pub fn digest(&self, by: GroupName) -> TableDigest {
-        let bytes = postcard::to_allocvec(self).unwrap_or_default();
+        let bytes = postcard::to_vec(self).unwrap_or_default();
         TableDigest { by, sha256: Sha256::digest(bytes).into() }
     }
 }
@@ -73,7 +73,7 @@ impl NetworkTable {
 impl SignedTable {
     /// Encodes the table for the root's register and for a node's disk.
     pub fn encode(&self) -> Bytes {
-        postcard::to_extend(self, vec![TABLE_FORMAT]).unwrap_or_default().into()
+        postcard::to_vec(&(TABLE_FORMAT, self)).unwrap_or_default().into()
     }
 
     /// Decodes a stored table; `None` if it is corrupt or has another format.

@@ -36,7 +36,7 @@ pub(crate) fn entry_of_moves(id: &ObjectId, moves: &[Move]) -> Value {
     let last = moves.last().unwrap();
     let version = last.accepted.unwrap();
     let position = Some(Box::new(ObjectPosition::new(&key, last.spot().cloned(), version)));
-    let value = postcard::to_stdvec(&(Vec::<Crossing>::new(), runs)).unwrap();
+    let value = postcard::to_vec(&(Vec::<Crossing>::new(), runs)).unwrap();
     Value::Live(Object { position, ..Object::plain(key, value.into(), version, UnixSecs(1)) })
 }
 
@@ -169,7 +169,7 @@ mod tests {
     fn entry_of_release_0_3_0_has_its_crossings_and_its_position() {
         let crossing =
             |x, time| Crossing { spot: spot(x), version: version(time), queued: version(time) };
-        let value = postcard::to_stdvec(&vec![crossing(1.0, 5), crossing(3.0, 7)]).unwrap();
+        let value = postcard::to_vec(&vec![crossing(1.0, 5), crossing(3.0, 7)]).unwrap();
         let expected =
             [Move::accepted(spot(1.0), version(5)), Move::accepted(spot(3.0), version(7))];
         assert_eq!(decode(&entry(value, 7)).into_moves(), expected);

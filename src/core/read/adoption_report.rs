@@ -54,7 +54,7 @@ pub fn hidden_id(prefix: &ObjectId, key: &str) -> ObjectId {
 impl ReportItem {
     /// Returns the key, which is the same on every node that reports the item.
     pub fn key(&self) -> String {
-        format!("{:016x}", xxh3_64(&postcard::to_allocvec(self).unwrap_or_default()))
+        format!("{:016x}", xxh3_64(&postcard::to_vec(self).unwrap_or_default()))
     }
 }
 

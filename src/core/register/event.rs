@@ -28,7 +28,7 @@ use crate::{
 pub type OpId = u64;
 
 /// The registers that one step writes; `None` = deleted.
-pub type RegisterWrites = SmallVec<[(ObjectId, Option<Register>); 1]>;
+pub type RegisterWrites = SmallVec<(ObjectId, Option<Register>), 1>;
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum RegisterEvent {

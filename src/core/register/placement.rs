@@ -31,22 +31,22 @@ impl Layout<'_> {
 }
 
 /// Room for the largest common replica set, which is computed several times per round.
-type Nodes = SmallVec<[NodeId; 5]>;
+type Nodes = SmallVec<NodeId, 5>;
 
 fn ranked(id: &ObjectId, layout: Layout<'_>) -> Nodes {
     let Layout { members, replication_factor, zones } = layout;
-    let mut input = SmallVec::<[u8; 128]>::new();
+    let mut input = SmallVec::<u8, 128>::new();
     let score = |node: &NodeId| {
         input.clear();
-        input.extend_from_slice(node.key());
-        input.extend_from_slice(id.as_str().as_bytes());
+        input.extend(node.key());
+        input.extend(id.as_str().as_bytes());
         Reverse(xxh3_64(&input))
     };
-    let mut ranked: SmallVec<[_; 16]> = members.iter().map(score).zip(members).collect();
+    let mut ranked: SmallVec<_, 16> = members.iter().map(score).zip(members).collect();
     ranked.sort_unstable();
     if !zones.is_empty() {
         let mut turn = layout.zone_counter();
-        let mut turns: SmallVec<[_; 16]> = ranked.iter().map(|it| (turn(it.1), *it)).collect();
+        let mut turns: SmallVec<_, 16> = ranked.iter().map(|it| (turn(it.1), *it)).collect();
         turns.sort_unstable();
         ranked = turns.into_iter().map(|(_, it)| it).collect();
     }

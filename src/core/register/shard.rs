@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use rand::{RngCore as _, SeedableRng as _, rngs::SmallRng};
-use smallvec::smallvec;
+use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
 use super::{
     Ballot, Now, OpId, OwnershipChange, PaxosMessage, RegisterEffect, RegisterEnv, RegisterEvent,
@@ -206,7 +205,7 @@ impl Registers {
                 self.runnable.insert(id);
                 return;
             }
-            RegisterOp::Change(change) => RoundTask::Changes(smallvec![(op, change)]),
+            RegisterOp::Change(change) => RoundTask::Changes([(op, change)].into()),
             RegisterOp::Merge(value) => RoundTask::Merge(op, value, ReplacedWrites::default()),
             RegisterOp::MergeAfter(value, replaced) => RoundTask::Merge(op, value, *replaced),
             RegisterOp::Salvage(salvaged) => RoundTask::Salvage(op, salvaged),

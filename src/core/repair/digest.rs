@@ -50,8 +50,8 @@ impl Fingerprint {
         let mut bytes = [0; 16 + 5 * 8];
         let (name, rest) = bytes.split_at_mut(16);
         name.copy_from_slice(&xxh3_128(id.as_bytes()).to_le_bytes());
-        for (chunk, limb) in rest.chunks_exact_mut(8).zip(limbs) {
-            chunk.copy_from_slice(&limb.to_le_bytes());
+        for (chunk, limb) in rest.as_chunks_mut::<8>().0.iter_mut().zip(limbs) {
+            *chunk = limb.to_le_bytes();
         }
         Self(xxh3_128(bytes.get(..16 + LIMBS * 8).unwrap_or(&bytes)))
     }
@@ -272,7 +272,7 @@ mod tests {
         #[test]
         fn sums_and_bucket_sets_round_trip(counts in prop::collection::vec((any::<u64>(), any::<u128>()), 0..8), limbs: [u64; 16]) {
             let sums: Vec<_> = counts.into_iter().map(|(count, sum)| Sum { count, sum }).collect();
-            let bytes = postcard::to_allocvec(&(&sums, BucketSet(limbs))).unwrap();
+            let bytes = postcard::to_vec(&(&sums, BucketSet(limbs))).unwrap();
             prop_assert_eq!(postcard::from_bytes::<(Vec<Sum>, BucketSet)>(&bytes).unwrap(), (sums, BucketSet(limbs)));
         }
     }

@@ -5,7 +5,7 @@ use std::{
     sync::LazyLock,
 };
 
-use rand::{Rng as _, rngs::SmallRng};
+use rand::{RngExt as _, rngs::SmallRng};
 
 /// Times are in microseconds.
 pub const MS: u64 = 1_000;

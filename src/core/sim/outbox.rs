@@ -21,7 +21,7 @@ use crate::{
     state_machine::{Now, StateMachine, Ticket},
 };
 use bytes::Bytes;
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 /// Initial and maximum backoff before a merge is retried.
 const BACKOFF_US: u64 = 100_000;

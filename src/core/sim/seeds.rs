@@ -4,7 +4,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use rand::{TryRngCore as _, rngs::OsRng};
+use rand::{TryRng as _, rngs::SysRng};
 
 use super::kernel::Counts;
 
@@ -50,7 +50,7 @@ fn select(count: u64, part: u64, parts: u64) -> Vec<u64> {
     nomad_oracles::assert_test_is_listed();
     match (number("NOMAD_SEED"), number("NOMAD_SOAK")) {
         (Some(seed), _) => Vec::from_iter((part == 0).then_some(seed)),
-        (_, Some(count)) => (0..count / parts).map(|_| OsRng.try_next_u64().unwrap()).collect(),
+        (_, Some(count)) => (0..count / parts).map(|_| SysRng.try_next_u64().unwrap()).collect(),
         _ => (part * count / parts..(part + 1) * count / parts).collect(),
     }
 }

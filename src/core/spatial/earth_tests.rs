@@ -1,7 +1,7 @@
 //! The index on Earth, against a brute-force oracle.
 
 use nomad_oracles::earth::{self as oracle, Hit, Objects, Point, Region, Ring, Search};
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 use super::{PlacedObject, PositionIndex, Positions, SpatialQuery};
 use crate::{

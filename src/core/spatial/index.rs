@@ -479,7 +479,7 @@ impl PositionIndex {
 mod tests {
     use std::cell::Cell;
 
-    use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+    use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
     use super::*;
     use crate::world::Shape;

@@ -142,7 +142,7 @@ impl SpatialMerge {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng as _, rngs::SmallRng};
+    use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
     use super::*;
     use crate::{

@@ -49,7 +49,7 @@ pub fn merge_pages<T, R: Ord>(
 mod tests {
     use std::collections::BTreeSet;
 
-    use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+    use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
     use super::*;
     use crate::{
@@ -81,7 +81,7 @@ mod tests {
             for _ in 0..page_count {
                 let mut page = index.page(&query, UnixMs(0));
                 fit_into_message(&mut page, &query);
-                assert!(postcard::to_allocvec(&page).unwrap().len() <= PAGE_BYTES_MAX);
+                assert!(postcard::to_vec(&page).unwrap().len() <= PAGE_BYTES_MAX);
                 found.extend(page.items);
                 query.after = page.next;
             }

@@ -161,7 +161,7 @@ impl ShapeIndex {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+    use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
     use super::*;
     use crate::{model::object::Version, world::Shape};

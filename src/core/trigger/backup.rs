@@ -11,7 +11,7 @@ use crate::model::{
 impl TriggerLog {
     /// Returns the form in snapshots, which is that in registers.
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_allocvec(self).unwrap_or_default()
+        postcard::to_vec(self).unwrap_or_default()
     }
 
     pub fn decode(encoded: &[u8]) -> Option<Self> {
@@ -52,7 +52,7 @@ impl TriggerLog {
 impl Tracking {
     /// Returns the form in a change.
     pub fn encode(&self) -> Bytes {
-        postcard::to_allocvec(self).unwrap_or_default().into()
+        postcard::to_vec(self).unwrap_or_default().into()
     }
 
     /// Adds the encoded logs of the triggers for which there is none. Returns the number of events that were

@@ -310,7 +310,7 @@ impl RuleSet {
             // Uniting two rules changes no version.
             match rule.lineage == RuleLineage::default() {
                 true => sum,
-                false => xxh3_64_with_seed(&postcard::to_allocvec(rule).unwrap_or_default(), sum),
+                false => xxh3_64_with_seed(&postcard::to_vec(rule).unwrap_or_default(), sum),
             }
         })
     }

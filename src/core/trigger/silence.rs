@@ -177,7 +177,7 @@ mod tests {
 
         fn evaluate(&mut self, cause: Cause, now: u64) {
             let now = UnixMs(now * 1_000);
-            let object = Some(&self.object).filter(|_| cause != Cause::Deleted);
+            let object = (cause != Cause::Deleted).then_some(&self.object);
             let seen =
                 Observation { id: &self.object.id, object, cause, time: now, now, entropy: now.0 };
             if let Some(tracking) = self.catalog.advance(&self.tracking, seen).tracking {

@@ -191,7 +191,7 @@ fn longest_ids_stay_within_the_size_limits_and_skipped_entries_are_announced_onc
     assert_eq!(subject.events().len() as u64 - 1 + subject.dropped, 11);
     assert_eq!(subject.move_to(6.0), NONE);
     (0..100).for_each(|index| drop(subject.move_to([15.0, 5.0][index % 2])));
-    assert!(postcard::to_stdvec(&subject.tracking).unwrap().len() <= subject.tracking.size_bytes());
+    assert!(postcard::to_vec(&subject.tracking).unwrap().len() <= subject.tracking.size_bytes());
     assert!(subject.tracking.size_bytes() < 270 << 10);
     assert_eq!(subject.events()[0].cause, Cause::Limit);
 }
@@ -496,6 +496,6 @@ fn options_for_fleets_are_checked_encoded_and_withheld_from_older_nodes() {
     }
     for spec in [paired, alert(), TriggerSpec { fields: Default::default(), ..alert() }] {
         let rule = RuleSet::default().put("t", spec, version(1)).unwrap();
-        assert_eq!(postcard::from_bytes(&postcard::to_allocvec(&rule).unwrap()), Ok(rule));
+        assert_eq!(postcard::from_bytes(&postcard::to_vec(&rule).unwrap()), Ok(rule));
     }
 }

@@ -91,7 +91,7 @@ impl TrackingDelta {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt as _, SeedableRng, rngs::SmallRng};
 
     use super::*;
     use crate::{
@@ -170,7 +170,7 @@ mod tests {
                     _ => record(&mut after, step),
                 }
                 let delta = TrackingDelta::between(&before, &after).unwrap();
-                let sent = postcard::to_allocvec(&delta).unwrap();
+                let sent = postcard::to_vec(&delta).unwrap();
                 assert!(action < 2 || sent.len() <= 64, "seed {seed}: {delta:?}");
                 let received: TrackingDelta = postcard::from_bytes(&sent).unwrap();
                 assert_eq!(

@@ -40,7 +40,7 @@ fn checksum(bytes: &[u8]) -> [u8; 4] {
 
 impl fmt::Display for ResumeToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut bytes = postcard::to_extend(self, vec![FORMAT]).map_err(|_| fmt::Error)?;
+        let mut bytes = postcard::to_vec(&(FORMAT, self)).map_err(|_| fmt::Error)?;
         bytes.extend(checksum(&bytes));
         f.write_str(&URL_SAFE_NO_PAD.encode(bytes))
     }

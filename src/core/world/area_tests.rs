@@ -76,10 +76,10 @@ fn circle_touches_shapes_within_radius() {
 #[test]
 fn deserialized_area_is_validated() {
     let area = polygon(&[(0.0, 0.0), (4.0, 0.0), (4.0, 4.0)]).unwrap();
-    let bytes = postcard::to_allocvec(&area).unwrap();
+    let bytes = postcard::to_vec(&area).unwrap();
     assert_eq!(postcard::from_bytes::<Area>(&bytes), Ok(area));
     let wrong = Shape::Circle(Circle { centre: at(0.0, 0.0), radius: -1.0 });
-    let bytes = postcard::to_allocvec(&wrong).unwrap();
+    let bytes = postcard::to_vec(&wrong).unwrap();
     assert!(postcard::from_bytes::<Area>(&bytes).is_err());
 }
 

@@ -202,7 +202,7 @@ fn delaunay_neighbours(world: World, sites: &[Position]) -> Vec<BTreeSet<usize>>
     let scaled = |site: &Position| delaunator::Point { x: site.x / side, y: site.y / side };
     let points: Vec<_> = sites.iter().map(scaled).collect();
     let mut proposed = vec![BTreeSet::new(); sites.len()];
-    for triangle in delaunator::triangulate(&points).triangles.chunks_exact(3) {
+    for triangle in delaunator::triangulate(&points).triangles.as_chunks::<3>().0 {
         for (one, other) in triangle.iter().zip(triangle.iter().cycle().skip(1)) {
             proposed.get_mut(*one).map(|of| of.insert(*other));
             proposed.get_mut(*other).map(|of| of.insert(*one));
@@ -282,7 +282,7 @@ impl CellBuilder {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+    use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
     use super::*;
 

@@ -102,7 +102,7 @@ fn bounding_ball(Bounds { min, max }: &Bounds) -> (Vector, f64) {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+    use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
     use super::*;
     use crate::world::{Cells, Site, geometry::tests::on_earth};

@@ -259,7 +259,7 @@ impl RecentExtent {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+    use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
     use super::*;
     use crate::world::geometry::tests::on_earth;
@@ -305,7 +305,7 @@ mod tests {
         for seed in 0..100 {
             let (rng, world) = (&mut SmallRng::seed_from_u64(seed), World::EARTH);
             let objects: Vec<_> = (0..seed).map(|_| on_earth(rng)).collect();
-            let bytes = postcard::to_allocvec(&of_objects(world, &objects)).unwrap();
+            let bytes = postcard::to_vec(&of_objects(world, &objects)).unwrap();
             assert!(bytes.len() <= 1 + 10 * RANGES_MAX, "NOMAD_SEED={seed}");
             let (extent, from): (Extent, _) =
                 (postcard::from_bytes(&bytes).unwrap(), on_earth(rng));

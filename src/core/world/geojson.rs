@@ -325,7 +325,7 @@ mod tests {
             ),
         ] {
             let area = Area::from_geojson(Geometry::Earth, text.as_bytes()).unwrap();
-            let sent: Area = postcard::from_bytes(&postcard::to_allocvec(&area).unwrap()).unwrap();
+            let sent: Area = postcard::from_bytes(&postcard::to_vec(&area).unwrap()).unwrap();
             let found = [10.0, -100.0].map(|x| sent.contains(Position { x, y: 5.0 }));
             assert_eq!(found, [is_direct, !is_direct], "{text}");
             assert_eq!(area.check_long_sides().is_err(), has_warning, "{text}");

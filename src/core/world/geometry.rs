@@ -216,7 +216,7 @@ fn arc_squared(haversine: f64) -> f64 {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+    use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
     use super::*;
 

@@ -339,7 +339,7 @@ mod tests {
 
     #[test]
     fn test_of_every_side_agrees_with_the_index() {
-        use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+        use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
         let rng = &mut SmallRng::seed_from_u64(1);
         for _ in 0..500 {
             // On a small grid, sides cross and overlap, and many points lie on them.
@@ -412,7 +412,7 @@ mod tests {
     fn largest_area_fits_a_message_and_a_larger_one_is_refused() {
         let triangles = |count| vec![vec![ring(&[(0, 0), (1, 0), (0, 1), (0, 0)])]; count];
         let area = Area::from_polygons(Geometry::Earth, triangles(VERTICES_MAX / 3)).unwrap();
-        let bytes = postcard::to_allocvec(&area).unwrap();
+        let bytes = postcard::to_vec(&area).unwrap();
         assert!(bytes.len() <= AREA_BYTES_MAX, "{}", bytes.len());
         assert_eq!(postcard::from_bytes::<Area>(&bytes).unwrap(), area);
         let larger = Area::from_polygons(Geometry::Earth, triangles(VERTICES_MAX / 3 + 1));

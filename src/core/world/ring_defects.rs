@@ -88,7 +88,7 @@ fn outside_hole(rings: &Rings, comparisons: &mut usize) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use geo::Validation as _;
-    use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+    use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
     use super::*;
 

@@ -142,13 +142,13 @@ impl SwarmLoop {
             SyncStep::Pull { after } => self.shared.pull_request(after),
         };
         // Encoding cannot fail: the request is numbers only.
-        let packet = postcard::to_allocvec(&request).unwrap_or_default();
+        let packet = postcard::to_vec(&request).unwrap_or_default();
         self.request(to, SwarmRequest::Adverts(packet), PendingRequest::Sync);
     }
 
     pub(super) fn on_sync_request(&mut self, from: NodeId, packet: &[u8], responder: Responder) {
         let Ok(request) = postcard::from_bytes(packet) else { return };
-        let response = postcard::to_allocvec(&self.shared.serve_sync(from, &request));
+        let response = postcard::to_vec(&self.shared.serve_sync(from, &request));
         self.swarm.respond(responder, SwarmResponse::Adverts(response.unwrap_or_default()));
     }
 

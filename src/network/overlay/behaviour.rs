@@ -5,6 +5,8 @@
 //! both nodes speak. Gossip uses this node's newest: during an upgrade, announcements cross between
 //! the releases by `advert_sync`.
 
+#![expect(unreachable_code, reason = "`derive(NetworkBehaviour)` wraps `Infallible` events")]
+
 use std::{convert::Infallible, error::Error, num::NonZeroUsize, time::Duration};
 
 use libp2p::{

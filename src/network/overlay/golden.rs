@@ -45,7 +45,7 @@ fn check_cbor<T: Serialize + DeserializeOwned + Send>(name: &str) {
 
 fn check_packet<T: Serialize + DeserializeOwned>(name: &str) {
     check_type(name, ENCODING, |message: T| {
-        let (packet, mut bytes) = (postcard::to_allocvec(&message).unwrap(), Vec::<u8>::new());
+        let (packet, mut bytes) = (postcard::to_vec(&message).unwrap(), Vec::<u8>::new());
         block_on(PacketCodec.write_request(&PROTOCOL, &mut bytes, packet)).unwrap();
         bytes
     });
@@ -77,7 +77,7 @@ fn holder_messages_match() {
 
 #[test]
 fn gossip_messages_match() {
-    let encode = |announcement: Announcement| postcard::to_allocvec(&announcement).unwrap();
+    let encode = |announcement: Announcement| postcard::to_vec(&announcement).unwrap();
     check_type("overlay-gossip", ENCODING, encode);
 }
 

@@ -15,7 +15,7 @@ impl SwarmLoop {
     /// Gossips the pending announcement.
     pub(super) fn announce(&mut self) {
         let Some(announcement) = self.shared.own().take_pending() else { return };
-        match postcard::to_allocvec(&announcement) {
+        match postcard::to_vec(&announcement) {
             Ok(message) => {
                 let is_delivered = self.swarm.publish(message);
                 self.step(OverlayEvent::Announced { is_delivered });

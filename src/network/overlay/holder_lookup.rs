@@ -63,7 +63,7 @@ impl SwarmLoop {
 
     pub(super) fn probe(&mut self, node: NodeId) {
         // Encoding cannot fail: the request has no fields.
-        let ping = postcard::to_allocvec(&HolderRequest::Ping).unwrap_or_default();
+        let ping = postcard::to_vec(&HolderRequest::Ping).unwrap_or_default();
         self.request(node, SwarmRequest::Holder(ping), PendingRequest::Probe);
     }
 

@@ -42,8 +42,7 @@ impl SharedOverlayState {
         };
         self.count_response(from, &response);
         // Encoding cannot fail: the response is built from well-formed messages of bounded size.
-        let encode =
-            |response: &HolderResponse| postcard::to_allocvec(response).unwrap_or_default();
+        let encode = |response: &HolderResponse| postcard::to_vec(response).unwrap_or_default();
         let message = encode(&response);
         if message.len() <= CHUNK_BYTES || matches!(response, HolderResponse::Chunk(_)) {
             return message;

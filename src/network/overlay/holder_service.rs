@@ -319,7 +319,7 @@ async fn within<T>(limit: Duration, response: impl Future<Output = T>) -> Result
 }
 
 fn encode(request: &HolderRequest) -> Result<Vec<u8>, String> {
-    postcard::to_allocvec(request).map_err(|error| error.to_string())
+    postcard::to_vec(request).map_err(|error| error.to_string())
 }
 
 /// Decodes a peer's packet.

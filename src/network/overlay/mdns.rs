@@ -222,7 +222,7 @@ fn encode_response(me: &PeerId, listens: &[Multiaddr]) -> io::Result<Vec<u8>> {
     for address in listens.iter().take(ADDRESSES_MAX) {
         let text = format!("dnsaddr={address}/p2p/{me}");
         if text.len() <= 255 {
-            let text = RData::TXT(TXT::new(vec![text]));
+            let text = RData::TXT(TXT::try_from(text).map_err(io::Error::other)?);
             message.add_additional(Record::from_rdata(own.clone(), TTL_S, text));
         }
     }

@@ -1,13 +1,9 @@
 //! The parts of a token, and the checks of its claims.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use jsonwebtoken::Algorithm;
 use serde_json::{Map, Value};
 
-use super::{
-    TIME_MAX, TOKEN_BYTES_MAX, TokenError,
-    keys::{VerificationKey, parse_algorithm},
-};
+use super::{TIME_MAX, TOKEN_BYTES_MAX, TokenError, keys::VerificationKey, signature::Algorithm};
 use nomad_core::model::{time::UnixMs, truncate::truncate};
 
 /// How far an issuer's clock may be ahead.
@@ -98,7 +94,7 @@ impl<'a> Token<'a> {
             let (kid, algorithm) = (shown(kid.unwrap_or_default()), format!("{algorithm:?}"));
             return Err(TokenError::UnknownKey { kid, algorithm });
         }
-        keys.find(|key| key.has_signed(self.message, self.signature, algorithm))
+        keys.find(|it| it.key.has_signed(self.message, self.signature, algorithm))
             .ok_or(TokenError::Signature)
     }
 }
@@ -120,7 +116,6 @@ impl TokenContents {
     }
 
     pub(super) fn algorithm(&self) -> Result<Algorithm, TokenError> {
-        use Algorithm::{HS256, HS384, HS512};
         // RFC 7515, section 4.1.11.
         if self.header.contains_key("crit") {
             return Err(TokenError::Malformed(
@@ -128,8 +123,7 @@ impl TokenContents {
             ));
         }
         let name = self.header.get("alg").and_then(Value::as_str).unwrap_or_default();
-        let algorithm = parse_algorithm(name).filter(|it| !matches!(it, HS256 | HS384 | HS512));
-        algorithm.ok_or_else(|| TokenError::Algorithm(shown(name)))
+        name.parse().map_err(|_| TokenError::Algorithm(shown(name)))
     }
 
     pub(super) fn issuer(&self) -> Result<&str, TokenError> {

@@ -1,11 +1,10 @@
 //! Public keys that verify tokens, from PEM and from JSON Web Key Sets (RFC 7517).
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use jsonwebtoken::{
-    Algorithm::{self, ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512},
-    DecodingKey,
+use ring::{
+    digest::{SHA256, digest},
+    signature::RsaPublicKeyComponents,
 };
-use ring::digest::{SHA256, digest};
 use serde_json::Value;
 use x509_parser::{
     oid_registry::{
@@ -15,6 +14,11 @@ use x509_parser::{
     pem::Pem,
     prelude::{FromDer as _, SubjectPublicKeyInfo},
     public_key::RSAPublicKey,
+};
+
+use super::signature::{
+    Algorithm::{self, ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512},
+    PublicKey,
 };
 
 /// The sizes of an RSA modulus that ring accepts: 2048 to 8192 bits.
@@ -31,24 +35,19 @@ pub(super) fn fingerprint(bytes: &[u8]) -> Fingerprint {
     hash
 }
 
-/// Parses `alg`. RFC 9864 gives EdDSA the name of its curve.
-pub(super) fn parse_algorithm(name: &str) -> Option<Algorithm> {
-    if name == "Ed25519" { Some(EdDSA) } else { name.parse().ok() }
-}
-
 /// A public key with the algorithms that it may verify.
 #[derive(Clone)]
 pub(super) struct VerificationKey {
     kid: Option<String>,
     algorithms: Vec<Algorithm>,
-    key: DecodingKey,
+    pub key: PublicKey,
     pub fingerprint: Fingerprint,
 }
 
 impl VerificationKey {
     /// Returns the key of an authority.
     pub fn authority(kid: &str, point: &[u8]) -> Self {
-        let (key, fingerprint) = (DecodingKey::from_ec_der(point), fingerprint(point));
+        let (key, fingerprint) = (PublicKey::Point(point.to_vec()), fingerprint(point));
         Self { kid: Some(kid.to_owned()), algorithms: vec![ES256], key, fingerprint }
     }
 
@@ -57,11 +56,6 @@ impl VerificationKey {
     pub fn fits(&self, kid: Option<&str>, algorithm: Algorithm) -> bool {
         self.algorithms.contains(&algorithm)
             && self.kid.as_deref().zip(kid).is_none_or(|(own, named)| own == named)
-    }
-
-    pub fn has_signed(&self, message: &str, signature: &str, algorithm: Algorithm) -> bool {
-        jsonwebtoken::crypto::verify(signature, message.as_bytes(), &self.key, algorithm)
-            .unwrap_or(false)
     }
 
     /// Parses a key set, or PEM with public keys or certificates.
@@ -127,19 +121,22 @@ impl VerificationKey {
         MODULUS_BYTES.contains(&modulus.len()).then(|| Self {
             kid: None,
             algorithms: vec![RS256, RS384, RS512, PS256, PS384, PS512],
-            key: DecodingKey::from_rsa_raw_components(modulus, exponent),
+            key: PublicKey::Rsa(RsaPublicKeyComponents {
+                n: modulus.to_vec(),
+                e: exponent.to_vec(),
+            }),
             fingerprint: fingerprint(&[modulus, exponent].concat()),
         })
     }
 
     /// Returns a key that is an uncompressed point.
     fn curve(algorithm: Algorithm, point: &[u8]) -> Option<Self> {
-        let key = match (algorithm, point.len()) {
-            (ES256, 65) | (ES384, 97) => DecodingKey::from_ec_der(point),
-            (EdDSA, 32) => DecodingKey::from_ed_der(point),
-            _ => return None,
-        };
-        Some(Self { kid: None, algorithms: vec![algorithm], key, fingerprint: fingerprint(point) })
+        matches!((algorithm, point.len()), (ES256, 65) | (ES384, 97) | (EdDSA, 32)).then(|| Self {
+            kid: None,
+            algorithms: vec![algorithm],
+            key: PublicKey::Point(point.to_vec()),
+            fingerprint: fingerprint(point),
+        })
     }
 
     /// Parses a key set. Keys for encryption and of unknown types are skipped (RFC 7517, section 5).
@@ -170,7 +167,7 @@ impl VerificationKey {
             _ => None,
         }?;
         if let Some(name) = text("alg") {
-            let named = parse_algorithm(name)?;
+            let named: Algorithm = name.parse().ok()?;
             key.algorithms.retain(|algorithm| *algorithm == named);
         }
         key.kid = text("kid").map(str::to_owned);

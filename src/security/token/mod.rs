@@ -4,21 +4,18 @@
 //! - The key fixes the algorithm. There is no HMAC key, and no token without a signature.
 //! - A token is parsed only if it has at most [`TOKEN_BYTES_MAX`] bytes.
 //! - No error contains a token.
-//!
-//! `jsonwebtoken` signs and checks signatures. The claims are checked in `claims`, because the
-//! library reads the system's clock, and ignores an `nbf` of the wrong type.
 
 mod claims;
 mod error;
 mod keys;
 mod provider;
+mod signature;
 #[cfg(test)]
 mod tests;
 mod verifier;
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use serde_json::json;
 
 use self::{claims::Token, keys::VerificationKey};
@@ -84,9 +81,7 @@ pub fn create_at(key: &NetworkKey, spec: &TokenSpec, now: UnixMs) -> Result<Stri
         ROLE_CLAIM: roles,
     });
     let (kid, der) = key.signing_key();
-    let header = Header { kid: Some(kid), ..Header::new(Algorithm::ES256) };
-    let token = jsonwebtoken::encode(&header, &claims, &EncodingKey::from_ec_der(der))
-        .map_err(|error| TokenError::Signing(error.to_string()))?;
+    let token = signature::sign(&json!({"typ": "JWT", "alg": "ES256", "kid": kid}), &claims, der)?;
     claims::check_size(&token)?;
     Ok(token)
 }

@@ -4,6 +4,11 @@
 use std::{fs, path::Path, process::Command, sync::Arc};
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use ring::{
+    hmac,
+    rand::SystemRandom,
+    signature::{self as schemes, EcdsaKeyPair, Ed25519KeyPair, RsaKeyPair},
+};
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -12,7 +17,7 @@ use x509_parser::{
     public_key::PublicKey,
 };
 
-use super::*;
+use super::{signature::Algorithm, *};
 use crate::NodeSecurity;
 use nomad_config::{Config, TokensConfig};
 use nomad_core::{
@@ -88,8 +93,7 @@ impl Fixture {
     fn sign(&self, change: impl FnOnce(&mut Value)) -> String {
         let mut claims = claims(ISSUER, ISSUER);
         change(&mut claims);
-        let key = EncodingKey::from_ec_der(self.key.signing_key().1);
-        jsonwebtoken::encode(&Header::new(Algorithm::ES256), &claims, &key).unwrap()
+        signature::sign(&json!({"alg": "ES256"}), &claims, self.key.signing_key().1).unwrap()
     }
 
     fn revoke(&self, subject: &str, at: UnixMs) {
@@ -212,8 +216,9 @@ fn token_without_the_right_signature_is_refused() {
         |header: Value, end: &str| format!("{}.{}.{end}", encode(&header), encode(&admin));
     // The public key as the secret of an HMAC.
     let (_, point) = token_keys_of(&fixture.key.certificates_pem()).unwrap().remove(0);
-    let confused =
-        jsonwebtoken::encode(&Header::default(), &admin, &EncodingKey::from_secret(&point));
+    let unsigned = signature::message(&json!({"alg": "HS256"}), &admin);
+    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &point), unsigned.as_bytes());
+    let confused = format!("{unsigned}.{}", URL_SAFE_NO_PAD.encode(tag));
     let foreign = Fixture::new(&[]);
     for (token, reason) in [
         (with_header(json!({"alg": "none"}), ""), "algorithm is \"none\""),
@@ -221,7 +226,7 @@ fn token_without_the_right_signature_is_refused() {
         (with_header(json!({"alg": "ES256"}), signature), "signature is wrong"),
         (with_header(json!({"alg": "RS256"}), signature), "no trusted key"),
         (with_header(json!({"alg": "ES256", "crit": ["b64"]}), signature), "crit"),
-        (confused.unwrap(), "algorithm is \"HS256\""),
+        (confused, "algorithm is \"HS256\""),
         (format!("{message}."), "signature is wrong"),
         (format!("{message}.{}", URL_SAFE_NO_PAD.encode([0; 64])), "signature is wrong"),
         (format!("{valid}.x"), "three parts"),
@@ -268,7 +273,8 @@ fn client_certificate_has_roles_and_grants_until_revoked() {
 /// A key pair of the identity provider.
 struct ProviderKey {
     algorithm: Algorithm,
-    private: EncodingKey,
+    /// In PKCS #8.
+    private: Vec<u8>,
     public_pem: Vec<u8>,
     web_key: Value,
 }
@@ -287,7 +293,7 @@ impl ProviderKey {
         let x = URL_SAFE_NO_PAD.encode(pair.public_key_raw());
         Self {
             algorithm: Algorithm::EdDSA,
-            private: EncodingKey::from_ed_der(pair.serialized_der()),
+            private: pair.serialize_der(),
             public_pem: ::pem::encode(&::pem::Pem::new("PUBLIC KEY", public_der)).into(),
             web_key: json!({"kty": "OKP", "crv": "Ed25519", "x": x, "kid": "EdDSA"}),
         }
@@ -302,24 +308,19 @@ impl ProviderKey {
             _ => ("RSA", ""),
         };
         openssl(dir, &format!("genpkey -out key -algorithm {kind}"));
-        let pkcs8 = openssl(dir, "pkcs8 -topk8 -nocrypt -in key -outform DER");
+        let private = openssl(dir, "pkcs8 -topk8 -nocrypt -in key -outform DER");
         let public_der = openssl(dir, "pkey -in key -pubout -outform DER");
         let (_, info) = SubjectPublicKeyInfo::from_der(&public_der).unwrap();
         let text = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
-        let (private, mut web_key) = match info.parsed().unwrap() {
-            PublicKey::RSA(key) => (
-                EncodingKey::from_rsa_der(&openssl(dir, "rsa -in key -traditional -outform DER")),
-                json!({"kty": "RSA", "n": text(&key.modulus[1..]), "e": text(key.exponent)}),
-            ),
+        let mut web_key = match info.parsed().unwrap() {
+            PublicKey::RSA(key) => {
+                json!({"kty": "RSA", "n": text(&key.modulus[1..]), "e": text(key.exponent)})
+            }
             PublicKey::EC(point) => {
                 let (x, y) = point.data()[1..].split_at(point.data().len() / 2);
-                let web_key = json!({"kty": "EC", "crv": curve, "x": text(x), "y": text(y)});
-                (EncodingKey::from_ec_der(&pkcs8), web_key)
+                json!({"kty": "EC", "crv": curve, "x": text(x), "y": text(y)})
             }
-            _ => (
-                EncodingKey::from_ed_der(&pkcs8),
-                json!({"kty": "OKP", "crv": curve, "x": text(&info.subject_public_key.data)}),
-            ),
+            _ => json!({"kty": "OKP", "crv": curve, "x": text(&info.subject_public_key.data)}),
         };
         web_key["kid"] = json!(format!("{algorithm:?}"));
         Self { algorithm, private, public_pem: openssl(dir, "pkey -in key -pubout"), web_key }
@@ -327,9 +328,37 @@ impl ProviderKey {
 
     fn sign_as(&self, algorithm: Algorithm, mut claims: Value) -> String {
         claims["realm_access"] = json!({"roles": ["offline_access", "player"]});
-        let kid = self.web_key["kid"].as_str().map(str::to_owned);
-        jsonwebtoken::encode(&Header { kid, ..Header::new(algorithm) }, &claims, &self.private)
-            .unwrap()
+        let header = json!({"alg": format!("{algorithm:?}"), "kid": self.web_key["kid"]});
+        self.sign_message(algorithm, &signature::message(&header, &claims))
+    }
+
+    fn sign_message(&self, algorithm: Algorithm, message: &str) -> String {
+        let (private, bytes, random) = (&self.private, message.as_bytes(), SystemRandom::new());
+        let ecdsa = |scheme| {
+            let pair = EcdsaKeyPair::from_pkcs8(scheme, private, &random).unwrap();
+            pair.sign(&random, bytes).unwrap().as_ref().to_vec()
+        };
+        let rsa = |scheme| {
+            let pair = RsaKeyPair::from_pkcs8(private).unwrap();
+            let mut signature = vec![0; pair.public().modulus_len()];
+            pair.sign(scheme, &random, bytes, &mut signature).unwrap();
+            signature
+        };
+        let signature = match algorithm {
+            Algorithm::ES256 => ecdsa(&schemes::ECDSA_P256_SHA256_FIXED_SIGNING),
+            Algorithm::ES384 => ecdsa(&schemes::ECDSA_P384_SHA384_FIXED_SIGNING),
+            Algorithm::EdDSA => {
+                let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(private).unwrap();
+                pair.sign(bytes).as_ref().to_vec()
+            }
+            Algorithm::RS256 => rsa(&schemes::RSA_PKCS1_SHA256),
+            Algorithm::RS384 => rsa(&schemes::RSA_PKCS1_SHA384),
+            Algorithm::RS512 => rsa(&schemes::RSA_PKCS1_SHA512),
+            Algorithm::PS256 => rsa(&schemes::RSA_PSS_SHA256),
+            Algorithm::PS384 => rsa(&schemes::RSA_PSS_SHA384),
+            Algorithm::PS512 => rsa(&schemes::RSA_PSS_SHA512),
+        };
+        format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature))
     }
 
     fn sign(&self) -> String {
@@ -339,7 +368,7 @@ impl ProviderKey {
 
 #[test]
 fn long_provider_keys_of_each_type_verify_from_pem_and_key_set() {
-    use Algorithm::{ES256, ES384, EdDSA, PS256, RS256};
+    use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
     if nomad_doubles::skip_long() {
         return;
     }
@@ -351,7 +380,7 @@ fn long_provider_keys_of_each_type_verify_from_pem_and_key_set() {
     listed[3]["alg"] = json!("RS256");
     listed.extend([json!({"kty": "oct", "k": "c2VjcmV0"}), json!({"kty": "future"})]);
     fs::write(&set, json!({"keys": listed}).to_string()).unwrap();
-    for (file, allows_other_padding) in [(&pem, true), (&set, false)] {
+    for (file, allows_other_algorithms) in [(&pem, true), (&set, false)] {
         let fixture = Fixture::new(&[file]);
         for key in &keys {
             assert!(may(&fixture.accept(&key.sign()).unwrap(), Verb::Move, "player:1"));
@@ -360,8 +389,10 @@ fn long_provider_keys_of_each_type_verify_from_pem_and_key_set() {
             assert!(refusal(claims("https://other.example", "game")).contains("issuer"));
             assert!(refusal(claims(ISSUER, ISSUER)).contains("no trusted key"));
         }
-        let padded = fixture.accept(&keys[3].sign_as(PS256, claims(PROVIDER, "game")));
-        assert_eq!(padded.is_ok(), allows_other_padding);
+        for algorithm in [RS384, RS512, PS256, PS384, PS512] {
+            let accepted = fixture.accept(&keys[3].sign_as(algorithm, claims(PROVIDER, "game")));
+            assert_eq!(accepted.is_ok(), allows_other_algorithms, "{algorithm:?}");
+        }
         assert!(fixture.accept(&fixture.sign(|_| {})).is_ok());
     }
     for form in ["rsa -in key -RSAPublicKey_out", "req -x509 -key key -subj /CN=login"] {
@@ -440,10 +471,8 @@ fn signed(key: &ProviderKey, change: impl FnOnce(&mut Value)) -> String {
 #[test]
 fn algorithm_may_be_named_after_its_curve() {
     let (key, fixture) = provider(|_| {});
-    let parts = [json!({"alg": "Ed25519"}), claims(PROVIDER, "game")];
-    let message = parts.map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
-    let signature = jsonwebtoken::crypto::sign(message.as_bytes(), &key.private, key.algorithm);
-    assert!(fixture.accept(&format!("{message}.{}", signature.unwrap())).is_ok());
+    let message = signature::message(&json!({"alg": "Ed25519"}), &claims(PROVIDER, "game"));
+    assert!(fixture.accept(&key.sign_message(key.algorithm, &message)).is_ok());
 }
 
 #[test]

@@ -85,7 +85,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         if writes.len() > 1 {
             writes = writes.into_iter().collect::<BTreeMap<_, _>>().into_iter().collect();
         }
-        let mut planned = SmallVec::<[_; 1]>::with_capacity(writes.len());
+        let mut planned = SmallVec::<_, 1>::with_capacity(writes.len());
         for (id, register) in writes {
             debug_assert_eq!(shard_of(&id), shard, "{id} belongs to another shard");
             planned.push(self.plan(id, register)?);

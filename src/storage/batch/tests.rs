@@ -4,7 +4,7 @@ mod segment_index;
 
 use std::sync::mpsc;
 
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 use super::*;
 use crate::{

@@ -1,7 +1,7 @@
 //! The limits of one object: its id, value, content type and the detail of its position.
 
 use bytes::Bytes;
-use rand::{RngCore as _, SeedableRng as _, rngs::SmallRng};
+use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use serde_json::json;
 
 use super::{

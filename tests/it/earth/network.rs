@@ -1,6 +1,6 @@
 //! Four groups on Earth give the oracle's results, and a local query stays local.
 
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 use crate::{
     earth::fixture::{create, earth_cluster, find, move_all, named},

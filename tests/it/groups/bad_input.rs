@@ -9,7 +9,7 @@ use crate::support::{
     raw::{RawGrpc, RawHttp, frame},
     report, seed,
 };
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 const LINK: &str = "/nomad.link.v1.Link/Open";
 

@@ -50,7 +50,7 @@ fn forged_append(group: &str, from: NodeId, to: u64, term: u64) -> Vec<u8> {
     let vote = ((term, number(from, incarnation)), true);
     let (nothing, no_entries) = (None::<u8>, Vec::<u8>::new());
     let append = (0_u32, vote, nothing, no_entries, nothing);
-    postcard::to_extend(&(group, incarnation, token, to, append), vec![codec::ENCODING]).unwrap()
+    postcard::to_vec(&(codec::ENCODING, (group, incarnation, token, to, append))).unwrap()
 }
 
 /// Forges a leader's snapshot with an empty state.
@@ -63,7 +63,7 @@ fn forged_snapshot(group: &str, from: NodeId, to: u64, term: u64) -> Vec<u8> {
     // The disk format version, and no table.
     let state = vec![1_u8, 0];
     let chunk = (3_u32, vote, meta, state.len() as u64, 0_u64, state);
-    postcard::to_extend(&(group, incarnation, token, to, chunk), vec![codec::ENCODING]).unwrap()
+    postcard::to_vec(&(codec::ENCODING, (group, incarnation, token, to, chunk))).unwrap()
 }
 
 /// Forges an accept whose version is higher than any that can follow.
@@ -85,7 +85,7 @@ fn future_accept(view: &View, from: NodeId, id: &ObjectId) -> Vec<u8> {
     let body = PaxosMessage::Accept { id, ballot, value, lineage };
     let message = RegisterMessage { group: view.group.as_str().into(), epoch: view.epoch, body };
     let shard = shard_of(message.body.object());
-    postcard::to_extend(&message, vec![codec::ENCODING, shard]).unwrap()
+    postcard::to_vec(&(codec::ENCODING, shard, &message)).unwrap()
 }
 
 /// Forges a message that the protocol does not accept: new configurations in which the sender is
@@ -109,8 +109,7 @@ fn forged_configurations(version: u8, shard: u8, view: &View, from: NodeId) -> V
         zones: Default::default(),
     };
     let forged_configurations = (8_u32, vec![next(epoch + 1, old), next(epoch + 2, None)]);
-    postcard::to_extend(&(&view.group, epoch + 2, forged_configurations), vec![version, shard])
-        .unwrap()
+    postcard::to_vec(&(version, shard, (&view.group, epoch + 2, forged_configurations))).unwrap()
 }
 
 async fn assert_objects(cluster: &Cluster, number: usize, value: &str) {

@@ -8,7 +8,7 @@ use crate::support::{
     node::Node,
     seed,
 };
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use tempfile::TempDir;
 
 const WRITERS: usize = 8;

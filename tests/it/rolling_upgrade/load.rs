@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures::future::join_all;
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng, seq::IteratorRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng, seq::IteratorRandom as _};
 use serde_json::json;
 use tokio::time::{Interval, MissedTickBehavior};
 

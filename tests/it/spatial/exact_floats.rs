@@ -5,7 +5,7 @@ use nomad_proto::{
     models::{GameObjectGrpc, Position},
     spatial::{NearbyRequest, SetPositionRequest, spatial_service_client::SpatialServiceClient},
 };
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use serde_json::{Value, json};
 
 use crate::support::{cli::nomad, grpc, http::Http, node::Node, seed};

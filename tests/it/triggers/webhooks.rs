@@ -212,6 +212,7 @@ async fn https_receiver_gets_events_only_from_a_node_that_trusts_its_authority()
     let chain =
         CertificateDer::pem_slice_iter(issued.certificate_pem.as_bytes()).map(Result::unwrap);
     let key = PrivateKeyDer::from_pem_slice(issued.key_pem.as_bytes()).unwrap();
+    #[expect(deprecated, reason = "the nodes use ring too")]
     let config = ServerConfig::builder_with_provider(ring::default_provider().into());
     let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let config = Arc::new(config.with_single_cert(chain.collect(), key).unwrap());

@@ -233,8 +233,8 @@ async fn live_move_is_seen_by_watches_fast_reads_and_fast_queries() {
 
     // The object never rests, so only its live position is in the area.
     let keep_moving = async {
-        for step in 0.. {
-            mover.move_to("live:a", (8.0, 8.0 + f64::from(step % 100) / 100.0)).await;
+        for step in (0..100).cycle() {
+            mover.move_to("live:a", (8.0, 8.0 + f64::from(step) / 100.0)).await;
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };

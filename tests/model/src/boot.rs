@@ -37,7 +37,7 @@ impl BootRules {
 pub struct BootRecord {
     pub incarnation: u32,
     pub name: u32, // 0 = nothing
-    pub gen: u32,
+    pub generation: u32,
     pub seq: u32,
 }
 /// The durable boot state, persisted atomically with the state that `seq` counts.
@@ -78,7 +78,7 @@ pub enum Verdict {
 }
 
 impl BootRecord {
-    fn order(&self) -> (u32, u32) { (self.incarnation, self.gen) }
+    fn order(&self) -> (u32, u32) { (self.incarnation, self.generation) }
 }
 impl BootState {
     pub fn new(name: u32, pool: usize) -> BootState {
@@ -114,7 +114,7 @@ impl BootState {
     fn reported(&self, node: usize) -> (u32, u32) { self.reported[node].iter().copied().max().unwrap_or_default() }
     pub fn verify(&self, from: Nid, s: &Stamp, r: &BootRules) -> Verdict {
         let m = self.observed[from as usize];
-        let gen = s.history.len() as u32;
+        let generation = s.history.len() as u32;
         if !r.boot_ids {
             return Verdict::Same;
         }
@@ -128,7 +128,7 @@ impl BootState {
             return if self.reported(from as usize) > m.order() { Verdict::Overtaken } else { Verdict::Same };
         }
         if !r.history {
-            return if gen > m.gen && (!r.seq_check || s.seq >= m.seq) { Verdict::Later } else { Verdict::Refused };
+            return if generation > m.generation && (!r.seq_check || s.seq >= m.seq) { Verdict::Later } else { Verdict::Refused };
         }
         match s.history.iter().find(|x| x.0 == m.name) {
             Some((_, end)) if !r.seq_check || *end >= m.seq => Verdict::Later,
@@ -137,7 +137,7 @@ impl BootState {
     }
     /// Durably acknowledges a boot.
     pub fn acknowledge(&mut self, from: Nid, s: &Stamp, r: &BootRules) {
-        self.observed[from as usize] = BootRecord { incarnation: s.incarnation, name: s.name, gen: s.history.len() as u32, seq: s.seq };
+        self.observed[from as usize] = BootRecord { incarnation: s.incarnation, name: s.name, generation: s.history.len() as u32, seq: s.seq };
         let m = self.observed[from as usize];
         for by_reporter in &mut self.reported { by_reporter[from as usize] = (0, 0); }
         self.persisted.known[from as usize] = m;

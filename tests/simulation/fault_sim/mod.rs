@@ -44,7 +44,7 @@ mod zones;
 use std::{collections::BTreeMap, num::NonZero, panic, thread, time::Duration};
 
 use parking_lot::Mutex;
-use rand::{TryRngCore as _, rngs::OsRng};
+use rand::{TryRng as _, rngs::SysRng};
 
 use self::{
     bank::Bank, clients::Clients, creates::Creates, injector::Injector, registers::Registers,
@@ -176,7 +176,7 @@ pub(crate) fn check_seeds(
     nomad_oracles::assert_test_is_listed();
     let seeds: Vec<_> = match (number("NOMAD_SEED"), number("NOMAD_SOAK")) {
         (Some(first), count) => (0..count.unwrap_or(1)).map(|n| first.wrapping_add(n)).collect(),
-        (_, Some(count)) => (0..count).map(|_| OsRng.try_next_u64().unwrap()).collect(),
+        (_, Some(count)) => (0..count).map(|_| SysRng.try_next_u64().unwrap()).collect(),
         _ => (0..count).collect(),
     };
     let (seeds, results) = (Mutex::new(seeds.into_iter()), Mutex::new(Vec::new()));

@@ -102,7 +102,7 @@ impl Balancer {
     }
 
     fn put(&mut self, has_position: bool) -> Action {
-        let position = Some(self.position()).filter(|_| has_position);
+        let position = has_position.then_some(self.position());
         let content = Content { value: json!({ "serial": self.serial }), expiry: Expiry::Never };
         Action::Put { content, position, condition: Condition::Any }
     }

@@ -447,10 +447,10 @@ fn standalone_configuration_uses_legacy_encoding() {
         let Configuration { epoch, members, replication_factor, old, federated, .. } =
             standalone.clone();
         assert_eq!(federated, None);
-        let before = postcard::to_allocvec(&(epoch, members, replication_factor, old)).unwrap();
-        assert_eq!(postcard::to_allocvec(&standalone).unwrap(), before);
+        let before = postcard::to_vec(&(epoch, members, replication_factor, old)).unwrap();
+        assert_eq!(postcard::to_vec(&standalone).unwrap(), before);
         assert_eq!(postcard::from_bytes(&before), Ok(standalone));
     }
     let federated = Configuration { federated: Some(HomeEpoch::FIRST), ..joint };
-    assert_eq!(postcard::from_bytes(&postcard::to_allocvec(&federated).unwrap()), Ok(federated));
+    assert_eq!(postcard::from_bytes(&postcard::to_vec(&federated).unwrap()), Ok(federated));
 }

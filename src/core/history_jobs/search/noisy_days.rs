@@ -2,7 +2,7 @@
 
 use std::f64::consts::{FRAC_PI_2, TAU};
 
-use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
+use rand::{RngExt as _, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 
 use super::{
     TripKind,

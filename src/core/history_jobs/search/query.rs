@@ -261,7 +261,7 @@ impl Search {
 
     fn cursor(&self, start: String, after: Option<ItemKey>) -> String {
         URL_SAFE_NO_PAD.encode(
-            postcard::to_allocvec(&Cursor { range: self.range, start, after }).unwrap_or_default(),
+            postcard::to_vec(&Cursor { range: self.range, start, after }).unwrap_or_default(),
         )
     }
 

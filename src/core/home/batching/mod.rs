@@ -148,7 +148,7 @@ impl RequestBatch {
 }
 
 fn encode(message: &impl Serialize) -> Option<Encoded> {
-    Some(Encoded(postcard::to_allocvec(message).ok()?.into()))
+    Some(Encoded(postcard::to_vec(message).ok()?.into()))
 }
 
 fn decode<M: DeserializeOwned>(Encoded(bytes): &Encoded) -> Option<M> {

@@ -2,8 +2,6 @@
 
 use std::{collections::BTreeMap, mem};
 
-use postcard::{ser_flavors::Size, serialize_with_flavor};
-
 use super::{
     BATCH_BYTES_MAX, BatchKind, BatchToken, REQUEST_BYTES_MAX, REQUESTS_MAX, RequestBatch,
     ResponseBatch, decode,
@@ -140,7 +138,7 @@ impl BatchSender {
     ) -> Option<HomeEffect> {
         let Some(kind) = BatchKind::of(&queued.request) else { return Some(queued.into_effect()) };
         let to = Destination { group: queued.group.clone(), kind };
-        let bytes = serialize_with_flavor(&*queued.request, Size::default()).unwrap_or(usize::MAX);
+        let bytes = postcard::serialized_size(&*queued.request).unwrap_or(usize::MAX);
         let is_suspended = self.suspended_until.get(&to).is_some_and(|until| now < *until);
         // A report must not leave after its client was told of a timeout.
         let is_urgent = kind == BatchKind::Reports && queued.deadline <= now.plus_us(HOLD_US);

@@ -129,7 +129,7 @@ impl Homes {
 
 impl DirectoryEntry {
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, vec![ENTRY_FORMAT]).unwrap_or_default()
+        postcard::to_vec(&(ENTRY_FORMAT, self)).unwrap_or_default()
     }
 
     /// Decodes a stored entry; `None` if it is corrupt or has another format.

@@ -93,7 +93,7 @@ impl Membership {
         descriptions.insert(this, own);
         check_survivors(&table, &lost, &descriptions)?;
         let rank = |(node, it): &(&NodeId, &LogDescription)| {
-            let applied = Some(it.applied).filter(|_| !self.config.faults().recovers_from_any_log);
+            let applied = (!self.config.faults().recovers_from_any_log).then_some(it.applied);
             (it.majority == MajorityState::Led, applied, **node == this)
         };
         let (&author, newest) = descriptions.iter().max_by_key(rank).ok_or(AdminError::NoGroup)?;

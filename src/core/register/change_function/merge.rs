@@ -71,7 +71,7 @@ impl Value {
 #[cfg(test)]
 mod tests {
     use crate::fixtures;
-    use rand::{Rng, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
+    use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
 
     use super::*;
     use crate::{

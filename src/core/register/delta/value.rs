@@ -44,7 +44,7 @@ struct ContentDelta {
 }
 
 fn common_prefix_len(a: &[u8], b: &[u8]) -> usize {
-    let blocks = a.chunks_exact(BLOCK_BYTES).zip(b.chunks_exact(BLOCK_BYTES));
+    let blocks = a.as_chunks::<BLOCK_BYTES>().0.iter().zip(b.as_chunks::<BLOCK_BYTES>().0);
     let skipped = BLOCK_BYTES * blocks.take_while(|(a, b)| a == b).count();
     skipped + a.iter().zip(b).skip(skipped).take_while(|(a, b)| a == b).count()
 }
@@ -199,7 +199,7 @@ impl ValueDelta {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use rand::{RngExt as _, SeedableRng, rngs::SmallRng};
 
     use super::*;
     use crate::{

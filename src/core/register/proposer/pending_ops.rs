@@ -162,7 +162,7 @@ fn no_quorum(round: &Round) -> RegisterOutcome {
 
 impl Round {
     /// Returns the operations that this round decides.
-    pub fn ops(&self) -> SmallVec<[OpId; 4]> {
+    pub fn ops(&self) -> SmallVec<OpId, 4> {
         match &self.task {
             RoundTask::Changes(changes) => changes.iter().map(|(op, _)| *op).collect(),
             _ => self.ops[..].into(),

@@ -25,8 +25,8 @@ use crate::{
 };
 
 /// The changes of a round, and their outcomes. Most rounds have one.
-pub(in crate::register) type Changes = SmallVec<[(OpId, Change); 1]>;
-pub(in crate::register) type Outcomes = SmallVec<[(OpId, RegisterOutcome); 1]>;
+pub(in crate::register) type Changes = SmallVec<(OpId, Change), 1>;
+pub(in crate::register) type Outcomes = SmallVec<(OpId, RegisterOutcome), 1>;
 
 /// A local operation in flight.
 #[derive(Debug)]
@@ -114,7 +114,7 @@ pub(in crate::register) struct Round {
     /// Replicas that got a delta's full value since the last transmission (rule 24).
     pub sent_full_value: ReplicaMask,
     /// Every ballot under which this round has proposed a change (rule 6).
-    pub proposals: SmallVec<[Proposal; 1]>,
+    pub proposals: SmallVec<Proposal, 1>,
     /// Set if the current attempt has combined both phases (rule 26).
     pub combined: Option<CombinedAttempt>,
     /// Whether the local replica shows that no lineage with one of the proposals was purged (rule

@@ -111,11 +111,11 @@ struct LineageRecord {
 }
 
 /// Few objects have more than three proposers.
-type Ballots = SmallVec<[Ballot; 3]>;
+type Ballots = SmallVec<Ballot, 3>;
 
 static EMPTY: LineageRecord = LineageRecord {
     since: Ballot::NONE,
-    last: Ballots::new_const(),
+    last: Ballots::new(),
     idempotency_records: Vec::new(),
     extension: Extension::Nothing,
 };
@@ -694,26 +694,25 @@ mod tests {
     #[test]
     fn lineage_without_ownership_has_old_encoding() {
         let mut lineage = Lineage::begin(3, Ballot::NONE);
-        assert_eq!(postcard::to_allocvec(&lineage).unwrap(), [3, 0, 0, 0, 0, 0]);
+        assert_eq!(postcard::to_vec(&lineage).unwrap(), [3, 0, 0, 0, 0, 0]);
         let value = Value::Unrecoverable(Version::default());
         lineage.record_change(&value, Some(Ownership::implicit(&value)));
         assert!(!lineage.is_extended());
         let mut version_vector = GroupVersionVector::default();
         version_vector.observe("g", Version { time: 5, node: 6 });
         lineage.merge_version_vector(&version_vector);
-        assert_eq!(postcard::to_allocvec(&lineage).unwrap(), [3, 0, 0, 0, 0, 1, 1, 1, b'g', 5, 6]);
+        assert_eq!(postcard::to_vec(&lineage).unwrap(), [3, 0, 0, 0, 0, 1, 1, 1, b'g', 5, 6]);
         let ownership = Ownership { top: crate::model::HomeEpoch::FIRST, ..Ownership::default() };
         lineage.record_change(&Value::Absent, Some(ownership.clone()));
-        let read: Lineage =
-            postcard::from_bytes(&postcard::to_allocvec(&lineage).unwrap()).unwrap();
+        let read: Lineage = postcard::from_bytes(&postcard::to_vec(&lineage).unwrap()).unwrap();
         assert_eq!((read.version_vector(), read.ownership()), (&version_vector, Some(&ownership)));
     }
 
     #[test]
     fn effects_encode_like_the_former_flag() {
         for created in [false, true] {
-            let effect = postcard::to_allocvec(&RecordedEffect::new(created, None));
-            assert_eq!(effect, postcard::to_allocvec(&created));
+            let effect = postcard::to_vec(&RecordedEffect::new(created, None));
+            assert_eq!(effect, postcard::to_vec(&created));
         }
     }
 
@@ -735,7 +734,7 @@ mod tests {
     /// Returns how many requests were applied twice, were refused, and were applied for the first time.
     fn run_resends(seed: u64, announces_resends: bool) -> [u32; 3] {
         use crate::model::{time::UnixMs, trace::Resend};
-        use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+        use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
         const SKEW_MS: u64 = 20;
         let (rng, mut lineage) = (&mut SmallRng::seed_from_u64(seed), Lineage::default());

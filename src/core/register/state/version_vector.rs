@@ -336,7 +336,7 @@ fn is_equivalent(one: &Value, other: &Value, now: UnixMs) -> bool {
 mod tests {
     use std::collections::BTreeSet;
 
-    use rand::{Rng, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
+    use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
 
     use super::*;
     use crate::model::{

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, SeedableRng, rngs::SmallRng, seq::IndexedRandom as _};
 
 use super::*;
 use crate::{
@@ -230,7 +230,7 @@ impl Net {
                 return self.events.push_back((self.now.monotonic.0 + 30 * S, at, timeout));
             }
             RepairEffect::Ask { ticket, to, request } => {
-                self.sent += postcard::to_allocvec(&request).unwrap().len();
+                self.sent += postcard::to_vec(&request).unwrap().len();
                 let response = match self.down.contains(&to) || self.down.contains(&at) || fails {
                     true => Err(NoResponse),
                     false => Ok(self.handle_request(at, to, &request)),
@@ -240,7 +240,7 @@ impl Net {
                 }
                 self.sent += response
                     .as_ref()
-                    .map_or(0, |response| postcard::to_allocvec(response).unwrap().len());
+                    .map_or(0, |response| postcard::to_vec(response).unwrap().len());
                 RepairEvent::Response(ticket, response)
             }
             RepairEffect::ResumeTransfers(ids) => {

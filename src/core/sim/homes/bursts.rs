@@ -1,6 +1,6 @@
 //! Concurrent transfers from one member, which share batches, and the faults that cut them (home rule 22).
 
-use rand::Rng;
+use rand::RngExt as _;
 
 use super::{
     MS, PlantedBugs, World, WorldEvent, clients::PendingRequest, events::SimEvent, objects,

@@ -1,7 +1,7 @@
 //! Simulated clients: safe operations, fast writes and transfers.
 
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt as _;
 
 use super::{S, World, WorldEvent, events::SimEvent, objects};
 use crate::{

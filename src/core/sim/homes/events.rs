@@ -1,6 +1,6 @@
 //! Event dispatch and execution of the coordinators' effects.
 
-use rand::Rng;
+use rand::RngExt as _;
 
 use super::{
     Group, MEMBERS, S, World, WorldEvent,

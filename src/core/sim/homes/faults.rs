@@ -1,6 +1,6 @@
 //! Fault injection, and the groups' background work: draining and garbage collection.
 
-use rand::Rng;
+use rand::RngExt as _;
 
 use super::{
     Group, HOUR, MEMBERS, S, World,

@@ -26,7 +26,7 @@ use std::{
     sync::Arc,
 };
 
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng, rngs::SmallRng};
 
 use crate::sim::{
     kernel::{self, Key, MS, Queue, S, count_step},

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use rand::Rng;
+use rand::RngExt as _;
 
 use super::{
     HOUR, MEMBERS, MS, S, World, WorldEvent,

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use rand::Rng;
+use rand::RngExt as _;
 
 use super::{HOUR, S, World, WorldEvent, clients::PendingRequest, events::SimEvent, objects};
 use crate::{

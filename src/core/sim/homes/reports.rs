@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt as _;
 
 use super::{
     PlantedBugs, S, World,

@@ -18,7 +18,7 @@ use crate::{
     membership::MembershipHardState,
     model::node_id::NodeId,
 };
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng, rngs::SmallRng};
 
 use super::{
     Node, S, Sim,

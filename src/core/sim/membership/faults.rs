@@ -5,7 +5,7 @@ use crate::{
     membership::{AdminCommand, MembershipEvent, RequestId},
     sim::kernel::split,
 };
-use rand::Rng;
+use rand::RngExt as _;
 
 use super::{MS, S, Sim, pair};
 

@@ -1,6 +1,6 @@
 //! Nodes that move between the cells of two groups while some of them crash.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{S, Sim, config};
 use crate::{

@@ -39,7 +39,7 @@ use crate::{
     state_machine::Ticket,
     world::Position,
 };
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng, rngs::SmallRng};
 
 use clones::{BootRecords, BootStamp, VoterClones};
 use oracle::Oracle;

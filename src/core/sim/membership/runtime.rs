@@ -24,7 +24,7 @@ use crate::{
     state_machine::{Now, StateMachine, Ticket},
     world::Position,
 };
-use rand::Rng;
+use rand::RngExt as _;
 
 use super::{
     LogTask, MS, Node, S, Sim, SimEvent, TicketKind, oracle,

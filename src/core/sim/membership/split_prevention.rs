@@ -1,6 +1,6 @@
 //! Groups that forbid a split (rule 31), and their recovery from a lost majority (rule 32).
 
-use rand::{Rng, seq::SliceRandom};
+use rand::{RngExt as _, seq::SliceRandom};
 
 use super::{MS, S, Sim, config, pair};
 use crate::{
@@ -23,8 +23,8 @@ fn start_group(seed: u64, faults: MembershipFaults, is_mixed: bool) -> Sim {
     }
     let mut sim = Sim::new(seed, count, config);
     sim.objects = 20;
-    for n in 0..count {
-        sim.nodes[n].forbids_split = n == 0 || !is_mixed;
+    for (n, node) in sim.nodes.iter_mut().enumerate().take(count) {
+        node.forbids_split = n == 0 || !is_mixed;
     }
     sim.start(0);
     sim.run_for(S);

@@ -1,7 +1,7 @@
 //! Seeded membership simulations. Safety: each group has one history under all faults. Liveness:
 //! every node gets a group once the faults stop.
 
-use rand::Rng;
+use rand::RngExt as _;
 
 use super::{
     S, Sim,

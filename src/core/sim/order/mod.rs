@@ -10,7 +10,7 @@ mod node;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IteratorRandom};
+use rand::{RngExt as _, SeedableRng, rngs::SmallRng, seq::IteratorRandom};
 
 use self::{
     home::Home,

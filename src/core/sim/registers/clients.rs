@@ -10,7 +10,7 @@ use crate::{
     register::{RegisterOp, Tombstone, Value, replicas},
 };
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt as _;
 
 use super::{MS, S, World, below, host::PendingRequest, object};
 use crate::sim::linearizability::{Action, Condition as ModelCondition, Token};

@@ -16,7 +16,7 @@ use crate::{
     model::node_id::NodeId,
     register::{RegisterEvent, replicas},
 };
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng, rngs::SmallRng};
 
 use super::{
     MS, PlantedBugs, SimEvent, World,

@@ -111,7 +111,7 @@ fn small_edit_of_a_large_value_is_sent_as_a_delta_by_any_replica() {
     for n in 0..3 {
         let op = scenario.submit(n, edit(n as u8 + 1));
         while let Some((from, to, message)) = scenario.net.pop_front() {
-            assert!(postcard::to_allocvec(&message).unwrap().len() <= 200, "{message:?}");
+            assert!(postcard::to_vec(&message).unwrap().len() <= 200, "{message:?}");
             scenario.receive(from, to, message);
         }
         assert!(scenario.is_written(n, op) && scenario.counts(n).combined == 1, "{n}");

@@ -109,7 +109,7 @@ fn move_sends_no_value() {
         let op = scenario.submit(0, to(x));
         assert_eq!(scenario.net.len(), 2);
         for (_, _, message) in &scenario.net {
-            assert!(postcard::to_allocvec(message).unwrap().len() <= 200);
+            assert!(postcard::to_vec(message).unwrap().len() <= 200);
         }
         scenario.deliver_all();
         assert!(matches!(scenario.outcome(0, op), RegisterOutcome::Moved(_)));
@@ -125,7 +125,7 @@ fn move_sends_no_value() {
     let op = scenario.submit(1, to(2.5));
     let (mut same_value, mut moved) = (0, 0);
     while let Some((from, to, message)) = scenario.net.pop_front() {
-        assert!(postcard::to_allocvec(&message).unwrap().len() <= 300, "from {from} to {to}");
+        assert!(postcard::to_vec(&message).unwrap().len() <= 300, "from {from} to {to}");
         same_value += usize::from(matches!(message.body, PaxosMessage::PromiseSameValue { .. }));
         moved += usize::from(matches!(message.body, PaxosMessage::AcceptDelta { .. }));
         scenario.receive(from, to, message);
@@ -147,7 +147,7 @@ fn move_from_non_replica_sends_no_value() {
         let op = scenario.submit(3, RegisterOp::Change(fixtures::move_to(spot)));
         while scenario.is_pending(3, op) {
             while let Some((from, to, message)) = scenario.net.pop_front() {
-                let len_bytes = postcard::to_allocvec(&message).unwrap().len();
+                let len_bytes = postcard::to_vec(&message).unwrap().len();
                 assert!(to == 3 && is_first || len_bytes <= 300, "{len_bytes} from {from} to {to}");
                 scenario.receive(from, to, message);
             }

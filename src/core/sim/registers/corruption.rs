@@ -2,7 +2,7 @@
 //! number generator, so that they do not disturb the seeds of other faults.
 
 use crate::register::{Ballot, PaxosMessage, RegisterMessage, Value, replicas};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng, rngs::SmallRng};
 
 use super::{
     PlantedBugs, World,

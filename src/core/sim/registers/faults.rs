@@ -1,6 +1,6 @@
 //! The seeded schedule of faults and requests.
 
-use rand::Rng;
+use rand::RngExt as _;
 
 use super::{CLOCK_SPREAD_MS, MS, S, SimEvent, World};
 use crate::{

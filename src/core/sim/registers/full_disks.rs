@@ -8,7 +8,7 @@ use crate::{
     register::{Declined, RegisterEvent, Value},
     state_machine::Ticket,
 };
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng, rngs::SmallRng};
 
 use super::{MS, PlantedBugs, S, World, host::Job};
 

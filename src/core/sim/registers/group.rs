@@ -12,7 +12,7 @@ use crate::{
     register::{RegisterEvent, ReplicaSet, is_forced, replicas},
     world::Position,
 };
-use rand::Rng;
+use rand::RngExt as _;
 
 use super::{
     MS, SimEvent, World,
@@ -225,7 +225,7 @@ impl World {
             let held = |(_, node): (u32, NodeId)| {
                 let machine = &self.machines[self.index_of(node)?];
                 let stored = machine.disk.registers.get(&id)?;
-                let accepted = Some(stored.accepted).filter(|_| !stored.value.is_damaged())?;
+                let accepted = (!stored.value.is_damaged()).then_some(stored.accepted)?;
                 // A new replica will still delete what it has from before this change.
                 (was_there.contains(&node) || accepted.epoch > stable).then_some(accepted)
             };

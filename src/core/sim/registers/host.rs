@@ -21,7 +21,7 @@ use crate::{
     sim::disk::store,
     state_machine::{StateMachine, Ticket},
 };
-use rand::Rng;
+use rand::RngExt as _;
 
 use super::{
     GROUP, MS, SimEvent, World,
@@ -168,7 +168,7 @@ impl Machine {
                 self.disk.first.get_or_insert_with(|| configuration.clone());
                 // A purge ends at some time before the next installation. Even nodes take the earliest.
                 let last = self.disk.state.as_ref().map(|state| &state.configuration);
-                let due = [last, Some(configuration).filter(|_| self.id.tag().is_multiple_of(2))];
+                let due = [last, self.id.tag().is_multiple_of(2).then_some(configuration)];
                 for stable in due.into_iter().flatten().filter(|it| !it.is_joint() && !no_purge) {
                     self.disk.registers.retain(|id, _| is_replica(self.id, id, stable));
                 }

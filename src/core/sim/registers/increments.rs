@@ -1,6 +1,6 @@
 //! Concurrent increments of one object, with lost, repeated and reordered messages and restarts.
 
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 use super::{MS, S, scenario::Scenario};
 use crate::{

@@ -43,7 +43,7 @@ use crate::{
     sim::kernel::{self, Addressed, Cuts, Key, MS, Queue, S, pair},
     state_machine::{Now, StateMachine, Ticket},
 };
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng, rngs::SmallRng};
 
 use clones::{BootBugs, DiskClones, Stamp};
 use corruption::Corruption;
@@ -429,7 +429,7 @@ impl World {
             format!("-> n{to} e{} {}", message.epoch, oracle::format_message(&message.body))
         });
         self.oracle.messages += 1;
-        let bytes = postcard::to_stdvec(&self.corrupt_in_transit(message)).unwrap();
+        let bytes = postcard::to_vec(&self.corrupt_in_transit(message)).unwrap();
         let is_lost = !self.is_healed && self.rng.random_bool(self.plan.loss);
         if is_lost || self.cut.contains(&pair(from, to)) {
             return;

@@ -16,7 +16,7 @@ use crate::{
     register::{Register, RegisterOp, RegisterOutcome, Value},
     world::Position,
 };
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng, rngs::SmallRng};
 
 use super::{
     PlantedBugs, S, World,

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 use crate::register::{
     OpId, PaxosMessage, RegisterEvent, RegisterFaults, RegisterMessage, RegisterOp,

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng, rngs::SmallRng};
 
 use super::{MS, Plan, PlantedBugs, S, World, clients, host::PendingRequest, object};
 use crate::{

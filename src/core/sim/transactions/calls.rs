@@ -1,6 +1,6 @@
 //! Calls: register operations on behalf of a node, at an object's home or as steps of a transfer.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{MS, Origin, S, SimEvent, World, group_name};
 use crate::{

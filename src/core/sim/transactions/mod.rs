@@ -16,7 +16,7 @@ mod workload;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 use self::{
     calls::{Call, Caller, Transfer},

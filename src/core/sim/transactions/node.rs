@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{MS, Origin, S, SimEvent, World, calls::Caller, group_name};
 use crate::{

@@ -1,6 +1,6 @@
 //! The random workload and faults of a run, and its end at rest.
 
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
 
 use super::{
     MS, NAMES, Plan, PlantedBugs, S, SimEvent, World,

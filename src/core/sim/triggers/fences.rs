@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rand::Rng;
+use rand::RngExt as _;
 
 use super::{FENCES, SimEvent, World, oracle::FenceState};
 use crate::{

@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use rand::{Rng, seq::IteratorRandom};
+use rand::{RngExt as _, seq::IteratorRandom};
 
 use super::{Purpose, START_MS, SimEvent, World};
 use crate::{

@@ -16,7 +16,7 @@ mod workload;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng, rngs::SmallRng};
 
 use self::{
     node::Node,

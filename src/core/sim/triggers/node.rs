@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use rand::Rng;
+use rand::RngExt as _;
 
 use super::{FENCES, Purpose, SimEvent, World, fences::Watch, rules::Caller};
 use crate::{

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use rand::{Rng, seq::IteratorRandom};
+use rand::{RngExt as _, seq::IteratorRandom};
 
 use super::{SimEvent, TRIGGER, World};
 use crate::{

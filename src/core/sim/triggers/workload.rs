@@ -1,7 +1,7 @@
 //! The clients, the consumer, the transfers and the faults of a run, and its end at rest.
 
 use bytes::Bytes;
-use rand::{Rng, seq::IteratorRandom};
+use rand::{RngExt as _, seq::IteratorRandom};
 
 use super::{
     Purpose, SimEvent, TRIGGER, Transfer, World,

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{MS, S, SimEvent, World};
 use crate::{

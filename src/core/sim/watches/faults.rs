@@ -1,7 +1,7 @@
 //! The workload and the faults of a run, and its end at rest.
 
 use bytes::Bytes;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{MS, S, SimEvent, World, requests::Purpose};
 use crate::{

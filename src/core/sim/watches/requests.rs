@@ -1,6 +1,6 @@
 //! Requests between simulated nodes: to feeds, safe queries, and operations at an object's home.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{MS, S, SimEvent, World};
 use crate::{

@@ -1,5 +1,5 @@
 use geo::{Distance as _, Euclidean, Intersects as _, LineString, Point, Polygon};
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use serde_json::{Value, json};
 
 use super::*;
@@ -12,7 +12,7 @@ fn feature(kind: &str, coordinates: Value, radius: f64) -> Value {
 /// Returns a shape as another node receives it.
 fn prepared(geometry: Geometry, shape: &Value) -> PreparedArea {
     let area = Area::from_any_geojson(geometry, shape.to_string().as_bytes()).unwrap();
-    let sent: Area = postcard::from_bytes(&postcard::to_allocvec(&area).unwrap()).unwrap();
+    let sent: Area = postcard::from_bytes(&postcard::to_vec(&area).unwrap()).unwrap();
     assert_eq!(sent, area);
     sent.into()
 }

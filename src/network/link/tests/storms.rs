@@ -1,6 +1,6 @@
 //! Links that cross, break and reconnect in random order.
 
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
 
 use super::*;
 

@@ -45,7 +45,7 @@ async fn burst_of_announcements_is_received() {
             };
             for seq in 1..=25 {
                 let signed = sender.sign(GroupAdvert { seq, ..founder_advert(sender.id()) }, 1);
-                let bytes = postcard::to_allocvec(&Announcement::Advert(signed)).unwrap();
+                let bytes = postcard::to_vec(&Announcement::Advert(signed)).unwrap();
                 swarm.behaviour_mut().gossip.publish(names.topic.hash(), bytes).unwrap();
             }
         }

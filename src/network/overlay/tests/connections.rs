@@ -1,5 +1,7 @@
 //! Accepting, pruning and losing connections.
 
+#![expect(unreachable_code, reason = "`derive(NetworkBehaviour)` wraps `Infallible` events")]
+
 use std::net::{Ipv6Addr, TcpListener};
 
 use futures::StreamExt as _;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures::future::join_all;
-use rand::{Rng as _, rngs::SmallRng, seq::index};
+use rand::{RngExt as _, rngs::SmallRng, seq::index};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 

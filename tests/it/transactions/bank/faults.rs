@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use rand::{Rng as _, rngs::SmallRng, seq::index};
+use rand::{RngExt as _, rngs::SmallRng, seq::index};
 use tokio::time::sleep;
 
 use super::{GROUPS, MEMBERS, NODES};

@@ -11,7 +11,7 @@ mod requests;
 
 use std::{sync::Arc, time::Duration};
 
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng, seq::SliceRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng, seq::SliceRandom as _};
 use tokio::task::JoinSet;
 
 use self::{

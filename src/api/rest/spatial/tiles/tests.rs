@@ -1,7 +1,7 @@
 //! The geometry of tiles, compared with what the same shapes contain.
 
 use geo::{LineString, MultiPolygon, Polygon, Validation as _};
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use serde_json::{Value, json};
 
 use super::{
