@@ -81,7 +81,10 @@ pub(super) fn decode_error(status: &Status) -> ApiError {
         ),
         _ => ApiError::new(
             ErrorCode::InvalidArgument,
-            format!("the message cannot be read: {message}; send it complete and uncompressed"),
+            format!(
+                "the message cannot be read: {}; send one message, complete and uncompressed",
+                message.trim_end_matches('.')
+            ),
         ),
     }
 }

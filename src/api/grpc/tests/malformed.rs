@@ -131,7 +131,7 @@ async fn body_limit_error_preserves_code_and_detail() {
 }
 
 #[tokio::test]
-async fn data_after_unary_message_is_not_executed() {
+async fn unary_message_with_further_data_is_not_executed() {
     let node = TestNode::start().await;
     let (edge, _) = edges(&node);
     let put = |id: &str| {
@@ -139,17 +139,19 @@ async fn data_after_unary_message_is_not_executed() {
         framed(&PutObjectRequest { object: Some(object) })
     };
     let path = format!("{GROUP}/put");
-    for (id, rest) in [("a", &b"\0\0"[..]), ("b", b"\x07\0\0\0\0"), ("c", b"\0\0\0\0\x02\x0a\x09")]
-    {
+    for (id, rest) in [
+        ("a", &b"\0\0"[..]),
+        ("b", b"\x07\0\0\0\0"),
+        ("c", b"\0\0\0\0\x02\x0a\x09"),
+        ("d", &put("e")),
+    ] {
         let status = refused(&edge, &path, &[], &[&put(id)[..], rest].concat()).await;
         assert_eq!(status.code(), Code::InvalidArgument, "{id}");
     }
-    let two = [put("d"), put("e")].concat();
-    send(&edge, &path, &[], two.into()).await.1.unwrap();
-    for (id, is_stored) in [("a", false), ("b", false), ("c", false), ("d", true), ("e", false)] {
+    for id in ["a", "b", "c", "d", "e"] {
         let get = GetObjectRequest { id: id.into() };
         let got: GetObjectResponse = call(&edge, &format!("{GROUP}/get"), &get).await.unwrap();
-        assert_eq!(got.result, is_stored, "{id}");
+        assert!(!got.result, "{id}");
     }
     node.stop().await;
 }

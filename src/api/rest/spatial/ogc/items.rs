@@ -61,7 +61,7 @@ parameters! {
         #[cfg_attr(test, param(max_length = 4096))]
         "filter" => condition: Option<String> = query,
         /// `cql2-text`, or its earlier name `cql-text`.
-        #[cfg_attr(test, param(value_type = Option<String>, pattern = "^cql2?-text$"))]
+        #[cfg_attr(test, param(value_type = Option<String>, pattern = "^(cql2-text|cql-text)$"))]
         "filter-lang" => _language: Option<()> = query_parsed("cql2-text", |text| matches!(text, "cql2-text" | "cql-text").then_some(())),
         /// Only the URI of CRS84.
         #[cfg_attr(test, param(value_type = Option<String>))]
