@@ -43,8 +43,9 @@ const PANIC_TARGET: &str = "nomad::panic";
 const NOISY_TARGETS: [&str; 4] = ["ractor", "fjall", "lsm_tree", "libp2p"];
 /// Warns about an empty network, which is normal.
 const KADEMLIA_TARGET: &str = "libp2p_kad";
-/// Warns, and asks for a bug report, whenever the store tries to merge tables that are busy. The store tries again.
-const MERGE_TARGET: &str = "lsm_tree::compaction::worker";
+/// Warnings that need no action. The first target asks for a bug report whenever tables to merge are busy; the store tries
+/// again. The second asks for a cache that can hold whole filter blocks; the store pins or partitions those.
+const ENGINE_TARGETS: [&str; 2] = ["lsm_tree::compaction::worker", "lsm_tree::tree"];
 /// Logs an error twice a second for an unresponsive member. nomad logs the relevant events itself.
 const RAFT_TARGET: &str = "openraft";
 /// Logs the contents of WebSocket frames, which may hold tokens.
@@ -152,7 +153,7 @@ where
     let names_messages = level.contains(MESSAGE_TARGET);
     let (names_kademlia, names_raft) =
         (level.contains(KADEMLIA_TARGET), level.contains(RAFT_TARGET));
-    let names_merges = level.contains("lsm_tree");
+    let names_engine = level.contains("lsm_tree");
     let hushed: Vec<_> = NOISY_TARGETS.into_iter().filter(|name| !level.contains(name)).collect();
     let quiet = move |metadata: &Metadata<'_>| {
         let target = metadata.target();
@@ -163,7 +164,9 @@ where
             false if target.starts_with(KADEMLIA_TARGET) && *metadata.level() == Level::WARN => {
                 names_kademlia
             }
-            false if target == MERGE_TARGET && *metadata.level() == Level::WARN => names_merges,
+            false if ENGINE_TARGETS.contains(&target) && *metadata.level() == Level::WARN => {
+                names_engine
+            }
             false => {
                 *metadata.level() <= LevelFilter::WARN
                     || !hushed.iter().any(|name| target.starts_with(name))

@@ -86,13 +86,14 @@ fn json_line_has_top_level_fields() {
 }
 
 #[test]
-fn declined_merge_is_logged_only_when_the_engine_is_named() {
+fn needless_engine_warnings_are_logged_only_when_the_engine_is_named() {
     let log = || {
         tracing::warn!(target: "lsm_tree::compaction::worker", "declined");
+        tracing::warn!(target: "lsm_tree::tree", "small cache");
         tracing::error!(target: "lsm_tree::compaction::worker", "failed");
     };
     assert_eq!(logged_while("info", log).len(), 1);
-    assert_eq!(logged_while("info,lsm_tree=warn", log).len(), 2);
+    assert_eq!(logged_while("info,lsm_tree=warn", log).len(), 3);
 }
 
 #[test]
