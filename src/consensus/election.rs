@@ -6,14 +6,16 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
+use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::MissedTickBehavior;
 use tracing::{debug, info};
 
 use super::{
+    observer::quorum_silence,
     options::RaftTimes,
     raft_consensus::{RaftContext, RaftReading},
     rpc::{RaftResponse, Rpc},
-    types::{Participant, RaftLogId, RaftMembership},
+    types::{Participant, RaftLogId, RaftMembership, RaftVote},
 };
 
 /// Delay after the lease before the first campaign, so that the lease has expired on the other
@@ -31,7 +33,9 @@ enum ElectionDue {
 
 /// Runs the election timer until Raft stops.
 pub async fn run(context: Arc<RaftContext>) {
-    let mut first = false;
+    // A leader that has restarted campaigns first.
+    let vote = context.store.read(|persisted| persisted.vote);
+    let mut first = vote.is_some_and(|vote| is_leader(&vote, context.caller.me));
     let mut retry = None;
     while let Some(reading) = context.read_state().await {
         let due = retry.take().map_or_else(|| due(&reading, &context, first), ElectionDue::In);
@@ -47,7 +51,7 @@ pub async fn run(context: Arc<RaftContext>) {
                     && context.read_state().await.is_some_and(|now| now.vote == reading.vote)
                 {
                     info!(group = context.group(), "starting an election");
-                    let _ = context.raft.trigger().elect().await;
+                    let _ = context.raft.trigger().elect(false).await;
                 }
                 // Other voters may be campaigning now; wait one turn for them.
                 retry =
@@ -60,6 +64,10 @@ pub async fn run(context: Arc<RaftContext>) {
             () = context.campaign.notified() => first = true,
         }
     }
+}
+
+fn is_leader(vote: &RaftVote, participant: Participant) -> bool {
+    vote.committed && vote.leader_id.node_id == participant.raft_id()
 }
 
 fn due(reading: &RaftReading, context: &RaftContext, first: bool) -> ElectionDue {
@@ -102,7 +110,7 @@ fn election_delay(reading: &RaftReading, context: &RaftContext, first: bool) -> 
 }
 
 impl RaftContext {
-    /// Grants a pre-vote if there is no live leader, no other node is the transfer target, and the
+    /// Grants a pre-vote if no other node is a live leader or the transfer target, and the
     /// candidate's log is at least as up to date as this one.
     pub async fn grants_pre_vote(
         &self,
@@ -116,16 +124,15 @@ impl RaftContext {
         {
             return false;
         }
-        !self.has_live_leader(&reading)
+        (is_leader(&reading.vote, candidate) || !self.has_live_leader(&reading))
             && self.store.read(|persisted| persisted.last_log_id()) <= last_log_id
     }
 
     /// Returns whether some leader, possibly this node, is within its lease.
     pub fn has_live_leader(&self, reading: &RaftReading) -> bool {
         if reading.leads {
-            let silent = self.raft.metrics().borrow().millis_since_quorum_ack;
-            let lease = self.times.election_min.as_millis();
-            !*self.paused.borrow() && silent.is_some_and(|silent| u128::from(silent) < lease)
+            let silent = quorum_silence(&self.raft.metrics().borrow_watched());
+            !*self.paused.borrow() && silent.is_some_and(|silent| silent < self.times.election_min)
         } else {
             reading.vote.committed && reading.vote_age() <= self.times.election_min
         }
@@ -172,14 +179,15 @@ fn is_majority(membership: &RaftMembership, voters: &[u64]) -> bool {
     membership.get_joint_config().iter().all(has_majority)
 }
 
-/// Sends the leader's heartbeats until Raft stops. Openraft skips one for a member whose last append
+/// Sends the leader's heartbeats until Raft stops. Openraft skips one for a member whose last heartbeat
 /// is still in flight.
 pub async fn send_heartbeats(context: Arc<RaftContext>) {
     let mut interval = tokio::time::interval(context.times.heartbeat);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         interval.tick().await;
-        let is_due = !*context.paused.borrow() && context.raft.metrics().borrow().state.is_leader();
+        let is_due =
+            !*context.paused.borrow() && context.raft.metrics().borrow_watched().state.is_leader();
         if is_due && context.raft.trigger().heartbeat().await.is_err() {
             return;
         }
@@ -193,7 +201,7 @@ pub async fn end_pauses(context: Arc<RaftContext>) {
     while paused.wait_for(|paused| *paused).await.is_ok() {
         tokio::select! {
             () = tokio::time::sleep(3 * context.times.election_max) => {}
-            _ = metrics.wait_for(|metrics| !metrics.state.is_leader()) => {}
+            _ = metrics.wait_until(|metrics| !metrics.state.is_leader()) => {}
             _ = paused.wait_for(|paused| !*paused) => {}
         }
         context.pause(false);

@@ -40,8 +40,7 @@ fn effective_membership(persisted: &PersistedLog) -> Option<RaftMembership> {
         EntryPayload::Membership(membership) => Some(membership.clone()),
         _ => None,
     });
-    let of_snapshot =
-        || Some(persisted.snapshot.as_ref()?.meta.last_membership.membership().clone());
+    let of_snapshot = || persisted.snapshot.as_ref()?.meta.membership.clone().try_into().ok();
     of_entry.or_else(of_snapshot)
 }
 

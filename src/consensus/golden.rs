@@ -4,10 +4,11 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     codec::{self, DISK, WIRE},
+    records::EntryRecord,
     rpc::{RaftRequest, RaftResponse},
     state_machine,
     store::PersistedSnapshot,
-    types::{RaftEntry, RaftLogId, RaftVote},
+    types::{RaftLogId, RaftVote},
 };
 use nomad_core::{
     group::{
@@ -37,9 +38,9 @@ fn raft_messages_match() {
 
 #[test]
 fn log_entries_match_and_decode() {
-    check::<RaftEntry>("raft-entry", DISK);
+    check::<EntryRecord>("raft-entry", DISK);
     for record in all_versions("raft-entry") {
-        codec::decode_persisted::<RaftEntry>(&record).unwrap();
+        codec::decode_persisted::<EntryRecord>(&record).unwrap();
     }
 }
 

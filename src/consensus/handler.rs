@@ -4,16 +4,20 @@ use std::{future::Future, pin::pin, sync::Weak, task::Poll};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use tokio::sync::MutexGuard;
+use openraft::raft::{self, AppendError};
+use tokio::{sync::MutexGuard, task::coop::unconstrained};
 use tracing::warn;
 
 use super::{
     codec::{self, WIRE},
     raft_consensus::{RaftContext, RaftInner, RaftReading},
-    rpc::{self, ChunkResponse, RaftResponse, Rpc, SnapshotChunk},
+    rpc::{
+        self, AppendEntriesRequest, AppendEntriesResponse, ChunkResponse, RaftResponse, Rpc,
+        SnapshotChunk, VoteRequest,
+    },
     snapshot_receiver::ChunkOutcome,
     state_machine,
-    types::Participant,
+    types::{Participant, RaftSnapshot},
 };
 use nomad_core::model::{node_id::NodeId, time::MonotonicUs, trace::TraceContext};
 use nomad_ports::PeerHandler;
@@ -83,12 +87,21 @@ impl RaftContext {
         }
         self.check(&reading, &mut rpc).map_err(|reason| self.refuse(from.node, &reason))?;
         match rpc {
-            Rpc::Append(append) => {
+            Rpc::Append(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit }) => {
+                let entries =
+                    entries.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?;
+                let append =
+                    raft::AppendEntriesRequest { vote, prev_log_id, entries, leader_commit };
                 self.record_leader(from);
                 let result = submit_in_order(guard, self.raft.append_entries(append)).await;
-                result.map(RaftResponse::Append).map_err(|error| error.to_string())
+                Ok(RaftResponse::Append(match result.map_err(|error| error.to_string())? {
+                    Ok(_) => AppendEntriesResponse::Success,
+                    Err(AppendError::Conflict { .. }) => AppendEntriesResponse::Conflict,
+                    Err(AppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
+                }))
             }
-            Rpc::Vote(request) => {
+            Rpc::Vote(VoteRequest { vote, last_log_id }) => {
+                let request = raft::VoteRequest::new(vote, last_log_id);
                 let result = submit_in_order(guard, self.raft.vote(request)).await;
                 result.map(RaftResponse::Vote).map_err(|error| error.to_string())
             }
@@ -100,7 +113,8 @@ impl RaftContext {
                 Ok(RaftResponse::TransferLeader)
             }
             Rpc::Snapshot(chunk) => {
-                let taken = self.take_chunk(&reading, guard, from, chunk).await;
+                // Openraft has another queue for snapshots, so the lock is held until one is installed.
+                let taken = self.take_chunk(&reading, from, chunk).await;
                 taken.map(RaftResponse::Snapshot)
             }
         }
@@ -120,7 +134,6 @@ impl RaftContext {
     async fn take_chunk(
         &self,
         reading: &RaftReading,
-        guard: MutexGuard<'_, ()>,
         from: Participant,
         chunk: SnapshotChunk,
     ) -> Result<ChunkResponse, String> {
@@ -135,10 +148,8 @@ impl RaftContext {
                 }
                 self.record_leader(from);
                 let SnapshotChunk { vote, meta, .. } = chunk;
-                let snapshot = Box::new(std::io::Cursor::new(bytes));
-                let snapshot = openraft::Snapshot { meta, snapshot };
-                let installed =
-                    submit_in_order(guard, self.raft.install_full_snapshot(vote, snapshot)).await;
+                let snapshot = RaftSnapshot { meta: meta.try_into()?, snapshot: bytes };
+                let installed = self.raft.install_full_snapshot(vote, snapshot).await;
                 installed
                     .map(|response| ChunkResponse::Installed(response.vote))
                     .map_err(|error| error.to_string())
@@ -150,7 +161,8 @@ impl RaftContext {
 /// Enqueues a message in openraft, then releases the lock: from then on its processing order is
 /// fixed.
 async fn submit_in_order<T>(guard: MutexGuard<'_, ()>, work: impl Future<Output = T>) -> T {
-    let mut work = pin!(work);
+    // The first poll must enqueue. The queue has room, since it has just answered a read of the state.
+    let mut work = pin!(unconstrained(work));
     if let Poll::Ready(done) = futures::poll!(work.as_mut()) {
         return done;
     }

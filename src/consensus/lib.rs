@@ -1,4 +1,4 @@
-//! The group's Raft log: [`Consensus`](nomad_ports::Consensus) on openraft 0.9, stored in its own
+//! The group's Raft log: [`Consensus`](nomad_ports::Consensus) on openraft, stored in its own
 //! database and replicated over peer links.
 //!
 //! # Invariants
@@ -37,6 +37,7 @@ mod network;
 mod observer;
 mod options;
 mod raft_consensus;
+mod records;
 mod recovery;
 mod rpc;
 mod snapshot_receiver;

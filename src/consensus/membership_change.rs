@@ -3,10 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use openraft::{
-    ChangeMembers,
-    error::{ChangeMembershipError, ClientWriteError, RaftError},
-};
+use openraft::ChangeMembers;
 
 use super::{
     raft_consensus::RaftContext,
@@ -39,13 +36,7 @@ impl RaftContext {
             let target =
                 TargetMembership::new(table.as_deref(), &reading.membership, voters, learners)?;
             let Some(change) = target.next_step(&reading.membership) else { return Ok(()) };
-            match self.raft.change_membership(change, true).await {
-                Ok(_) => {}
-                Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
-                    ChangeMembershipError::InProgress(_),
-                ))) => tokio::time::sleep(self.times.heartbeat / 2).await,
-                Err(error) => return Err(self.write_error(error)),
-            }
+            self.write(|| self.raft.change_membership(change.clone(), true)).await?;
         }
         Err(ConsensusError::Unknown)
     }
@@ -130,7 +121,7 @@ mod tests {
     }
 
     fn membership(configs: &[&Participants], all: &Participants) -> RaftMembership {
-        RaftMembership::new(configs.iter().copied().map(numbers).collect(), all.clone())
+        RaftMembership::new(configs.iter().copied().map(numbers).collect(), all.clone()).unwrap()
     }
 
     #[test]

@@ -1,19 +1,13 @@
 //! Openraft's network layer, over peer links.
 
-use std::{collections::BTreeSet, fmt, future::Future, io, iter, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fmt, future::Future, iter, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use openraft::{
-    OptionalSend, RaftNetwork, RaftNetworkFactory, Snapshot,
-    error::{
-        Fatal, InstallSnapshotError, NetworkError, RPCError, RaftError, ReplicationClosed,
-        StreamingError, Unreachable,
-    },
+    OptionalSend, RaftNetworkFactory, RaftNetworkV2,
+    errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{Backoff, RPCOption},
-    raft::{
-        AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest,
-        InstallSnapshotResponse, SnapshotResponse, VoteRequest, VoteResponse,
-    },
+    raft::{self, AppendError, AppendResult, SnapshotResponse, VoteResponse},
 };
 
 use parking_lot::Mutex;
@@ -24,8 +18,11 @@ use super::{
     codec::{self, WIRE},
     leader_transfer::now,
     options::APPEND_MARGIN,
-    rpc::{self, CHUNK_BYTES, ChunkResponse, RaftRequest, RaftResponse, Rpc, SnapshotChunk},
-    types::{Participant, RaftLogId, RaftVote, Types},
+    rpc::{
+        self, AppendEntriesRequest, AppendEntriesResponse, CHUNK_BYTES, ChunkResponse, RaftRequest,
+        RaftResponse, Rpc, SnapshotChunk, VoteRequest,
+    },
+    types::{Participant, RaftLogId, RaftSnapshot, RaftVote, Types},
 };
 use nomad_core::model::{node_id::NodeId, trace::TraceContext};
 use nomad_ports::{
@@ -40,7 +37,7 @@ const LEARNER_HEARTBEAT: Duration = Duration::from_secs(5);
 /// Maximum restarts of a snapshot transfer after lost chunks.
 const RESTARTS_MAX: u32 = 3;
 
-type RpcFailure<E = openraft::error::Infallible> = RPCError<u64, Participant, RaftError<u64, E>>;
+type RpcFailure = RPCError<Types>;
 
 /// Client for the Raft RPCs of one group.
 #[derive(Clone)]
@@ -93,7 +90,7 @@ fn unexpected(from: Participant) -> CallError {
     CallError::InvalidResponse { from: from.node, reason: "unexpected response type".into() }
 }
 
-impl<E: std::error::Error> From<CallError> for RpcFailure<E> {
+impl From<CallError> for RpcFailure {
     /// `Unreachable` makes openraft back off before it retries.
     fn from(error: CallError) -> Self {
         Self::Unreachable(Unreachable::new(&error))
@@ -151,17 +148,17 @@ impl PeerClient {
     async fn send_chunks(
         &self,
         vote: RaftVote,
-        snapshot: Snapshot<Types>,
+        snapshot: RaftSnapshot,
         limit: Duration,
     ) -> Result<RaftVote, CallError> {
-        let (meta, bytes) = (snapshot.meta, snapshot.snapshot.into_inner());
+        let (meta, bytes) = (snapshot.meta, snapshot.snapshot);
         let (mut offset, mut restarts) = (0, 0);
         loop {
             let left = bytes.get(offset..).unwrap_or_default();
             let data = left.get(..CHUNK_BYTES).unwrap_or(left).to_vec();
             let (end, total) = (offset + data.len(), bytes.len() as u64);
             let chunk =
-                SnapshotChunk { vote, meta: meta.clone(), total, offset: offset as u64, data };
+                SnapshotChunk { vote, meta: (&meta).into(), total, offset: offset as u64, data };
             match self.caller.ask(self.to, &vote, Rpc::Snapshot(chunk), limit).await? {
                 RaftResponse::Snapshot(ChunkResponse::Installed(their_vote)) => {
                     return Ok(their_vote);
@@ -176,55 +173,55 @@ impl PeerClient {
     }
 }
 
-impl RaftNetwork<Types> for PeerClient {
+impl RaftNetworkV2<Types> for PeerClient {
+    type SnapshotData = Vec<u8>;
+
     async fn append_entries(
         &mut self,
-        request: AppendEntriesRequest<Types>,
+        request: raft::AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, RpcFailure> {
-        let (vote, is_first) = (request.vote, request.prev_log_id.is_none());
+    ) -> Result<AppendResult<Types>, RpcFailure> {
+        let (vote, previous, last) = (request.vote, request.prev_log_id, request.last_log_id());
         let heartbeat = request.entries.is_empty().then_some((
             vote,
             request.prev_log_id,
             request.leader_commit,
         ));
         if self.is_redundant(heartbeat) {
-            return Ok(AppendEntriesResponse::Success);
+            return Ok(Ok(last));
         }
-        let rpc = Rpc::Append(request);
+        let rpc = Rpc::Append(AppendEntriesRequest {
+            vote,
+            prev_log_id: previous,
+            entries: request.entries.into_iter().map(Into::into).collect(),
+            leader_commit: request.leader_commit,
+        });
         let limit = option.hard_ttl().saturating_sub(APPEND_MARGIN);
         let response = self.caller.ask(self.to, &vote, rpc, limit).await;
         self.count_timeout(&response, limit);
         let is_success =
             matches!(response, Ok(RaftResponse::Append(AppendEntriesResponse::Success)));
         self.last_heartbeat = heartbeat.filter(|_| is_success).zip(Some(now()));
-        match response? {
+        match (response?, previous) {
+            (RaftResponse::Append(AppendEntriesResponse::Success), _) => Ok(Ok(last)),
             // An append without a previous entry cannot conflict.
-            RaftResponse::Append(AppendEntriesResponse::Conflict) if is_first => {
-                Err(unexpected(self.to).into())
+            (RaftResponse::Append(AppendEntriesResponse::Conflict), Some(log_id)) => {
+                Ok(Err(AppendError::Conflict { log_id, hint: None }))
             }
-            RaftResponse::Append(response) => Ok(response),
+            (RaftResponse::Append(AppendEntriesResponse::HigherVote(higher)), _) => {
+                Ok(Err(AppendError::HigherVote(higher)))
+            }
             _ => Err(unexpected(self.to).into()),
         }
     }
 
-    /// Never called: snapshots use [`full_snapshot`](Self::full_snapshot), so that they are
-    /// validated as a whole before they are installed.
-    async fn install_snapshot(
-        &mut self,
-        _: InstallSnapshotRequest<Types>,
-        _: RPCOption,
-    ) -> Result<InstallSnapshotResponse<u64>, RpcFailure<InstallSnapshotError>> {
-        let error = io::Error::from(io::ErrorKind::Unsupported);
-        Err(RPCError::Network(NetworkError::new(&error)))
-    }
-
     async fn vote(
         &mut self,
-        request: VoteRequest<u64>,
+        request: raft::VoteRequest<Types>,
         option: RPCOption,
-    ) -> Result<VoteResponse<u64>, RpcFailure> {
+    ) -> Result<VoteResponse<Types>, RpcFailure> {
         let vote = request.vote;
+        let request = VoteRequest { vote, last_log_id: request.last_log_id };
         match self.caller.ask(self.to, &vote, Rpc::Vote(request), option.hard_ttl()).await? {
             RaftResponse::Vote(response) => Ok(response),
             _ => Err(unexpected(self.to).into()),
@@ -234,10 +231,10 @@ impl RaftNetwork<Types> for PeerClient {
     async fn full_snapshot(
         &mut self,
         vote: RaftVote,
-        snapshot: Snapshot<Types>,
+        snapshot: RaftSnapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
-    ) -> Result<SnapshotResponse<u64>, StreamingError<Types, Fatal<u64>>> {
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let sent = self.send_chunks(vote, snapshot, option.hard_ttl());
         tokio::select! {
             closed = cancel => Err(closed.into()),
@@ -248,7 +245,7 @@ impl RaftNetwork<Types> for PeerClient {
         }
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(iter::repeat(BACKOFF))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(iter::repeat(BACKOFF)))
     }
 }

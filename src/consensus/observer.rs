@@ -2,13 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use openraft::ServerState;
-use tokio::{sync::watch, time::Instant};
+use openraft::{Instant as _, ServerState, async_runtime::WatchReceiver as _};
+use tokio::sync::watch;
 
 use super::{
     raft_consensus::RaftContext,
     state_machine::AppliedState,
-    types::{Participant, RaftLogId, RaftMetrics},
+    types::{Participant, RaftInstant, RaftLogId, RaftMetrics},
 };
 use nomad_core::group::log_state::LogState;
 
@@ -23,7 +23,7 @@ pub async fn run(context: Arc<RaftContext>, log_state: watch::Sender<LogState>) 
         let (seen, state) =
             (metrics.borrow_and_update().clone(), applied.borrow_and_update().clone());
         *context.caller.learners.lock() =
-            seen.membership_config.membership().learner_ids().collect();
+            seen.membership_config.membership().non_write_voter_ids().collect();
         if elected.is_none_or(|(term, _)| term != seen.current_term) {
             // Only once per term: every read makes openraft report its metrics again.
             elected = context.read_state().await.map(|reading| (seen.current_term, reading.since));
@@ -37,7 +37,7 @@ pub async fn run(context: Arc<RaftContext>, log_state: watch::Sender<LogState>) 
                 changed = applied.changed() => changed.is_ok(),
             };
         if !is_open {
-            let last = metrics.borrow().clone();
+            let last = metrics.borrow_watched().clone();
             let state = applied.borrow().clone();
             let mut next = context.log_state(&last, &state, None);
             next.failed.get_or_insert_with(|| context.failure());
@@ -75,6 +75,14 @@ fn is_same(a: &LogState, b: &LogState) -> bool {
             == (&b.voters, &b.stable_voters, &b.learners, &b.caught_up, &b.failed)
 }
 
+/// Returns the time since a majority has acknowledged this leader, if one has.
+pub fn quorum_silence(metrics: &RaftMetrics) -> Option<Duration> {
+    if metrics.membership_config.voter_ids().eq([metrics.id]) {
+        return Some(Duration::ZERO);
+    }
+    metrics.last_quorum_acked.map(|at| at.elapsed())
+}
+
 impl RaftContext {
     /// Builds the log state from openraft's metrics. `since` is the vote's last update, sampled
     /// early in the current term.
@@ -82,15 +90,13 @@ impl RaftContext {
         &self,
         metrics: &RaftMetrics,
         state: &AppliedState,
-        since: Option<Instant>,
+        since: Option<RaftInstant>,
     ) -> LogState {
         // Use the committed membership: an uncommitted change may never take effect.
         let membership = state.membership.membership();
         let leads = metrics.state == ServerState::Leader;
-        // A restarted leader still considers itself leader until a majority confirms or replaces
-        // it.
-        let is_confirmed =
-            metrics.millis_since_quorum_ack.is_some() || membership.voter_ids().count() == 1;
+        // A new leader counts once a majority has acknowledged it.
+        let is_confirmed = quorum_silence(metrics).is_some() || membership.voter_ids().count() == 1;
         let quorum_silent_ms = leads.then(|| self.quorum_silent_ms(metrics, since));
         // A participant whose incarnation differs from the table's is stale: the current member
         // counts as absent.
@@ -117,7 +123,10 @@ impl RaftContext {
             leader: self.leader_in(metrics).filter(|_| !leads || is_confirmed),
             voters: membership.voter_ids().filter_map(|number| listed(&number)).collect(),
             stable_voters: stable.filter_map(listed).collect(),
-            learners: membership.learner_ids().filter_map(|number| listed(&number)).collect(),
+            learners: membership
+                .non_write_voter_ids()
+                .filter_map(|number| listed(&number))
+                .collect(),
             quorum_silent_ms,
             lags: leads
                 && state.applied.map(|applied| applied.leader_id.term)
@@ -130,13 +139,10 @@ impl RaftContext {
 
     /// Returns the time since the last quorum acknowledgement, or since the election if there was
     /// none. Below two round trips it is 0, so that a healthy group publishes no changes.
-    fn quorum_silent_ms(&self, metrics: &RaftMetrics, since: Option<Instant>) -> u64 {
-        let silent = metrics.millis_since_quorum_ack.unwrap_or_else(|| {
-            let silent = since.map_or(Duration::ZERO, |since| since.elapsed());
-            silent.as_millis().try_into().unwrap_or(u64::MAX)
-        });
-        let is_recent =
-            u128::from(silent) < 2 * self.times.heartbeat.max(self.times.rpc_limit).as_millis();
-        if is_recent { 0 } else { silent }
+    fn quorum_silent_ms(&self, metrics: &RaftMetrics, since: Option<RaftInstant>) -> u64 {
+        let silent =
+            quorum_silence(metrics).or(since.map(|since| since.elapsed())).unwrap_or_default();
+        let is_recent = silent < 2 * self.times.heartbeat.max(self.times.rpc_limit);
+        if is_recent { 0 } else { silent.as_millis().try_into().unwrap_or(u64::MAX) }
     }
 }

@@ -68,6 +68,11 @@ impl RaftTimes {
             election_timeout_max: lease,
             enable_elect: false,
             enable_heartbeat: false,
+            enable_tick: false,
+            // Its campaign would skip the pre-vote.
+            enable_leader_restore: Some(false),
+            // A member may return with a shorter log (rule 18).
+            allow_log_reversion: Some(true),
             install_snapshot_timeout: 10_000,
             max_payload_entries: ENTRIES_MAX,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_EVERY),

@@ -8,7 +8,11 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::BoxFuture};
-use openraft::error::{ClientWriteError, Fatal, RaftError};
+use openraft::{
+    Instant as _,
+    async_runtime::WatchReceiver as _,
+    errors::{ChangeMembershipError, ClientWriteError, Fatal, ForwardReason, RaftError},
+};
 use parking_lot::{Mutex, RwLock};
 use tokio::{
     sync::{Notify, watch},
@@ -31,8 +35,8 @@ use super::{
     state_machine::{AppliedState, TableStateMachine},
     store::RaftStore,
     types::{
-        self, Participant, Raft, RaftEntry, RaftLogId, RaftMembership, RaftMetrics, RaftRecord,
-        RaftVote,
+        self, Participant, Raft, RaftEntry, RaftInstant, RaftLogId, RaftMembership, RaftMetrics,
+        RaftRecord, RaftVote, Types,
     },
 };
 use nomad_core::{
@@ -50,7 +54,10 @@ use nomad_ports::{Consensus, PeerHandler, PeerTransport, consensus::ConsensusErr
 /// Time to wait for openraft to shut down; after that its tasks are left to end on their own.
 const STOP_LIMIT: Duration = Duration::from_secs(5);
 
-type WriteError = RaftError<u64, ClientWriteError<u64, Participant>>;
+/// Delay before a write that came too early is repeated.
+const WRITE_RETRY: Duration = Duration::from_millis(20);
+
+type WriteError = RaftError<Types, ClientWriteError<Types>>;
 
 /// Handle to the Raft log. Cheap to clone; the log stops when the last clone is dropped.
 #[derive(Debug, Clone)]
@@ -126,7 +133,7 @@ impl std::fmt::Debug for RaftContext {
 pub struct RaftReading {
     pub vote: RaftVote,
     /// Time the vote was cast or its leader was last heard from.
-    pub since: Option<Instant>,
+    pub since: Option<RaftInstant>,
     pub leads: bool,
     pub committed: Option<RaftLogId>,
     pub membership: RaftMembership,
@@ -143,7 +150,7 @@ impl RaftContext {
             vote: *state.vote_ref(),
             since: state.vote_last_modified(),
             leads: state.server_state.is_leader(),
-            committed: state.committed,
+            committed: state.local_committed().copied(),
             membership: state.membership_state.effective().membership().clone(),
         });
         reading.await.ok()
@@ -154,7 +161,7 @@ impl RaftContext {
     }
 
     pub fn leader(&self) -> Option<NodeId> {
-        self.leader_in(&self.raft.metrics().borrow())
+        self.leader_in(&self.raft.metrics().borrow_watched())
     }
 
     pub fn leader_in(&self, metrics: &RaftMetrics) -> Option<NodeId> {
@@ -170,7 +177,7 @@ impl RaftContext {
 
     /// Returns the reason the log has stopped.
     pub fn failure(&self) -> String {
-        let fatal = self.raft.metrics().borrow().running_state.clone().err();
+        let fatal = self.raft.metrics().borrow_watched().running_state.clone().err();
         let fatal = fatal.map_or_else(|| "a Raft task panicked".into(), |why| why.to_string());
         self.store.failure().unwrap_or(fatal)
     }
@@ -179,14 +186,36 @@ impl RaftContext {
         ConsensusError::Failed { reason: self.failure() }
     }
 
-    pub fn write_error(&self, error: WriteError) -> ConsensusError {
+    /// Repeats a write while this node leads but cannot append yet: no majority has acknowledged it lately, or an
+    /// earlier entry must commit first. The caller limits the time.
+    pub async fn write<T, F>(&self, write: impl Fn() -> F) -> Result<T, ConsensusError>
+    where
+        F: Future<Output = Result<T, WriteError>>,
+    {
+        use ChangeMembershipError::{InProgress, UncommittedLeaderLog};
+        loop {
+            match write().await {
+                Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))
+                    if to.reason == ForwardReason::LeaseExpired => {}
+                Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                    InProgress(_) | UncommittedLeaderLog(_),
+                ))) => {}
+                written => return written.map_err(|error| self.write_error(error)),
+            }
+            tokio::time::sleep(WRITE_RETRY).await;
+        }
+    }
+
+    fn write_error(&self, error: WriteError) -> ConsensusError {
         match error {
             RaftError::APIError(ClientWriteError::ForwardToLeader(to)) => {
                 let leader = to.leader_node.map(|participant| participant.node);
                 ConsensusError::NotLeader { leader: leader.or_else(|| self.leader()) }
             }
-            RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => {
-                warn!(%error, "Raft membership change rejected");
+            // Another leader may still commit the entry.
+            RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => ConsensusError::Unknown,
+            RaftError::APIError(error) => {
+                warn!(%error, "Raft write rejected");
                 ConsensusError::Unknown
             }
             RaftError::Fatal(Fatal::Stopped) if self.store.failure().is_none() => {
@@ -338,7 +367,7 @@ impl RaftInner {
         info!(%group, claim = incarnation, "the group's log is open");
         // Publish the recovered state before returning, so that it never appears to regress.
         let (metrics, state) = (context.raft.metrics(), context.applied.borrow().clone());
-        let first = context.log_state(&metrics.borrow(), &state, None);
+        let first = context.log_state(&metrics.borrow_watched(), &state, None);
         observer::publish(&self.log_state, first);
         let observer = observer::run(Arc::clone(&context), self.log_state.clone());
         let tasks = vec![
@@ -503,7 +532,8 @@ impl Consensus for RaftConsensus {
             let mut metrics = running.context.raft.metrics();
             let mut log_state = inner.log_state.subscribe();
             let leads = async {
-                let _ = metrics.wait_for(|m| m.state.is_leader() || m.running_state.is_err()).await;
+                let _ =
+                    metrics.wait_until(|m| m.state.is_leader() || m.running_state.is_err()).await;
                 let _ = log_state.wait_for(|s| s.table.is_some() || s.failed.is_some()).await;
             };
             match timeout(inner.options.times.propose_limit, leads).await {
@@ -541,7 +571,8 @@ impl Consensus for RaftConsensus {
         Box::pin(async move {
             let running = inner.require_running()?;
             let context = &running.context;
-            let written = context.raft.client_write(RaftRecord::Command(command));
+            let written =
+                context.write(|| context.raft.client_write(RaftRecord::Command(command.clone())));
             match timeout(context.times.propose_limit, written).await {
                 Err(_) => Err(ConsensusError::Unknown),
                 Ok(Ok(written)) => {
@@ -553,7 +584,7 @@ impl Consensus for RaftConsensus {
                     let _ = timeout(context.times.propose_limit, shown).await;
                     Ok(written.data)
                 }
-                Ok(Err(error)) => Err(context.write_error(error)),
+                Ok(Err(error)) => Err(error),
             }
         })
     }

@@ -3,18 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use openraft::{
-    EntryPayload,
-    raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse},
-};
+use openraft::raft::VoteResponse;
 use serde::{Deserialize, Serialize};
 
 use super::{
     codec::{self, WIRE},
-    types::{
-        Participant, RaftEntry, RaftLogId, RaftMembership, RaftRecord, RaftVote, SnapshotMeta,
-        Types,
-    },
+    records::{EntryRecord, MembershipRecord, MetaRecord, Payload},
+    types::{Participant, RaftLogId, RaftRecord, RaftVote, Types},
     validation,
 };
 use nomad_core::model::node_id::NodeId;
@@ -46,8 +41,8 @@ pub struct RaftRequest {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Rpc {
     /// Log entries from the leader; a heartbeat if there are none.
-    Append(AppendEntriesRequest<Types>),
-    Vote(VoteRequest<u64>),
+    Append(AppendEntriesRequest),
+    Vote(VoteRequest),
     PreVote {
         last_log_id: Option<RaftLogId>,
     },
@@ -59,11 +54,37 @@ pub enum Rpc {
     },
 }
 
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct AppendEntriesRequest {
+    pub vote: RaftVote,
+    pub prev_log_id: Option<RaftLogId>,
+    pub entries: Vec<EntryRecord>,
+    pub leader_commit: Option<RaftLogId>,
+}
+
+/// Openraft's request, without the field for its own leadership transfer, which is not used.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct VoteRequest {
+    pub vote: RaftVote,
+    pub last_log_id: Option<RaftLogId>,
+}
+
+/// Openraft's result of an append, without what the leader knows from its request.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum AppendEntriesResponse {
+    Success,
+    /// Never sent, and refused.
+    PartialSuccess(Option<RaftLogId>),
+    /// The receiver's log lacks the previous entry.
+    Conflict,
+    HigherVote(RaftVote),
+}
+
 /// One chunk of a snapshot. Chunks are sent in order; the last one ends at `total`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SnapshotChunk {
     pub vote: RaftVote,
-    pub meta: SnapshotMeta,
+    pub meta: MetaRecord,
     pub total: u64,
     pub offset: u64,
     pub data: Vec<u8>,
@@ -72,8 +93,8 @@ pub struct SnapshotChunk {
 /// Response to the [`Rpc`] variant of the same name.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum RaftResponse {
-    Append(AppendEntriesResponse<u64>),
-    Vote(VoteResponse<u64>),
+    Append(AppendEntriesResponse),
+    Vote(VoteResponse<Types>),
     PreVote(bool),
     Snapshot(ChunkResponse),
     TransferLeader,
@@ -138,22 +159,21 @@ fn check_log_id(log_id: Option<&RaftLogId>) -> Result<(), String> {
     check_number("index", log_id.index)
 }
 
-fn check_append(from: &Participant, append: &AppendEntriesRequest<Types>) -> Result<(), String> {
+fn check_append(from: &Participant, append: &AppendEntriesRequest) -> Result<(), String> {
     let AppendEntriesRequest { vote, prev_log_id, entries, leader_commit } = append;
     check_leader(from, vote)?;
     check_log_id(prev_log_id.as_ref())?;
     check_log_id(leader_commit.as_ref())?;
     let mut prev = *prev_log_id;
-    for RaftEntry { log_id, payload } in entries {
+    for EntryRecord { log_id, payload } in entries {
         check_log_id(Some(log_id))?;
         let next = prev.map_or(0, |prev| prev.index + 1);
         if log_id.index != next || Some(log_id.leader_id) < prev.map(|prev| prev.leader_id) {
             return Err(format!("entry {log_id} does not follow its predecessor"));
         }
         match payload {
-            EntryPayload::Blank
-            | EntryPayload::Normal(RaftRecord::Command(_) | RaftRecord::Found(_)) => {}
-            EntryPayload::Membership(membership) => check_membership(membership)?,
+            Payload::Blank | Payload::Normal(RaftRecord::Command(_) | RaftRecord::Found(_)) => {}
+            Payload::Membership(membership) => check_membership(membership)?,
         }
         prev = Some(*log_id);
     }
@@ -169,12 +189,11 @@ fn check_leader(from: &Participant, vote: &RaftVote) -> Result<(), String> {
 }
 
 /// Checks that every voter has a node entry and that every Raft id matches its participant.
-fn check_membership(membership: &RaftMembership) -> Result<(), String> {
-    let configs = membership.get_joint_config();
+fn check_membership(MembershipRecord { configs, nodes }: &MembershipRecord) -> Result<(), String> {
     let is_made = (1..=2).contains(&configs.len()) && !configs.iter().any(BTreeSet::is_empty);
-    let are_named = membership.voter_ids().all(|voter| membership.get_node(&voter).is_some());
-    let are_right = membership.nodes().all(|(number, named)| named.raft_id() == *number);
-    let are_few = membership.nodes().count() <= NODES_MAX;
+    let are_named = configs.iter().flatten().all(|voter| nodes.contains_key(voter));
+    let are_right = nodes.iter().all(|(number, named)| named.raft_id() == *number);
+    let are_few = nodes.len() <= NODES_MAX;
     if is_made && are_named && are_right && are_few {
         Ok(())
     } else {
@@ -186,9 +205,9 @@ fn check_chunk(from: &Participant, chunk: &SnapshotChunk) -> Result<(), String> 
     let SnapshotChunk { vote, meta, total, offset, data } = chunk;
     check_leader(from, vote)?;
     check_log_id(meta.last_log_id.as_ref())?;
-    check_log_id(meta.last_membership.log_id().as_ref())?;
-    check_membership(meta.last_membership.membership())?;
-    if meta.last_log_id.is_none() || meta.last_membership.log_id() > &meta.last_log_id {
+    check_log_id(meta.membership_log_id.as_ref())?;
+    check_membership(&meta.membership)?;
+    if meta.last_log_id.is_none() || meta.membership_log_id > meta.last_log_id {
         return Err("the snapshot covers no entry".into());
     }
     if meta.last_log_id.is_some_and(|last| last.leader_id > vote.leader_id) {

@@ -2,9 +2,10 @@
 //! up to a limit.
 
 use super::{
+    records::MetaRecord,
     rpc::{ChunkResponse, SnapshotChunk},
     state_machine,
-    types::{Participant, SnapshotMeta},
+    types::Participant,
 };
 
 #[derive(Debug, Default)]
@@ -15,7 +16,7 @@ pub struct SnapshotReceiver {
 #[derive(Debug)]
 struct PartialSnapshot {
     from: Participant,
-    meta: SnapshotMeta,
+    meta: MetaRecord,
     total: u64,
     bytes: Vec<u8>,
 }

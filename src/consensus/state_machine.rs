@@ -1,11 +1,12 @@
 //! Openraft's state machine: the group table, held in memory and rebuilt from the last snapshot and
 //! the log.
 
-use std::{io::Cursor, sync::Arc};
+use std::{io, sync::Arc};
 
+use futures::{Stream, TryStreamExt as _};
 use openraft::{
-    AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, StorageIOError,
-    storage::RaftStateMachine,
+    EntryPayload, OptionalSend, RaftSnapshotBuilder,
+    storage::{EntryResponder, RaftStateMachine},
 };
 use tokio::sync::watch;
 
@@ -13,7 +14,7 @@ use super::{
     codec::{self, DISK},
     store::{KEY_SNAPSHOT, PersistedSnapshot, StoreHandle},
     types::{
-        RaftEntry, RaftLogId, RaftRecord, SnapshotMeta, StorageError, StoredMembership, Types,
+        RaftEntry, RaftLogId, RaftRecord, RaftSnapshot, SnapshotMeta, StoredMembership, Types,
     },
 };
 use nomad_core::group::released::ReleasedTable;
@@ -65,7 +66,8 @@ impl TableStateMachine {
     ) -> Result<Self, String> {
         let snapshot = handle.read(|persisted| persisted.snapshot.clone());
         let state = match snapshot {
-            Some(PersistedSnapshot { meta, data }) => decode_state(&meta, &data)
+            Some(PersistedSnapshot { meta, data }) => SnapshotMeta::try_from(meta)
+                .and_then(|meta| decode_state(&meta, &data))
                 .map_err(|why| format!("the snapshot is corrupt: {why}"))?,
             None => AppliedState::default(),
         };
@@ -113,55 +115,46 @@ impl TableStateMachine {
 }
 
 impl RaftStateMachine<Types> for TableStateMachine {
+    type SnapshotData = Vec<u8>;
     type SnapshotBuilder = TableSnapshotBuilder;
 
-    async fn applied_state(
-        &mut self,
-    ) -> Result<(Option<RaftLogId>, StoredMembership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<RaftLogId>, StoredMembership)> {
         Ok((self.state.applied, self.state.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Applied>, StorageError>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = RaftEntry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        let applied = entries.into_iter().map(|entry| self.apply_one(entry)).collect();
+        let mut responses = Vec::new();
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let applied = self.apply_one(entry);
+            responses.extend(responder.map(|responder| (responder, applied)));
+        }
+        // Published first, so that a proposer finds its entry in the table.
         self.published.send_replace(self.state.clone());
-        Ok(applied)
+        responses.into_iter().for_each(|(responder, applied)| responder.send(applied));
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> TableSnapshotBuilder {
         TableSnapshotBuilder { handle: self.handle.clone(), state: self.state.clone() }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>, StorageError> {
-        Ok(Box::default())
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        snapshot: Box<Cursor<Vec<u8>>>,
-    ) -> Result<(), StorageError> {
-        let failed = |reason: String| {
-            StorageIOError::write_snapshot(Some(meta.signature()), AnyError::error(reason))
-        };
-        let data = snapshot.into_inner();
-        let state = decode_state(meta, &data).map_err(failed)?;
-        let stored = PersistedSnapshot { meta: meta.clone(), data: Arc::new(data) };
-        persist_snapshot(&self.handle, stored).await.map_err(failed)?;
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Vec<u8>) -> io::Result<()> {
+        let state = decode_state(meta, &data).map_err(io::Error::other)?;
+        let stored = PersistedSnapshot { meta: meta.into(), data: Arc::new(data) };
+        persist_snapshot(&self.handle, stored).await.map_err(io::Error::other)?;
         self.state = state;
         self.published.send_replace(self.state.clone());
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, StorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
         let persisted = self.handle.read(|persisted| persisted.snapshot.clone());
-        Ok(persisted.map(|PersistedSnapshot { meta, data }| Snapshot {
-            meta,
-            snapshot: Box::new(Cursor::new(data.to_vec())),
-        }))
+        let Some(PersistedSnapshot { meta, data }) = persisted else { return Ok(None) };
+        let meta = meta.try_into().map_err(io::Error::other)?;
+        Ok(Some(RaftSnapshot { meta, snapshot: data.to_vec() }))
     }
 }
 
@@ -173,18 +166,15 @@ pub struct TableSnapshotBuilder {
 }
 
 impl RaftSnapshotBuilder<Types> for TableSnapshotBuilder {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError> {
+    type SnapshotData = Vec<u8>;
+
+    async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
         let AppliedState { table, applied, membership } = self.state.clone();
-        // The table is a function of the log, so the last log id identifies the snapshot.
-        let snapshot_id = applied.map_or_else(|| "empty".to_owned(), |applied| applied.to_string());
-        let meta = SnapshotMeta { last_log_id: applied, last_membership: membership, snapshot_id };
-        let failed = |reason: String| {
-            StorageIOError::write_snapshot(Some(meta.signature()), AnyError::error(reason))
-        };
-        let data = encode_table(table.as_deref()).map_err(failed)?;
-        let persisted = PersistedSnapshot { meta: meta.clone(), data: Arc::new(data.clone()) };
-        persist_snapshot(&self.handle, persisted).await.map_err(failed)?;
-        Ok(Snapshot { meta, snapshot: Box::new(Cursor::new(data)) })
+        let meta = SnapshotMeta { last_log_id: applied, last_membership: membership };
+        let data = encode_table(table.as_deref()).map_err(io::Error::other)?;
+        let persisted = PersistedSnapshot { meta: (&meta).into(), data: Arc::new(data.clone()) };
+        persist_snapshot(&self.handle, persisted).await.map_err(io::Error::other)?;
+        Ok(RaftSnapshot { meta, snapshot: data })
     }
 }
 

@@ -15,7 +15,7 @@
 
 use std::{collections::BTreeMap, mem, sync::Arc};
 
-use openraft::storage::LogFlushed;
+use openraft::storage::IOFlushed;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tracing::error;
@@ -24,6 +24,7 @@ use super::{
     codec::{self, DISK},
     database::Database,
     options::{LogOpenError, RaftOptions},
+    records::{EntryRecord, MetaRecord, Payload},
     types::{RaftEntry, RaftLogId, RaftVote, SnapshotMeta, Types},
 };
 use crate::{state_machine::decode_table, types::RaftRecord};
@@ -33,7 +34,6 @@ use nomad_core::{
     model::node_id::NodeId,
 };
 use nomad_storage::FaultInjector;
-use openraft::EntryPayload;
 
 const KEY_FORMAT: &[u8] = b"\x01format";
 const KEY_NODE: &[u8] = b"\x01node";
@@ -48,7 +48,7 @@ const TAG_ENTRY: u8 = 2;
 /// A snapshot's metadata and encoded table.
 #[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct PersistedSnapshot {
-    pub meta: SnapshotMeta,
+    pub meta: MetaRecord,
     pub data: Arc<Vec<u8>>,
 }
 
@@ -87,7 +87,7 @@ impl Changes {
 
     /// Adds a log entry and returns its encoded size in bytes.
     pub fn entry(&mut self, entry: &RaftEntry) -> Result<usize, String> {
-        self.put(&entry_key(entry.log_id.index), entry)
+        self.put(&entry_key(entry.log_id.index), &EntryRecord::from(entry.clone()))
     }
 
     pub fn remove_entry(&mut self, index: u64) {
@@ -102,7 +102,7 @@ fn entry_key(index: u64) -> Vec<u8> {
 /// Completion callback of a write.
 pub enum LogWaiter {
     Channel(oneshot::Sender<Result<(), String>>),
-    Flushed(LogFlushed<Types>),
+    Flushed(IOFlushed<Types>),
 }
 
 struct Job {
@@ -283,7 +283,7 @@ impl LogWaiter {
         match self {
             Self::Channel(sender) => drop(sender.send(result.clone())),
             Self::Flushed(flushed) => {
-                flushed.log_io_completed(result.clone().map_err(std::io::Error::other));
+                flushed.io_completed(result.clone().map_err(std::io::Error::other));
             }
         }
     }
@@ -322,7 +322,7 @@ impl StoreHandle {
         }
         let mut changes = Changes::default();
         change(&mut shared.persisted, &mut changes)?;
-        // The queue stays short: openraft awaits each write before it issues the next.
+        // The queue stays short: openraft awaits each write but an append, and an append's sender awaits its flush.
         shared.queue.push(Job { changes, done });
         if !mem::replace(&mut shared.draining, true) {
             let store = Arc::clone(&self.store);
@@ -380,6 +380,7 @@ impl Loader {
         };
         if let Some(snapshot) = &persisted.snapshot {
             decode_table(&snapshot.data)
+                .and(SnapshotMeta::try_from(snapshot.meta.clone()))
                 .map_err(|why| format!("the snapshot is corrupt: {why}"))?;
         }
         let first = persisted.purged.map_or(0, |purged| purged.index.saturating_add(1));
@@ -394,6 +395,7 @@ impl Loader {
             }
             let entry = codec::decode_persisted(value)
                 .or_else(|why| decode_released_force(value).ok_or(why))
+                .and_then(RaftEntry::try_from)
                 .map_err(|why| format!("entry {index} of the log is corrupt: {why}"))?;
             if entry.log_id.index != index {
                 let found = entry.log_id.index;
@@ -417,9 +419,9 @@ impl Loader {
 }
 
 /// Decodes a `Force` of release af6396f, which ends before the set of lost members and the leader.
-fn decode_released_force(value: &[u8]) -> Option<RaftEntry> {
-    let entry: RaftEntry = codec::decode(DISK, &[value, &[0; 1 + 32]].concat()).ok()?;
-    let EntryPayload::Normal(RaftRecord::Command(command)) = &entry.payload else { return None };
+fn decode_released_force(value: &[u8]) -> Option<EntryRecord> {
+    let entry: EntryRecord = codec::decode(DISK, &[value, &[0; 1 + 32]].concat()).ok()?;
+    let Payload::Normal(RaftRecord::Command(command)) = &entry.payload else { return None };
     matches!(command, TableCommand::Force { lost, .. } if lost.is_empty()).then_some(entry)
 }
 

@@ -2,14 +2,15 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io::Cursor,
+    fmt,
     sync::Arc,
 };
 
-use openraft::{EntryPayload, LogId, Vote};
+use openraft::{EntryPayload, impls::leader_id_adv::LeaderId, type_config::alias};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::state_machine::TableStateMachine;
 use nomad_core::{
     group::table::{Applied, GroupTable, TableCommand},
     model::node_id::NodeId,
@@ -22,21 +23,18 @@ openraft::declare_raft_types!(
         R = Applied,
         NodeId = u64,
         Node = Participant,
-        Entry = openraft::Entry<Types>,
-        SnapshotData = Cursor<Vec<u8>>,
-        AsyncRuntime = openraft::TokioRuntime,
-        Responder = openraft::impls::OneshotResponder<Types>,
 );
 
-pub type Raft = openraft::Raft<Types>;
-pub type RaftLogId = LogId<u64>;
-pub type RaftVote = Vote<u64>;
-pub type RaftEntry = openraft::Entry<Types>;
+pub type Raft = openraft::Raft<Types, TableStateMachine>;
+pub type RaftLogId = alias::LogIdOf<Types>;
+pub type RaftVote = alias::VoteOf<Types>;
+pub type RaftEntry = openraft::Entry<LeaderId<u64, u64>, EntryPayload<RaftRecord, RaftMembership>>;
+pub type RaftInstant = alias::InstantOf<Types>;
 pub type RaftMembership = openraft::Membership<u64, Participant>;
-pub type RaftMetrics = openraft::RaftMetrics<u64, Participant>;
-pub type SnapshotMeta = openraft::SnapshotMeta<u64, Participant>;
-pub type StorageError = openraft::StorageError<u64>;
-pub type StoredMembership = openraft::StoredMembership<u64, Participant>;
+pub type RaftMetrics = openraft::RaftMetrics<Types>;
+pub type RaftSnapshot = alias::SnapshotOf<Types, Vec<u8>>;
+pub type SnapshotMeta = openraft::SnapshotMeta<LeaderId<u64, u64>, RaftMembership>;
+pub type StoredMembership = alias::StoredMembershipOf<Types>;
 
 /// Payload of a log entry.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -44,6 +42,15 @@ pub enum RaftRecord {
     /// The initial table, written once per group by its founder.
     Found(Arc<GroupTable>),
     Command(TableCommand),
+}
+
+impl fmt::Display for RaftRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Found(_) => "initial table",
+            Self::Command(_) => "command",
+        })
+    }
 }
 
 /// A Raft participant: one node in one incarnation. Addresses are left to the link layer.
@@ -72,16 +79,30 @@ pub fn raft_id(node: NodeId, incarnation: u64) -> u64 {
     xxh3_64(&[&node.key()[..], &incarnation.to_le_bytes()].concat())
 }
 
+pub fn log_id(term: u64, leader: u64, index: u64) -> RaftLogId {
+    RaftLogId::new(LeaderId { term, node_id: leader }, index)
+}
+
+/// Returns a membership with one voter.
+pub fn sole_voter(
+    voter: Participant,
+    learners: impl IntoIterator<Item = Participant>,
+) -> RaftMembership {
+    let nodes =
+        BTreeMap::from_iter(learners.into_iter().chain([voter]).map(|it| (it.raft_id(), it)));
+    // invariant: the voter is among the nodes.
+    RaftMembership::new(vec![BTreeSet::from([voter.raft_id()])], nodes).unwrap_or_default()
+}
+
 /// Returns the initial entries of a new group: the founder as sole voter, then the table.
 pub fn first_entries(founder: Participant, table: GroupTable) -> [RaftEntry; 2] {
-    let number = founder.raft_id();
-    let nodes = BTreeMap::from([(number, founder)]);
-    let membership = RaftMembership::new(vec![BTreeSet::from([number])], nodes);
-    let second = LogId { index: 1, ..LogId::default() };
     [
-        RaftEntry { log_id: LogId::default(), payload: EntryPayload::Membership(membership) },
         RaftEntry {
-            log_id: second,
+            log_id: log_id(0, 0, 0),
+            payload: EntryPayload::Membership(sole_voter(founder, [])),
+        },
+        RaftEntry {
+            log_id: log_id(0, 0, 1),
             payload: EntryPayload::Normal(RaftRecord::Found(Arc::new(table))),
         },
     ]

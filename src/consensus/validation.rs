@@ -5,12 +5,10 @@
 //! follow a new one. A term may grow only as far as elections could explain, and nothing may
 //! contradict locally committed entries.
 
-use openraft::raft::AppendEntriesRequest;
-
 use super::{
     raft_consensus::{RaftContext, RaftReading},
-    rpc::{Rpc, SnapshotChunk},
-    types::{Participant, RaftLogId, RaftVote, Types},
+    rpc::{AppendEntriesRequest, Rpc, SnapshotChunk},
+    types::{Participant, RaftLogId, RaftVote},
 };
 use nomad_core::group::table::GroupTable;
 
@@ -53,7 +51,10 @@ impl RaftContext {
         let Some(vote) = vote else { return Ok(()) };
         check_term(&reading.vote, &vote)?;
         if vote < reading.vote {
-            // Openraft only responds with its higher vote.
+            // Openraft responds with its higher vote, but would note the commit id.
+            if let Rpc::Append(append) = rpc {
+                append.leader_commit = None;
+            }
             return Ok(());
         }
         let log = CommittedLog { committed: reading.committed, context: self };
@@ -126,7 +127,7 @@ impl CommittedLog<'_> {
         }
     }
 
-    fn check_append(&self, append: &mut AppendEntriesRequest<Types>) -> Result<(), String> {
+    fn check_append(&self, append: &mut AppendEntriesRequest) -> Result<(), String> {
         let ids = append.entries.iter().map(|entry| &entry.log_id);
         ids.chain(&append.prev_log_id).try_for_each(|id| self.check_id(id))?;
         let Some(commit) = append.leader_commit else { return Ok(()) };
@@ -136,7 +137,8 @@ impl CommittedLog<'_> {
             is_committed || self.at(prev.index) == Some(*prev)
         };
         if !append.prev_log_id.as_ref().is_none_or(connects) {
-            // Openraft reports the conflict and commits nothing.
+            // Openraft reports the conflict, but would apply the commit id to later entries.
+            append.leader_commit = None;
             return Ok(());
         }
         // Commit only what this message proves to be in both logs; later messages advance it.

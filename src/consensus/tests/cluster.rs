@@ -283,6 +283,17 @@ async fn killed_leader_is_replaced_and_rejoins_as_follower() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn leader_that_restarts_within_its_lease_is_elected_again() {
+    let mut cluster = Cluster::formed(3, 0).await;
+    cluster.agree(1).await;
+    cluster.kill(1).await;
+    cluster.start(1).await;
+    let elected = cluster.until(1, |s| s.leader == Some(id(1)));
+    tokio::time::timeout(Duration::from_secs(1), elected).await.unwrap();
+    cluster.set(1, true).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn restarted_voter_waits_for_boot_acknowledgements() {
     let mut cluster = Cluster::formed(3, 0).await;
     let shown = cluster.state(3);

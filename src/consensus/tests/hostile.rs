@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use openraft::{EntryPayload, LeaderId, Vote, raft::AppendEntriesRequest, raft::VoteRequest};
+use openraft::{Vote, impls::leader_id_adv::LeaderId};
 
 use super::{
     cluster::{Cluster, id, ids, member_entry},
@@ -11,15 +11,16 @@ use super::{
 };
 use crate::{
     network::RaftClient,
-    rpc::Rpc,
-    types::{RaftEntry, RaftLogId},
+    records::{EntryRecord, Payload},
+    rpc::{AppendEntriesRequest, Rpc, VoteRequest},
+    types::RaftLogId,
     validation::TERM_JUMP_MAX,
 };
 use nomad_core::group::table::Applied;
 use nomad_ports::Consensus as _;
 
 fn log_id(caller: &RaftClient, term: u64, index: u64) -> RaftLogId {
-    RaftLogId { leader_id: LeaderId::new(term, caller.me.raft_id()), index }
+    RaftLogId { leader_id: LeaderId { term, node_id: caller.me.raft_id() }, index }
 }
 
 /// Builds an append request as a leader of `term` would.
@@ -27,7 +28,7 @@ fn append(
     caller: &RaftClient,
     term: u64,
     prev: Option<RaftLogId>,
-    entries: Vec<RaftEntry>,
+    entries: Vec<EntryRecord>,
     commit: Option<RaftLogId>,
 ) -> Rpc {
     let vote = Vote::new_committed(term, caller.me.raft_id());
@@ -58,10 +59,10 @@ async fn non_member_cannot_depose_leader() {
         for term in [term, term + 1, 1 << 56] {
             for rpc in [
                 append(&non_member, term, None, Vec::new(), None),
-                Rpc::Vote(VoteRequest::new(
-                    Vote::new(term, non_member.me.raft_id()),
-                    Some(log_id(&non_member, term, 1 << 40)),
-                )),
+                Rpc::Vote(VoteRequest {
+                    vote: Vote::new(term, non_member.me.raft_id()),
+                    last_log_id: Some(log_id(&non_member, term, 1 << 40)),
+                }),
                 Rpc::PreVote { last_log_id: None },
                 Rpc::TransferLeader {
                     vote: Vote::new_committed(term, non_member.me.raft_id()),
@@ -87,12 +88,15 @@ async fn faulty_member_cannot_inflate_term_or_undo_commits() {
     let (term, applied) = (cluster.state(1).term, cluster.state(1).applied);
     let bad = cluster.context(4).caller.clone();
     cluster.log(4).0.stop().await;
-    let blank = |id| RaftEntry { log_id: id, payload: EntryPayload::Blank };
+    let blank = |id| EntryRecord { log_id: id, payload: Payload::Blank };
     let (first, later) = (log_id(&bad, term + 1, 0), log_id(&bad, term + 1, 3));
     for (rpc, reason) in [
         (append(&bad, term + TERM_JUMP_MAX + 1, None, Vec::new(), None), "too far ahead"),
         (
-            Rpc::Vote(VoteRequest::new(Vote::new(1 << 56, bad.me.raft_id()), Some(later))),
+            Rpc::Vote(VoteRequest {
+                vote: Vote::new(1 << 56, bad.me.raft_id()),
+                last_log_id: Some(later),
+            }),
             "too far ahead",
         ),
         // A different first entry; a previous entry that implies another history; a regressing
@@ -110,6 +114,28 @@ async fn faulty_member_cannot_inflate_term_or_undo_commits() {
     assert!(cluster.state(2).applied >= applied);
     cluster.kill(4).await;
     cluster.assert_leader_unchanged(1, term).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn append_that_conflicts_commits_nothing() {
+    let mut cluster = Cluster::formed(3, 0).await;
+    cluster.agree(1).await;
+    let (term, applied) = (cluster.state(3).term + 1, cluster.state(3).applied);
+    let bad = cluster.context(2).caller.clone();
+    cluster.log(2).0.stop().await;
+    cluster.kill(1).await;
+    let last = cluster.context(3).store.read(|persisted| persisted.last_log_id());
+    let [next, unknown] = [1, 50].map(|ahead| log_id(&bad, term, applied + ahead));
+    let entry = EntryRecord { log_id: next, payload: Payload::Blank };
+    for (rpc, expected) in [
+        (append(&bad, term, last, vec![entry], None), applied),
+        (append(&bad, term, Some(unknown), Vec::new(), Some(unknown)), applied),
+        (append(&bad, term, Some(next), Vec::new(), Some(next)), applied + 1),
+    ] {
+        cluster.ask(&bad, participant(3, 1), rpc).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        assert_eq!(cluster.state(3).applied, expected);
+    }
 }
 
 /// A returning member follows members admitted in its absence, even if no member that it knows is

@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use openraft::{Vote, raft::VoteRequest};
+use openraft::Vote;
 
 use super::cluster::{Cluster, GROUP, id, ids, member_entry};
 use crate::{
     network::RaftClient,
     raft_consensus::RaftContext,
-    rpc::{RaftResponse, Rpc},
+    rpc::{RaftResponse, Rpc, VoteRequest},
     types::Participant,
 };
 use nomad_core::group::table::{Applied, MemberEntry, TableCommand};
@@ -106,7 +106,10 @@ async fn messages_with_wrong_incarnation_are_refused() {
         matches!(response, RaftResponse::PreVote(true)),
         "the current incarnation grants the pre-vote"
     );
-    let vote = Rpc::Vote(VoteRequest::new(Vote::new(50, context.caller.me.raft_id()), None));
+    let vote = Rpc::Vote(VoteRequest {
+        vote: Vote::new(50, context.caller.me.raft_id()),
+        last_log_id: None,
+    });
     let refused = cluster.ask(&context.caller, participant(4, 1), vote.clone()).await.unwrap_err();
     assert!(refused.contains("this node has incarnation 2"), "{refused}");
     let mut other = context.caller.clone();

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use openraft::{EntryPayload, LeaderId};
+use openraft::{EntryPayload, impls::leader_id_adv::LeaderId};
 use tokio::sync::watch;
 
 use super::cluster::{id, ids, member_entry, table_of};
@@ -46,7 +46,8 @@ async fn replay(steps: Vec<Step>) -> GroupTable {
     let first = first_entries(founder, table_of(GROUP, 1));
     store.replace(Some(&binding), None, &first).await.unwrap();
     let write = |_: &mut PersistedLog, changes: &mut Changes| {
-        let mut log_id = RaftLogId { leader_id: LeaderId::new(1, founder.raft_id()), index: 1 };
+        let mut log_id =
+            RaftLogId { leader_id: LeaderId { term: 1, node_id: founder.raft_id() }, index: 1 };
         for step in steps {
             log_id.index += 1;
             let key = [&[2][..], &log_id.index.to_be_bytes()].concat();

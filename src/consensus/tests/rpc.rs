@@ -1,22 +1,23 @@
 //! Validation of Raft RPCs: sender checks and robustness against malformed input.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use openraft::{
-    EntryPayload, LeaderId, Membership, StoredMembership, Vote,
-    raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse},
-};
+use openraft::{Vote, impls::leader_id_adv::LeaderId, raft::VoteResponse};
 use proptest::prelude::*;
 
 use super::cluster::{id, table_of};
 use crate::{
     RaftConsensus, RaftOptions,
     codec::{self, WIRE},
-    rpc::{self, ChunkResponse, RaftRequest, RaftResponse, Rpc, SNAPSHOT_MAX, SnapshotChunk},
+    records::{EntryRecord, MembershipRecord, MetaRecord, Payload},
+    rpc::{
+        self, AppendEntriesRequest, AppendEntriesResponse, ChunkResponse, RaftRequest,
+        RaftResponse, Rpc, SNAPSHOT_MAX, SnapshotChunk, VoteRequest,
+    },
     snapshot_receiver::{ChunkOutcome, SnapshotReceiver},
     state_machine,
-    types::{Participant, RaftEntry, RaftLogId, RaftMembership, RaftVote, SnapshotMeta, raft_id},
+    types::{Participant, RaftLogId, RaftVote, raft_id},
 };
 use nomad_core::model::trace::TraceContext;
 use nomad_doubles::MemoryNetwork;
@@ -35,40 +36,38 @@ fn request(group: &str, to: u8, rpc: Rpc) -> Vec<u8> {
 }
 
 fn log_id(term: u64, index: u64) -> RaftLogId {
-    RaftLogId { leader_id: LeaderId::new(term, number(1)), index }
+    RaftLogId { leader_id: LeaderId { term, node_id: number(1) }, index }
 }
 
 fn elected(term: u64, n: u8) -> RaftVote {
     Vote::new_committed(term, number(n))
 }
 
-fn members(configs: &[&[u8]], named: &[(u64, u8)]) -> RaftMembership {
+fn members(configs: &[&[u8]], named: &[(u64, u8)]) -> MembershipRecord {
     let nodes = named.iter().map(|&(tag, n)| (tag, Participant { node: id(n), incarnation: 1 }));
     let configs = configs.iter().map(|config| config.iter().map(|n| number(*n)).collect());
-    // Deserialized like a real message: openraft's constructor would fill in missing nodes.
-    let context: (Vec<std::collections::BTreeSet<u64>>, BTreeMap<u64, Participant>) =
-        (configs.collect(), nodes.collect());
-    postcard::from_bytes(&postcard::to_vec(&context).unwrap()).unwrap()
+    MembershipRecord { configs: configs.collect(), nodes: nodes.collect() }
 }
 
-fn append(vote: RaftVote, prev: Option<RaftLogId>, entries: Vec<RaftEntry>) -> Rpc {
+fn append(vote: RaftVote, prev: Option<RaftLogId>, entries: Vec<EntryRecord>) -> Rpc {
     Rpc::Append(AppendEntriesRequest { vote, prev_log_id: prev, entries, leader_commit: None })
 }
 
-fn blank(term: u64, index: u64) -> RaftEntry {
-    RaftEntry { log_id: log_id(term, index), payload: EntryPayload::Blank }
+fn blank(term: u64, index: u64) -> EntryRecord {
+    EntryRecord { log_id: log_id(term, index), payload: Payload::Blank }
 }
 
-fn append_membership(membership: RaftMembership) -> Rpc {
-    let payload = EntryPayload::Membership(membership);
-    append(elected(1, 1), None, vec![RaftEntry { log_id: log_id(1, 0), payload }])
+fn append_membership(membership: MembershipRecord) -> Rpc {
+    let payload = Payload::Membership(membership);
+    append(elected(1, 1), None, vec![EntryRecord { log_id: log_id(1, 0), payload }])
 }
 
 fn chunk(offset: u64, total: u64, data: Vec<u8>) -> SnapshotChunk {
     let membership = members(&[&[1]], &[(number(1), 1)]);
-    let meta = SnapshotMeta {
+    let meta = MetaRecord {
         last_log_id: Some(log_id(1, 9)),
-        last_membership: StoredMembership::new(Some(log_id(1, 0)), membership),
+        membership_log_id: Some(log_id(1, 0)),
+        membership,
         snapshot_id: "nine".into(),
     };
     SnapshotChunk { vote: elected(1, 1), meta, total, offset, data }
@@ -85,7 +84,7 @@ fn valid_requests_decode() {
         append(elected(1, 1), None, Vec::new()),
         append(elected(2, 1), Some(log_id(1, 4)), vec![blank(1, 5), blank(2, 6)]),
         append_membership(members(&[&[1], &[1, 2]], &right)),
-        Rpc::Vote(VoteRequest::new(Vote::new(3, number(1)), Some(log_id(1, 4)))),
+        Rpc::Vote(VoteRequest { vote: Vote::new(3, number(1)), last_log_id: Some(log_id(1, 4)) }),
         Rpc::PreVote { last_log_id: None },
         Rpc::Snapshot(chunk(0, 5, vec![1, 2])),
         Rpc::TransferLeader { vote: elected(1, 1), target: number(2) },
@@ -98,8 +97,8 @@ fn valid_requests_decode() {
 #[test]
 fn invalid_requests_are_rejected() {
     let out_of_range = RaftLogId { index: u64::MAX, ..log_id(1, 0) };
-    let late = SnapshotMeta { last_log_id: Some(log_id(5, 9)), ..chunk(0, 1, vec![1]).meta };
-    let empty = SnapshotMeta { last_log_id: None, ..chunk(0, 1, vec![1]).meta };
+    let late = MetaRecord { last_log_id: Some(log_id(5, 9)), ..chunk(0, 1, vec![1]).meta };
+    let empty = MetaRecord { last_log_id: None, ..chunk(0, 1, vec![1]).meta };
     for (rpc, reason) in [
         (append(elected(1, 2), None, Vec::new()), "not its own"),
         (append(Vote::new(1, number(1)), None, Vec::new()), "was not elected"),
@@ -112,9 +111,12 @@ fn invalid_requests_are_rejected() {
         (append_membership(members(&[&[]], &[])), "invalid membership"),
         (append_membership(members(&[&[1]], &[])), "invalid membership"),
         (append_membership(members(&[&[1]], &[(number(1), 2)])), "invalid membership"),
-        (append_membership(Membership::default()), "invalid membership"),
-        (Rpc::Vote(VoteRequest::new(Vote::new(3, number(2)), None)), "not its own"),
-        (Rpc::Vote(VoteRequest::new(elected(3, 1), None)), "committed vote"),
+        (append_membership(MembershipRecord::default()), "invalid membership"),
+        (
+            Rpc::Vote(VoteRequest { vote: Vote::new(3, number(2)), last_log_id: None }),
+            "not its own",
+        ),
+        (Rpc::Vote(VoteRequest { vote: elected(3, 1), last_log_id: None }), "committed vote"),
         (Rpc::PreVote { last_log_id: Some(out_of_range) }, "out of range"),
         (Rpc::TransferLeader { vote: elected(1, 2), target: number(2) }, "not its own"),
         (

@@ -9,9 +9,9 @@ use std::{
 };
 
 use openraft::{
-    EntryPayload, LogId, RaftSnapshotBuilder as _, Vote,
+    EntryPayload, RaftSnapshotBuilder as _, Vote,
     storage::{RaftLogStorage as _, RaftLogStorageExt as _, RaftStateMachine as _},
-    testing::{StoreBuilder, Suite},
+    testing::log::{StoreBuilder, Suite},
 };
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -22,7 +22,7 @@ use crate::{
     log_store::LogStore,
     state_machine::{AppliedState, TableStateMachine},
     store::{PersistedLog, RaftStore},
-    types::{Participant, RaftEntry, RaftLogId, RaftRecord, StorageError, Types, first_entries},
+    types::{Participant, RaftEntry, RaftLogId, RaftRecord, Types, first_entries},
 };
 use nomad_core::group::table::{GroupIncarnation, TableCommand};
 use nomad_storage::FaultPoint;
@@ -30,7 +30,9 @@ use nomad_storage::FaultPoint;
 struct Stores;
 
 impl StoreBuilder<Types, LogStore, TableStateMachine, TempDir> for Stores {
-    async fn build(&self) -> Result<(TempDir, LogStore, TableStateMachine), StorageError> {
+    async fn build(
+        &self,
+    ) -> Result<(TempDir, LogStore, TableStateMachine), openraft::StorageError<Types>> {
         let dir = tempfile::tempdir().unwrap();
         let store = RaftStore::open(&RaftOptions::new(dir.path(), id(1)), false).await.unwrap();
         let handle = store.handle();
@@ -39,9 +41,9 @@ impl StoreBuilder<Types, LogStore, TableStateMachine, TempDir> for Stores {
     }
 }
 
-#[test]
-fn openraft_storage_suite_passes() {
-    Suite::test_all(Stores).unwrap();
+#[tokio::test]
+async fn openraft_storage_suite_passes() {
+    Suite::test_all(Stores).await.unwrap();
 }
 
 fn me() -> Participant {
@@ -49,7 +51,7 @@ fn me() -> Participant {
 }
 
 fn log_id(term: u64, index: u64) -> RaftLogId {
-    RaftLogId { leader_id: openraft::LeaderId::new(term, me().raft_id()), index }
+    crate::types::log_id(term, me().raft_id(), index)
 }
 
 fn entry(term: u64, index: u64) -> RaftEntry {
@@ -64,7 +66,9 @@ fn binding(group: &str) -> GroupIncarnation {
 
 /// Runs one step of a valid sequence that covers every store operation.
 async fn step(store: &Arc<RaftStore>, number: usize) -> Result<(), String> {
-    let text = |error: StorageError| error.to_string();
+    fn text(error: impl ToString) -> String {
+        error.to_string()
+    }
     if number == 0 {
         let first = first_entries(me(), table_of("group-a", 1));
         return store.replace(Some(&binding("group-a")), None, &first).await;
@@ -79,13 +83,14 @@ async fn step(store: &Arc<RaftStore>, number: usize) -> Result<(), String> {
         2 => log.blocking_append([entry(1, 2), entry(1, 3)]).await.map_err(text),
         3 => log.save_committed(Some(log_id(1, 2))).await.map_err(text),
         4 => log.blocking_append((4..40).map(|index| entry(1, index))).await.map_err(text),
-        5 => log.truncate(log_id(1, 30)).await.map_err(text),
+        5 => log.truncate_after(Some(log_id(1, 29))).await.map_err(text),
         6 => log.save_vote(&Vote::new_committed(2, me().raft_id())).await.map_err(text),
         7 => {
             let (mut machine, _) = machine(&handle);
             let entries = handle.read(|persisted| {
                 persisted.log.range(..20).map(|(_, (entry, _))| entry.clone()).collect::<Vec<_>>()
             });
+            let entries = futures::stream::iter(entries.into_iter().map(|entry| Ok((entry, None))));
             machine.apply(entries).await.map_err(text)?;
             let mut builder = machine.get_snapshot_builder().await;
             builder.build_snapshot().await.map(|_| ()).map_err(text)
@@ -306,5 +311,8 @@ async fn flipped_byte_fails_or_loses_only_last_write() {
 #[test]
 fn log_ids_are_ordered_by_term_first() {
     assert!(log_id(2, 0) > log_id(1, 9));
-    assert_eq!(LogId::default(), first_entries(me(), table_of("group-a", 1))[0].log_id);
+    assert_eq!(
+        crate::types::log_id(0, 0, 0),
+        first_entries(me(), table_of("group-a", 1))[0].log_id
+    );
 }
