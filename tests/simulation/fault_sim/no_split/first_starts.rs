@@ -65,9 +65,9 @@ async fn run_seed(_: u64, world: World) -> Result<Summary, String> {
     let mut first_groups = BTreeSet::new();
     let has_settled = || {
         let tables = machines.iter().filter_map(|machine| machine.group());
-        let is_first =
-            |it: &nomad_core::group::table::GroupTable| !it.configuration().is_federated();
-        first_groups.extend(tables.filter(|it| is_first(it)).map(|it| it.name.clone()));
+        // The chain still shows a standalone phase that has ended between two polls.
+        let first = tables.filter(|table| table.chain.iter().any(|it| !it.is_federated()));
+        first_groups.extend(first.map(|it| it.name.clone()));
         (world.running().len() == count).then_some(()).ok_or("some nodes are off")?;
         world.check_settled()
     };
