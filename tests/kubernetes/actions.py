@@ -56,9 +56,20 @@ def restart_in_turn(deployment):
     kubectl("rollout", "restart", *(f"statefulset/{name}" for name in deployment.sets))
 
 
+def delete_pods(selection):
+    """Waits by uid: kubectl's own wait can go on for ever if a set creates a pod of the same name at once."""
+
+    def uids():
+        return set(kubectl("get", "pods", selection, "--output=jsonpath={.items[*].metadata.uid}").split())
+
+    old = uids()
+    kubectl("delete", "pods", selection, "--wait=false")
+    wait("the deleted pods have ended", READY_S, lambda: old.isdisjoint(uids()))
+
+
 def restart_at_once(deployment):
     """Says how long the pods are not ready after they run and DNS leads to one of them."""
-    kubectl("delete", "pods", SELECTOR)
+    delete_pods(SELECTOR)
     started, times = time.monotonic(), {}
 
     def responds(address, path):
@@ -102,13 +113,13 @@ def lose_volume(deployment, pod):
     claim = f"persistentvolumeclaim/data-{pod}"
     uid = uid_of(claim)
     kubectl("delete", claim, "--wait=false")
-    kubectl("delete", f"pod/{pod}")
+    delete_pods(f"--field-selector=metadata.name={pod}")
 
     def has_new_claim():
         found = uid_of(claim)
         # A pod that was created while the old claim was terminating gets no new one.
         if not found:
-            kubectl("delete", f"pod/{pod}", "--ignore-not-found")
+            delete_pods(f"--field-selector=metadata.name={pod}")
         return found not in ("", uid)
 
     wait(f"{pod} has a new claim", READY_S, has_new_claim)
