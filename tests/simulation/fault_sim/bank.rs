@@ -77,6 +77,16 @@ impl Bank {
         }
     }
 
+    /// Returns the number of writes in the transfers that got no result and did not take effect.
+    pub async fn abandoned_writes(&self) -> Result<usize, String> {
+        let receipts = self.clients.list("receipt:").await?;
+        let is_abandoned = |it: &&Transfer| {
+            !matches!(it.response, Response::Done(()) | Response::Refused(_))
+                && !receipts.contains(&it.receipt)
+        };
+        Ok(3 * self.transfers.lock().iter().filter(is_abandoned).count())
+    }
+
     pub async fn check(&self) -> Result<(), String> {
         let balances = self.clients.retry("the last sum", read_balances).await?;
         let (receipts, mut expected) = (self.clients.list("receipt:").await?, [0; ACCOUNTS]);

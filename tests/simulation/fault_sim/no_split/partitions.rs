@@ -8,18 +8,13 @@ use super::{config, first_starts::start_with_defaults, settle, start_all, start_
 use crate::{
     Machine, World,
     fault_sim::{
-        SETTLE_TIMEOUT, Summary,
-        bank::Bank,
-        check_seeds,
-        clients::Clients,
-        number,
-        registers::Registers,
-        returns::workload::{losers, retry},
-        run_with,
-        scenario::heal,
+        SETTLE_TIMEOUT, Summary, bank::Bank, check_seeds, clients::Clients, number,
+        registers::Registers, returns::workload::retry, run_with, scenario::heal,
     },
     until,
 };
+use nomad_core::read::conflict::ConflictCause;
+use nomad_service::{ServiceCall, ServiceError};
 
 const ROUNDS: usize = 2;
 /// The grace period of the members that do not forbid a split, in a mixed group.
@@ -89,10 +84,14 @@ async fn check_partitions(clients: Arc<Clients>, has_long: bool) -> Result<Summa
     until(SETTLE_TIMEOUT, || world.check_settled()).await?;
     registers.check().await?;
     bank.check().await?;
+    // A removed member reports a commit that only it has accepted (transaction rule 14). No client was told of that commit.
+    let abandoned = bank.abandoned_writes().await?;
     for (name, members) in world.groups() {
-        let lost = retry("the lost-and-found", async || members[0].operate(losers).await).await?;
+        let lost =
+            retry("the lost-and-found", async || members[0].operate(lost_and_found).await).await?;
         let forced = members[0].group().unwrap().forced;
-        if !lost.is_empty() || forced > 0 {
+        let is_rolled_back = lost.iter().all(|(_, cause)| *cause == ConflictCause::RolledBack);
+        if !is_rolled_back || lost.len() > abandoned || forced > 0 {
             return Err(format!(
                 "{name} has forced {forced} changes, and its lost-and-found has {lost:?}"
             ));
@@ -100,6 +99,13 @@ async fn check_partitions(clients: Arc<Clients>, has_long: bool) -> Result<Summa
     }
     clients.result()?;
     Ok(Summary { digest: world.network.digest(), counts: clients.counts() })
+}
+
+async fn lost_and_found(
+    mut call: ServiceCall,
+) -> Result<Vec<(String, ConflictCause)>, ServiceError> {
+    let page = call.admin().conflicts(None, 1_000).await?;
+    Ok(page.items.into_iter().map(|(_, it)| (it.id.to_string(), it.cause)).collect())
 }
 
 /// Divides the machines into up to three sides, which may overlap, and heals the network again.
