@@ -92,7 +92,12 @@ impl TargetMembership {
         }
         let voters: BTreeSet<_> = voters.keys().copied().collect();
         if !voters.is_empty() && *membership.get_joint_config() != [voters.clone()] {
-            return Some(VoterChange::ReplaceAllVoters(voters));
+            // Openraft would add a third set to a joint configuration, which every receiver refuses.
+            let next = match membership.get_joint_config().as_slice() {
+                [old, new] if *old != voters => new.clone(),
+                _ => voters,
+            };
+            return Some(VoterChange::ReplaceAllVoters(next));
         }
         let is_gone = |number: &u64| {
             let votes = membership.voter_ids().any(|voter| voter == *number);
@@ -138,6 +143,20 @@ mod tests {
         assert_eq!(step, VoterChange::RemoveNodes(numbers(&participants(1..2, 1))));
         let target = TargetMembership { learners: participants(1..2, 1), ..target };
         assert_eq!(target.next_step(&changed), None);
+    }
+
+    #[test]
+    fn joint_configuration_ends_before_a_change_to_other_voters() {
+        let (old, new, all) = (participants(1..4, 1), participants(3..6, 1), participants(1..8, 1));
+        let other = participants(5..8, 1);
+        let joint = membership(&[&old, &new], &all);
+        for (wanted, next) in [(&old, &old), (&new, &new), (&other, &new)] {
+            let target = TargetMembership { voters: wanted.clone(), learners: Participants::new() };
+            assert_eq!(
+                target.next_step(&joint),
+                Some(VoterChange::ReplaceAllVoters(numbers(next)))
+            );
+        }
     }
 
     #[test]
