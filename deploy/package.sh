@@ -43,7 +43,7 @@ trap 'rm -rf "$work"' EXIT
 convert_unit() {
     mkdir -p "$(dirname "$2")"
     sed -e '/^\[/,$!d' -e "s|/usr/local/bin/nomad|$3/bin/$name|" -e "s|/etc/nomad/|/etc/$name/|" -e "s|/backups/nomad/|/backups/$name/|" \
-        -e "s|Directory=nomad$|Directory=$name|" -e "s|%t/nomad$|%t/$name|" "$root/deploy/systemd/$1" > "$2"
+        -e "s|^After=nomad.service$|After=$name.service|" -e "s|Directory=nomad$|Directory=$name|" -e "s|%t/nomad$|%t/$name|" "$root/deploy/systemd/$1" > "$2"
 }
 
 # Fills the directory $1 with what will be installed under the prefix $2.

@@ -15,6 +15,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import time
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -99,8 +100,13 @@ def stand_in_systemctl(arguments):
     command = shlex.split(values("ExecStart")[0])
     env = dict(value.split("=", 1) for value in values("Environment")) | {"PATH": "/usr/bin:/bin"}
     if values("Type") == ["oneshot"]:
-        subprocess.run(command, env=env, cwd="/", check=True)
-        return
+        attempts = int(values("StartLimitBurst")[0]) if values("Restart") == ["on-failure"] else 1
+        for _ in range(attempts):
+            if subprocess.run(command, env=env, cwd="/", check=False).returncode == 0:
+                return
+            Path(f"/run/{name}.failed").touch()
+            time.sleep(1)
+        sys.exit(f"{name} has failed {attempts} times")
     with socket_for_notifications() as notifications, Path(os.environ["MACHINES"], f"{os.uname().nodename}.log").open("a") as log:
         env["NOTIFY_SOCKET"] = notifications.getsockname()
         pid_file.write_text(str(subprocess.Popen(command, env=env, cwd="/", stdout=log, stderr=log).pid))
@@ -180,6 +186,24 @@ def start_anew(machines):
     print("the network starts anew, and takes its snapshot")
 
 
+def back_up_at_boot(machines):
+    """A missed backup starts while the node is not up."""
+    first = machines[0]
+    expect(first.run("grep ^After= /usr/lib/systemd/system/nomad-store-backup.service"), "nomad-store.service")
+    snapshots = "ls -d /var/backups/nomad-store/*/[0-9]* | wc -l"
+    output = first.run(f"""
+        before=$({snapshots})
+        systemctl stop nomad-store
+        systemctl start nomad-store-backup & backup=$!
+        until [ -e /run/nomad-store-backup.failed ]; do sleep 0.1; done
+        systemctl start nomad-store
+        wait $backup
+        echo "added: $(($({snapshots}) - before))"
+    """)
+    expect(output, "added: 1")
+    print("a backup that starts before the node is repeated")
+
+
 def main():
     if sys.argv[1:2] == ["--stand-in"]:
         {"systemctl": stand_in_systemctl, "scp": stand_in_scp}[sys.argv[2]](sys.argv[3:])
@@ -199,6 +223,7 @@ def main():
         connect(machines)
         try:
             follow_page(machines)
+            back_up_at_boot(machines)
             start_anew(machines)
         except SystemExit:
             for log in sorted(work.glob("*.log")):
