@@ -18,6 +18,8 @@ use super::{
 const SEPARATORS: [u8; 4] = *b",;\t|";
 /// The number of rows among which the header is sought.
 const HEADER_ROWS_MAX: usize = 30;
+/// Each row has a copy of its columns' names.
+const NAME_BYTES_MAX: usize = 1_024;
 
 pub(super) struct Column {
     pub name: String,
@@ -147,6 +149,12 @@ impl Sample {
         if let Some(given) = options.named_columns().chain(&options.id).find(is_absent) {
             return Err(format!("the header has no column {}", quoted(given)));
         }
+        if let Some(long) = names.iter().find(|name| name.len() > NAME_BYTES_MAX) {
+            let (name, len) = (quoted(long), long.len());
+            return Err(format!(
+                "the column name {name} has {len} bytes, but the limit is {NAME_BYTES_MAX}"
+            ));
+        }
         let roles = roles::assign(&names, options, Wanted::of(options))?;
         if roles.contains(&Role::X) != roles.contains(&Role::Y) {
             let reason = "the header has only one of the coordinates; name them with --x and --y, or \
@@ -171,13 +179,16 @@ impl Sample {
         }
         let (mut taken, mut seen): (HashSet<_>, _) =
             (self.names.iter().cloned().collect(), HashSet::new());
+        let mut last_number = 0;
         let column = |(index, (name, role)): (usize, (&str, Role))| {
             let is_text = options.text.iter().any(|given| roles::is_named(name, given));
             let mut unique =
                 if name.is_empty() { format!("column {}", index + 1) } else { name.to_owned() };
             if !name.is_empty() && !seen.insert(name.to_owned()) {
-                let mut numbered = (index + 1..).map(|number| format!("{name} {number}"));
-                unique = numbered.find(|it| taken.insert(it.clone())).unwrap_or_default();
+                let mut numbered = (index.max(last_number) + 1..)
+                    .map(|number| (number, format!("{name} {number}")));
+                (last_number, unique) =
+                    numbered.find(|(_, it)| taken.insert(it.clone())).unwrap_or_default();
                 warnings.push(format!(
                     "another column is named {}; it becomes {}",
                     quoted(name),

@@ -205,7 +205,7 @@ pub(super) fn coordinates(json: &str) -> Result<Option<Spot>, String> {
     let refuse =
         || format!("the coordinates are {}, but must be [x, y] or [x, y, z]", quoted(json));
     let parts: Vec<&RawValue> = serde_json::from_str(json).map_err(|_| refuse())?;
-    let parts: Vec<_> = parts.into_iter().map(|part| Field::json(part.get())).collect();
+    let parts: Vec<_> = parts.into_iter().take(5).map(|part| Field::json(part.get())).collect();
     match parts[..] {
         [] => Ok(None),
         [x, y] => spot(x, y, None),

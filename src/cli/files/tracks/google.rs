@@ -169,12 +169,13 @@ fn points(element: &Value, options: &ReadOptions) -> Vec<Parsed> {
     let raw = first(element, &["/position", "/rawSignal/signal/position"]).unwrap_or(element);
     let path =
         first(segment, &["/timelinePath", "/simplifiedRawPath/points"]).and_then(Value::as_array);
+    let start_time = time(start);
     let fix_time = |fix: &Value| match fix.get("durationMinutesOffsetFromStartTime") {
         Some(offset) => {
             let minutes: u32 = text_of(offset).parse().map_err(|_| {
                 format!("the offset is {}, but must be minutes", quoted(&text_of(offset)))
             })?;
-            Ok(UnixMs(time(start)?.0.saturating_add(u64::from(minutes) * 60_000)))
+            Ok(UnixMs(start_time.clone()?.0.saturating_add(u64::from(minutes) * 60_000)))
         }
         None => time(first(fix, &["/timestamp", "/timestampMs", "/time"])),
     };

@@ -4,10 +4,7 @@ use std::io::Read;
 
 use serde_json::{Map, Value, json};
 
-use super::{
-    OBJECT_ADVICE,
-    xml::{Attributes, Tag, Xml},
-};
+use super::xml::{Attributes, Tag, Xml};
 use crate::files::{
     FileError,
     args::ReadOptions,
@@ -51,13 +48,9 @@ impl GpxReader {
                 (Tag::Start(attributes), Some(kind)) => {
                     let point = Point::read(xml, attributes)?;
                     match kind {
-                        "trkpt" if self.track_name.is_empty() && options.object.is_none() => {
-                            return Err(FileError::at(
-                                line,
-                                format!("the track has no name; {OBJECT_ADVICE}"),
-                            ));
-                        }
                         "trkpt" => {
+                            super::check_name(&self.track_name, options)
+                                .map_err(|it| FileError::at(line, it))?;
                             findings.name_track(&self.track_name);
                             return Ok(Some((line, point.into_move(&self.track_name, options))));
                         }

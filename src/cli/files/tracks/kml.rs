@@ -1,13 +1,17 @@
 //! Reads KML. A Placemark is a row like a GeoJSON Feature, and each point of a Track is a move.
 
-use std::{collections::VecDeque, io::Read};
-
-use serde_json::{Map, Value, json};
-
-use super::{
-    OBJECT_ADVICE,
-    xml::{Tag, Xml},
+use std::{
+    collections::{BTreeMap, VecDeque},
+    io::Read,
 };
+
+use serde::Serialize;
+use serde_json::{
+    Map, Value, json,
+    value::{RawValue, to_raw_value},
+};
+
+use super::xml::{Tag, Xml};
 use crate::files::{
     FileError,
     args::ReadOptions,
@@ -37,16 +41,25 @@ struct Placemark {
     line: u64,
     id: Option<String>,
     name: String,
-    properties: Map<String, Value>,
+    /// As text, since the tree of a large value takes a hundred times its size.
+    properties: BTreeMap<String, Box<RawValue>>,
     property_bytes: usize,
     /// That of the present Data or SimpleData.
     property_name: String,
     geometries: Vec<Value>,
     /// Those of the present Polygon.
-    rings: Vec<Value>,
+    rings: VecDeque<Value>,
     vertices: usize,
     has_track: bool,
     fault: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Feature {
+    r#type: &'static str,
+    id: Option<String>,
+    geometry: Value,
+    properties: BTreeMap<String, Box<RawValue>>,
 }
 
 impl KmlReader {
@@ -75,12 +88,7 @@ impl KmlReader {
                 }
                 (Tag::End(text), "coord") => {
                     let name = if options.object.is_some() { "" } else { &self.placemark.name };
-                    if name.is_empty() && options.object.is_none() {
-                        return Err(FileError::at(
-                            line,
-                            format!("the track has no name; {OBJECT_ADVICE}"),
-                        ));
-                    }
+                    super::check_name(name, options).map_err(|it| FileError::at(line, it))?;
                     findings.name_track(name);
                     let name = name.to_owned();
                     self.placemark.has_track = true;
@@ -136,17 +144,15 @@ impl Placemark {
             _ if self.fault.is_some() => {}
             ["Placemark", "name"] => {
                 text.clone_into(&mut self.name);
-                self.add_property("name".to_owned(), text, text.into());
+                self.add_property("name".to_owned(), text, None);
             }
-            ["Placemark", "description"] => {
-                self.add_property("description".to_owned(), text, text.into())
-            }
+            ["Placemark", "description"] => self.add_property("description".to_owned(), text, None),
             ["TimeStamp", "when"] | ["TimeSpan", "begin"] => {
-                self.add_property("time".to_owned(), text, text.into())
+                self.add_property("time".to_owned(), text, None)
             }
             ["Data", "value"] | [_, "SimpleData"] => {
-                let value = serde_json::from_str(&cell::to_json(text, DecimalMark::Point))
-                    .unwrap_or_else(|_| text.into());
+                let value =
+                    RawValue::from_string(cell::to_json(text, DecimalMark::Point).into()).ok();
                 let name = std::mem::take(&mut self.property_name);
                 self.add_property(name, text, value);
             }
@@ -157,27 +163,28 @@ impl Placemark {
                 Ok(mut line) if kind == "Point" => {
                     self.add_geometry(kind, line.pop().unwrap_or(json!([])))
                 }
-                Ok(ring) if xml.name(2) == "outerBoundaryIs" => self.rings.insert(0, ring.into()),
-                Ok(ring) if xml.name(2) == "innerBoundaryIs" => self.rings.push(ring.into()),
+                Ok(ring) if xml.name(2) == "outerBoundaryIs" => self.rings.push_front(ring.into()),
+                Ok(ring) if xml.name(2) == "innerBoundaryIs" => self.rings.push_back(ring.into()),
                 Ok(ring) if kind == "LinearRing" => self.add_geometry("Polygon", json!([ring])),
                 Ok(line) => self.add_geometry(kind, line.into()),
             },
             [_, "Polygon"] if !self.rings.is_empty() => {
                 let rings = std::mem::take(&mut self.rings);
-                self.add_geometry("Polygon", rings.into());
+                self.add_geometry("Polygon", rings.into_iter().collect());
             }
             _ => {}
         }
     }
 
-    fn add_property(&mut self, name: String, text: &str, value: Value) {
+    /// Without `json`, the property is the text.
+    fn add_property(&mut self, name: String, text: &str, json: Option<Box<RawValue>>) {
         self.property_bytes += name.len() + text.len();
         if self.property_bytes > PROPERTY_BYTES_MAX || self.properties.len() == COLUMNS_MAX {
             self.fault = Some(format!(
                 "the Placemark has more than {COLUMNS_MAX} properties, or {PROPERTY_BYTES_MAX} bytes in them"
             ));
         } else if !text.is_empty() {
-            self.properties.insert(name, value);
+            self.properties.extend(json.or_else(|| to_raw_value(text).ok()).map(|it| (name, it)));
         }
     }
 
@@ -229,9 +236,7 @@ impl Placemark {
             .filter(|name| !name.is_empty())
             .or(self.id)
             .filter(|_| !has_id_property && context.0.object.is_none());
-        super::feature(
-            &json!({ "type": "Feature", "id": id, "geometry": geometry, "properties": self.properties }),
-            context,
-        )
+        let feature = Feature { r#type: "Feature", id, geometry, properties: self.properties };
+        super::feature(&feature, context)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value, value::RawValue};
+use serde_json::{Map, value::RawValue};
 
 use crate::files::{
     args::ReadOptions,
@@ -10,6 +10,12 @@ use crate::files::{
     record::{Field, Parsed},
     roles,
 };
+use nomad_core::model::object::ObjectId;
+
+/// Each point visits all fields, and has a copy of their names.
+const FIELDS_MAX: usize = 64;
+const FIELD_NAME_BYTES_MAX: usize = 256;
+const FIELD_BYTES_MAX: usize = 64 << 10;
 
 /// The properties of an exported track, and the id, which GDAL moves there.
 const EXPORTED: [&str; 7] =
@@ -42,15 +48,31 @@ pub(in crate::files) fn points(
         None => feature.get("id").or(properties.get("id")),
     };
     let id = id.and_then(|id| Field::json(id).text("").ok()).unwrap_or_default();
-    let fields: BTreeMap<String, Vec<Value>> = properties
+    let fields: BTreeMap<String, Vec<&RawValue>> = properties
         .get("fields")
         .and_then(|json| serde_json::from_str(json).ok())
         .unwrap_or_default();
+    let is_too_large = |(name, values): (&String, &Vec<&RawValue>)| {
+        name.len() > FIELD_NAME_BYTES_MAX
+            || values.iter().any(|it| it.get().len() > FIELD_BYTES_MAX)
+    };
+    if id.len() > ObjectId::BYTES_MAX
+        || fields.len() > FIELDS_MAX
+        || fields.iter().any(is_too_large)
+    {
+        let fault = format!(
+            "the track exceeds a limit: an id of {} bytes, or {FIELDS_MAX} fields with names of {FIELD_NAME_BYTES_MAX} \
+             and values of {FIELD_BYTES_MAX} bytes",
+            ObjectId::BYTES_MAX
+        );
+        return options.is_track().then(|| vec![Err(fault)]);
+    }
     let point = |(index, (time, position)): (usize, (&str, &str))| {
         let time = super::time(Some(&Field::json(time).text("the time")?), options)?;
         let spot = coordinates(position)?.ok_or("the point has no coordinates")?;
         let members = fields.iter().filter_map(|(name, values)| {
-            Some((name.clone(), values.get(index).filter(|it| !it.is_null())?.clone()))
+            let json = values.get(index).map(|it| it.get()).filter(|it| *it != "null")?;
+            Some((name.clone(), serde_json::from_str(json).ok()?))
         });
         Ok(super::point(&id, time, spot, Map::from_iter(members)))
     };

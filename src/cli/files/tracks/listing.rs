@@ -14,6 +14,9 @@ use crate::files::{
 };
 use nomad_core::model::position::Spot;
 
+/// Far above a position with all its fields.
+const LINE_BYTES_MAX: usize = 64 << 10;
+
 pub(in crate::files) fn is_listing(first_line: &[u8]) -> bool {
     let line = String::from_utf8_lossy(first_line);
     line.contains("Z  ") && parse(&line, &ReadOptions::default()).is_ok()
@@ -32,6 +35,9 @@ pub(in crate::files) fn next(
 }
 
 fn parse(line: &str, options: &ReadOptions) -> Parsed {
+    if line.len() > LINE_BYTES_MAX {
+        return Err(format!("the row has {} bytes, but the limit is {LINE_BYTES_MAX}", line.len()));
+    }
     let mut parts = line.split_whitespace();
     let time = super::time(parts.next(), options)?;
     let spot =

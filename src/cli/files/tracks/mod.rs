@@ -9,6 +9,7 @@ pub(super) mod listing;
 pub(super) mod sorter;
 pub(super) mod xml;
 
+use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::{
@@ -17,9 +18,21 @@ use super::{
     record::{JSON, Parsed, Record},
     times,
 };
-use nomad_core::model::{position::Spot, time::UnixMs};
+use nomad_core::model::{object::ObjectId, position::Spot, time::UnixMs};
 
 pub(super) const OBJECT_ADVICE: &str = "name its object with --object, as in --object van:7";
+
+/// Checks that a track's name can be the id of each of its points.
+fn check_name(name: &str, options: &ReadOptions) -> Result<(), String> {
+    match name.len() {
+        0 if options.object.is_none() => Err(format!("the track has no name; {OBJECT_ADVICE}")),
+        len if len > ObjectId::BYTES_MAX => Err(format!(
+            "the track's name has {len} bytes, but the limit for an id is {}; {OBJECT_ADVICE}",
+            ObjectId::BYTES_MAX
+        )),
+        _ => Ok(()),
+    }
+}
 
 /// Returns a move. Its fields patch the value.
 fn point(id: &str, time: UnixMs, spot: Spot, members: Map<String, Value>) -> Record {
@@ -43,6 +56,10 @@ fn time(text: Option<&str>, options: &ReadOptions) -> Result<UnixMs, String> {
 }
 
 /// Returns a Feature as a row of GeoJSON would give it.
-fn feature(feature: &Value, context: (&ReadOptions, &mut super::record::Findings)) -> Parsed {
-    super::json_record::parse(&feature.to_string(), context, true)
+fn feature(
+    feature: &impl Serialize,
+    context: (&ReadOptions, &mut super::record::Findings),
+) -> Parsed {
+    let text = serde_json::to_string(feature).map_err(|error| error.to_string())?;
+    super::json_record::parse(&text, context, true)
 }
