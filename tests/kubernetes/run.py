@@ -11,6 +11,7 @@ import sys
 from pathlib import Path
 
 import actions
+import first_starts
 from cluster import Cluster, enter_namespaces, install_tools, run, say
 from deployments import Chart, Client, Manifests, Release, kubectl
 from phones import Fleet
@@ -21,6 +22,7 @@ VARIANTS = {
     "count": lambda client: Chart(client, has_positions=False),
     "production": lambda client: Chart(client, has_positions=True, values={"production": True}),
     "manifests": Manifests,
+    "first-starts": lambda client: Chart(client, has_positions=False),
 }
 
 
@@ -121,7 +123,11 @@ def main():
 
     deployment = VARIANTS[arguments.variant](Client(secrets / "ca.crt", token("admin")))
     try:
-        operate(cluster, deployment, previous, current, arguments, token("metrics"))
+        if arguments.variant == "first-starts":
+            first_starts.correct_wrong_image(deployment, current)
+            first_starts.apply_twice(deployment, current, load_release(cluster, "nomad:next", arguments.binary, ROOT))
+        else:
+            operate(cluster, deployment, previous, current, arguments, token("metrics"))
     except (SystemExit, Exception):
         describe(deployment)
         raise
