@@ -383,7 +383,7 @@ impl Editor<'_> {
         let subject = self.seen.id;
         let counting = |id: &ObjectId| fences.get(id).filter(|it| it.counts_for(subject, spec));
         let is_outside = |visit: &&Visit| {
-            inside.iter().all(|fence| fence.id != visit.fence)
+            inside.binary_search_by(|fence| fence.id.cmp(&visit.fence)).is_err()
                 && (buffer == 0.0
                     || counting(&visit.fence).is_none_or(|it| !it.is_near(at, buffer)))
         };
@@ -408,18 +408,24 @@ impl Editor<'_> {
         let Observation { cause, time, now, .. } = self.seen;
         let is_area = cause == Cause::Filter && self.rule.spec.filter.is_none();
         let (cause, mut skipped) = (if is_area { Cause::Area } else { cause }, 0);
-        for Fence { id, .. } in inside {
-            if self.visits().iter().any(|visit| visit.fence == *id) {
-                continue;
+        let mut is_visited = vec![false; inside.len()];
+        let mut bytes = 0;
+        for Visit { fence, .. } in self.visits() {
+            bytes += Visit::size_bytes(fence);
+            let index = inside.binary_search_by(|it| it.id.cmp(fence)).ok();
+            if let Some(is_visited) = index.and_then(|index| is_visited.get_mut(index)) {
+                *is_visited = true;
             }
+        }
+        for (Fence { id, .. }, _) in inside.iter().zip(is_visited).filter(|(_, it)| !it) {
             let exit = self.log.iter().flat_map(|log| &log.exits).find(|(fence, _)| fence == id);
             let least = exit.map(|(_, version)| *version).unwrap_or_default();
             let Some(version) = self.version_since(fences, id, least) else { continue };
-            let ids = self.visits().iter().map(|visit| &visit.fence).chain([id]);
-            if ids.map(Visit::size_bytes).sum::<usize>() > VISIT_BYTES_MAX {
+            if bytes + Visit::size_bytes(id) > VISIT_BYTES_MAX {
                 skipped += 1;
                 continue;
             }
+            bytes += Visit::size_bytes(id);
             let (fence, log) = (id.clone(), self.log_mut());
             log.exits.retain(|(fence, _)| fence != id);
             log.visits.push(Visit {

@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use super::{
     antimeridian,
-    spatial_page::{Feature, FeatureCollection, GEOJSON, PlacePage},
+    spatial_page::{Feature, FeatureCollection, GEOJSON, PlacePage, value_bytes},
 };
 #[cfg(test)]
 use crate::rest::parsing::{area_json::AskedArea, common::ReadModeHeader};
@@ -16,6 +16,7 @@ use crate::{
     area,
     backend::Call,
     error::ApiError,
+    parsers,
     rest::{
         parsing::{area_json, coordinates, fields::parameters},
         request::{RestRequest, RestResult},
@@ -329,24 +330,24 @@ async fn run_query(call: &mut Call, request: &RestRequest, search: Search) -> Re
     let params = SpatialParams { search, limit, filter };
     let mut found = spatial::find(call, params, request.retrieval_mode()?).await?;
     found.warnings.extend(area_json::warning(request.body().unwrap_or_default()).await);
-    let feature = |item| {
-        if has_shapes {
-            Feature::of_shape(item, with_values).cut_if(is_cut)
-        } else {
-            Feature::of_position(item)
-        }
-    };
-    let mut response = match is_geojson {
-        true => response::ok(&FeatureCollection::of(PlacePage::of(&found), feature, |next| {
-            request.page_url(next)
-        })),
-        false => response::ok(&PlacePage::of(&found)),
+    let complete = if found.is_complete { "true" } else { "false" };
+    let mut response = if is_geojson {
+        let next_url = found.next.as_deref().map(|next| request.page_url(next));
+        parsers::run(value_bytes(&found.items), move || {
+            let feature = |item| match has_shapes {
+                true => Feature::of_shape(item, with_values).cut_if(is_cut),
+                false => Feature::of_position(item),
+            };
+            Ok(response::ok(&FeatureCollection::of(PlacePage::of(&found), feature, next_url)))
+        })
+        .await?
+    } else {
+        response::ok(&PlacePage::of(&found))
     };
     let headers = response.headers_mut();
     if is_geojson {
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(GEOJSON));
     }
-    let complete = if found.is_complete { "true" } else { "false" };
     headers.insert(COMPLETE, HeaderValue::from_static(complete));
     request.set_world(headers);
     headers.insert(header::VARY, HeaderValue::from_static("Accept"));

@@ -257,6 +257,11 @@ pub fn sort_key(key: &SortKey) -> Option<Box<RawValue>> {
     RawValue::from_string(key.as_json().to_owned()).ok()
 }
 
+/// Returns the size of the values that the features of these hits parse.
+pub fn value_bytes<'a>(hits: impl IntoIterator<Item = &'a SpatialHit>) -> usize {
+    hits.into_iter().filter_map(|hit| hit.value.as_ref()).map(|value| value.len()).sum()
+}
+
 impl<'a> PlaceItem<'a> {
     pub fn of(hit: &'a SpatialHit) -> Self {
         let SpatialHit { object, position_time, distance, home, value, sort_key: key } = hit;
@@ -291,16 +296,15 @@ impl<'a> PlacePage<'a> {
 }
 
 impl<'a> FeatureCollection<'a> {
-    /// `url_of` returns the URL of the page after a cursor.
     pub fn of(
         page: PlacePage<'a>,
         feature: impl Fn(PlaceItem<'a>) -> Feature<'a>,
-        url_of: impl FnOnce(&str) -> String,
+        next_url: Option<String>,
     ) -> Self {
         let PlacePage { items, next, complete, count, groups, directory_age_ms, warnings } = page;
         let (r#type, features) = ("FeatureCollection", items.into_iter().map(feature).collect());
         let link = |href| Link { rel: "next", r#type: GEOJSON, href };
-        let links = Vec::from_iter(next.as_deref().map(url_of).map(link));
+        let links = Vec::from_iter(next_url.map(link));
         Self { r#type, features, next, links, complete, count, groups, directory_age_ms, warnings }
     }
 }

@@ -18,7 +18,7 @@ use crate::{
     area,
     backend::Call,
     error::{ApiError, ErrorCode},
-    filter,
+    filter, parsers,
     rest::{
         parsing::fields::parameters,
         request::{RestRequest, RestResult, decode},
@@ -27,7 +27,7 @@ use crate::{
             antimeridian,
             feature_search::{FeaturePage, FeatureSearch},
             spatial_page,
-            spatial_page::{Feature, GEOJSON, PlaceItem},
+            spatial_page::{Feature, GEOJSON, PlaceItem, value_bytes},
         },
     },
     spatial::SpatialHit,
@@ -232,10 +232,17 @@ pub async fn items(call: &mut Call, request: &RestRequest) -> RestResult {
             &request.page_url(&URL_SAFE_NO_PAD.encode(last.as_str())),
         ));
     }
-    let features = page.hits.iter().map(|hit| feature(hit).cut_if(is_cut)).collect();
-    let items =
-        Items { r#type: "FeatureCollection", features, number_returned: page.hits.len(), links };
-    let mut response = response::ok_as(GEOJSON, &items);
+    let mut response = parsers::run(value_bytes(&page.hits), move || {
+        let features = page.hits.iter().map(|hit| feature(hit).cut_if(is_cut)).collect();
+        let items = Items {
+            r#type: "FeatureCollection",
+            features,
+            number_returned: page.hits.len(),
+            links,
+        };
+        Ok(response::ok_as(GEOJSON, &items))
+    })
+    .await?;
     let queryables = format!("<{}/queryables>; rel=\"{QUERYABLES}\"", collection.url(&base));
     response.headers_mut().extend(HeaderValue::try_from(queryables).map(|it| (header::LINK, it)));
     Ok(response)
@@ -260,7 +267,8 @@ pub async fn item(call: &mut Call, request: &RestRequest) -> RestResult {
     let page = merged_page(call, &search, None, 1).await?;
     let hit = page
         .hits
-        .first()
+        .into_iter()
+        .next()
         .filter(|hit| hit.object.id == id && id.as_str().starts_with(&collection.prefix()));
     let hit = hit.ok_or_else(|| {
         let detail = format!(
@@ -270,8 +278,9 @@ pub async fn item(call: &mut Call, request: &RestRequest) -> RestResult {
         );
         ApiError::new(ErrorCode::NotFound, detail)
     })?;
-    Ok(response::ok_as(
-        GEOJSON,
-        &Item { feature: feature(hit).cut_if(antimeridian::is_requested(request, true)?), links },
-    ))
+    let is_cut = antimeridian::is_requested(request, true)?;
+    parsers::run(value_bytes([&hit]), move || {
+        Ok(response::ok_as(GEOJSON, &Item { feature: feature(&hit).cut_if(is_cut), links }))
+    })
+    .await
 }
