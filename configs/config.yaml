@@ -63,6 +63,7 @@ schedule:
   # healthCheck: 20s
   # dhtBootstrap: 500s
   # dbCleanup: 60s              # removes expired objects and reclaims the space of deleted ones
+  # purge: 1d                   # after an erasure of history, each node rewrites its store within this time
   # ledgerCleanup: 60s          # longest pause between counts of the group's objects
   # repair: 6000s               # anti-entropy: comparison of this node's replicas with the other members'
   # updatePosition: 10s         # how often a node checks which cell it is in

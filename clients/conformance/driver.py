@@ -157,6 +157,8 @@ class Driver:
                 return await self.call(client.position_at, **given)
             case "eraseHistory":
                 return await self.call(client.erase_history, **given)
+            case "forget":
+                await self.call(client.forget, given["id"], rewrite=False)
             case "events":
                 streams[op] = client.events(given.pop("name"), **given)
             case "closeEvents":

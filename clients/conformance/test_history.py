@@ -41,3 +41,17 @@ def test_samples_have_the_fields_of_their_own_patches(client):
 
     assert client.historyFields(id=van) == [{}, {"speed": 1.5, "on": True}]
     assert client.deleteHistoryRule(name=name) is True
+
+
+def test_forget_removes_an_object_and_its_history_and_can_be_repeated(client):
+    name, van = client.prefix[:-1], client.id("van")
+    client.putHistoryRule(name=name, subjects=van, retentionMs=DAY_MS)
+    client.move(id=van, position=[1, 1], upsert=True)
+    assert len(client.history(id=van, startMs=0)) == 1
+
+    for _ in range(2):
+        client.forget(id=van)
+
+    assert client.history(id=van, startMs=0) == []
+    assert client.list(prefix=van) == []
+    assert client.deleteHistoryRule(name=name) is True

@@ -39,6 +39,7 @@ OPERATOR_ROOTS = [
     "Balance",
     "ConflictList",
     "Groups",
+    "Forgetting",
     "HistoryErasure",
     "HistoryPage",
     "HistoryRuleList",
@@ -59,6 +60,7 @@ OPERATOR_ROOTS = [
 # These need all their members, so that the response of another program is no success.
 STRICT = {
     "ActorTree",
+    "Forgetting",
     "HistoryErasure",
     "HistoryPage",
     "LogLevel",

@@ -44,12 +44,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "fast writes on {{ $labels.instance }} have been unreplicated for {{ $value | humanizeDuration }}"
-      - alert: NomadLostAndFoundFull
-        expr: nomad_outbox_retained > 0
+      - alert: NomadValuesInLostAndFound
+        expr: nomad_lost_and_found_values > 0
         for: 1m
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} values that may be last copies stay on {{ $labels.instance }}, because the lost-and-found is full"
+          summary: "{{ $value }} values wait in the lost-and-found on {{ $labels.instance }}"
       - alert: NomadPublicationLag
         expr: nomad_overlay_lag_seconds > 60
         for: 5m

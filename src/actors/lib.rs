@@ -21,6 +21,7 @@ pub mod feed;
 pub mod group_table;
 pub mod group_view;
 pub mod handles;
+pub mod held_copies;
 pub mod home_path;
 pub mod homes;
 pub mod ledger;

@@ -102,6 +102,7 @@ pub struct Backend {
     pub admission: Arc<Admission>,
     /// Connection limit for clients.
     pub connection_slots: Arc<ConnectionSlots>,
+    pub compactions: crate::compaction::Compactions,
     pub metrics: Metrics,
     pub store_stats: StoreStatsFn,
     pub started: MonotonicUs,
@@ -177,6 +178,13 @@ impl Call {
     pub(crate) fn describe(&mut self, arguments: impl FnOnce() -> String) {
         if self.caller().is_some_and(Caller::is_audited) {
             self.0.arguments = truncate(arguments().trim(), AUDITED_CHARS_MAX).into_owned();
+        }
+    }
+
+    /// Leaves no audit line, because the call only continues one that has.
+    pub(crate) fn omit_audit(&mut self) {
+        if let Some(caller) = &mut self.0.caller {
+            caller.omit_audit();
         }
     }
 

@@ -14,7 +14,6 @@ use super::{
     },
 };
 pub use crate::world::WorldSides;
-use nomad_config::TrackersConfig;
 use nomad_core::{
     group::{
         Settings,
@@ -22,7 +21,6 @@ use nomad_core::{
         view::{ForeignCell, RoleState, View, WRONG_CLOCK},
     },
     model::{hlc::ClockStatus, node_id::NodeId},
-    world::Geometry,
     world::Position,
 };
 use nomad_ports::overlay::UnreachableBootstrap;
@@ -73,15 +71,10 @@ impl Backend {
         let reason = reason.or_else(|| reportable.map(|trouble| trouble.to_string()));
         let network = (self.network.state)();
         let ledger_status = self.storage_stats.ledger.read();
-        let groups = NetworkGroup::all(&view, &self.service.map.network());
+        let network_status = self.service.map.network();
+        let groups = NetworkGroup::all(&view, &network_status);
         let members = self.members(&view, is_leaving, &network.names);
-        let warnings = warnings(
-            &self.config.trackers,
-            &view,
-            &members,
-            &groups,
-            self.publisher.stats.read().without_copy,
-        );
+        let warnings = self.warnings(&view, &members, &network_status);
         NodeStatus {
             node_id: view.this.node.to_string(),
             name: self.config.node.name.clone(),
@@ -189,64 +182,6 @@ impl Backend {
         });
         shown.collect()
     }
-}
-
-/// Describes the conditions that an operator should correct.
-fn warnings(
-    trackers: &TrackersConfig,
-    view: &View,
-    members: &[MemberStatus],
-    groups: &[NetworkGroup],
-    without_copy: u64,
-) -> Vec<String> {
-    let factor = view.settings().replication_factor;
-    let small = view.group().map(|own| own.count()).filter(|count| *count < factor).map(|count| {
-        format!(
-            "the group has fewer members ({count}) than replicationFactor ({factor}), so its \
-             objects have too few replicas; add nodes"
-        )
-    });
-    let unreachable = groups.iter().filter(|group| group.unreachable_since.is_some());
-    let unreachable = unreachable.map(|NetworkGroup { name, .. }| {
-        format!(
-            "the group {name} does not answer; bring it back, or, if it is gone for good, run \
-             `nomad adopt {name}`"
-        )
-    });
-    let zones = view.critical_zones().filter(|zones| !zones.is_empty()).map(|zones| {
-        format!(
-            "the group would not survive the loss of the zone {}; spread its members over at least \
-             three zones",
-            zones.join(" or ")
-        )
-    });
-    let uncopied = (without_copy > 0).then(|| {
-        let objects = if without_copy == 1 { "object" } else { "objects" };
-        format!(
-            "the group has {without_copy} {objects} without a copy elsewhere, because the holders \
-             are full; give the nodes of other groups more disk space, or raise their overlay.maxBytes"
-        )
-    });
-    let plane = ((trackers.osmand || trackers.owntracks) && view.world.geometry == Geometry::Plane).then(|| {
-        "the world is a plane, so the reports of phones are discarded; set node.world.kind: earth, and start the network anew with `nomad reset`".to_owned()
-    });
-    let blocked = view.needs_recovery().then(|| {
-        "some objects have lost the majority of their replicas; bring the dead members back or, if they are lost for good, run `nomad recover`".to_owned()
-    });
-    let all = small.into_iter().chain(zones).chain(unreachable).chain(uncopied).chain(plane);
-    all.chain(blocked).chain(replaced_members(members)).collect()
-}
-
-/// Describes the dead members whose name a live member has: that node has lost its data directory.
-fn replaced_members(members: &[MemberStatus]) -> impl Iterator<Item = String> {
-    members.iter().filter(|member| member.state == "dead").filter_map(|dead| {
-        let (name, id) = (dead.name.as_ref()?, &dead.node_id);
-        members.iter().any(|member| member.state == "alive" && member.name == dead.name).then(|| {
-            format!(
-                "{name} has joined as a new member, and its dead predecessor still counts as a replica; run `nomad remove {id}`"
-            )
-        })
-    })
 }
 
 /// The readiness reason of a stopping node.

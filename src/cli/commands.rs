@@ -108,6 +108,9 @@ commands! {
         /// Delete objects
         #[command(after_help = delete::DELETE_HELP)]
         Delete(delete::DeleteArgs) => stream(delete::delete, connection),
+        /// Remove an object with its history, events and copies from all disks
+        #[command(after_help = history::forget::FORGET_HELP)]
+        Forget(history::forget::ForgetArgs) => print(history::forget::run, connection),
         /// Read and change several objects in a transaction: all or nothing
         #[command(after_help = transaction::help())]
         Txn(transaction::TransactionArgs) => call(transaction::start),

@@ -213,6 +213,9 @@ pub(super) enum CliError {
         "erased and hidden positions may still be on the disks: {reason}. Then run the command again"
     )]
     Uncompacted { reason: String },
+    /// `nomad forget` has not reached all nodes.
+    #[error("data of {id:?} may still be stored: {reason}. Then run the command again")]
+    NotForgotten { id: String, reason: String },
     /// `nomad dev` was asked for zero nodes.
     #[error("--peers 0 and --super-peers 0 make a network of no nodes")]
     NoNodes,

@@ -207,6 +207,7 @@ const KEYS: &[ConfigKey] = &[
     key("schedule.healthCheck", up_to(30 * DAY), "peer health check"),
     key("schedule.dhtBootstrap", up_to(30 * DAY), "DHT re-bootstrap"),
     key("schedule.dbCleanup", up_to(30 * DAY), "clean-up of the local store: removes expired objects and reclaims the space of deleted ones"),
+    key("schedule.purge", up_to(30 * DAY), "after an erasure of history, each node begins to rewrite its store within this time, and at most once in it"),
     key("schedule.ledgerCleanup", up_to(30 * DAY), "longest pause between counts of a changing group's objects and replicas, unless it is very large"),
     key("schedule.repair", up_to(30 * DAY), "anti-entropy: comparison of this node's replicas with each other member's"),
     key("schedule.updatePosition", up_to(30 * DAY), "how often a node checks which cell it is in (needs `node.group.migration`)"),

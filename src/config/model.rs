@@ -84,6 +84,9 @@ sections! {
         /// they expire.
         #[serde(with = "unit::duration")]
         pub db_cleanup: Duration = Duration::from_secs(60),
+        /// The time within which a node removes erased positions from its files.
+        #[serde(with = "unit::duration")]
+        pub purge: Duration = Duration::from_hours(24),
         /// The longest pause between the ledger's counts.
         #[serde(with = "unit::duration")]
         pub ledger_cleanup: Duration = Duration::from_secs(60),

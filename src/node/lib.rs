@@ -357,6 +357,7 @@ impl Node {
             let left = self.backend.admission.in_flight();
             warn!(left, "requests were cut off: they took longer than limits.drain");
         }
+        self.backend.compactions.stop();
         self.root.stop().await;
         self.log.close().await;
         let store = Arc::clone(&self.store);

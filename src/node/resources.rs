@@ -123,7 +123,8 @@ impl Resources {
         let store = nomad_ports::spawn_blocking(|| open_store(store_options)).await;
         let store = store.map_err(|panic| StartError::Actors(panic.to_string()))??;
         let tables = crate::network_file::open(Arc::clone(&files))?;
-        overlay.set_location_store(store.clone());
+        let aging = Arc::clone(&tables);
+        overlay.set_location_store(store.clone(), Box::new(move |now| aging.aging_time(now)));
 
         // The log comes last, because it rejoins the group at once: a node that is still replaying a
         // long journal must not count as a voter.

@@ -18,7 +18,7 @@ use nomad_core::{
         publisher::PublishCheckpoint,
         refresh::Refresh,
     },
-    model::{node_id::NodeId, object::ObjectId},
+    model::{node_id::NodeId, object::ObjectId, time::UnixMs},
 };
 
 /// The nodes near an object in the key space.
@@ -59,6 +59,9 @@ pub trait Holders: Send + Sync + 'static {
     /// Returns the traffic counters since the node started.
     fn traffic(&self) -> HolderTraffic;
 }
+
+/// Converts the clock's time to the network table's [aging time](nomad_core::network::table::NetworkTable::aging_time).
+pub type AgingTime = Box<dyn Fn(UnixMs) -> UnixMs + Send + Sync>;
 
 /// One node's holder traffic. Requests to itself are not counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -109,18 +112,10 @@ pub struct CheckpointJob {
     pub done: JobDone,
 }
 
-/// Location records that can be dropped.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LocationCleanup {
-    pub ids: Vec<ObjectId>,
-    /// Whether to drop those that have only missed a refresh too, because space is short and other
-    /// nodes are closer to these objects.
-    pub is_low_on_space: bool,
-}
-
-/// A [`LocationCleanup`] as a store job.
+/// Drops location records, except those whose copy has been replaced or refreshed since it was read.
 pub struct CleanupJob {
-    pub cleanup: LocationCleanup,
+    /// Each with the time at which its copy was published, as it was read.
+    pub records: Vec<(ObjectId, Option<UnixMs>)>,
     /// Called when the cleanup is done.
     pub done: JobDone,
 }

@@ -221,6 +221,7 @@ pub struct RegisterHead {
     pub forgotten_from: Option<HomeEpoch>,
     /// The home epoch of an unsealed object without a tracking, whose published copy its versions identify.
     pub copy_epoch: Option<HomeEpoch>,
+    pub has_tracking: bool,
 }
 
 impl fmt::Debug for StoreJob {
@@ -236,7 +237,7 @@ impl fmt::Debug for StoreJob {
             }
             Self::Holder(job) => job.fmt(f),
             Self::Refresh(job) => write!(f, "Refresh({} copies)", job.refreshes.len()),
-            Self::Cleanup(job) => write!(f, "Cleanup({})", job.cleanup.ids.len()),
+            Self::Cleanup(job) => write!(f, "Cleanup({})", job.records.len()),
             Self::Checkpoint(_) => f.write_str("Checkpoint"),
             Self::CheckPrefix { prefix, .. } => write!(f, "CheckPrefix({prefix})"),
             Self::IndexSegments { prefix, .. } => write!(f, "IndexSegments({prefix})"),

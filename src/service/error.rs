@@ -18,8 +18,9 @@ use nomad_core::{
         edit::EditError,
         object::{ObjectId, ObjectIdError, Version},
         position::SpotError,
+        time::UnixMs,
     },
-    network::{status::NetworkError, table::NetworkTable},
+    network::status::{NetworkError, NetworkStatus},
     outbox::OutboxRefusal,
     register::error::ReplicationError,
     revocation::RevocationError,
@@ -364,22 +365,35 @@ impl ServiceError {
         }
     }
 
-    /// Adds the members that are down to an error for a missing majority.
-    pub(crate) fn with_outage(self, view: &View, network: Option<&NetworkTable>) -> Self {
+    /// Adds the members that are down, and the way out, to an error that waits for them.
+    pub(crate) fn with_outage(self, view: &View, network: &NetworkStatus, now: UnixMs) -> Self {
         if let Self::Operation { index, id, current, cause } = self {
-            let cause = Box::new(cause.with_outage(view, network));
+            let cause = Box::new(cause.with_outage(view, network, now));
             return Self::Operation { index, id, current, cause };
         }
-        let outage_of = |group: &str| {
-            if view.group().is_some_and(|own| *own.name == *group) {
-                return view.outage();
-            }
-            // Of another group, this node knows only the listed addresses.
-            let contacts = &network?.entry(group)?.info.as_ref()?.contacts;
+        // Of another group, this node knows only the listed addresses.
+        let members_of = |group: &str, advice: Option<String>| {
+            let contacts = &network.table.as_ref()?.entry(group)?.info.as_ref()?.contacts;
             let addresses = Vec::from_iter(contacts.iter().map(|it| it.rest.as_str())).join(", ");
+            let advice = advice.map(|it| format!(". Start them again; {it}")).unwrap_or_default();
             Some(format!(
-                "Members of {group} are at {addresses}; `nomad status` against one that runs shows which are down"
+                "Members of {group} are at {addresses}; `nomad status` against one that runs shows which are down{advice}"
             ))
+        };
+        let outage_of = |group: &str| match view.is_member_of(group) {
+            true => view.outage(),
+            false => members_of(group, network.loss_advice(group, now)),
+        };
+        let absence_in = |group: &GroupName| match view.is_member_of(group) {
+            true => view.absent_members(),
+            false if network.unreachable.contains_key(group) => outage_of(group),
+            false => members_of(
+                group,
+                Some(
+                    "for one that is lost for good, run `nomad remove NODE` against that group"
+                        .into(),
+                ),
+            ),
         };
         let outage = match &self {
             // The write may wait for another group.
@@ -402,6 +416,13 @@ impl ServiceError {
             | Self::Network(NetworkError::Unreachable { group }) => outage_of(group),
             Self::SilentGroups(groups) | Self::Listing(ListingError::Unreachable { groups }) => {
                 groups.first().and_then(|group| outage_of(group))
+            }
+            Self::Home(HomeError::Rebuilding { waits_for: groups })
+            | Self::Listing(ListingError::DirectoryIncomplete { groups }) => {
+                groups.iter().find_map(absence_in)
+            }
+            Self::Adopting | Self::Home(HomeError::CopiesUnreachable) => {
+                network.awaited_groups().find_map(absence_in)
             }
             _ => None,
         };

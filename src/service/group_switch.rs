@@ -43,8 +43,7 @@ impl NodeService {
 
     /// Converts an error, and names the members that are down if it is for a missing majority.
     pub(crate) fn with_outage(&self, error: impl Into<ServiceError>) -> ServiceError {
-        let table = self.reads.homes.remote().and_then(|it| it.network.status().table.clone());
-        error.into().with_outage(&self.view.load(), table.as_deref())
+        error.into().with_outage(&self.view.load(), &self.map.network(), self.system.clock.wall())
     }
 
     /// Runs a read that takes this node's replicas for those of its group, and repeats it once if the node

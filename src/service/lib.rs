@@ -58,7 +58,7 @@ pub use self::{
     durability::{DurabilityGuarantee, DurabilityScope},
     error::{ErrorKind, RETRY_AFTER, ServiceError},
     execute::{Outcome, Output},
-    history::{HistoryCall, HistoryInfo, PurgedPage, SavedHistory, SearchSlots},
+    history::{ForgetProgress, HistoryCall, HistoryInfo, PurgedPage, SavedHistory, SearchSlots},
     legacy_tier_migration::LegacyMigration,
     listing::{ListingError, ListingScope},
     network::GroupReadRpcHandler,

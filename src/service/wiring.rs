@@ -275,6 +275,7 @@ impl Storage {
         reads.compaction = compaction;
         reads.report_problems = report_problems;
         let writes = WritePath {
+            publisher: args.publisher.clone(),
             store: Arc::clone(store),
             view: Arc::clone(view),
             homes: homes.clone(),

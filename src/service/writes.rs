@@ -60,7 +60,8 @@ pub struct WritePath {
     pub(super) earlier: Arc<EarlierWrites>,
     /// Reads the current value for a fast write.
     pub(super) reads: ReadPath,
-    pub(super) conflicts: ConflictResolver,
+    pub conflicts: ConflictResolver,
+    pub publisher: nomad_actors::handles::publisher::PublisherHandle,
     pub catalog: SharedCatalog,
     pub(super) idempotency: IdempotencyCache,
 }

@@ -228,6 +228,7 @@ impl RegisterRecord {
                 Some(ownership) => ownership.gc_floor(),
             },
             copy_epoch: home_epoch.filter(|_| self.is_live() && self.lineage.tracking().is_empty()),
+            has_tracking: !self.lineage.tracking().is_empty(),
         }
     }
 
@@ -475,6 +476,7 @@ pub fn damaged_head(id: ObjectId) -> RegisterHead {
         is_damaged: true,
         forgotten_from: None,
         copy_epoch: None,
+        has_tracking: false,
     }
 }
 

@@ -9,7 +9,8 @@ use crate::{
 };
 
 /// Metrics and labels that are removed on purpose, such as `nomad_name` or `nomad_name label kind`.
-const REMOVED: &[&str] = &[];
+const REMOVED: &[&str] =
+    &["nomad_conflicts_dropped", "nomad_conflicts_dropped_total", "nomad_outbox_retained"];
 
 /// Reduces a sample to its name and label names, as `generate.py` does.
 fn without_values(sample: &str) -> String {

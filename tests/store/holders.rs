@@ -17,7 +17,7 @@ use nomad_core::{
     model::{node_id::NodeId, object::ObjectId, time::UnixMs},
 };
 use nomad_ports::{
-    holders::{CheckpointJob, CleanupJob, HolderJob, LocationCleanup, RefreshJob},
+    holders::{CheckpointJob, CleanupJob, HolderJob, RefreshJob},
     object_store::StoreJob,
 };
 
@@ -70,12 +70,11 @@ impl TestStore {
         }
     }
 
-    fn tidy(&self, ids: Vec<ObjectId>, is_low_on_space: bool) {
+    /// Drops copies that were read with this time of publication.
+    fn tidy(&self, ids: Vec<ObjectId>, published_at: UnixMs) {
+        let records = ids.into_iter().map(|id| (id, Some(published_at))).collect();
         let (done, reply) = channel();
-        self.store.submit(StoreJob::Cleanup(CleanupJob {
-            cleanup: LocationCleanup { ids, is_low_on_space },
-            done,
-        }));
+        self.store.submit(StoreJob::Cleanup(CleanupJob { records, done }));
         reply.recv().unwrap().unwrap();
     }
 }
@@ -100,16 +99,15 @@ fn batch_of_copies_is_one_write_that_survives_restart() {
 }
 
 #[test]
-fn cleanup_drops_only_expired_copies() {
+fn cleanup_drops_only_the_copies_that_were_read() {
     for mut test_store in TestStore::both() {
         let ids = [id("a"), id("b"), id("c")];
         test_store.publish(ids.iter().map(|id| copy(id, 5, 1)));
         let before = test_store.store.location_usage().0;
-        test_store.tidy(ids.to_vec(), true);
+        test_store.tidy(ids.to_vec(), UnixMs(START.0 - 1));
         assert_eq!(test_store.store.location_usage().0, before);
         assert_eq!(test_store.store.location_records(Some(&ids[0]), 1).unwrap()[0].0, ids[1]);
-        test_store.clock.set_wall(UnixMs(START.0 + 49 * HOUR));
-        test_store.tidy(ids[..2].to_vec(), false);
+        test_store.tidy(ids[..2].to_vec(), START);
         test_store.restart();
         let left = test_store.store.location_records(None, 10).unwrap();
         assert!(left.iter().map(|(id, _)| id).eq(&ids[2..]));
@@ -132,7 +130,7 @@ fn refresh_outlasts_a_restart_and_ends_with_its_copy() {
         }
         test_store.restart();
         test_store.clock.set_wall(hours(60));
-        test_store.tidy(vec![a.clone()], false);
+        test_store.tidy(vec![a.clone()], hours(20));
         let location = test_store.store.location_record(&a).unwrap().unwrap();
         assert_eq!(
             test_store.store.location_records(None, 9).unwrap(),
@@ -144,7 +142,7 @@ fn refresh_outlasts_a_restart_and_ends_with_its_copy() {
         );
 
         test_store.clock.set_wall(hours(89));
-        test_store.tidy(vec![a], false);
+        test_store.tidy(vec![a], hours(40));
         assert_eq!(test_store.refresh(&held, hours(89)), RefreshOutcome::Missing);
         assert_eq!(test_store.store.location_usage().0, Default::default());
     }
@@ -163,9 +161,7 @@ fn full_store_refuses_new_values_but_accepts_replacements() {
     let replacements = [copy(&a, 6, 4_500), copy(&b, 6, 4_000), copy(&b, 7, 6_000)];
     assert_eq!(test_store.publish(replacements), [Stored, Stored, Full]);
     assert_eq!(test_store.publish(copy(&c, 5, 4_000).without_value()), [Stored]);
-    // Cleanup under space pressure evicts a copy that is no longer refreshed.
-    test_store.clock.set_wall(UnixMs(START.0 + 13 * HOUR));
-    test_store.tidy(vec![a], true);
+    test_store.tidy(vec![a], START);
     assert_eq!(test_store.publish([copy(&c, 6, 4_000)]), [Stored]);
     let (sum, limit) = test_store.store.location_usage();
     assert!(sum.records == 2 && sum.bytes < limit);

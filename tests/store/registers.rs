@@ -464,6 +464,7 @@ impl Model {
             expires_at: object.and_then(|object| object.expires_at).map(Expiry::whole),
             checksum: object.and_then(|object| object.checksum),
             is_damaged: false,
+            has_tracking: !register.lineage.tracking().is_empty(),
             forgotten_from: Some(HomeEpoch::NONE),
             copy_epoch: object.map(|_| HomeEpoch::FIRST),
             is_pinned: false,

@@ -81,7 +81,7 @@ const CORE_LAYERS: [&str; 32] = [
 ];
 
 /// The modules of `actors`. Each imports only those before it.
-const ACTOR_LAYERS: [&str; 35] = [
+const ACTOR_LAYERS: [&str; 36] = [
     "group_view",
     "rpc",
     "shared",
@@ -99,6 +99,7 @@ const ACTOR_LAYERS: [&str; 35] = [
     "expiry",
     "feed",
     "group_table",
+    "held_copies",
     "homes",
     "ledger",
     "live_positions",

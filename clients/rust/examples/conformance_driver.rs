@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};
 
 use nomad_client::{
-    Area, Client, Entry, Error, EventKind, Events, HistoryRule, HistorySearch, Mode, Object,
-    OperationResult, Position, Positions, Query, Sample, Selector, Subjects, TriggerOptions, Trip,
-    View, Visit, Watch, WatchBuilder,
+    Area, Client, Entry, Error, EventKind, Events, Forget, HistoryRule, HistorySearch, Mode,
+    Object, OperationResult, Position, Positions, Query, Sample, Selector, Subjects,
+    TriggerOptions, Trip, View, Visit, Watch, WatchBuilder,
     op::{self, AnyOperation, Increment, Operation, Put},
     wire::NewTrigger,
 };
@@ -370,6 +370,7 @@ impl Request {
                     self.search(search).optional(self.exit_buffer, HistorySearch::exit_buffer);
                 search.await?.into_iter().map(visit).collect()
             }
+            "forget" => client.forget(id, Forget::default().rewrite(false)).await?.into(),
             "eraseHistory" => client
                 .erase_history(id, self.start_ms.map(time), self.end_ms.map(time))
                 .await?

@@ -43,6 +43,7 @@ mod clock;
 mod error;
 mod event;
 mod filter;
+mod forget;
 mod heartbeat;
 mod history;
 mod history_search;
@@ -79,6 +80,7 @@ pub use self::{
     error::{Error, ErrorDetail},
     event::{Event, EventKind},
     filter::bind,
+    forget::Forget,
     heartbeat::Heartbeat,
     history::{HistoryRule, PartialTrack, Sample},
     history_search::{HistorySearch, Subjects, Trip, Visit},

@@ -1398,3 +1398,13 @@ pub struct WorldSides {
     /// Extent along x.
     pub width: f64,
 }
+
+/// x
+#[derive(Debug, Clone, serde::Deserialize)]
+pub struct Forgetting {
+    pub complete: bool,
+    pub next: Option<String>,
+    pub missing: Vec<String>,
+    pub failures: Vec<String>,
+    pub step: String,
+}

@@ -1,6 +1,6 @@
 // The calls of the client. clients/README.md defines them for all languages.
 
-import { Invalid, NotFound, PreconditionFailed, Unavailable, warn } from "./errors.js";
+import { Invalid, NotFound, OutcomeUnknown, PreconditionFailed, Unavailable, warn } from "./errors.js";
 import { type Area, type Position, asArea, queryArea, toPoint } from "./geometry.js";
 import { type HistoryOptions, type HistoryRuleOptions, type PartialTrack, type Sample, encodeHistoryRule, historyPath, historyRulePath, partialTrackOf, samplesOf } from "./history.js";
 import { type Trip, type TripsOptions, type Visit, type VisitsOptions, tripOf, tripsQuery, visitOf, visitsQuery } from "./history-search.js";
@@ -322,6 +322,27 @@ export class BaseClient {
       from = part.next ?? undefined;
     } while (from !== undefined);
     return count;
+  }
+
+  /**
+   * Removes an object with its history, events, copies and lost-and-found entries. Unless `rewrite` is false, no node's files then have its data.
+   * What stays out of reach for `waitMs`, by default a minute, is named by an `OutcomeUnknown`. The call can be repeated.
+   */
+  async forget(id: string, options: CallOptions & { rewrite?: boolean; waitMs?: number } = {}): Promise<void> {
+    checkOptions("forget", options);
+    const query = new URLSearchParams({ id, rewrite: String(options.rewrite ?? true) });
+    let reachedAt = performance.now();
+    for (;;) {
+      const path = `/nomad/v1/forget?${query.toString()}`;
+      const { next, missing, failures } = await this.#call({ method: "POST", path, resend: "untilDeadline" }, options, parseJson<Schemas["Forgetting"]>);
+      if (typeof next !== "string") return;
+      if (missing.length === 0) reachedAt = performance.now();
+      if (failures.length > 0 || performance.now() - reachedAt > (options.waitMs ?? 60_000)) {
+        throw new OutcomeUnknown(`data of ${JSON.stringify(id)} may still be stored: ${[...failures, ...missing].join(", ")}`);
+      }
+      query.set("cursor", next);
+      await this.#transport.scope.sleep(250);
+    }
   }
 
   /** Iterates over the whole network's objects by id, without their values. `noHistory` leaves out the segments in which history is stored. */

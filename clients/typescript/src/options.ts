@@ -51,6 +51,7 @@ const OPTIONS = {
   trips: [...SEARCH, "stopMs", "stopRadius", "gapMs"],
   visits: [...SEARCH, "area", "fences", "exitBuffer"],
   eraseHistory: ["start", "end"],
+  forget: ["rewrite", "waitMs"],
   events: ["pageSize", "leaseMs"],
 } satisfies Record<string, string[]>;
 

@@ -58,6 +58,7 @@ const calls = {
   trips: (request) => collect(client.trips(searchOf(request)), (trip) => ({ ...trip, first: Object.values(trip.first), last: Object.values(trip.last) })),
   visits: ({ area, ...request }) => collect(client.visits({ ...searchOf(request), area: area && areaOf(area) }), (visit) => visit),
   eraseHistory: ({ id, startMs, endMs }) => client.eraseHistory(id, { start: startMs, end: endMs }),
+  forget: ({ id }) => client.forget(id, { rewrite: false }),
   events({ name, ...options }) {
     events = client.events(name, options);
   },

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::ConflictResolver;
@@ -11,13 +12,18 @@ use nomad_core::{
         GroupName,
         event::{Adoption, FoundValue},
     },
-    model::object::{ObjectId, Version},
+    model::{
+        object::{Object, ObjectId, Version},
+        time::Expiry,
+    },
     read::adoption_report::{ReportItem, count_prefix, hidden_id, item_prefix},
 };
 use nomad_runtime::RequestContext;
 
 /// The format version of items and counts.
 pub const REPORT_FORMAT: u8 = 1;
+/// How long they are retained.
+const RETENTION_SECS: u64 = 7 * 24 * 60 * 60;
 
 /// This process's count for each lost group: its id, its version and the number.
 pub(super) type AdoptionCounts = Mutex<BTreeMap<GroupName, (ObjectId, Version, u64)>>;
@@ -45,7 +51,7 @@ impl ConflictResolver {
             (id.clone(), *version, *count)
         };
         let value = codec::encode(REPORT_FORMAT, &count)?;
-        self.retain_record(RequestContext::default(), id, value, version).await
+        self.retain_record(id, value, version).await
     }
 
     pub(super) async fn report_item(
@@ -56,6 +62,18 @@ impl ConflictResolver {
     ) -> Result<(), String> {
         let (id, value) =
             (hidden_id(&item_prefix(lost), &item.key()), codec::encode(REPORT_FORMAT, item)?);
-        self.retain_record(RequestContext::default(), id, value, version).await
+        self.retain_record(id, value, version).await
+    }
+
+    async fn retain_record(
+        &self,
+        id: ObjectId,
+        value: Bytes,
+        version: Version,
+    ) -> Result<(), String> {
+        let now = self.system.clock.wall();
+        let expires_at = Some(Expiry::after(now, RETENTION_SECS));
+        let record = Object { expires_at, ..Object::plain(id, value, version, now.secs()) };
+        self.retain(RequestContext::default(), record).await
     }
 }

@@ -2,22 +2,18 @@
 //!
 //! A conflict arises when two groups have both changed an object before they merge, when an object
 //! has two homes, when a group that was declared lost returns or had a transaction's primary, or when
-//! a write is too old to be ordered. The loser is first stored for a week, and only then is the winner written. Losers are
-//! hidden objects of the group, so they are replicated, expire by themselves, and are salvaged into
-//! the next group.
+//! a write is too old to be ordered. The loser is first stored, and only then is the winner written. Losers are
+//! hidden objects of the group, so they are replicated, and are salvaged into the next group. Only an operator removes them.
 
 mod adoptions;
+mod forgetting;
 mod salvage;
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
-    time::Duration,
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use tracing::warn;
 
@@ -34,12 +30,12 @@ use nomad_core::{
     history::Segment,
     home::GroupName,
     model::{
-        object::{Object, ObjectId, Tier, Version},
-        time::{Expiry, MonotonicUs, UnixMs},
+        object::{Object, ObjectId, Tier},
+        time::{MonotonicUs, UnixMs},
     },
     read::{
         adoption_report::ReportItem,
-        conflict::{Conflict, ConflictCause, ConflictKey, ConflictSide, RETENTION_SECS},
+        conflict::{Conflict, ConflictCause, ConflictKey, ConflictSide},
         listing::ListingQuery,
     },
     register::{CarriedState, GroupVersionVector, Tombstone, Value},
@@ -52,14 +48,11 @@ use nomad_runtime::{ActorSystem, Address, RequestContext};
 
 /// The format version of conflict reports.
 pub const CONFLICT_FORMAT: u8 = 2;
-/// The limits of the lost-and-found on one node, including reports. Beyond them, a loser from the
-/// outbox stays there. Other conflicts are only counted and logged.
-const RETAINED_MAX: usize = 20_000;
-const RETAINED_BYTES_MAX: u64 = 256 << 20;
-/// The interval at which that usage is measured.
-const USAGE_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+/// The limit of the count of waiting values.
+pub const COUNTED_MAX: usize = 1_000;
 /// The maximum number of conflicts logged individually per interval.
 const LOGGED_MAX: u64 = 100;
+const LOG_INTERVAL_US: u64 = 60_000_000;
 
 /// The two sides of a resolved fork.
 pub struct ForkedObject {
@@ -78,8 +71,8 @@ pub struct ForkedObject {
 #[derive(Debug, Default)]
 pub struct ConflictCounts {
     found: AtomicU64,
-    dropped: AtomicU64,
     outdated: AtomicU64,
+    waiting: AtomicU64,
 }
 
 impl ConflictCounts {
@@ -88,24 +81,23 @@ impl ConflictCounts {
         self.found.load(Relaxed)
     }
 
+    /// Returns the number of entries of the lost-and-found in this node's store, as last counted.
+    pub fn waiting(&self) -> u64 {
+        self.waiting.load(Relaxed)
+    }
+
+    /// Counts those entries, up to [`COUNTED_MAX`]. May block.
+    pub fn count_waiting(&self, store: &dyn ObjectStore, now: UnixMs) {
+        let query = ListingQuery { prefix: ConflictKey::prefix(), after: None, limit: COUNTED_MAX };
+        if let Ok(page) = store.list(Tier::Group, &query, now) {
+            self.waiting.store(page.items.len() as u64, Relaxed);
+        }
+    }
+
     /// Returns the number of fast writes that were too old to create their object.
     pub fn outdated(&self) -> u64 {
         self.outdated.load(Relaxed)
     }
-
-    /// Returns the number of losers that were discarded because the lost-and-found was full.
-    pub fn dropped(&self) -> u64 {
-        self.dropped.load(Relaxed)
-    }
-}
-
-/// The local size of the lost-and-found: the last measurement plus later additions.
-#[derive(Debug, Default)]
-struct Usage {
-    measured_at: Option<MonotonicUs>,
-    objects: usize,
-    bytes: u64,
-    logged: u64,
 }
 
 /// One side of a conflict: a group and its value.
@@ -121,7 +113,8 @@ pub struct ConflictResolver {
     homes: HomePath,
     outbox: Address<OutboxMsg>,
     counts: Arc<ConflictCounts>,
-    usage: Arc<Mutex<Usage>>,
+    /// The start of an interval, and the conflicts in it.
+    logged: Arc<Mutex<(MonotonicUs, u64)>>,
     salvage: Arc<SalvageState>,
     adoptions: Arc<AdoptionCounts>,
     from: Arc<str>,
@@ -137,7 +130,7 @@ impl ConflictResolver {
         homes: HomePath,
         (outbox, counts): (Address<OutboxMsg>, Arc<ConflictCounts>),
     ) -> Self {
-        let (usage, salvage, adoptions) = Default::default();
+        let (logged, salvage, adoptions) = Default::default();
         Self {
             system,
             store,
@@ -145,15 +138,14 @@ impl ConflictResolver {
             homes,
             outbox,
             counts,
-            usage,
+            logged,
             salvage,
             adoptions,
             from: "outbox".into(),
         }
     }
 
-    /// Retains an object of the legacy overlay tier whose id the group has too. Fails if the
-    /// lost-and-found is full.
+    /// Retains an object of the legacy overlay tier whose id the group has too.
     pub async fn retain_legacy(
         &self,
         cx: RequestContext,
@@ -161,14 +153,9 @@ impl ConflictResolver {
         winner: Object,
     ) -> Result<(), String> {
         let (id, here) = (loser.id.clone(), self.group());
-        let report = ConflictKey::new(&id, loser.version).report_id();
         let (loser, winner) = (Value::Live(loser), Value::Live(winner));
         let sides = (("the overlay tier".into(), &loser), (here, &winner));
-        self.record_conflict(cx, &id, sides, ConflictCause::Forked).await?;
-        match local_read::find(&*self.store, &report, self.system.clock.wall()) {
-            Ok(Fetched::Nothing) => Err("the lost-and-found is full".into()),
-            found => found.map(drop).map_err(|error| error.to_string()),
-        }
+        self.record_conflict(cx, &id, sides, ConflictCause::Forked).await
     }
 
     /// Retains the value of a transaction that is rolled back because its primary's group is lost.
@@ -227,73 +214,41 @@ impl ConflictResolver {
         self.view.load().group().map_or("", |table| &*table.name).into()
     }
 
-    /// Retains the loser if there is space, and reports the conflict. Idempotent.
+    /// Retains the loser, and reports the conflict. Idempotent.
     async fn record_conflict(
-        &self,
-        cx: RequestContext,
-        id: &ObjectId,
-        sides: (Side<'_>, Side<'_>),
-        cause: ConflictCause,
-    ) -> Result<(), String> {
-        if let Some(conflict) = self.try_record(cx, id, sides, cause).await? {
-            self.report(&conflict, &ConflictKey::new(id, conflict.loser.version), false);
-        }
-        Ok(())
-    }
-
-    /// Retains the loser and reports the conflict. If the lost-and-found is full, it does neither, and
-    /// returns the conflict.
-    async fn try_record(
         &self,
         cx: RequestContext,
         id: &ObjectId,
         (loser, winner): (Side<'_>, Side<'_>),
         cause: ConflictCause,
-    ) -> Result<Option<Conflict>, String> {
+    ) -> Result<(), String> {
         let value = loser.1;
         let sides = ConflictSide::from_value(loser.0, value)
             .zip(ConflictSide::from_value(winner.0, winner.1));
-        let Some((loser, winner)) = sides else { return Ok(None) };
+        let Some((loser, winner)) = sides else { return Ok(()) };
         let key = ConflictKey::new(id, loser.version);
         let metadata = key.report_id();
         let now = self.system.clock.wall();
         let known = local_read::find(&*self.store, &metadata, now);
         if known.map_err(|error| error.to_string())? != Fetched::Nothing {
-            return Ok(None);
+            return Ok(());
         }
         let version = loser.version;
         let conflict = Conflict { id: id.clone(), found_at: now.secs(), loser, winner, cause };
-        if !self.try_reserve(value.len_bytes()).await {
-            return Ok(Some(conflict));
-        }
         if let Value::Live(object) = value {
-            self.retain(cx, object.clone().renamed(key.value_id()), now).await?;
+            let object = Object { expires_at: None, ..object.clone().renamed(key.value_id()) };
+            self.retain(cx, object).await?;
         }
-        self.retain_record(cx, metadata, codec::encode(CONFLICT_FORMAT, &conflict)?, version)
-            .await?;
-        self.report(&conflict, &key, true);
-        Ok(None)
+        let report = codec::encode(CONFLICT_FORMAT, &conflict)?;
+        self.retain(cx, Object::plain(metadata, report, version, now.secs())).await?;
+        self.report(&conflict, &key);
+        Ok(())
     }
 
-    /// Like [`retain`](Self::retain), for an encoded record.
-    async fn retain_record(
-        &self,
-        cx: RequestContext,
-        id: ObjectId,
-        value: Bytes,
-        version: Version,
-    ) -> Result<(), String> {
-        let now = self.system.clock.wall();
-        let object = Object::plain(id, value, version, now.secs());
-        self.retain(cx, object, now).await
-    }
-
-    /// Stores an object for a week, through the outbox: durable locally at once, and replicated
-    /// later.
-    async fn retain(&self, cx: RequestContext, object: Object, now: UnixMs) -> Result<(), String> {
-        let expires_at = Some(Expiry::after(now, RETENTION_SECS));
+    /// Stores an object through the outbox: durable locally at once, and replicated later.
+    async fn retain(&self, cx: RequestContext, object: Object) -> Result<(), String> {
         let key = object.id.clone();
-        let value = Value::Live(Object { expires_at, ..object }.with_checksum());
+        let value = Value::Live(object.with_checksum());
         let version_vector = GroupVersionVector::default();
         self.enqueue(cx, OutboxItem { key, value, version_vector, carried: None }).await
     }
@@ -307,49 +262,26 @@ impl ConflictResolver {
         }
     }
 
-    /// Reserves capacity for a value and its report. Returns `false` if the lost-and-found is full.
-    async fn try_reserve(&self, bytes: usize) -> bool {
-        let now = self.system.clock.monotonic();
-        let is_known =
-            |at: MonotonicUs| Duration::from_micros(now.since(at)) < USAGE_REFRESH_INTERVAL;
-        if !self.usage.lock().measured_at.is_some_and(is_known) {
-            let (store, wall) = (Arc::clone(&self.store), self.system.clock.wall());
-            let prefix = ObjectId::HIDDEN.to_owned();
-            // The directory's entries sort before the lost-and-found.
-            let after = Some(ObjectId::network_state_end().to_string());
-            let query = ListingQuery { prefix, after, limit: RETAINED_MAX };
-            let list = move || store.list(Tier::Group, &query, wall);
-            let page = nomad_ports::spawn_blocking(list).await;
-            let items = page.ok().and_then(Result::ok).unwrap_or_default().items;
-            let bytes = items.iter().map(|item| item.size_bytes).sum();
-            *self.usage.lock() =
-                Usage { measured_at: Some(now), objects: items.len(), bytes, logged: 0 };
-        }
-        let mut usage = self.usage.lock();
-        let has_capacity =
-            usage.objects + 2 <= RETAINED_MAX && usage.bytes + bytes as u64 <= RETAINED_BYTES_MAX;
-        if has_capacity {
-            usage.objects += 2;
-            usage.bytes += bytes as u64;
-        }
-        has_capacity
-    }
-
-    fn report(&self, conflict: &Conflict, key: &ConflictKey, is_retained: bool) {
+    fn report(&self, conflict: &Conflict, key: &ConflictKey) {
         self.counts.found.fetch_add(1, Relaxed);
         self.counts
             .outdated
             .fetch_add(u64::from(conflict.cause == ConflictCause::Outdated), Relaxed);
-        self.counts.dropped.fetch_add(u64::from(!is_retained), Relaxed);
-        let mut usage = self.usage.lock();
-        usage.logged += 1;
-        if usage.logged > LOGGED_MAX {
-            if usage.logged == LOGGED_MAX + 1 {
-                warn!("too many conflicts to log individually; GET /nomad/v1/lost lists them");
+        let now = self.system.clock.monotonic();
+        let count = {
+            let mut logged = self.logged.lock();
+            if now.since(logged.0) >= LOG_INTERVAL_US {
+                *logged = (now, 0);
             }
+            logged.1 += 1;
+            logged.1
+        };
+        if count == LOGGED_MAX + 1 {
+            warn!("too many conflicts to log individually; GET /nomad/v1/lost lists them");
+        }
+        if count > LOGGED_MAX {
             return;
         }
-        drop(usage);
         let Conflict { id, loser, winner, cause, .. } = conflict;
         let deleted =
             |side: &ConflictSide| if side.size_bytes.is_none() { " (deleted)" } else { "" };
@@ -358,7 +290,6 @@ impl ConflictResolver {
             stayed = format!("{}{} of {}", winner.version, deleted(winner), winner.group),
             lost = format!("{}{} of {}", loser.version, deleted(loser), loser.group),
             conflict = key.as_str(),
-            is_kept = is_retained,
             "{}", cause.description()
         );
     }
@@ -382,7 +313,7 @@ mod golden {
     #[test]
     fn conflict_ids_match() {
         let id = ObjectId::parse("object").unwrap();
-        let key = ConflictKey::new(&id, Version { time: 1, node: 2 });
+        let key = ConflictKey::new(&id, nomad_core::model::object::Version { time: 1, node: 2 });
         check_bytes(
             "conflict-ids",
             CONFLICT_FORMAT,

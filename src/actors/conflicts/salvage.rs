@@ -436,7 +436,7 @@ impl ConflictResolver {
         self.record_loser(cx, id, sides, ConflictCause::Outdated).await
     }
 
-    /// Moves an entry's value to the lost-and-found, or leaves it in the outbox while that is full.
+    /// Moves an entry's value to the lost-and-found.
     async fn record_loser(
         &self,
         cx: RequestContext,
@@ -444,9 +444,8 @@ impl ConflictResolver {
         sides: (Side<'_>, Side<'_>),
         cause: ConflictCause,
     ) -> MergeOutcome {
-        match self.try_record(cx, id, sides, cause).await {
-            Ok(None) => MergeOutcome::Done,
-            Ok(Some(_)) => MergeOutcome::NoSpace,
+        match self.record_conflict(cx, id, sides, cause).await {
+            Ok(()) => MergeOutcome::Done,
             Err(reason) => {
                 tracing::debug!(%id, reason, "salvage postponed: cannot record the conflict");
                 MergeOutcome::NoQuorum

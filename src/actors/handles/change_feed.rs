@@ -54,7 +54,7 @@ impl ChangeFeed {
     /// Reports the end of a round to the publisher and the subscribers.
     pub fn report(&self, from: &Arc<str>, change: Box<RegisterChange>) {
         self.publisher.round_ended(from, &change);
-        if change.chosen.is_none() || self.flags.is_recording.load(SeqCst) {
+        if change.chosen.is_none() || change.is_visible() && self.flags.is_recording.load(SeqCst) {
             self.tell(from, FeedMsg::Changed(change));
         }
     }

@@ -63,6 +63,11 @@ impl TableStore {
         Arc::clone(&self.status.borrow())
     }
 
+    /// See [`NetworkTable::aging_time`].
+    pub fn aging_time(&self, now: UnixMs) -> UnixMs {
+        self.status.borrow().table.as_ref().map_or(now, |table| table.aging_time(now))
+    }
+
     pub fn watch(&self) -> watch::Receiver<Arc<NetworkStatus>> {
         self.status.subscribe()
     }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use crate::{group_view::GroupView, messages::publisher::PublisherMsg};
 use nomad_core::{
     home::OwnershipState,
-    model::object::{ObjectId, Version},
-    register::{ChangeKind, RegisterChange},
+    model::object::ObjectId,
+    register::{Publication, RegisterChange},
 };
 use nomad_runtime::{Address, RequestContext};
 
@@ -26,28 +26,24 @@ impl PublisherHandle {
         (view.load().is_federated() && !id.is_hidden()).then_some(publisher)
     }
 
-    /// Reports that this node has, or may have, changed an object. `committed` is the version that
-    /// the round has decided, if that is known.
-    pub(crate) fn changed(&self, from: &Arc<str>, id: &ObjectId, committed: Option<Version>) {
-        if let Some(publisher) = self.publisher(id) {
-            let changed = PublisherMsg::Changed { id: id.clone(), committed };
-            publisher.tell(from, RequestContext::default(), changed);
-        }
-    }
-
     /// Reports the end of a round.
     pub(crate) fn round_ended(&self, from: &Arc<str>, change: &RegisterChange) {
         let Some(publisher) = self.publisher(&change.id) else { return };
-        let message = if let Some(versions) = change.as_report() {
-            PublisherMsg::Reported { id: change.id.clone(), versions }
-        } else if change.kind > ChangeKind::Move {
-            return self.changed(from, &change.id, change.committed);
-        } else if let Some((committed, version)) = change.as_move() {
-            PublisherMsg::Moved { id: change.id.clone(), committed, version }
-        } else {
-            return;
+        let Some(publication) = change.publication() else { return };
+        let id = change.id.clone();
+        let message = match publication {
+            Publication::Immediate { committed } => PublisherMsg::Changed { id, committed },
+            Publication::Report(versions) => PublisherMsg::Reported { id, versions },
+            Publication::Delayed(versions) => PublisherMsg::Moved { id, versions },
         };
         publisher.tell(from, RequestContext::default(), message);
+    }
+
+    /// Ends the delay of the moves that wait.
+    pub fn expedite(&self, from: &Arc<str>) {
+        if let Some((publisher, _)) = &self.0 {
+            publisher.tell(from, RequestContext::default(), PublisherMsg::Expedite);
+        }
     }
 
     /// Publishes an object that has arrived. Returns whether its holders have the copy (home rule 4).

@@ -19,6 +19,9 @@ pub enum JobFailure {
     Path(HomePathError),
     #[error(transparent)]
     Refused(TriggerError),
+    /// The deadline has passed while the job was computing.
+    #[error("the job has not ended in time")]
+    TimedOut,
 }
 
 impl HomePath {
@@ -43,6 +46,11 @@ impl HomePath {
                     return Err(JobFailure::Path(cause.unwrap_or(error.into())));
                 }
             };
+            if requests.is_empty()
+                && cx.deadline.is_some_and(|at| at <= self.router.clock().monotonic())
+            {
+                return Err(JobFailure::TimedOut);
+            }
             let step_cx = if job.tolerates_failure() { self.with_half_the_time(cx) } else { cx };
             let run = |Request { id, operation }| async move {
                 self.run(from, step_cx, &id, operation).await
@@ -54,6 +62,8 @@ impl HomePath {
                 .into_iter()
                 .map(|it| it.map_or(RegisterOutcome::Unknown, |(outcome, _)| outcome))
                 .collect();
+            // Local reads are ready at once, and the next step decodes what they have returned.
+            tokio::task::yield_now().await;
         }
     }
 

@@ -19,8 +19,10 @@ pub(crate) const UPTIME_TIMEOUT: Duration = Duration::from_secs(10);
 pub enum PublisherMsg {
     /// Tell: this node has, or may have, changed an object of its group.
     Changed { id: ObjectId, committed: Option<Version> },
-    /// Tell: this node has moved an object. The versions are those of its value and of the move.
-    Moved { id: ObjectId, committed: Version, version: Version },
+    /// Tell: this node has moved an object, or changed its tracking. The versions are those of its value and of the move.
+    Moved { id: ObjectId, versions: Option<[Version; 2]> },
+    /// Tell: publishes the moves that wait.
+    Expedite,
     /// Tell: this node has applied a report with a patch. The versions are those of the value and of the position.
     Reported { id: ObjectId, versions: [Version; 2] },
     /// Ask: publishes an object that has arrived. Replies whether its holders have the copy.
@@ -52,7 +54,10 @@ impl Traceable for PublisherMsg {
             | Self::Reported { id, .. }
             | Self::Arrived { id, .. }
             | Self::Confirm { id, .. } => Some(id),
-            Self::ArrivalsSent { .. } | Self::Uptime { .. } | Self::PeersChanged(_) => None,
+            Self::Expedite
+            | Self::ArrivalsSent { .. }
+            | Self::Uptime { .. }
+            | Self::PeersChanged(_) => None,
             Self::Driver(driver_message) => driver_message.object(),
         }
     }

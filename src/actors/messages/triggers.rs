@@ -14,6 +14,8 @@ use nomad_runtime::{Reply, Traceable, actor_message, driver::DriverMessage};
 pub enum TriggersMsg {
     /// Tell: subjects were stored or chosen, or rules or fences have changed.
     Changed(DispatcherEvent),
+    /// Tell: a subject is forgotten, so its recent events are no longer shown.
+    Forget(ObjectId),
     /// Ask: a request of this node or another. The response is `None` if it has failed.
     Request { request: TriggerRequest, reply: Reply<Option<TriggerResponse>> },
     /// Tell: a completion, view change or tick.
@@ -44,6 +46,7 @@ impl Traceable for TriggersMsg {
     fn kind(&self) -> &'static str {
         match self {
             Self::Changed(event) => event.into(),
+            Self::Forget(_) => "Forget",
             Self::Request { request, .. } => request.into(),
             Self::Driver(driver_message) => driver_message.kind(),
         }

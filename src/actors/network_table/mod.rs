@@ -358,7 +358,7 @@ impl NetworkTableActor {
         match since {
             Some(since) => warn!(
                 %group, %since,
-                "a group does not respond: its objects and new ids of its slots are unavailable until it is back, or declared lost with `nomad adopt`"
+                "a group does not respond: its objects and new ids of its slots are unavailable until it is back; `nomad status` says what to do if this lasts"
             ),
             None if table.is_some_and(|table| table.is_live(&group)) => {
                 info!(%group, "a group responds again");

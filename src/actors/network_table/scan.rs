@@ -6,7 +6,7 @@ use crate::handles::network::TableStore;
 use nomad_core::{
     home::{
         GroupName, Ownership,
-        directory::{DirectoryEntry, entry_prefix},
+        directory::{DirectoryEntry, entry_prefix, is_expired_delete},
         holder::LocationRecord,
     },
     model::object::ObjectId,
@@ -87,11 +87,12 @@ impl PageReader<'_> {
         let mut reads = 0;
         while section <= SHARDS {
             let last = match (section < SHARDS, self.kind) {
-                (true, ScanKind::Entries { network, .. }) => {
-                    self.read_entries(section, after, &entry_prefix(*network))?
-                }
+                (
+                    true,
+                    ScanKind::Entries { network, .. } | ScanKind::ExpiredEntries { network, .. },
+                ) => self.read_entries(section, after, &entry_prefix(*network))?,
                 (true, _) => self.read_registers(section, after.as_ref())?,
-                (false, ScanKind::Entries { .. }) => None,
+                (false, ScanKind::Entries { .. } | ScanKind::ExpiredEntries { .. }) => None,
                 (false, _) => self.read_copies(after.as_ref())?,
             };
             reads += 1;
@@ -115,11 +116,22 @@ impl PageReader<'_> {
         prefix: &str,
     ) -> Result<Option<ObjectId>, StoreError> {
         let start = after.or_else(|| ObjectId::read(prefix.trim_end_matches('/').as_bytes()).ok());
+        let aging_time = match self.kind {
+            ScanKind::ExpiredEntries { aging_time, .. } => Some(*aging_time),
+            _ => None,
+        };
         let mut last = None;
         for head in self.store.registers(shard, start.as_ref(), READ_SIZE)? {
             let Some(id) = head.id.as_str().strip_prefix(prefix) else { return Ok(None) };
             let id = ObjectId::parse(id).ok().filter(|id| self.kind.covers(id));
-            if let Some(id) = id.filter(|_| head.is_live || head.is_damaged) {
+            // An entry is written after its delete, so a recent one need not be read.
+            let is_wanted = match aging_time {
+                Some(time) => {
+                    head.is_live && head.version.is_some_and(|it| is_expired_delete(it, time))
+                }
+                None => head.is_live || head.is_damaged,
+            };
+            if let Some(id) = id.filter(|_| is_wanted) {
                 let damaged = || StoreError::Damaged {
                     id: id.to_string(),
                     reason: "its directory entry cannot be read".to_owned(),
@@ -127,7 +139,9 @@ impl PageReader<'_> {
                 match self.store.register(&head.id)?.map(|register| register.value) {
                     Some(Value::Live(object)) => {
                         let entry = DirectoryEntry::decode(&object.value).ok_or_else(damaged)?;
-                        self.items.push(ScanItem { id, entry, version: object.version });
+                        if aging_time.is_none_or(|time| entry.homes.is_expired(time)) {
+                            self.items.push(ScanItem { id, entry, version: object.version });
+                        }
                     }
                     Some(Value::Damaged(_)) => return Err(damaged()),
                     _ => {}

@@ -124,7 +124,8 @@ impl PublisherArgs {
         }
         let store = Arc::clone(&self.store);
         let version = spawn_blocking(move || store.register(&id).ok()??.value.version()).await;
-        let have_copies_expired = |version| !is_retained(clock.wall(), hlc::to_wall(version));
+        let aging_time = self.tables.aging_time(clock.wall());
+        let have_copies_expired = |version| !is_retained(aging_time, hlc::to_wall(version));
         (bytes, version.ok().flatten().is_some_and(have_copies_expired))
     }
 

@@ -132,9 +132,8 @@ impl Worker for PublisherActor {
                 return Ok(Outcome::Done("started"));
             }
             PublisherMsg::Changed { id, committed } => PublisherEvent::Changed { id, committed },
-            PublisherMsg::Moved { id, committed, version } => {
-                PublisherEvent::Moved { id, versions: [committed, version] }
-            }
+            PublisherMsg::Moved { id, versions } => PublisherEvent::Moved { id, versions },
+            PublisherMsg::Expedite => PublisherEvent::Expedite,
             PublisherMsg::Reported { id, versions } => PublisherEvent::Reported { id, versions },
             PublisherMsg::Arrived { id, state, reply } => {
                 match self.args.arrival_record(&*cx.system.clock, &id, *state) {

@@ -10,7 +10,7 @@ use nomad_core::{
     register::ReplicaSet,
 };
 use nomad_ports::{
-    holders::{CleanupJob, LocationCleanup},
+    holders::CleanupJob,
     object_store::{RegisterHead, StoreError, StoreJob},
 };
 
@@ -47,6 +47,7 @@ impl PublisherArgs {
                                  position_version,
                                  accepted,
                                  forgotten_from,
+                                 has_tracking,
                                  ..
                              }: &RegisterHead| {
             let Some(version) = version.filter(|_| !id.is_hidden()) else { return false };
@@ -59,6 +60,7 @@ impl PublisherArgs {
                 set.is_some_and(|set| set.nodes().any(|(_, node)| node.tag() == tag))
             };
             let authors = [version.node, accepted.node];
+            let changed_at = (!has_tracking).then_some(changed_at);
             backlog.contains(id, changed_at, authors, || is_primary(&view, id), is_replica)
         };
         let (heads, next) = filtered_page(&*self.store, after, is_in_backlog)?;
@@ -80,14 +82,15 @@ impl PublisherArgs {
         let (held, max_bytes) = self.store.location_usage();
         // Start evicting early, while an eighth of the space is still free.
         let is_low_on_space = held.bytes > max_bytes - max_bytes / 8;
+        let aging_time = self.tables.aging_time(now);
         let unneeded = records.iter().filter(|(id, location)| {
-            location.is_expired(now)
-                || (is_low_on_space && location.has_missed_refresh(now) && !is_close(id))
+            location.is_expired(aging_time)
+                || (is_low_on_space && location.has_missed_refresh(aging_time) && !is_close(id))
         });
-        let ids: Vec<_> = unneeded.map(|(id, _)| id.clone()).collect();
-        if !ids.is_empty() {
-            let (cleanup, done) = (LocationCleanup { ids, is_low_on_space }, Box::new(|_| {}));
-            self.store.submit(StoreJob::Cleanup(CleanupJob { cleanup, done }));
+        let unneeded = Vec::from_iter(unneeded.map(|(id, it)| (id.clone(), it.published_at())));
+        if !unneeded.is_empty() {
+            let job = CleanupJob { records: unneeded, done: Box::new(|_| {}) };
+            self.store.submit(StoreJob::Cleanup(job));
         }
         Ok(records.last().map(|(id, _)| id.clone()))
     }

@@ -38,7 +38,7 @@ use nomad_core::{
         time::{MonotonicUs, UnixSecs},
         trace::TraceContext,
     },
-    register::{Ballot, Register, RegisterOp, RegisterOutcome, Value},
+    register::{Ballot, ChangeKind, Register, RegisterChange, RegisterOp, RegisterOutcome, Value},
 };
 use nomad_doubles::MemoryNetwork;
 use nomad_ports::{
@@ -222,6 +222,11 @@ struct Harness {
 }
 
 impl Harness {
+    fn changed(&self, id: &ObjectId, committed: Option<Version>) {
+        let unknown = RegisterChange::unknown(id.clone(), ChangeKind::Write);
+        self.handle.round_ended(&self.from, &RegisterChange { committed, ..unknown });
+    }
+
     async fn start(is_federated: bool) -> Self {
         let system: ActorSystem = test_system();
         let registers = Arc::<FakeRegisters>::default();
@@ -294,7 +299,7 @@ async fn pass(seconds: u64) {
 async fn publication_to_guessed_holders_is_repeated() {
     let harness = Harness::start(true).await;
     harness.network.guesses.store(2, SeqCst);
-    harness.handle.changed(&harness.from, &id("o"), None);
+    harness.changed(&id("o"), None);
     pass(20).await;
     assert_eq!(harness.network.batches.lock().len(), 3 * HOLDERS);
     let stats = harness.status_cell.stats.read();
@@ -306,7 +311,7 @@ async fn publication_to_guessed_holders_is_repeated() {
 async fn changes_reach_their_holders_in_one_batch_each() {
     let harness = Harness::start(true).await;
     let ids: Vec<_> = (0..100).map(|n| id(&format!("o{n}"))).collect();
-    ids.iter().for_each(|id| harness.handle.changed(&harness.from, id, None));
+    ids.iter().for_each(|id| harness.changed(id, None));
     pass(1).await;
     for id in &ids {
         let holders = harness.network.holders_of(id).into_iter();
@@ -326,7 +331,7 @@ async fn only_a_committed_local_version_skips_the_quorum_read() {
     let newer = Version { time: 10 << 16, node: 1 };
     for (id, committed) in [(&current, Some(VERSION)), (&lagging, Some(newer)), (&unknown, None)] {
         harness.replicate(id);
-        harness.handle.changed(&harness.from, id, committed);
+        harness.changed(id, committed);
     }
     pass(1).await;
     assert_eq!(harness.network.copies(&current).len(), HOLDERS);
@@ -340,7 +345,7 @@ async fn large_value_is_published_whole_and_full_holder_gets_a_pointer() {
     let long = id("a-long-value");
     let holders = harness.network.holders_of(&long);
     harness.network.full.lock().extend(&holders[1..]);
-    harness.handle.changed(&harness.from, &long, None);
+    harness.changed(&long, None);
     pass(1).await;
     assert_eq!(
         harness.network.copies(&long)[&holders[1]],
@@ -371,7 +376,7 @@ async fn confirm_needs_two_holders_unless_standalone_or_copies_have_expired() {
     harness.root.stop().await;
     let standalone = Harness::start(false).await;
     assert!(standalone.confirm(&a).await);
-    standalone.handle.changed(&standalone.from, &a, None);
+    standalone.changed(&a, None);
     pass(60).await;
     assert!(standalone.network.copies(&a).is_empty());
     standalone.root.stop().await;
@@ -383,7 +388,7 @@ async fn only_the_new_holder_gets_a_handoff() {
     let a = id("a");
     pass(1).await;
     harness.replicate(&a);
-    harness.handle.changed(&harness.from, &a, None);
+    harness.changed(&a, None);
     pass(1).await;
     let gone = harness.network.holders_of(&a)[0];
     let left = (1..=8).map(node).filter(|node| *node != gone);
@@ -417,7 +422,7 @@ async fn rival_copy_at_a_holder_or_on_this_node_starts_a_fork_check() {
     harness.network.store(harness.network.holders_of(&remote)[0], rival(&remote));
     let job = HolderJob { records: vec![rival(&local)], done: Box::new(drop) };
     harness.store.submit(StoreJob::Holder(job));
-    [&remote, &local].into_iter().for_each(|id| harness.handle.changed(&harness.from, id, None));
+    [&remote, &local].into_iter().for_each(|id| harness.changed(id, None));
     pass(1).await;
     assert_eq!(*harness.registers.forks.lock(), [(local, claim.clone()), (remote, claim)]);
     harness.root.stop().await;
@@ -433,7 +438,7 @@ async fn object_that_is_read_in_the_next_group_is_not_signed_by_the_former_one()
         view.publish(next);
     };
     *harness.registers.meanwhile.lock() = Some(Box::new(join_next_group));
-    harness.handle.changed(&harness.from, &id("a"), None);
+    harness.changed(&id("a"), None);
     pass(20).await;
     assert_eq!(*harness.registers.quorum_reads.lock(), [id("a")]);
     assert!(harness.network.copies(&id("a")).is_empty());

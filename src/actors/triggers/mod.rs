@@ -140,6 +140,9 @@ impl Worker for TriggersActor {
         self.poll_written(cx, matches!(message, TriggersMsg::Changed(DispatcherEvent::Stored(_))));
         match message {
             TriggersMsg::Changed(event) => self.step(cx, event),
+            TriggersMsg::Forget(id) => {
+                self.driver.with_machine(cx, |machine, _| machine.forget_recent(&id))
+            }
             TriggersMsg::Request { request, reply } => self.on_request(cx, request, reply),
             TriggersMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
                 Err(outcome) => return Ok(outcome),

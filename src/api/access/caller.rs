@@ -45,6 +45,10 @@ impl Caller {
         self.is_audited
     }
 
+    pub(crate) fn omit_audit(&mut self) {
+        self.is_audited = false;
+    }
+
     /// Returns the kind of its credential, and its subject.
     pub(super) fn labels(&self) -> (&'static str, &str) {
         match &self.identity {

@@ -46,9 +46,9 @@ impl MetricSource for StorageCollector {
                 seconds(outbox.oldest.map(hlc::to_wall)),
             ),
             (
-                "outbox_retained",
-                "Values that stay in the outbox because the lost-and-found is full",
-                outbox.retained as f64,
+                "lost_and_found_values",
+                "Values in the lost-and-found of which this node is a replica, up to 1,000",
+                conflicts.waiting() as f64,
             ),
             ("outbox_merging", "Fast writes being replicated", outbox.in_flight as f64),
             (
@@ -172,11 +172,6 @@ impl MetricSource for StorageCollector {
                 "conflicts",
                 "Objects changed concurrently in two groups that merged",
                 conflicts.found(),
-            ),
-            (
-                "conflicts_dropped",
-                "Conflicts whose losing value was not retained",
-                conflicts.dropped(),
             ),
             ("repair_failed", "Repair rounds abandoned", repair.failed),
         ];

@@ -242,6 +242,7 @@ routes! {
         PUT: AdminChange => log_level::set,
     }
     "/nomad/v1/repair" { POST: AdminChange => repair::repair }
+    "/nomad/v1/forget".query(&[history::forget::ForgetQuery::NAMES]) { POST: AdminChange => history::forget::forget }
     "/nomad/v1/compaction".query(&[history::purge::CompactionQuery::NAMES]) { POST: AdminChange => history::purge::compact }
     "/nomad/v1/revocations".body(Small).query(&[security::PageQuery::NAMES]) {
         GET: Admin => security::list,

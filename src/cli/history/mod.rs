@@ -2,6 +2,8 @@
 
 mod day_totals;
 mod export;
+pub(crate) mod forget;
+mod progress;
 mod purge;
 mod range;
 mod search;

@@ -4,41 +4,29 @@ use std::time::Duration;
 
 use http::Method;
 use serde::Deserialize;
-use tokio::time::sleep;
 
-use super::{PATH, rules_request};
+use super::{
+    PATH,
+    progress::{StepProgress, StepReport},
+    rules_request,
+};
 use crate::{
     client::{ApiClient, CliRequest},
     error::CliError,
-    output::{
-        format::{one_line, pluralize},
-        progress::{Progress, Waiting},
-    },
+    output::{format::pluralize, progress::Progress},
     snapshot::send_with_retry,
 };
 use nomad_client::operator::HistoryRuleList;
 use nomad_ports::{Clock as _, SystemClock};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a node may be silent, which is enough for a restart.
-const SILENCE_US_MAX: u64 = 60_000_000;
-/// Number of nodes that a message names.
-const NAMED_MAX: usize = 5;
+const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Deserialize)]
 struct PurgedPage {
     examined: usize,
     removed: u64,
     next: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Compaction {
-    complete: bool,
-    step: String,
-    running: Vec<String>,
-    missing: Vec<String>,
-    failures: Vec<String>,
 }
 
 pub(super) async fn run(client: &ApiClient) -> Result<Vec<u8>, CliError> {
@@ -79,37 +67,15 @@ async fn remove_hidden(
 }
 
 async fn compact(client: &ApiClient) -> Result<(), CliError> {
-    let clock = SystemClock::new();
-    let ticket = clock.wall().0.to_string();
+    let ticket = SystemClock::new().wall().0.to_string();
     let request = CliRequest::new(Method::POST, "/nomad/v1/compaction", "compact the stores")
         .query([("ticket", Some(ticket))]);
-    let mut waiting = Waiting::new();
-    let mut last_heard = clock.monotonic();
+    let mut progress = StepProgress::new(SILENCE_MAX);
     loop {
-        let Compaction { complete, step, running, missing, failures } =
-            send_with_retry(client, || request.clone()).await?.json()?;
-        if complete {
+        let report: StepReport = send_with_retry(client, || request.clone()).await?.json()?;
+        if report.complete {
             return Ok(());
         }
-        if !failures.is_empty() {
-            return Err(CliError::Uncompacted { reason: list(&failures) });
-        }
-        if missing.is_empty() {
-            last_heard = clock.monotonic();
-            waiting.show(format!("{step} at {}", pluralize(running.len() as u64, "node")));
-        } else if clock.monotonic().since(last_heard) < SILENCE_US_MAX {
-            waiting.show(format!("no response from {}", list(&missing)));
-        } else {
-            let reason =
-                format!("no response from {}; start or remove what is down", list(&missing));
-            return Err(CliError::Uncompacted { reason });
-        }
-        sleep(POLL_INTERVAL).await;
+        progress.wait(&report).await.map_err(|reason| CliError::Uncompacted { reason })?;
     }
-}
-
-fn list(items: &[String]) -> String {
-    let (named, others) = items.split_at(items.len().min(NAMED_MAX));
-    let more = (!others.is_empty()).then(|| format!(" and {} more", others.len()));
-    one_line(&(named.join(", ") + &more.unwrap_or_default()))
 }

@@ -22,7 +22,7 @@ Examples:
   nomad lost take ENTRY                      restore it, overwriting the current value
   nomad lost drop ENTRY
 
-The lost-and-found holds conflict losers for seven days. A conflict arises when two merged groups had both
+The lost-and-found holds conflict losers until you drop them. A conflict arises when two merged groups had both
 changed an object, or when a group that was declared lost returns.";
 
 /// `nomad lost ..`.

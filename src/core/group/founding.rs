@@ -102,8 +102,8 @@ pub enum FoundingWait {
     )]
     FormerMember,
     #[error(
-        "waiting for the network that this node has reached before; to start a new one, restart the node and run \
-         `nomad init`"
+        "waiting for the network that this node has reached before; if that is gone for good, \
+         `nomad init` starts a new one"
     )]
     ReachedNetwork,
 }

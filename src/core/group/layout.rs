@@ -67,6 +67,13 @@ impl<'a> Layout<'a> {
     pub fn loses_majority(self, lost: impl Fn(&NodeId) -> bool) -> bool {
         self.most_replicas_among(lost) > self.replica_count().saturating_sub(1) / 2
     }
+
+    /// Returns whether the members that are up would lack a majority once this one has left.
+    pub fn needs_for_majority(self, node: &NodeId, is_down: impl Fn(&NodeId) -> bool) -> bool {
+        let mut members = self.members.clone();
+        members.remove(node);
+        !is_down(node) && Layout { members: &members, ..self }.loses_majority(is_down)
+    }
 }
 
 #[cfg(test)]

@@ -331,6 +331,8 @@ pub enum TableCommand {
         /// The last epoch that this survivor knew to be committed.
         epoch: u64,
     },
+    /// Lets a draining group become a home again, above this home floor (home rule 19).
+    CancelDrain { floor: HomeEpoch },
 }
 
 /// Result of applying a command.
@@ -439,9 +441,15 @@ impl Configuration {
         self.federated.is_some()
     }
 
-    /// Returns the home epoch up to which registers may have been forgotten (home rule 9).
+    /// Returns the home epoch up to which registers may have been forgotten (home rule 9). A draining group
+    /// has none: it forgets no refusal, because its drain may be cancelled.
     pub fn home_floor(&self) -> HomeEpoch {
-        self.federated.unwrap_or(HomeEpoch::NONE)
+        self.federated.filter(|_| !self.is_draining()).unwrap_or(HomeEpoch::NONE)
+    }
+
+    /// Returns whether vacant registers refuse to become homes (home rule 19).
+    pub fn is_draining(&self) -> bool {
+        self.federated == Some(HomeEpoch::LAST)
     }
 
     /// Returns the new members and the old ones that are not lost.
@@ -710,6 +718,7 @@ impl GroupTable {
             }
             TableCommand::Federate { floor } => self.federate(*floor),
             TableCommand::Drain { into } => self.drain(into),
+            TableCommand::CancelDrain { floor } => self.cancel_drain(*floor),
             TableCommand::RaiseTableFloor { floor } => self.raise_table_floor(*floor),
             TableCommand::RaiseWireVersion { epoch, version } => {
                 self.raise_wire_version(*epoch, *version)
@@ -813,7 +822,6 @@ impl GroupTable {
         Ok(is_higher)
     }
 
-    /// Irreversible: from now on, vacant registers count as having refused every home epoch.
     fn drain(&mut self, into: &str) -> Result<bool, TableRefusal> {
         let is_new = self.draining_into.as_deref() != Some(into);
         if !self.stable()?.is_federated() || !is_new {
@@ -821,6 +829,18 @@ impl GroupTable {
         }
         self.federate(HomeEpoch::LAST)?;
         self.draining_into = Some(into.to_owned());
+        Ok(true)
+    }
+
+    fn cancel_drain(&mut self, floor: HomeEpoch) -> Result<bool, TableRefusal> {
+        let last = self.stable()?;
+        if !last.is_draining() {
+            return Ok(false);
+        }
+        let floor = self.chain.iter().map(Configuration::home_floor).fold(floor, Ord::max);
+        let joint = last.joint(last.members.clone(), last.replication_factor);
+        self.push(Configuration { federated: Some(floor), ..joint });
+        self.draining_into = None;
         Ok(true)
     }
 

@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use super::HistoryFaults;
 use crate::{
-    history::{Fix, HistorySpec, Hour, Pending, Segment},
+    history::{Fix, HistorySpec, Hour, Pending, Segment, TimeRange},
     home::group_message::ObjectOp,
     model::{
         moves::AHEAD_MS_MAX,
@@ -32,6 +32,11 @@ pub enum Progress<T> {
     /// Run these concurrently.
     Run(Vec<Request>),
     Done(T),
+}
+
+impl<T> Progress<T> {
+    /// The job has computed for long enough. Let other tasks run, and continue if the deadline has not passed.
+    pub const YIELD: Self = Self::Run(Vec::new());
 }
 
 #[derive(Debug, Clone, PartialEq, Error)]
@@ -102,6 +107,12 @@ impl Subject {
     /// Returns a time after all samples. Both a device's clock and another node's may be ahead.
     pub(super) fn latest(&self) -> UnixMs {
         UnixMs(self.now.0 + 2 * AHEAD_MS_MAX)
+    }
+
+    /// Returns the times before the retention.
+    pub(super) fn hidden(&self) -> Option<TimeRange> {
+        let to = UnixMs(self.spec.horizon(self.now).0.checked_sub(1)?);
+        Some(TimeRange { from: UnixMs(0), to })
     }
 
     /// Returns the number of segments in one step. Larger segments get fewer, which bounds the memory.

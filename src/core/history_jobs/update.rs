@@ -61,6 +61,8 @@ pub struct Update {
     replacement: BTreeMap<Hour, Vec<StoredSample>>,
     ignores_pending: bool,
     deletes_segments: bool,
+    /// Whether the erasure covers only the hours that the pending list has.
+    follows_pending: bool,
     /// The segments into which a round is still to merge their samples.
     merges: VecDeque<Hour>,
     /// The segments that are still to be read.
@@ -84,6 +86,7 @@ impl Update {
             replacement: BTreeMap::new(),
             ignores_pending: false,
             deletes_segments: false,
+            follows_pending: false,
             merges: VecDeque::new(),
             hours: VecDeque::new(),
             stored: Vec::new(),
@@ -179,14 +182,34 @@ impl Update {
     /// Returns the job that removes the samples before the retention from an object, if it is a segment that may have some.
     pub fn purge(catalog: &Catalog, id: &ObjectId, now: UnixMs) -> Option<Self> {
         let (subject, hour) = Subject::of_segment(catalog, id, now)?;
-        let last_hidden = UnixMs(subject.spec.horizon(now).0.checked_sub(1)?);
-        let hidden = hour.range().within(TimeRange { from: UnixMs(0), to: last_hidden })?;
+        let hidden = hour.range().within(subject.hidden()?)?;
         // No flush creates a segment whose retention is over, so such a segment needs no marker.
         let is_over = Expiry::from(subject.spec.expiry_of(hour)).is_over(now);
         Some(Self {
             erasure: Some(hidden),
             ignores_pending: is_over,
             deletes_segments: is_over,
+            hours: [hour].into(),
+            ..Self::flush(subject)
+        })
+    }
+
+    /// Returns the job that removes the samples before the retention from an object's pending list, if a rule records the object.
+    pub fn purge_pending(catalog: &Catalog, id: &ObjectId, now: UnixMs) -> Option<Self> {
+        let subject = Subject::new(id, catalog.history_of(id).map(|rule| &**rule), now).ok()?;
+        Some(Self {
+            erasure: Some(subject.hidden()?),
+            follows_pending: true,
+            ..Self::flush(subject)
+        })
+    }
+
+    /// Returns the job that erases all samples of an object, if it is a segment of a rule that records its subject.
+    pub fn clear(catalog: &Catalog, id: &ObjectId, now: UnixMs) -> Option<Self> {
+        let (subject, hour) = Subject::of_segment(catalog, id, now)?;
+        Some(Self {
+            erasure: Some(hour.range()),
+            ignores_pending: true,
             hours: [hour].into(),
             ..Self::flush(subject)
         })
@@ -218,7 +241,9 @@ impl Update {
 
     fn on_pending(&mut self, list: Pending) {
         self.added = list.into_segments();
-        if self.erasure.is_some() {
+        if let Some(erasure) = self.erasure {
+            let is_erased = |hour: &Hour| self.follows_pending && hour.range().from <= erasure.to;
+            self.hours.extend(self.added.keys().copied().filter(is_erased));
             return;
         }
         let Subject { spec, now, .. } = &self.subject;
@@ -289,6 +314,7 @@ impl Update {
         let mut writes = Vec::new();
         let mut requests = Vec::new();
         for (hour, outcome) in hours.into_iter().zip(outcomes) {
+            let is_absent = matches!(outcome, RegisterOutcome::Read(None));
             match outcome
                 .read()
                 .map_err(JobError::from)
@@ -298,7 +324,13 @@ impl Update {
                     writes.push(write);
                     requests.push(request);
                 }
-                Ok(None) => self.on_stored(hour),
+                Ok(None) => {
+                    // No segment is created for samples whose retention is over.
+                    let dropped =
+                        self.added.get(&hour).filter(|_| is_absent && self.follows_pending);
+                    self.result.erased += dropped.map_or(0, |it| it.samples.len() as u64);
+                    self.on_stored(hour);
+                }
                 Err(error) => self.fail(error),
             }
         }

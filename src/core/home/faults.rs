@@ -33,6 +33,8 @@ pub struct HomeFaults {
     pub timeout_means_absent: bool,
     /// Home rule 13: adoption takes any copy instead of the newest.
     pub adopts_any_copy: bool,
+    /// Home rule 16: a copy of any age is adopted.
+    pub adopts_any_age: bool,
     /// Home rule 17: a fast write recreates an object although the directory knows of a later delete.
     pub merges_blindly: bool,
     /// Home rule 17: a fast write of any age creates an object.

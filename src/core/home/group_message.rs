@@ -168,16 +168,14 @@ pub struct OwnershipStatus {
 pub enum HomeError {
     /// A group that may be the home is unreachable.
     #[error(
-        "the group {group} may have the object, and too few of its members answer; `nomad groups` \
-         shows it. Start them again; if they are lost for good, run `nomad recover` against a \
-         surviving member or, if there is none, `nomad adopt {group}`"
+        "the group {group} may have the object, and too few of its members answer; try again \
+         in a moment, and see `nomad groups` if this lasts"
     )]
     GroupUnreachable { group: GroupName },
     /// The owner of the id's directory slot is unreachable, and no other group has the object.
     #[error(
-        "the group {group} records where objects of this id live, and it does not answer; start \
-         its members again; if they are lost for good, run `nomad recover` against a surviving member \
-         or, if there is none, `nomad adopt {group}`"
+        "the group {group} records where objects of this id live, and it does not answer; try \
+         again in a moment, and see `nomad groups` if this lasts"
     )]
     DirectoryUnreachable { group: GroupName },
     /// The id's directory slot is being handed over.
@@ -189,7 +187,7 @@ pub enum HomeError {
     /// The id's directory slot is being rebuilt.
     #[error(
         "this id's part of the directory is being rebuilt, and waits for all members of {}; try \
-         again in a moment, or run `nomad adopt` for a group that is gone for good",
+         again in a moment",
         .waits_for.join(", ")
     )]
     Rebuilding { waits_for: Vec<GroupName> },

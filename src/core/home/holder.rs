@@ -2,7 +2,8 @@
 //! rules 15 and 16).
 //!
 //! Pure. The caller verifies signatures first, and persists the new location record before it sends
-//! the response.
+//! the response. Stored copies age by the table's
+//! [aging time](crate::network::table::NetworkTable::aging_time), and not by the clock.
 
 use serde::{Deserialize, Serialize};
 
@@ -42,28 +43,30 @@ impl LocationRecord {
         self.claims.first().map(|claim| &claim.payload.claim).max(published)
     }
 
-    /// Returns whether the location record is no longer needed (home rule 16).
-    pub fn is_expired(&self, now: UnixMs) -> bool {
-        let published = self.record.as_deref().map(|record| record.payload.at);
-        let claimed = self.claims.first().map(|claim| hlc::to_wall(claim.payload.claim.epoch.0));
-        published.max(claimed).is_none_or(|at| !is_retained(now, at))
+    /// Returns when the copy was last published or refreshed.
+    pub fn published_at(&self) -> Option<UnixMs> {
+        self.record.as_deref().map(|record| record.payload.at)
     }
 
-    /// Returns whether the home has skipped a refresh of this copy: it is down, or publishes to
-    /// other nodes now.
-    pub fn has_missed_refresh(&self, now: UnixMs) -> bool {
-        let published = self.record.as_deref().map(|record| record.payload.at);
-        published.is_none_or(|at| is_older_than(now, at, RECORD_TTL_MS / 2))
+    /// Returns whether the location record is no longer needed (home rule 16).
+    pub fn is_expired(&self, aging_time: UnixMs) -> bool {
+        let claimed = self.claims.first().map(|claim| hlc::to_wall(claim.payload.claim.epoch.0));
+        self.published_at().max(claimed).is_none_or(|at| !is_retained(aging_time, at))
+    }
+
+    /// Returns whether the home has skipped a refresh of this copy, because it publishes to other nodes now.
+    pub fn has_missed_refresh(&self, aging_time: UnixMs) -> bool {
+        self.published_at().is_none_or(|at| is_older_than(aging_time, at, RECORD_TTL_MS / 2))
     }
 
     /// Builds the response to a lookup, for a holder that is a member of `group`.
     pub fn into_response(
         self,
-        now: UnixMs,
+        aging_time: UnixMs,
         with_value: bool,
         group: Option<GroupName>,
     ) -> HolderResponse {
-        let mut record = self.record.filter(|record| is_retained(now, record.payload.at));
+        let mut record = self.record.filter(|record| is_retained(aging_time, record.payload.at));
         let withheld = record
             .take_if(|record| !with_value && record.payload.value_bytes() > LOOKUP_VALUE_BYTES_MAX)
             .map(|record| (record.payload.claim, record.payload.version));
@@ -99,6 +102,11 @@ pub fn is_rival(other: &HomeClaim, own: &HomeClaim) -> bool {
     other.group != own.group && other.epoch >= own.epoch
 }
 
+/// Returns whether another holder's copy is newer, and has other content.
+pub fn is_superseded(own: &PublishedObject, other: &PublishedObject) -> bool {
+    recency(own) < recency(other) && (own.copy != other.copy || own.tracking != other.tracking)
+}
+
 /// Sort key of published records: home first, then the versions of value and position, then
 /// publication time.
 fn recency(record: &PublishedObject) -> (&HomeClaim, Version, Version, UnixMs) {
@@ -106,8 +114,8 @@ fn recency(record: &PublishedObject) -> (&HomeClaim, Version, Version, UnixMs) {
 }
 
 /// Returns whether holders still have a copy that was published at this time (home rule 16).
-pub fn is_retained(now: UnixMs, published: UnixMs) -> bool {
-    !is_older_than(now, published, RECORD_TTL_MS + ADOPTION_WINDOW_MS)
+pub fn is_retained(aging_time: UnixMs, published: UnixMs) -> bool {
+    !is_older_than(aging_time, published, RECORD_TTL_MS + ADOPTION_WINDOW_MS)
 }
 
 /// Checks the time of a publication or a refresh that has just arrived.

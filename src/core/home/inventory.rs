@@ -29,11 +29,18 @@ pub struct HomeInventory {
 
 impl HomeInventory {
     /// Counts an object if its last known home is `group`.
-    pub fn count(&mut self, location: &LocationRecord, group: &str, now: UnixMs) {
+    pub fn count(
+        &mut self,
+        location: &LocationRecord,
+        group: &str,
+        now: UnixMs,
+        aging_time: UnixMs,
+    ) {
         let record = location.record.as_deref().map(|record| &record.payload);
         let Some(home) = location.last_home().filter(|home| *home.group == *group) else { return };
         let record = record.filter(|record| record.claim == *home);
-        let is_too_old = record.is_some_and(|it| it.at.0.saturating_add(RECORD_TTL_MS) < now.0);
+        let is_too_old =
+            record.is_some_and(|it| it.at.0.saturating_add(RECORD_TTL_MS) < aging_time.0);
         match record.map(|record| &record.copy) {
             Some(PublishedValue::Tombstone) => self.deleted += 1,
             Some(PublishedValue::Whole(object)) if object.is_expired(now) => self.deleted += 1,

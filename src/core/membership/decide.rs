@@ -94,7 +94,17 @@ pub fn decide(
             AdminCommand::Recover(lost.collect::<Result<_, _>>()?)
         }
     };
-    Ok(ControlDecision::Admin(command))
+    let departing = match command {
+        AdminCommand::Leave => Some(view.this.node),
+        AdminCommand::PeerLeaves(node)
+        | AdminCommand::RemovePeer(node)
+        | AdminCommand::Migrate { node, .. } => Some(node),
+        _ => None,
+    };
+    match departing.and_then(|node| view.refusal_to_release(&node)) {
+        Some(reason) => Err(ControlError::Refused { reason }),
+        None => Ok(ControlDecision::Admin(command)),
+    }
 }
 
 /// Decides whether to invite the node at `address`. Only the super-peer knows whether an existing

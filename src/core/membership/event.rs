@@ -271,4 +271,9 @@ pub enum AdminError {
     /// A member that is not named as lost does not respond.
     #[error("{0} does not respond as a member; start it, or name it as lost too")]
     NoSurvivor(NodeId),
+    /// The last member of the only group that can adopt a lost group's objects.
+    #[error(
+        "no other group can adopt the objects of the lost group, so this node stays; start new nodes before it leaves"
+    )]
+    Adopting,
 }

@@ -24,8 +24,10 @@ enum Standing {
     Former,
     /// An operator has said that there is none.
     Permitted,
-    /// This process has reached one.
+    /// This process has reached one, and its last search has too.
     Reached,
+    /// This process has reached one, but its last search has not.
+    LostContact,
 }
 
 /// The next step of a node that has reached no group.
@@ -72,9 +74,16 @@ impl Founding {
         (self.standing, self.claim) = (Standing::Reached, None);
     }
 
+    pub fn on_network_missed(&mut self) {
+        if self.standing == Standing::Reached {
+            self.standing = Standing::LostContact;
+        }
+    }
+
     /// Executes `nomad init`. Returns whether that has changed anything.
     pub fn permit(&mut self) -> bool {
-        let is_new = matches!(self.standing, Standing::Fresh | Standing::Former);
+        let is_new =
+            matches!(self.standing, Standing::Fresh | Standing::Former | Standing::LostContact);
         if is_new {
             (self.standing, self.this.rank) = (Standing::Permitted, FounderRank::Permitted);
             (self.claim, self.wait) = (None, None);
@@ -88,7 +97,7 @@ impl Founding {
 
     /// Returns whether the node knows of a network, so that it takes no part in the choice of a founder.
     pub fn knows_network(&self) -> bool {
-        matches!(self.standing, Standing::Former | Standing::Reached)
+        matches!(self.standing, Standing::Former | Standing::Reached | Standing::LostContact)
     }
 
     /// Returns what the node announces. The overlay adds what follows from the bootstrap addresses.
@@ -106,7 +115,7 @@ impl Founding {
     pub fn wait(&self) -> Option<FoundingWait> {
         match self.standing {
             Standing::Former => Some(FoundingWait::FormerMember),
-            Standing::Reached => Some(FoundingWait::ReachedNetwork),
+            Standing::Reached | Standing::LostContact => Some(FoundingWait::ReachedNetwork),
             _ if self.this.rank == FounderRank::Waiting => Some(FoundingWait::Init),
             Standing::Fresh | Standing::Permitted => self.wait.clone(),
         }
@@ -282,5 +291,9 @@ mod tests {
         former.on_network_reached();
         assert!(!former.permit());
         assert_eq!(former.decide(&found(&[]), false), Verdict::Wait);
+        former.on_network_missed();
+        assert_eq!(former.decide(&found(&[]), false), Verdict::Wait);
+        assert!(former.permit());
+        assert_eq!(former.decide(&found(&[]), false), Verdict::Confirm);
     }
 }

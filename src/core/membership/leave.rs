@@ -192,9 +192,14 @@ impl Membership {
     /// Ends the group if the leaving super-peer is its only member. Otherwise it leads until a
     /// transfer succeeds or the deadline passes, which the others see as a crash.
     fn leave_as_leader(&mut self) {
-        if let Some(table) = self.table().filter(|table| table.entries.len() == 1).cloned() {
-            self.end_group(&table, None);
+        let Some(table) = self.table().filter(|table| table.entries.len() == 1).cloned() else {
+            return;
+        };
+        if self.must_adopt(&table) {
+            self.end_leaving(&Err(AdminError::Adopting));
+            return self.finish_leave_request(Err(AdminError::Adopting));
         }
+        self.end_group(&table, None);
     }
 
     pub(super) fn on_leave_response(&mut self, response: AskResult) {

@@ -71,6 +71,8 @@ impl Membership {
         let has_reached = self.other_groups().any(|advert| found.has_live_member(&advert.group));
         if has_reached || found.whereabouts.len() > self.count_foreign_members(found) {
             self.founding.on_network_reached();
+        } else {
+            self.founding.on_network_missed();
         }
         has_reached
     }

@@ -52,7 +52,11 @@ impl CommonVersion {
 
     pub fn supports(self, feature: Feature) -> bool {
         match feature {
-            Feature::MemberFlushes | Feature::LiveInSafeQueries => self >= Self(12),
+            Feature::MemberFlushes
+            | Feature::LiveInSafeQueries
+            | Feature::CancelledDrains
+            | Feature::LivenessWatermark
+            | Feature::Forgetting => self >= Self(12),
         }
     }
 }
@@ -64,6 +68,12 @@ pub enum Feature {
     MemberFlushes,
     /// A member serves a safe query with live positions.
     LiveInSafeQueries,
+    /// A group table's command that cancels a drain.
+    CancelledDrains,
+    /// The network table's liveness watermark, and the scan for the deletes that it has passed.
+    LivenessWatermark,
+    /// A node drops what it has of a forgotten object.
+    Forgetting,
 }
 
 impl Default for CommonVersion {

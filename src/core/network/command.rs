@@ -98,6 +98,10 @@ pub enum NetworkCommand {
         is_empty: bool,
         version: CommonVersion,
     },
+    /// From the root: every live group has responded at this time or later (network rule 15).
+    RaiseLivenessWatermark {
+        to: UnixMs,
+    },
 }
 
 impl NetworkCommand {
@@ -188,6 +192,12 @@ impl<'a> TableDraft<'a> {
             NetworkCommand::RaiseWireVersion { version, groups } => {
                 if self.groups.iter().all(|(group, it)| !it.is_live() || groups.contains(group)) {
                     self.header.wire_version = self.header.wire_version.max(*version);
+                }
+            }
+            NetworkCommand::RaiseLivenessWatermark { to } => {
+                let is_adopting = self.groups.values().any(|entry| entry.must_adopt);
+                if *from == self.header.root && !is_adopting {
+                    self.header.liveness_watermark = self.header.liveness_watermark.max(Some(*to));
                 }
             }
             NetworkCommand::Assign(assignments) => return self.assign(from, assignments),
@@ -356,7 +366,7 @@ impl<'a> TableDraft<'a> {
         if !entry.is_live() {
             return Ok(());
         }
-        if !entry.slots.is_empty() || self.header.root == *from {
+        if entry.is_needed() || self.header.root == *from {
             return Err(NetworkError::Busy);
         }
         // Its former members must know whether it has forced a change (rule 28).
@@ -467,6 +477,12 @@ impl<'a> TableDraft<'a> {
                     _ => self.insert(group, state),
                 }
             }
+        }
+        // The other network's nodes have dropped the deletes that its watermark has passed.
+        if let Some((own, theirs)) =
+            self.header.liveness_watermark.as_mut().zip(other.header.liveness_watermark)
+        {
+            *own = theirs.max(*own);
         }
         self.header.absorbed.insert(other.network());
         self.header.absorbed.extend(&other.header.absorbed);

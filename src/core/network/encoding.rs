@@ -13,7 +13,7 @@ use super::{
     },
 };
 use crate::{
-    model::{GroupName, node_id::NodeId, wire::CommonVersion},
+    model::{GroupName, node_id::NodeId, time::UnixMs, wire::CommonVersion},
     network::assignment::{Assignment, BalanceSettings},
     world::{Position, World},
 };
@@ -45,13 +45,22 @@ impl<T: Default + PartialEq> FlagWith<T> {
     }
 }
 
+/// Whether a network is yielding, and the header's later fields. The first three variants encode like [`FlagWith`].
+#[derive(Serialize, Deserialize)]
+enum HeaderFlags {
+    False,
+    True,
+    Versioned(bool, CommonVersion, BalanceSettings),
+    WithWatermark(bool, CommonVersion, BalanceSettings, UnixMs),
+}
+
 #[derive(Serialize, Deserialize)]
 pub(super) struct EncodedHeader {
     version: TableVersion,
     root: GroupName,
     rebuild: Option<TableVersion>,
     weight: u64,
-    flags: FlagWith<(CommonVersion, BalanceSettings)>,
+    flags: HeaderFlags,
     absorbed: BTreeSet<NetworkId>,
 }
 
@@ -66,8 +75,16 @@ impl From<TableHeader> for EncodedHeader {
             absorbed,
             wire_version,
             balance,
+            liveness_watermark,
         } = header;
-        let flags = FlagWith::new(is_yielding, (wire_version, balance));
+        let flags = match liveness_watermark {
+            Some(at) => HeaderFlags::WithWatermark(is_yielding, wire_version, balance, at),
+            None if (wire_version, balance) != Default::default() => {
+                HeaderFlags::Versioned(is_yielding, wire_version, balance)
+            }
+            None if is_yielding => HeaderFlags::True,
+            None => HeaderFlags::False,
+        };
         Self { version, root, rebuild, weight, flags, absorbed }
     }
 }
@@ -75,8 +92,25 @@ impl From<TableHeader> for EncodedHeader {
 impl From<EncodedHeader> for TableHeader {
     fn from(header: EncodedHeader) -> Self {
         let EncodedHeader { version, root, rebuild, weight, flags, absorbed } = header;
-        let (is_yielding, (wire_version, balance)) = flags.into_parts();
-        Self { version, root, rebuild, weight, is_yielding, absorbed, wire_version, balance }
+        let (is_yielding, (wire_version, balance), liveness_watermark) = match flags {
+            HeaderFlags::False => (false, Default::default(), None),
+            HeaderFlags::True => (true, Default::default(), None),
+            HeaderFlags::Versioned(flag, wire, balance) => (flag, (wire, balance), None),
+            HeaderFlags::WithWatermark(flag, wire, balance, at) => {
+                (flag, (wire, balance), Some(at))
+            }
+        };
+        Self {
+            version,
+            root,
+            rebuild,
+            weight,
+            is_yielding,
+            absorbed,
+            wire_version,
+            balance,
+            liveness_watermark,
+        }
     }
 }
 

@@ -24,4 +24,6 @@ pub struct NetworkFaults {
     pub ignores_importing: bool,
     /// Network rule 9: a group with objects is listed as empty.
     pub skips_import: bool,
+    /// Network rule 15: the liveness watermark rises while a group is silent.
+    pub watermark_ignores_silence: bool,
 }

@@ -17,6 +17,35 @@ pub struct NetworkStatus {
     pub unreachable: BTreeMap<GroupName, UnixMs>,
 }
 
+/// The silence after which a group may be lost, rather than overloaded or rebooting.
+const LONG_SILENCE_MS: u64 = 300_000;
+
+impl NetworkStatus {
+    /// Returns what an operator can do about a group that does not respond, if that has lasted for long.
+    pub fn loss_advice(&self, group: &str, now: UnixMs) -> Option<String> {
+        let is_long = |since: &UnixMs| now.0.saturating_sub(since.0) >= LONG_SILENCE_MS;
+        let silent = self.unreachable.iter().filter(|(_, since)| is_long(since));
+        self.unreachable.get(group).filter(|since| is_long(since))?;
+        // Without the root, a declaration needs all other groups (network rule 8).
+        let is_root_silent =
+            self.table.as_ref().is_some_and(|it| self.unreachable.contains_key(it.root()));
+        let named = silent.map(|(name, _)| &**name).filter(|name| is_root_silent || *name == group);
+        Some(format!(
+            "if members are lost for good, run `nomad recover` against a surviving one or, if there is none, `nomad adopt {}`",
+            Vec::from_iter(named).join(" ")
+        ))
+    }
+
+    /// Returns the groups for which a rebuild or an adoption waits.
+    pub fn awaited_groups(&self) -> impl Iterator<Item = &GroupName> {
+        let is_rebuilding = self.table.as_ref().is_some_and(|table| table.header.rebuild.is_some());
+        let groups = self.table.iter().flat_map(|table| table.live_groups());
+        groups
+            .filter(move |(_, it)| if is_rebuilding { it.must_report } else { it.must_adopt })
+            .map(|(group, _)| group)
+    }
+}
+
 /// Failure to confirm or change the network table.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum NetworkError {
@@ -24,10 +53,7 @@ pub enum NetworkError {
     #[error("this node's group has not joined the network yet; try again in a moment")]
     NotJoined,
     /// A group that is needed does not respond. Nothing was changed.
-    #[error(
-        "the group {group} does not answer; try again when it is back, or, if members are gone for \
-         good, run `nomad recover` against a surviving one, or else `nomad adopt {group}`"
-    )]
+    #[error("the group {group} does not answer; try again when it is back")]
     Unreachable { group: GroupName },
     /// A group that was to be declared lost responds. Nothing was changed.
     #[error("the group {group} answers, so it is not lost")]

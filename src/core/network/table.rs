@@ -58,6 +58,9 @@ pub struct TableHeader {
     pub wire_version: CommonVersion,
     /// The default while the wire version is the oldest.
     pub balance: BalanceSettings,
+    /// A time at or after which every live group has responded to the root (network rule 15). `None` until the wire
+    /// version allows it.
+    pub liveness_watermark: Option<UnixMs>,
 }
 
 /// A group's entry in the table.
@@ -262,6 +265,11 @@ impl GroupEntry {
         self.info.as_ref().is_some_and(|info| info.is_draining)
     }
 
+    /// Returns whether the group may not end yet: it has slots, or its members may have the last copies of a lost group's objects.
+    pub fn is_needed(&self) -> bool {
+        !self.slots.is_empty() || self.must_report || self.must_adopt
+    }
+
     pub fn slot_count(&self) -> u32 {
         self.slots.iter().map(|slots| slots.range.count()).sum()
     }
@@ -307,6 +315,7 @@ impl NetworkTable {
             absorbed: BTreeSet::new(),
             wire_version: CommonVersion::OLDEST,
             balance: BalanceSettings::default(),
+            liveness_watermark: None,
         };
         Self::from_parts(header, BTreeMap::from([(founder, entry)]))
     }
@@ -356,6 +365,11 @@ impl NetworkTable {
             EntryState::Lost { at } => Some(at),
             _ => None,
         }
+    }
+
+    /// Returns the time up to which published copies and recorded deletes have aged by `now` (home rule 16).
+    pub fn aging_time(&self, now: UnixMs) -> UnixMs {
+        self.header.liveness_watermark.map_or(now, |watermark| watermark.min(now))
     }
 
     pub fn has_ended(&self, group: &str) -> bool {

@@ -9,6 +9,7 @@ use super::{
     Purpose, RESPONSE_TIMEOUT_US, Step,
     event::NetworkEffect,
     joining::Joining,
+    liveness::Liveness,
     message::{NetworkRequest, NetworkResponse, Peer},
     scan_job::{Goal, Lane, ScanJobs},
     takeover::TAKEOVER_TIMEOUT_US,
@@ -54,6 +55,7 @@ pub(super) struct Agent {
     pub joining: Joining,
     pub scans: ScanJobs,
     pub upgrade: Upgrade,
+    pub liveness: Liveness,
 }
 
 impl Step<'_> {
@@ -98,14 +100,16 @@ impl Step<'_> {
         let report = entry.and_then(|entry| self.run_report(agent, table, entry));
         let is_counted = entry.is_some() || self.count_objects(agent, table);
         let upgrade = self.run_upgrade(agent, table);
+        let watermark = self.run_liveness(agent, table);
         let handover = entry.and_then(|entry| self.run_handover(agent, entry));
         let cleanup =
             entry.filter(|entry| entry.state == EntryState::Active && !entry.is_draining());
-        self.run_scan(agent, Lane::Cleanup, cleanup.map(|_| Goal::cleanup(table, self.own())));
+        let cleanup = cleanup.map(|_| Goal::cleanup(table, self.own(), self.now.wall));
+        self.run_scan(agent, Lane::Cleanup, cleanup);
         let meeting = self.meet_other_networks(agent, table);
         let is_free = |entry: &GroupEntry| {
             let lists_forces = entry.info.as_ref().is_none_or(|it| it.forced >= facts.info.forced);
-            entry.slots.is_empty() && table.root() != self.own() && lists_forces
+            !entry.is_needed() && table.root() != self.own() && lists_forces
         };
         let end = (facts.is_drained && entry.is_none_or(is_free)).then_some(NetworkCommand::End);
         let command = (self.renewal(agent, table))
@@ -113,7 +117,8 @@ impl Step<'_> {
             .or_else(|| self.description(agent, table, entry).filter(|_| is_prepared && is_counted))
             .or(handover)
             .or(report)
-            .or(upgrade);
+            .or(upgrade)
+            .or(watermark);
         let command = command.map(|it| (table.root().clone(), it));
         // Another group has a meeting only if the root has left, and so takes no more commands.
         let next =

@@ -277,7 +277,12 @@ impl Step<'_> {
         let (theirs, has_majority) = (sync.head, sync.has_majority);
         self.receive(peer, sync);
         match peer {
-            Peer::Group(group) if has_majority => self.clear_suspect(group),
+            Peer::Group(group) if has_majority => {
+                if let Some(agent) = &mut self.node.agent {
+                    agent.liveness.heard_at.insert(group.clone(), self.now.wall);
+                }
+                self.clear_suspect(group);
+            }
             Peer::Group(group) => self.record_failure(group),
             Peer::Member(_) => {}
         }

@@ -21,6 +21,7 @@ mod client;
 pub mod event;
 mod follower;
 mod joining;
+mod liveness;
 pub mod message;
 mod root;
 pub mod scan;
@@ -71,6 +72,8 @@ pub struct NetworkOptions {
     /// Interval at which a super-peer compares its table with that of the next group, and probes
     /// unreachable groups. Other members compare with their super-peer half as often.
     pub poll_interval_us: u64,
+    /// Interval between raises of the liveness watermark.
+    pub liveness_interval_us: u64,
     /// Cap on the delay before failed work is retried.
     pub backoff_max_us: u64,
     /// `network.balance`: the mode of a network that this node founds.
@@ -86,6 +89,7 @@ impl NetworkOptions {
             group,
             node,
             poll_interval_us: 5_000_000,
+            liveness_interval_us: 3_600_000_000,
             backoff_max_us: 1_000_000,
             balance: BalanceMode::Off,
             #[cfg(test)]

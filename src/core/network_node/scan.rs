@@ -12,7 +12,10 @@ use crate::{
         directory::{DirectoryEntry, Homes},
         holder_message::{HomeClaim, PublishedObject, PublishedValue},
     },
-    model::object::{ObjectId, Version},
+    model::{
+        object::{ObjectId, Version},
+        time::UnixMs,
+    },
     network::{
         NetworkFaults, NetworkId,
         command::FormerState,
@@ -41,6 +44,8 @@ pub enum ScanKind {
     FormerGroups,
     /// An empty page, once the member has had the objects of `lost` lost groups adopted.
     Adoption { lost: u32 },
+    /// The directory entries that have expired at this aging time (home rule 16).
+    ExpiredEntries { network: NetworkId, aging_time: UnixMs },
 }
 
 /// A position in a member's store. All members scan in the same order.
@@ -75,7 +80,7 @@ impl ScanKind {
                 let slot = slot_of(id);
                 slots.iter().any(|range| range.contains(slot))
             }
-            Self::FormerGroups => true,
+            Self::FormerGroups | Self::ExpiredEntries { .. } => true,
             Self::Adoption { .. } => false,
         }
     }

@@ -27,7 +27,7 @@ use crate::{
     model::{
         change::{Change, Condition},
         object::ObjectId,
-        time::MonotonicUs,
+        time::{MonotonicUs, UnixMs},
     },
     network::{
         NetworkId, TableVersion,
@@ -42,6 +42,9 @@ use crate::{
 const IN_FLIGHT_MAX: usize = 32;
 /// Timeout of the resolution of one fork.
 const FORK_TIMEOUT_US: u64 = 10_000_000;
+
+/// The search for expired entries reads all old ones, so it runs only once in this much aging time.
+const EXPIRY_INTERVAL_MS: u64 = 24 * 3_600_000;
 
 /// Jobs of different lanes run concurrently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,10 +65,11 @@ pub(super) enum Goal {
     /// Every member has had the objects of this many lost groups adopted.
     Adoption(u32),
     Handover(Handover),
-    /// Delete the entries of these slots, and all entries of the networks that were absorbed.
+    /// Delete the entries of these slots, all entries of the networks that were absorbed, and the expired ones.
     Cleanup {
         slots: Vec<SlotRange>,
         absorbed: BTreeSet<NetworkId>,
+        aging_time: Option<UnixMs>,
     },
 }
 
@@ -121,7 +125,7 @@ enum StepRequest {
 
 impl Goal {
     /// Returns the cleanup of the entries that a group no longer needs.
-    pub fn cleanup(table: &NetworkTable, group: &str) -> Self {
+    pub fn cleanup(table: &NetworkTable, group: &str, now: UnixMs) -> Self {
         let owned = table.entry(group).into_iter().flat_map(|entry| &entry.slots);
         let incoming = table.incoming(group).map(|handover| handover.range);
         let needed: BTreeSet<_> = owned.map(|slots| slots.range).chain(incoming).collect();
@@ -129,7 +133,9 @@ impl Goal {
         let ends = needed.iter().map(|range| range.start).chain([SLOTS]);
         let gaps = starts.zip(ends).map(|(start, end)| SlotRange { start, end });
         let slots = gaps.filter(|gap| gap.count() > 0).collect();
-        Self::Cleanup { slots, absorbed: table.header.absorbed.clone() }
+        let aging_time = (table.header.liveness_watermark)
+            .map(|_| UnixMs(table.aging_time(now).0 / EXPIRY_INTERVAL_MS * EXPIRY_INTERVAL_MS));
+        Self::Cleanup { slots, absorbed: table.header.absorbed.clone(), aging_time }
     }
 
     fn kinds(&self, table: Option<&NetworkTable>) -> Vec<ScanKind> {
@@ -147,10 +153,13 @@ impl Goal {
             }
             Self::Adoption(lost) => vec![ScanKind::Adoption { lost: *lost }],
             Self::Handover(handover) => vec![entries(table.network(), vec![handover.range])],
-            Self::Cleanup { slots, absorbed } => {
+            Self::Cleanup { slots, absorbed, aging_time } => {
+                let network = table.network();
+                let expired =
+                    aging_time.map(|aging_time| ScanKind::ExpiredEntries { network, aging_time });
                 let former = absorbed.iter().map(|network| entries(*network, vec![SlotRange::ALL]));
-                let own = (!slots.is_empty()).then(|| entries(table.network(), slots.clone()));
-                former.chain(own).collect()
+                let own = (!slots.is_empty()).then(|| entries(network, slots.clone()));
+                expired.into_iter().chain(former).chain(own).collect()
             }
         }
     }
@@ -263,7 +272,13 @@ impl Step<'_> {
             for ScanItem { id, entry, version } in items {
                 let owner = || table.and_then(|table| table.owner(slot_of(&id)));
                 match (&job.goal, &kind) {
-                    (Goal::Cleanup { .. }, Some(ScanKind::Entries { network, .. })) => {
+                    (
+                        Goal::Cleanup { .. },
+                        Some(
+                            ScanKind::Entries { network, .. }
+                            | ScanKind::ExpiredEntries { network, .. },
+                        ),
+                    ) => {
                         // A later generation belongs to a handover that began after this job.
                         if *network != job.version.network || entry.generation <= job.version {
                             let newest = stale.entry(entry_id(*network, &id)).or_insert(version);

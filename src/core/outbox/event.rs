@@ -93,7 +93,7 @@ pub struct FastWrite {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
     "{entries} fast writes are only on this node, waiting for {}; it stays a member. Try again when \
-     they are replicated, or after `nomad adopt` for a group that is gone for good",
+     they are replicated; `nomad status` says what to do about a group that does not respond",
     if groups.is_empty() { "their replicas".to_owned() } else { groups.join(", ") }
 )]
 pub struct Undrained {
@@ -144,8 +144,6 @@ pub enum MergeOutcome {
     Missing,
     /// The version is in the future (rule 23). Holds the register's version.
     FutureVersion(Option<Version>),
-    /// The value belongs in the lost-and-found, which is full (rule 28).
-    NoSpace,
 }
 
 impl From<RegisterOutcome> for MergeOutcome {
@@ -187,7 +185,7 @@ pub enum OutboxRefusal {
     #[error(
         "the group {group} does not respond, and {entries} fast writes with {bytes} bytes wait for \
          such groups on this node: half of what limits.outboxEntries and limits.outboxBytes allow. \
-         Try again when it is back, or, if it is gone for good, run `nomad adopt {group}`"
+         Try again when it is back; `nomad status` says what to do if this lasts"
     )]
     BacklogFull { group: GroupName, entries: u64, bytes: u64 },
     /// The node is about to leave its group.
@@ -270,8 +268,6 @@ pub struct OutboxStats {
     pub oldest: Option<Version>,
     /// Merges in flight.
     pub in_flight: u64,
-    /// Entries that wait for space in the lost-and-found.
-    pub retained: u64,
     /// Merges that succeeded.
     pub drained: u64,
     /// Merges that had to be retried.

@@ -62,7 +62,7 @@ impl Outbox {
         let mut keys = Vec::new();
         for key in [id.clone(), id.of_move()] {
             // An object that was missing may exist by now, so its moves are tried once more.
-            let entry = self.entries.get(&key).filter(|_| !self.retained.contains(&key));
+            let entry = self.entries.get(&key);
             let removing = self.removing_value(&key);
             let Some(version) = entry.and_then(|it| it.unmerged()).or(removing) else { continue };
             self.flushes.waiting.entry(key.clone()).or_default().insert(op, version);

@@ -66,8 +66,6 @@ const MISSING_TIMEOUT_US: u64 = 60_000_000;
 /// Initial and maximum backoff before a merge is retried.
 const BACKOFF_US: u64 = 100_000;
 const BACKOFF_MAX_US: u64 = 30_000_000;
-/// The retries of entries that wait for space in the lost-and-found are this far apart, on average.
-const RETAINED_RETRY_US: u64 = 10_000;
 /// Overhead charged per entry, in addition to its id and value.
 const ENTRY_BYTES: u64 = 64;
 
@@ -112,8 +110,6 @@ pub struct Outbox {
     due: BTreeSet<(MonotonicUs, ObjectId)>,
     /// The entries that wait for a group which does not respond. They are not in `due` or `in_flight`.
     backlogs: BTreeMap<GroupName, Backlog>,
-    /// The entries that wait for space in the lost-and-found. The limits do not count them.
-    retained: BTreeSet<ObjectId>,
     flushes: Flushes,
     window: SalvageWindow,
     window_len: usize,
@@ -195,7 +191,6 @@ impl Outbox {
             entries: BTreeMap::new(),
             due: BTreeSet::new(),
             backlogs: BTreeMap::new(),
-            retained: BTreeSet::new(),
             flushes: Flushes::default(),
             window: SalvageWindow::default(),
             window_len: SALVAGE_WINDOW_LEN,
@@ -240,7 +235,6 @@ impl Outbox {
             oldest: self.oldest_version(),
             in_flight: self.backlogs.values().fold(self.in_flight, |sum, it| sum + it.in_flight)
                 as u64,
-            retained: self.retained.len() as u64,
             drained: self.drained,
             retried: self.retried,
         }
@@ -338,7 +332,6 @@ impl Outbox {
         entry.pending.push_back(value.clone());
         let replaces = entry.stale;
         self.set_bytes(&id, bytes);
-        self.retained.remove(&id);
         self.fresh.remove(&id);
         self.reindex(&id);
         let ticket = self.ticket(OutboxTask::Put(id.clone(), version));
@@ -521,7 +514,7 @@ impl Outbox {
         let is_behind = is_behind || entry.is_behind;
         let is_settled = match end {
             MergeOutcome::Missing => !is_behind,
-            _ => matches!(end, MergeOutcome::Done | MergeOutcome::NoSpace),
+            _ => matches!(end, MergeOutcome::Done),
         };
         let end = match end {
             // The write that creates the object is still in this outbox.
@@ -548,14 +541,7 @@ impl Outbox {
                     self.done.push((id.clone(), version));
                 }
                 self.set_backlog(id, None);
-                self.retained.remove(id);
                 backlog.inspect(|group| self.wake_backlog(now.monotonic, group));
-            }
-            MergeOutcome::NoSpace => {
-                self.set_backlog(id, None);
-                self.set_bytes(id, 0);
-                self.retained.insert(id.clone());
-                at = at.plus_us(BACKOFF_MAX_US + self.retained.len() as u64 * RETAINED_RETRY_US);
             }
             MergeOutcome::Stalled(group) => {
                 self.retried += 1;
@@ -680,7 +666,6 @@ impl Outbox {
                 self.set_backlog(id, None);
                 self.entries.remove(id);
                 self.window.remove(id);
-                self.retained.remove(id);
                 self.fresh.remove(id);
                 self.on_settled(id, None);
             }

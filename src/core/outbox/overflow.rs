@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{LoadedEntry, Outbox, OutboxEffect, OutboxEnv, OutboxRefusal, RETAINED_RETRY_US};
+use super::{LoadedEntry, Outbox, OutboxEffect, OutboxEnv, OutboxRefusal};
 use crate::{
     model::{
         object::{ObjectId, Version},
@@ -17,6 +17,8 @@ use crate::{
 
 /// The default for the number of salvaged entries that await their first merge in memory. As many may await a retry.
 pub const SALVAGE_WINDOW_LEN: usize = 1_024;
+/// The retries of entries in the overflow are this far apart, on average.
+const RETRY_SPACING_US: u64 = 10_000;
 /// The pause before entries whose merges have failed are read again.
 const PASS_PAUSE_US: u64 = 5_000_000;
 
@@ -76,7 +78,7 @@ impl Outbox {
             self.window.failed.insert(key.clone());
         } else if let Some(overflow) = &mut self.overflow {
             // The entry loses its own backoff.
-            overflow.read_at = overflow.read_at.max(now.monotonic).plus_us(RETAINED_RETRY_US);
+            overflow.read_at = overflow.read_at.max(now.monotonic).plus_us(RETRY_SPACING_US);
         }
     }
 

@@ -69,7 +69,7 @@ impl Outbox {
     ) -> Result<(), OutboxRefusal> {
         let entry = self.entries.get(key);
         let before = entry.map_or(0, |entry| entry.bytes);
-        let entries = (self.entries.len() - self.retained.len()) as u64;
+        let entries = self.entries.len() as u64;
         let has_bytes = bytes <= before || self.bytes - before + bytes <= self.limits.bytes;
         if !has_bytes || entry.is_none() && entries >= self.limits.entries {
             return Err(OutboxRefusal::Full { entries, bytes: self.bytes, limits: self.limits });

@@ -78,11 +78,10 @@ fn other_key(key: &ObjectId) -> ObjectId {
 }
 
 impl Outbox {
-    /// Returns the version of an entry that later writes must not overtake. Moves whose object is missing,
-    /// and a value that belongs in the lost-and-found, hold nothing up.
+    /// Returns the version of an entry that later writes must not overtake. Moves whose object is missing hold nothing up.
     fn pending_version(&self, key: &ObjectId) -> Option<Version> {
         let entry = self.entries.get(key).filter(|entry| entry.missing_since.is_none())?;
-        entry.unmerged().filter(|_| !self.retained.contains(key))
+        entry.unmerged()
     }
 
     /// Returns whether an entry's merge must wait for that of the object's other entry. Moves that may

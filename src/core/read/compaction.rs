@@ -8,22 +8,37 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::{
     node_id::NodeId,
+    object::ObjectId,
     time::{MonotonicUs, UnixMs},
 };
 
 /// Number of requests that a node remembers.
-const TICKETS_MAX: usize = 16;
+const TICKETS_MAX: usize = 256;
 
 /// No node begins a step before all have completed the previous one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CompactionStep {
     /// Repairs the replicas and publishes the changes, so that no replica or holder retains a replaced value as current.
     Replication,
+    /// Drops the published copies with history that other holders have newer ones of, and rewrites the store.
     Rewrite,
+    /// Precedes the others when an object is forgotten: drops its copies, its conflicts and its recent events (history rule 17).
+    Forget(ObjectId),
+}
+
+impl CompactionStep {
+    /// Returns the step's name in the API.
+    pub fn as_str(&self) -> &'static str {
+        match self {
+            Self::Replication => "replication",
+            Self::Rewrite => "rewrite",
+            Self::Forget(_) => "copies",
+        }
+    }
 }
 
 /// Starts a step at a node, or asks for its progress.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompactionRequest {
     /// Identifies the compaction.
     pub ticket: u64,
@@ -139,10 +154,6 @@ impl CompactionReport {
 
     pub fn is_step_done(&self) -> bool {
         self.running.is_empty() && self.missing.is_empty() && self.failures.is_empty()
-    }
-
-    pub fn is_complete(&self) -> bool {
-        self.step == CompactionStep::Rewrite && self.is_step_done()
     }
 }
 

@@ -17,9 +17,6 @@ use crate::{
     register::Value,
 };
 
-/// How long a losing value is retained.
-pub const RETENTION_SECS: u64 = 7 * 24 * 60 * 60;
-
 /// The report of one conflict.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Conflict {

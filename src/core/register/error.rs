@@ -138,7 +138,7 @@ impl RegisterOutcome {
         }
     }
 
-    pub(crate) fn into_error(self) -> ReplicationError {
+    pub fn into_error(self) -> ReplicationError {
         match self {
             Self::NoQuorum { responded, needed } if responded >= needed => {
                 ReplicationError::NoAgreement

@@ -50,7 +50,7 @@ pub use placement::{
     RegisterFate, ReplicaMask, ReplicaSet, fate, is_forced, is_replica, is_rescanned, replicas,
     rescan_order,
 };
-pub use proposer::feed::{ChangeKind, PriorState, RegisterChange};
+pub use proposer::feed::{ChangeKind, PriorState, Publication, RegisterChange};
 pub use reconfiguration::bulk_copy::{BulkEntry, BulkState};
 pub use state::ballot::Ballot;
 pub(crate) use state::lineage::IDEMPOTENCY_RECORDS_MAX;

@@ -312,12 +312,9 @@ fn overflow_counts_for_the_watermark_and_the_leave_but_not_for_the_limits() {
 
 #[test]
 fn salvaged_entries_that_keep_failing_hold_up_no_others() {
-    for failure in [
-        MergeOutcome::NoQuorum,
-        MergeOutcome::NotReady,
-        MergeOutcome::NoSpace,
-        MergeOutcome::Stalled("other".into()),
-    ] {
+    for failure in
+        [MergeOutcome::NoQuorum, MergeOutcome::NotReady, MergeOutcome::Stalled("other".into())]
+    {
         let mut node = node_with_overflow();
         for (failing_below, left) in [("s200", 200), ("s", 0)] {
             for _ in 0..400 {
@@ -539,26 +536,6 @@ fn move_of_missing_object_expires_after_a_minute() {
     }
     let waited_ms = node.now.wall.0 - 1_700_000_600_000;
     assert!((60_000..100_000).contains(&waited_ms), "{waited_ms} ms, {missing} times");
-}
-
-#[test]
-fn value_that_the_lost_and_found_cannot_take_stays_and_blocks_no_write() {
-    let mut node = Node::ready();
-    let names: Vec<_> = (0..LIMITS.entries).map(|index| format!("k{index}")).collect();
-    for name in &names {
-        node.put(name, "x");
-        node.end(name, MergeOutcome::NoSpace);
-    }
-    node.put("further", "x");
-    node.end("further", MergeOutcome::Done);
-    node.store_all();
-    assert_eq!((node.outbox.stats().retained, node.disk.entries.len()), (100, 100));
-    assert!(node.merges.is_empty(), "the retries wait");
-
-    node.advance(60_000_000);
-    node.end("k0", MergeOutcome::Done);
-    node.store_all();
-    assert_eq!((node.outbox.stats().retained, node.disk.entries.len()), (99, 99));
 }
 
 #[test]

@@ -93,6 +93,13 @@ impl Fence {
             || distance > 0.0 && circle().is_ok_and(|it| prepared.intersects(&it.into()))
     }
 
+    /// Returns an upper bound on the [steps](crate::world::StepBudget) of a test of one point.
+    pub(crate) fn steps_max(&self) -> usize {
+        // For the index and the bookkeeping.
+        const OVERHEAD: usize = 16;
+        OVERHEAD + self.area.as_ref().map_or(0, |it| it.area().vertices())
+    }
+
     /// Returns rectangles that cover the fence.
     fn rectangles(&self) -> Vec<Bounds> {
         self.area.as_ref().map(|it| it.area().rectangles()).unwrap_or_default()
@@ -254,7 +261,11 @@ impl FenceSet {
     }
 
     /// Returns the fences that count and contain a point, sorted by id.
-    pub(crate) fn containing(&self, at: Position, counts: impl Fn(&Fence) -> bool) -> Vec<&Fence> {
+    pub(crate) fn containing(
+        &self,
+        at: Position,
+        mut counts: impl FnMut(&Fence) -> bool,
+    ) -> Vec<&Fence> {
         let leaves = self.tree.locate_in_envelope_intersecting(AABB::from_point([at.x, at.y]));
         sorted(
             leaves
@@ -304,6 +315,6 @@ impl SelectionFunction<Leaf> for ContainsAny {
 
 fn sorted(mut fences: Vec<&Fence>) -> Vec<&Fence> {
     fences.sort_unstable_by_key(|fence| &fence.id);
-    fences.dedup_by_key(|fence| fence.id.clone());
+    fences.dedup_by(|a, b| a.id == b.id);
     fences
 }

@@ -16,7 +16,9 @@ use crate::{
     filter::Filter,
     history::HistorySpec,
     model::{
+        hlc,
         object::{ObjectId, Version},
+        time::UnixMs,
         trigger_error::{TRIGGERS_MAX, TriggerError},
         truncate::truncate,
     },
@@ -35,6 +37,8 @@ const RETENTION_MIN_MS: u64 = 1_000;
 const SILENT_MIN_MS: u64 = 2_000;
 pub(super) const RETENTION_MAX_MS: u64 = 30 * DAY_MS;
 pub const EXIT_BUFFER_MAX: f64 = 1e6;
+/// The name of the deleted rule whose version tells all nodes when history was last erased (history rule 16).
+const ERASURE_NAME: &str = "_nomad_last_erasure";
 
 /// Returns the exit buffer that applies unless one is given. On Earth, it exceeds the jitter of a parked phone.
 pub fn default_exit_buffer(geometry: Geometry) -> f64 {
@@ -122,6 +126,12 @@ pub struct Rule {
 }
 
 impl Rule {
+    /// Returns the entry that records an erasure at the time of `version`.
+    pub fn of_erasure(version: Version) -> Self {
+        let spec = TriggerSpec::new(ERASURE_NAME, ERASURE_NAME);
+        Self { state: RuleState::Deleted, ..Self::create(ERASURE_NAME, spec, version, None) }
+    }
+
     pub fn is_deleted(&self) -> bool {
         self.state == RuleState::Deleted
     }
@@ -302,6 +312,11 @@ impl RuleSet {
         rule.ok_or_else(|| TriggerError::Missing { name: truncate(name, 80).into_owned() })
     }
 
+    /// Returns the time of the last [recorded](Rule::of_erasure) erasure.
+    pub fn last_erasure(&self) -> Option<UnixMs> {
+        self.0.get(ERASURE_NAME).map(|rule| hlc::to_wall(rule.version))
+    }
+
     /// Returns a hash that differs between sets with other rules.
     pub fn digest(&self) -> u64 {
         self.all().fold(0, |sum, rule| {
@@ -377,6 +392,9 @@ impl RuleSet {
         version: Version,
     ) -> Result<Rule, TriggerError> {
         check_name(name).and(spec.check())?;
+        if name == ERASURE_NAME {
+            return Err(TriggerError::invalid("name", format!("is {name:?}, which is reserved")));
+        }
         self.check_apart_from_segments(&spec)?;
         let Ok(rule) = self.trigger(name) else {
             return (self.triggers().count() < TRIGGERS_MAX)

@@ -255,6 +255,23 @@ impl Tracking {
         Some(logs.into())
     }
 
+    /// Returns the steps that remove all events, and the pending samples of all rules but one.
+    pub fn discarding_steps(&self, except_rule: Option<Version>) -> Vec<TriggerStep> {
+        let of_log = |log: &TriggerLog| match &log.state.pending {
+            Some(list) => (!list.is_empty() && Some(log.created) != except_rule).then(|| {
+                TriggerStep::Flushed {
+                    rule: log.created,
+                    keys: list.samples().map(|it| it.key()).collect(),
+                }
+            }),
+            None => (!log.events.is_empty()).then(|| TriggerStep::Acknowledge {
+                trigger: log.created,
+                keys: log.events.iter().map(|event| event.key).collect(),
+            }),
+        };
+        self.logs().iter().filter_map(of_log).collect()
+    }
+
     /// Returns an upper bound on the encoded size.
     pub fn size_bytes(&self) -> usize {
         self.logs().iter().map(TriggerLog::size_bytes).sum()

@@ -31,7 +31,7 @@ impl StepBudget {
     }
 
     /// Returns whether the test may take these further steps.
-    pub(super) fn spend(&mut self, steps: usize) -> bool {
+    pub(crate) fn spend(&mut self, steps: usize) -> bool {
         self.spent = self.spent.saturating_add(steps);
         !self.is_exceeded()
     }

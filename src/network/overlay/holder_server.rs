@@ -98,8 +98,12 @@ impl SharedOverlayState {
             (HolderRequest::Lookup { id, with_value }, Some(store)) => {
                 let lookup = move || match store.location_record(&id) {
                     Ok(location) => {
-                        let (now, group) = (shared.clock.wall(), shared.own_group());
-                        location.unwrap_or_default().into_response(now, with_value, group)
+                        let group = shared.own_group();
+                        location.unwrap_or_default().into_response(
+                            shared.aging_time(),
+                            with_value,
+                            group,
+                        )
                     }
                     Err(error) => HolderResponse::unavailable(error.to_string()),
                 };
@@ -120,6 +124,11 @@ impl SharedOverlayState {
             ) => Ok(HolderResponse::refused(StatementError::Malformed)),
         };
         served.unwrap_or_else(|error| HolderResponse::unavailable(error.to_string()))
+    }
+
+    fn aging_time(&self) -> UnixMs {
+        let now = self.clock.wall();
+        self.holders.aging_time.get().map_or(now, |aging_time| aging_time(now))
     }
 
     fn own_group(&self) -> Option<GroupName> {
@@ -152,7 +161,7 @@ impl SharedOverlayState {
             after = Some(last.clone());
             for (id, location) in locations {
                 if known_peers.holders(&id).first() == Some(&self.node) {
-                    inventory.count(&location, group, self.clock.wall());
+                    inventory.count(&location, group, self.clock.wall(), self.aging_time());
                 }
             }
             if self.clock.monotonic().since(begun) > INVENTORY_BUDGET_US {

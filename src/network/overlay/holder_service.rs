@@ -24,7 +24,7 @@ use nomad_core::{
     },
     model::{log_limiter::LogLimiter, node_id::NodeId, object::ObjectId, time::MonotonicUs},
 };
-use nomad_ports::holders::{ClosestNodes, HolderTraffic, Holders, LocationStore};
+use nomad_ports::holders::{AgingTime, ClosestNodes, HolderTraffic, Holders, LocationStore};
 
 /// Maximum number of calls queued for the swarm.
 const WAITING_MAX: usize = 4_096;
@@ -69,6 +69,8 @@ pub struct HolderService {
     lookup_cache: Mutex<VecDeque<(MonotonicUs, Neighborhood)>>,
     /// This node's location records; set once its store is open.
     pub store: OnceLock<Arc<dyn LocationStore>>,
+    /// Set before the store.
+    pub aging_time: OnceLock<AgingTime>,
     /// Other nodes' long requests and responses.
     pub chunks: Mutex<ChunkBuffers>,
     /// Number of this node's last long request.
@@ -111,6 +113,7 @@ impl HolderService {
             is_bootstrapped: watch::Sender::new(false),
             lookup_cache: Mutex::default(),
             store: OnceLock::new(),
+            aging_time: OnceLock::new(),
             chunks: Mutex::default(),
             last_transfer: AtomicU64::new(0),
             inventory: Mutex::default(),

@@ -61,6 +61,7 @@ use nomad_core::{
 };
 use nomad_ports::{
     Clock, Entropy, Files, LocationStore,
+    holders::AgingTime,
     overlay::{FoundGroups, Overlay, OverlayRun, OverlaySources, OverlayState},
     swarm::SwarmFactory,
 };
@@ -193,7 +194,8 @@ impl SwarmOverlay {
 
     /// Sets the store of this node's location records. Until then holder requests get "this node is
     /// starting".
-    pub fn set_location_store(&self, store: Arc<dyn LocationStore>) {
+    pub fn set_location_store(&self, store: Arc<dyn LocationStore>, aging_time: AgingTime) {
+        let _ = self.shared.holders.aging_time.set(aging_time);
         let _ = self.shared.holders.store.set(store);
     }
 }

@@ -6,9 +6,11 @@ use tokio::sync::watch;
 
 use super::{EDGE, network::NetworkActors};
 use crate::{StartError, resources::Resources};
+use nomad_actors::held_copies::HeldCopies;
 use nomad_api::{
     access::Guard,
     backend::{Backend, Network, NetworkState, NodePhase, service_limits},
+    compaction::Compactions,
     grpc,
     metrics::{
         Metrics, NodeInfo, StoreStatsFn, load::LoadCollector, overlay::OverlayCollector,
@@ -92,8 +94,17 @@ pub fn backend(
     let guard = node.security.clone().map(start_guard).transpose();
     let guard = guard.map_err(|error| SecurityError::invalid("security.tokens", error))?;
     let metrics = metrics.with(Arc::new(guard.clone()));
+    let copies = HeldCopies {
+        node: view.load().this.node,
+        store: node.store.clone(),
+        holders: node.overlay.clone(),
+        tables: Arc::clone(&node.tables),
+        clock: Arc::clone(&system.clock),
+        started_at: system.clock.wall(),
+    };
     let backend = Arc::new(Backend {
         service,
+        compactions: Compactions::new(copies),
         guard,
         storage_stats: storage.stats,
         publisher: Arc::clone(&network_actors.publisher_status),

@@ -20,11 +20,6 @@ use nomad_core::{
 use nomad_runtime::RequestContext;
 
 impl ReadPath {
-    /// See [`ObjectStore::compact`](nomad_ports::ObjectStore::compact).
-    pub fn compact_store(&self, ticket: u64) -> CompactionProgress {
-        self.store.compact(ticket)
-    }
-
     pub(crate) async fn compact_members(
         &self,
         cx: RequestContext,
@@ -36,7 +31,7 @@ impl ReadPath {
         };
         let members = table.entries.keys().map(|node| (*node, CompactionProgress::NoResponse));
         let mut progress = MemberProgress::from_iter(members);
-        progress.insert(view.this.node, run(request).await);
+        progress.insert(view.this.node, run(request.clone()).await);
         let cx = RequestContext { deadline: Some(self.deadline_after_us(MEMBER_TIMEOUT_US)), ..cx };
         let request = ListingRequest::Compaction { group: table.name.clone(), request };
         let take = |node, response| {
@@ -54,14 +49,24 @@ impl AdminCall<'_> {
     /// before the first call.
     pub async fn compact_network(&self, ticket: u64) -> Result<CompactionReport, ServiceError> {
         self.call.authorize(Access::check_admin)?;
+        self.run_steps(ticket, vec![CompactionStep::Replication, CompactionStep::Rewrite]).await
+    }
+
+    /// Returns the report on the first step that is not done, or else on the last one.
+    pub(crate) async fn run_steps(
+        &self,
+        ticket: u64,
+        steps: Vec<CompactionStep>,
+    ) -> Result<CompactionReport, ServiceError> {
         self.call.service.await_group(self.call.cx).await?;
-        let request = |step| CompactionRequest { ticket, step };
-        match self.run_step(request(CompactionStep::Replication)).await? {
-            report if report.is_step_done() => {
-                self.run_step(request(CompactionStep::Rewrite)).await
+        let mut last = None;
+        for step in steps {
+            if !last.insert(self.run_step(CompactionRequest { ticket, step }).await?).is_step_done()
+            {
+                break;
             }
-            report => Ok(report),
         }
+        Ok(last.ok_or(ReplicationError::NotReady)?)
     }
 
     async fn run_step(&self, request: CompactionRequest) -> Result<CompactionReport, ServiceError> {
@@ -74,9 +79,9 @@ impl AdminCall<'_> {
         });
         let groups = Vec::from_iter(std::iter::once(own.group).chain(others));
         let mut responses = stream::iter(groups)
-            .map(|group| self.compact_group(group, request))
+            .map(|group| self.compact_group(group, request.clone()))
             .buffered(GROUPS_IN_FLIGHT_MAX);
-        let mut report = CompactionReport::new(request.step);
+        let mut report = CompactionReport::new(request.step.clone());
         while let Some((group, members)) = responses.next().await {
             report.add(&group, members);
         }

@@ -1,14 +1,16 @@
 //! Serves the requests about history: its rules, tracks, erasures, and its part of a snapshot.
 
 mod candidates;
+mod forget;
+mod purge;
 mod search;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
-
-pub use self::search::SearchSlots;
-use crate::{DurabilityScope, ErrorKind, ListingScope, ServiceCall, ServiceError, TriggerInfo};
+pub use self::{forget::ForgetProgress, purge::PurgedPage, search::SearchSlots};
+use crate::{
+    DurabilityScope, ErrorKind, ListingError, ListingScope, ServiceCall, ServiceError, TriggerInfo,
+};
 use nomad_actors::home_path::JobFailure;
 use nomad_core::{
     access::{Access, Verb},
@@ -19,20 +21,6 @@ use nomad_core::{
     register::error::ReplicationError,
     trigger::{Catalog, Rule, TriggerError, check_name},
 };
-
-/// The segments that one request of a purge examines, and those that it changes at a time.
-const PURGE_PAGE_LEN: usize = 1_000;
-const PURGES_IN_FLIGHT_MAX: usize = 32;
-
-/// The result of one request of a purge.
-#[derive(Debug, Clone, Default)]
-pub struct PurgedPage {
-    /// The number of segments that it has examined, and of positions that it has removed.
-    pub examined: u64,
-    pub removed: u64,
-    /// Exclusive cursor of the next page.
-    pub next: Option<ObjectId>,
-}
 
 /// A history rule with its state in the whole network.
 #[derive(Debug, Clone)]
@@ -209,6 +197,7 @@ impl HistoryCall<'_> {
         ended.map_err(|failure| match failure {
             JobFailure::Path(error) => error.into(),
             JobFailure::Refused(error) => error.into(),
+            JobFailure::TimedOut => ListingError::SearchTimedOut.into(),
         })
     }
 
@@ -259,6 +248,7 @@ impl HistoryCall<'_> {
         self.call.check(Verb::Delete, id)?;
         let erasure = Update::erase(self.subject(id).await?, from, to)?;
         self.replicate_moves(id).await?;
+        self.record_erasure().await?;
         self.run_update(erasure).await
     }
 
@@ -275,54 +265,8 @@ impl HistoryCall<'_> {
         samples.iter().try_for_each(|sample| self.call.check_spot(&sample.spot))?;
         let replacement = Update::replace(subject, range, samples)?;
         self.replicate_moves(id).await?;
+        self.record_erasure().await?;
         self.run_update(replacement).await
-    }
-
-    /// Removes the positions before a rule's retention from a page of its segments (history rule 11). A request can be repeated.
-    pub async fn purge(
-        &mut self,
-        name: &str,
-        after: Option<&str>,
-    ) -> Result<PurgedPage, ServiceError> {
-        self.call.authorize(Access::check_admin)?;
-        check_name(name)?;
-        self.ensure_clock()?;
-        // This node must not act on a retention that another has lengthened.
-        if !self.call.triggers().peers().synchronize(Vec::new()).await {
-            return Err(self.call.service.with_outage(TriggerError::NoMajority));
-        }
-        let rule = self.with_catalog(|it| it.rules().history(name).cloned()).await??;
-        let into = rule.spec.history.as_ref().map_or("", |spec| &spec.into);
-        let prefix = format!("{into}{}", rule.spec.subjects);
-        let page =
-            self.call.list_prefix(&ListingScope::Network, &prefix, after, PURGE_PAGE_LEN).await?;
-        let clock = &self.call.service.system.clock;
-        let end = self.call.scan_end();
-        let mut purged = PurgedPage { next: page.next, ..PurgedPage::default() };
-        for items in page.items.chunks(PURGES_IN_FLIGHT_MAX) {
-            let jobs = self.call.triggers().peers().catalog.with(|catalog| {
-                let job = |id| Update::purge(catalog, id, clock.wall());
-                Vec::from_iter(items.iter().filter_map(|item| job(&item.id)))
-            });
-            let run = |mut job: Update| {
-                let this = &*self;
-                async move { this.run_concurrent_job(&mut job).await }
-            };
-            let updates: Result<Vec<_>, _> = stream::iter(jobs)
-                .map(run)
-                .buffer_unordered(PURGES_IN_FLIGHT_MAX)
-                .try_collect()
-                .await;
-            let updates = updates.map_err(|error| after_writes(error, true))?;
-            purged.removed += updates.iter().map(|it| it.erased).sum::<u64>();
-            purged.examined += items.len() as u64;
-            if end <= clock.monotonic() {
-                purged.next = items.last().map(|item| item.id.clone());
-                break;
-            }
-        }
-        self.call.scope = DurabilityScope::Quorum;
-        Ok(purged)
     }
 
     pub async fn saved(&self) -> Result<SavedHistory, ServiceError> {

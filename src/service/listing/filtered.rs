@@ -26,6 +26,8 @@ const PAGES_MAX: usize = 16;
 const TESTED_BYTES_MAX: u64 = 64 << 20;
 /// The number of values that are read concurrently.
 const READS_MAX: usize = 32;
+/// Other tasks run after the test of a value of this size.
+const YIELD_BYTES: usize = 16 << 10;
 
 /// The verdicts on some objects, which several nodes contribute.
 struct Verdicts<'a> {
@@ -249,7 +251,11 @@ impl ServiceCall {
         let mut reads = reads.buffered(READS_MAX);
         for item in items {
             if let Some(object) = reads.next().await.transpose()?.flatten() {
+                let is_large = object.value.len() >= YIELD_BYTES;
                 take(object, item);
+                if is_large {
+                    tokio::task::yield_now().await;
+                }
             }
         }
         let group = view.group().map_or("", |table| &*table.name);

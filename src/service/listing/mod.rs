@@ -39,10 +39,8 @@ pub enum ListingScope {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ListingError {
     #[error(
-        "the listing needs these groups, which do not answer: {}; try again when they are back, \
-         or, if members are gone for good, run `nomad recover` against a surviving one, or else `nomad adopt {}`",
-        .groups.join(", "),
-        .groups.join(" ")
+        "the listing needs these groups, which do not answer: {}; try again when they are back",
+        .groups.join(", ")
     )]
     Unreachable { groups: Vec<GroupName> },
     #[error(
@@ -53,6 +51,11 @@ pub enum ListingError {
     DirectoryIncomplete { groups: Vec<GroupName> },
     #[error("the network table changed during every attempt at the listing; try again in a moment")]
     TableChanged,
+    #[error(
+        "the search has not tested one track against its fences within the request's time; give a shorter range or fewer fences, \
+         or raise limits.requestTimeout"
+    )]
+    SearchTimedOut,
     #[error(
         "these groups still index their history, as after an upgrade: {}; try again later, or search one id at a time",
         .groups.join(", ")

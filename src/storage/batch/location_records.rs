@@ -19,12 +19,9 @@ use nomad_core::{
         publisher::PublishCheckpoint,
         refresh::{HolderSpace, Refresh, RefreshOutcome},
     },
-    model::object::ObjectId,
+    model::{object::ObjectId, time::UnixMs},
 };
-use nomad_ports::{
-    holders::{LocationCleanup, LocationUsage},
-    object_store::StoreError,
-};
+use nomad_ports::{holders::LocationUsage, object_store::StoreError};
 
 /// Pointers and tombstones are small and tell an adopter what existed, so they may exceed the quota
 /// by `1 / VALUELESS_SHARE`.
@@ -112,15 +109,14 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         Ok(outcome)
     }
 
-    /// Drops those of the given location records that are still not needed.
+    /// Drops those of the given location records whose copies are unchanged.
     pub(super) fn tidy(
         &mut self,
-        LocationCleanup { ids, is_low_on_space }: &LocationCleanup,
+        records: &[(ObjectId, Option<UnixMs>)],
     ) -> Result<(), StoreError> {
-        for id in ids {
+        for (id, published_at) in records {
             let (before, location) = self.location_record(id)?;
-            let is_evicted = *is_low_on_space && location.has_missed_refresh(self.now);
-            if before.is_some() && (is_evicted || location.is_expired(self.now)) {
+            if before.is_some() && location.published_at() == *published_at {
                 self.set_location_record(id, before, None)?;
             }
         }

@@ -165,8 +165,8 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
                 StoreJob::Checkpoint(CheckpointJob { checkpoint, done }) => {
                     PendingResponse::Persisted(done, self.set_checkpoint(&checkpoint))
                 }
-                StoreJob::Cleanup(CleanupJob { cleanup, done }) => {
-                    PendingResponse::Persisted(done, self.tidy(&cleanup))
+                StoreJob::Cleanup(CleanupJob { records, done }) => {
+                    PendingResponse::Persisted(done, self.tidy(&records))
                 }
                 StoreJob::Local(changes, done) => {
                     PendingResponse::Persisted(done, self.local_records(changes))

@@ -273,7 +273,7 @@ fn rows() -> Vec<(&'static str, Expectation)> {
         ("outbox_bytes", Exactly(0.0)),
         ("outbox_oldest_seconds", Exactly(0.0)),
         ("outbox_merging", Exactly(0.0)),
-        ("outbox_retained", Exactly(0.0)),
+        ("lost_and_found_values", Exactly(0.0)),
         ("outbox_drained", Exactly(fast)),
         ("outbox_retried", TestedBy(OUTBOX, "merge_is_retried_after_worker_is_killed")),
         (
@@ -372,7 +372,6 @@ fn rows() -> Vec<(&'static str, Expectation)> {
                 "long_group_merge_records_concurrent_writes_as_conflicts",
             ),
         ),
-        ("conflicts_dropped", Exactly(0.0)),
         ("transactions", TestedBy(TRANSACTIONS, "library_trade_is_atomic_traced_and_counted")),
         ("transactions_in_flight", Exactly(0.0)),
         ("transaction_aborts", Exactly(0.0)),

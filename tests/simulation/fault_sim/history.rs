@@ -323,7 +323,7 @@ fn compaction_waits_for_an_absent_member_and_for_its_repair() {
                     .await
             };
             for _ in 0..10 {
-                assert!(!compact().await.is_complete());
+                assert!(!compact().await.is_step_done());
             }
             assert_eq!(
                 compact().await.missing,
@@ -332,7 +332,7 @@ fn compaction_waits_for_an_absent_member_and_for_its_repair() {
 
             absent.start().await;
             let end = world.elapsed() + SETTLE_TIMEOUT;
-            while !compact().await.is_complete() {
+            while !compact().await.is_step_done() {
                 assert!(world.elapsed() < end);
             }
             assert!(ids.iter().all(|id| absent.has_value(id)));

@@ -339,6 +339,7 @@ class Client:
     partial_history = _call(AsyncClient.partial_history)
     partial_position_at = _call(AsyncClient.partial_position_at)
     erase_history = _call(AsyncClient.erase_history)
+    forget = _call(AsyncClient.forget)
     history = _iterator(AsyncClient.history)
     trips = _iterator(AsyncClient.trips)
     visits = _iterator(AsyncClient.visits)

@@ -15,7 +15,7 @@ from . import _requests, _wire
 from ._areas import Area, Circle, point_of, query_area
 from ._arguments import checked
 from ._credentials import Authority, TokenSource
-from ._errors import LOGGER, Invalid, NotFound, PreconditionFailed, Unavailable
+from ._errors import LOGGER, Invalid, NotFound, OutcomeUnknown, PreconditionFailed, Unavailable
 from ._history import PartialTrack, Sample, decode_partial_track, decode_samples, rule_path
 from ._history_search import Trip, Visit, decode_trip, decode_visit, search_query
 from ._hub import Hubs
@@ -855,6 +855,29 @@ class AsyncClient:
             if part["complete"]:
                 return count
             query["from"] = part["next"]
+
+    async def forget(
+        self, id: str, *, rewrite: bool = True, wait: float = 60, timeout: float | None = None
+    ) -> None:
+        """Removes an object with its history, events, copies and lost-and-found entries.
+
+        With `rewrite`, no node's files then have its data. What stays out of reach for `wait`
+        seconds is named by an `OutcomeUnknown`. The call can be repeated.
+        """
+        query: dict[str, str | None] = {"id": id, "rewrite": "true" if rewrite else "false"}
+        reached_at = time.monotonic()
+        while True:
+            request = Request("POST", with_query("/forget", query), Resend.UNTIL_DEADLINE)
+            report: _wire.Forgetting = (await self._send(request, timeout)).json()
+            if report["complete"]:
+                return
+            if not report["missing"]:
+                reached_at = time.monotonic()
+            if report["failures"] or time.monotonic() - reached_at > wait:
+                reasons = ", ".join(report["failures"] + report["missing"])
+                raise OutcomeUnknown(f"data of {id!r} may still be stored: {reasons}")
+            query["cursor"] = report["next"]
+            await asyncio.sleep(0.25)
 
     @checked
     def events(

@@ -249,6 +249,7 @@ async fn verbs_admit_no_call_about_the_node() {
         "crowd",
         "repair",
         "compaction",
+        "forget",
         "/home",
         "kill",
         "restart",

@@ -11,7 +11,7 @@ use crate::{
         response,
     },
 };
-use nomad_core::read::compaction::{CompactionReport, CompactionStep};
+use nomad_core::read::compaction::CompactionReport;
 use nomad_service::PurgedPage;
 
 parameters! {
@@ -73,7 +73,7 @@ pub struct Compaction {
     failures: Vec<String>,
 }
 
-/// Removes the positions that a rule's retention hides from a page of its segments.
+/// Removes the positions that a rule's retention hides from a page of its waiting positions and segments.
 ///
 /// A longer retention then no longer returns them. A request can be repeated.
 #[cfg_attr(test, utoipa::path(
@@ -96,11 +96,7 @@ pub async fn purge(call: &mut Call, request: &RestRequest) -> RestResult {
 ))]
 pub async fn compact(call: &mut Call, request: &RestRequest) -> RestResult {
     let report = call.admin().compact_network(CompactionQuery::read(request)?.ticket).await?;
-    let complete = report.is_complete();
+    let complete = report.is_step_done();
     let CompactionReport { step, running, missing, failures } = report;
-    let step = match step {
-        CompactionStep::Replication => "replication",
-        CompactionStep::Rewrite => "rewrite",
-    };
-    Ok(response::ok(&Compaction { complete, step, running, missing, failures }))
+    Ok(response::ok(&Compaction { complete, step: step.as_str(), running, missing, failures }))
 }

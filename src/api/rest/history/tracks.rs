@@ -57,7 +57,7 @@ parameters! {
 }
 
 impl RestRequest {
-    fn query_subject(&self, name: &'static str) -> Result<ObjectId, ApiError> {
+    pub(super) fn query_subject(&self, name: &'static str) -> Result<ObjectId, ApiError> {
         let missing = || ApiError::invalid(name, "id is missing; name the object, as in ?id=van:7");
         area::id(name, &self.query(name)?.ok_or_else(missing)?)
     }

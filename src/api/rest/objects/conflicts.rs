@@ -55,7 +55,7 @@ pub struct ConflictItem {
     /// The object's id.
     #[cfg_attr(test, schema(value_type = String))]
     id: AsText<ObjectId>,
-    /// When the conflict was detected, in Unix seconds. It is retained for seven days.
+    /// When the conflict was detected, in Unix seconds.
     found_at: u64,
     /// The loser.
     lost: SideItem,
@@ -101,8 +101,7 @@ impl ConflictItem {
 /// Lists the conflict losers in the lost-and-found.
 ///
 /// A value ends up here when two groups that merged had both changed an object, when a group
-/// declared lost comes back, or when a fast write is more than a day late. Each is retained for
-/// seven days.
+/// declared lost comes back, or when a fast write is more than a day late. Each stays until it is dropped.
 #[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/lost", operation_id = "listLost", tag = "objects",
     params(PageQuery),

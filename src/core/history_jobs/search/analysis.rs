@@ -12,13 +12,15 @@ use crate::{
     model::{position::Position, time::UnixMs},
     register::RegisterOutcome,
     trigger::TriggerStep,
-    world::Bounds,
+    world::{Bounds, StepBudget},
 };
 
 /// Several subjects are analysed at a time, so a step has a fraction of the segments of a read.
 const STEP_DIVISOR: usize = 4;
+/// The [steps](StepBudget) after which the job yields: a few milliseconds.
+const SLICE_STEPS: usize = 200_000;
 
-/// A function of a clean track, with bounded state.
+/// A function of a clean track, with bounded state. It counts the steps of its geometric tests.
 pub trait Analysis {
     type Item: Item;
     type State: Default;
@@ -29,7 +31,7 @@ pub trait Analysis {
     }
 
     /// Returns whether a sample at this position can begin an item.
-    fn selects(&self, _at: Position) -> bool {
+    fn selects(&self, _at: Position, _steps: &mut StepBudget) -> bool {
         true
     }
 
@@ -38,7 +40,13 @@ pub trait Analysis {
         false
     }
 
-    fn add(&self, state: &mut Self::State, sample: &Waypoint, items: &mut SubjectItems<Self::Item>);
+    fn add(
+        &self,
+        state: &mut Self::State,
+        sample: &Waypoint,
+        items: &mut SubjectItems<Self::Item>,
+        steps: &mut StepBudget,
+    );
 
     fn finish(&self, state: Self::State, items: &mut SubjectItems<Self::Item>);
 }
@@ -50,6 +58,8 @@ struct TrackHour {
     /// Whether it has a selected sample, or may have one if it is unread.
     is_selected: bool,
     fixes: Option<Vec<Fix>>,
+    /// While the fixes are searched for a selected one: the number of those that are not.
+    tested: Option<usize>,
 }
 
 pub struct Analyse<'a, A: Analysis> {
@@ -66,6 +76,8 @@ pub struct Analyse<'a, A: Analysis> {
     cleaner: Cleaner,
     /// Whether a clean sample has been passed.
     has_started: bool,
+    /// Those of the present call of [`Job::advance`].
+    steps: StepBudget,
     state: A::State,
     items: SubjectItems<A::Item>,
 }
@@ -83,6 +95,7 @@ impl<'a, A: Analysis> Analyse<'a, A> {
             reading: Vec::new(),
             cleaner: Cleaner::new(search.cleaning),
             has_started: false,
+            steps: StepBudget::unlimited(),
             state: A::State::default(),
         }
     }
@@ -96,11 +109,10 @@ impl<'a, A: Analysis> Analyse<'a, A> {
         self.range = range;
         let hours = Hour::all_of(range).filter_map(|hour| {
             let offset = (hour.0 - first.0) as usize;
-            let mut waiting = self.pending.get(&hour).into_iter().flat_map(Segment::samples);
-            let is_selected = candidate.selected.contains(offset)
-                || waiting.any(|it| self.analysis.selects(it.spot.at));
-            let exists = candidate.stored.contains(offset) || self.pending.contains_key(&hour);
-            exists.then_some(TrackHour { hour, is_selected, fixes: None })
+            let is_pending = self.pending.contains_key(&hour);
+            let is_selected = candidate.selected.contains(offset) || is_pending;
+            let exists = candidate.stored.contains(offset) || is_pending;
+            exists.then_some(TrackHour { hour, is_selected, fixes: None, tested: None })
         });
         self.hours = hours.collect();
     }
@@ -111,13 +123,29 @@ impl<'a, A: Analysis> Analyse<'a, A> {
             let mut fixes =
                 self.subject.fixes(entry.hour, outcome.read()?.as_ref(), &self.pending)?;
             fixes.retain(|fix| self.range.contains(fix.time));
-            let was_selected = entry.is_selected;
-            entry.is_selected = fixes.iter().any(|fix| self.analysis.selects(fix.at));
-            // The hours that were selected in vain would fill the memory. Those that are needed are read again.
-            let is_dropped = was_selected && !entry.is_selected && !fixes.is_empty();
-            entry.fixes = (!is_dropped).then_some(fixes);
+            (entry.fixes, entry.tested) = (Some(fixes), Some(0));
         }
         Ok(())
+    }
+
+    /// Finds out which of the hours that were read have a selected sample. Returns `false` if the slice ends first.
+    fn select_hours(&mut self) -> bool {
+        for entry in &mut self.hours {
+            let (Some(fixes), Some(tested)) = (&entry.fixes, &mut entry.tested) else { continue };
+            while let Some(fix) = fixes.get(*tested)
+                && !self.analysis.selects(fix.at, &mut self.steps)
+            {
+                *tested += 1;
+                if self.steps.spent() >= SLICE_STEPS {
+                    return false;
+                }
+            }
+            let was_selected = std::mem::replace(&mut entry.is_selected, *tested < fixes.len());
+            entry.tested = None;
+            // The hours that were selected in vain would fill the memory. Those that are needed are read again.
+            entry.fixes.take_if(|fixes| was_selected && !entry.is_selected && !fixes.is_empty());
+        }
+        true
     }
 
     /// Reads the first unread hours that `is_wanted` accepts, by index.
@@ -137,17 +165,22 @@ impl<'a, A: Analysis> Analyse<'a, A> {
         Progress::Run(requests)
     }
 
-    fn pass_samples_before(&mut self, horizon: UnixMs) {
+    /// Returns `false` if the slice ends first.
+    fn pass_samples_before(&mut self, horizon: UnixMs) -> bool {
         self.cleaner.decide(horizon, |sample| {
             self.has_started = true;
-            self.analysis.add(&mut self.state, sample, &mut self.items);
-        });
+            self.analysis.add(&mut self.state, sample, &mut self.items, &mut self.steps);
+            self.steps.spent() < SLICE_STEPS
+        })
     }
 
     /// Returns whether the result depends on the first hour, given the first that is selected.
-    fn needs(&self, hour: Hour, selected: Option<Hour>) -> bool {
+    fn needs(&mut self, hour: Hour, selected: Option<Hour>) -> bool {
         !self.analysis.is_idle(&self.state)
-            || self.cleaner.undecided().any(|sample| self.analysis.selects(sample.at))
+            || self
+                .cleaner
+                .undecided()
+                .any(|sample| self.analysis.selects(sample.at, &mut self.steps))
             || selected.is_some_and(|selected| !self.has_started || selected.0 <= hour.0 + 1)
     }
 }
@@ -179,15 +212,22 @@ impl<A: Analysis> Job for Analyse<'_, A> {
             }
             None => self.on_segments(outcomes)?,
         }
+        self.steps = StepBudget::unlimited();
+        if !self.select_hours() {
+            return Ok(Progress::YIELD);
+        }
         while let Some(hour) = self.hours.front().map(|it| it.hour) {
-            self.pass_samples_before(hour.range().from);
+            if !self.pass_samples_before(hour.range().from) {
+                return Ok(Progress::YIELD);
+            }
             let selected = self.hours.iter().find(|it| it.is_selected);
             if selected.is_some_and(|it| it.fixes.is_none()) {
                 return Ok(
                     self.read(|hours, index| hours.get(index).is_some_and(|it| it.is_selected))
                 );
             }
-            if self.needs(hour, selected.map(|it| it.hour)) {
+            let selected = selected.map(|it| it.hour);
+            if self.needs(hour, selected) {
                 let Some(fixes) = self.hours.front().and_then(|it| it.fixes.as_ref()) else {
                     return Ok(
                         self.read(|hours, index| index == 0 || precedes_selected(hours, index))
@@ -197,7 +237,9 @@ impl<A: Analysis> Job for Analyse<'_, A> {
             }
             self.hours.pop_front();
         }
-        self.pass_samples_before(UnixMs(u64::MAX));
+        if !self.pass_samples_before(UnixMs(u64::MAX)) {
+            return Ok(Progress::YIELD);
+        }
         self.analysis.finish(std::mem::take(&mut self.state), &mut self.items);
         Ok(Progress::Done(self.items.take()))
     }

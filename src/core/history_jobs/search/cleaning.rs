@@ -108,20 +108,23 @@ impl Cleaner {
         }
     }
 
-    /// Passes on the clean samples that can be decided, given that no further sample is earlier than `horizon`.
-    pub fn decide(&mut self, horizon: UnixMs, mut take: impl FnMut(&Waypoint)) {
+    /// Passes on the clean samples that can be decided, given that no further sample is earlier than `horizon`. Stops early
+    /// once `take` returns `false`, and then returns `false` too.
+    pub fn decide(&mut self, horizon: UnixMs, mut take: impl FnMut(&Waypoint) -> bool) -> bool {
         while let Some(next) = self.window.get(self.decided)
             && (self.decided + NEIGHBOURS < self.window.len()
                 || next.time.0 + CONTEXT_MS < horizon.0)
         {
-            if !self.cleaning.is_in_spike(&self.window, self.decided) {
-                take(next);
-            }
+            let goes_on = self.cleaning.is_in_spike(&self.window, self.decided) || take(next);
             self.decided += 1;
+            if !goes_on {
+                return false;
+            }
         }
         let forgotten = self.decided.saturating_sub(NEIGHBOURS);
         self.window.drain(..forgotten);
         self.decided -= forgotten;
+        true
     }
 
     pub fn undecided(&self) -> impl Iterator<Item = &Waypoint> {

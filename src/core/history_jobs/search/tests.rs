@@ -37,7 +37,10 @@ fn analysed<A: Analysis>(analysis: &A, search: &Search, fixes: &[Fix]) -> Vec<A:
     search.limit = usize::MAX - 1;
     let mut items = search.items_of(&id("van:1"));
     cleaner.add(fixes);
-    cleaner.decide(UnixMs(u64::MAX), |sample| analysis.add(&mut state, sample, &mut items));
+    cleaner.decide(UnixMs(u64::MAX), |sample| {
+        analysis.add(&mut state, sample, &mut items, &mut crate::world::StepBudget::unlimited());
+        true
+    });
     analysis.finish(state, &mut items);
     let mut page = HistoryPage::default();
     search.fill(&mut page, items);

@@ -360,7 +360,13 @@ impl Analysis for Trips {
     type Item = Trip;
     type State = TripState;
 
-    fn add(&self, state: &mut TripState, sample: &Waypoint, items: &mut SubjectItems<Trip>) {
+    fn add(
+        &self,
+        state: &mut TripState,
+        sample: &Waypoint,
+        items: &mut SubjectItems<Trip>,
+        _: &mut crate::world::StepBudget,
+    ) {
         self.examine(state, End { time: sample.time, at: sample.at, point: sample.point }, items);
         self.examine_queue(state, items);
     }

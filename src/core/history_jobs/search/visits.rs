@@ -6,7 +6,7 @@ use super::{Analysis, Item, ItemKey, SubjectItems, cleaning::Waypoint};
 use crate::{
     model::{object::ObjectId, position::Position, time::UnixMs},
     trigger::{EXIT_BUFFER_MAX, Fence, FenceRecord, FenceSet, TriggerError},
-    world::{Area, Bounds, Geometry},
+    world::{Area, Bounds, Geometry, StepBudget},
 };
 
 /// Maximum number and total size of the fences of a search.
@@ -90,6 +90,18 @@ impl Visits {
         Self { fences, exit_buffer }
     }
 
+    fn containing(
+        &self,
+        at: Position,
+        except: Option<&ObjectId>,
+        steps: &mut StepBudget,
+    ) -> Vec<&Fence> {
+        self.fences.containing(at, |fence| {
+            steps.spend(fence.steps_max());
+            Some(&fence.id) != except
+        })
+    }
+
     /// Describes the objects that are no areas.
     pub fn warnings(&self) -> Vec<String> {
         let invalid = self.fences.invalid().take(WARNINGS_MAX);
@@ -107,22 +119,31 @@ impl Analysis for Visits {
         Some(self.fences.rectangles())
     }
 
-    fn selects(&self, at: Position) -> bool {
-        !self.fences.containing(at, |_| true).is_empty()
+    fn selects(&self, at: Position, steps: &mut StepBudget) -> bool {
+        !self.containing(at, None, steps).is_empty()
     }
 
     fn is_idle(&self, state: &VisitState) -> bool {
         state.open.is_empty()
     }
 
-    fn add(&self, state: &mut VisitState, sample: &Waypoint, items: &mut SubjectItems<Visit>) {
+    fn add(
+        &self,
+        state: &mut VisitState,
+        sample: &Waypoint,
+        items: &mut SubjectItems<Visit>,
+        steps: &mut StepBudget,
+    ) {
         let Waypoint { time, at, .. } = *sample;
         let is_first = state.last.replace(time).is_none();
-        let inside = self.fences.containing(at, |fence| fence.id != items.id);
+        let inside = self.containing(at, Some(&items.id), steps);
         let has_left = |id: &ObjectId, _: &mut Visit| {
             inside.binary_search_by(|fence| fence.id.cmp(id)).is_err()
                 && (self.exit_buffer == 0.0
-                    || self.fences.get(id).is_none_or(|it| !it.is_near(at, self.exit_buffer)))
+                    || self.fences.get(id).is_none_or(|it| {
+                        steps.spend(it.steps_max());
+                        !it.is_near(at, self.exit_buffer)
+                    }))
         };
         for (_, visit) in state.open.extract_if(.., has_left) {
             items.add(Visit { end: time, ..visit });

@@ -13,7 +13,7 @@ use crate::{
         change::{Change, Condition, Content},
         hlc,
         object::Version,
-        time::{Expiry, UnixMs},
+        time::UnixMs,
     },
     network::TableVersion,
 };
@@ -22,7 +22,7 @@ use crate::{
 pub const ENTRY_FORMAT: u8 = 1;
 /// An entry with this many claims denies new ones.
 pub const CLAIMS_MAX: usize = 32;
-/// How long an entry without claims remembers a delete. No fast write or copy outlasts it.
+/// The age up to which an entry without claims remembers a delete. No fast write or copy outlasts it.
 const DELETE_RETENTION_MS: u64 = RECORD_TTL_MS + ADOPTION_WINDOW_MS;
 
 /// What is known of an object's homes.
@@ -51,9 +51,19 @@ pub(super) enum Verdict {
     Done,
 }
 
+/// Returns whether the directory may forget a delete of this version (home rule 16).
+pub fn is_expired_delete(version: Version, aging_time: UnixMs) -> bool {
+    hlc::to_wall(version).0.saturating_add(DELETE_RETENTION_MS) <= aging_time.0
+}
+
 impl Homes {
     pub fn is_empty(&self) -> bool {
         self.claims.is_empty() && self.deleted.is_none()
+    }
+
+    /// Returns whether the entry is no longer needed at this [aging time](crate::network::table::NetworkTable::aging_time).
+    pub fn is_expired(&self, aging_time: UnixMs) -> bool {
+        self.claims.is_empty() && self.deleted.is_none_or(|it| is_expired_delete(it, aging_time))
     }
 
     pub fn insert(&mut self, claim: HomeClaim) {
@@ -137,18 +147,12 @@ impl DirectoryEntry {
         postcard::from_bytes(bytes.strip_prefix(&[ENTRY_FORMAT])?).ok()
     }
 
-    /// Returns the write that stores the entry. One without claims expires, or is deleted at once.
-    pub(super) fn to_change(&self, now: UnixMs, condition: Condition) -> Change {
-        let expires_at = self.homes.claims.is_empty().then(|| {
-            let deleted_ms = self.homes.deleted.map_or(0, |version| hlc::to_wall(version).0);
-            Expiry { secs: (deleted_ms + DELETE_RETENTION_MS) / 1_000, ms: 0 }
-        });
-        if expires_at.is_some_and(|at| at.is_over(now)) {
-            return Change::Delete { condition };
+    /// Returns the write that stores the entry, or deletes an expired one.
+    pub(super) fn to_change(&self, aging_time: UnixMs, condition: Condition) -> Change {
+        match self.homes.is_expired(aging_time) {
+            true => Change::Delete { condition },
+            false => Change::Write { content: Content::of(self.encode().into()), condition },
         }
-        let value = self.encode().into();
-        let content = Content { expires_at, ..Content::of(value) };
-        Change::Write { content, condition }
     }
 }
 
@@ -187,8 +191,8 @@ mod tests {
         let deleted = Some(Version { time: hlc::from_wall(UnixMs(5_000)), node: 1 });
         let entry =
             DirectoryEntry { homes: Homes { claims: Vec::new(), deleted }, ..Default::default() };
-        let expiry = entry.to_change(UnixMs(6_000), Condition::Any).expires_at();
-        assert_eq!(expiry, Some(Expiry { secs: 5 + DELETE_RETENTION_MS / 1_000, ms: 0 }));
+        let change = entry.to_change(UnixMs(4_999 + DELETE_RETENTION_MS), Condition::Any);
+        assert!(!change.is_delete() && change.expires_at().is_none(), "no clock may end it");
         assert!(entry.to_change(UnixMs(5_000 + DELETE_RETENTION_MS), Condition::Any).is_delete());
     }
 }

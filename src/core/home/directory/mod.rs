@@ -9,7 +9,7 @@ mod server;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    entry::{CLAIMS_MAX, DirectoryEntry, ENTRY_FORMAT, Homes},
+    entry::{CLAIMS_MAX, DirectoryEntry, ENTRY_FORMAT, Homes, is_expired_delete},
     server::{DirectoryContext, DirectoryEffect, DirectoryServer},
 };
 use super::{holder::is_plausible_version, holder_message::HomeClaim};

@@ -251,7 +251,7 @@ impl<C> DirectoryServer<C> {
             }
         };
         let change = DirectoryEntry { generation: job.generation, homes: homes.clone() }
-            .to_change(cx.now, condition);
+            .to_change(table.aging_time(cx.now), condition);
         let is_void = matches!(change, Change::Delete { .. }) && before.is_empty();
         if homes == before || is_void {
             return self.finish(cx, &job, response);

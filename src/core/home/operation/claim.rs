@@ -12,7 +12,7 @@ use crate::{
         group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp, OwnershipStatus},
         holder_message::HomeClaim,
     },
-    model::{change::Change, object::ObjectId},
+    model::{change::Change, object::ObjectId, time::UnixMs},
     register::{RegisterOp, RegisterOutcome, Value, state::intent::TransactionStep},
 };
 
@@ -201,8 +201,13 @@ impl HomeOp {
         let operation = match &self.kind {
             HomeOpKind::TransferIn(_) => return self.arrive(cx),
             _ if self.lookup_state.lost.is_some() && !is_blind => {
+                let aging_time = match cx.table() {
+                    _ if faults.adopts_any_age => UnixMs(0),
+                    Some(table) => table.aging_time(cx.now.wall),
+                    None => cx.now.wall,
+                };
                 let (value, adopted, tracking) =
-                    self.lookup_state.value_to_adopt(cx.now.wall, faults.adopts_any_copy);
+                    self.lookup_state.value_to_adopt(aging_time, faults.adopts_any_copy);
                 RegisterOp::ChangeOwnership(OwnershipChange::Adopt {
                     epoch,
                     value,

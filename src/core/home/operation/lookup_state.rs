@@ -100,8 +100,8 @@ impl LookupState {
             .max(self.deleted.unwrap_or_default())
     }
 
-    /// Records the local register's top. Ignores [`HomeEpoch::LAST`], the floor of a draining
-    /// group, which says nothing about the object.
+    /// Records the local register's top. Ignores [`HomeEpoch::LAST`], which a drain of release
+    /// 6dc80ac9 has stored, and which says nothing about the object.
     pub fn observe_local_top(&mut self, top: HomeEpoch) {
         if top < HomeEpoch::LAST {
             self.local_top = self.local_top.max(top);
@@ -139,19 +139,26 @@ impl LookupState {
 
     /// Returns the value to adopt from a lost group: the newest copy that is recent enough (home
     /// rules 13 and 16), or a tombstone if there is none.
-    pub fn value_to_adopt(&self, now: UnixMs, is_any: bool) -> (Value, Adopted, Tracking) {
-        let lost = self.lost.unwrap_or(now).0;
+    pub fn value_to_adopt(&self, aging_time: UnixMs, is_any: bool) -> (Value, Adopted, Tracking) {
+        let lost = self.lost.map_or(aging_time, |lost| lost.min(aging_time)).0;
         let is_valid = |copy: &&FoundCopy| {
             let is_late = copy.at.0.saturating_add(RECORD_TTL_MS) < lost;
             !is_late
                 && self.deleted <= Some(copy.version)
-                && lost.saturating_add(ADOPTION_WINDOW_MS) >= now.0
+                && lost.saturating_add(ADOPTION_WINDOW_MS) >= aging_time.0
         };
         let mut valid = self.copies.iter().filter(is_valid);
         let newest = match is_any {
             true => valid.next(),
             false => valid.max_by_key(|copy| {
-                (copy.epoch, copy.version, copy.value.position_version(), !copy.tracking.is_empty())
+                // Only the time tells apart copies that differ in their tracking.
+                (
+                    copy.epoch,
+                    copy.version,
+                    copy.value.position_version(),
+                    !copy.tracking.is_empty(),
+                    copy.at,
+                )
             }),
         };
         match newest {
@@ -200,6 +207,12 @@ mod tests {
         let taken = |now| known.value_to_adopt(UnixMs(now * HOUR), false).1.version;
         assert_eq!((taken(101), taken(124)), (version(9), version(9)));
         assert_eq!(taken(125), Version::default());
+        let silent = LookupState {
+            lost: Some(UnixMs(900 * HOUR)),
+            copies: known.copies.clone(),
+            ..LookupState::default()
+        };
+        assert_eq!(silent.value_to_adopt(UnixMs(100 * HOUR), false).1.version, version(9));
         let late = LookupState { lost: Some(UnixMs(110 * HOUR)), ..known };
         assert_eq!(late.value_to_adopt(UnixMs(111 * HOUR), false).1.version, version(8));
     }

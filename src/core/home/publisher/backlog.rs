@@ -52,24 +52,28 @@ pub enum Backlog {
 }
 
 impl Backlog {
-    /// Returns whether this node is to publish an object. `authors` are the tags of its version and
+    /// Returns whether this node is to publish an object. `changed_at` is `None` if it has a tracking, whose changes have no
+    /// time. `authors` are the tags of its version and
     /// of its last ballot: neither alone identifies the writer, since a read may have written the
     /// value back. `is_replica` takes a tag.
     pub fn contains(
         &self,
         id: &ObjectId,
-        changed_at: UnixMs,
+        changed_at: Option<UnixMs>,
         authors: [u64; 2],
         is_primary: impl FnOnce() -> bool,
         is_replica: impl Fn(u64) -> bool,
     ) -> bool {
         match self {
             Self::Departed { since, survivors } => {
-                changed_at >= *since && !authors.iter().all(|tag| survivors.contains(tag))
+                changed_at.is_none_or(|at| at >= *since)
+                    && !authors.iter().all(|tag| survivors.contains(tag))
             }
-            Self::Restarted { since, tag } => changed_at >= *since && authors.contains(tag),
+            Self::Restarted { since, tag } => {
+                changed_at.is_none_or(|at| at >= *since) && authors.contains(tag)
+            }
             Self::Unobserved { stopped_at } => {
-                stopped_at.0.saturating_sub(changed_at.0) <= LOOKBACK_MS
+                changed_at.is_none_or(|at| stopped_at.0.saturating_sub(at.0) <= LOOKBACK_MS)
                     && !authors.into_iter().all(is_replica)
             }
             Self::Handoff { until: Some(until), .. } if RegisterCursor::of(id) > *until => false,

@@ -85,12 +85,14 @@ pub enum PublisherEvent {
         /// The version that the round has decided, if that is known.
         committed: Option<Version>,
     },
-    /// This node has moved an object.
+    /// This node has moved an object, or changed its tracking.
     Moved {
         id: ObjectId,
-        /// The versions of its value and of the move.
-        versions: [Version; 2],
+        /// The versions of its value and of the move, if those identify its state.
+        versions: Option<[Version; 2]>,
     },
+    /// The moves that wait are to be published now.
+    Expedite,
     /// This node has applied moves or heartbeats with a patch.
     Reported {
         id: ObjectId,

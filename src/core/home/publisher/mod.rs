@@ -242,8 +242,9 @@ impl Publisher {
             PublisherEvent::Group(group) => self.on_group(now, group),
             PublisherEvent::Changed { id, committed } => self.on_changed(now, id, committed),
             PublisherEvent::Moved { id, versions } => {
-                self.defer(at, id, PendingMove::of_move(at, versions));
+                self.defer(at, id, PendingMove::of_move(now, versions));
             }
+            PublisherEvent::Expedite => self.moves.expedite(at),
             PublisherEvent::Reported { id, versions } if self.defers_reports => {
                 let report = PendingMove::of_report(now, &id, versions, self.faults);
                 self.defer(at, id, report);

@@ -1,11 +1,11 @@
-//! Objects that have only moved or reported. They wait longer than other changes, so that an object which moves all
+//! Objects that have only moved, reported or changed their tracking. They wait longer than other changes, so that an object which moves all
 //! the time is published seldom (home rules 15 and 23).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{PublishCause, PublishTask};
+use super::{PublishCause, PublishTask, round_start};
 use crate::{
     home::HomeFaults,
     model::{
@@ -31,16 +31,18 @@ pub(super) struct PendingMove {
     /// The time of the first one's version.
     pub changed_at: UnixMs,
     due: MonotonicUs,
-    /// The versions of the value and of the position after the last one.
-    versions: [Version; 2],
+    /// The versions of the value and of the position after the last one, if those identify the object's state.
+    versions: Option<[Version; 2]>,
     /// The end of the first one's period, if all are reports.
     period_end: Option<UnixMs>,
 }
 
 impl PendingMove {
-    pub fn of_move(now: MonotonicUs, versions: [Version; 2]) -> Self {
-        let changed_at = hlc::to_wall(versions[1]);
-        Self { since: now, changed_at, due: now.plus_us(MOVE_DELAY_US), versions, period_end: None }
+    pub fn of_move(now: Now, versions: Option<[Version; 2]>) -> Self {
+        let changed_at =
+            versions.map_or_else(|| round_start(now), |[_, moved]| hlc::to_wall(moved));
+        let since = now.monotonic;
+        Self { since, changed_at, due: since.plus_us(MOVE_DELAY_US), versions, period_end: None }
     }
 
     /// All members compute the same periods for an object. Their phase depends on the id, which spreads the load.
@@ -55,7 +57,7 @@ impl PendingMove {
             since: now.monotonic,
             changed_at,
             due: now.monotonic.plus_us(wait_ms * 1_000),
-            versions,
+            versions: Some(versions),
             period_end: Some(period_end),
         }
     }
@@ -70,9 +72,10 @@ impl PendingMove {
     }
 
     pub fn into_task(self, id: ObjectId) -> PublishTask {
-        let cause = match self.period_end {
-            Some(period_end) => PublishCause::Reported { versions: self.versions, period_end },
-            None => PublishCause::Moved(self.versions),
+        let cause = match (self.versions, self.period_end) {
+            (Some(versions), Some(period_end)) => PublishCause::Reported { versions, period_end },
+            (Some(versions), None) => PublishCause::Moved(versions),
+            (None, _) => PublishCause::Unknown,
         };
         PublishTask { id, cause }
     }
@@ -103,6 +106,12 @@ impl PendingMoves {
         self.since.insert((next.since, id.clone()));
         self.objects.insert(id, next);
         true
+    }
+
+    /// Makes all objects due.
+    pub fn expedite(&mut self, now: MonotonicUs) {
+        self.objects.values_mut().for_each(|pending| pending.due = pending.due.min(now));
+        self.due = self.objects.iter().map(|(id, pending)| (pending.due, id.clone())).collect();
     }
 
     /// Takes the object that is due first, if it is due by `now`.

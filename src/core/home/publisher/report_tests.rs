@@ -73,8 +73,10 @@ impl Run {
         self.outcome.reports += 1;
         self.unpublished_since_ms.get_or_insert(self.elapsed_ms);
         if self.scenario.has_moves && draw.is_multiple_of(5) {
-            return self
-                .step(member, PublisherEvent::Moved { id, versions: [self.stored, version] });
+            return self.step(
+                member,
+                PublisherEvent::Moved { id, versions: Some([self.stored, version]) },
+            );
         }
         self.stored = version;
         self.step(member, PublisherEvent::Reported { id, versions: [version; 2] });

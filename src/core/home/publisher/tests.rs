@@ -120,7 +120,7 @@ impl Harness {
                 let found = read.filter(|(id, (at, authors))| {
                     backlog.contains(
                         id,
-                        *at,
+                        Some(*at),
                         *authors,
                         || self.own.contains(id),
                         |tag| tag != node(NON_REPLICA).tag(),
@@ -329,7 +329,7 @@ fn large_values_delay_no_move() {
     harness.large.extend((0..200).map(id));
     (0..200).for_each(|n| harness.change(n));
     harness.run(5 * SECOND);
-    harness.step(PublisherEvent::Moved { id: id(500), versions: [Version::default(); 2] });
+    harness.step(PublisherEvent::Moved { id: id(500), versions: Some([Version::default(); 2]) });
     harness.run(30 * SECOND);
     assert!(harness.published.contains_key(&id(500)) && harness.count() < 20);
 }

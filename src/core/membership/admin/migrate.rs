@@ -44,12 +44,19 @@ impl Membership {
         Ok(None)
     }
 
-    /// A super-peer may migrate only if it is the sole member.
+    /// A super-peer may migrate only if it is the sole member, and no member whom the group needs for its majority.
     fn check_can_migrate(&self, node: NodeId, table: &GroupTable) -> Result<(), AdminError> {
         if node == self.node() && table.entries.len() > 1 {
             return Err(AdminError::SuperPeer);
         }
-        Ok(())
+        let layout = table.configuration().layout();
+        let is_down = |node: &NodeId| !self.is_alive(*node);
+        match layout.members.iter().find(|it| is_down(it)) {
+            Some(down) if layout.needs_for_majority(&node, is_down) => {
+                Err(AdminError::NoResponse(*down))
+            }
+            _ => Ok(()),
+        }
     }
 
     pub(in crate::membership) fn on_group_found(

@@ -19,6 +19,7 @@ use crate::{
         node_id::NodeId,
         object::Version,
         time::{UnixMs, UnixSecs},
+        wire::Feature,
     },
 };
 
@@ -63,9 +64,11 @@ fn cannot_merge(mine: &GroupAdvert, other: &GroupAdvert) -> bool {
 fn next_floor(floor: HomeEpoch, now: UnixSecs) -> Option<HomeEpoch> {
     let next_s = now.0.saturating_sub(FLOOR_BEHIND_S);
     let last_s = hlc::to_wall(floor.0).secs().0;
-    let time = hlc::from_wall(UnixMs(next_s.saturating_mul(1_000)));
-    let is_due = next_s >= last_s.saturating_add(FLOOR_EVERY_S);
-    is_due.then_some(HomeEpoch(Version { time, node: 0 }))
+    (next_s >= last_s.saturating_add(FLOOR_EVERY_S)).then(|| floor_at(UnixSecs(next_s)))
+}
+
+fn floor_at(time: UnixSecs) -> HomeEpoch {
+    HomeEpoch(Version { time: hlc::from_wall(UnixMs(time.0.saturating_mul(1_000))), node: 0 })
 }
 
 impl Membership {
@@ -109,7 +112,8 @@ impl Membership {
 
     /// Returns whether this node leads a draining group that has transferred all its objects.
     pub fn is_drained(&self) -> bool {
-        self.lead.as_ref().is_some_and(|lead| lead.federation.is_drained)
+        self.table().is_some_and(|table| table.draining_into.is_some())
+            && self.lead.as_ref().is_some_and(|lead| lead.federation.is_drained)
     }
 
     /// Returns the epoch of the current group since which this node has published all its objects.
@@ -181,6 +185,7 @@ impl Membership {
         let is_ready = table.is_published && self.is_clock_right && table.super_peer == this;
         if is_ready
             && !is_busy
+            && !configuration.is_draining()
             && self.clock.is_due(at)
             && let Some(floor) = next_floor(configuration.home_floor(), self.wall)
         {
@@ -250,12 +255,52 @@ impl Membership {
             .find(|group| group != own && !self.has_ended(group))
     }
 
+    /// Returns whether objects of a lost group may still have only the copies at this network's nodes.
+    fn is_adopting(&self) -> bool {
+        self.network.as_ref().is_some_and(|network| network.is_adopting())
+    }
+
+    /// Returns whether only this group can adopt a lost group's objects, so that it must not end.
+    pub(in crate::membership) fn must_adopt(&self, table: &GroupTable) -> bool {
+        self.is_adopting() && self.listed_successor(&table.name).is_none()
+    }
+
+    /// Returns whether this group is the root of a network in which all groups are draining. No root has asked to end, so
+    /// the root can cancel its drain without being recorded as ended afterwards (home rule 19).
+    fn must_cancel_drain(&self, table: &GroupTable) -> bool {
+        self.network.as_ref().is_some_and(|network| **network.root() == *table.name)
+            && self.listed_successor(&table.name).is_none()
+            && (self.is_adopting() || self.forbids_split() && self.successor_group().is_none())
+    }
+
     /// Dissolves a draining group once it is empty and the network has released it. If the
     /// successor disappears, another is chosen; if there is none, the members salvage the objects.
     fn run_drain(&mut self, table: &GroupTable) {
-        let Some(into) = table.draining_into.clone() else { return };
+        let Some(into) = table.draining_into.clone() else {
+            if let Some(Federation { is_drained, successor_missing_since, .. }) =
+                self.lead.as_mut().map(|lead| &mut lead.federation)
+            {
+                (*is_drained, *successor_missing_since) = (false, None);
+            }
+            return;
+        };
         if self.released.as_ref() == Some(&table.name) {
             return self.propose_end(TableCommand::Dissolve { into: Some(into) });
+        }
+        let is_stable = !table.configuration().is_joint();
+        if self.must_cancel_drain(table) {
+            let is_supported = table.wire_version().supports(Feature::CancelledDrains);
+            if is_stable && is_supported && self.is_clock_right {
+                self.propose_end(TableCommand::CancelDrain { floor: floor_at(self.wall) });
+            }
+            return;
+        }
+        if is_stable
+            && self.is_gone(&into)
+            && let Some(into) = self.listed_successor(&table.name)
+        {
+            let advertised = self.successor_group();
+            return self.propose_end(TableCommand::Drain { into: advertised.unwrap_or(into) });
         }
         let is_drained = self.all_published(table);
         let is_match = |advert: &GroupAdvert| advert.group == into && !advert.is_draining();
@@ -267,14 +312,13 @@ impl Membership {
             return;
         }
         let since = *lead.federation.successor_missing_since.get_or_insert(now);
-        if table.configuration().is_joint() || !self.clock.is_due(since.plus(SUCCESSOR_TIMEOUT_US))
-        {
+        if !is_stable || !self.clock.is_due(since.plus(SUCCESSOR_TIMEOUT_US)) {
             return;
         }
         let command = match self.successor_group() {
             Some(into) => TableCommand::Drain { into },
             // The other groups may only be cut off.
-            None if self.forbids_split() => return,
+            None if self.forbids_split() || self.is_adopting() => return,
             None => TableCommand::Dissolve { into: None },
         };
         self.propose_end(command);
@@ -285,10 +329,11 @@ impl Membership {
 mod tests {
     use super::*;
     use crate::membership::{
-        AdminCommand, HealthReport, MembershipEffect, MembershipEvent, MembershipRequest,
+        AdminCommand, AdminError, HealthReport, MembershipEffect, MembershipEvent,
+        MembershipRequest,
         tests::harness::{GROUP, Harness, OTHER, S, advert, node, proposal},
     };
-    use crate::network::{NetworkId, table::NetworkTable, tests::info};
+    use crate::network::{NetworkId, command::TableDraft, table::NetworkTable, tests::info};
 
     #[test]
     fn home_floor_advances_once_a_day() {
@@ -394,6 +439,32 @@ mod tests {
         harness.step(MembershipEvent::AdvertsReceived(vec![ends]));
         let none = TableCommand::Dissolve { into: None };
         assert_eq!(proposed(&harness.wait(70 * S)), Some(none));
+    }
+
+    #[test]
+    fn last_group_cancels_its_drain_and_its_leave_for_an_adoption() {
+        let proposed = |effects: &[MembershipEffect]| proposal(effects).map(|(_, command)| command);
+        let mut harness = Harness::new(1, &[1]);
+        harness.write(&FEDERATE);
+        harness.write(&TableCommand::Drain { into: OTHER.into() });
+        let before = NetworkTable::found(NetworkId(1), OTHER.into(), info(3));
+        let mut draft = TableDraft::new(&before, Default::default());
+        draft.take_over((&GROUP.into(), &info(1), 1), 1, (&[OTHER.into()], UnixMs(1))).unwrap();
+        let mut effects = harness.admin(AdminCommand::Leave);
+        effects
+            .extend(harness.step(MembershipEvent::NetworkChanged(draft.finish().map(Into::into))));
+        effects.extend(harness.wait(S));
+        let is_refusal = |effect: &MembershipEffect| {
+            matches!(effect, MembershipEffect::Done { result: Err(AdminError::Adopting), .. })
+        };
+        assert!(effects.iter().any(is_refusal), "{effects:?}");
+        assert!(
+            matches!(proposed(&effects), Some(TableCommand::CancelDrain { .. })),
+            "{effects:?}"
+        );
+        harness.apply(&effects);
+        let table = harness.log.table.as_ref().unwrap();
+        assert!(table.draining_into.is_none() && !table.configuration().is_draining());
     }
 
     #[test]

@@ -164,7 +164,7 @@ impl Membership {
         });
     }
 
-    pub(super) fn is_alive(&self, node: NodeId) -> bool {
+    pub(in crate::membership) fn is_alive(&self, node: NodeId) -> bool {
         node == self.node()
             || self.detector.is_alive(node, self.clock.now(), self.config.suspect_after_us)
     }

@@ -19,7 +19,17 @@ use crate::{
 impl Registers {
     /// Returns the ownership recorded in the register.
     fn stored_ownership(value: &Value, lineage: &Lineage) -> Ownership {
-        lineage.ownership().cloned().unwrap_or_else(|| Ownership::implicit(value))
+        let stored = lineage.ownership().cloned().unwrap_or_else(|| Ownership::implicit(value));
+        // A drain of release 6dc80ac9 has stored this top. The floor after a cancelled drain covers what it has refused.
+        if stored.top == HomeEpoch::LAST {
+            Ownership { top: stored.epoch, ..stored }
+        } else {
+            stored
+        }
+    }
+
+    fn is_draining(&self) -> bool {
+        self.state.as_ref().is_some_and(|state| state.configuration.is_draining())
     }
 
     /// Returns the ownership that applies. For an absent value it includes the home floor, because
@@ -70,7 +80,7 @@ impl Registers {
     pub(in crate::register) fn create_epoch(&self, op: OpId) -> Option<HomeEpoch> {
         let epoch =
             self.pending_ops.get(&op).and_then(|PendingOp { create_epoch, .. }| *create_epoch);
-        epoch.filter(|_| !self.has_void_grant(op))
+        epoch.filter(|_| !self.has_void_grant(op) && !self.is_draining())
     }
 
     /// Returns whether an operation's claim was granted by a table below the table floor (network
@@ -124,6 +134,8 @@ impl Registers {
         step: &OwnershipChange,
         (found, lineage): (&Value, &Lineage),
     ) -> Evaluation {
+        let refusal = step.refusal_in_drain(found).filter(|_| self.is_draining());
+        let step = refusal.as_ref().unwrap_or(step);
         let ownership = self.effective_ownership((found, lineage));
         let mut state = OwnershipState::of(found.clone(), ownership, lineage);
         let mut taken = Evaluation::default();

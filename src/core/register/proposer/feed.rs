@@ -35,21 +35,57 @@ pub struct RegisterChange {
 /// What a round has changed, in ascending order of the urgency of its publication (home rule 15).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ChangeKind {
-    /// At most the position.
+    /// Nothing that a copy has, unless the round has decided an earlier proposal.
+    Bookkeeping,
+    /// At most the events and the pending positions.
+    Tracking,
+    /// Those and the position.
     Move,
     /// Moves or heartbeats have patched an existing object, and have set no expiry.
     Report,
     Write,
 }
 
+/// When a change is published (home rule 15). Versions identify the register's content, so that a replica which has them needs
+/// no quorum read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Publication {
+    Immediate {
+        committed: Option<Version>,
+    },
+    /// At once, or at the end of its period (home rule 23). With the versions of the value and of the position.
+    Report([Version; 2]),
+    /// With the object's further moves, likewise.
+    Delayed(Option<[Version; 2]>),
+}
+
 impl RegisterChange {
+    /// Returns `None` only if the holders' copies are still current.
+    #[deny(clippy::wildcard_enum_match_arm, reason = "each kind of change needs this decision")]
+    pub fn publication(&self) -> Option<Publication> {
+        let moved = self.as_move().map(<[Version; 2]>::from);
+        let immediate = Publication::Immediate { committed: self.committed };
+        match self.kind {
+            ChangeKind::Write => Some(immediate),
+            ChangeKind::Report => Some(self.as_report().map_or(immediate, Publication::Report)),
+            ChangeKind::Move | ChangeKind::Tracking => Some(Publication::Delayed(moved)),
+            ChangeKind::Bookkeeping => moved.is_some().then_some(Publication::Delayed(moved)),
+        }
+    }
+
+    /// Returns whether the change may concern a watch.
+    pub fn is_visible(&self) -> bool {
+        let has_object = self.chosen.as_ref().is_some_and(|value| value.object().is_some());
+        !(self.kind == ChangeKind::Tracking && self.prior.is_some() && has_object)
+    }
+
     /// Returns the change for a round with an unknown outcome.
     pub fn unknown(id: ObjectId, kind: ChangeKind) -> Self {
         Self { id, chosen: None, prior: None, kind, committed: None }
     }
 
     /// Returns the versions of the value and of the position, if the round has decided a report.
-    pub fn as_report(&self) -> Option<[Version; 2]> {
+    fn as_report(&self) -> Option<[Version; 2]> {
         let version = self.committed.filter(|_| self.kind == ChangeKind::Report)?;
         Some([version, self.chosen.as_ref()?.position_version()?])
     }
@@ -89,9 +125,28 @@ impl PriorState {
 type Results<'a> = &'a [(OpId, RegisterOutcome)];
 
 impl RoundTask {
-    fn kind_of_change(&self, results: Results<'_>) -> ChangeKind {
+    /// `is_effect` tells whether the round is known to write a new state.
+    fn kind_of_change(&self, results: Results<'_>, is_effect: bool) -> ChangeKind {
         if !self.is_write(results) {
-            return ChangeKind::Move;
+            let has_patch = |change: &Change| matches!(change, Change::Moves(it) if it.has_edit());
+            return match self {
+                // The patch of a late report is not applied, but its position is recorded.
+                Self::Changes(changes)
+                    if is_effect && changes.iter().any(|(_, it)| has_patch(it)) =>
+                {
+                    ChangeKind::Report
+                }
+                Self::Changes(_) | Self::Merge(..) | Self::Salvage(..) | Self::Expire => {
+                    ChangeKind::Move
+                }
+                Self::Trigger(..) => ChangeKind::Tracking,
+                Self::Step(..)
+                | Self::ChangeOwnership(..)
+                | Self::Identity
+                | Self::PurgeTombstone(_)
+                | Self::Repair { .. }
+                | Self::Rescan => ChangeKind::Bookkeeping,
+            };
         }
         let Self::Changes(changes) = self else { return ChangeKind::Write };
         let sets_expiry = |it: &Move| it.edit.as_ref().is_some_and(|edit| edit.expiry.is_some());
@@ -141,7 +196,8 @@ impl RoundTask {
         found: &Value,
         written: Option<&Value>,
     ) -> Option<OnDurable> {
-        let (kind, prior) = (self.kind_of_change(results), Some(PriorState::of(found)));
+        let kind = self.kind_of_change(results, written.is_some());
+        let prior = Some(PriorState::of(found));
         ((written.is_some() || kind > ChangeKind::Move) && !id.is_hidden())
             .then(|| OnDurable::Report(self.change(id, written.unwrap_or(found), prior, kind)))
     }
@@ -161,6 +217,8 @@ impl RoundTask {
             (Self::Merge(_, merged, _), _) if merged == value => merged.version(),
             _ => None,
         };
+        // So does a late report.
+        let committed = committed.filter(|it| prior.is_none_or(|prior| prior.version != Some(*it)));
         let (id, chosen) = (id.clone(), Some(value.clone()));
         Box::new(RegisterChange { id, chosen, prior, kind, committed })
     }
@@ -184,16 +242,13 @@ impl Registers {
     ) {
         // Subscribers resynchronise after a change of the members, so rescans need no reports.
         let is_rescan = matches!(round.task, RoundTask::Rescan);
-        let is_lineage_only = value.object().is_some()
-            && match &round.task {
-                RoundTask::Step(_, step) => !step.may_write(),
-                task => matches!(task, RoundTask::Trigger(..)),
-            };
-        let may_differ = (is_effect && !is_lineage_only) || round.prior.is_none();
+        let is_intent_only = value.object().is_some()
+            && matches!(&round.task, RoundTask::Step(_, step) if !step.may_write());
+        let may_differ = (is_effect && !is_intent_only) || round.prior.is_none();
         if id.is_hidden() || is_rescan || !may_differ {
             return;
         }
-        let kind = round.task.kind_of_change(results);
+        let kind = round.task.kind_of_change(results, is_effect);
         if self.options.faults().reports_on_accept {
             let change = round.task.change(id, value, round.prior, kind);
             self.out.push(RegisterEffect::Changed(change));
@@ -202,7 +257,7 @@ impl Registers {
         *unreported = Some(match *unreported {
             // Other members may have seen the earlier proposal, and rely on its period (home rule 23).
             Some(ChangeKind::Report | ChangeKind::Write) => ChangeKind::Write,
-            Some(ChangeKind::Move) | None => kind,
+            earlier => earlier.map_or(kind, |earlier| earlier.max(kind)),
         });
     }
 
@@ -220,7 +275,8 @@ impl Registers {
         (value, results): (&Value, Results<'_>),
     ) {
         let unreported = self.queues.get_mut(id).and_then(|queue| queue.unreported.take());
-        let kind = round.task.kind_of_change(results).max(unreported.unwrap_or(ChangeKind::Move));
+        let kind = round.task.kind_of_change(results, false);
+        let kind = unreported.map_or(kind, |unreported| unreported.max(kind));
         if (unreported.is_some() || kind > ChangeKind::Move) && !id.is_hidden() {
             let change = round.task.change(id, value, round.prior, kind);
             self.out.push(RegisterEffect::Changed(change));

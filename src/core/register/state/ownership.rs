@@ -250,6 +250,16 @@ impl OwnershipChange {
         Self::Refuse { epoch: HomeEpoch::NONE }
     }
 
+    /// Returns the refusal that takes this change's place in a draining group (home rule 19).
+    pub fn refusal_in_drain(&self, found: &Value) -> Option<Self> {
+        match self {
+            Self::Arrive { epoch, .. } | Self::Adopt { epoch, .. } if *found == Value::Absent => {
+                Some(Self::Refuse { epoch: *epoch })
+            }
+            _ => None,
+        }
+    }
+
     /// Returns the source group of an incoming object and its version there, for the version
     /// vector: the object's lineage includes that group's writes up to this version.
     pub fn source(&self) -> Option<(&GroupName, Version)> {

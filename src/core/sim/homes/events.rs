@@ -116,6 +116,7 @@ impl World {
             group: &group.name,
             is_federated: group.is_federated,
             floor: group.floor,
+            is_draining: group.successor.is_some() && !self.bugs.creates_while_draining,
             table_floor: group.table_floor,
             takes_old_grants: self.bugs.network.old_grants_accepted,
             clock: &mut group.clock,

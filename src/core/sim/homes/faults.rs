@@ -12,7 +12,6 @@ use super::{
 };
 use crate::{
     home::{
-        HomeEpoch,
         event::HomeEvent,
         group_message::{GroupRequest, ObjectOp},
         holder_message::PublishedObject,
@@ -212,7 +211,7 @@ impl World {
                 }
                 let is_late = self.plan.is_long && self.rng.random_bool(0.7);
                 let at = self.now
-                    + self.rng.random_range(S / 2..if is_late { 20 * HOUR } else { 5 * S });
+                    + self.rng.random_range(S / 2..if is_late { 80 * HOUR } else { 5 * S });
                 self.schedule(at, SimEvent::World(WorldEvent::DeclareLost));
             }
             WorldEvent::BeginDrain => self.begin_drain(n),
@@ -293,6 +292,7 @@ impl World {
 
     pub fn on_declared_lost(&mut self, n: usize) {
         self.groups[n].declared_at = self.now;
+        self.cancel_last_drain();
         self.schedule(self.now + 10 * S, SimEvent::World(WorldEvent::ScanOrphans));
         if self.plan.losses > 0 && !self.is_healed && self.rng.random_bool(0.7) {
             let at = self.now + self.rng.random_range(0..self.length() / 2);
@@ -377,17 +377,27 @@ impl World {
             return;
         }
         self.groups[n].successor = Some(successor);
-        if !self.bugs.creates_while_draining {
-            self.groups[n].floor = HomeEpoch::LAST;
-        }
         self.begin_change(n);
         self.drain_step(n);
+    }
+
+    /// Cancels the drain of the only group that is left (home rule 19).
+    fn cancel_last_drain(&mut self) {
+        let left = Vec::from_iter((0..self.groups.len()).filter(|n| !self.groups[*n].is_gone));
+        if let [n] = left[..]
+            && !self.bugs.drains_without_successor
+            && self.groups[n].successor.take().is_some()
+        {
+            self.groups[n].is_drained = false;
+            self.begin_change(n);
+        }
     }
 
     /// Transfers the remaining objects of a draining group (home rule 19).
     fn drain_step(&mut self, n: usize) {
         let Group { registers, successor, name, floor, .. } = &self.groups[n];
-        let (from, to) = (name.clone(), self.groups[successor.unwrap()].name.clone());
+        let Some(successor) = *successor else { return };
+        let (from, to) = (name.clone(), self.groups[successor].name.clone());
         let visible = registers.iter().filter(|(id, _)| !id.is_hidden());
         let tasks: Vec<_> = visible
             .map(|(id, it)| (id.clone(), DrainTask::from_state(&it.state(*floor))))

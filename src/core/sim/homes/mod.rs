@@ -12,6 +12,7 @@ mod bursts;
 mod clients;
 mod events;
 mod faults;
+mod loss_schedules;
 mod network;
 mod network_schedules;
 mod oracle;
@@ -88,6 +89,10 @@ pub struct PlantedBugs {
     pub returns_win: bool,
     /// Home rule 14: a group that was declared lost resumes serving when it returns.
     pub returns_serving: bool,
+    /// Home rule 16: published tombstones expire by the clock, while a group is silent.
+    pub tombstones_expire_by_clock: bool,
+    /// Home rule 19: the last group goes on draining after the loss of all others.
+    pub drains_without_successor: bool,
     /// Home rule 19: a group ends before it has transferred all its objects.
     pub ends_early: bool,
     /// Home rule 19: a draining group creates objects.

@@ -116,6 +116,7 @@ impl World {
             true => (4 * HOUR, HOUR),
             false => (5 * S, S),
         };
+        options.liveness_interval_us = 4 * HOUR;
         let it = &mut self.groups[n].members[member];
         it.network = Some(NetworkNode::new(options, it.table.clone()));
         (it.network_generation, it.network_alarm) = (it.network_generation + 1, None);
@@ -344,7 +345,7 @@ impl World {
                     items.extend(copies.flatten().map(|item| (section, item)));
                 }
             }
-            ScanKind::Entries { network, .. } => {
+            ScanKind::Entries { network, .. } | ScanKind::ExpiredEntries { network, .. } => {
                 let prefix = entry_prefix(*network);
                 items.extend(group.registers.iter().filter_map(|(id, register)| {
                     let id = ObjectId::parse(id.as_str().strip_prefix(&prefix)?).unwrap();
@@ -353,6 +354,9 @@ impl World {
                     Some((0, ScanItem { id, entry, version: object.version }))
                 }));
             }
+        }
+        if let ScanKind::ExpiredEntries { aging_time, .. } = request.kind {
+            items.retain(|(_, item)| item.entry.homes.is_expired(aging_time));
         }
         let cursor = |(section, item): &(u8, ScanItem)| ScanCursor {
             section: *section,

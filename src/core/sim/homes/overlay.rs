@@ -11,7 +11,7 @@ use crate::{
         HomeEpoch,
         event::HomeEvent,
         group_message::ObjectOp,
-        holder::{ADOPTION_WINDOW_MS, RECORD_TTL_MS},
+        holder::{RECORD_TTL_MS, is_retained},
         holder_message::{HomeClaim, PublishedObject, PublishedValue},
     },
     model::{
@@ -101,11 +101,20 @@ impl World {
         }
     }
 
+    /// Drops what the highest liveness watermark of any table allows (home rule 16).
     pub fn expire_copies(&mut self) {
-        let oldest = self.holder_wall().0 - RECORD_TTL_MS - ADOPTION_WINDOW_MS;
-        self.holders
-            .iter_mut()
-            .for_each(|holder| holder.retain(|_, (copy, _)| copy.at.0 >= oldest));
+        let now = self.holder_wall();
+        let members = self.groups.iter().flat_map(|group| &group.members);
+        let tables = members.filter_map(|member| member.table.as_ref());
+        let watermark = tables.filter_map(|it| it.table.header.liveness_watermark).max();
+        let aging_time = watermark.map_or(now, |watermark| watermark.min(now));
+        let by_clock = self.bugs.tombstones_expire_by_clock;
+        for holder in &mut self.holders {
+            holder.retain(|_, (copy, _)| {
+                let is_early = by_clock && copy.copy == PublishedValue::Tombstone;
+                is_retained(if is_early { now } else { aging_time }, copy.at)
+            });
+        }
     }
 
     pub fn copies(&self, id: &ObjectId) -> impl Iterator<Item = &(PublishedObject, u64)> {

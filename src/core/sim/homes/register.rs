@@ -32,6 +32,7 @@ pub struct GroupRules<'a> {
     pub group: &'a str,
     pub is_federated: bool,
     pub floor: HomeEpoch,
+    pub is_draining: bool,
     pub table_floor: Option<TableVersion>,
     /// Network rule 6: a register takes grants from below the table floor.
     pub takes_old_grants: bool,
@@ -84,9 +85,13 @@ impl AtomicRegister {
                 return self.execute(now, id, operation, idempotency_key, rules);
             }
             RegisterOp::ChangeOwnership(ownership_change) => {
-                return self.apply_change(ownership_change, rules);
+                let refusal =
+                    ownership_change.refusal_in_drain(&self.value).filter(|_| rules.is_draining);
+                return self.apply_change(refusal.as_ref().unwrap_or(ownership_change), rules);
             }
-            RegisterOp::Create { epoch, operation } => (Some(*epoch), &**operation),
+            RegisterOp::Create { epoch, operation } => {
+                ((!rules.is_draining).then_some(*epoch), &**operation)
+            }
             operation => (None, operation),
         };
         let ownership = self.ownership(rules.floor);

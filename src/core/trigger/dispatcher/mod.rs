@@ -197,6 +197,11 @@ impl Dispatcher {
         recent.filter(|it| it.event.stored_at >= since).cloned().collect()
     }
 
+    /// Removes a subject's events from the [recent](Self::recent) ones.
+    pub fn forget_recent(&mut self, subject: &ObjectId) {
+        self.queues.values_mut().for_each(|queue| queue.forget_recent(subject));
+    }
+
     /// Returns a page with one event of each deleted or expired subject that has some. `None` until all subjects have been
     /// examined.
     pub fn deleted_subjects(

@@ -81,6 +81,10 @@ impl Queue {
         !self.ready.is_empty()
     }
 
+    pub fn forget_recent(&mut self, subject: &ObjectId) {
+        self.recent.retain(|it| it.subject != *subject);
+    }
+
     pub fn recent(&self) -> impl Iterator<Item = &SubjectEvent> {
         self.recent.iter()
     }

@@ -41,7 +41,8 @@ impl Network {
             let peers = network.nodes.first().map(Running::address).into_iter().collect();
             let clock = network.clock.clone();
             let node = Running::start(OverlayOptions { peers, clock, ..options("n") }).await;
-            node.overlay.set_location_store(Arc::new(MemoryStore::new(network.clock.clone())));
+            let store = Arc::new(MemoryStore::new(network.clock.clone()));
+            node.overlay.set_location_store(store, Box::new(|now| now));
             network.nodes.push(node);
         }
         network.until_known(count).await;
