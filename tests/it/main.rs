@@ -14,6 +14,7 @@ mod data_limits;
 mod defaults;
 mod earth;
 mod embedded;
+mod erasure;
 mod groups;
 mod harness;
 mod monitoring;

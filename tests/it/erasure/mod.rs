@@ -1,0 +1,7 @@
+//! What is erased is in no file of any node.
+
+mod fixture;
+mod forget;
+mod marks;
+mod purge;
+mod schedule;
