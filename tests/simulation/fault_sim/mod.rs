@@ -7,6 +7,7 @@ mod capacity;
 mod clients;
 mod creates;
 mod crossings;
+mod drains;
 mod empty_groups;
 mod fast_writes;
 mod full_holders;
