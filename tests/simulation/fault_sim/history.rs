@@ -22,17 +22,17 @@ use nomad_service::{ErrorKind, ListingScope, ServiceError, WriteOptions};
 
 const HOUR_MS: u64 = 3_600_000;
 
-async fn create_rule(machine: &Machine) {
+pub(super) async fn create_rule(machine: &Machine) {
     let rule = HistoryRule::new("van:", Duration::from_millis(3 * HOUR_MS));
     let create = async |node: Arc<Node>| node.put_history_rule("fleet", rule.clone()).await;
     while !retry(machine, &create).await.is_ready {}
 }
 
-fn sample(time: u64, at: Position) -> Sample {
+pub(super) fn sample(time: u64, at: Position) -> Sample {
     Sample { time: UnixMs(time), spot: Spot { z: Some(time as f64), ..Spot::of(at) } }
 }
 
-async fn report(
+pub(super) async fn report(
     node: Arc<Node>,
     id: &str,
     sample: &Sample,
@@ -43,7 +43,7 @@ async fn report(
     call(&node).execute(&id.parse().unwrap(), write.into(), Some(mode)).await.written()
 }
 
-async fn track(machine: &Machine, id: &str) -> Vec<Sample> {
+pub(super) async fn track(machine: &Machine, id: &str) -> Vec<Sample> {
     retry(machine, async |node| node.history(id, UnixMs(0), None).await).await.samples
 }
 

@@ -35,6 +35,7 @@ mod setup;
 mod silence;
 mod speed;
 mod starts;
+mod tracking_changes;
 mod transfers;
 mod vehicles;
 mod visibility;
