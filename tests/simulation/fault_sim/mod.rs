@@ -27,6 +27,7 @@ mod registers;
 mod reports;
 mod resends;
 mod restarts;
+mod retention;
 mod returns;
 mod salvage;
 pub(crate) mod scenario;
