@@ -20,6 +20,7 @@ mod leaving_reads;
 mod losses;
 mod no_split;
 mod operations;
+mod operator;
 mod phones;
 mod pods;
 mod refreshes;
