@@ -25,8 +25,7 @@ use crate::{
 };
 
 const TRIGGER: &str = "/nomad/v1/triggers/visits";
-/// The command may wait for a node that is only restarting.
-const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(120);
+const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Creates a trigger whose events carry the driver's name. Its fence contains all positions.
 async fn create_trigger(http: &Http) {
@@ -57,8 +56,12 @@ async fn events_until(http: &Http, van: Van) -> Vec<Value> {
     events
 }
 
+fn forget_path(id: &str) -> String {
+    format!("/nomad/v1/forget?id={}", segment(id))
+}
+
 async fn post_forget(http: &Http, id: &str) -> HttpResponse {
-    http.call("POST", &format!("/nomad/v1/forget?id={}", segment(id))).send().await
+    http.call("POST", &forget_path(id)).send().await
 }
 
 /// Asserts that a node serves neither the van, nor its history, nor its events. An event of
@@ -105,8 +108,13 @@ async fn long_forget_in_three_groups_leaves_no_event_and_no_mark_in_any_file() {
     }
 
     events_until(&http, SECOND).await;
-    let is_complete =
-        async || (post_forget(&http, SECOND.id).await.ok()["complete"] == true).then_some(());
+    let mut path = forget_path(SECOND.id);
+    let is_complete = async || {
+        let progress = http.call("POST", &path).send().await.ok();
+        let Some(next) = progress["next"].as_str() else { return Some(()) };
+        path = format!("{}&cursor={}", forget_path(SECOND.id), segment(next));
+        None
+    };
     eventually("the call is complete", RESPONSE_TIMEOUT, is_complete).await;
     deleted.assert_on_no_disk(cluster);
     for group in 0..3 {
@@ -134,7 +142,8 @@ async fn long_forget_names_a_stopped_holder_and_succeeds_once_that_is_back() {
     marks.wait_until_on_every_disk(&network.cluster).await;
     network.cluster.stop(holder).await;
 
-    let mut command = nomad(["forget", ERASED.id]).on(network.node(root)).into_command();
+    let mut command =
+        nomad(["forget", ERASED.id, "--wait", "3s"]).on(network.node(root)).into_command();
     let output = within("nomad forget", GIVE_UP_TIMEOUT, command.output()).await.unwrap();
     let message = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.code().is_some_and(|code| code != 0), "{message}");

@@ -322,8 +322,8 @@ async fn long_lost_group_is_adopted_and_return_reverts_nothing() {
         }
     }
     // At first some of the holders are unreachable too.
-    let hint = format!("nomad adopt {lost}");
-    eventually("a refusal names the way out", CONVERGE_TIMEOUT, async || {
+    let hint = format!("Members of {lost} are at");
+    eventually("a refusal names the members", CONVERGE_TIMEOUT, async || {
         let refused = put(here, &changed, "no", "safe", &[("if-none-match", "*")]).await;
         (refused.status == 503 && refused.text().contains(&hint)).then_some(())
     })
