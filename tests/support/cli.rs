@@ -19,7 +19,7 @@ use super::{
 pub struct Invocation {
     command: StdCommand,
     stdin: Option<Vec<u8>>,
-    cpu_seconds: Option<u64>,
+    limits: Vec<(Resource, u64)>,
     name: String,
 }
 
@@ -30,6 +30,12 @@ pub struct CliOutput {
     pub code: i32,
     pub stdout: Vec<u8>,
     pub stderr: String,
+}
+
+/// Sets a limit of a running process.
+pub fn limit_process(pid: u32, resource: Resource, max: u64) {
+    let pid = Pid::from_raw(pid.try_into().unwrap()).unwrap();
+    prlimit(Some(pid), resource, Rlimit { current: Some(max), maximum: Some(max) }).unwrap();
 }
 
 /// Prepares `nomad args...`.
@@ -44,7 +50,7 @@ pub fn nomad<'a>(args: impl IntoIterator<Item = &'a str>) -> Invocation {
     Invocation {
         command,
         stdin: None,
-        cpu_seconds: None,
+        limits: Vec::new(),
         name: format!("nomad {}", args.join(" ")),
     }
 }
@@ -72,7 +78,13 @@ impl Invocation {
 
     /// Limits the CPU time; the kernel kills the process at the limit.
     pub fn cpu_seconds(mut self, seconds: u64) -> Self {
-        self.cpu_seconds = Some(seconds);
+        self.limits.push((Resource::Cpu, seconds));
+        self
+    }
+
+    /// Limits the writable memory, touched or not; an allocation beyond it aborts the process.
+    pub fn memory_bytes(mut self, bytes: u64) -> Self {
+        self.limits.extend([(Resource::Data, bytes), (Resource::Core, 0)]);
         self
     }
 
@@ -92,16 +104,16 @@ impl Invocation {
 
     /// Runs the command to completion.
     pub async fn run(mut self) -> CliOutput {
-        let (name, stdin, cpu_seconds) = (self.name.clone(), self.stdin.take(), self.cpu_seconds);
+        let name = self.name.clone();
+        let stdin = self.stdin.take();
+        let limits = std::mem::take(&mut self.limits);
         let mut command = self.into_command();
         if stdin.is_some() {
             command.stdin(Stdio::piped());
         }
         let mut child = command.spawn().unwrap();
-        if cpu_seconds.is_some() {
-            let pid = child.id().and_then(|pid| Pid::from_raw(pid.try_into().unwrap()));
-            let limit = Rlimit { current: cpu_seconds, maximum: cpu_seconds };
-            prlimit(pid, Resource::Cpu, limit).unwrap();
+        for (resource, max) in limits {
+            limit_process(child.id().unwrap(), resource, max);
         }
         if let Some(bytes) = stdin {
             let mut pipe = child.stdin.take().unwrap();
