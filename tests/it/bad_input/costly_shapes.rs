@@ -32,14 +32,14 @@ async fn put_shape(http: &Http, id: &str, shape: &Value) {
 }
 
 /// Returns the processor time that a node has used, in hundredths of a second.
-fn processor_ticks(node: &Node) -> u64 {
+pub(super) fn processor_ticks(node: &Node) -> u64 {
     let stat = fs::read_to_string(format!("/proc/{}/stat", node.pid())).unwrap();
     let (_, fields) = stat.rsplit_once(") ").unwrap();
     fields.split(' ').skip(11).take(2).map(|ticks| ticks.parse::<u64>().unwrap()).sum()
 }
 
 /// Waits until a node uses less than a tenth of a core.
-async fn await_idle(node: &Node, what: &str, limit: Duration) {
+pub(super) async fn await_idle(node: &Node, what: &str, limit: Duration) {
     eventually(what, limit, async || {
         let before = processor_ticks(node);
         tokio::time::sleep(Duration::from_millis(500)).await;
