@@ -1,6 +1,9 @@
 //! An operator follows the advice of the status and of the errors, with the production preset.
 
 mod commands;
+mod episodes;
+mod oracle;
+mod routine;
 mod schedules;
 
 use std::{sync::Arc, time::Duration};
