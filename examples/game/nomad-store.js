@@ -491,6 +491,7 @@ var OPTIONS = {
   trips: [...SEARCH, "stopMs", "stopRadius", "gapMs"],
   visits: [...SEARCH, "area", "fences", "exitBuffer"],
   eraseHistory: ["start", "end"],
+  forget: ["rewrite", "waitMs"],
   events: ["pageSize", "leaseMs"]
 };
 function inheritedOptions(call) {
@@ -2124,6 +2125,26 @@ var BaseClient = class {
       from = part.next ?? void 0;
     } while (from !== void 0);
     return count;
+  }
+  /**
+   * Removes an object with its history, events, copies and lost-and-found entries. Unless `rewrite` is false, no node's files then have its data.
+   * What stays out of reach for `waitMs`, by default a minute, is named by an `OutcomeUnknown`. The call can be repeated.
+   */
+  async forget(id, options = {}) {
+    checkOptions("forget", options);
+    const query = new URLSearchParams({ id, rewrite: String(options.rewrite ?? true) });
+    let reachedAt = performance.now();
+    for (; ; ) {
+      const path = `/nomad/v1/forget?${query.toString()}`;
+      const { next, missing, failures } = await this.#call({ method: "POST", path, resend: "untilDeadline" }, options, parseJson);
+      if (typeof next !== "string") return;
+      if (missing.length === 0) reachedAt = performance.now();
+      if (failures.length > 0 || performance.now() - reachedAt > (options.waitMs ?? 6e4)) {
+        throw new OutcomeUnknown(`data of ${JSON.stringify(id)} may still be stored: ${[...failures, ...missing].join(", ")}`);
+      }
+      query.set("cursor", next);
+      await this.#transport.scope.sleep(250);
+    }
   }
   /** Iterates over the whole network's objects by id, without their values. `noHistory` leaves out the segments in which history is stored. */
   async *list(options = {}) {

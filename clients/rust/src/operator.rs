@@ -186,7 +186,7 @@ pub struct ConflictItem {
     /// and this value's home yielded) or `rolled-back` (a transaction's value, when the group that
     /// decides on its commit was lost, or did not have the commit that a former member brought).
     pub cause: String,
-    /// When the conflict was detected, in Unix seconds. It is retained for seven days.
+    /// When the conflict was detected, in Unix seconds.
     pub found_at: u64,
     /// The object's id.
     pub id: String,
@@ -207,6 +207,27 @@ pub struct ConflictList {
     /// The `cursor` of the next page; null on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
+}
+
+/// The progress in forgetting an object. A node is named as `group/node`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Forgetting {
+    /// Whether the object is forgotten.
+    pub complete: bool,
+    /// The nodes that have failed, each with the reason. Only a request without a cursor makes them
+    /// try again.
+    pub failures: Vec<String>,
+    /// What could not be reached: groups, nodes, or the error that names them. The next request
+    /// tries again.
+    pub missing: Vec<String>,
+    /// The `cursor` of the next request; null once it is complete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+    /// The nodes that are still in this step.
+    pub running: Vec<String>,
+    /// In this order: `object`, `history`, `copies`, `replication` and `rewrite`.
+    pub step: String,
 }
 
 /// A group's load, as one member estimates it from its own replicas. It is a few seconds old, and
@@ -1397,14 +1418,4 @@ pub struct WorldSides {
     pub min_y: f64,
     /// Extent along x.
     pub width: f64,
-}
-
-/// x
-#[derive(Debug, Clone, serde::Deserialize)]
-pub struct Forgetting {
-    pub complete: bool,
-    pub next: Option<String>,
-    pub missing: Vec<String>,
-    pub failures: Vec<String>,
-    pub step: String,
 }

@@ -164,6 +164,21 @@ export interface components {
             /** @description Commit only if the object does not exist; default false. */
             mustNotExist?: boolean | null;
         };
+        /** @description The progress in forgetting an object. A node is named as `group/node`. */
+        Forgetting: {
+            /** @description Whether the object is forgotten. */
+            complete: boolean;
+            /** @description The nodes that have failed, each with the reason. Only a request without a cursor makes them try again. */
+            failures: string[];
+            /** @description What could not be reached: groups, nodes, or the error that names them. The next request tries again. */
+            missing: string[];
+            /** @description The `cursor` of the next request; null once it is complete. */
+            next?: string | null;
+            /** @description The nodes that are still in this step. */
+            running: string[];
+            /** @description In this order: `object`, `history`, `copies`, `replication` and `rewrite`. */
+            step: string;
+        };
         /** @description An object. */
         GameObject: {
             /** @description The media type of the value, if one was stored. */

@@ -164,6 +164,15 @@ class FeatureProperties(TypedDict):
     version: str
 
 
+class Forgetting(TypedDict):
+    complete: bool
+    failures: list[str]
+    missing: list[str]
+    next: NotRequired[str | None]
+    running: list[str]
+    step: str
+
+
 class GroupDensity(TypedDict):
     group: str
     objects: int
