@@ -44,6 +44,9 @@ pub enum JoinWait {
     /// The group's response.
     #[strum(serialize = "its response")]
     Response,
+    /// Likewise, for so long that the group may be lost.
+    #[strum(serialize = "its response")]
+    LongSilence,
     /// The end of the group's election.
     #[strum(serialize = "its next super-peer")]
     Election,
@@ -55,7 +58,13 @@ pub enum JoinWait {
 impl fmt::Display for JoinStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { group, address, wait } = self;
+        let advice = match wait {
+            JoinWait::LongSilence => {
+                "; if that group is lost for good, restart this node or, if no other group is left, run `nomad init`"
+            }
+            _ => "",
+        };
         let wait: &str = wait.into();
-        write!(f, "waiting to join {group}, pending {wait} (last asked: {address})")
+        write!(f, "waiting to join {group}, pending {wait} (last asked: {address}){advice}")
     }
 }

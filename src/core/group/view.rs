@@ -424,9 +424,13 @@ impl View {
             (_, None) => match &self.waits_for {
                 Some(wait) => return Some(wait.to_string().into()),
                 None => match (&self.refused, &self.founding_wait) {
-                    (Some(refused), _) => return Some(format!("{DISCOVERING}; {refused}").into()),
-                    (None, Some(wait)) => {
-                        return Some(format!("looking for a group; {wait}").into());
+                    (Some(refused), None) => {
+                        return Some(format!("{DISCOVERING}; {refused}").into());
+                    }
+                    (refused, Some(wait)) => {
+                        let refused =
+                            refused.as_ref().map(|it| format!("{it}; ")).unwrap_or_default();
+                        return Some(format!("looking for a group; {refused}{wait}").into());
                     }
                     (None, None) => DISCOVERING,
                 },

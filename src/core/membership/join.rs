@@ -124,6 +124,8 @@ pub(super) struct Joining {
     /// Per address: the failure count, and the earliest retry if a member redirects to it.
     failures: BTreeMap<String, (u32, ActiveTime)>,
     pub wait: JoinWait,
+    /// The time of the group's last response, or of the start.
+    pub responded_at: ActiveTime,
 }
 
 impl JoinTarget {
@@ -150,6 +152,7 @@ impl Joining {
             follows: false,
             failures,
             wait,
+            responded_at: now,
         }
     }
 
@@ -510,6 +513,9 @@ impl Membership {
                 joining.since = now;
             }
         }
+        if response.is_ok() {
+            joining.responded_at = now;
+        }
         joining.wait = match &response {
             Ok(
                 MembershipResponse::Done
@@ -627,6 +633,13 @@ impl Membership {
             }
             None => SwitchGoal::Discover(None),
         });
+    }
+
+    pub(super) fn give_up_silent_join(&mut self) {
+        if self.waits_for().is_some_and(|it| it.wait == JoinWait::LongSilence) {
+            self.founding.on_network_missed();
+            self.give_up_join(None, "it does not respond");
+        }
     }
 
     fn give_up_join(&mut self, closed: Option<ClosedReason>, reason: &str) {

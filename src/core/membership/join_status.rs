@@ -1,7 +1,10 @@
 //! Join progress of a node without a group, and its periodic reporting.
 
 use super::{Membership, MembershipReport, MembershipStage, join::Joining};
-use crate::group::view::JoinStatus;
+use crate::{
+    group::view::{JoinStatus, JoinWait},
+    network::status::LONG_SILENCE_MS,
+};
 
 /// Report interval for the first `FREQUENT_REPORTS_US` without a group; `SLOW_REPORT_INTERVAL_US`
 /// applies after that.
@@ -12,11 +15,17 @@ const SLOW_REPORT_INTERVAL_US: u64 = 30_000_000;
 impl Membership {
     /// Returns the status of the pending join, if any.
     pub fn waits_for(&self) -> Option<JoinStatus> {
-        let MembershipStage::Joining(Joining { target, wait, .. }) = &self.stage else {
+        let MembershipStage::Joining(Joining { target, wait, responded_at, .. }) = &self.stage
+        else {
             return None;
         };
         let (group, address) = (target.group.clone(), target.address.clone());
-        Some(JoinStatus { group, address, wait: *wait })
+        let is_silent = self.clock.now().since(*responded_at) >= LONG_SILENCE_MS * 1_000;
+        Some(JoinStatus {
+            group,
+            address,
+            wait: if is_silent { JoinWait::LongSilence } else { *wait },
+        })
     }
 
     /// Periodically reports progress while the node has no group.

@@ -95,6 +95,7 @@ impl Membership {
 
     /// Executes the `Init` command. The node founds a group if it finds none in a whole discovery window from now.
     pub(super) fn admin_init(&mut self) -> AdminResult {
+        self.give_up_silent_join();
         if !self.may_split_off() && self.founding.permit() {
             self.restart_discovery_window();
         }

@@ -18,7 +18,7 @@ pub struct NetworkStatus {
 }
 
 /// The silence after which a group may be lost, rather than overloaded or rebooting.
-const LONG_SILENCE_MS: u64 = 300_000;
+pub(crate) const LONG_SILENCE_MS: u64 = 300_000;
 
 impl NetworkStatus {
     /// Returns what an operator can do about a group that does not respond, if that has lasted for long.

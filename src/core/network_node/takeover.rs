@@ -67,6 +67,11 @@ impl Step<'_> {
         (lost, at): (Vec<GroupName>, UnixMs),
         needs_term: bool,
     ) {
+        // A takeover without a declaration waits for the very groups that this one declares lost.
+        if let Some(other) = self.node.takeover.take_if(|it| it.lost.is_empty() && !lost.is_empty())
+        {
+            self.fail_takeover(&other, NetworkError::Busy);
+        }
         if self.node.takeover.is_some() || lost.len() > GROUPS_MAX {
             return self.respond_commit(caller, Err(NetworkError::Busy));
         }

@@ -99,6 +99,44 @@ fn init_of_a_node_that_has_seen_a_lost_group_founds_or_says_why_not() {
     });
 }
 
+#[test]
+fn node_that_a_lost_group_may_have_admitted_names_init_after_a_long_silence() {
+    run([1], async |world, [lost]| {
+        let node = start_node(&world, SITES[0], false).await;
+        while lost.members[0].group().unwrap().entries.len() == 1 {
+            sleep(Duration::from_millis(1)).await;
+        }
+        lost.isolate(&world);
+        lost.members[0].destroy();
+        let advises_init = || status(&node).reason.unwrap().contains("`nomad init`");
+        seconds(60).await;
+        assert!(status(&node).state == "joining" && !advises_init(), "{:?}", status(&node).reason);
+        seconds(300).await;
+        assert!(advises_init(), "{:?}", status(&node).reason);
+        assert!(commands::init(&node).await.unwrap());
+    });
+}
+
+/// After its recovery, the root waits for all groups before it changes the table.
+#[test]
+fn recovered_root_declares_a_group_lost() {
+    run([3, 1], async |_, [root, lost]| {
+        let (ids, at) = (ids("van", 4), &root.members[0]);
+        lost.put(&ids, "1", Some(lost.site)).await;
+        seconds(3).await;
+        lost.members.iter().chain(&root.members[1..]).for_each(|machine| machine.destroy());
+        seconds(30).await;
+        let gone = Vec::from_iter(root.members[1..].iter().map(|it| it.id().unwrap().to_string()));
+        commands::call(at, "POST", &format!("recover?lost={}", gone.join(","))).await.unwrap();
+        seconds(30).await;
+        commands::adopt(at, &[&lost.name]).await.unwrap();
+        seconds(30).await;
+        for id in &ids {
+            assert!(commands::get(at, id).await.unwrap().is_some(), "{id}");
+        }
+    });
+}
+
 /// Returns the errors of a read, of creates in the slots of all groups, of a query and of a listing.
 async fn problems(at: &Machine, id: &str, new_prefix: &str) -> Vec<Problem> {
     let new = ids(new_prefix, 8);
