@@ -124,18 +124,24 @@ impl RaftContext {
         {
             return false;
         }
-        (is_leader(&reading.vote, candidate) || !self.has_live_leader(&reading))
+        // A leader refuses the vote itself until its lease has ended, even if it has paused its heartbeats.
+        let has_lease = self.has_live_leader(&reading) || reading.leads && self.has_quorum_lease();
+        (is_leader(&reading.vote, candidate) || !has_lease)
             && self.store.read(|persisted| persisted.last_log_id()) <= last_log_id
     }
 
     /// Returns whether some leader, possibly this node, is within its lease.
     pub fn has_live_leader(&self, reading: &RaftReading) -> bool {
         if reading.leads {
-            let silent = quorum_silence(&self.raft.metrics().borrow_watched());
-            !*self.paused.borrow() && silent.is_some_and(|silent| silent < self.times.election_min)
+            !*self.paused.borrow() && self.has_quorum_lease()
         } else {
             reading.vote.committed && reading.vote_age() <= self.times.election_min
         }
+    }
+
+    fn has_quorum_lease(&self) -> bool {
+        let silent = quorum_silence(&self.raft.metrics().borrow_watched());
+        silent.is_some_and(|silent| silent < self.times.election_min)
     }
 
     /// Runs a pre-vote against all voters in parallel. A pre-vote changes no state.
