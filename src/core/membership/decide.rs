@@ -242,6 +242,8 @@ mod tests {
         table.apply(&TableCommand::Change { add: vec![entry(8), entry(9)], remove: Vec::new() });
         table.apply(&TableCommand::Acknowledge { node: node(7), epoch: 2 });
         (view.state, view.super_peer) = (RoleState::Peer, Some(node(8)));
+        let alive = view.observation(&node(7));
+        view.observations.extend([(node(8), alive), (node(9), alive)]);
         view
     }
 

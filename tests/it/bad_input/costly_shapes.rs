@@ -32,7 +32,7 @@ async fn put_shape(http: &Http, id: &str, shape: &Value) {
 }
 
 /// Returns the processor time that a node has used, in hundredths of a second.
-pub(super) fn processor_ticks(node: &Node) -> u64 {
+fn processor_ticks(node: &Node) -> u64 {
     let stat = fs::read_to_string(format!("/proc/{}/stat", node.pid())).unwrap();
     let (_, fields) = stat.rsplit_once(") ").unwrap();
     fields.split(' ').skip(11).take(2).map(|ticks| ticks.parse::<u64>().unwrap()).sum()

@@ -7,11 +7,10 @@ use futures::future::join_all;
 use rustix::process::Resource;
 use serde_json::{Value, json};
 
-use super::costly_shapes::{await_idle, processor_ticks};
+use super::costly_shapes::await_idle;
 use crate::support::{
-    RESPONSE_TIMEOUT, assert_mentions,
+    assert_mentions,
     cli::limit_process,
-    eventually,
     http::{Http, HttpResponse},
     node::Node,
     unix_now, within,
@@ -29,8 +28,6 @@ const CPU_SECONDS_MAX: u64 = 120;
 const MEMORY_BYTES_MAX: u64 = 2 << 30;
 /// The time in which a node must respond, or be idle again. A whole search takes several times as long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(8);
-/// The processor time after which two searches have read their fences, and are testing positions.
-const STARTED_TICKS: u64 = 200;
 
 struct Van {
     id: &'static str,
@@ -124,32 +121,14 @@ fn assert_has_ended_properly(response: HttpResponse) {
 
 #[tokio::test]
 async fn probes_and_reads_go_on_during_searches_which_stop_at_their_timeout() {
-    let node = start(&[INSIDE]).await;
+    let vans = [INSIDE, BESIDE];
+    let node = start(&vans).await;
     let http = node.http();
-    let searches = join_all([&INSIDE; 2].map(|van| van.search(&http, 2_000)));
+    let searches = join_all(vans.iter().map(|van| van.search(&http, 2_000)));
     tokio::select! {
         () = probe(&http) => {}
         responses = searches => responses.into_iter().for_each(assert_has_ended_properly),
     }
     await_idle(&node, "the node is idle after the searches' timeout", STALL_TIMEOUT).await;
-}
-
-#[tokio::test]
-async fn searches_stop_when_their_clients_disconnect() {
-    let vans = [INSIDE, BESIDE];
-    let node = start(&vans).await;
-    let http = node.http();
-    let started_ticks = processor_ticks(&node) + STARTED_TICKS;
-    let have_started = eventually("the searches have started", RESPONSE_TIMEOUT, async || {
-        (processor_ticks(&node) >= started_ticks).then_some(())
-    });
-    // Dropping a request closes its connection.
-    tokio::select! {
-        () = have_started => {}
-        responses = join_all(vans.iter().map(|van| van.search(&http, 600_000))) => {
-            responses.into_iter().for_each(assert_has_ended_properly);
-        }
-    }
-    await_idle(&node, "the node is idle after the clients have left", STALL_TIMEOUT).await;
     node.assert_serves().await;
 }

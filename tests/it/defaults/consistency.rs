@@ -70,10 +70,15 @@ async fn refusal_for_another_group_names_its_members_and_the_command() {
     let names_all = async || {
         let text = http.get(&format!("/nomad/v1/objects/{id}")).await.expect(503).text();
         assert!(!text.contains("fast") && !text.contains("confirm-restart"), "{text}");
-        let parts = [network.name(other), &survivor, "nomad recover"];
+        let parts = [network.name(other), &survivor, "nomad status"];
         parts.iter().all(|part| text.contains(part)).then_some(())
     };
     eventually("the refusal names the group", CONVERGE_TIMEOUT, names_all).await;
+    let names_command = async || {
+        let status = network.http(other).get("/nomad/v1/status").await.text();
+        status.contains("nomad recover").then_some(())
+    };
+    eventually("the survivor's status names the command", CONVERGE_TIMEOUT, names_command).await;
 }
 
 #[tokio::test]

@@ -450,9 +450,9 @@ mod tests {
         let before = NetworkTable::found(NetworkId(1), OTHER.into(), info(3));
         let mut draft = TableDraft::new(&before, Default::default());
         draft.take_over((&GROUP.into(), &info(1), 1), 1, (&[OTHER.into()], UnixMs(1))).unwrap();
-        let mut effects = harness.admin(AdminCommand::Leave);
-        effects
-            .extend(harness.step(MembershipEvent::NetworkChanged(draft.finish().map(Into::into))));
+        let mut effects =
+            harness.step(MembershipEvent::NetworkChanged(draft.finish().map(Into::into)));
+        effects.extend(harness.admin(AdminCommand::Leave));
         effects.extend(harness.wait(S));
         let is_refusal = |effect: &MembershipEffect| {
             matches!(effect, MembershipEffect::Done { result: Err(AdminError::Adopting), .. })

@@ -6,7 +6,7 @@ use super::{
     schedules::assert_detects,
 };
 use crate::{
-    home::group_message::ObjectOp,
+    home::{event::HomeEvent, group_message::ObjectOp},
     model::object::ObjectId,
     sim::{
         linearizability::{Action, Condition},
@@ -31,11 +31,16 @@ impl World {
     /// Deletes an object at its home, and waits until its tombstone is published and purged.
     fn delete_and_purge(&mut self, home: usize, id: &ObjectId) {
         self.ask(home, id, Action::Delete { condition: Condition::Any });
+        let group = &self.groups[home];
+        let epoch = group.registers[id].ownership(group.floor).epoch;
         for _ in 0..3 {
             self.apply_world_event(WorldEvent::CollectGarbage);
             self.run_until(self.now + 10 * S);
         }
         assert!(!self.is_home(home, id));
+        // The world loses some withdrawals of a claim.
+        self.tell(self.address(home, 0), HomeEvent::Purged { id: id.clone(), epoch });
+        self.run_until(self.now + 10 * S);
     }
 
     /// Reads an object at group 0. Returns whether any live group then has it.
@@ -84,7 +89,8 @@ fn holder_cut_off_from_a_live_home(bugs: PlantedBugs) {
     world.wait_days(5);
     let entries = world.groups[1].registers.iter().filter(|(it, _)| it.as_str().ends_with("/a"));
     let has_entry = entries.into_iter().any(|(_, register)| register.value.object().is_some());
-    assert!(!has_entry && world.copies(&id).next().is_none(), "the delete is remembered for ever");
+    assert!(!has_entry, "the directory remembers the delete for ever");
+    assert_eq!(world.copies(&id).next(), None);
     world.holders[0] = stale;
     world.lose_and_declare(1);
     assert!(!world.survives(&id));
