@@ -18,7 +18,7 @@ use crate::{
     network::HostId,
 };
 
-/// Time in which the network must be back in service. An error may advise an adoption only after ten minutes.
+/// Time in which the network must be back in service. An adoption is advised only after five minutes.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(900);
 /// Time for which a network in service may go on changing.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,7 +38,8 @@ enum Command {
     Remove { node: HostId },
     Recover { group: String },
     ConfirmRestart { at: HostId },
-    Init { at: HostId, needs_restart: bool },
+    Init { at: HostId },
+    Restart { at: HostId },
 }
 
 /// What the operator has given up.
@@ -190,10 +191,10 @@ impl<'a> Operator<'a> {
                 "confirm-restart" if !at.is_ready() => {
                     commands.push(Command::ConfirmRestart { at: at.host });
                 }
-                "init" => {
-                    let needs_restart = text.contains("restart the node");
-                    commands.push(Command::Init { at: at.host, needs_restart });
+                "init" if !groups.is_empty() && text.contains("restart this node") => {
+                    commands.push(Command::Restart { at: at.host });
                 }
+                "init" => commands.push(Command::Init { at: at.host }),
                 _ => {}
             }
         }
@@ -242,12 +243,14 @@ impl<'a> Operator<'a> {
                 Some((at, result.map(|_| "confirm-restart")))
             }
             Command::Init { .. } if !groups.is_empty() => None,
-            Command::Init { at, needs_restart } => {
+            Command::Restart { at } => {
                 let at = machine(*at)?;
-                if *needs_restart {
-                    at.kill();
-                    at.start().await;
-                }
+                at.kill();
+                at.start().await;
+                Some((at, Ok("restart")))
+            }
+            Command::Init { at } => {
+                let at = machine(*at)?;
                 self.declarations.has_founded = true;
                 let result = commands::init(&at).await.map(|_| "init");
                 Some((at, result))

@@ -76,7 +76,7 @@ fn leave_of_the_super_peer_beside_a_dead_member_is_refused() {
 }
 
 #[test]
-fn init_of_a_node_that_has_seen_a_lost_group_founds_or_says_why_not() {
+fn init_of_a_node_that_has_seen_a_lost_group_founds_a_network() {
     run([1], async |world, [lost]| {
         let node = start_node(&world, SITES[0], false).await;
         while status(&node).state != "joining" {
@@ -85,15 +85,11 @@ fn init_of_a_node_that_has_seen_a_lost_group_founds_or_says_why_not() {
         lost.members[0].destroy();
         seconds(60).await;
         assert!(node.group().is_none());
-        match commands::init(&node).await {
-            Ok(has_group) => assert!(has_group, "init is ignored: {:?}", status(&node).reason),
-            Err(refusal) => {
-                assert!(refusal.detail.contains("restart"), "no way out: {refusal:?}");
-                node.kill();
-                node.start().await;
-                assert!(commands::init(&node).await.unwrap());
-            }
-        }
+        assert!(
+            commands::init(&node).await.unwrap(),
+            "init is ignored: {:?}",
+            status(&node).reason
+        );
         until(SETTLE_TIMEOUT, || world.check_settled()).await.unwrap();
         commands::create(&node, "new").await.unwrap();
     });
