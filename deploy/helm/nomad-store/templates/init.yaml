@@ -70,6 +70,11 @@ metadata:
   labels: { {{ $labels }} }
 data:
   purpose: The key `founded` keeps later jobs from starting another network.
+  {{- /* A release without this ConfigMap has had its job at its installation. */}}
+  {{- $record := lookup "v1" "ConfigMap" .Release.Namespace $name }}
+  {{- if or (and .Release.IsUpgrade (not $record)) (dig "data" "founded" "" $record) }}
+  founded: "true"
+  {{- end }}
 ---
 apiVersion: v1
 kind: ServiceAccount
