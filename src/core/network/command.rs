@@ -478,12 +478,8 @@ impl<'a> TableDraft<'a> {
                 }
             }
         }
-        // The other network's nodes have dropped the deletes that its watermark has passed.
-        if let Some((own, theirs)) =
-            self.header.liveness_watermark.as_mut().zip(other.header.liveness_watermark)
-        {
-            *own = theirs.max(*own);
-        }
+        let watermarks = [self.header.liveness_watermark, other.header.liveness_watermark];
+        self.header.liveness_watermark = watermarks.into_iter().flatten().min();
         self.header.absorbed.insert(other.network());
         self.header.absorbed.extend(&other.header.absorbed);
         Ok(())

@@ -330,6 +330,18 @@ fn wire_version_rises_only_for_all_live_groups_and_then_excludes_older_ones() {
 }
 
 #[test]
+fn merge_of_networks_takes_the_earlier_liveness_watermark() {
+    for (own, theirs) in [(5, 9), (9, 5)] {
+        let mut table = NetworkTable::found(NetworkId(7), name(0), info(3));
+        let mut other = NetworkTable::found(NetworkId(1), name(9), info(3));
+        table.header.liveness_watermark = Some(UnixMs(own));
+        (other.header.liveness_watermark, other.header.is_yielding) = (Some(UnixMs(theirs)), true);
+        apply(&mut table, 9, &NetworkCommand::Absorb(Box::new(other)));
+        assert_eq!(table.header.liveness_watermark, Some(UnixMs(5)));
+    }
+}
+
+#[test]
 fn balancing_blames_no_pinning_while_a_group_imports() {
     use crate::{
         balance::BalanceState, model::wire::CommonVersion, network::status::NetworkStatus,

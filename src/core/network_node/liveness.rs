@@ -21,8 +21,8 @@ pub(super) struct Liveness {
     /// When each group has last responded with a majority.
     pub heard_at: BTreeMap<GroupName, UnixMs>, // invariant: at most ENTRIES_MAX
     poll_at: Option<MonotonicUs>,
-    /// The watermark that is to be committed.
-    target: UnixMs,
+    /// The watermark that is to be committed, after the one from which it was derived. A merge may have lowered that.
+    raise: Option<(UnixMs, UnixMs)>,
 }
 
 impl Step<'_> {
@@ -49,13 +49,14 @@ impl Step<'_> {
                 table.live_groups().filter(|(it, _)| *it != self.own() && !ignores_silence);
             let heard = others.map(|(it, _)| liveness.heard_at.get(it).copied().unwrap_or(current));
             let limit = current.0.saturating_add(RAISE_INTERVALS_MAX * interval_us / 1_000);
-            liveness.target = heard.fold(self.now.wall.min(UnixMs(limit)), Ord::min);
+            liveness.raise =
+                Some((current, heard.fold(self.now.wall.min(UnixMs(limit)), Ord::min)));
             liveness.heard_at.retain(|group, _| table.is_live(group));
             liveness.poll_at = Some(next_at);
             self.is_due(next_at);
             self.broadcast();
         }
-        let to = liveness.target;
+        let (_, to) = liveness.raise.filter(|(from, _)| *from == current)?;
         (to > current).then_some(NetworkCommand::RaiseLivenessWatermark { to })
     }
 }
