@@ -22,6 +22,7 @@ use nomad_actors::{
 };
 use nomad_core::{
     model::{object::ObjectId, time::UnixMs},
+    order::Dependency,
     read::{
         compaction::{
             CompactionProgress, CompactionRequest, CompactionStep, ReplicationBacklog,
@@ -37,8 +38,11 @@ use nomad_runtime::RequestContext;
 const SWEEPER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The longest interval between checks of the schedule, and counts of the lost-and-found.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The time in which a node's own writes of a forgotten object must reach its home.
+const OUTBOX_WAIT_US: u64 = 10_000_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// A scheduled purge goes on without the repair and the publication after this time, since other nodes may be down.
+/// A scheduled purge goes on without the repair and the publication after this time, since other nodes may be down. The next
+/// period then repeats it.
 const REPLICATION_WAIT: Duration = Duration::from_secs(600);
 /// The local record with the start of the last scheduled rewrite, in big-endian Unix milliseconds.
 const REWRITTEN_AT: &str = "purged";
@@ -126,7 +130,14 @@ impl Backend {
             let forgotten = triggers.catalog.with(|it| Forgotten::new(id, it.segment_prefixes()));
             let copies = self.compactions.copies.clone();
             let conflicts = self.service.writes.conflicts.clone();
+            let service = Arc::clone(&self.service);
             async move {
+                let (from, earlier) = (service.sweeper.name(), &service.writes.earlier);
+                let deadline = Some(service.system.clock.monotonic().plus_us(OUTBOX_WAIT_US));
+                let cx = RequestContext { deadline, ..RequestContext::default() };
+                (earlier.replicate(from, cx, &forgotten.id, Dependency::Required).await)
+                    .map_err(|_| "writes of the object still wait in its outbox")?;
+                drop(service);
                 if let Some(copies) = copies {
                     copies.drop_forgotten(&forgotten).await?;
                 }
@@ -192,9 +203,13 @@ async fn finish<F: Future<Output = CompactionProgress>>(
 
 async fn purge(backend: &Weak<Backend>, ticket: u64, period: Duration) -> Result<(), String> {
     let replicated = finish(backend, |it| async move { it.replicate(ticket).await });
-    drop(timeout(REPLICATION_WAIT.min(period), replicated).await);
+    let replicated = (timeout(REPLICATION_WAIT.min(period), replicated).await)
+        .unwrap_or_else(|_| Err("the repair or the publication has not ended".to_owned()));
     let dropped = finish(backend, |it| async move { it.drop_superseded_copies(ticket) }).await;
-    finish(backend, |it| async move { it.store().compact(ticket) }).await.and(dropped)
+    finish(backend, |it| async move { it.store().compact(ticket) })
+        .await
+        .and(dropped)
+        .and(replicated)
 }
 
 async fn run_schedule(weak: Weak<Backend>) {

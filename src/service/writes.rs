@@ -57,7 +57,7 @@ pub struct WritePath {
     pub(super) store: Arc<dyn ObjectStore>,
     pub(super) view: GroupView,
     pub(super) homes: HomePath,
-    pub(super) earlier: Arc<EarlierWrites>,
+    pub earlier: Arc<EarlierWrites>,
     /// Reads the current value for a fast write.
     pub(super) reads: ReadPath,
     pub conflicts: ConflictResolver,

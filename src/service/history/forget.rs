@@ -99,7 +99,7 @@ impl HistoryCall<'_> {
         Err(ControlError::Busy { what: "the upgrade of the nodes".to_owned() }.into())
     }
 
-    /// The events are discarded before the delete too, so that no consumer gets them meanwhile.
+    /// The events are discarded before the delete too, so that no consumer gets those that have waited.
     async fn remove_object(&self, id: &ObjectId) -> Result<ForgetCursor, ServiceError> {
         self.record_erasure().await?;
         self.replicate_moves(id).await?;
