@@ -16,7 +16,7 @@ use nomad_core::{
     home::{HomeEpoch, OwnershipChange, remote_groups::Contact},
     model::object::ObjectId,
     register::{OpId, RegisterOp, RegisterOutcome},
-    state_machine::NoResponse,
+    state_machine::{NoResponse, StateMachine as _},
 };
 use nomad_runtime::{
     ActorContext, HandlerResult, Outcome, Reply, Worker,
@@ -51,6 +51,7 @@ impl Worker for FeedActor {
         let mut actor =
             Self { driver, args: args.clone(), replies: FxHashMap::default(), last_op: 0 };
         actor.step(cx, actor.group_event());
+        actor.take_reports(cx);
         Ok(actor)
     }
 
@@ -58,9 +59,10 @@ impl Worker for FeedActor {
         if self.args.feed.flags.is_broken.swap(false, SeqCst) {
             self.step(cx, FeedEvent::ChangesLost);
         }
+        // Before any message, so that a request sees all that was reported before it.
+        self.take_reports(cx);
         let event = match message {
-            FeedMsg::Changed(change) => FeedEvent::Changed(change),
-            FeedMsg::Moved(moves) => FeedEvent::Moved(moves),
+            FeedMsg::Reported => return Ok(Outcome::Done("taken")),
             FeedMsg::Request { request, reply } => {
                 self.last_op += 1;
                 self.replies.insert(self.last_op, reply);
@@ -91,8 +93,21 @@ impl FeedActor {
         }))
     }
 
+    fn take_reports(&mut self, cx: &FeedCx<'_>) {
+        let reports = std::mem::take(&mut *self.args.feed.flags.reports.lock());
+        if !reports.is_empty() {
+            self.step_all(cx, reports);
+        }
+    }
+
     fn step(&mut self, cx: &FeedCx<'_>, event: FeedEvent) {
-        let effects = self.driver.step(cx, event, &());
+        self.step_all(cx, [event]);
+    }
+
+    fn step_all(&mut self, cx: &FeedCx<'_>, events: impl IntoIterator<Item = FeedEvent>) {
+        let effects: Vec<_> = self.driver.with_machine(cx, |feed, now| {
+            events.into_iter().flat_map(|event| feed.step(now, event, &())).collect()
+        });
         // Before a subscription is confirmed, so that no later change is skipped.
         self.args.feed.flags.is_recording.store(self.driver.machine().is_recording(), SeqCst);
         for effect in effects {

@@ -39,8 +39,9 @@ impl Cursor {
     pub fn encode(&self) -> String {
         let origin = self.origin.into_iter().flat_map(|at| [at.x, at.y]);
         let floats = [self.after.square()].into_iter().chain(origin).map(f64::to_bits);
-        let numbers = [self.fingerprint].into_iter().chain(floats).flat_map(u64::to_be_bytes);
-        URL_SAFE_NO_PAD.encode(Vec::from_iter(numbers.chain(self.after.id.as_str().bytes())))
+        let numbers =
+            Vec::from_iter([self.fingerprint].into_iter().chain(floats).map(u64::to_be_bytes));
+        URL_SAFE_NO_PAD.encode([numbers.as_flattened(), self.after.id.as_str().as_bytes()].concat())
     }
 
     /// Decodes a cursor; `None` if the text is empty.

@@ -16,6 +16,7 @@ pub const REQUEST_ID: HeaderName = HeaderName::from_static("nomad-request-id");
 const RESEND: HeaderName = HeaderName::from_static("nomad-resend");
 
 /// The idempotency key of a write.
+#[derive(Clone, Copy, Default)]
 #[cfg_attr(test, derive(utoipa::IntoParams))]
 #[cfg_attr(test, into_params(parameter_in = Header))]
 pub struct KeyHeaders {
@@ -38,6 +39,15 @@ pub struct KeyHeaders {
 }
 
 impl KeyHeaders {
+    /// Like [`read`](Self::read) after [`check`].
+    pub fn checked(headers: &HeaderMap) -> Result<Self, ApiError> {
+        // Most requests have none, and one pass takes less than a search for each.
+        if !headers.keys().any(|name| [REQUEST_ID, RESEND, TRACEPARENT].contains(name)) {
+            return Ok(Self::default());
+        }
+        check(headers).map(|()| Self::read(headers))
+    }
+
     /// An invalid header counts as absent; [`check`] reports it.
     pub fn read(headers: &HeaderMap) -> Self {
         Self { trace: trace(headers), resend: resend(headers) }

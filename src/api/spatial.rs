@@ -327,7 +327,7 @@ async fn page(
         value: None,
         sort_key: keys.next(),
     };
-    let mut items: Vec<_> = std::mem::take(&mut found.items).into_iter().map(hit).collect();
+    let mut items: Vec<_> = found.items.drain(..).map(hit).collect();
     if let Some(around) = around {
         items.retain(|item| item.object.id != around);
         if items.len() > query.limit {

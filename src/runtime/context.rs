@@ -1,6 +1,9 @@
 //! The actor system, and the context that a handler receives beside its message.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use futures::FutureExt as _;
 use tokio::task::JoinHandle;
@@ -9,7 +12,7 @@ use crate::{
     ActorMessage, Address, Outcome, Pacer, Reply, RequestContext, StepGuard, TaskScope,
     TraceRecorder, Traceable, stats::ActorRegistry,
 };
-use nomad_core::model::trace::TraceContext;
+use nomad_core::{model::trace::TraceContext, state_machine::Now};
 use nomad_ports::{Clock, Entropy};
 
 /// The resources that all actors of a node share.
@@ -47,12 +50,22 @@ pub struct ActorContext<'a, M: ActorMessage> {
     pub me: &'a Address<M>,
     pub system: &'a ActorSystem,
     pub tasks: &'a TaskScope,
+    pub(crate) first_now: &'a OnceLock<Now>,
 }
 
 impl<M: ActorMessage> ActorContext<'_, M> {
     /// Returns the same context for another request.
     pub fn with_request(&self, request: RequestContext) -> ActorContext<'_, M> {
         ActorContext { request, ..*self }
+    }
+
+    /// Returns the time and a random number for a step. All steps of a handler call have one time, as in a simulation.
+    pub(crate) fn now(&self) -> Now {
+        let ActorSystem { clock, entropy, .. } = self.system;
+        match self.first_now.get() {
+            Some(first) => Now { entropy: entropy.next_u64(), ..*first },
+            None => *self.first_now.get_or_init(|| clock.now(&**entropy)),
+        }
     }
 
     /// Handles one part of a batch as a step of its own request. `from` names the batch's sender.

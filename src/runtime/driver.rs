@@ -200,8 +200,7 @@ impl<C: StateMachine> Driver<C> {
         cx: &ActorContext<'_, M>,
         change: impl FnOnce(&mut C, Now) -> T,
     ) -> T {
-        let now = cx.system.clock.now(&*cx.system.entropy);
-        let changed = change(&mut self.machine, now);
+        let changed = change(&mut self.machine, cx.now());
         self.arm_timer(cx);
         changed
     }

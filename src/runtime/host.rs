@@ -5,7 +5,7 @@
 //! inside a span that leaves a trace record. A worker may buffer the output of several messages, which the host has it flush
 //! once no more of them wait.
 
-use std::sync::{Arc, atomic::Ordering::Relaxed};
+use std::sync::{Arc, OnceLock, atomic::Ordering::Relaxed};
 
 use futures::FutureExt as _;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
@@ -16,6 +16,7 @@ use crate::{
     TaskScope, Traceable as _, address::Mailbox, message::Envelope, restart::RestartIntensity,
     supervisor::ChildSpec, yield_backoff::YieldBackoff,
 };
+use nomad_core::state_machine::Now;
 
 /// Maximum number of messages that are handled between buffering output and flushing it.
 const UNFLUSHED_MAX: u32 = 128;
@@ -104,7 +105,8 @@ impl<W: Worker> Actor for WorkerHost<W> {
         let (tasks, cancel_tasks) = TaskScope::new(myself.get_cell());
         // Bound first, so that a worker can send to itself while it starts.
         let mailbox = self.address.bind(myself);
-        let cx = self.context(self.system.new_context(), &tasks);
+        let first_now = OnceLock::new();
+        let cx = self.context(self.system.new_context(), &tasks, &first_now);
         let mut worker = W::start(&args, &cx)?;
         worker.flush(&cx);
         Ok(Generation {
@@ -138,7 +140,7 @@ impl<W: Worker> Actor for WorkerHost<W> {
             backoff.on_yielded(!is_drained());
         }
         if is_drained() || *unflushed >= UNFLUSHED_MAX {
-            worker.flush(&self.context(RequestContext::default(), tasks));
+            worker.flush(&self.context(RequestContext::default(), tasks, &OnceLock::new()));
             (*unflushed, *has_yielded) = (0, false);
         }
         Ok(())
@@ -150,8 +152,9 @@ impl<W: Worker> WorkerHost<W> {
         &'a self,
         request: RequestContext,
         tasks: &'a TaskScope,
+        first_now: &'a OnceLock<Now>,
     ) -> ActorContext<'a, W::Msg> {
-        ActorContext { request, me: &self.address, system: &self.system, tasks }
+        ActorContext { request, me: &self.address, system: &self.system, tasks, first_now }
     }
 
     fn deliver(
@@ -178,7 +181,9 @@ impl<W: Worker> WorkerHost<W> {
         }
         let span = step.enter(request.trace, message.kind());
         let request = RequestContext { trace: request.trace.child(step.span()), ..request };
-        let handled = generation.worker.handle(&self.context(request, &generation.tasks), message);
+        let first_now = OnceLock::new();
+        let cx = self.context(request, &generation.tasks, &first_now);
+        let handled = generation.worker.handle(&cx, message);
         drop(span);
         match handled {
             Ok(outcome) => {

@@ -17,11 +17,13 @@ pub struct StepGuard<'a> {
     system: &'a ActorSystem,
     stats: &'a ActorStats,
     start: MonotonicUs,
-    record: Option<TraceRecord>,
+    record: TraceRecord,
+    is_ended: bool,
 }
 
 impl<'a> StepGuard<'a> {
     /// Begins a step at `start`. `sent` is `None` for a step that did not pass through a mailbox.
+    #[inline]
     pub fn begin(
         system: &'a ActorSystem,
         stats: &'a ActorStats,
@@ -47,11 +49,11 @@ impl<'a> StepGuard<'a> {
             outcome: Outcome::Done(""),
             detail: system.recorder.wants_detail().then(|| message.detail().into()),
         };
-        Self { system, stats, start, record: Some(record) }
+        Self { system, stats, start, record, is_ended: false }
     }
 
     pub(crate) fn span(&self) -> SpanId {
-        self.record.as_ref().map(|record| record.span).unwrap_or_default()
+        self.record.span
     }
 
     /// Enters the step's span.
@@ -68,7 +70,10 @@ impl<'a> StepGuard<'a> {
 
     /// Records the step with its outcome. Later calls do nothing.
     pub fn end(&mut self, outcome: Outcome) {
-        let Some(mut record) = self.record.take() else { return };
+        if std::mem::replace(&mut self.is_ended, true) {
+            return;
+        }
+        let record = &mut self.record;
         record.run_us = self.system.clock.monotonic().since(self.start);
         let counter = match outcome {
             Outcome::Failed(_) => &self.stats.failed,
@@ -78,12 +83,14 @@ impl<'a> StepGuard<'a> {
         counter.fetch_add(1, Relaxed);
         record.outcome = outcome;
         self.stats.record_times(record.wait_us, record.run_us);
-        self.system.recorder.add(record);
+        self.system.recorder.exchange(record);
     }
 }
 
 impl Drop for StepGuard<'_> {
     fn drop(&mut self) {
-        self.end(Outcome::Failed("panicked".into()));
+        if !self.is_ended {
+            self.end(Outcome::Failed("panicked".into()));
+        }
     }
 }

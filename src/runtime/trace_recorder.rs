@@ -4,7 +4,7 @@
 //! contents of their messages.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::BTreeSet,
     fmt,
     sync::{
         Arc,
@@ -161,7 +161,9 @@ pub struct TraceRecorder {
 }
 
 struct Ring {
-    records: VecDeque<TraceRecord>, // invariant: at most records_max long
+    records: Vec<TraceRecord>, // invariant: at most records_max long
+    /// The index of the oldest record.
+    oldest: usize,
     records_max: usize,
 }
 
@@ -190,7 +192,7 @@ impl TraceRecorder {
         let rings = (records_max / RING_RECORDS_MIN).clamp(1, RINGS_MAX);
         let ring = |_| {
             let records_max = (records_max / rings).max(1);
-            Mutex::new(Ring { records: VecDeque::new(), records_max })
+            Mutex::new(Ring { records: Vec::new(), oldest: 0, records_max })
         };
         Self {
             clock,
@@ -226,23 +228,25 @@ impl TraceRecorder {
 
     /// Records a step and assigns its `seq`.
     pub fn add(&self, mut record: TraceRecord) {
+        self.exchange(&mut record);
+    }
+
+    /// Like [`add`](Self::add), without moving the record. Leaves the caller one to drop, outside the lock.
+    pub(crate) fn exchange(&self, record: &mut TraceRecord) {
         record.seq = self.next_seq.fetch_add(1, Relaxed);
-        let captured = self.wants_detail().then(|| record.clone());
+        if self.wants_detail() {
+            self.add_to_capture(record.clone());
+        }
         record.detail = None;
         let own = RING.with(|own| own % self.rings.len());
         if let Some(ring) = self.rings.get(own) {
-            let mut ring = ring.lock();
-            let oldest = if ring.records.len() >= ring.records_max {
-                ring.records.pop_front()
-            } else {
-                None
-            };
-            ring.records.push_back(record);
-            drop(ring);
-            drop(oldest);
-        }
-        if let Some(record) = captured {
-            self.add_to_capture(record);
+            let Ring { records, oldest, records_max } = &mut *ring.lock();
+            if records.len() < *records_max {
+                records.push(record.clone());
+            } else if let Some(slot) = records.get_mut(*oldest) {
+                std::mem::swap(slot, record);
+                *oldest = (*oldest + 1) % *records_max;
+            }
         }
         if self.has_followers.load(Relaxed) && self.has_followers.swap(false, Relaxed) {
             self.record_added.notify_waiters();
@@ -308,7 +312,8 @@ impl TraceRecorder {
         let mut found = Vec::new();
         for ring in &self.rings {
             let ring = ring.lock();
-            let records = ring.records.iter().rev();
+            let (newer, older) = ring.records.split_at(ring.oldest);
+            let records = older.iter().chain(newer).rev();
             found.extend(records.filter(|record| wanted(record)).take(limit).cloned());
         }
         found.sort_by_key(|record| record.seq);

@@ -11,10 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{
-    StreamExt as _,
-    stream::{self, FuturesUnordered},
-};
+use futures::{StreamExt as _, stream};
 
 use super::{DurabilityScope, Outcome, ServiceCall, ServiceError, execute::PreparedWrite};
 use nomad_core::{
@@ -97,7 +94,7 @@ impl ServiceCall {
         if items.iter().any(|(_, op)| op.as_write().is_some()) {
             self.register_idempotency_key(self.cx)?;
         }
-        let outcomes = Box::pin(self.run_queues(items, mode)).await;
+        let outcomes = self.run_queues(items, mode).await;
         let is_quorum = !outcomes.is_empty()
             && outcomes.iter().all(|it| it.durability.reach == DurabilityScope::Quorum);
         self.scope = if is_quorum { DurabilityScope::Quorum } else { DurabilityScope::Local };
@@ -121,20 +118,18 @@ impl ServiceCall {
         mode: Option<WriteMode>,
     ) -> Vec<Outcome> {
         let budget = ResponseBudget::new(self.service.limits.object_bytes_max);
-        let mut done = Vec::with_capacity(items.len());
         let mut queues = BTreeMap::<ObjectId, Vec<(usize, Op)>>::new();
         for (index, (id, op)) in items.into_iter().enumerate() {
-            queues.entry(id).or_default().push((index, op));
+            queues.entry(id).or_insert_with(|| Vec::with_capacity(1)).push((index, op));
         }
-        let (mut waiting, mut running) = (queues.into_iter(), FuturesUnordered::new());
-        loop {
-            let next = waiting.by_ref().take(CONCURRENCY - running.len());
-            running.extend(next.map(|(id, queue)| self.run_queue(id, queue, mode, &budget)));
-            let Some(outcomes) = running.next().await else { break };
-            done.extend(outcomes);
-        }
+        let run = |(id, queue)| Box::pin(self.run_queue(id, queue, mode, &budget));
+        let mut waiting = queues.into_iter().map(run);
+        let mut done = match waiting.len() {
+            1 if let Some(only) = waiting.next() => only.await,
+            _ => stream::iter(waiting).buffer_unordered(CONCURRENCY).concat().await,
+        };
         done.sort_unstable_by_key(|(index, _)| *index);
-        done.into_iter().map(|(_, outcome)| outcome).collect()
+        done.drain(..).map(|(_, outcome)| outcome).collect()
     }
 
     /// Executes the operations on one object, in order.
@@ -158,12 +153,12 @@ impl ServiceCall {
                 Op::Write(write) if write.recorded_at().is_some() => track.push((index, write)),
                 op => {
                     let cx = part_context(self.cx, index);
-                    done.push((index, self.run_op(cx, &id, op, mode, budget).await));
+                    done.push((index, Box::pin(self.run_op(cx, &id, op, mode, budget)).await));
                 }
             }
             if !track.is_empty() && !queue.peek().is_some_and(|(_, next)| is_timed(next)) {
                 let track = std::mem::take(&mut track);
-                done.extend(Box::pin(self.run_track(self.cx, &id, track, mode)).await);
+                done.extend(self.run_track(self.cx, &id, track, mode).await);
             }
             if is_move {
                 done.iter().skip(start).for_each(|(_, outcome)| sequence.record(outcome));

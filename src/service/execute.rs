@@ -1,7 +1,5 @@
 //! Executes an [`Op`]: the one way in which a request writes an object.
 
-use futures::FutureExt as _;
-
 use crate::{
     DurabilityGuarantee, DurabilityScope, ErrorKind, NodeService, Provenance, ServiceCall,
     ServiceError, batch::ResponseBudget, shape_input::ShapeInput, writes::ChangeEnd,
@@ -124,7 +122,7 @@ impl ServiceCall {
     ) -> Outcome {
         let ended = match op {
             Op::Get(condition) | Op::Check(condition) => {
-                self.run_read(id, condition, mode, budget).await
+                Box::pin(self.run_read(id, condition, mode, budget)).await
             }
             Op::GetIf(..) | Op::CheckIf(..) => unreachable!("only a transaction has such a read"),
             Op::Write(write) => match self.prepare(id, write, mode).await {
@@ -239,9 +237,9 @@ impl ServiceCall {
             false => (StorageMode::Fast, DurabilityScope::Local),
         };
         let start = service.system.clock.monotonic();
-        let write = || {
-            let write = service.writes.write(self.from, cx, id, change.clone(), plan);
-            write.map(|end| end.map_err(ServiceError::of_change))
+        let write = || async {
+            let written = service.writes.write(self.from, cx, id, &change, plan).await;
+            written.map_err(ServiceError::of_change)
         };
         let ended = service.in_any_group(cx, write).await;
         service.latencies.on_write(mode, service.system.clock.monotonic().since(start));
@@ -264,7 +262,7 @@ impl ServiceCall {
                 failed(self.local_outcome(Err(ReplicationError::Unknown.into())))
             }
             Ok(applied) => {
-                applied.results.into_iter().map(|it| outcome(Ok(Output::Written(it)))).collect()
+                applied.results.iter().map(|it| outcome(Ok(Output::Written(*it)))).collect()
             }
             Err(WriteRefusal::Missing) if is_creation_denied => {
                 let denied = self.authorize(|access| access.check_upsert(id)).err();

@@ -40,7 +40,7 @@ impl ShapeInput {
         let check = move || match is_patch {
             true => PATCH_TARGETS
                 .into_iter()
-                .filter_map(|target| edit::patched(Some(target.as_bytes()), &json).ok())
+                .filter_map(|target| edit::patched(Some(target.as_bytes()), None, &json).ok())
                 .try_for_each(|value| check_value(value.as_bytes())),
             false => check_value(&json),
         };

@@ -73,30 +73,28 @@ impl WritePath {
         from: &Arc<str>,
         cx: RequestContext,
         id: &ObjectId,
-        change: Change,
+        change: &Change,
         Plan { mode, is_promoted, .. }: Plan,
     ) -> Result<ChangeEnd, ServiceError> {
-        self.check_store(&change)?;
+        self.check_store(change)?;
         let circumstances = self.circumstances();
         let is_standalone = circumstances.is_sole_member;
-        let moved_to = change.is_move().then(|| change.spot().cloned());
-        let has_heartbeat = change.has_heartbeat();
-        // Boxed, because the futures take kilobytes, which every enclosing future would copy.
+        // The rare ones are boxed, because their futures take kilobytes, which every enclosing future would copy.
         let end = match mode {
             WriteMode::Safe if is_promoted && !is_standalone => {
-                Box::pin(self.fall_back(from, cx, id, change, Fallback::Promoted)).await?
+                Box::pin(self.fall_back(from, cx, id, change.clone(), Fallback::Promoted)).await?
             }
-            WriteMode::Safe => Box::pin(self.write_safe(from, cx, id, change, None)).await?,
+            WriteMode::Safe => self.write_safe(from, cx, id, change.clone(), None).await?,
             WriteMode::Fast | WriteMode::Live => {
-                Box::pin(self.write_fast(from, cx, id, change, circumstances)).await?
+                Box::pin(self.write_fast(from, cx, id, change.clone(), circumstances)).await?
             }
         };
         match &end.result {
             Ok(applied) => {
                 // A device's time says nothing about the nodes' clocks.
                 let is_clock = |it: &_| {
-                    !has_heartbeat
-                        && moved_to.as_ref().is_none_or(|to| is_from_clock(to.as_ref(), *it))
+                    !change.has_heartbeat()
+                        && (!change.is_move() || is_from_clock(change.spot(), *it))
                 };
                 let last =
                     applied.results.last().filter(|it| !it.is_late()).and_then(|it| it.version());
@@ -158,10 +156,10 @@ impl WritePath {
         let earlier = self.earlier.replicate(from, cx, id, Dependency::of(&change, fallback));
         earlier.await.map_err(ServiceError::Outbox)?;
         let operation = ObjectOp::Change(change);
-        let (mut ended, mut provenance) = self.homes.run(from, cx, id, operation.clone()).await?;
+        let (mut ended, mut provenance) = self.homes.run(from, cx, id, &operation).await?;
         if ended == RegisterOutcome::HistoryFull && Box::pin(self.flush_history(from, cx, id)).await
         {
-            (ended, provenance) = self.homes.run(from, cx, id, operation).await?;
+            (ended, provenance) = Box::pin(self.homes.run(from, cx, id, operation)).await?;
         }
         Ok(ChangeEnd { result: ended.applied()?, provenance })
     }
@@ -240,7 +238,7 @@ impl WritePath {
         }
         let has_position = change.is_move() && !change.has_heartbeat() || change.spot().is_some();
         let run = || self.write_safe(from, cx, id, change.clone(), Some(fallback));
-        let mut end = run().await?;
+        let mut end = Box::pin(run()).await?;
         let (mut flushes, mut may_pass) = (0, true);
         while may_pass && end.result.as_ref().is_err_and(WriteRefusal::depends_on_outboxes) {
             if flushes == MEMBER_FLUSHES_MAX {

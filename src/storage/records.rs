@@ -24,7 +24,6 @@
 
 use bytes::Bytes;
 use fjall::Slice;
-use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::format::{
@@ -245,7 +244,9 @@ impl RegisterRecord {
         put_object(out);
         let object_len = u16::try_from(out.len() - object_at)
             .map_err(|_| StoreError::Engine("an inline object is too large".into()))?;
-        out.splice(register_at - 2..register_at, object_len.to_be_bytes());
+        if let Some(head) = out.split_at_mut(register_at).0.last_chunk_mut() {
+            *head = object_len.to_be_bytes();
+        }
         Ok(())
     }
 
@@ -260,7 +261,8 @@ impl RegisterRecord {
             RecordedValue::Damaged { .. } => KIND_DAMAGED,
         };
         let is_of_one_group = !self.lineage.is_extended();
-        let flags = match (self.lineage.is_empty(), is_of_one_group) {
+        let is_empty = is_of_one_group && self.lineage.is_empty();
+        let flags = match (is_empty, is_of_one_group) {
             (true, _) => 0,
             (false, true) => HAS_HISTORY,
             (false, false) => HAS_HISTORY | HAS_VERSION_VECTOR,
@@ -269,9 +271,7 @@ impl RegisterRecord {
             if self.position().is_some() { REGISTER_FORMAT_POSITIONED } else { REGISTER_FORMAT };
         out.extend_from_slice(&[format, kind | flags]);
         for Ballot { epoch, counter, node } in [self.promised, self.accepted] {
-            for number in [epoch, counter, node] {
-                out.extend_from_slice(&number.to_be_bytes());
-            }
+            out.extend_from_slice([epoch, counter, node].map(u64::to_be_bytes).as_flattened());
         }
         match &self.value {
             RecordedValue::Absent => {}
@@ -289,12 +289,12 @@ impl RegisterRecord {
                 out.extend_from_slice(&encode_version(*version));
             }
         }
-        if !self.lineage.is_empty() {
+        if !is_empty {
             postcard::to_extend(&self.lineage, &mut *out).map_err(|error| {
                 StoreError::Engine(format!("cannot encode a register's lineage: {error}"))
             })?;
         }
-        if is_of_one_group && !self.lineage.is_empty() {
+        if is_of_one_group && !is_empty {
             // Omit the final byte, which marks the absence of cross-group data, so that
             // single-group registers keep the older layout.
             out.pop();
@@ -481,9 +481,7 @@ pub fn damaged_head(id: ObjectId) -> RegisterHead {
 }
 
 pub fn register_key(id: &ObjectId) -> Slice {
-    let mut key = SmallVec::<u8, 128>::from([TAG_REGISTER, shard_of(id)]);
-    key.extend(id.as_str().as_bytes());
-    Slice::new(&key)
+    Slice::new(&[&[TAG_REGISTER, shard_of(id)], id.as_str().as_bytes()].concat())
 }
 
 /// The half-open key range of a shard's registers.

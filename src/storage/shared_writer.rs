@@ -169,7 +169,7 @@ fn can_linger(job: &StoreJob) -> bool {
             let is_fast = |register: &Option<Register>| {
                 // A transaction waits for its intent, whatever the object's last write was.
                 let unlocked = register.as_ref().filter(|it| it.lineage.intent().is_none());
-                unlocked.and_then(|it| it.value.latest_version()).is_some_and(HybridClock::is_fast)
+                unlocked.and_then(|it| it.value.clock_version()).is_some_and(HybridClock::is_fast)
             };
             job.commits.iter().all(|ShardWrites { state, writes, .. }| {
                 state.is_none() && !writes.is_empty() && writes.iter().all(|(_, it)| is_fast(it))

@@ -37,8 +37,8 @@ use nomad_ports::object_store::{LiveIndex, StoreError};
 const READERS: usize = 2;
 const CHUNK_LEN: usize = 1_024;
 
-/// Position updates; `None` if the object has no position or is gone.
-pub type PositionChanges = BTreeMap<ObjectId, Option<PlacedObject>>;
+/// Position updates, in order; `None` if the object has no position or is gone.
+pub type PositionChanges = Vec<(ObjectId, Option<PlacedObject>)>;
 
 #[derive(Debug)]
 pub struct SpatialIndex {
@@ -50,14 +50,14 @@ pub struct SpatialIndex {
 #[derive(Debug)]
 enum IndexState {
     /// Changes committed since loading began; they override the loaded data.
-    Loading(PositionChanges),
+    Loading(BTreeMap<ObjectId, Option<PlacedObject>>),
     Ready(PositionIndex),
 }
 
 impl Default for SpatialIndex {
     fn default() -> Self {
         Self {
-            state: RwLock::new(IndexState::Loading(PositionChanges::new())),
+            state: RwLock::new(IndexState::Loading(BTreeMap::new())),
             moved_at_ms: AtomicU64::new(0),
         }
     }
@@ -66,7 +66,7 @@ impl Default for SpatialIndex {
 impl SpatialIndex {
     /// Resets the index before it is loaded again.
     pub fn clear(&self) {
-        *self.state.write() = IndexState::Loading(PositionChanges::new());
+        *self.state.write() = IndexState::Loading(BTreeMap::new());
     }
 
     /// Loads all positions, then applies the changes committed meanwhile.
@@ -116,12 +116,12 @@ impl SpatialIndex {
     }
 
     /// Applies committed changes.
-    pub fn apply(&self, mut changed: PositionChanges) {
+    pub fn apply(&self, changed: PositionChanges) {
         if changed.is_empty() {
             return;
         }
         match &mut *self.state.write() {
-            IndexState::Loading(all) => all.append(&mut changed),
+            IndexState::Loading(all) => all.extend(changed),
             IndexState::Ready(index) => apply_changes(index, changed),
         }
     }
@@ -212,7 +212,10 @@ fn read_shard(
     Ok(())
 }
 
-fn apply_changes(index: &mut PositionIndex, changed: PositionChanges) {
+fn apply_changes(
+    index: &mut PositionIndex,
+    changed: impl IntoIterator<Item = (ObjectId, Option<PlacedObject>)>,
+) {
     for (id, positioned) in changed {
         match positioned {
             Some(positioned) => index.put(positioned),

@@ -6,6 +6,7 @@ use std::sync::{
 };
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 
 use super::publisher::PublisherHandle;
 use crate::{
@@ -13,7 +14,7 @@ use crate::{
     rpc::{group_client::LINK, group_server::GroupService, handler},
 };
 use nomad_core::{
-    feed::{FeedRequest, FeedResponse},
+    feed::{FeedEvent, FeedRequest, FeedResponse},
     home::GroupName,
     live::LiveMove,
     model::{node_id::NodeId, trace::TraceContext},
@@ -22,8 +23,8 @@ use nomad_core::{
 use nomad_ports::PeerTransport;
 use nomad_runtime::{Address, RequestContext};
 
-/// The mailbox length at which changes are dropped, and subscribers resynchronise.
-const MAILBOX_LEN_MAX: u64 = 100_000;
+/// The number of waiting reports at which further ones are dropped, and subscribers resynchronise.
+const REPORTS_MAX: usize = 100_000;
 
 /// The one way in which changes are reported. Cheap to clone.
 #[derive(Clone)]
@@ -39,6 +40,8 @@ pub(crate) struct FeedFlags {
     pub(crate) is_recording: AtomicBool,
     /// Whether the feed has missed something, and must start a new incarnation.
     pub(crate) is_broken: AtomicBool,
+    /// The changes and moves that the actor has yet to take. One message announces them all.
+    pub(crate) reports: Mutex<Vec<FeedEvent>>,
 }
 
 impl ChangeFeed {
@@ -55,14 +58,14 @@ impl ChangeFeed {
     pub fn report(&self, from: &Arc<str>, change: Box<RegisterChange>) {
         self.publisher.round_ended(from, &change);
         if change.chosen.is_none() || change.is_visible() && self.flags.is_recording.load(SeqCst) {
-            self.tell(from, FeedMsg::Changed(change));
+            self.tell(from, FeedEvent::Changed(change));
         }
     }
 
     /// Reports live moves to the subscribers.
     pub fn report_moves(&self, from: &Arc<str>, moves: Vec<LiveMove>) {
         if self.flags.is_recording.load(SeqCst) {
-            self.tell(from, FeedMsg::Moved(moves));
+            self.tell(from, FeedEvent::Moved(moves));
         }
     }
 
@@ -71,12 +74,18 @@ impl ChangeFeed {
         self.flags.is_broken.store(true, SeqCst);
     }
 
-    fn tell(&self, from: &Arc<str>, message: FeedMsg) {
-        if self.actor.mailbox_len() >= MAILBOX_LEN_MAX {
+    fn tell(&self, from: &Arc<str>, report: FeedEvent) {
+        let mut reports = self.flags.reports.lock();
+        let waiting = reports.len();
+        if waiting >= REPORTS_MAX {
             return self.report_loss();
         }
-        // An actor that is down starts a new incarnation anyway.
-        self.actor.tell(from, RequestContext::default(), message);
+        reports.push(report);
+        drop(reports);
+        if waiting == 0 {
+            // An actor that is down takes the reports when it starts.
+            self.actor.tell(from, RequestContext::default(), FeedMsg::Reported);
+        }
     }
 
     /// Sends a request to this node's feed.

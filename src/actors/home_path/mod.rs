@@ -13,7 +13,7 @@ mod merge;
 mod overlay_read;
 mod provenance;
 
-use std::sync::Arc;
+use std::{borrow::Borrow, sync::Arc};
 
 use thiserror::Error;
 
@@ -157,16 +157,17 @@ impl HomePath {
         from: &Arc<str>,
         cx: RequestContext,
         id: &ObjectId,
-        operation: ObjectOp,
+        operation: impl Borrow<ObjectOp>,
     ) -> Result<HomeOutcome, HomePathError> {
-        let outcome = match self.run_once(from, cx, id, &operation).await? {
+        let operation = operation.borrow();
+        let outcome = match self.run_once(from, cx, id, operation).await? {
             locked @ (RegisterOutcome::Blocked | RegisterOutcome::Locked(_), _) => {
                 Box::pin(self.run_locked(from, cx, (id, operation.clone()), locked)).await?
             }
             outcome => outcome,
         };
         if outcome.1.is_some() {
-            self.update_cache(id, &operation, &outcome.0);
+            self.update_cache(id, operation, &outcome.0);
         }
         Ok(outcome)
     }

@@ -5,9 +5,8 @@ use std::time::Duration;
 use crate::rpc::handler::PeerMessage;
 use nomad_core::{
     feed::{FeedRequest, FeedResponse, REQUEST_SCOPES_MAX},
-    live::LiveMove,
     model::{node_id::NodeId, object::ObjectId},
-    register::{RegisterChange, Value},
+    register::Value,
 };
 use nomad_ports::peer_transport::Service;
 use nomad_runtime::{Reply, Traceable, actor_message, driver::DriverMessage};
@@ -17,10 +16,8 @@ pub const FEED_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 pub enum FeedMsg {
-    /// Tell: a round of this node has ended.
-    Changed(Box<RegisterChange>),
-    /// Tell: this node has taken live moves.
-    Moved(Vec<LiveMove>),
+    /// Tell: rounds of this node have ended, or it has taken live moves.
+    Reported,
     /// Ask: a subscriber's request.
     Request { request: FeedRequest, reply: Reply<FeedResponse> },
     /// Tell: a completion, view change or tick.
@@ -44,8 +41,7 @@ impl Traceable for Resolved {
 impl Traceable for FeedMsg {
     fn kind(&self) -> &'static str {
         match self {
-            Self::Changed(_) => "Changed",
-            Self::Moved(_) => "Moved",
+            Self::Reported => "Reported",
             Self::Request { request, .. } => request.into(),
             Self::Driver(driver_message) => driver_message.kind(),
         }
@@ -53,9 +49,8 @@ impl Traceable for FeedMsg {
 
     fn object(&self) -> Option<&ObjectId> {
         match self {
-            Self::Changed(change) => Some(&change.id),
             Self::Driver(driver_message) => driver_message.object(),
-            Self::Moved(_) | Self::Request { .. } => None,
+            Self::Reported | Self::Request { .. } => None,
         }
     }
 }

@@ -85,16 +85,14 @@ pub struct Batch {
     bytes: Vec<u8>,
     len: usize,
     group: Option<GroupName>,
+    /// Where the last entry starts.
+    last_at: usize,
 }
 
 impl Batch {
     /// Appends a message. Returns `false` if it does not fit, or belongs to another group.
     pub fn push(&mut self, trace: TraceContext, message: &RegisterMessage) -> bool {
         let RegisterMessage { group, epoch, body } = message;
-        let is_foreign = self.group.as_ref().is_some_and(|own| own != group);
-        if is_foreign || self.len == BATCH_LEN_MAX || body.value_bytes() > VALUE_BYTES_MAX {
-            return false;
-        }
         let entry = BatchEntry {
             trace: trace.trace.0.to_be_bytes(),
             span: trace.span.0.to_be_bytes(),
@@ -103,18 +101,36 @@ impl Batch {
             epoch: *epoch,
             body,
         };
+        body.value_bytes() <= VALUE_BYTES_MAX
+            && self.append(group, |bytes| postcard::to_extend(&entry, bytes).is_ok())
+    }
+
+    /// Like [`push`](Self::push), for the last message of another batch.
+    pub fn repeat(&mut self, other: &Self) -> bool {
+        let entry = other.bytes.get(other.last_at..).unwrap_or_default();
+        other.group.as_ref().is_some_and(|group| {
+            self.append(group, |bytes| {
+                bytes.extend_from_slice(entry);
+                true
+            })
+        })
+    }
+
+    fn append(&mut self, group: &GroupName, write: impl FnOnce(&mut Vec<u8>) -> bool) -> bool {
+        if self.group.as_ref().is_some_and(|own| own != group) || self.len == BATCH_LEN_MAX {
+            return false;
+        }
         let before = self.bytes.len();
-        let written = match self.len {
-            0 => postcard::to_extend(&(BATCH_ENCODING, group, entry), &mut self.bytes),
-            _ => postcard::to_extend(&entry, &mut self.bytes),
-        };
-        if written.is_err() || self.bytes.len() > BATCH_BYTES_MAX {
+        let has_head =
+            self.len > 0 || postcard::to_extend(&(BATCH_ENCODING, group), &mut self.bytes).is_ok();
+        let entry_at = self.bytes.len();
+        if !has_head || !write(&mut self.bytes) || self.bytes.len() > BATCH_BYTES_MAX {
             self.bytes.truncate(before);
             self.bytes.shrink_to(BATCH_BYTES_MAX);
             return false;
         }
         self.group.get_or_insert_with(|| group.clone());
-        self.len += 1;
+        (self.len, self.last_at) = (self.len + 1, entry_at);
         true
     }
 

@@ -20,6 +20,8 @@ pub(super) struct FrameBuffer {
     spare: Vec<Batch>,
     /// The last message that was sent alone, with its encoding: a large one goes to all replicas.
     last: Option<(RegisterMessage, Bytes)>,
+    /// The last request, while it ends the batch with this index. The other replicas get a copy of its bytes.
+    request: Option<(usize, TraceContext, RegisterMessage)>,
 }
 
 impl FrameBuffer {
@@ -34,15 +36,27 @@ impl FrameBuffer {
         to: NodeId,
         (trace, message): (TraceContext, RegisterMessage),
     ) {
-        if !self.batches.iter().any(|(node, _)| *node == to) {
+        let index = self.batches.iter().position(|(node, _)| *node == to).unwrap_or_else(|| {
             self.batches.push((to, self.spare.pop().unwrap_or_default()));
+            self.batches.len() - 1
+        });
+        if let Some((first, first_trace, request)) = &self.request
+            && (first_trace, request) == (&trace, &message)
+            && let Ok([(_, first), (_, batch)]) = self.batches.get_disjoint_mut([*first, index])
+            && batch.repeat(first)
+        {
+            return;
         }
-        if let Some((_, batch)) = self.batches.iter_mut().find(|(node, _)| *node == to) {
-            if batch.push(trace, &message) {
-                return;
-            }
-            send_batch(transport, to, batch);
-            if batch.push(trace, &message) {
+        self.request = None;
+        if let Some((_, batch)) = self.batches.get_mut(index) {
+            let is_batched = batch.push(trace, &message) || {
+                send_batch(transport, to, batch);
+                batch.push(trace, &message)
+            };
+            if is_batched {
+                if message.body.request_bytes().is_some() {
+                    self.request = Some((index, trace, message));
+                }
                 return;
             }
         }
@@ -57,7 +71,7 @@ impl FrameBuffer {
     }
 
     pub fn send(&mut self, transport: &dyn PeerTransport) {
-        self.last = None;
+        (self.last, self.request) = (None, None);
         for (to, mut batch) in self.batches.drain(..) {
             send_batch(transport, to, &mut batch);
             self.spare.extend((self.spare.len() < SPARE_MAX).then_some(batch));

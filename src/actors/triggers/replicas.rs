@@ -8,7 +8,7 @@ use nomad_core::{
         position::Spot,
         time::UnixMs,
     },
-    register::{Register, ReplicaSet, SHARDS},
+    register::{Register, SHARDS, placement::is_replica},
     spatial::{Positions, Rank, SpatialQuery},
     state_machine::NoResponse,
     trigger::{Catalog, DispatcherEnv, Replica, ScanCursor, Sweep},
@@ -34,9 +34,7 @@ impl DispatcherEnv for StoreEnv<'_> {
         let Some(configuration) = self.view.group().map(|table| table.configuration()) else {
             return Ok(None);
         };
-        let has_all = !configuration.is_joint()
-            && configuration.members.len() <= configuration.replication_factor as usize;
-        if !has_all && ReplicaSet::of(id, configuration).index_of(self.view.this.node).is_none() {
+        if !is_replica(self.view.this.node, id, configuration) {
             return Ok(None);
         }
         Ok(self.store.register(id).map_err(|_| NoResponse)?.and_then(Register::into_subject))
@@ -54,10 +52,8 @@ impl DispatcherEnv for StoreEnv<'_> {
         let table = self.view.group()?;
         let is_alive = |node: &NodeId| self.view.observation(node).liveness == Liveness::Alive;
         // The old replicas come first, since the new ones may not have the subject yet.
-        let first = table
-            .configuration()
-            .layouts()
-            .filter_map(|it| it.replicas(id).into_iter().find(is_alive));
+        let first =
+            table.configuration().layouts().filter_map(|it| it.ranked(id).copied().find(is_alive));
         first.last()
     }
 }

@@ -50,16 +50,20 @@ pub fn find(headers: &HeaderMap, fallback: Fallback) -> Result<Option<&str>, Api
 /// Makes the parameter `token`, or else the password of basic authentication, the request's bearer token. The parameter is
 /// removed, so that nothing can log it.
 pub fn take_device_token(headers: &mut HeaderMap, query: &mut String) {
-    let (tokens, others): (Vec<_>, Vec<_>) =
-        query.split('&').partition(|it| it.starts_with("token="));
-    let in_url = tokens.first().and_then(|it| form_urlencoded::parse(it.as_bytes()).next());
+    let mut in_url = None;
+    if query.contains("token=") {
+        let (tokens, others): (Vec<_>, Vec<_>) =
+            query.split('&').partition(|it| it.starts_with("token="));
+        let first = tokens.first().and_then(|it| form_urlencoded::parse(it.as_bytes()).next());
+        in_url = first.map(|(_, token)| token.into_owned());
+        *query = others.join("&");
+    }
     let password = || Some(headers.typed_get::<Authorization<Basic>>()?.password().to_owned());
-    if let Some(token) = in_url.map(|(_, token)| token.into_owned()).or_else(password) {
+    if let Some(token) = in_url.or_else(password) {
         // Whatever no header can hold must still count as an invalid credential.
         let token = token.trim().replace(|letter: char| !letter.is_ascii_graphic(), "?");
         Authorization::bearer(&token).into_iter().for_each(|bearer| headers.typed_insert(bearer));
     }
-    *query = others.join("&");
 }
 
 /// Returns the rest of the first item of a list that starts with `prefix`.

@@ -62,7 +62,7 @@ pub(super) fn to_proto(result: OperationResult) -> BatchResult {
     };
     BatchResult {
         status: status.as_u16().into(),
-        version: version.map_or_else(String::new, |version| version.to_string()),
+        version: version.map_or_else(String::new, |version| version.text()),
         object: object.map(object::encode),
         durability: durability.text().into_owned(),
         code: code.to_owned(),

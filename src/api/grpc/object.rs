@@ -95,7 +95,7 @@ pub(super) fn qualify_field(mut error: ApiError) -> ApiError {
 pub(super) fn encode(object: Object) -> GameObjectGrpc {
     let position_time = object.position_time().unwrap_or_default().0;
     let position_live = object.position.as_ref().is_some_and(|position| position.is_live());
-    let moved = object.position.map(|position| (position.version.to_string(), position.spot));
+    let moved = object.position.map(|position| (position.version.text(), position.spot));
     let (position_version, spot) = moved.unwrap_or_default();
     let detail = spot.as_ref().map(|spot| spot.detail.clone());
     GameObjectGrpc {
@@ -110,7 +110,7 @@ pub(super) fn encode(object: Object) -> GameObjectGrpc {
         ttl: object.expires_at.map_or(0, |at| to_wire_secs(UnixSecs(at.secs))),
         value: object.value,
         last_modified: to_wire_secs(object.last_modified),
-        version: object.version.to_string(),
+        version: object.version.text(),
         content_type: object.content_type.map_or_else(String::new, |kind| kind.as_ref().to_owned()),
     }
 }

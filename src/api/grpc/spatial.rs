@@ -126,9 +126,9 @@ pub(super) fn encode_page(found: SpatialHits) -> QueryResponse {
     let item = |SpatialHit { object: hit, position_time, distance, home, value, sort_key }| Item {
         sort_key: sort_key.map(|key| key.to_string()).unwrap_or_default(),
         id: hit.id.as_str().to_owned(),
-        version: hit.version.to_string(),
+        version: hit.version.text(),
         position: Some(object::point(hit.at, hit.z)),
-        position_version: hit.moved.to_string(),
+        position_version: hit.moved.text(),
         position_live: hit.has_live_position(),
         position_time: position_time.unwrap_or_default().0,
         distance,
@@ -167,7 +167,7 @@ async fn set_position(
     }
     match outcome.written_or_refused()? {
         Ok(written) => {
-            let version = written.version().unwrap_or_default().to_string();
+            let version = written.version().unwrap_or_default().text();
             Ok((true, version, written.is_created(), written.is_late()))
         }
         Err(WriteRefusal::Missing) => Ok(Default::default()),

@@ -137,7 +137,7 @@ async fn put(
 }
 
 pub(super) fn write_response(ctx: &GrpcCall, written: Option<Written>) -> WriteResponse {
-    let version = written.and_then(Written::version).map(|it| it.to_string()).unwrap_or_default();
+    let version = written.and_then(Written::version).map(|it| it.text()).unwrap_or_default();
     (written.is_some(), version, ctx.call.durability().text().into_owned())
 }
 

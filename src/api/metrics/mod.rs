@@ -22,6 +22,7 @@ use prometheus_client::{
     metrics::{MetricType, counter::ConstCounter},
     registry::{Registry, Unit},
 };
+use rustc_hash::FxHashMap;
 
 pub use self::scrape::{MetricSource, Scrape};
 use self::{scrape::SourceCollector, trackers::TrackerMetrics};
@@ -45,7 +46,7 @@ pub struct RequestLabels {
 }
 
 /// Labels of the request counter.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, EncodeLabelSet)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, EncodeLabelSet)]
 pub struct ResponseLabels {
     /// `rest` or `grpc`.
     pub edge: &'static str,
@@ -125,18 +126,19 @@ impl Metrics {
 /// Request latencies by edge, operation and code. One map serves the counter and the histogram; the
 /// library's metric families would need a lookup for each.
 #[derive(Debug, Default)]
-struct RequestDurations(RwLock<BTreeMap<ResponseLabels, LatencyHistogram>>);
+struct RequestDurations(RwLock<FxHashMap<ResponseLabels, LatencyHistogram>>);
 
 struct RequestCollector(Arc<RequestDurations>, Arc<OperationLatencies>);
 
 impl MetricSource for RequestCollector {
     fn encode(&self, scrape: &mut Scrape<'_>) -> fmt::Result {
         let requests = self.0.0.read();
+        let requests = BTreeMap::from_iter(requests.iter().map(|(labels, it)| (*labels, it)));
         let help = "Completed requests, by edge, operation and code.";
         let counts = requests.iter().map(|(labels, durations)| (*labels, durations.count()));
         scrape.family(("requests", help, MetricType::Counter), counts)?;
         let mut operations: BTreeMap<RequestLabels, LatencyHistogram> = BTreeMap::new();
-        for (labels, durations) in &*requests {
+        for (labels, durations) in &requests {
             let &ResponseLabels { edge, operation, .. } = labels;
             operations.entry(RequestLabels { edge, operation }).or_default().add(durations);
         }

@@ -41,13 +41,13 @@ use warp::{filters::BoxedFilter, reply::Response};
 
 use self::{
     protocol::proxy::PublicUrl,
-    request::{RestContext, RestState},
-    router::RawQuery,
+    request::{CallOptions, RestContext, RestState},
+    router::Head,
 };
 use super::{
     backend::{Backend, Call},
     error::{ApiError, ErrorCode},
-    request_id,
+    request_id::{self, KeyHeaders},
     server::{
         body::LimitedBody,
         listener::{Edge, HttpProtocol, ListenerArgs, ListenerLimits},
@@ -235,29 +235,26 @@ impl RestEdge {
             let trace = request_id::trace(headers);
             return refuse(&self.shared, "a request from elsewhere", trace, error);
         }
-        if let Err(error) = request_id::check(headers) {
-            return refuse(&self.shared, "a request with a broken id", None, error);
-        }
-        if let Err(error) = protocol::header_check::timeout(headers) {
-            return refuse(
-                &self.shared,
-                "a request that breaks HTTP",
-                request_id::trace(headers),
-                error,
-            );
-        }
+        let key = match KeyHeaders::checked(headers) {
+            Ok(key) => key,
+            Err(error) => return refuse(&self.shared, "a request with a broken id", None, error),
+        };
+        let timeout = match protocol::header_check::timeout(headers) {
+            Ok(timeout) => timeout,
+            Err(error) => {
+                return refuse(&self.shared, "a request that breaks HTTP", key.trace, error);
+            }
+        };
         if let Some(uri) = trackers::url::with_query(request.uri()) {
             *request.uri_mut() = uri;
-        }
-        if let Some(query) = request.uri().query().map(str::to_owned) {
-            request.extensions_mut().insert(RawQuery(query));
         }
         if let Some(uri) = objects::resource::escaped_uri(request.method(), request.uri()) {
             *request.uri_mut() = uri;
         }
         let accepts_gzip = protocol::compression::accepts_gzip(request.headers());
         let mut service = warp::service(self.filter.clone());
-        let Ok(mut response) = service.call(request).await;
+        let Ok(mut response) =
+            service.call(Head::wrap(request, CallOptions { key, timeout })).await;
         PublicUrl::of(&config.rest).extend_location(&mut response);
         if protocol::compression::is_worthwhile(&response) {
             return Box::pin(protocol::compression::negotiate(response, accepts_gzip)).await;

@@ -1,10 +1,10 @@
 //! The request as a handler sees it: typed accessors, and completion of the response.
 
-use std::{borrow::Cow, fmt::Display, sync::Arc};
+use std::{borrow::Cow, fmt::Display, sync::Arc, time::Duration};
 
 use bytes::{Buf, Bytes};
 use futures::Stream;
-use http::{HeaderMap, HeaderValue, Method};
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use percent_encoding::percent_decode_str;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit},
@@ -14,7 +14,10 @@ use warp::reply::Response;
 
 use super::{
     objects,
-    parsing::json::{decimal, shorten},
+    parsing::{
+        json::{decimal, shorten},
+        query::Query,
+    },
     protocol::{
         body,
         proxy::{FORWARDED_PROTO, TrustedProxies},
@@ -47,6 +50,14 @@ pub struct RequestHead {
     pub session: Option<SessionContext>,
     /// `None` unless the request is a poll for events on HTTP/1.1.
     pub input: Option<ClientInput>,
+    pub options: CallOptions,
+}
+
+/// What the headers say about the call.
+#[derive(Clone, Copy, Default)]
+pub struct CallOptions {
+    pub key: KeyHeaders,
+    pub timeout: Option<Duration>,
 }
 
 /// A routed request with its buffered body.
@@ -54,7 +65,7 @@ pub struct RestRequest {
     shared: RestContext,
     matched_path: MatchedPath,
     head: RequestHead,
-    query: String,
+    query: Query,
     body: Result<Bytes, ApiError>,
     /// The call, if it was begun before the body was read.
     pending_call: Option<Call>,
@@ -100,18 +111,19 @@ impl RestRequest {
     pub fn new(
         shared: RestContext,
         matched_path: MatchedPath,
-        head: RequestHead,
-        query: String,
+        mut head: RequestHead,
+        mut query: String,
+        route: &Route,
     ) -> Self {
-        let body = Ok(Bytes::new());
+        if route.is_for_devices {
+            access::bearer::take_device_token(&mut head.headers, &mut query);
+        }
+        let (body, query) = (Ok(Bytes::new()), Query::new(query));
         Self { shared, matched_path, head, query, body, pending_call: None, caller: None }
     }
 
     /// Checks the credential, the permission and then the query. The error is the response.
     pub async fn admit(&mut self, route: &Route, fallback: Fallback) -> Result<(), Box<Response>> {
-        if route.is_for_devices {
-            access::bearer::take_device_token(&mut self.head.headers, &mut self.query);
-        }
         let RequestHead {
             endpoint: &Endpoint { call, need, .. }, ref headers, ref transport, ..
         } = self.head;
@@ -127,7 +139,8 @@ impl RestRequest {
                 is_peer_listener,
                 is_demo: self.shared.backend.demo.get().is_some(),
             };
-            admitted = guard.authorize(head).await.map(|caller| self.caller = Some(caller));
+            admitted =
+                Box::pin(guard.authorize(head)).await.map(|caller| self.caller = Some(caller));
         }
         admitted.and_then(|()| route.check_query(&self.query)).map_err(|error| {
             if route.is_for_devices {
@@ -157,7 +170,7 @@ impl RestRequest {
         self.body = match route.session {
             None => collected.await,
             // The listener does not limit the time for a session's body.
-            Some(_) => timeout(limit, collected)
+            Some(_) => Box::pin(timeout(limit, collected))
                 .await
                 .unwrap_or_else(|_| Err(ApiError::body_timeout(limit))),
         };
@@ -221,16 +234,17 @@ impl RestRequest {
 
     /// Returns the request's URL. It is absolute, since some clients of OGC API Features resolve no other.
     pub fn url(&self) -> String {
-        let separator = if self.query.is_empty() { "" } else { "?" };
-        format!("{}{}{separator}{}", self.base_url(), self.matched_path.path.as_str(), self.query)
+        let query = self.raw_query();
+        let separator = if query.is_empty() { "" } else { "?" };
+        format!("{}{}{separator}{query}", self.base_url(), self.matched_path.uri.path())
     }
 
     /// Like [`url`](Self::url), with another `cursor`.
     pub fn page_url(&self, cursor: &str) -> String {
         let base = self.base_url();
-        let path = self.matched_path.path.as_str();
+        let path = self.matched_path.uri.path();
         let others =
-            self.query.split('&').filter(|it| !it.is_empty() && !it.starts_with("cursor="));
+            self.raw_query().split('&').filter(|it| !it.is_empty() && !it.starts_with("cursor="));
         let others: String = others.flat_map(|parameter| [parameter, "&"]).collect();
         format!("{base}{path}?{others}cursor={cursor}")
     }
@@ -238,7 +252,10 @@ impl RestRequest {
     /// Names the kind of the world, and so the unit of a response's distances.
     pub fn set_world(&self, headers: &mut HeaderMap) {
         let kind = self.backend().service.view.load().world.geometry.as_str();
-        headers.insert("nomad-world", http::HeaderValue::from_static(kind));
+        headers.insert(
+            const { HeaderName::from_static("nomad-world") },
+            HeaderValue::from_static(kind),
+        );
     }
 
     pub fn headers(&self) -> &HeaderMap {
@@ -262,31 +279,34 @@ impl RestRequest {
 
     /// Returns a query parameter, if present. It must be unique and UTF-8.
     pub fn query(&self, name: &'static str) -> Result<Option<String>, ApiError> {
-        let mut values = self.query_all(name)?;
-        if values.len() > 1 {
+        Ok(self.query_text(name)?.map(Cow::into_owned))
+    }
+
+    fn query_text(&self, name: &'static str) -> Result<Option<Cow<'_, str>>, ApiError> {
+        let mut values = self.query.values(name);
+        let Some(value) = values.next() else { return Ok(None) };
+        if values.next().is_some() {
             let detail = format!("the query parameter {name} is there twice; give it once");
             return Err(ApiError::invalid(name, detail));
         }
-        Ok(values.pop())
+        decode_parameter(name, value).map(Some)
     }
 
     /// Returns all values of a query parameter. They must be UTF-8.
     pub fn query_all(&self, name: &'static str) -> Result<Vec<String>, ApiError> {
-        let values = self.query_pairs().filter(|(key, _)| *key == name);
-        values.map(|(_, value)| Ok(decode(name, &value.replace('+', " "))?.into_owned())).collect()
+        self.query
+            .values(name)
+            .map(|value| Ok(decode_parameter(name, value)?.into_owned()))
+            .collect()
     }
 
     /// Returns the query as it was sent.
     pub fn raw_query(&self) -> &str {
-        &self.query
+        self.query.as_str()
     }
 
     pub fn has_query(&self, name: &str) -> bool {
-        self.query_pairs().any(|(key, _)| key == name)
-    }
-
-    fn query_pairs(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+        self.query.values(name).next().is_some()
     }
 
     /// Returns a query parameter that is a finite number, if present.
@@ -331,7 +351,7 @@ impl RestRequest {
         form: impl Display,
         parse: impl FnOnce(&str) -> Option<T>,
     ) -> Result<Option<T>, ApiError> {
-        let Some(text) = self.query(name)? else { return Ok(None) };
+        let Some(text) = self.query_text(name)? else { return Ok(None) };
         parse(&text).map(Some).ok_or_else(|| {
             ApiError::invalid(name, format!("{name} is {:?}, but must be {form}", shorten(&text)))
         })
@@ -353,9 +373,19 @@ impl RestRequest {
         self.query_choice(name, "true", "false")
     }
 
+    /// `name` is in lower case. A request has so few headers that comparing them takes less than parsing and hashing it.
+    pub fn header_values(&self, name: &str) -> impl Iterator<Item = &HeaderValue> {
+        debug_assert_eq!(name, name.to_ascii_lowercase());
+        self.head
+            .headers
+            .iter()
+            .filter(move |(own, _)| own.as_str() == name)
+            .map(|(_, value)| value)
+    }
+
     /// Returns a header, if present. It must be unique and ASCII.
     pub fn header(&self, name: &'static str) -> Result<Option<&str>, ApiError> {
-        let mut values = self.head.headers.get_all(name).iter();
+        let mut values = self.header_values(name);
         let Some(value) = values.next() else { return Ok(None) };
         if values.next().is_some() {
             let detail = format!("the header {name} is there several times; give it once");
@@ -372,9 +402,7 @@ impl RestRequest {
         if let Some(pending_call) = self.pending_call.take() {
             return pending_call;
         }
-        let KeyHeaders { trace, resend } = KeyHeaders::read(&self.head.headers);
-        let timeout =
-            super::protocol::header_check::timeout(&self.head.headers).unwrap_or_default();
+        let CallOptions { key: KeyHeaders { trace, resend }, timeout } = self.head.options;
         let mut call =
             Call::begin(self.backend(), Frontend::Rest, self.head.endpoint.call, trace, timeout);
         call.set_caller(self.caller.clone());
@@ -392,14 +420,14 @@ impl RestRequest {
         }
         call.describe(|| {
             let body = String::from_utf8_lossy(self.body.as_deref().unwrap_or_default());
-            [self.matched_path.parameter(), &self.query, &body].join(" ")
+            [self.matched_path.parameter(), self.raw_query(), &body].join(" ")
         });
         call
     }
 
     /// Begins the call, runs `work`, and finishes the call with its response.
     pub async fn respond(
-        mut self,
+        mut self: Box<Self>,
         work: impl AsyncFnOnce(&mut Call, &Self) -> RestResult,
     ) -> Response {
         let mut call = self.begin_described();
@@ -411,7 +439,7 @@ impl RestRequest {
     /// resource or no valid request, the object does not exist, and the whole path is the id of one
     /// that does, then that object is served.
     pub async fn respond_or_serve_object(
-        mut self,
+        mut self: Box<Self>,
         work: impl AsyncFnOnce(&mut Call, &Self) -> MaybeObject,
     ) -> Response {
         let mut call = self.begin();
@@ -450,9 +478,9 @@ impl RestRequest {
         }
         if self.has_query("upsert")
             || self.has_query("if")
-            || self.matched_path.path.as_str().starts_with(trackers::url::PREFIX)
+            || self.matched_path.uri.path().starts_with(trackers::url::PREFIX)
         {
-            parts.push(self.query.as_bytes());
+            parts.push(self.raw_query().as_bytes());
         }
         call.set_fingerprint(&parts);
     }
@@ -508,8 +536,18 @@ pub fn check_escapes(name: &'static str, raw: &str) -> Result<(), ApiError> {
     })
 }
 
+fn decode_parameter<'a>(name: &'static str, raw: &'a str) -> Result<Cow<'a, str>, ApiError> {
+    match raw.bytes().any(|byte| matches!(byte, b'+' | b'%')) {
+        true => Ok(decode(name, &raw.replace('+', " "))?.into_owned().into()),
+        false => Ok(raw.into()),
+    }
+}
+
 /// Percent-decodes a part of the URL as UTF-8.
 pub fn decode<'a>(name: &'static str, raw: &'a str) -> Result<Cow<'a, str>, ApiError> {
+    if !raw.contains('%') {
+        return Ok(raw.into());
+    }
     check_escapes(name, raw)?;
     percent_decode_str(raw).decode_utf8().map_err(|_| {
         ApiError::invalid(name, format!("{name} is {:?}, which is not UTF-8", shorten(raw)))

@@ -1,6 +1,6 @@
 //! Response builders: JSON, NDJSON, empty, and problem documents (RFC 9457).
 
-use http::{HeaderName, HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use serde::Serialize;
 use warp::reply::Response;
 
@@ -14,6 +14,9 @@ use nomad_core::model::trace::TraceId;
 use nomad_service::DurabilityGuarantee;
 
 pub const DURABILITY: HeaderName = HeaderName::from_static("nomad-durability");
+
+/// Room for the headers of most responses, and for those of the next request, for which hyper reuses the map.
+const HEADERS_USUAL: usize = 12;
 
 pub const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
@@ -117,8 +120,12 @@ pub fn json(status: StatusCode, value: &impl Serialize) -> Response {
     let mut text = Vec::with_capacity(256);
     // Cannot fail: all map keys are strings and the writer is a `Vec`.
     let _ = serde_json::to_writer(&mut text, value);
-    let mut response = Response::new(text.into());
-    *response.status_mut() = status;
+    json_text(status, text)
+}
+
+pub fn json_text(status: StatusCode, text: Vec<u8>) -> Response {
+    let mut response = empty(status);
+    *response.body_mut() = text.into();
     response.headers_mut().insert(header::CONTENT_TYPE, JSON);
     response
 }
@@ -151,6 +158,7 @@ pub fn ndjson(values: impl Iterator<Item = impl Serialize>) -> Response {
 pub fn empty(status: StatusCode) -> Response {
     let mut response = Response::default();
     *response.status_mut() = status;
+    *response.headers_mut() = HeaderMap::with_capacity(HEADERS_USUAL);
     response
 }
 

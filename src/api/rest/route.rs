@@ -3,10 +3,13 @@
 use std::ops::Range;
 
 use futures::future::BoxFuture;
-use http::{HeaderMap, Method};
-use warp::{path::FullPath, reply::Response};
+use http::{HeaderMap, Method, Uri};
+use warp::reply::Response;
 
-use super::{parsing::json::shorten, request::RestRequest};
+use super::{
+    parsing::{json::shorten, query::Query},
+    request::RestRequest,
+};
 use crate::{
     access::{bearer::Fallback, need::Need},
     error::ApiError,
@@ -68,7 +71,7 @@ pub struct Endpoint {
     /// `METHOD path`: its name in traces, metrics and idempotency keys.
     pub call: &'static str,
     pub need: Need,
-    pub handler: fn(RestRequest) -> BoxFuture<'static, Response>,
+    pub handler: fn(Box<RestRequest>) -> BoxFuture<'static, Response>,
 }
 
 /// Headers that clients may wrongly send as query parameters, for suggestions.
@@ -154,11 +157,10 @@ impl Route {
     }
 
     /// Rejects the first unknown query parameter, with a suggestion.
-    pub fn check_query(&self, query: &str) -> Result<(), ApiError> {
-        let Some(lists) = self.query.filter(|_| !query.is_empty()) else { return Ok(()) };
+    pub fn check_query(&self, query: &Query) -> Result<(), ApiError> {
+        let Some(lists) = self.query else { return Ok(()) };
         let is_known = |name: &&str| lists.iter().any(|names| names.contains(name));
-        let mut names =
-            query.split('&').map(|pair| pair.split_once('=').map_or(pair, |(name, _)| name));
+        let mut names = query.pairs().map(|(name, _)| name);
         let Some(unknown) = names.find(|name| !name.is_empty() && !is_known(name)) else {
             return Ok(());
         };
@@ -182,7 +184,12 @@ impl Route {
 
     /// Returns the range of the parameter, if the path is this route's. The path is still encoded, because an id may
     /// contain a slash, and an empty one must get an error that names it.
+    #[inline]
     pub fn match_path(&self, path: &str) -> Option<Range<usize>> {
+        // Most routes differ from a path in this byte.
+        if path.as_bytes().get(self.before.len() - 1) != self.before.as_bytes().last() {
+            return None;
+        }
         let rest = path.strip_prefix(self.before)?;
         let Some(after) = self.after else { return rest.is_empty().then_some(0..0) };
         let parameter = rest.strip_suffix(after)?;
@@ -202,24 +209,24 @@ impl Route {
 /// A matched path and the byte range of its parameter.
 #[derive(Debug)]
 pub struct MatchedPath {
-    pub path: FullPath,
+    pub uri: Uri,
     pub parameter: Range<usize>,
 }
 
 impl MatchedPath {
     /// Returns the parameter, still percent-encoded.
     pub fn parameter(&self) -> &str {
-        self.path.as_str().get(self.parameter.clone()).unwrap_or_default()
+        self.uri.path().get(self.parameter.clone()).unwrap_or_default()
     }
 
     /// Makes the rest of the path a part of the parameter.
     pub fn extend_parameter(&mut self) {
-        self.parameter.end = self.path.as_str().len();
+        self.parameter.end = self.uri.path().len();
     }
 
     /// Returns the path after the parameter.
     pub fn suffix(&self) -> &str {
-        self.path.as_str().get(self.parameter.end..).unwrap_or_default()
+        self.uri.path().get(self.parameter.end..).unwrap_or_default()
     }
 }
 
@@ -227,13 +234,19 @@ impl MatchedPath {
 mod tests {
     use super::*;
 
+    impl Route {
+        fn check(&self, query: &str) -> Result<(), ApiError> {
+            self.check_query(&Query::new(query.to_owned()))
+        }
+    }
+
     #[test]
     fn unknown_query_parameter_is_rejected_with_suggestion() {
         let route = Route::new("/a", "", &[]).query(&[&["prefix"], &["limit"]]);
         for known in ["", "limit=1", "prefix=a&limit=2", "limit", "&limit=1&"] {
-            assert_eq!(route.check_query(known), Ok(()), "{known}");
+            assert_eq!(route.check(known), Ok(()), "{known}");
         }
-        let detail = |route: &Route, query| route.check_query(query).unwrap_err().detail;
+        let detail = |route: &Route, query| route.check(query).unwrap_err().detail;
         assert!(detail(&route, "prefix=a&limmit=1").contains("did you mean limit?"));
         assert!(detail(&route, "modee=safe").contains("did you mean the header Nomad-Mode?"));
         for unknown in ["somethingelse=1", "at=1"] {
@@ -243,6 +256,6 @@ mod tests {
             detail(&Route::new("/a", "", &[]), "somethingelse").contains("there are none here")
         );
         assert!(detail(&route, &"x".repeat(9_000)).len() < 400);
-        assert_eq!(route.any_query().check_query("cache=7"), Ok(()));
+        assert_eq!(route.any_query().check("cache=7"), Ok(()));
     }
 }

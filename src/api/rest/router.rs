@@ -1,17 +1,18 @@
 //! The one warp filter: finds a request's route, admits it, reads its body and runs its handler.
 
-use std::{future::ready, ops::Range};
+use std::{future::ready, ops::Range, sync::Arc};
 
 use bytes::Buf;
 use futures::{FutureExt as _, Stream, future::BoxFuture};
-use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use warp::{Filter as _, filters::BoxedFilter, path::FullPath, reply::Response};
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header, request::Parts};
+use parking_lot::Mutex;
+use warp::{Filter as _, filters::BoxedFilter, reply::Response};
 
 use super::{
     parsing::json::shorten,
     protocol::body,
     refuse,
-    request::{RequestHead, RestContext, RestRequest},
+    request::{CallOptions, RequestHead, RestContext, RestRequest},
     route::{Endpoint, MatchedPath, Route},
     routes,
 };
@@ -21,43 +22,43 @@ use crate::{
     request_id,
 };
 
-/// The raw query string. The edge passes it in the request's extensions, because warp's own filter
-/// creates an error for every request without a query.
-#[derive(Debug, Clone)]
-pub struct RawQuery(pub String);
+/// Carries a request's head into the filter, which takes it. warp's own filters would each copy a part.
+#[derive(Clone)]
+pub struct Head(Arc<Mutex<Option<(Parts, CallOptions)>>>);
+
+impl Head {
+    /// Returns a request that has its head as its only extension.
+    pub fn wrap<B>(request: Request<B>, options: CallOptions) -> Request<B> {
+        let (parts, body) = request.into_parts();
+        let mut request = Request::new(body);
+        request.extensions_mut().insert(Self(Arc::new(Mutex::new(Some((parts, options))))));
+        request
+    }
+}
 
 pub fn filter(shared: RestContext) -> BoxedFilter<(Response,)> {
-    let serve = move |path: FullPath,
-                      method,
-                      headers,
-                      query: Option<RawQuery>,
-                      transport,
-                      session,
-                      input,
-                      parts| {
-        let (route, endpoint, parameter) = match find(path.as_str(), &method) {
+    let serve = move |Head(head), body| {
+        let Some((parts, options)) = head.lock().take() else {
+            unreachable!("the filter runs once")
+        };
+        let Parts { uri, method, headers, mut extensions, .. } = parts;
+        let (route, endpoint, parameter) = match find(uri.path(), &method) {
             Ok(found) => found,
-            Err(None) => return ready(unknown_path(&shared, path.as_str(), &headers)).boxed(),
+            Err(None) => return ready(unknown_path(&shared, uri.path(), &headers)).boxed(),
             Err(Some(allow)) => {
                 return ready(method_not_allowed(&shared, &method, allow, &headers)).boxed();
             }
         };
-        let (path, query) = (MatchedPath { path, parameter }, query.map(|raw| raw.0));
-        let head = RequestHead { endpoint, method, headers, transport, session, input };
-        let request = RestRequest::new(shared.clone(), path, head, query.unwrap_or_default());
-        // Boxed because warp would copy the future, which is several kilobytes.
-        Box::pin(serve(route, endpoint, request, parts)) as BoxFuture<'static, Response>
+        let (transport, session, input) =
+            (extensions.remove(), extensions.remove(), extensions.remove());
+        let head = RequestHead { endpoint, method, headers, transport, session, input, options };
+        let query = uri.query().unwrap_or_default().to_owned();
+        let path = MatchedPath { uri, parameter };
+        // Both are boxed, because each enclosing future would copy them.
+        let request = Box::new(RestRequest::new(shared.clone(), path, head, query, route));
+        Box::pin(serve(route, endpoint, request, body)) as BoxFuture<'static, Response>
     };
-    warp::path::full()
-        .and(warp::method())
-        .and(warp::header::headers_cloned())
-        .and(warp::ext::optional())
-        .and(warp::ext::optional())
-        .and(warp::ext::optional())
-        .and(warp::ext::optional())
-        .and(warp::body::stream())
-        .then(serve)
-        .boxed()
+    warp::ext::get().and(warp::body::stream()).then(serve).boxed()
 }
 
 type Found = (&'static Route, &'static Endpoint, Range<usize>);
@@ -79,7 +80,7 @@ fn find(path: &str, method: &Method) -> Result<Found, Option<&'static str>> {
 async fn serve<S, B>(
     route: &Route,
     endpoint: &Endpoint,
-    mut request: RestRequest,
+    mut request: Box<RestRequest>,
     mut parts: S,
 ) -> Response
 where

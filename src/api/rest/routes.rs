@@ -111,15 +111,15 @@ routes! {
         PATCH: WRITE => edits::patch,
         DELETE: DELETE => objects::resource::delete,
     }
+    "/nomad/v1/trackers/osmand".body(Raw).for_devices() {
+        GET: Report => trackers::osmand_query,
+        POST: Report => trackers::osmand_body,
+    }
+    "/nomad/v1/trackers/owntracks".body(Raw).for_devices() { POST: Report => trackers::owntracks_message }
     "/nomad/storage/get/{id}".except_values(&["health", "peer-ledger", "object-ledger"]) { GET: READ => compat::get }
     "/nomad/v1/objects/{id}/increment".body(Small).query(&[IfQuery::NAMES]) { POST: WRITE => edits::increment }
     "/nomad/v1/objects/{id}/touch".query(&[IfQuery::NAMES]) { POST: WRITE => edits::touch }
     "/nomad/v1/objects/{id}/heartbeat".body(Small).query(&[positions::UpsertQuery::NAMES]) { POST: MOVE => heartbeats::post }
-    "/nomad/v1/objects".query(&[listing::ListQuery::NAMES]) { GET: READ => listing::objects }
-    "/nomad/v1/batch".body(Batch) { POST: OPERATE_OR_MOVE => batch::batch }
-    "/nomad/v1/transaction".body(Object) { POST: OPERATE => transaction::transaction }
-    "/nomad/v1/objects/{id}/location" { GET: READ => location::location as sub_resource }
-    "/nomad/v1/objects/{id}/home".body(Small) { POST: AdminChange => location::move_home }
     "/nomad/v1/objects/{id}/position".body(SmallOrRaw).query(&[positions::UpsertQuery::NAMES]) {
         GET: READ_POSITION => positions::get as sub_resource,
         PUT: MOVE => positions::put as sub_resource,
@@ -139,6 +139,11 @@ routes! {
         GET: READ => nearby::intersects_point,
         POST: READ => nearby::intersects,
     }
+    "/nomad/v1/objects".query(&[listing::ListQuery::NAMES]) { GET: READ => listing::objects }
+    "/nomad/v1/batch".body(Batch) { POST: OPERATE_OR_MOVE => batch::batch }
+    "/nomad/v1/transaction".body(Object) { POST: OPERATE => transaction::transaction }
+    "/nomad/v1/objects/{id}/location" { GET: READ => location::location as sub_resource }
+    "/nomad/v1/objects/{id}/home".body(Small) { POST: AdminChange => location::move_home }
     "/nomad/v1/watch".body(Area).session(watch::token_fallback)
         .query(&[watch::SelectorQuery::NAMES, FilterQuery::NAMES, watch::OptionsQuery::NAMES]) {
         GET: READ_OR_MOVE => watch::watch,
@@ -174,11 +179,6 @@ routes! {
     }
     "/nomad/v1/history/purge".query(&[history::purge::PurgeQuery::NAMES]) { POST: AdminChange => history::purge::purge }
     "/nomad/v1/history/rules" { GET: Credential => history::rules::list }
-    "/nomad/v1/trackers/osmand".body(Raw).for_devices() {
-        GET: Report => trackers::osmand_query,
-        POST: Report => trackers::osmand_body,
-    }
-    "/nomad/v1/trackers/owntracks".body(Raw).for_devices() { POST: Report => trackers::owntracks_message }
     "/nomad/v1/trackers/problems".query(&[problems::ProblemQuery::NAMES]) { GET: Admin => problems::list }
     "/nomad/v1/tiles/{z}/{x}/{y}.mvt".query(&[tiles::TileQuery::NAMES]) { GET: READ => tiles::tile }
     "/nomad/v1/tiles.json".query(&[tiles::TileQuery::NAMES]) { GET: READ => tiles::tile_json }

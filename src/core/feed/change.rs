@@ -62,6 +62,9 @@ impl BufferEntry {
 
     /// Returns `Some` if the change concerns one of the scopes: `true` if it is to have its value.
     pub fn concerns(&self, scopes: &ScopeIndex) -> Option<bool> {
+        if !scopes.may_match(self.id()) {
+            return None;
+        }
         let anywhere = self.is_anywhere.then(|| scopes.any_region(self.id())).flatten();
         let matches = scopes.of_object(self.id(), &self.positions).map(|found| found.with_values);
         let mut matches = anywhere.into_iter().chain(matches).peekable();

@@ -105,6 +105,13 @@ impl RTreeObject for Region {
 }
 
 impl ScopeIndex {
+    /// Returns whether an object is in a scope at some position.
+    pub(super) fn may_match(&self, id: &ObjectId) -> bool {
+        self.region_prefixes.matching(id).next().is_some()
+            || self.prefixes.matching(id).next().is_some()
+            || self.ids.contains_key(id)
+    }
+
     pub fn len(&self) -> usize {
         self.scopes.len()
     }
@@ -202,7 +209,8 @@ impl<V: Default + PartialEq> PrefixMap<V> {
 
     fn matching<'a>(&'a self, id: &'a ObjectId) -> impl Iterator<Item = &'a V> {
         let id = id.as_str();
-        self.0.range(..=id.len()).filter_map(|(len, of_length)| of_length.get(id.get(..*len)?))
+        let shorter = self.0.iter().take_while(move |(len, _)| **len <= id.len());
+        shorter.filter_map(|(len, of_length)| of_length.get(id.get(..*len)?))
     }
 }
 

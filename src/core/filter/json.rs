@@ -8,7 +8,10 @@ use serde::{
 };
 use serde_json::value::RawValue;
 
-use crate::model::{byte_order_mark, json::members};
+use crate::model::{
+    byte_order_mark,
+    json::{members, visit_members},
+};
 
 /// The names of the fields that lead to a value.
 pub(super) type Path = Vec<String>;
@@ -16,11 +19,18 @@ pub(super) type Path = Vec<String>;
 /// Returns the JSON text that a filter tests: the value, or the properties of a GeoJSON Feature. `None` if
 /// the value is not JSON.
 pub fn document(value: &[u8]) -> Option<&str> {
-    let json: &RawValue = serde_json::from_slice(byte_order_mark::strip(value).ok()?).ok()?;
-    Some(match members(json.get(), ["type", "geometry", "properties"]) {
-        [Some(r#""Feature""#), Some(_), properties] => properties.unwrap_or("null"),
-        _ => json.get(),
-    })
+    let json = str::from_utf8(byte_order_mark::strip(value).ok()?).ok()?;
+    let (mut is_feature, mut has_geometry, mut properties) = (false, false, "null");
+    let visited = visit_members(json, |member| match &*member.name() {
+        "type" => is_feature = member.value == r#""Feature""#,
+        "geometry" => has_geometry = true,
+        "properties" => properties = member.value,
+        _ => {}
+    });
+    match visited {
+        Some(()) => Some(if is_feature && has_geometry { properties } else { json.trim_ascii() }),
+        None => serde_json::from_str(json).ok().map(RawValue::get),
+    }
 }
 
 /// Returns the JSON text at a path.

@@ -3,12 +3,17 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
-use super::{FieldValue, Fix, SampleFields, StoredSample, fields::Field, fix::ACCURACY_FIELD};
+use super::{
+    FieldValue, Fix, SampleFields, StoredSample,
+    fields::{FIELDS_MAX, Field, is_name},
+    fix::ACCURACY_FIELD,
+};
 use crate::model::{
-    position::{Position, Spot},
+    compact_bytes,
+    position::{DETAIL_BYTES_MAX, Position, Spot},
     time::UnixMs,
 };
 
@@ -24,11 +29,13 @@ const TOKEN_EXACT: u64 = 2;
 const TOKEN_FIRST_SCALE: u64 = 3;
 const TOKEN_FIRST_DIFFERENCE: u64 = TOKEN_FIRST_SCALE + SCALES.len() as u64;
 
+#[inline]
 pub(super) fn put<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) {
     // Encoding cannot fail.
     let _ = postcard::to_extend(value, out);
 }
 
+#[inline]
 pub(super) fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Option<T> {
     let (value, rest) = postcard::take_from_bytes(bytes).ok()?;
     *bytes = rest;
@@ -86,11 +93,14 @@ impl Column {
         }
     }
 
+    #[inline]
     fn take_value(&mut self, bytes: &mut &[u8]) -> Option<FieldValue> {
         match take(bytes)? {
             TOKEN_FALSE => return Some(FieldValue::Truth(false)),
             TOKEN_TRUE => return Some(FieldValue::Truth(true)),
-            TOKEN_EXACT => return take(bytes).map(FieldValue::Number),
+            TOKEN_EXACT => {
+                return take(bytes).filter(|it: &f64| it.is_finite()).map(FieldValue::Number);
+            }
             token @ TOKEN_FIRST_SCALE..TOKEN_FIRST_DIFFERENCE => {
                 *self = Self { decimals: (token - TOKEN_FIRST_SCALE) as usize, last: take(bytes)? };
             }
@@ -103,52 +113,91 @@ impl Column {
 }
 
 /// The parts that a sample has. The layout is stored only when it changes.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 struct Layout {
     has_height: bool,
     has_detail: bool,
     generation: u32,
-    /// Indexes into [`SampleCodec::fields`].
-    fields: Vec<usize>,
+    /// Each field with the index of its column, in the order of the names.
+    fields: Vec<(Arc<str>, usize)>,
+    /// The names of all columns so far, in order of first use.
+    names: Vec<Arc<str>>,
 }
 
-#[derive(Debug)]
-struct FieldColumn {
-    name: Arc<str>,
-    column: Column,
+impl Layout {
+    fn fits(&self, StoredSample { spot, fields, generation, .. }: &StoredSample) -> bool {
+        self.has_height == spot.z.is_some()
+            && self.has_detail != spot.detail.is_empty()
+            && self.generation == *generation
+            && self.fields.len() == fields.0.len()
+            && self.fields.iter().zip(&fields.0).all(|((name, _), field)| *name == field.name)
+    }
+
+    /// Appends the layout of a sample, and returns it. The name of a new column follows its index.
+    fn put_next(&self, out: &mut Vec<u8>, sample: &StoredSample) -> Self {
+        let StoredSample { spot, fields, generation, .. } = sample;
+        let (has_height, has_detail) = (spot.z.is_some(), !spot.detail.is_empty());
+        let flags =
+            u64::from(*generation) << 2 | u64::from(has_detail) << 1 | u64::from(has_height);
+        put(out, &(flags, fields.0.len()));
+        let mut names = self.names.clone();
+        let put_field = |Field { name, .. }: &Field| {
+            let index = names.iter().position(|known| known == name).unwrap_or(names.len());
+            put(out, &index);
+            if index == names.len() {
+                put(out, &**name);
+                names.push(Arc::clone(name));
+            }
+            (Arc::clone(name), index)
+        };
+        let fields = fields.0.iter().map(put_field).collect();
+        Self { has_height, has_detail, generation: *generation, fields, names }
+    }
+
+    /// Returns `None` unless the fields are in order and within the limits.
+    fn take_next(&self, bytes: &mut &[u8]) -> Option<Self> {
+        let (flags, count): (u64, u8) = take(bytes)?;
+        let (mut names, mut fields) = (self.names.clone(), Vec::with_capacity(count.into()));
+        for _ in 0..count {
+            let index = take(bytes)?;
+            if index == names.len() {
+                names.push(take(bytes).filter(|name: &&str| is_name(name))?.into());
+            }
+            fields.push((Arc::clone(names.get(index)?), index));
+        }
+        (fields.len() <= FIELDS_MAX && fields.is_sorted_by(|a, b| a.0 < b.0)).then_some(Self {
+            has_height: flags & 1 != 0,
+            has_detail: flags & 2 != 0,
+            generation: (flags >> 2).try_into().ok()?,
+            fields,
+            names,
+        })
+    }
 }
 
 /// The state after some samples, which is the same whether they were encoded or decoded.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct SampleCodec {
     /// The time of the last sample, and the step that has led to it.
     time: Option<UnixMs>,
     step_ms: i64,
-    layout: Layout,
+    layout: Arc<Layout>,
     pub x: Column,
     pub y: Column,
     z: Column,
-    /// In order of first use.
-    fields: Vec<FieldColumn>,
+    /// One for each of the layout's `names`.
+    columns: SmallVec<Column, 4>,
 }
 
 impl SampleCodec {
     pub fn put(&mut self, out: &mut Vec<u8>, sample: &StoredSample) {
-        let StoredSample { time, spot, fields, generation } = sample;
-        let known = self.fields.len();
-        let layout = Layout {
-            has_height: spot.z.is_some(),
-            has_detail: !spot.detail.is_empty(),
-            generation: *generation,
-            fields: fields.as_slice().iter().map(|field| self.index_of(&field.name)).collect(),
-        };
+        let StoredSample { time, spot, fields, .. } = sample;
         let step_ms = time.0.wrapping_sub(self.time.unwrap_or_default().0) as i64;
-        let is_changed = layout != self.layout;
+        let is_changed = !self.layout.fits(sample);
         put(out, &(zigzag(step_ms.wrapping_sub(self.step_ms)) << 1 | u64::from(is_changed)));
         self.advance(step_ms);
         if is_changed {
-            self.layout = layout;
-            self.put_layout(out, known);
+            self.set_layout(self.layout.put_next(out, sample));
         }
         self.x.put(out, spot.at.x);
         self.y.put(out, spot.at.y);
@@ -156,8 +205,8 @@ impl SampleCodec {
         if self.layout.has_detail {
             put(out, &*spot.detail);
         }
-        for (index, field) in self.layout.fields.iter().zip(fields.as_slice()) {
-            if let Some(FieldColumn { column, .. }) = self.fields.get_mut(*index) {
+        for ((_, index), field) in self.layout.fields.iter().zip(&fields.0) {
+            if let Some(column) = self.columns.get_mut(*index) {
                 column.put_value(out, field.value);
             }
         }
@@ -165,51 +214,49 @@ impl SampleCodec {
 
     /// Returns `None` at the end, and for bytes that are no valid sample.
     pub fn take(&mut self, bytes: &mut &[u8]) -> Option<StoredSample> {
-        let Fix { time, at, .. } = self.take_time_and_position(bytes)?;
-        let mut spot = Spot::of(at);
-        if self.layout.has_height {
-            spot.z = Some(self.z.take_number(bytes)?);
-        }
-        if self.layout.has_detail {
-            spot.detail = Bytes::copy_from_slice(take(bytes)?);
-        }
-        let fields = self.layout.fields.iter().map(|index| {
-            let FieldColumn { name, column } = self.fields.get_mut(*index)?;
-            Some(Field { name: Arc::clone(name), value: column.take_value(bytes)? })
-        });
-        let fields = SampleFields::new(fields.collect::<Option<_>>()?)?;
+        let mut fields = Vec::with_capacity(self.layout.fields.len());
+        let add = |name: &Arc<str>, value| fields.push(Field { name: Arc::clone(name), value });
+        let BorrowedSample { time, at, z, detail } = self.take_parts(bytes, add)?;
+        let spot = Spot { at, z, detail: compact_bytes::copy(detail) };
         let generation = self.layout.generation;
-        spot.is_valid().then_some(StoredSample { time, spot, fields, generation })
+        Some(StoredSample { time, spot, fields: SampleFields(fields), generation })
     }
 
-    /// Like [`take`](Self::take), without allocations, and without checking what a fix lacks.
+    /// Like [`take`](Self::take), without allocations.
     pub fn take_fix(&mut self, bytes: &mut &[u8]) -> Option<Fix> {
-        let mut fix = self.take_time_and_position(bytes)?;
-        if self.layout.has_height {
-            self.z.take_number(bytes)?;
-        }
-        if self.layout.has_detail {
-            take::<&[u8]>(bytes)?;
-        }
-        for index in &self.layout.fields {
-            let FieldColumn { name, column } = self.fields.get_mut(*index)?;
-            if let FieldValue::Number(number) = column.take_value(bytes)?
+        let mut accuracy = 0.0;
+        let BorrowedSample { time, at, .. } = self.take_parts(bytes, |name, value| {
+            if let FieldValue::Number(number) = value
                 && **name == *ACCURACY_FIELD
             {
-                fix.accuracy = number;
+                accuracy = number;
             }
-        }
-        (fix.at.x.is_finite() && fix.at.y.is_finite()).then_some(fix)
+        })?;
+        Some(Fix { time, at, accuracy })
     }
 
-    fn take_time_and_position(&mut self, bytes: &mut &[u8]) -> Option<Fix> {
+    fn take_parts<'a>(
+        &mut self,
+        bytes: &mut &'a [u8],
+        mut on_field: impl FnMut(&Arc<str>, FieldValue),
+    ) -> Option<BorrowedSample<'a>> {
         let head: u64 = take(bytes)?;
         let time = self.advance(self.step_ms.wrapping_add(unzigzag(head >> 1)));
         if head & 1 == 1 {
-            self.layout = self.take_layout(bytes)?;
+            self.set_layout(self.layout.take_next(bytes)?);
         }
         let at = Position { x: self.x.take_number(bytes)?, y: self.y.take_number(bytes)? };
-        Some(Fix { time, at, accuracy: 0.0 })
+        let z = if self.layout.has_height { Some(self.z.take_number(bytes)?) } else { None };
+        let detail: &[u8] = if self.layout.has_detail { take(bytes)? } else { &[] };
+        for (name, index) in &self.layout.fields {
+            on_field(name, self.columns.get_mut(*index)?.take_value(bytes)?);
+        }
+        (detail.len() <= DETAIL_BYTES_MAX).then_some(BorrowedSample { time, at, z, detail })
+    }
+
+    fn set_layout(&mut self, layout: Layout) {
+        self.columns.resize(layout.names.len(), Column::default());
+        self.layout = Arc::new(layout);
     }
 
     fn advance(&mut self, step_ms: i64) -> UnixMs {
@@ -218,43 +265,11 @@ impl SampleCodec {
         let time = UnixMs(self.time.unwrap_or_default().0.wrapping_add_signed(step_ms));
         *self.time.insert(time)
     }
+}
 
-    fn index_of(&mut self, name: &Arc<str>) -> usize {
-        self.fields.iter().position(|known| known.name == *name).unwrap_or_else(|| {
-            self.fields.push(FieldColumn { name: Arc::clone(name), column: Column::default() });
-            self.fields.len() - 1
-        })
-    }
-
-    /// The fields from the index `known` on are new, so their names follow their indexes.
-    fn put_layout(&self, out: &mut Vec<u8>, known: usize) {
-        let Layout { has_height, has_detail, generation, fields } = &self.layout;
-        let flags =
-            u64::from(*generation) << 2 | u64::from(*has_detail) << 1 | u64::from(*has_height);
-        put(out, &(flags, fields.len()));
-        for index in fields {
-            put(out, index);
-            if let Some(field) = self.fields.get(*index).filter(|_| *index >= known) {
-                put(out, &*field.name);
-            }
-        }
-    }
-
-    fn take_layout(&mut self, bytes: &mut &[u8]) -> Option<Layout> {
-        let (flags, count): (u64, u8) = take(bytes)?;
-        let fields = (0..count).map(|_| {
-            let index = take(bytes)?;
-            if index == self.fields.len() {
-                let name = take::<&str>(bytes)?.into();
-                self.fields.push(FieldColumn { name, column: Column::default() });
-            }
-            Some(index)
-        });
-        Some(Layout {
-            has_height: flags & 1 != 0,
-            has_detail: flags & 2 != 0,
-            generation: (flags >> 2).try_into().ok()?,
-            fields: fields.collect::<Option<_>>()?,
-        })
-    }
+struct BorrowedSample<'a> {
+    time: UnixMs,
+    at: Position,
+    z: Option<f64>,
+    detail: &'a [u8],
 }

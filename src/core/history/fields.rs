@@ -1,19 +1,11 @@
 //! The named numbers and truth values that a sample takes from its report's patch.
 
-use std::{
-    cmp::Ordering,
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    sync::Arc,
-};
+use std::{cmp::Ordering, collections::BTreeSet, fmt, sync::Arc};
 
-use serde::{
-    Deserializer as _, Serialize, Serializer,
-    de::{IgnoredAny, MapAccess, Visitor},
-};
-use serde_json::value::RawValue;
+use serde::{Serialize, Serializer};
+use smallvec::SmallVec;
 
-use crate::model::trigger_error::TriggerError;
+use crate::model::{json::visit_members, trigger_error::TriggerError};
 
 /// Maximum number of a rule's fields, and of a sample's.
 pub const FIELDS_MAX: usize = 8;
@@ -33,7 +25,7 @@ pub enum FieldValue {
 
 /// The values that a report has given for its history rule's fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SampleFields(Vec<Field>);
+pub struct SampleFields(pub(super) Vec<Field>);
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Field {
@@ -100,67 +92,37 @@ impl SampleFields {
     /// Takes the numbers and truth values among these fields of a JSON object.
     #[doc(hidden)]
     pub fn of_json(object: &[u8], names: &BTreeSet<String>) -> Self {
-        if names.is_empty() {
+        let Some(json) = str::from_utf8(object).ok().filter(|_| !names.is_empty()) else {
             return Self::default();
-        }
-        let members =
-            serde_json::Deserializer::from_slice(object).deserialize_map(NamedMembers(names));
-        let fields = members.into_iter().flatten().filter_map(|(name, json)| {
-            let value = match json.get() {
+        };
+        let mut members = SmallVec::<(&str, &str), FIELDS_MAX>::new();
+        let visited = visit_members(json, |member| {
+            let Some(name) = names.get(&*member.name()) else { return };
+            let index = members.partition_point(|(known, _)| *known < name.as_str());
+            match members.get_mut(index).filter(|(known, _)| known == name) {
+                Some((_, value)) => *value = member.value,
+                None => members.insert(index, (name, member.value)),
+            }
+        });
+        let mut fields = Vec::with_capacity(members.len().min(FIELDS_MAX));
+        let valid = members.iter().filter_map(|&(name, json)| {
+            let value = match json {
                 "true" => FieldValue::Truth(true),
                 "false" => FieldValue::Truth(false),
                 text => FieldValue::Number(text.parse().ok().filter(|it: &f64| it.is_finite())?),
             };
             Some(Field { name: name.into(), value })
         });
-        Self(fields.take(FIELDS_MAX).collect())
+        fields.extend(valid.take(visited.map_or(0, |()| FIELDS_MAX)));
+        Self(fields)
     }
 
     pub(crate) fn retain(&mut self, names: &BTreeSet<String>) {
         self.0.retain(|field| names.contains(&*field.name));
     }
-
-    /// Returns `None` unless the fields are in order and within the limits.
-    pub(super) fn new(fields: Vec<Field>) -> Option<Self> {
-        let is_valid = |field: &Field| {
-            is_name(&field.name)
-                && !matches!(field.value, FieldValue::Number(number) if !number.is_finite())
-        };
-        (fields.len() <= FIELDS_MAX
-            && fields.is_sorted_by(|a, b| a.name < b.name)
-            && fields.iter().all(is_valid))
-        .then_some(Self(fields))
-    }
-
-    pub(super) fn as_slice(&self) -> &[Field] {
-        &self.0
-    }
 }
 
-/// Reads only the fields with these names, so that the others take no memory.
-struct NamedMembers<'a>(&'a BTreeSet<String>);
-
-impl<'de> Visitor<'de> for NamedMembers<'_> {
-    type Value = BTreeMap<String, &'de RawValue>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let mut members = BTreeMap::new();
-        while let Some(name) = map.next_key::<String>()? {
-            if self.0.contains(&name) {
-                members.insert(name, map.next_value()?);
-            } else {
-                map.next_value::<IgnoredAny>()?;
-            }
-        }
-        Ok(members)
-    }
-}
-
-fn is_name(name: &str) -> bool {
+pub(super) fn is_name(name: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len())
         && name.starts_with(|first: char| first.is_ascii_alphabetic())
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-'))

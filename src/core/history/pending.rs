@@ -3,6 +3,8 @@
 use std::{
     cmp::Ordering,
     collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
 };
 
 use bytes::Bytes;
@@ -13,6 +15,7 @@ use super::{
     codec::{SampleCodec, take},
 };
 use crate::model::{
+    compact_bytes,
     moves::ROUND_MOVES_MAX,
     object::{Version, plain_bytes},
     time::UnixMs,
@@ -42,6 +45,27 @@ pub struct Pending {
     /// The tracking's encoding tells the format. A tail has that of its base.
     #[serde(skip)]
     pub(crate) format: SampleFormat,
+    #[serde(skip)]
+    end: End,
+}
+
+/// The codec after a list's last sample, if it is known. It saves decoding the list in order to append to it.
+#[derive(Clone, Default)]
+struct End(Option<Arc<SampleCodec>>);
+
+// It follows from the list's bytes, so it has no part in a comparison.
+impl PartialEq for End {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for End {}
+
+impl fmt::Debug for End {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
+    }
 }
 
 /// Decodes a list's samples. Its codec then encodes further ones.
@@ -70,9 +94,13 @@ impl Reader<'_> {
         }
     }
 
-    /// Advances without building the samples.
-    fn skip_samples(&mut self, count: usize) {
-        std::iter::from_fn(|| self.next_fix()).take(count).for_each(drop);
+    /// Returns the codec after the remaining bytes; `None` unless those are `count` valid samples.
+    fn finish(mut self, count: usize) -> Option<SampleCodec> {
+        let is_valid = (0..count).all(|_| match self.format {
+            SampleFormat::Plain => self.next().is_some_and(|it| it.spot.is_valid()),
+            SampleFormat::Compact => self.next_fix().is_some(),
+        });
+        (is_valid && self.rest.is_empty()).then_some(self.codec)
     }
 }
 
@@ -91,14 +119,19 @@ impl Pending {
         std::iter::from_fn(move || reader.next_fix())
     }
 
+    /// Returns `None` if the list is invalid.
+    fn end_codec(&self) -> Option<SampleCodec> {
+        self.end.0.as_deref().cloned().or_else(|| self.reader().finish(self.len()))
+    }
+
     fn append(&mut self, samples: &[StoredSample]) {
         if self.format == SampleFormat::Plain {
             *self = self.with_samples(&Vec::from_iter(self.samples()));
         }
-        let (mut out, mut reader) = (self.encoded.to_vec(), self.reader());
-        reader.skip_samples(self.len());
-        samples.iter().for_each(|sample| reader.codec.put(&mut out, sample));
-        self.encoded = out.into_boxed_slice().into();
+        let (mut tail, mut codec) = (Vec::with_capacity(64), self.end_codec().unwrap_or_default());
+        samples.iter().for_each(|sample| codec.put(&mut tail, sample));
+        self.encoded = compact_bytes::join(&[&self.encoded, &tail]);
+        self.end = End(Some(Arc::new(codec)));
         self.len += samples.len() as u16;
         self.last = samples.last().map_or(self.last, |sample| sample.time);
     }
@@ -116,7 +149,7 @@ impl Pending {
     pub(crate) fn in_plain_format(&self) -> Self {
         let mut out = Vec::new();
         self.samples().for_each(|it| super::codec::put(&mut out, &(it.time, &it.spot)));
-        Self { encoded: out.into(), format: SampleFormat::Plain, ..self.clone() }
+        Self { encoded: out.into(), format: SampleFormat::Plain, end: End::default(), ..*self }
     }
 
     pub fn len(&self) -> usize {
@@ -173,8 +206,10 @@ impl Pending {
 
     /// Returns the list without these samples; `None` if it has none of them.
     pub fn without(&self, keys: &[Version], now: UnixMs) -> Option<Self> {
-        let keys = BTreeSet::from_iter(keys);
-        let rest = Vec::from_iter(self.samples().filter(|it| !keys.contains(&it.key())));
+        let mut keys = keys.to_vec();
+        keys.sort_unstable();
+        let rest =
+            Vec::from_iter(self.samples().filter(|it| keys.binary_search(&it.key()).is_err()));
         (rest.len() < self.len()).then(|| Self { since: now, ..self.with_samples(&rest) })
     }
 
@@ -182,18 +217,20 @@ impl Pending {
     pub fn after(&self, base: &Self) -> Option<Self> {
         let tail = self.encoded.strip_prefix(&*base.encoded).filter(|_| self.format == base.format);
         let encoded = self.encoded.slice_ref(tail?);
-        Some(Self { encoded, len: self.len.checked_sub(base.len)?, ..*self })
+        Some(Self { encoded, len: self.len.checked_sub(base.len)?, end: End::default(), ..*self })
     }
 
-    /// The inverse of [`after`](Self::after).
-    #[must_use]
-    pub fn followed_by(&self, tail: &Self) -> Self {
-        Self {
-            encoded: [&*self.encoded, &*tail.encoded].concat().into(),
-            len: self.len.saturating_add(tail.len),
-            format: self.format,
+    /// The inverse of [`after`](Self::after). Returns `None` unless the result is valid.
+    pub fn followed_by(&self, tail: &Self) -> Option<Self> {
+        let Self { format, .. } = *self;
+        let reader = Reader { rest: &tail.encoded, format, codec: self.end_codec()? };
+        Some(Self {
+            len: self.len.checked_add(tail.len).filter(|len| usize::from(*len) <= PENDING_MAX)?,
+            end: End(Some(Arc::new(reader.finish(tail.len())?))),
+            encoded: compact_bytes::join(&[&self.encoded, &tail.encoded]),
+            format,
             ..*tail
-        }
+        })
     }
 
     /// The segments are not thinned yet.
@@ -212,15 +249,6 @@ impl Pending {
 
     /// Checks a list from another node.
     pub fn is_valid(&self) -> bool {
-        self.ends_validly(self.len())
-    }
-
-    /// Checks the last `count` samples of a list whose others are valid.
-    pub fn ends_validly(&self, count: usize) -> bool {
-        let mut reader = self.reader();
-        reader.skip_samples(self.len().saturating_sub(count));
-        self.len() <= PENDING_MAX
-            && (0..count).all(|_| reader.next().is_some_and(|it| it.spot.is_valid()))
-            && reader.rest.is_empty()
+        self.len() <= PENDING_MAX && self.reader().finish(self.len()).is_some()
     }
 }

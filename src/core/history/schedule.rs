@@ -89,11 +89,12 @@ impl FlushSchedule {
 
     /// Takes a subject's present list.
     pub fn set(&mut self, now: Now, id: &ObjectId, list: Option<WaitingList>) {
-        let before = self.entries.remove(id);
-        if let Some(before) = &before {
-            self.timers.remove(&(before.due, id.clone()));
-        }
-        let Some(list) = list else { return };
+        let Some(list) = list else {
+            if let Some(before) = self.entries.remove(id) {
+                self.timers.remove(&(before.due, id.clone()));
+            }
+            return;
+        };
         let wait_ms = match list.len >= FLUSH_LEN {
             _ if list.is_deleted => 0,
             true => PROPOSER_WAIT_MS,
@@ -101,15 +102,21 @@ impl FlushSchedule {
         };
         let delay_us = if list.is_responsible { FIRST_DELAY_US } else { OTHERS_DELAY_US };
         let due = now.monotonic.plus_us(wait_ms * 1_000 + delay_us);
-        let entry = match before.filter(|before| before.list.since == list.since) {
-            Some(before) if before.attempts > 0 => Entry { list, ..before },
-            Some(before) => Entry { list, due: due.min(before.due), ..before },
-            None => Entry { list, due, attempts: 0, chosen: None },
-        };
-        if !self.running.contains_key(id) {
+        let new = || Entry { list, due, attempts: 0, chosen: None };
+        let entry = self.entries.entry(id.clone()).or_insert_with(new);
+        let (before, is_running) = (entry.due, self.running.contains_key(id));
+        if entry.list.since != list.since {
+            *entry = new();
+        } else if entry.attempts == 0 {
+            entry.due = due.min(before);
+        }
+        entry.list = list;
+        if entry.due != before || is_running {
+            self.timers.remove(&(before, id.clone()));
+        }
+        if !is_running {
             self.timers.insert((entry.due, id.clone()));
         }
-        self.entries.insert(id.clone(), entry);
     }
 
     /// Flushes a subject at once if the list that has just been chosen is due, unless a flush runs or has failed.

@@ -86,7 +86,8 @@ impl CompactHead {
 
 impl Segment {
     pub fn encode(&self) -> Bytes {
-        let mut out = vec![SampleFormat::Compact as u8];
+        let mut out = Vec::with_capacity(32 + 12 * self.samples.len());
+        out.push(SampleFormat::Compact as u8);
         self.put_compact(&mut out);
         out.into()
     }
@@ -176,7 +177,10 @@ impl Segment {
                 range: TimeRange { from, to: UnixMs(from.0.saturating_add(length_ms)) },
                 generation,
             });
-        let samples = (0..count).map(|_| codec.take(bytes)).collect::<Option<Vec<_>>>()?;
+        let mut samples = Vec::with_capacity(count.min(bytes.len()));
+        for _ in 0..count {
+            samples.push(codec.take(bytes)?);
+        }
         let segment = Self { erased: erased.collect(), samples };
         (segment.samples.is_sorted_by_key(|it| it.time) && segment.bounding_box() == bounding_box)
             .then_some(segment)

@@ -112,7 +112,10 @@ pub(super) fn prove_all(
         return Err(StatementError::Unsigned);
     }
     let proof = |index| {
-        signature.iter().chain(&[PATH_TAG]).chain(tree.path(index).flatten()).copied().collect()
+        let mut proof = Vec::with_capacity(signature.len() + tree.0.len() * size_of::<Hash>());
+        proof.extend(signature.iter().chain(&[PATH_TAG]));
+        tree.path(index).for_each(|hash| proof.extend_from_slice(hash));
+        proof
     };
     Ok(indexes.map(proof).collect())
 }

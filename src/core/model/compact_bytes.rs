@@ -14,25 +14,32 @@ impl<const N: usize> AsRef<[u8]> for Inline<N> {
     }
 }
 
-fn inline<const N: usize>(source: &[u8]) -> Option<Bytes> {
-    (source.len() <= N).then(|| {
-        let mut bytes = [0; N];
-        bytes.split_at_mut(source.len()).0.copy_from_slice(source);
-        Bytes::from_owner(Inline { len: source.len(), bytes })
-    })
+fn inline<const N: usize>(parts: &[&[u8]], len: usize) -> Bytes {
+    let mut bytes = [0; N];
+    parts.iter().fold(&mut bytes[..], |rest, part| {
+        let (own, rest) = rest.split_at_mut(part.len());
+        own.copy_from_slice(part);
+        rest
+    });
+    Bytes::from_owner(Inline { len, bytes })
 }
 
 /// Copies bytes that will be cloned.
 pub fn copy(source: &[u8]) -> Bytes {
-    if source.is_empty() {
-        return Bytes::new();
-    }
+    join(&[source])
+}
+
+/// Like [`copy`], for consecutive parts.
+pub fn join(parts: &[&[u8]]) -> Bytes {
     // With a reference count and a length, each size fills a size class of the allocator.
-    inline::<48>(source)
-        .or_else(|| inline::<112>(source))
-        .or_else(|| inline::<176>(source))
-        .or_else(|| inline::<304>(source))
-        .unwrap_or_else(|| Bytes::copy_from_slice(source))
+    match parts.iter().map(|part| part.len()).sum() {
+        0 => Bytes::new(),
+        len @ ..=48 => inline::<48>(parts, len),
+        len @ ..=112 => inline::<112>(parts, len),
+        len @ ..=176 => inline::<176>(parts, len),
+        len @ ..=304 => inline::<304>(parts, len),
+        _ => parts.concat().into(),
+    }
 }
 
 #[cfg(test)]
@@ -42,6 +49,7 @@ mod tests {
         for len in 0..400 {
             let source: Vec<_> = (0..len).map(|index| (index % 251 + 1) as u8).collect();
             assert_eq!(super::copy(&source), source);
+            assert_eq!(super::join(&<[_; 2]>::from(source.split_at(len / 3))), source);
         }
     }
 }

@@ -1,6 +1,8 @@
 //! CASPaxos messages between members. The protocol tolerates their loss, duplication, delay and
 //! reordering.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
@@ -163,14 +165,14 @@ pub enum PaxosMessage {
         id: ObjectId,
         ballot: Ballot,
         base: Ballot,
-        delta: Box<ValueDelta>,
+        delta: Arc<ValueDelta>,
     },
     /// A [`PrepareAccept`](Self::PrepareAccept) in that form.
     PrepareAcceptDelta {
         id: ObjectId,
         ballot: Ballot,
         base: Ballot,
-        delta: Box<ValueDelta>,
+        delta: Arc<ValueDelta>,
         wants_promise: bool,
     },
     /// A quorum has accepted the value of this ballot (trigger rule 5). With `wants_flush`, the sender
@@ -264,7 +266,7 @@ impl PaxosMessage {
     }
 
     /// Returns the value size of a request, for buffer limits; `None` = the message is a response.
-    pub(super) fn request_bytes(&self) -> Option<usize> {
+    pub fn request_bytes(&self) -> Option<usize> {
         match self {
             Self::Prepare { .. } | Self::Query { .. } | Self::Drop { .. } => Some(0),
             Self::Accept { value, lineage, .. } | Self::PrepareAccept { value, lineage, .. } => {

@@ -20,43 +20,47 @@ pub fn replicas(id: &ObjectId, members: &BTreeSet<NodeId>, replication_factor: u
     Layout { members, replication_factor, zones: &Zones::new() }.replicas(id)
 }
 
-impl Layout<'_> {
+impl<'a> Layout<'a> {
     /// Returns an object's replicas in rank order, by rendezvous hashing (Thaler and Ravishankar,
     /// 1998). The score is XXH3 (64 bits, seed 0) over the 32 bytes of the member's key followed by the
     /// id. Higher scores come first; the lesser [`NodeId`] wins a tie. The second member of any zone
     /// ranks after the first of every zone, and so on (rule 27).
     pub fn replicas(self, id: &ObjectId) -> Vec<NodeId> {
-        ranked(id, self).into_vec()
+        self.ranked(id).copied().collect()
+    }
+
+    /// Like [`replicas`](Self::replicas), without an allocation.
+    pub fn ranked(self, id: &ObjectId) -> impl Iterator<Item = &'a NodeId> + use<'a> {
+        let mut input = SmallVec::<u8, 128>::from([0; 128]);
+        input.resize(size_of::<NodeId>() + id.as_str().len(), 0);
+        let input = &mut input[..];
+        input.split_at_mut(size_of::<NodeId>()).1.copy_from_slice(id.as_str().as_bytes());
+        let mut ranked = SmallVec::<_, 5>::with_capacity(self.members.len());
+        for node in self.members {
+            input.split_at_mut(size_of::<NodeId>()).0.copy_from_slice(node.key());
+            ranked.push((Reverse(xxh3_64(input)), node));
+        }
+        // The members are in order, so a stable sort breaks ties.
+        ranked.sort_by_key(|(score, _)| *score);
+        if !self.zones.is_empty() {
+            let mut turn = self.zone_counter();
+            let mut turns: SmallVec<_, 16> = ranked.iter().map(|it| (turn(it.1), *it)).collect();
+            turns.sort_unstable();
+            ranked = turns.into_iter().map(|(_, it)| it).collect();
+        }
+        ranked.into_iter().take(self.replication_factor as usize).map(|(_, node)| node)
     }
 }
 
 /// Room for the largest common replica set, which is computed several times per round.
 type Nodes = SmallVec<NodeId, 5>;
 
-fn ranked(id: &ObjectId, layout: Layout<'_>) -> Nodes {
-    let Layout { members, replication_factor, zones } = layout;
-    let mut input = SmallVec::<u8, 128>::new();
-    let score = |node: &NodeId| {
-        input.clear();
-        input.extend(node.key());
-        input.extend(id.as_str().as_bytes());
-        Reverse(xxh3_64(&input))
-    };
-    let mut ranked: SmallVec<_, 16> = members.iter().map(score).zip(members).collect();
-    ranked.sort_unstable();
-    if !zones.is_empty() {
-        let mut turn = layout.zone_counter();
-        let mut turns: SmallVec<_, 16> = ranked.iter().map(|it| (turn(it.1), *it)).collect();
-        turns.sort_unstable();
-        ranked = turns.into_iter().map(|(_, it)| it).collect();
-    }
-    ranked.iter().take(replication_factor as usize).map(|(_, node)| **node).collect()
-}
-
 /// Returns whether a node is a replica of an object. If not, it deletes its copy before it installs
 /// the next configuration, provided that this one is stable (rule 3).
 pub fn is_replica(node: NodeId, id: &ObjectId, configuration: &Configuration) -> bool {
-    ReplicaSet::of(id, configuration).index_of(node).is_some()
+    let Configuration { members, replication_factor, .. } = configuration;
+    members.len() <= *replication_factor as usize && members.contains(&node)
+        || ReplicaSet::of(id, configuration).index_of(node).is_some()
 }
 
 /// Returns whether an accepted object must be rescanned (rule 9), which is when its replica set
@@ -81,8 +85,7 @@ pub fn rescan_order(
     let Some(old) = &configuration.old else { return ids };
     let mut ids: Vec<_> = ids.into_iter().enumerate().collect();
     ids.sort_by_cached_key(|(at, id)| {
-        let replicas = ranked(id, old.layout());
-        let rank = replicas.iter().position(|replica| *replica == node).unwrap_or(0);
+        let rank = old.layout().ranked(id).position(|replica| *replica == node).unwrap_or(0);
         (rank, if rank % 2 == 0 { *at } else { usize::MAX - at })
     });
     ids.into_iter().map(|(_, id)| id).collect()
@@ -223,9 +226,12 @@ impl ReplicaSet {
 
     pub fn of(id: &ObjectId, configuration: &Configuration) -> Self {
         let mut set = Self::default();
-        set.new = set.add_nodes(ranked(id, configuration.layout()));
+        for node in configuration.layout().ranked(id).take(Self::NODES_MAX) {
+            set.new = set.new.with(set.nodes.len() as u32);
+            set.nodes.push(*node);
+        }
         if let Some(old) = &configuration.old {
-            let mut nodes = ranked(id, old.layout());
+            let mut nodes: Nodes = old.layout().ranked(id).copied().collect();
             let count = nodes.len() as u32;
             nodes.retain(|node| !old.lost.contains(node));
             set.old = Some(OldReplicas { surviving: set.add_nodes(nodes), count });

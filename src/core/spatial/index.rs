@@ -414,7 +414,7 @@ impl PositionIndex {
         items.truncate(query.limit);
         let last = items.last().filter(|_| has_more);
         let next = last.map(|(square, item)| Rank::new(*square, item.id.clone()));
-        SpatialPage { items: items.into_iter().map(|(_, item)| item).collect(), next }
+        SpatialPage { items: items.drain(..).map(|(_, item)| item).collect(), next }
     }
 
     /// Scans in id order. Returns `None` if `steps` entries were not enough for a page.

@@ -46,8 +46,7 @@ impl LogDelta {
         match self {
             Self::Unchanged => Some(before.clone()),
             Self::Appended(tail) => {
-                let list = before.state.pending.as_ref()?.followed_by(tail);
-                list.ends_validly(tail.len()).then(|| before.with_pending(list))
+                Some(before.with_pending(before.state.pending.as_ref()?.followed_by(tail)?))
             }
             Self::Replaced { log, retained_events } => {
                 let retained =

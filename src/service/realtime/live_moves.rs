@@ -61,7 +61,7 @@ impl ServiceCall {
             let written = result.map(|version| Written::Stored { version, created: false });
             Outcome { is_live: true, ..self.local_outcome(written.map(Output::Written)) }
         };
-        Ok(results.into_iter().map(outcome).collect())
+        Ok(results.drain(..).map(outcome).collect())
     }
 
     /// Reports a delete, so that the object's next live move is not accepted on the strength of an earlier one.
@@ -107,12 +107,17 @@ impl ServiceCall {
         // The local replica may still have an object that a transaction has deleted.
         let now = self.service.system.clock.monotonic();
         let deleted = self.service.reads.commits.deleted_among(moves.iter().map(|(id, _)| id), now);
-        let valid = results.iter_mut().zip(moves).filter(|(result, _)| result.is_ok());
-        let (mut unknown, known): (Vec<_>, Vec<_>) = valid
-            .map(|(result, (id, spot))| (result, (id, spot, None)))
-            .partition(|(_, (id, ..))| deleted.contains(id));
-        let (pending, requests): (Vec<_>, Vec<_>) = known.into_iter().unzip();
-        let mut durable = Vec::new();
+        let (mut unknown, mut durable) = (Vec::new(), Vec::new());
+        let mut pending = Vec::with_capacity(moves.len());
+        let mut requests = Vec::with_capacity(moves.len());
+        for (result, (id, spot)) in results.iter_mut().zip(moves).filter(|(it, _)| it.is_ok()) {
+            if deleted.contains(&id) {
+                unknown.push((result, (id, spot, None)));
+            } else {
+                pending.push(result);
+                requests.push((id, spot, None));
+            }
+        }
         for (result, taken) in pending.into_iter().zip(self.take(requests).await?) {
             match taken.map_err(|refused| *refused) {
                 Ok(version) => *result = Ok(version),
@@ -147,7 +152,7 @@ impl ServiceCall {
         self.service
             .realtime
             .live
-            .ask(self.from, self.cx, make)
+            .send_ask(self.from, self.cx, make)
             .await
             .map_err(ServiceError::of_change)
     }

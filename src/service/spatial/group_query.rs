@@ -12,7 +12,7 @@ use nomad_actors::{
     replica_reader::CURRENT_QUERY_ENCODING, rpc::codec, shared::local_read,
 };
 use nomad_core::{
-    group::RetrievalMode,
+    group::{RetrievalMode, view::View},
     model::wire::Feature,
     model::{
         object::{Object, ObjectId, Tier},
@@ -64,6 +64,14 @@ impl GroupSpatialResult {
     }
 }
 
+/// The local replica's share of a page.
+struct LocalPart {
+    result: GroupSpatialResult,
+    locked: Vec<ObjectId>,
+    positions: Positions,
+    needs_quorum: bool,
+}
+
 impl ReadPath {
     /// Returns whether this member can serve every kind of spatial query. Starts to index the shapes if nothing has yet.
     pub fn has_indexes(&self) -> bool {
@@ -96,7 +104,15 @@ impl ReadPath {
             let found = self.query_spatial_part(from, cx, &search, positions).await?;
             whole.missing = whole.missing.or(found.missing);
             whole.departure_age_ms = whole.departure_age_ms.min(found.departure_age_ms);
-            Box::pin(self.add_live(from, cx, found.page.items, mode, &mut whole)).await;
+            let next_second = self.system.clock.wall().secs().0 + 1;
+            let is_due = |hit: &PlacedObject| hit.expires_at.is_some_and(|at| at.0 <= next_second);
+            match found.page.items {
+                hits if hits.iter().any(is_due) => {
+                    Box::pin(self.add_live(from, cx, (hits, is_due), mode, &mut whole)).await;
+                }
+                hits if whole.page.items.is_empty() => whole.page.items = hits,
+                hits => whole.page.items.extend(hits),
+            }
             whole.page.next = found.page.next;
             if whole.page.next.is_none()
                 || whole.page.items.len() >= limit
@@ -116,15 +132,10 @@ impl ReadPath {
         &self,
         from: &Arc<str>,
         cx: RequestContext,
-        hits: Vec<PlacedObject>,
+        (hits, is_due): (Vec<PlacedObject>, impl Fn(&PlacedObject) -> bool + Copy),
         mode: RetrievalMode,
         to: &mut GroupSpatialResult,
     ) {
-        let next_second = self.system.clock.wall().secs().0 + 1;
-        let is_due = |hit: &PlacedObject| hit.expires_at.is_some_and(|at| at.0 <= next_second);
-        if !hits.iter().any(is_due) {
-            return to.page.items.extend(hits);
-        }
         let check = |hit: PlacedObject| async move {
             if !is_due(&hit) {
                 return (hit, Ok(true));
@@ -151,22 +162,40 @@ impl ReadPath {
     ) -> Result<GroupSpatialResult, ServiceError> {
         let view = self.view.load_full();
         let Some(table) = view.group() else { return Err(ReplicationError::NotReady.into()) };
-        let (now, this) = (self.system.clock.wall(), view.this.node);
+        let this = view.this.node;
         let is_safe = positions != Positions::Live;
         let is_supported = table.wire_version().supports(Feature::LiveInSafeQueries);
         let positions = if is_safe && !is_supported { Positions::Persisted } else { positions };
-        let (own, locked, mut departure_age_ms) =
+        let (own, locked, departure_age_ms) =
             self.query_local_index(from, cx, search, positions).await?;
-        let mut locked = BTreeSet::from_iter(locked);
         let configuration = table.configuration();
         let is_single_member = table.entries.len() == 1;
         // A replica that may have missed writes does not count by itself.
         let needs_quorum = is_safe || !self.repair.read().is_current;
         let is_sufficient =
             is_single_member || (!needs_quorum && covers(configuration, &[this].into()));
+        let local = GroupSpatialResult { page: own, missing: None, departure_age_ms };
         if is_sufficient && locked.is_empty() {
-            return Ok(GroupSpatialResult { page: own, missing: None, departure_age_ms });
+            return Ok(local);
         }
+        let part = LocalPart { result: local, locked, positions, needs_quorum };
+        Box::pin(self.merge_with_members(from, cx, search, &view, part)).await
+    }
+
+    /// Adds the other members' pages to the local one, and reads the objects that those leave in doubt.
+    async fn merge_with_members(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        search: &SpatialSearch,
+        view: &View,
+        LocalPart { result, locked, positions, needs_quorum }: LocalPart,
+    ) -> Result<GroupSpatialResult, ServiceError> {
+        let GroupSpatialResult { page: own, mut departure_age_ms, .. } = result;
+        let Some(table) = view.group() else { return Err(ReplicationError::NotReady.into()) };
+        let (configuration, this) = (table.configuration(), view.this.node);
+        let (now, is_safe) = (self.system.clock.wall(), positions != Positions::Live);
+        let mut locked = BTreeSet::from_iter(locked);
         let mut merge = SpatialMerge::new(search.query_of_hits(), now).of_positions(positions);
         merge.add_page(this, own);
         let mut take = |node, response| {
@@ -196,14 +225,14 @@ impl ReadPath {
                 others.retain(|other| !is_current || *other != node);
                 is_current
             };
-            self.ask_each(within(COVER_TIMEOUT), (&view, cover), body, take_current).await;
+            self.ask_each(within(COVER_TIMEOUT), (view, cover), body, take_current).await;
             if pending == 0 {
                 others.clear();
             }
         }
         if !others.is_empty() {
             let body = encode_request(&table.name, search, positions, false);
-            self.ask_each(within(QUORUM_TIMEOUT), (&view, others), body, take).await;
+            self.ask_each(within(QUORUM_TIMEOUT), (view, others), body, take).await;
         }
         let is_complete = if needs_quorum {
             covers_all_writes(configuration, merge.responded())
@@ -327,7 +356,7 @@ impl ReadPath {
             if Duration::from_micros(left) <= INDEX_RETRY_DELAY {
                 return Err(nomad_ports::object_store::StoreError::Reopening.into());
             }
-            tokio::time::sleep(INDEX_RETRY_DELAY).await;
+            Box::pin(tokio::time::sleep(INDEX_RETRY_DELAY)).await;
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures::{Stream, StreamExt as _, stream};
+use futures::{Stream, StreamExt as _, future::join, stream};
 
 use crate::{DurabilityScope, ReadPath, SearchCall, ServiceError, network::GROUPS_IN_FLIGHT_MAX};
 use nomad_actors::rpc::group_client::{GroupCallError, GroupService, LINK};
@@ -170,7 +170,7 @@ impl SearchCall<'_> {
         };
         let is_safe = mode == RetrievalMode::Safe;
         let (mut extents, unconfirmed) = match is_federated {
-            true => self.other_groups(&home, is_safe).await,
+            true => Box::pin(self.other_groups(&home, is_safe)).await,
             false => Default::default(),
         };
         let is_for_shapes = search.target == Target::Shapes;
@@ -184,7 +184,7 @@ impl SearchCall<'_> {
             Box::pin(self.replace_with_shape_extents(&mut extents)).await;
         }
         let mut fan_out = SpatialFanOut::new(search.query.clone(), world, extents, queries_all);
-        let request = match search.is_plain() && !is_safe {
+        let request = || match search.is_plain() && !is_safe {
             true => GroupSpatialRequest::Find { query: search.query.clone(), is_safe },
             false => GroupSpatialRequest::Search { search: search.clone(), is_safe },
         };
@@ -197,25 +197,29 @@ impl SearchCall<'_> {
             )
         };
         let start = service.system.clock.monotonic();
-        let mut missing = {
-            let mut responses = Box::pin(self.ask_groups(fan_out.next_groups(), &request, is_safe));
-            // The own group's page must be merged first, so this many responses may wait for it.
-            let early = responses.by_ref().take(GROUPS_IN_FLIGHT_MAX).collect::<Vec<_>>();
-            let (local, early) = futures::join!(query_own(), early);
-            let (page, missing) = local?.into_partial();
-            fan_out.on_response(Arc::clone(&home), Ok(page));
-            early.into_iter().try_for_each(|response| merge(&mut fan_out, response))?;
-            loop {
-                while let Some(response) = responses.next().await {
-                    merge(&mut fan_out, response)?;
-                }
-                let next = fan_out.next_groups();
-                if next.is_empty() {
-                    break missing;
-                }
-                responses = Box::pin(self.ask_groups(next, &request, is_safe));
+        let ask = |groups: Vec<_>| {
+            let request = (!groups.is_empty()).then(request)?;
+            Some(Box::pin(self.ask_groups(groups, request, is_safe)))
+        };
+        let (mut responses, mut early) = (ask(fan_out.next_groups()), Vec::new());
+        let local = match &mut responses {
+            None => query_own().await,
+            Some(responses) => {
+                // The own group's page must be merged first, so this many responses may wait for it.
+                let first = responses.by_ref().take(GROUPS_IN_FLIGHT_MAX).collect();
+                let local;
+                (local, early) = Box::pin(join(query_own(), first)).await;
+                local
             }
         };
+        let (page, mut missing) = local?.into_partial();
+        fan_out.on_response(Arc::clone(&home), Ok(page));
+        early.into_iter().try_for_each(|response| merge(&mut fan_out, response))?;
+        while let Some(mut batch) = responses.take().or_else(|| ask(fan_out.next_groups())) {
+            while let Some(response) = batch.next().await {
+                merge(&mut fan_out, response)?;
+            }
+        }
         let elapsed_ms = service.system.clock.monotonic().since(start).div_ceil(1_000);
         let mut again = fan_out.groups_to_repeat(elapsed_ms);
         if again.extract_if(.., |group| *group == home).count() > 0 {
@@ -223,9 +227,12 @@ impl SearchCall<'_> {
             (page, missing) = Box::pin(query_own()).await?.into_partial();
             fan_out.on_response(home, Ok(page));
         }
-        if !again.is_empty() {
-            let responses = Box::pin(self.ask_groups(again, &request, is_safe).collect::<Vec<_>>());
-            responses.await.into_iter().try_for_each(|response| merge(&mut fan_out, response))?;
+        if let Some(responses) = ask(again) {
+            responses
+                .collect::<Vec<_>>()
+                .await
+                .into_iter()
+                .try_for_each(|response| merge(&mut fan_out, response))?;
         }
         let mut silent: Vec<_> = fan_out.incomplete_groups().cloned().collect();
         silent.sort_unstable();
@@ -298,8 +305,7 @@ impl SearchCall<'_> {
             return Ok(counted);
         }
         let groups = service.map.known().groups.keys().cloned().collect();
-        let remote =
-            self.ask_groups(groups, &GroupSpatialRequest::Count, false).collect::<Vec<_>>();
+        let remote = self.ask_groups(groups, GroupSpatialRequest::Count, false).collect::<Vec<_>>();
         let (local, remote) =
             futures::join!(service.reads.density(self.call.from, self.call.cx), remote);
         let remote = remote.into_iter().filter_map(|(group, response)| match response {
@@ -316,14 +322,15 @@ impl SearchCall<'_> {
     pub(super) fn ask_groups<'a>(
         &'a self,
         groups: Vec<GroupName>,
-        request: &'a GroupSpatialRequest,
+        request: GroupSpatialRequest,
         is_safe: bool,
     ) -> impl Stream<Item = GroupOutcome> + Send + 'a {
-        let asked = stream::iter(groups).map(move |group| async move {
+        let requests = groups.into_iter().zip(std::iter::repeat(Arc::new(request)));
+        let asked = stream::iter(requests).map(move |(group, request)| async move {
             let map = &self.call.service.map;
             let is_hasty = !is_safe && map.is_silent(&group);
             let timeout = if is_hasty { UNREACHABLE_TIMEOUT } else { RESPONSE_TIMEOUT };
-            let response = self.ask_group(&group, request, timeout).await;
+            let response = self.ask_group(&group, &request, timeout).await;
             map.record_silence(&group, response.is_err());
             (group, response)
         });

@@ -50,7 +50,7 @@ impl SearchCall<'_> {
         }
         due.retain(|group| !map.is_silent(group));
         let responses: Vec<_> =
-            self.ask_groups(due, &GroupSpatialRequest::ShapeExtent, false).collect().await;
+            self.ask_groups(due, GroupSpatialRequest::ShapeExtent, false).collect().await;
         let mut all = map.shape_extents.lock();
         for (group, response) in responses {
             if let Ok(GroupSpatialResponse::ShapeExtent(Some(extent))) = response {

@@ -149,9 +149,14 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
                 StoreJob::Sweep { limit, done } => PendingResponse::Sweep(done, self.sweep(limit)),
                 StoreJob::Registers(RegisterJob { commits, done }) => {
                     self.staged.cache_updates.reserve(commits.len());
-                    let errors = commits.into_iter().map(|it| self.registers(it).err());
-                    let failed = errors.enumerate().filter_map(|(index, it)| Some((index, it?)));
-                    PendingResponse::Registers(done, failed.collect())
+                    self.staged.position_changes.reserve(commits.len());
+                    self.staged.shape_changes.reserve(commits.len());
+                    self.staged.updated.reserve(commits.len());
+                    let mut failed = FailedCommits::new();
+                    for (index, commit) in commits.into_iter().enumerate() {
+                        failed.extend(self.registers(commit).err().map(|error| (index, error)));
+                    }
+                    PendingResponse::Registers(done, failed)
                 }
                 StoreJob::Outbox(OutboxJob { change, done }) => {
                     PendingResponse::Persisted(done, self.outbox(change))

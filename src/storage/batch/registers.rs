@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use fjall::Slice;
 use smallvec::SmallVec;
 
 use super::BatchBuilder;
@@ -40,6 +41,8 @@ struct Footprint {
     has_object: bool,
     /// The length of that record, if it is known to be intact.
     object_len: Option<usize>,
+    /// Whether the record is that of a cached register, which was intact.
+    is_cached: bool,
     /// Key of its expiry index entry.
     index: Option<Vec<u8>>,
 }
@@ -51,7 +54,7 @@ impl Footprint {
             _ => None,
         };
         let (record, record_len) = (Some(record), Some(record_len));
-        Self { record, record_len, has_object, object_len: None, index }
+        Self { record, record_len, has_object, object_len: None, is_cached: false, index }
     }
 
     /// Whether there may have been an object.
@@ -71,6 +74,7 @@ impl Footprint {
 /// A write together with the stored state that it replaces.
 struct PlannedWrite {
     id: ObjectId,
+    key: Slice,
     register: Option<Register>,
     before: Footprint,
     /// Whether the object has to be written.
@@ -94,9 +98,9 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             self.ensure_space()?;
         }
         // From here on nothing fails.
-        for PlannedWrite { id, register, before, is_new } in planned {
+        for PlannedWrite { id, key, register, before, is_new } in planned {
             match register {
-                Some(register) => self.put_register(id, register, before, is_new)?,
+                Some(register) => self.put_register(id, key, register, before, is_new)?,
                 None => self.remove_register(&id, before),
             }
         }
@@ -109,12 +113,13 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
     }
 
     fn plan(&self, id: ObjectId, register: Option<Register>) -> Result<PlannedWrite, StoreError> {
-        let before = self.footprint(&id)?;
+        let key = register_key(&id);
+        let before = self.footprint(&id, &key)?;
         let is_new = match &register {
             Some(register) => self.has_new_object(&id, register, &before)?,
             None => false,
         };
-        Ok(PlannedWrite { id, register, before, is_new })
+        Ok(PlannedWrite { id, key, register, before, is_new })
     }
 
     /// Whether the register holds an object that is not stored yet. A ballot identifies one value.
@@ -141,6 +146,12 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             {
                 Ok(false)
             }
+            // An inline object is written with its register in any case.
+            Some(RegisterRecord {
+                value: RecordedValue::Live { checksum: Some(sum), .. }, ..
+            }) if before.is_cached && !before.has_object && object.checksum == Some(*sum) => {
+                Ok(false)
+            }
             Some(_) => {
                 let stored = self.intact_object(id)?;
                 let stored =
@@ -150,19 +161,19 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         }
     }
 
-    fn footprint(&self, id: &ObjectId) -> Result<Footprint, StoreError> {
-        let key = register_key(id);
-        let cache = self.cache.filter(|_| !self.staged.ops.contains_key(&key));
+    fn footprint(&self, id: &ObjectId, key: &Slice) -> Result<Footprint, StoreError> {
+        let cache = self.cache.filter(|_| !self.staged.ops.contains_key(key));
         let of_cached = |stored: Option<&StoredRegister>| {
             let StoredRegister { register, record_len, object_len } = stored?;
             let (record, len) = (RegisterRecord::of(register), (*record_len)? as usize);
             let footprint = Footprint::new(id, record, len, object_len.is_some());
-            Some(Footprint { object_len: object_len.map(|len| len as usize), ..footprint })
+            let object_len = object_len.map(|len| len as usize);
+            Some(Footprint { object_len, is_cached: true, ..footprint })
         };
         let record = match cache.and_then(|cache| cache.peek(id, of_cached)) {
             Some(Some(footprint)) => return Ok(footprint),
             Some(None) => None,
-            None => self.record(&key)?,
+            None => self.record(key)?,
         };
         match record {
             Some(record) => self.record_footprint(id, &record),
@@ -195,6 +206,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             record_len: None,
             has_object: true,
             object_len: None,
+            is_cached: false,
             index: at.map(|at| expiry_key(at.whole(), Tier::Group, id.as_str())),
         })
     }
@@ -218,6 +230,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
     fn put_register(
         &mut self,
         id: ObjectId,
+        key: Slice,
         register: Register,
         before: Footprint,
         is_new: bool,
@@ -270,7 +283,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         if inline.is_some() && !std::mem::replace(&mut self.staged.metadata.has_inline, true) {
             self.replace(format::KEY_FORMAT, None, Some(&[format::FORMAT_INLINE]));
         }
-        self.replace(register_key(&id), before.record_len, Some(&encoded));
+        self.replace(key, before.record_len, Some(&encoded));
         // The cache must not hide the corruption of an object that was neither read nor written.
         let update = if separate.is_some() && object_len.is_none() {
             CacheUpdate::Evict
@@ -304,7 +317,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         is_new: bool,
     ) {
         if record.position().is_some() || before.had_position() {
-            self.staged.position_changes.insert(id.clone(), record.positioned(id));
+            self.staged.position_changes.push((id.clone(), record.positioned(id)));
         }
         let phase = record.lineage.ownership().map(|ownership| &ownership.phase);
         if !id.is_hidden() && matches!(phase, Some(OwnershipPhase::Transferred { .. })) {
@@ -362,18 +375,16 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
     fn index_locks(&mut self, id: &ObjectId, before: &Footprint, lineage: Option<&Lineage>) {
         for kind in LockKind::ALL {
             let number = lineage.and_then(|lineage| kind.number_in(lineage));
-            let is_same = match &before.record {
-                Some(record) => kind.number_in(&record.lineage) == number,
-                // A corrupt record may have had a lock.
-                None => before.record_len.is_none() && number.is_none(),
-            };
-            if is_same {
+            let held = before.record.as_ref().map(|record| kind.number_in(&record.lineage));
+            // A corrupt record may have had a lock.
+            let held = held.or(before.record_len.is_none().then_some(None));
+            if held == Some(number) {
                 continue;
             }
-            match number {
-                Some(number) => self.put(kind.key(id), encode_version(number)),
-                None => self.remove(kind.key(id)),
-            }
+            let (key, entry) = (kind.key(id), number.map(encode_version));
+            let len = held
+                .map_or_else(|| self.record_len(&key), |it| it.map(|it| encode_version(it).len()));
+            self.replace(key, len, entry.as_ref().map(|it| &it[..]));
             self.staged.lock_changes.insert((kind, id.clone()), number);
         }
     }
@@ -383,7 +394,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         self.index_shape(id, None, &before);
         self.index_segment(id, None);
         if before.had_position() {
-            self.staged.position_changes.insert(id.clone(), None);
+            self.staged.position_changes.push((id.clone(), None));
         }
         if before.record_len.is_some() {
             self.replace(register_key(id), before.record_len, None);

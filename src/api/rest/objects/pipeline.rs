@@ -1,9 +1,9 @@
 //! `GET /nomad/v1/pipeline`: a [pipeline](crate::pipeline) on a WebSocket, in the JSON of a batch.
 
-use std::{borrow::Cow, future::pending, time::Duration};
+use std::{borrow::Cow, future::pending, io::Write as _, time::Duration};
 
 use futures::{StreamExt as _, stream};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{json, value::RawValue};
 use tokio::sync::oneshot;
 use tokio_tungstenite::tungstenite::Message;
@@ -46,19 +46,6 @@ struct OperationJson<'a> {
     request_id: Cow<'a, str>,
     #[serde(borrow, default)]
     resend: Cow<'a, str>,
-}
-
-#[derive(Serialize)]
-struct ResponseJson<'a> {
-    results: Vec<ResultJson<'a>>,
-}
-
-#[derive(Serialize)]
-struct ResultJson<'a> {
-    tag: u64,
-    result: ShownResult<'a>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    page: Option<PlacePage<'a>>,
 }
 
 /// Opens a WebSocket for many concurrent operations.
@@ -137,11 +124,18 @@ fn decode(text: &[u8]) -> Result<RequestMessage, ApiError> {
 }
 
 fn encode(results: &Results) -> String {
-    let results = results.iter().map(|(tag, (result, page))| ResultJson {
-        tag: tag.number,
-        result: ShownResult::of((result, tag.warnings.clone())),
-        page: page.as_deref().map(PlacePage::of),
-    });
-    // Cannot fail: all map keys are strings.
-    serde_json::to_string(&ResponseJson { results: results.collect() }).unwrap_or_default()
+    let mut out = br#"{"results":["#.to_vec();
+    for (index, (tag, (result, page))) in results.iter().enumerate() {
+        let separator = if index > 0 { "," } else { "" };
+        // Neither can fail: all map keys are strings, and the writer is a `Vec`.
+        let _ = write!(out, r#"{separator}{{"tag":{},"result":"#, tag.number);
+        let _ = serde_json::to_writer(&mut out, &ShownResult::of((result, tag.warnings.clone())));
+        if let Some(page) = page {
+            out.extend_from_slice(br#","page":"#);
+            PlacePage::of(page).write(&mut out);
+        }
+        out.push(b'}');
+    }
+    out.extend_from_slice(b"]}");
+    String::from_utf8(out).unwrap_or_default()
 }

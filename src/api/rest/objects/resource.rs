@@ -82,7 +82,8 @@ pub fn escaped_uri(method: &Method, uri: &Uri) -> Option<Uri> {
         Method::PATCH => matches!(name, "home" | "location" | "position"),
         _ => false,
     };
-    is_object.then(|| format!("/nomad/v1/objects/{parent}%2F{name}").parse().ok())?
+    let query = uri.query().unwrap_or_default();
+    is_object.then(|| format!("/nomad/v1/objects/{parent}%2F{name}?{query}").parse().ok())?
 }
 
 /// Reads an object's value.
@@ -316,7 +317,9 @@ pub fn set_location(headers: &mut HeaderMap, id: &ObjectId) {
 }
 
 pub fn set_position_version(headers: &mut HeaderMap, version: Version) {
-    set(headers, POSITION_VERSION, version.to_string());
+    if let Ok(value) = HeaderValue::from_bytes(&version.ascii()) {
+        headers.insert(POSITION_VERSION, value);
+    }
 }
 
 fn set(headers: &mut HeaderMap, name: HeaderName, text: String) {

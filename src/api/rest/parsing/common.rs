@@ -137,7 +137,7 @@ impl RestRequest {
     }
 
     fn header_is(&self, name: &'static str, value: &str) -> Result<bool, ApiError> {
-        Ok(self.headers().get_all(name).iter().eq([value]))
+        Ok(self.header_values(name).eq([value]))
     }
 
     fn tags(&self, name: &'static str) -> Result<Option<Tags>, ApiError> {

@@ -5,3 +5,4 @@ pub(super) mod common;
 pub(super) mod coordinates;
 pub(super) mod fields;
 pub(super) mod json;
+pub mod query;

@@ -80,7 +80,7 @@ where
     if let Some(error) = refused {
         // A client that sent `Expect` is not prompted for the body.
         if !headers.contains_key(header::EXPECT) {
-            discard(&mut parts, max).await;
+            Box::pin(discard(&mut parts, max)).await;
         }
         return Err(error);
     }
@@ -191,7 +191,7 @@ fn check_types(kind: BodyKind, headers: &HeaderMap) -> Result<(), ApiError> {
         ));
     }
     let Some(given) = headers.get(header::CONTENT_TYPE) else { return Ok(()) };
-    if kind.is_raw() {
+    if kind.is_raw() || given == "application/json" {
         return Ok(());
     }
     let text = String::from_utf8_lossy(given.as_bytes());

@@ -4,13 +4,15 @@
 
 use std::time::Duration;
 
-use http::{HeaderMap, HeaderValue, Request, Uri, Version, header, uri::Authority};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri, Version, header, uri::Authority};
 
 use crate::{
     error::{ApiError, ErrorCode},
     request_id,
     rest::parsing::json::shorten,
 };
+
+static TIMEOUT: HeaderName = HeaderName::from_static("nomad-timeout");
 
 /// Copies `:authority` into `Host` on HTTP/2 (RFC 9113, section 8.3.1), so that later checks are
 /// the same for all versions.
@@ -53,17 +55,17 @@ fn check_host(version: Version, target: &Uri, headers: &HeaderMap) -> Result<(),
             return refuse("the header Host is there several times; give it once".into());
         }
     };
-    let text = String::from_utf8_lossy(host.as_bytes());
-    let is_host = text.is_empty() || Authority::try_from(host.as_bytes()).is_ok();
-    if !is_host || text.contains('@') {
-        let text = shorten(&text);
+    let text = || String::from_utf8_lossy(host.as_bytes());
+    let is_host = host.is_empty() || Authority::try_from(host.as_bytes()).is_ok();
+    if !is_host || host.as_bytes().contains(&b'@') {
+        let text = shorten(&text()).to_string();
         return refuse(format!("Host is {text:?}, but must be a host name or address, and a port"));
     }
     // An authority in the target overrides `Host`. Requiring them to match spares other code that
     // rule.
     match target.authority() {
-        Some(named) if !is_same_host(named.as_str(), &text) => {
-            let (named, text) = (shorten(named.as_str()), shorten(&text));
+        Some(named) if !is_same_host(named.as_str(), &text()) => {
+            let (named, text) = (shorten(named.as_str()), shorten(&text()).to_string());
             refuse(format!(
                 "the request is for {named:?}, but Host is {text:?}; they must be the same"
             ))
@@ -99,7 +101,7 @@ fn check_coding(headers: &HeaderMap) -> Result<(), ApiError> {
 
 /// Parses `Nomad-Timeout`: the milliseconds within which the client wants a response.
 pub fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, ApiError> {
-    let Some(value) = headers.get("nomad-timeout") else { return Ok(None) };
+    let Some(value) = headers.get(&TIMEOUT) else { return Ok(None) };
     let ms = value.to_str().ok().and_then(|text| text.parse::<u32>().ok()).filter(|ms| *ms > 0);
     ms.map(|ms| Some(Duration::from_millis(ms.into()))).ok_or_else(|| {
         let text = String::from_utf8_lossy(value.as_bytes());

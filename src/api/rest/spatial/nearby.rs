@@ -3,7 +3,7 @@
 //! The OpenAPI operations list only the JSON page, because generators decode every response as the
 //! first media type. The GeoJSON page is among the document's schemas.
 
-use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use serde::Deserialize;
 
 use super::{
@@ -277,7 +277,7 @@ pub async fn shape(request: &RestRequest) -> Result<Shape, ApiError> {
             Err(ApiError::invalid("geofence", detail))
         }
         Some(id) => Ok(Shape::Geofence(id)),
-        None if is_post => area_json::parse_body(request.body()?).await,
+        None if is_post => Box::pin(area_json::parse_body(request.body()?)).await,
         None => rectangle(&bbox.unwrap_or_default()),
     }
 }
@@ -329,7 +329,11 @@ async fn run_query(call: &mut Call, request: &RestRequest, search: Search) -> Re
     };
     let params = SpatialParams { search, limit, filter };
     let mut found = spatial::find(call, params, request.retrieval_mode()?).await?;
-    found.warnings.extend(area_json::warning(request.body().unwrap_or_default()).await);
+    if *request.method() == Method::POST {
+        found
+            .warnings
+            .extend(Box::pin(area_json::warning(request.body().unwrap_or_default())).await);
+    }
     let complete = if found.is_complete { "true" } else { "false" };
     let mut response = if is_geojson {
         let next_url = found.next.as_deref().map(|next| request.page_url(next));
@@ -342,7 +346,9 @@ async fn run_query(call: &mut Call, request: &RestRequest, search: Search) -> Re
         })
         .await?
     } else {
-        response::ok(&PlacePage::of(&found))
+        let mut text = Vec::new();
+        PlacePage::of(&found).write(&mut text);
+        response::json_text(StatusCode::OK, text)
     };
     let headers = response.headers_mut();
     if is_geojson {

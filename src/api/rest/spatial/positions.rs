@@ -266,8 +266,10 @@ async fn move_one(call: &mut Call, request: &RestRequest) -> RestResult {
     let warnings = members.check_names(&MOVE_MEMBERS[1..])?;
     let write = NewPosition::read(&members)?.into_write(expiry(request)?, is_upsert(request)?);
     let mut response = apply_move(call, request, write).await?;
-    let text = warnings.join("; ").replace(|letter: char| !letter.is_ascii(), "?");
-    if let Some(text) = HeaderValue::try_from(text).ok().filter(|text| !text.is_empty()) {
+    let text = || warnings.join("; ").replace(|letter: char| !letter.is_ascii(), "?");
+    if !warnings.is_empty()
+        && let Ok(text) = HeaderValue::try_from(text())
+    {
         response.headers_mut().insert(WARNING, text);
     }
     Ok(response)

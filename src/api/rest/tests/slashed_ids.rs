@@ -33,6 +33,23 @@ async fn method_that_sub_resource_lacks_addresses_object() {
 }
 
 #[tokio::test]
+async fn condition_in_the_query_applies_to_the_object() {
+    let client = Client::start().await;
+    for id in ["house/home", "house/location"] {
+        let (put, json) =
+            (format!("PUT /nomad/v1/objects/{id}"), ("content-type", "application/json"));
+        assert_eq!(client.send(&put, &[json], r#"{"gold":1}"#).await.status, 201, "{id}");
+        assert_eq!(
+            send(&client, "DELETE", &format!("{id}?if=gold%3E100")).await.status,
+            412,
+            "{id}"
+        );
+        assert_eq!(send(&client, "DELETE", &format!("{id}?if=gold%3E0")).await.status, 204, "{id}");
+    }
+    client.node.stop().await;
+}
+
+#[tokio::test]
 async fn existing_object_without_parent_is_served() {
     let client = Client::start().await;
     // Longer than the body of any sub-resource may be.

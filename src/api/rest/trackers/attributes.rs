@@ -1,12 +1,8 @@
 //! The further fields of a report, such as `alarm` and `ignition`.
 
-use std::fmt;
+use serde_json::{Map, Number, Value};
 
-use serde::{
-    Deserializer as _,
-    de::{MapAccess, Visitor},
-};
-use serde_json::{Map, Number, Value, value::RawValue};
+use nomad_core::model::json::visit_members;
 
 pub const ATTRIBUTES_MAX: usize = 32;
 /// The size of all names and values of a report.
@@ -24,26 +20,22 @@ pub struct Attributes {
 }
 
 impl Attributes {
-    /// Takes the parameters that are not `known`.
-    pub fn of_forms(forms: &[&[u8]], known: &[&str]) -> Self {
-        let mut attributes = Self::default();
-        for (name, text) in forms.iter().flat_map(|form| form_urlencoded::parse(form)) {
-            if !known.contains(&&*name) {
-                attributes.add(&name, text.len(), || Some(typed(text.trim())));
-            }
-        }
-        attributes
+    pub fn add_parameter(&mut self, name: &str, text: &str) {
+        self.add(name, text.len(), || Some(typed(text.trim())));
     }
 
     /// Adds the fields of a JSON object that are not `known`. It skips objects and arrays.
     pub fn add_members(&mut self, object: Option<&str>, known: &[&str]) {
-        let mut parser = serde_json::Deserializer::from_str(object.unwrap_or_default());
-        // Any other value has no attributes.
-        let _ = parser.deserialize_map(MemberReader { attributes: self, known });
+        visit_members(object.unwrap_or_default(), |member| {
+            let (name, json) = (member.name(), member.value);
+            if !known.contains(&&*name) && !json.starts_with(['{', '[']) {
+                self.add(&name, json.len(), || serde_json::from_str(json).ok());
+            }
+        });
     }
 
-    pub fn add_text(&mut self, name: &str, text: Option<String>) {
-        self.add(name, text.as_ref().map_or(0, String::len), || text.map(Value::String));
+    pub fn add_text(&mut self, name: &str, text: Option<&str>) {
+        self.add(name, text.map_or(0, str::len), || text.map(Value::from));
     }
 
     /// `value` is called only if it fits.
@@ -68,9 +60,9 @@ impl Attributes {
         self.members.contains_key(ALARM)
     }
 
-    /// Returns `null` if there are none.
-    pub fn to_json(&self) -> Value {
-        if self.members.is_empty() { Value::Null } else { Value::Object(self.members.clone()) }
+    /// Returns `None` if there are none.
+    pub fn members(&self) -> Option<&Map<String, Value>> {
+        Some(&self.members).filter(|members| !members.is_empty())
     }
 }
 
@@ -83,41 +75,24 @@ fn typed(text: &str) -> Value {
     }
 }
 
-struct MemberReader<'a> {
-    attributes: &'a mut Attributes,
-    known: &'a [&'a str],
-}
-
-impl<'de> Visitor<'de> for MemberReader<'_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        while let Some((name, json)) = map.next_entry::<String, &RawValue>()? {
-            let json = json.get();
-            if !self.known.contains(&&*name) && !json.starts_with(['{', '[']) {
-                self.attributes.add(&name, json.len(), || serde_json::from_str(json).ok());
-            }
-        }
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
-    use super::*;
+    use super::{super::fields::Fields, *};
 
     #[test]
     fn parameters_get_their_types_and_nothing_displaces_an_alarm() {
-        let read = |form: &str| Attributes::of_forms(&[form.as_bytes()], &["id"]);
+        let read = |form: &str| {
+            let mut attributes = Attributes::default();
+            Fields::with_others(&[form.as_bytes()], &["id"], |name, text| {
+                attributes.add_parameter(name, text)
+            });
+            attributes
+        };
         let typed = read("id=a&on=true&t=-4.5&n=12&zip=007&sim=89490200001234567890123&blank=");
         let expected = json!({ "on": true, "t": -4.5, "n": 12, "zip": "007", "sim": "89490200001234567890123" });
-        assert_eq!((typed.to_json(), typed.is_incomplete), (expected, false));
+        assert_eq!((json!(typed.members()), typed.is_incomplete), (expected, false));
         for (count, is_incomplete) in [(ATTRIBUTES_MAX, false), (ATTRIBUTES_MAX + 1, true)] {
             let many =
                 read(&(String::from_iter((0..count).map(|n| format!("io{n}=1&"))) + "alarm=sos"));

@@ -1,12 +1,15 @@
 //! Reads the named fields of a report, from a form or from JSON.
 
-use std::{collections::BTreeMap, fmt::Display};
+use std::{borrow::Cow, fmt::Display};
 
-use serde_json::{Value, value::RawValue};
+use serde::de::IgnoredAny;
 
-use crate::{error::ApiError, rest::parsing::json::shorten};
+use crate::{
+    error::ApiError,
+    rest::parsing::{json::shorten, query::decoded_pairs},
+};
 use nomad_core::{
-    model::{date_time::DateTime, json::find_members, time::UnixMs},
+    model::{date_time::DateTime, json::visit_members, time::UnixMs},
     world::Position,
     write::SECONDS_MAX,
 };
@@ -16,63 +19,93 @@ pub fn malformed(error: impl Display) -> ApiError {
 }
 
 pub fn json_of(body: &[u8]) -> Result<&str, ApiError> {
-    serde_json::from_slice(body).map(RawValue::get).map_err(malformed)
+    serde_json::from_slice::<IgnoredAny>(body).map_err(malformed)?;
+    str::from_utf8(body).map(str::trim_ascii).map_err(malformed)
 }
 
 /// The parameters of a form, or the fields of a JSON document. Dots in a name separate nested fields.
 ///
 /// Only the fields with the given names are kept, so the others take no memory.
-pub struct Fields(BTreeMap<&'static str, Option<String>>);
+pub struct Fields<'a> {
+    names: &'static [&'static str],
+    given: Vec<(&'static str, Cow<'a, str>)>,
+}
 
-impl Fields {
-    fn absent(names: &[&'static str]) -> Self {
-        Self(names.iter().map(|name| (*name, None)).collect())
+impl<'a> Fields<'a> {
+    fn absent(names: &'static [&'static str]) -> Self {
+        Self { names, given: Vec::with_capacity(names.len()) }
+    }
+
+    fn set(&mut self, name: &'static str, text: Option<Cow<'a, str>>) {
+        // Both names are from the one list.
+        self.given.retain(|(known, _)| !std::ptr::eq(*known, name));
+        self.given.extend(text.map(|text| (name, text)));
     }
 
     /// Of several parameters with one name, the last counts.
-    pub fn of_forms(forms: &[&[u8]], names: &[&'static str]) -> Self {
+    pub fn of_forms(forms: &[&'a [u8]], names: &'static [&'static str]) -> Self {
+        Self::with_others(forms, names, |_, _| {})
+    }
+
+    /// Like [`of_forms`](Self::of_forms), and passes on the other parameters.
+    pub fn with_others(
+        forms: &[&'a [u8]],
+        names: &'static [&'static str],
+        mut on_other: impl FnMut(&str, &str),
+    ) -> Self {
         let mut fields = Self::absent(names);
-        for (name, text) in forms.iter().flat_map(|form| form_urlencoded::parse(form)) {
-            if let Some(field) = fields.0.get_mut(&*name) {
-                *field = Some(text.into_owned());
+        for form in forms.iter().filter(|form| !form.is_empty()) {
+            for [name, text] in decoded_pairs(form) {
+                match names.iter().find(|known| **known == name) {
+                    Some(name) => fields.set(name, Some(text)),
+                    None => on_other(&name, &text),
+                }
             }
         }
         fields
     }
 
     /// `json` is valid.
-    pub fn of_json(json: &str, names: &[&'static str]) -> Result<Self, ApiError> {
+    pub fn of_json(json: &'a str, names: &'static [&'static str]) -> Result<Self, ApiError> {
         let mut fields = Self::absent(names);
         fields.read_object(json, "").map_err(malformed)?;
         Ok(fields)
     }
 
     /// Reads the fields whose names start with `prefix`, which is the path of `object`.
-    fn read_object(&mut self, object: &str, prefix: &str) -> serde_json::Result<()> {
-        let paths = self.0.keys().copied().filter_map(|name| name.strip_prefix(prefix));
-        let mut members: Vec<&'static str> =
-            paths.filter_map(|path| path.split('.').next()).collect();
-        members.dedup();
-        let mut found = vec![None; members.len()];
-        find_members(object, &members, &mut found);
-        for (member, json) in members.into_iter().zip(found) {
-            let Some(json) = json else { continue };
-            let name = format!("{prefix}{member}");
-            match self.0.get_mut(name.as_str()) {
-                Some(field) => *field = text_of(json)?,
-                None => self.read_object(json, &format!("{name}."))?,
+    fn read_object(&mut self, object: &'a str, prefix: &str) -> serde_json::Result<()> {
+        let mut result = Ok(());
+        visit_members(object, |member| {
+            let own = member.name();
+            let path = self.names.iter().find_map(|name| {
+                let rest = name.strip_prefix(prefix)?.strip_prefix(&*own)?;
+                (rest.is_empty() || rest.starts_with('.')).then_some((*name, rest.len()))
+            });
+            let read = match path.filter(|_| !own.contains('.')) {
+                None => Ok(()),
+                Some((name, 0)) => text_of(member.value).map(|text| self.set(name, text)),
+                Some((name, rest)) => {
+                    let (prefix, _) = name.split_at(name.len() - rest + 1);
+                    self.given.retain(|(known, _)| !known.starts_with(prefix));
+                    self.read_object(member.value, prefix)
+                }
+            };
+            if read.is_err() {
+                result = read;
             }
-        }
-        Ok(())
+        });
+        result
     }
 
     /// Returns `None` for a field that is absent, null or blank.
-    pub fn text(&self, name: &str) -> Option<String> {
-        debug_assert!(self.0.contains_key(name), "{name} is not among the names that were read");
-        let text = self.0.get(name)?.as_deref()?.trim();
-        (!text.is_empty()).then(|| text.to_owned())
+    #[inline]
+    pub fn text(&self, name: &str) -> Option<&str> {
+        debug_assert!(self.names.contains(&name), "{name} is not among the names that were read");
+        let (_, text) = self.given.iter().find(|(known, _)| *known == name)?;
+        Some(text.trim()).filter(|text| !text.is_empty())
     }
 
+    #[inline]
     pub fn number(&self, name: &str) -> Option<f64> {
         self.text(name)?.parse().ok().filter(|number: &f64| number.is_finite())
     }
@@ -102,7 +135,7 @@ impl Fields {
     /// A time without an offset is in UTC.
     pub fn time(&self, name: &'static str) -> Result<Option<UnixMs>, ApiError> {
         let Some(text) = self.text(name) else { return Ok(None) };
-        let unix_ms = match self.number(name) {
+        let unix_ms = match text.parse::<f64>().ok().filter(|number| number.is_finite()) {
             Some(seconds) if seconds < SECONDS_MAX as f64 => Some((seconds * 1e3).round() as u64),
             Some(milliseconds) => Some(milliseconds as u64),
             None => {
@@ -111,7 +144,7 @@ impl Fields {
                     text.rsplit_once(' ')
                         .and_then(|(time, offset)| DateTime::parse(&format!("{time}+{offset}")))
                 };
-                let parsed = DateTime::parse(&text).or_else(with_plus).filter(|it| it.has_time);
+                let parsed = DateTime::parse(text).or_else(with_plus).filter(|it| it.has_time);
                 parsed.and_then(|it| u64::try_from(it.nanos / 1_000_000).ok())
             }
         };
@@ -121,19 +154,16 @@ impl Fields {
 
     pub fn invalid(&self, name: &'static str, form: &str) -> ApiError {
         let given =
-            self.text(name).map_or("missing".to_owned(), |text| format!("{:?}", shorten(&text)));
+            self.text(name).map_or("missing".to_owned(), |text| format!("{:?}", shorten(text)));
         ApiError::invalid(name, format!("{name} is {given}; give {form}"))
     }
 }
 
 /// Returns the contents of a string, and the JSON text of any other value but null.
-fn text_of(json: &str) -> serde_json::Result<Option<String>> {
-    if json.starts_with(['[', '{']) {
-        return Ok(Some(json.to_owned()));
-    }
-    Ok(match serde_json::from_str::<Value>(json)? {
-        Value::Null => None,
-        Value::String(text) => Some(text),
-        other => Some(other.to_string()),
+fn text_of(json: &str) -> serde_json::Result<Option<Cow<'_, str>>> {
+    Ok(match json {
+        "null" => None,
+        _ if json.starts_with('"') => Some(serde_json::from_str::<String>(json)?.into()),
+        _ => Some(json.into()),
     })
 }

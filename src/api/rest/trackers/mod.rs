@@ -32,7 +32,7 @@ use crate::{
     phone::{Endpoint, PhoneRequest},
 };
 use nomad_config::TrackersConfig;
-use nomad_core::model::{byte_order_mark, json::members};
+use nomad_core::model::{byte_order_mark, json::visit_members};
 use nomad_service::Frontend;
 
 /// Takes a report in the OsmAnd protocol, from the URL.
@@ -115,11 +115,14 @@ fn admit(request: &RestRequest, key: &str, is_enabled: bool) -> Result<(), ApiEr
 
 /// A page can have an image loaded over plain HTTP without any of the first three headers, but cannot change its `User-Agent`.
 fn browser_header(headers: &HeaderMap) -> Option<&'static str> {
-    let named = ["Origin", "Referer", "Sec-Fetch-Site"]
-        .into_iter()
-        .find(|name| headers.contains_key(*name));
+    let named = headers.keys().filter_map(|name| match name.as_str() {
+        "origin" => Some("Origin"),
+        "referer" => Some("Referer"),
+        "sec-fetch-site" => Some("Sec-Fetch-Site"),
+        _ => None,
+    });
     let agent = headers.get(header::USER_AGENT).filter(|it| it.as_bytes().starts_with(b"Mozilla/"));
-    named.or(agent.map(|_| "User-Agent"))
+    named.min().or(agent.map(|_| "User-Agent"))
 }
 
 /// Returns `None` for a message that is no report.
@@ -165,11 +168,14 @@ async fn take(
         }
         Err(error) => return Ok(discard(error)),
     };
-    let (query, headers) = (request.raw_query().to_owned(), request.headers().clone());
+    let query = request.raw_query().to_owned();
+    let headers = (endpoint == Endpoint::OwnTracks).then(|| request.headers().clone());
     let (parsed, is_overland) = parsers::run(body.len(), move || {
-        let is_overland = str::from_utf8(&body)
-            .is_ok_and(|json| members(json.trim_start(), ["locations"]) != [None]);
-        Ok((parse(endpoint, &query, &headers, &body), is_overland))
+        // Also if the text after that member is malformed.
+        let mut is_overland = false;
+        let json = str::from_utf8(&body).unwrap_or_default().trim_start();
+        visit_members(json, |member| is_overland |= member.name() == "locations");
+        Ok((parse(endpoint, &query, &headers.unwrap_or_default(), &body), is_overland))
     })
     .await?;
     let receipt = match parsed {

@@ -66,7 +66,7 @@ pub fn parse(query: &str, body: &[u8]) -> Result<Upload, ApiError> {
         return of_parameters(&[body, query.as_bytes()]);
     }
     let document = json_of(body)?;
-    let in_url = Fields::of_forms(&[query.as_bytes()], &["id"]).text("id");
+    let in_url = Fields::of_forms(&[query.as_bytes()], &["id"]).text("id").map(str::to_owned);
     let reports = match members(document, ["location", "locations"]) {
         [Some(batch), _] if batch.starts_with('[') => {
             elements(batch)?.into_iter().map(of_location).collect()
@@ -76,7 +76,7 @@ pub fn parse(query: &str, body: &[u8]) -> Result<Upload, ApiError> {
         [None, None] => return Err(malformed("it has neither the field location nor locations")),
     };
     let fields = Fields::of_json(document, &["device_id"])?;
-    let device = fields.text("device_id").or(in_url);
+    let device = fields.text("device_id").map(str::to_owned).or(in_url);
     Ok(Upload { device: device.ok_or_else(|| fields.invalid("device_id", NAME_FORM))?, reports })
 }
 
@@ -96,19 +96,18 @@ fn elements(array: &str) -> Result<Vec<&str>, ApiError> {
 }
 
 fn of_parameters(forms: &[&[u8]]) -> Result<Upload, ApiError> {
-    let fields = Fields::of_forms(forms, PARAMETERS);
-    let device = fields.text("id").or_else(|| fields.text("deviceid"));
-    let report = of_fields(&fields).map(|report| DeviceReport {
-        attributes: Attributes::of_forms(forms, PARAMETERS),
-        ..report
-    });
+    let mut attributes = Attributes::default();
+    let fields =
+        Fields::with_others(forms, PARAMETERS, |name, text| attributes.add_parameter(name, text));
+    let device = fields.text("id").or_else(|| fields.text("deviceid")).map(str::to_owned);
+    let report = of_fields(&fields).map(|report| DeviceReport { attributes, ..report });
     Ok(Upload {
         device: device.ok_or_else(|| fields.invalid("id", NAME_FORM))?,
         reports: vec![report],
     })
 }
 
-fn of_fields(fields: &Fields) -> Result<DeviceReport, ApiError> {
+fn of_fields(fields: &Fields<'_>) -> Result<DeviceReport, ApiError> {
     let at = match fields.text("location").map(|text| text.parse::<Spot>()) {
         Some(Ok(Spot { at, .. })) => Some(Position { x: at.y, y: at.x }),
         Some(Err(_)) => return Err(fields.invalid("location", "latitude,longitude")),
@@ -118,7 +117,7 @@ fn of_fields(fields: &Fields) -> Result<DeviceReport, ApiError> {
     if at.is_none() && fields.text("latitude").or_else(|| fields.text("longitude")).is_some() {
         return Err(fields.invalid("lat", "the position as lat and lon"));
     }
-    let speed_unit = match fields.text("speedUnit").as_deref() {
+    let speed_unit = match fields.text("speedUnit") {
         None | Some("kn") => KNOT,
         Some("kmh") => KILOMETRE_PER_HOUR,
         Some("mps") => 1.0,

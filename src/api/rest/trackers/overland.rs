@@ -25,7 +25,9 @@ const PROPERTIES: &[&str] = &[
 /// The name in the URL overrides those in the reports. Of these the last counts, since a phone may be renamed while it buffers.
 pub fn parse(in_url: Option<String>, features: &[&str]) -> Result<Upload, ApiError> {
     let names = |feature| Fields::of_json(properties(feature), NAMES).ok();
-    let last_named = |name| features.iter().rev().find_map(|feature| names(feature)?.text(name));
+    let last_named = |name| {
+        features.iter().rev().find_map(|feature| Some(names(feature)?.text(name)?.to_owned()))
+    };
     let device = in_url.or_else(|| NAMES.iter().copied().find_map(last_named));
     let unnamed = || {
         ApiError::invalid(
@@ -50,8 +52,8 @@ fn of_feature(feature: &str) -> Result<DeviceReport, ApiError> {
     // A visit, a trip or an action of the app has the position of another time, or none.
     let is_fix = members(properties, ["action", "type"]) == [None, None];
     let coordinates = geometry.text("geometry.coordinates").unwrap_or_default();
-    let at = match serde_json::from_str::<[f64; 2]>(&coordinates)
-        .or_else(|_| serde_json::from_str(&coordinates).map(|[x, y, _]: [f64; 3]| [x, y]))
+    let at = match serde_json::from_str::<[f64; 2]>(coordinates)
+        .or_else(|_| serde_json::from_str(coordinates).map(|[x, y, _]: [f64; 3]| [x, y]))
     {
         _ if !is_fix => None,
         Ok([x, y]) => Some(Position { x, y }),
@@ -59,7 +61,7 @@ fn of_feature(feature: &str) -> Result<DeviceReport, ApiError> {
     };
     let mut attributes = Attributes::default();
     attributes.add_members(Some(properties), PROPERTIES);
-    let state = fields.text("battery_state").filter(|state| state != "unknown");
+    let state = fields.text("battery_state").filter(|state| *state != "unknown");
     Ok(DeviceReport {
         at,
         recorded_at: fields.time("timestamp")?,

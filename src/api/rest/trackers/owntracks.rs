@@ -38,7 +38,7 @@ pub fn parse(query: &str, headers: &HeaderMap, body: &[u8]) -> Result<Option<Upl
     }
     let json = json_of(body)?;
     let message = Fields::of_json(json, MEMBERS)?;
-    match message.text("_type").as_deref() {
+    match message.text("_type") {
         Some("location") => {}
         Some("encrypted") | None => {
             return Err(message.invalid("_type", "location, without an encryption key"));
@@ -52,9 +52,9 @@ pub fn parse(query: &str, headers: &HeaderMap, body: &[u8]) -> Result<Option<Upl
     Ok(Some(Upload { device, reports: vec![of_location(json, &message)] }))
 }
 
-fn of_location(json: &str, message: &Fields) -> Result<DeviceReport, ApiError> {
+fn of_location(json: &str, message: &Fields<'_>) -> Result<DeviceReport, ApiError> {
     let recorded_at = message.time("tst")?;
-    let lag_min_ms = if message.text("t").as_deref() == Some("p") { 1 } else { REPETITION_MS };
+    let lag_min_ms = if message.text("t") == Some("p") { 1 } else { REPETITION_MS };
     let is_repetition = |created_at: &UnixMs| {
         recorded_at.is_some_and(|at| created_at.0.saturating_sub(at.0) >= lag_min_ms)
     };
@@ -81,8 +81,8 @@ pub fn device(query: &str, headers: &HeaderMap) -> Option<String> {
     let parameters = Fields::of_forms(&[query.as_bytes()], PARAMETERS);
     let part = |parameter: &str, header: &str| {
         let text = headers.get(header).and_then(|value| str::from_utf8(value.as_bytes()).ok());
-        parameters.text(parameter).or(text.filter(|text| !text.is_empty()).map(str::to_owned))
+        parameters.text(parameter).or(text.filter(|text| !text.is_empty()))
     };
     let named = || Some(format!("{}:{}", part("u", "x-limit-u")?, part("d", "x-limit-d")?));
-    parameters.text("id").or_else(named)
+    parameters.text("id").map(str::to_owned).or_else(named)
 }

@@ -40,7 +40,7 @@ pub struct ReportPlan {
 
 impl Planner {
     pub fn plan(&self, report: &DeviceReport) -> ReportPlan {
-        let mut plan = ReportPlan::default();
+        let mut plan = ReportPlan { writes: Vec::with_capacity(1), ..ReportPlan::default() };
         let defect = self.defect(report);
         let at = report.at.filter(|_| defect.is_none());
         plan.remarks.extend(defect);

@@ -79,7 +79,7 @@ pub fn claimed_id(request: &RestRequest) -> String {
 fn claimed_subject(headers: &HeaderMap) -> Option<String> {
     let claims = bearer::find(headers, Fallback::None).ok()??.split('.').nth(1)?;
     let claims = String::from_utf8(URL_SAFE_NO_PAD.decode(claims).ok()?).ok()?;
-    Fields::of_json(&claims, &["sub"]).ok()?.text("sub")
+    Fields::of_json(&claims, &["sub"]).ok()?.text("sub").map(str::to_owned)
 }
 
 /// Lists each device's last report that was refused, or not stored as it was sent.

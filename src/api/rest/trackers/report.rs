@@ -4,12 +4,12 @@
 
 use std::sync::Arc;
 
-use serde_json::{Map, Value, json};
+use serde::{Serialize, Serializer, ser::SerializeMap as _};
 
 use super::attributes::Attributes;
 use crate::error::ApiError;
 use nomad_core::{
-    model::{moves::Report, position::Spot, time::UnixMs},
+    model::{compact_bytes, moves::Report, position::Spot, time::UnixMs},
     world::Position,
     write::{ClockOffset, ExpiryChange, Write},
 };
@@ -49,6 +49,41 @@ fn known(number: Option<f64>) -> Option<f64> {
     number.filter(|it| *it >= 0.0).map(|it| (it * 100.0).round() / 100.0)
 }
 
+/// The merge patch of a report. A null removes the field that described the previous position.
+struct Patch<'a> {
+    report: &'a DeviceReport,
+    has_position: bool,
+    attributes: Option<&'a Arc<str>>,
+    clock_change: Option<Option<ClockOffset>>,
+}
+
+impl Serialize for Patch<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self { report, has_position, attributes, clock_change } = *self;
+        let mut patch = serializer.serialize_map(None)?;
+        if has_position {
+            patch.serialize_entry("accuracy", &known(report.accuracy_m))?;
+        }
+        if let Some(member) = attributes {
+            patch.serialize_entry(member, &report.attributes.members())?;
+        }
+        if let Some(percent) = known(report.battery_percent) {
+            patch.serialize_entry("battery", &percent)?;
+        }
+        if let Some(is_charging) = report.is_charging {
+            patch.serialize_entry("charging", &is_charging)?;
+        }
+        if let Some(offset) = clock_change {
+            patch.serialize_entry(CLOCK_FIELD, &offset)?;
+        }
+        if has_position {
+            patch.serialize_entry("heading", &known(report.heading_degrees))?;
+            patch.serialize_entry("speed", &known(report.speed_mps))?;
+        }
+        patch.end()
+    }
+}
+
 impl DeviceReport {
     /// Returns a move to `at`, or else a heartbeat. `attributes` names the member that the attributes replace.
     pub fn to_write(
@@ -58,19 +93,9 @@ impl DeviceReport {
         attributes: Option<&Arc<str>>,
         clock_change: Option<Option<ClockOffset>>,
     ) -> Write {
-        let of_position = [
-            ("speed", self.speed_mps),
-            ("heading", self.heading_degrees),
-            ("accuracy", self.accuracy_m),
-        ];
-        // A null removes the field that described the previous position.
-        let of_position = of_position.map(|(name, number)| (name.to_owned(), json!(known(number))));
-        let mut patch = Map::from_iter(of_position.into_iter().filter(|_| at.is_some()));
-        patch.extend(known(self.battery_percent).map(|it| ("battery".to_owned(), json!(it))));
-        patch.extend(self.is_charging.map(|it| ("charging".to_owned(), json!(it))));
-        patch.extend(attributes.map(|member| (member.to_string(), self.attributes.to_json())));
-        patch.extend(clock_change.map(|it| (CLOCK_FIELD.to_owned(), json!(it))));
-        let patch = (!patch.is_empty()).then(|| Value::Object(patch).to_string().into());
+        let patch = Patch { report: self, has_position: at.is_some(), attributes, clock_change };
+        let json = serde_json::to_vec(&patch).ok().filter(|json| json != b"{}");
+        let patch = json.map(|json| compact_bytes::copy(&json));
         let write = match at {
             Some(at) => {
                 let report =

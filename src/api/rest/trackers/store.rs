@@ -69,7 +69,7 @@ pub async fn store(
     upload: Upload,
 ) -> Result<ReportReceipt, ApiError> {
     let backend = Arc::clone(call.backend());
-    let name = format!("{}{}", config.prefix, upload.device);
+    let name = [&*config.prefix, &upload.device].concat();
     let id = match ObjectId::parse(&name) {
         Ok(id) => id,
         Err(error) => return Ok(discard(&backend, &name, error.into())),
@@ -99,7 +99,9 @@ async fn execute(
         Some(offset_ms) => planner(call, config, id, offset_ms),
         None => estimate_offset(call, id, &reports, planner(call, config, id, 0)).await?,
     };
-    let mut fates = Vec::from_iter(reports.into_iter().map(|report| Ok(planner.plan(&report?))));
+    let plan =
+        |report: &Result<_, _>| report.as_ref().map(|it| planner.plan(it)).map_err(ApiError::clone);
+    let mut fates = Vec::from_iter(reports.iter().map(plan));
     // Each would take a round of its own, and all would have one time.
     let untimed =
         fates.iter_mut().flatten().filter(|plan| plan.time.is_none() && !plan.writes.is_empty());
@@ -107,7 +109,7 @@ async fn execute(
         plan.writes.clear();
         plan.remarks.push(Remark::Superseded);
     }
-    let mut writes = Vec::new();
+    let mut writes = Vec::with_capacity(fates.len());
     for (index, plan) in
         fates.iter_mut().enumerate().filter_map(|(index, it)| Some((index, it.as_mut().ok()?)))
     {
@@ -119,9 +121,9 @@ async fn execute(
         writes.into_iter().map(|(index, write)| (index, (id.clone(), write.into()))).unzip();
     call.set_object(id);
     let outcomes = call.execute_all(items, Some(WriteMode::Safe)).await?;
-    let results = Vec::from_iter(
-        outcomes.into_iter().map(|it| it.written().map_err(|error| of_object(id, error))),
-    );
+    let mut results = Vec::with_capacity(outcomes.len());
+    results
+        .extend(outcomes.into_iter().map(|it| it.written().map_err(|error| of_object(id, error))));
     check_complete(&results)?;
     // A late report changes no value, so the offset needs a write of its own.
     if let Some(offset) = planner.clock_change
@@ -131,7 +133,7 @@ async fn execute(
         let patch = ValueEdit::Patch(json!({ CLOCK_FIELD: offset }).to_string().into());
         let write = Write::edit(patch, ExpiryChange::Keep, Condition::Any);
         // If this fails, the next request estimates the offset again.
-        call.execute(id, write.into(), Some(WriteMode::Safe)).await;
+        Box::pin(call.execute(id, write.into(), Some(WriteMode::Safe))).await;
     }
     let mut results = indexes.into_iter().zip(results).peekable();
     while let Some((index, result)) = results.next() {
@@ -159,8 +161,9 @@ async fn estimate_offset(
     let is_future = |time: &UnixMs| matches!(clock.assess(*time), DeviceTime::Future { .. });
     let mode = if times.iter().any(is_future) { RetrievalMode::Safe } else { RetrievalMode::Fast };
     let device = call.read_device(id, mode).await.map_err(|error| of_object(id, error))?;
-    let field =
-        device.as_ref().and_then(|it| members(str::from_utf8(&it.value).ok()?, [CLOCK_FIELD])[0]);
+    let value = device.as_ref().and_then(|it| str::from_utf8(&it.value).ok());
+    let may_have_field = |json: &&str| json.contains(CLOCK_FIELD) || json.contains('\\');
+    let field = value.filter(may_have_field).and_then(|it| members(it, [CLOCK_FIELD])[0]);
     let stored = field.and_then(|json| serde_json::from_str(json).ok());
     let position_time = device.and_then(|it| it.position_time());
     let new = ClockOffset::after(stored, position_time, times, clock);

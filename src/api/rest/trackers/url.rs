@@ -25,7 +25,8 @@ pub fn with_query(uri: &Uri) -> Option<Uri> {
 /// delete its report.
 pub fn asks_to_retain(uri: &Uri) -> bool {
     let Some(path) = uri.path().strip_prefix(PREFIX) else { return false };
-    let mut parts = path.split('/').chain(uri.query().unwrap_or_default().split('&'));
+    let query = uri.query().filter(|query| query.contains("retain=")).unwrap_or_default();
+    let mut parts = path.split('/').chain(query.split('&'));
     match parts.find_map(|it| it.strip_prefix("retain=")) {
         Some(choice) => choice == "true",
         None => path.split('/').next() == Some("owntracks"),
@@ -43,6 +44,9 @@ pub fn retain(response: &mut Response) {
 
 /// Returns how far the device's clock is ahead, in milliseconds, if the URL says so.
 pub fn clock_offset_ms(query: &str) -> Result<Option<i64>, ApiError> {
+    if !query.contains("clockOffset") && !query.contains('%') {
+        return Ok(None);
+    }
     let fields = Fields::of_forms(&[query.as_bytes()], &["clockOffset"]);
     let Some(text) = fields.text("clockOffset") else { return Ok(None) };
     let (sign, span) =

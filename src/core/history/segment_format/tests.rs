@@ -60,7 +60,7 @@ proptest! {
             let base = list.clone();
             list.push(sample, UnixMs(START));
             let tail = list.after(&base).filter(|_| !base.is_empty());
-            prop_assert!(tail.is_none_or(|tail| base.followed_by(&tail) == list));
+            prop_assert!(tail.is_none_or(|tail| base.followed_by(&tail).as_ref() == Some(&list)));
         }
         prop_assert!(list.is_valid());
         prop_assert_eq!(&Vec::from_iter(list.samples()), &samples);

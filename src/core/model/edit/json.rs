@@ -4,88 +4,151 @@
 use std::borrow::Cow;
 
 use indexmap::IndexMap;
-pub use serde_json::value::RawValue;
+use serde_json::value::RawValue;
 
 use super::{DEPTH_MAX, EditRefusal, shown};
-use crate::model::byte_order_mark;
+use crate::model::{
+    byte_order_mark,
+    json::{Member, trim_start, visit_members},
+};
 
-/// An object's fields. Of several with one name, the last counts.
-type Members<'a> = IndexMap<String, Cow<'a, str>>;
+/// An object's fields by name. Of several with one name, the last counts.
+type Fields<'a> = IndexMap<Cow<'a, str>, Field<'a>, foldhash::fast::RandomState>;
 
-/// Validates a document, which may start with a byte order mark. The parser does not recurse.
-pub fn parse(text: &[u8]) -> Result<&RawValue, String> {
-    let text = byte_order_mark::strip(text).map_err(|error| error.to_string())?;
-    serde_json::from_slice(text).map_err(|error| error.to_string())
+struct Field<'a> {
+    key: &'a str,
+    value: Option<&'a str>,
+    /// What a patch has for the field.
+    change: Option<&'a str>,
 }
 
-fn is_object(value: &RawValue) -> bool {
-    value.get().starts_with('{')
+fn validate(json: &[u8]) -> Result<&str, String> {
+    serde_json::from_slice(json).map(RawValue::get).map_err(|error| error.to_string())
+}
+
+/// Returns the text of a document, which may start with a byte order mark. An object is validated only when its members
+/// are read. The parser does not recurse.
+pub fn document(bytes: &[u8]) -> Result<&str, String> {
+    let bytes = byte_order_mark::strip(bytes).map_err(|error| error.to_string())?;
+    let object = str::from_utf8(bytes).ok().filter(|text| is_object(text));
+    object.map_or_else(|| validate(bytes), Ok)
+}
+
+fn is_object(json: &str) -> bool {
+    trim_start(json).starts_with('{')
+}
+
+fn read<'a>(object: &'a str, visit: impl FnMut(Member<'a>)) -> Result<(), String> {
+    visit_members(object, visit)
+        .ok_or_else(|| validate(object.as_bytes()).err().unwrap_or_default())
+}
+
+fn field<'f, 'a>(fields: &'f mut Fields<'a>, member: Member<'a>) -> &'f mut Field<'a> {
+    fields.entry(member.name()).or_insert(Field { key: member.key, value: None, change: None })
 }
 
 /// Splits an object; `None` and any other value count as an empty one.
-fn members(value: Option<&RawValue>) -> Result<IndexMap<String, &RawValue>, String> {
-    let Some(object) = value.filter(|value| is_object(value)) else { return Ok(IndexMap::new()) };
-    serde_json::from_str(object.get()).map_err(|error| error.to_string())
+fn fields_of(json: Option<&str>) -> Result<Fields<'_>, String> {
+    let mut fields = Fields::with_capacity_and_hasher(14, Default::default());
+    if let Some(object) = json.filter(|json| is_object(json)) {
+        read(object, |member| field(&mut fields, member).value = Some(member.value))?;
+    }
+    Ok(fields)
 }
 
-fn as_text<'a>(members: &IndexMap<String, &'a RawValue>) -> Members<'a> {
-    members.iter().map(|(name, value)| (name.clone(), value.get().into())).collect()
+fn check_depth(depth: usize) -> Result<(), String> {
+    let too_deep = || format!("its objects are nested more than {DEPTH_MAX} deep");
+    (depth <= DEPTH_MAX).then_some(()).ok_or_else(too_deep)
 }
 
-fn write_object(members: Members<'_>) -> String {
-    let member = |(name, value)| format!("{}:{value}", serde_json::Value::String(name));
-    format!("{{{}}}", members.into_iter().map(member).collect::<Vec<_>>().join(","))
-}
-
-/// Applies a merge patch that is nested `depth` deep (RFC 7396, section 2).
-pub fn patch(target: Option<&RawValue>, patch: &RawValue, depth: usize) -> Result<String, String> {
+/// Checks that [`patch`] accepts a patch.
+pub fn check_patch(patch: &str, depth: usize) -> Result<(), String> {
     if !is_object(patch) {
-        return Ok(patch.get().to_owned());
+        return Ok(());
     }
-    if depth > DEPTH_MAX {
-        return Err(format!("its objects are nested more than {DEPTH_MAX} deep"));
+    let mut checked = check_depth(depth);
+    read(patch, |member| {
+        if checked.is_ok() {
+            checked = check_patch(member.value, depth + 1);
+        }
+    })?;
+    checked
+}
+
+/// Appends the result of a merge patch that is nested `depth` deep (RFC 7396, section 2). The target's field `removed`
+/// is removed first.
+pub fn patch(
+    out: &mut String,
+    target: Option<&str>,
+    removed: Option<&str>,
+    patch: &str,
+    depth: usize,
+) -> Result<(), String> {
+    let mut fields = fields_of(target)?;
+    if !is_object(patch) {
+        out.push_str(patch);
+        return Ok(());
     }
-    let (old, changes) = (members(target)?, members(Some(patch))?);
-    let is_removal = |change: &RawValue| change.get() == "null";
-    let mut new = as_text(&old);
-    new.retain(|name, _| changes.get(name).is_none_or(|change| !is_removal(change)));
-    for (name, change) in changes.into_iter().filter(|(_, change)| !is_removal(change)) {
-        let patched = self::patch(old.get(&name).copied(), change, depth + 1)?;
-        new.insert(name, patched.into());
+    check_depth(depth)?;
+    if let Some(name) = removed {
+        fields.shift_remove(name);
     }
-    Ok(write_object(new))
+    read(patch, |member| field(&mut fields, member).change = Some(member.value))?;
+    write_object(out, fields.values().filter(|field| field.change != Some("null")), depth)
+}
+
+fn write_object<'f, 'a: 'f>(
+    out: &mut String,
+    fields: impl Iterator<Item = &'f Field<'a>>,
+    depth: usize,
+) -> Result<(), String> {
+    out.push('{');
+    for (index, &Field { key, value, change }) in fields.enumerate() {
+        if index > 0 {
+            out.push(',');
+        }
+        out.push_str(key);
+        out.push(':');
+        match change {
+            Some(change) if is_object(change) => patch(out, value, None, change, depth + 1)?,
+            _ => out.push_str(change.or(value).unwrap_or_default()),
+        }
+    }
+    out.push('}');
+    Ok(())
 }
 
 /// Replaces the value that the tokens from `depth` on lead to with the integer that `change` makes
 /// of it. Missing fields are created. Returns the new text, and that integer.
 pub fn update(
-    value: Option<&RawValue>,
+    value: Option<&str>,
     (tokens, depth): (&[String], usize),
     change: &dyn Fn(Option<&str>) -> Result<i64, EditRefusal>,
 ) -> Result<(String, i64), EditRefusal> {
     let Some(token) = tokens.get(depth) else {
-        return change(value.map(RawValue::get)).map(|number| (number.to_string(), number));
+        return change(value).map(|number| (number.to_string(), number));
     };
     let Some(value) = value.filter(|value| !is_object(value)) else {
-        let old = members(value).map_err(|reason| EditRefusal::NotJson { reason })?;
-        let (text, number) = update(old.get(token).copied(), (tokens, depth + 1), change)?;
-        let mut new = as_text(&old);
-        new.insert(token.clone(), text.into());
-        return Ok((write_object(new), number));
+        let not_json = |reason| EditRefusal::NotJson { reason };
+        let (key, text, number);
+        let mut fields = fields_of(value).map_err(not_json)?;
+        let old = fields.get(token.as_str()).and_then(|field| field.value);
+        (text, number) = update(old, (tokens, depth + 1), change)?;
+        key = serde_json::Value::from(token.as_str()).to_string();
+        field(&mut fields, Member { key: &key, value: &text }).value = Some(&text);
+        let mut out = String::new();
+        write_object(&mut out, fields.values(), depth).map_err(not_json)?;
+        return Ok((out, number));
     };
-    let elements: Vec<&RawValue> = serde_json::from_str(value.get()).unwrap_or_default();
+    let elements: Vec<&RawValue> = serde_json::from_str(value).unwrap_or_default();
     // An index has no sign and no leading zero.
     let index = token.parse::<usize>().ok().filter(|index| index.to_string() == *token);
     let Some(element) = index.and_then(|index| elements.get(index)) else {
         let escape = |token: &String| format!("/{}", token.replace('~', "~0").replace('/', "~1"));
         let pointer = tokens.iter().take(depth).map(escape).collect();
-        return Err(EditRefusal::NoMember {
-            pointer,
-            found: shown(value.get()),
-            token: shown(token),
-        });
+        return Err(EditRefusal::NoMember { pointer, found: shown(value), token: shown(token) });
     };
-    let (text, number) = update(Some(element), (tokens, depth + 1), change)?;
+    let (text, number) = update(Some(element.get()), (tokens, depth + 1), change)?;
     let texts = elements.iter().enumerate();
     let texts = texts.map(|(at, element)| if Some(at) == index { &text } else { element.get() });
     Ok((format!("[{}]", texts.collect::<Vec<_>>().join(",")), number))

@@ -12,6 +12,7 @@ use thiserror::Error;
 
 use super::{
     change::{Condition, Content},
+    compact_bytes,
     object::{Object, plain_bytes},
     time::Expiry,
     truncate::truncate,
@@ -182,16 +183,22 @@ impl Increment {
     }
 }
 
-fn parse_value(value: &[u8]) -> Result<&json::RawValue, EditRefusal> {
-    json::parse(value).map_err(|reason| EditRefusal::NotJson { reason })
+fn parse_value(value: &[u8]) -> Result<&str, EditRefusal> {
+    json::document(value).map_err(|reason| EditRefusal::NotJson { reason })
 }
 
-/// Applies a merge patch to a value, or to none.
+/// Applies a merge patch to a value, or to none, after removing the field `removed`.
 #[doc(hidden)]
-pub fn patched(value: Option<&[u8]>, patch: &[u8]) -> Result<String, EditRefusal> {
-    let target = value.map(parse_value).transpose()?;
-    let patched = json::parse(patch).and_then(|patch| json::patch(target, patch, 1));
-    patched.map_err(|reason| EditRefusal::NotJson { reason })
+pub fn patched(
+    value: Option<&[u8]>,
+    removed: Option<&str>,
+    patch: &[u8],
+) -> Result<String, EditRefusal> {
+    let (target, patch) = (value.map(parse_value).transpose()?, parse_value(patch)?);
+    let mut out = String::with_capacity(target.map_or(0, str::len) + patch.len());
+    json::patch(&mut out, target, removed, patch, 1)
+        .map_err(|reason| EditRefusal::NotJson { reason })?;
+    Ok(out)
 }
 
 impl Edit {
@@ -225,8 +232,8 @@ impl Edit {
                     let len = patch.len();
                     return Err(invalid(format!("has {len} bytes; the limit is {EDIT_BYTES_MAX}")));
                 }
-                let patched = json::parse(patch).and_then(|patch| json::patch(None, patch, 1));
-                patched.map(drop).map_err(|reason| invalid(format!("is not usable JSON: {reason}")))
+                let checked = json::document(patch).and_then(|patch| json::check_patch(patch, 1));
+                checked.map_err(|reason| invalid(format!("is not usable JSON: {reason}")))
             }
         }
     }
@@ -256,14 +263,12 @@ impl Edit {
                 let (text, number) = increment.apply(old)?;
                 (Some(text), Some(number))
             }
-            ValueEdit::Patch(patch) => (Some(patched(old, patch)?), None),
+            ValueEdit::Patch(patch) => (Some(patched(old, None, patch)?), None),
             ValueEdit::ReplacingPatch { member, patch } => {
-                let removal = format!("{{{}:null}}", serde_json::Value::from(&**member));
-                let rest = patched(old, removal.as_bytes())?;
-                (Some(patched(Some(rest.as_bytes()), patch)?), None)
+                (Some(patched(old, Some(member), patch)?), None)
             }
         };
-        let edited = edited.map(Bytes::from);
+        let edited = edited.map(|text| compact_bytes::copy(text.as_bytes()));
         edited.iter().try_for_each(|it| check_size(it, self.max_bytes.min(EDIT_BYTES_MAX)))?;
         let is_first_value = old.is_none() && edited.is_some();
         let content = Content {

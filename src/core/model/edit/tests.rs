@@ -70,7 +70,7 @@ fn increment_adds_to_a_value_or_a_member() {
             r#"{"z":1.10,"gold":6,"a":[1e999 ]}"#,
         ),
         (Some(r#"{"a/b":[0,{"~":1}]}"#), Some("/a~1b/1/~0"), r#"{"a/b":[0,{"~":6}]}"#),
-        (Some(r#"{"\u0061":1}"#), Some("/a"), r#"{"a":6}"#),
+        (Some(r#"{"\u0061":1}"#), Some("/a"), r#"{"\u0061":6}"#),
     ] {
         assert_eq!(increment(value, pointer, 5).as_deref(), Ok(expected));
     }
@@ -88,6 +88,7 @@ fn increment_names_the_reason_of_a_refusal() {
         ("[1]", Some("/00"), "no field or element"),
         ("3", Some("/a"), "no field or element"),
         ("{", Some("/a"), "not JSON"),
+        ("\n\n{\"a\":}", Some("/a"), "at line 3"),
         ("9223372036854775807", None, "does not fit"),
         ("{}", Some("gold"), "starts with a slash"),
         ("{}", Some("/a~"), "bare ~"),

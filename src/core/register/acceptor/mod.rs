@@ -12,6 +12,7 @@ use self::pending_writes::OnDurable;
 use super::{
     Ballot, Lineage, PaxosMessage, Register, Registers, StepContext, Ticket, Value,
     message::{COUNTER_MAX, VERSION_TIME_MAX},
+    placement::is_replica,
     proposer::round::ReadResponse,
 };
 use crate::model::{
@@ -180,14 +181,26 @@ impl Registers {
         step: StepContext<'_>,
         id: ObjectId,
         ballot: Ballot,
-        (value, lineage): (Value, Lineage),
+        proposal: (Value, Lineage),
     ) -> Option<ReplicaResponse> {
         let held = self.register(step, &id).ok()?;
-        let here = held.as_ref().and_then(|held| held.value.latest_version());
+        self.accept_over(step, id, held.as_ref(), ballot, proposal)
+    }
+
+    /// Accepts a proposal, given the object's latest register.
+    pub(super) fn accept_over(
+        &mut self,
+        step: StepContext<'_>,
+        id: ObjectId,
+        held: Option<&Register>,
+        ballot: Ballot,
+        (value, lineage): (Value, Lineage),
+    ) -> Option<ReplicaResponse> {
+        let here = held.and_then(|held| held.value.latest_version());
         let is_future = match value.latest_version() {
             // A membership change or a transfer must take any existing version along, such as one
             // from a sole replica with a wrong clock. Only leave headroom for later versions.
-            Some(version) if self.is_joint() || is_transferred_in(held.as_ref(), &lineage) => {
+            Some(version) if self.is_joint() || is_transferred_in(held, &lineage) => {
                 version.time >= VERSION_TIME_MAX / 2
             }
             version => self.is_future_version(step.now.wall, step.now.skew, version, here),
@@ -197,13 +210,13 @@ impl Registers {
             self.counts.future_versions += 1;
             return None;
         }
-        let promised = match &held {
+        let promised = match held {
             // Only the drops of other objects can have raised the floor above it (rule 10).
             None if self.promises.held(&id) == ballot => self.promises.get(&id),
-            held => self.promised(&id, held.as_ref()),
+            held => self.promised(&id, held),
         };
         let accepted = PaxosMessage::Accepted { id: id.clone(), ballot };
-        let previous = held.as_ref().map_or(Ballot::NONE, |held| held.accepted);
+        let previous = held.map_or(Ballot::NONE, |held| held.accepted);
         if held.is_some_and(|held| held.accepted == ballot && held.value == value) {
             return Some((accepted, self.pending_writes.pending(&id)));
         }
@@ -317,7 +330,14 @@ impl Registers {
             | PaxosMessage::Drop { id, .. } => id,
             _ => return true,
         };
-        if self.replica_set(id).index_of(self.owner.node).is_none() {
+        let is_here = match &self.state {
+            // Planted bugs change the replicas only of a joint configuration.
+            Some(state) if !self.is_joint() => {
+                is_replica(self.owner.node, id, &state.configuration)
+            }
+            _ => self.replica_set(id).index_of(self.owner.node).is_some(),
+        };
+        if !is_here {
             return false;
         }
         let ballot = match body {

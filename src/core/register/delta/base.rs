@@ -3,6 +3,8 @@
 //! differences. A replica without the
 //! base requests the full value.
 
+use std::sync::Arc;
+
 use crate::{
     model::{node_id::NodeId, object::ObjectId},
     register::{
@@ -88,10 +90,10 @@ impl Registers {
     }
 
     /// Returns the differences between a round's proposal and its base.
-    pub(in crate::register) fn value_delta(&self, round: &Round) -> Option<Box<ValueDelta>> {
+    pub(in crate::register) fn value_delta(&self, round: &Round) -> Option<Arc<ValueDelta>> {
         let RoundPhase::Accept { value, lineage, .. } = &round.phase else { return None };
         let base = round.identified_base()?;
-        ValueDelta::between(base, value, lineage, round.ballot).map(Box::new)
+        ValueDelta::between(base, value, lineage, round.ballot).map(Arc::new)
     }
 
     /// Returns the phase 2 message for a round whose proposal can be sent as a delta.
@@ -119,7 +121,7 @@ impl Registers {
             && matches!(held.value, Value::Live(_))
             && let Some(proposal) = apply(&held.value, &held.lineage)
         {
-            return self.serve_accept(step, id, ballot, proposal);
+            return self.accept_over(step, id, Some(&held), ballot, proposal);
         }
         if held.accepted == ballot && held.value.is_readable() {
             let pending = self.pending_writes.pending(&id);

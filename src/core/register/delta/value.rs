@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::base::Base;
 use crate::{
     model::{
+        compact_bytes,
         object::{Object, ObjectId},
         position::ObjectPosition,
     },
@@ -76,9 +77,9 @@ impl ContentDelta {
             return None;
         }
         let prefix_len = common_prefix_len(&before.value, &after.value);
-        let changed = after.value.slice(prefix_len..);
-        let suffix_len = common_suffix_len(&before.value.slice(prefix_len..), &changed);
-        let rest = with_value(after, changed.slice(..changed.len() - suffix_len));
+        let [old, new] = [before, after].map(|object| object.value.split_at(prefix_len).1);
+        let suffix_len = common_suffix_len(old, new);
+        let rest = with_value(after, after.value.slice(prefix_len..after.value.len() - suffix_len));
         Some(Self { prefix_len, suffix_len, rest })
     }
 
@@ -86,7 +87,8 @@ impl ContentDelta {
     fn apply(&self, before: &Object) -> Option<Object> {
         let (prefix, after_prefix) = before.value.split_at_checked(self.prefix_len)?;
         let suffix = after_prefix.get(after_prefix.len().checked_sub(self.suffix_len)?..)?;
-        let object = with_value(&self.rest, [prefix, &self.rest.value, suffix].concat().into());
+        let object =
+            with_value(&self.rest, compact_bytes::join(&[prefix, &self.rest.value, suffix]));
         (object.checksum.is_some() && object.is_intact()).then_some(object)
     }
 }

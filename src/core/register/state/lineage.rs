@@ -51,6 +51,8 @@ pub(crate) const IDEMPOTENCY_RECORDS_MAX: usize = REPORT_RECORDS_MAX
 
 /// Typical memory of a version vector and an ownership.
 const EXTENSION_BYTES: usize = 384;
+/// The same for the state with which a pending list is continued.
+const LIST_CODEC_BYTES: usize = 448;
 
 /// The records of each class are evicted in order, independently of the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -646,6 +648,7 @@ impl Lineage {
             + idempotency_records.capacity() * size_of::<IdempotencyRecord>()
             + usize::from(self.is_extended()) * (EXTENSION_BYTES + receipts)
             + 2 * self.tracking().size_bytes()
+            + self.tracking().lists().count() * LIST_CODEC_BYTES
     }
 }
 

@@ -104,6 +104,8 @@ async fn batch_is_applied_in_the_order_of_its_times_and_names_its_bad_reports() 
     let feature = |x: u64| json!({ "geometry": { "coordinates": [x, 1] }, "properties": { "timestamp": NOW - 100 + x } });
     let batch = json!({ "locations": [feature(4), { "geometry": null }, feature(5)] });
     client.post(OSMAND, &batch).await.assert_problem(400, "device_id", "in the app");
+    let (request, json) = (format!("POST {OSMAND}?id=a"), ("content-type", "application/json"));
+    assert_eq!(client.send(&request, &[json], format!("{batch}\0")).await.status, 400);
     let receipt = client.post(&format!("{OSMAND}?id=a"), &batch).await.json();
     assert_receipt(&receipt, false, "1 of 3 reports");
     assert_eq!(receipt["result"], "ok");

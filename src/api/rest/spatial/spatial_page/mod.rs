@@ -1,5 +1,7 @@
 //! The result of a spatial query, as a page of items or as GeoJSON (RFC 7946).
 
+mod writer;
+
 use std::{borrow::Cow, sync::Arc};
 
 use indexmap::IndexMap;
@@ -19,9 +21,9 @@ use nomad_core::{
 pub const GEOJSON: &str = "application/geo+json";
 
 /// A page of spatial query results.
-#[derive(Debug, Serialize)]
-#[cfg_attr(test, derive(utoipa::ToSchema))]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug)]
+#[cfg_attr(test, derive(Serialize, utoipa::ToSchema))]
+#[cfg_attr(test, serde(rename_all = "camelCase"))]
 pub struct PlacePage<'a> {
     /// The objects: nearest first for `nearby`, else by id, unless `orderBy` is given.
     items: Vec<PlaceItem<'a>>,
@@ -31,7 +33,7 @@ pub struct PlacePage<'a> {
     complete: bool,
     /// With `count=true`: the number of objects. If `next` is set, the node ran out of time; continue
     /// with that cursor and add up the counts.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, serde(skip_serializing_if = "Option::is_none"))]
     count: Option<u64>,
     /// The groups that were queried because they may have objects in the area.
     groups: Vec<AskedGroup<'a>>,
@@ -39,14 +41,14 @@ pub struct PlacePage<'a> {
     /// skip groups; 0 if there is none.
     directory_age_ms: u64,
     /// Probable errors in the query, such as an area outside the world.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(test, serde(skip_serializing_if = "Vec::is_empty"))]
     warnings: Vec<String>,
 }
 
 /// An object and its position.
-#[derive(Debug, Serialize)]
-#[cfg_attr(test, derive(utoipa::ToSchema))]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug)]
+#[cfg_attr(test, derive(Serialize, utoipa::ToSchema))]
+#[cfg_attr(test, serde(rename_all = "camelCase"))]
 pub struct PlaceItem<'a> {
     /// The object's id.
     id: &'a str,
@@ -59,24 +61,24 @@ pub struct PlaceItem<'a> {
     #[cfg_attr(test, schema(value_type = String))]
     position_version: AsText<Version>,
     /// When the position was recorded, or else when a node took it, in Unix milliseconds; absent for a shape.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, serde(skip_serializing_if = "Option::is_none"))]
     position_time: Option<u64>,
     /// Whether a live move has set the position. It may then be in memory only, and is exempt from linearizability.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[cfg_attr(test, serde(skip_serializing_if = "std::ops::Not::not"))]
     #[cfg_attr(test, schema(required = false))]
     position_live: bool,
     /// Its distance from the query point; on Earth, in metres.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, serde(skip_serializing_if = "Option::is_none"))]
     distance: Option<f64>,
     /// Its home group.
     #[cfg_attr(test, schema(value_type = String))]
     home: &'a str,
     /// Its value in standard base64, if values were requested and the object still exists.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, serde(skip_serializing_if = "Option::is_none"))]
     #[cfg_attr(test, schema(value_type = Option<String>, format = Byte))]
     value: Option<Base64<'a>>,
     /// With `orderBy`: the number or text by which the object is sorted.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, serde(skip_serializing_if = "Option::is_none"))]
     #[cfg_attr(test, schema(value_type = Option<Value>))]
     sort_key: Option<Box<RawValue>>,
 }
