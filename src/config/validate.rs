@@ -48,6 +48,7 @@ impl Config {
         check.replicas_fit_in_group();
         check.voters_are_odd();
         check.trackers_are_on_earth();
+        check.attributes_have_a_field_of_their_own();
         check.production_forbids_split();
         check.tile_url_is_a_template();
         check.security();
@@ -169,6 +170,18 @@ impl<'a> Validator<'a> {
             let [replicas, members] = paths.map(|path| self.setting(path));
             let text = format!("{replicas}: more replicas than a group has members, {members}");
             self.findings.warnings.push(text);
+        }
+    }
+
+    fn attributes_have_a_field_of_their_own(&mut self) {
+        let taken = ["accuracy", "battery", "charging", "deviceClock", "heading", "speed"];
+        if taken.contains(&self.config.trackers.attributes.as_str()) {
+            let setting = self.setting("trackers.attributes");
+            let reason = format!(
+                "reports write the fields {} themselves; choose another name, such as attributes",
+                taken.join(", ")
+            );
+            self.findings.problems.push(ConfigProblem::Contradiction { setting, reason });
         }
     }
 

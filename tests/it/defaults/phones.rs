@@ -50,6 +50,12 @@ async fn track(http: &Http, device: &str) -> Vec<u64> {
 }
 
 #[tokio::test]
+async fn attributes_in_a_field_of_the_report_are_refused() {
+    let refusal = nomad(["config", "check"]).env("TRACKERS_ATTRIBUTES", "speed").fails(2).await;
+    assert_mentions(&refusal, "choose another name");
+}
+
+#[tokio::test]
 async fn trackers_on_a_plane_are_refused() {
     let refusal = nomad(["config", "check"]).env("TRACKERS_OSMAND", "true").fails(2).await;
     assert_mentions(&refusal, "need the world earth");
