@@ -141,13 +141,9 @@ def test_empty_or_malformed_condition_is_invalid(client: Driver) -> None:
     assert client.get(id=delete["id"])["value"] == FREE
 
 
-def test_conditional_write_of_a_fast_client_is_resent_as_safe(
-    driver: Driver, group: Group, proxy: Proxy
-) -> None:
+def test_conditional_write_of_a_fast_client_is_resent_as_safe(driver: Driver, proxy: Proxy) -> None:
     driver.connect(proxy.address, discover=False)
     writes = on_free_objects(driver, [PUT, {"op": "delete"}])
-    # The delete's key is forgotten with its tombstone, which stays while a member is down.
-    group.nodes[2].kill()
     driver.connect(proxy.address, discover=False, mode="fast")
     for write in writes:
         # The value no longer matches at the second attempt, which gets the first one's result.

@@ -222,6 +222,8 @@ pub struct RegisterHead {
     /// The home epoch of an unsealed object without a tracking, whose published copy its versions identify.
     pub copy_epoch: Option<HomeEpoch>,
     pub has_tracking: bool,
+    /// The time of a tombstone's latest idempotency record.
+    pub last_recorded_at: Option<UnixMs>,
 }
 
 impl fmt::Debug for StoreJob {

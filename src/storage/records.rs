@@ -228,6 +228,10 @@ impl RegisterRecord {
             },
             copy_epoch: home_epoch.filter(|_| self.is_live() && self.lineage.tracking().is_empty()),
             has_tracking: !self.lineage.tracking().is_empty(),
+            last_recorded_at: match self.value {
+                RecordedValue::Tombstone { version } => self.lineage.last_recorded_at(version),
+                _ => None,
+            },
         }
     }
 
@@ -477,6 +481,7 @@ pub fn damaged_head(id: ObjectId) -> RegisterHead {
         forgotten_from: None,
         copy_epoch: None,
         has_tracking: false,
+        last_recorded_at: None,
     }
 }
 

@@ -465,6 +465,10 @@ impl Model {
             checksum: object.and_then(|object| object.checksum),
             is_damaged: false,
             has_tracking: !register.lineage.tracking().is_empty(),
+            last_recorded_at: match &register.value {
+                Value::Tombstone(it) => register.lineage.last_recorded_at(it.version),
+                _ => None,
+            },
             forgotten_from: Some(HomeEpoch::NONE),
             copy_epoch: object.map(|_| HomeEpoch::FIRST),
             is_pinned: false,

@@ -45,7 +45,16 @@ fn shard_heads(
         let is_live = head.is_live || is_damaged;
         let version = version.filter(|_| !is_damaged);
         let has_pending_transfer = forgotten_from.is_none() && !is_damaged;
-        ScanHead { id, accepted, version, checksum, is_live, forgotten_from, has_pending_transfer }
+        ScanHead {
+            id,
+            accepted,
+            version,
+            checksum,
+            is_live,
+            forgotten_from,
+            has_pending_transfer,
+            last_recorded_at: head.last_recorded_at,
+        }
     };
     Ok(heads.into_iter().map(head).collect())
 }

@@ -72,7 +72,7 @@ impl MetricSource for StorageCollector {
             ("repair_oldest_seconds", "Age of the oldest pending repair", seconds(repair.oldest)),
             (
                 "repair_kept_tombstones",
-                "Tombstones that wait for a watermark before they can be purged",
+                "Tombstones that wait for a watermark or for resends before they can be purged",
                 repair.retained_tombstones as f64,
             ),
         ];

@@ -220,8 +220,8 @@ pub enum WriteRefusal {
     Edit(#[from] EditRefusal),
     /// The object may have forgotten the first attempt of a resent write.
     #[error(
-        "the object has had too many writes since the first attempt to tell whether that was \
-         executed, so it was not executed again; read the object to find out"
+        "the first attempt is too old, or too many writes ago, to tell whether it was executed, so \
+         it was not executed again; read the object to find out"
     )]
     LateResend,
     /// The move exceeds its caller's speed limit.

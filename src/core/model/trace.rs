@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
-use super::time::UnixMs;
+use super::{hlc::Skew, time::UnixMs};
 use const_hex::Buffer;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -55,6 +55,19 @@ pub struct Resend {
 }
 
 impl Resend {
+    /// How long a tombstone stays after a request that it records, by any correct clock (rule 6).
+    pub const WINDOW_MS: u64 = 60_000;
+
+    /// Returns whether a tombstone must stay for the resends of a request that was recorded at `at`.
+    pub(crate) fn is_expected(at: UnixMs, now: UnixMs, skew: Skew) -> bool {
+        now < skew.after(UnixMs(at.0.saturating_add(Self::WINDOW_MS)), 4)
+    }
+
+    /// Returns whether a tombstone with the record of the first attempt may have been purged, by a clock that is ahead.
+    pub(crate) fn is_past_window(self, now: UnixMs, skew: Skew) -> bool {
+        !Self::is_expected(self.not_before, skew.after(now, 2), skew)
+    }
+
     /// Returns whether a key belongs to the previous request. That one, this one or both may be the
     /// first part of a batch.
     pub fn is_previous(self, key: KeyDigest) -> bool {

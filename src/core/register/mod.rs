@@ -38,6 +38,7 @@ pub mod status;
 #[cfg(test)]
 mod test_status;
 
+pub(crate) use change_function::awaits_resends;
 pub use change_function::salvage::CarriedState;
 pub use cursor::RegisterCursor;
 pub use delta::value::ValueDelta;

@@ -1,6 +1,6 @@
 //! Expiry and tombstone garbage collection. One round replaces an expired object with a tombstone
 //! (rule 10). Another purges the tombstone once every member's watermark has passed it (rule 12).
-//! Tombstones stay while any member is unreachable.
+//! Tombstones stay while any member is unreachable, or a request that they record may be resent (rule 6).
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     model::{node_id::NodeId, object::Version, time::MonotonicUs},
-    register::RegisterOp,
+    register::{RegisterOp, awaits_resends},
 };
 
 /// Maximum number of expired objects handled per page.
@@ -250,7 +250,8 @@ impl Sweeper {
         let again = now.monotonic.plus_us(self.gc_pause_us());
         let asked = std::mem::replace(&mut self.gc, TombstoneGc::new(again));
         if let Stage::AwaitingWatermarks { watermark, mut candidates, next, .. } = asked.stage {
-            candidates.retain(|candidate| candidate.version <= watermark);
+            candidates
+                .retain(|it| it.version <= watermark && !awaits_resends(it.last_recorded_at, now));
             self.status.retained_tombstones -= candidates.len() as u64;
             self.purge_tombstones(now, candidates);
             self.continue_pass(now, next);
@@ -269,7 +270,7 @@ impl Sweeper {
     fn purge_tombstones(&mut self, now: Now, candidates: Vec<GcCandidate>) {
         let epoch = self.scope.as_ref().map(|scope| scope.epoch);
         let capacity = self.scheduler.capacity();
-        for GcCandidate { id, version } in candidates.into_iter().take(capacity) {
+        for GcCandidate { id, version, .. } in candidates.into_iter().take(capacity) {
             let (operation, reason) = (RegisterOp::PurgeTombstone(version), Reason::Tombstone);
             let since = now.wall;
             self.scheduler

@@ -121,6 +121,8 @@ pub struct ScanHead {
     pub forgotten_from: Option<HomeEpoch>,
     /// Whether a cross-group operation on the object is unfinished.
     pub has_pending_transfer: bool,
+    /// The time of a tombstone's latest idempotency record.
+    pub last_recorded_at: Option<UnixMs>,
 }
 
 /// A register that can be purged once every replica has the same value.
@@ -129,6 +131,8 @@ pub struct GcCandidate {
     pub id: ObjectId,
     /// The tombstone's version; [`Version::default`] = the object never existed.
     pub version: Version,
+    /// See [`ScanHead::last_recorded_at`].
+    pub last_recorded_at: Option<UnixMs>,
 }
 
 /// The result of a scan.
@@ -262,7 +266,8 @@ impl RegisterScan {
         {
             let is_last = self.gc_candidates.len() + 1 == GC_CANDIDATES_MAX;
             self.gc_next = is_last.then(|| RegisterCursor::of(&head.id));
-            self.gc_candidates.push(GcCandidate { id: head.id, version });
+            let ScanHead { id, last_recorded_at, .. } = head;
+            self.gc_candidates.push(GcCandidate { id, version, last_recorded_at });
         }
     }
 }

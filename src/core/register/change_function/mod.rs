@@ -18,11 +18,12 @@ use crate::{
     history::Segment,
     model::{
         change::{Change, WriteDecision, WriteRefusal, Written},
-        hlc::{self, Skew},
+        hlc::{self, ClockStatus, Skew},
         object::{ObjectId, Version},
         time::UnixMs,
-        trace::IdempotencyKey,
+        trace::{IdempotencyKey, Resend},
     },
+    state_machine::Now,
     trigger::Tracking,
 };
 
@@ -121,6 +122,13 @@ impl Evaluation {
     }
 }
 
+/// Returns whether a tombstone whose latest idempotency record has this time must stay (rule 6).
+pub(crate) fn awaits_resends(last_recorded_at: Option<UnixMs>, now: Now) -> bool {
+    last_recorded_at.is_some_and(|at| {
+        now.clock == ClockStatus::Unchecked || Resend::is_expected(at, now.wall, now.skew)
+    })
+}
+
 impl Registers {
     /// Applies a task. The caller has already replaced an expired object with its
     /// [`expiry_tombstone`](Self::expiry_tombstone).
@@ -155,6 +163,15 @@ impl Registers {
             evaluation
                 .idempotency_records
                 .insert(0, IdempotencyRecord::of_report_ahead(Version::default()));
+        }
+        let records = &mut evaluation.idempotency_records;
+        if matches!(task, RoundTask::Step(..))
+            && found.object().is_none_or(|object| object.expires_at.is_some())
+            && !records.is_empty()
+            && records.iter().all(|it| it.time().is_none())
+        {
+            // The transaction stores no value, so its records may end on a tombstone with an old version.
+            records.push(IdempotencyRecord::of_time(time.now));
         }
         self.mark_if_forced(&mut evaluation, id, task, (found, lineage));
         self.counts.dropped_events += update.dropped;
@@ -340,7 +357,7 @@ impl Registers {
                 }
             };
             if key.is_some_and(|key| {
-                lineage.may_have_evicted(key, RecordedEffect::new(false, number))
+                lineage.may_have_evicted(key, RecordedEffect::new(false, number), now, skew)
             }) {
                 evaluation.results.push((*op, RegisterOutcome::Refused(WriteRefusal::LateResend)));
                 continue;
@@ -445,7 +462,10 @@ impl Registers {
     ) -> bool {
         let RoundTask::PurgeTombstone(version) = task else { return false };
         let is_it = match found {
-            Value::Tombstone(tombstone) => tombstone.version == *version,
+            Value::Tombstone(tombstone) => {
+                tombstone.version == *version
+                    && !awaits_resends(lineage.last_recorded_at(*version), step.now)
+            }
             Value::Absent => *version == Version::default(),
             Value::Live(_) | Value::Unrecoverable(_) | Value::Damaged(_) => false,
         };

@@ -132,7 +132,7 @@ impl Registers {
             return RegisterOutcome::Moved(Applied { results, value: None });
         };
         if let Some(key) = target.key {
-            if target.lineage.may_have_evicted(key, RecordedEffect::Changed) {
+            if target.lineage.may_have_evicted(key, RecordedEffect::Changed, time.now, time.skew) {
                 return RegisterOutcome::Refused(WriteRefusal::LateResend);
             }
             let effect = self.recorded_effect(target.key, !target.exists, None);

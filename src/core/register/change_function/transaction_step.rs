@@ -117,7 +117,7 @@ impl Registers {
         (found, lineage): (&Value, &Lineage),
     ) -> Evaluation {
         let key = request.key().filter(|_| !self.options.faults().transactions.forgets_keys);
-        if let Some(recorded) = key.and_then(|key| replay(key, lineage)) {
+        if let Some(recorded) = key.and_then(|key| replay(key, lineage, time.now, time.skew)) {
             let refused = |refusal| {
                 let cause = RefusalCause::Write(refusal);
                 StepOutcome::Refused(OperationRefusal { index: 0, current: None, cause })

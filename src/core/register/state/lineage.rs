@@ -18,7 +18,8 @@ use smallvec::SmallVec;
 use super::intent::Intent;
 use crate::{
     model::{
-        HomeEpoch, hlc,
+        HomeEpoch,
+        hlc::{self, Skew},
         object::Version,
         time::UnixMs,
         trace::{IdempotencyKey, KeyDigest},
@@ -290,6 +291,23 @@ impl IdempotencyRecord {
         Self { key: KeyDigest::NONE, version: Some(epoch.0), effect: RecordedEffect::Adopted }
     }
 
+    /// Returns the record that dates a transaction's records, if none of those has a time.
+    pub(in crate::register) fn of_time(at: UnixMs) -> Self {
+        let version = Some(Version { time: hlc::from_wall(at), node: 0 });
+        let effect = RecordedEffect::Transaction { is_change: true, created: false, number: None };
+        Self { key: KeyDigest::NONE, version, effect }
+    }
+
+    fn is_read(&self) -> bool {
+        matches!(self.effect, RecordedEffect::Transaction { is_change: false, .. })
+    }
+
+    /// The version of a read is that of an earlier write, and a transaction's delete has none.
+    pub(in crate::register) fn time(&self) -> Option<UnixMs> {
+        let is_dated = !self.is_read() && self.effect != RecordedEffect::ReportedAhead;
+        self.version.filter(|_| is_dated).map(hlc::to_wall)
+    }
+
     /// Returns the record of a report with this version.
     pub(in crate::register) fn of_report(version: Version) -> Self {
         let key = KeyDigest::of_report(hlc::to_wall(version), version.node);
@@ -461,21 +479,30 @@ impl Lineage {
             .copied()
     }
 
-    /// Returns whether a key that has no record may have had one of this kind, which was evicted or
-    /// lost with a group. Records are in order, so it would follow every one that is older than the first
+    /// Returns a time by which all requests on a tombstone were recorded; `None` without any. A report's record
+    /// has the device's time, so the tombstone's own version counts too.
+    pub fn last_recorded_at(&self, tombstone: Version) -> Option<UnixMs> {
+        let latest = self.idempotency_records().iter().filter_map(IdempotencyRecord::time).max();
+        latest.map(|at| at.max(hlc::to_wall(tombstone)))
+    }
+
+    /// Returns whether a key that has no record may have had one of this kind, which was evicted, purged with a
+    /// tombstone, or lost with a group. Records are in order, so it would follow every one that is older than the first
     /// attempt.
-    pub(crate) fn may_have_evicted(&self, key: IdempotencyKey, kind: RecordedEffect) -> bool {
+    pub(crate) fn may_have_evicted(
+        &self,
+        key: IdempotencyKey,
+        kind: RecordedEffect,
+        now: UnixMs,
+        skew: Skew,
+    ) -> bool {
         let Some(resend) = key.resend else { return false };
         let is_older = |record: &IdempotencyRecord| {
-            // The version of a read is that of an earlier write.
-            let is_read =
-                matches!(record.effect, RecordedEffect::Transaction { is_change: false, .. });
             // A fast write is recorded some time after it has succeeded.
-            if !is_read && record.version.is_some_and(hlc::HybridClock::is_fast) {
+            if !record.is_read() && record.version.is_some_and(hlc::HybridClock::is_fast) {
                 return false;
             }
-            resend.is_previous(record.key)
-                || !is_read && record.version.is_some_and(|it| hlc::to_wall(it) < resend.not_before)
+            resend.is_previous(record.key) || record.time().is_some_and(|at| at < resend.not_before)
         };
         let records = &self.stored().idempotency_records;
         let later = records.rsplit(is_older).next().unwrap_or_default();
@@ -486,6 +513,7 @@ impl Lineage {
         is_full(kind.class())
             || is_full(RecordClass::Adoption)
             || is_change && is_full(RecordClass::Resent)
+            || later.len() == records.len() && resend.is_past_window(now, skew)
     }
 
     pub fn contents(&self) -> Contents<'_> {
@@ -767,7 +795,8 @@ mod tests {
             let is_resend = key.id_hash() != IdempotencyKey::new(TraceId(step), &[]).id_hash();
             let is_lost = !is_resend && rng.random_ratio(1, 4);
             if lineage.find(key).is_none() && !is_lost {
-                if lineage.may_have_evicted(key, effect) {
+                if lineage.may_have_evicted(key, effect, UnixMs(at_home), Skew { max_ms: SKEW_MS })
+                {
                     counts[1] += 1;
                     continue;
                 }
@@ -805,6 +834,40 @@ mod tests {
         assert!(total(false)[0] > 0, "the model must reach an eviction");
     }
 
+    /// A model of a request's record on a tombstone. Each of the four clocks is as far ahead or behind as it may be.
+    #[test]
+    fn resend_finds_its_record_or_is_refused_whenever_the_tombstone_is_purged() {
+        use crate::model::trace::Resend;
+
+        let (skew, sent_ms) = (Skew::default(), 1_000_000);
+        for (offsets, age_ms) in (0..16).flat_map(|it| (0..200).map(move |n| (it, n * 500))) {
+            let clock = |index: u32, ms: u64| {
+                UnixMs(if offsets >> index & 1 == 1 { ms + skew.max_ms } else { ms - skew.max_ms })
+            };
+            let [at_edge, at_home, at_purger] = [0, 1, 2].map(|it| clock(it, sent_ms + age_ms));
+            let is_purged = !Resend::is_expected(clock(3, sent_ms), at_purger, skew);
+            let not_before = UnixMs(at_edge.0 - age_ms - 2 * skew.max_ms);
+            let resend = Some(Resend { not_before, previous: None });
+            let key = IdempotencyKey { resend, ..IdempotencyKey::new(TraceId(1), &[]) };
+            let is_refused =
+                Lineage::default().may_have_evicted(key, RecordedEffect::Changed, at_home, skew);
+            assert!(is_refused || !is_purged, "executed twice: {offsets:04b}, {age_ms} ms");
+            assert!(!is_purged || age_ms >= Resend::WINDOW_MS, "{offsets:04b}, {age_ms} ms");
+            assert!(!is_refused || age_ms >= Resend::WINDOW_MS - 2 * skew.max_ms, "{age_ms} ms");
+        }
+    }
+
+    #[test]
+    fn report_with_an_old_time_does_not_shorten_the_stay_of_its_tombstone() {
+        let at = |ms| Version { time: hlc::from_wall(UnixMs(ms)), node: 1 };
+        let mut lineage = Lineage::default();
+        assert_eq!(lineage.last_recorded_at(at(9_000)), None);
+        let key = IdempotencyKey::new(TraceId(1), &[]).digest;
+        let effect = RecordedEffect::Changed;
+        lineage.add_idempotency_records([IdempotencyRecord { key, version: Some(at(5)), effect }]);
+        assert_eq!(lineage.last_recorded_at(at(9_000)), Some(UnixMs(9_000)));
+    }
+
     #[test]
     fn previous_request_is_recognized_alone_and_as_a_batch() {
         use crate::model::{time::UnixMs, trace::Resend};
@@ -821,7 +884,8 @@ mod tests {
             let is_refused = |previous| {
                 let resend =
                     Some(Resend { not_before: UnixMs(0), previous: Some(key(previous).id_hash()) });
-                lineage.may_have_evicted(resent(IdempotencyKey { resend, ..key(101) }), effect)
+                let key = resent(IdempotencyKey { resend, ..key(101) });
+                lineage.may_have_evicted(key, effect, UnixMs(0), Skew::default())
             };
             assert_eq!([1, 100].map(is_refused), [true, false]);
         }

@@ -60,6 +60,7 @@ fn read(
         checksum: None,
         is_live: cell.is_live,
         forgotten_from: Some(HomeEpoch::NONE),
+        last_recorded_at: None,
         has_pending_transfer: id.as_str().starts_with("moves"),
     };
     Ok(of_shard.take(limit).map(head).collect())
@@ -740,8 +741,11 @@ fn epoch_change_cancels_queued_purges() {
         RepairEffect::Scan { ticket, .. } => Some(*ticket),
         _ => None,
     });
-    let candidates = (0..20)
-        .map(|n| GcCandidate { id: id(&format!("o{n}")), version: Version { time: 5, node: 1 } });
+    let candidates = (0..20).map(|n| GcCandidate {
+        id: id(&format!("o{n}")),
+        version: Version { time: 5, node: 1 },
+        last_recorded_at: None,
+    });
     let scan = RegisterScan { gc_candidates: candidates.collect(), ..RegisterScan::default() };
     let asked = sweeper.step(later, RepairEvent::Scanned(scanned.unwrap(), Ok(scan)), &None);
     let promised = Version { time: 9, node: 0 };
@@ -950,6 +954,7 @@ fn tombstone_of_a_forced_object_is_no_candidate_for_a_day() {
         checksum: None,
         is_live: false,
         forgotten_from: Some(HomeEpoch::NONE),
+        last_recorded_at: None,
         has_pending_transfer: false,
     };
     let cases = [(&[2, 3][..], RECORD_TTL_MS - 1, 0), (&[2, 3], RECORD_TTL_MS, 1), (&[2], 0, 1)];

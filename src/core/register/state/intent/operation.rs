@@ -9,7 +9,7 @@ use crate::{
         change::{Change, Condition, WriteDecision, WriteRefusal, Written},
         hlc,
         object::{Object, ObjectId, Version},
-        time::UnixSecs,
+        time::{UnixMs, UnixSecs},
         trace::IdempotencyKey,
     },
     register::{IdempotencyRecord, Lineage, RecordedEffect, Tombstone, Value},
@@ -172,12 +172,14 @@ impl OperationOutput {
 pub(crate) fn replay(
     key: IdempotencyKey,
     lineage: &Lineage,
+    now: UnixMs,
+    skew: hlc::Skew,
 ) -> Option<Result<Vec<OperationOutput>, WriteRefusal>> {
     // The first record is evicted first, so with it all the others are there.
     let Some(first) = lineage.find(key.part(0)) else {
         let kind = RecordedEffect::Transaction { is_change: true, created: false, number: None };
         return lineage
-            .may_have_evicted(key.part(0), kind)
+            .may_have_evicted(key.part(0), kind, now, skew)
             .then_some(Err(WriteRefusal::LateResend));
     };
     if first.key != key.part(0).digest {
