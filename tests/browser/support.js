@@ -18,7 +18,7 @@ import { chromium } from "playwright-core";
 export const TIMEOUT_MS = 60_000;
 
 export function launchBrowser(args = ["--disable-gpu"]) {
-  return chromium.launch({ executablePath: process.env.CHROMIUM, args: [...args, "--disable-quic"] });
+  return chromium.launch({ executablePath: path.join(import.meta.dirname, "chromium"), args: [...args, "--disable-quic"] });
 }
 
 /** Starts `nomad dev`, and returns once it has printed its addresses. */
