@@ -7,6 +7,8 @@ use crate::model::{object::ObjectId, time::MonotonicUs};
 
 /// The writes of such a period are examined together, so that a subject which keeps moving costs one examination in it.
 const PERIOD_US: u64 = 2_000_000;
+/// The period just after a change of the catalog, whose sweep misses the subjects that a round or a transfer has yet to store.
+const SHORT_PERIOD_US: u64 = 50_000;
 /// The checks of the other replicas matter only if the responsible one has missed a write. The period is shorter than
 /// their delay of a flush, so that they see the responsible one's flush first.
 const OTHERS_PERIOD_US: u64 = 20_000_000;
@@ -24,17 +26,23 @@ pub(super) struct Checks {
     others: Period,
     /// The subjects whose period has ended.
     due: Vec<ObjectId>,
+    short_until: MonotonicUs,
 }
 
 impl Checks {
     pub fn add(&mut self, now: MonotonicUs, id: ObjectId, is_responsible: bool) {
-        let period = if is_responsible { &mut self.own } else { &mut self.others };
+        let (period, length_us) = match is_responsible {
+            true if now < self.short_until => (&mut self.own, SHORT_PERIOD_US),
+            true => (&mut self.own, PERIOD_US),
+            false => (&mut self.others, OTHERS_PERIOD_US),
+        };
         period.subjects.insert(id);
-        period.end.get_or_insert(now.plus_us(if is_responsible {
-            PERIOD_US
-        } else {
-            OTHERS_PERIOD_US
-        }));
+        let end = now.plus_us(length_us);
+        period.end = Some(period.end.map_or(end, |earlier| earlier.min(end)));
+    }
+
+    pub fn on_catalog_changed(&mut self, now: MonotonicUs) {
+        self.short_until = now.plus_us(PERIOD_US);
     }
 
     /// Ends the longer period, because this node may have become responsible for its subjects.
@@ -66,6 +74,17 @@ impl Checks {
 mod tests {
     use super::*;
     use crate::fixtures::id;
+
+    #[test]
+    fn period_is_short_only_just_after_a_change_of_the_catalog() {
+        let mut checks = Checks::default();
+        checks.add(MonotonicUs(0), id("before"), true);
+        checks.on_catalog_changed(MonotonicUs(0));
+        checks.add(MonotonicUs(0), id("after"), true);
+        assert_eq!(checks.take(MonotonicUs(SHORT_PERIOD_US), 10), [id("before"), id("after")]);
+        checks.add(MonotonicUs(PERIOD_US), id("later"), true);
+        assert_eq!(checks.next_due(), Some(MonotonicUs(2 * PERIOD_US)));
+    }
 
     #[test]
     fn other_replica_checks_a_subject_once_in_its_period_or_when_the_members_change() {

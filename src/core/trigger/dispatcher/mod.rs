@@ -264,12 +264,14 @@ impl Dispatcher {
             }
             DispatcherEvent::Chosen(notice) => self.on_notice(now, &notice, env),
             DispatcherEvent::Rules(rules) => {
+                self.checks.on_catalog_changed(now.monotonic);
                 for prefix in rules.iter().map(|rule| rule.spec.subjects.clone()) {
                     self.sweeps.push(Sweep { prefix, within: None });
                 }
             }
             DispatcherEvent::Fences(..) if self.faults.no_sweep => {}
             DispatcherEvent::Fences(prefix, changed) => {
+                self.checks.on_catalog_changed(now.monotonic);
                 self.on_fences(env.catalog(), &prefix, &changed)
             }
             DispatcherEvent::Members => {

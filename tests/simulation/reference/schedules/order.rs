@@ -1,6 +1,12 @@
 //! Schedules in which one write, read or fence follows another write closely.
 
+use std::time::Duration;
+
+use tokio::time::sleep;
+
 use super::*;
+use crate::Machine;
+use nomad_core::model::object::ObjectId;
 
 #[test]
 fn live_visit_after_a_safe_exit_outside_the_home_has_its_events() {
@@ -133,4 +139,35 @@ fn repeat_of_a_move_with_an_expiry_after_a_fast_put_changes_nothing() {
         writer.write(Mode::Safe, VAN, move_to(near(OUTSIDE, 3))).await?;
         writer.repeat(&request, &first).await
     });
+}
+
+/// The sweeps of both groups can miss a subject that is on its way between them.
+#[test]
+fn subject_that_changes_its_group_while_a_fence_appears_enters_it() {
+    for offset_ms in (0..160).step_by(8) {
+        check(Settings::of(Topology::TwoGroups { home: 1, second: 1 }), async |writer| {
+            writer.write(Mode::Safe, VAN, put(OUTSIDE)).await?;
+            let [source, target] =
+                [writer.cluster.writer(), writer.cluster.home_members().remove(0)];
+            let transfer_to = async |machine: &Machine| {
+                let to = machine.group().unwrap().name.as_str().into();
+                let id = ObjectId::parse(VAN).unwrap();
+                let moved = source.operate(async |mut call| call.admin().move_home(&id, to).await);
+                moved.await.unwrap().unwrap();
+            };
+            transfer_to(&source).await;
+            // The periodic checks of these writes have ended.
+            writer.pause(3_000).await;
+            let transfer = async {
+                sleep(Duration::from_millis(40)).await;
+                transfer_to(&target).await;
+            };
+            let fence = async {
+                writer.pause(offset_ms).await;
+                writer.set_fence(&id("site:2"), Some(Fence::square(3.0, 3.0, 1.0))).await
+            };
+            futures::join!(transfer, fence).1?;
+            writer.write(Mode::Safe, VAN, DELETE).await
+        });
+    }
 }
