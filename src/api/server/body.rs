@@ -20,12 +20,13 @@ use crate::error::{ApiError, ErrorCode};
 
 pub(crate) type BoxError = Box<dyn Error + Send + Sync>;
 
-/// A body that fails with an [`ApiError`] when it exceeds a limit.
+/// A body that fails with an [`ApiError`] when it exceeds a limit. A request's further chunks can then be read, in order to discard them.
 pub struct LimitedBody<B> {
     inner: B,
     remaining_bytes: u64,
     max_bytes: u64,
     limit: BodyLimit,
+    is_refused: bool,
 }
 
 /// The limits that apply in addition to size.
@@ -54,25 +55,29 @@ impl<B> LimitedBody<B> {
     /// Limits a body to `max_bytes`, and to `timeout` from the first wait. The permit is held until
     /// the body is dropped.
     pub fn new(inner: B, permit: Arc<Permit>, max_bytes: u64, timeout: Duration) -> Self {
-        let limit = BodyLimit::Request { permit, timeout, timer: None };
-        Self { inner, remaining_bytes: max_bytes, max_bytes, limit }
+        Self::with_limit(inner, max_bytes, BodyLimit::Request { permit, timeout, timer: None })
     }
 
     /// Limits the long-lived body of a link to `max_bytes` until `authenticated` is set. The code
     /// that sets the flag enforces the handshake timeout.
     pub fn for_link(inner: B, max_bytes: u64, authenticated: AuthenticatedFlag) -> Self {
-        Self { inner, remaining_bytes: max_bytes, max_bytes, limit: BodyLimit::Link(authenticated) }
+        Self::with_limit(inner, max_bytes, BodyLimit::Link(authenticated))
     }
 
     /// Charges the endless body of a session to its context.
     pub(super) fn for_session(inner: B, session: SessionContext) -> Self {
-        Self { inner, remaining_bytes: 0, max_bytes: 0, limit: BodyLimit::Session(session) }
+        Self::with_limit(inner, 0, BodyLimit::Session(session))
+    }
+
+    fn with_limit(inner: B, max_bytes: u64, limit: BodyLimit) -> Self {
+        Self { inner, remaining_bytes: max_bytes, max_bytes, limit, is_refused: false }
     }
 
     fn consume(&mut self, len: u64) -> Result<(), ApiError> {
         match &self.limit {
             BodyLimit::Link(authenticated) if authenticated.0.load(Relaxed) => return Ok(()),
             BodyLimit::Session(session) => return session.on_input(len),
+            BodyLimit::Request { .. } if self.is_refused => return Ok(()),
             _ => {}
         }
         self.remaining_bytes = self.remaining_bytes.checked_sub(len).ok_or_else(|| {
@@ -117,6 +122,7 @@ where
         if let Some(data) = frame.data_ref()
             && let Err(error) = this.consume(data.len() as u64)
         {
+            this.is_refused = true;
             return Poll::Ready(Some(Err(error.into())));
         }
         Poll::Ready(Some(Ok(frame)))

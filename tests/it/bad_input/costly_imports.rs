@@ -60,6 +60,13 @@ async fn kml_with_one_large_json_value_is_imported_or_refused_at_a_limit() {
     assert_imported_or_refused_at_limit(&kml, &[], 1).await;
 }
 
+/// The node would close the connection long before the end of such a request.
+#[tokio::test]
+async fn row_far_above_the_size_of_an_object_is_refused_at_a_limit() {
+    let row = json!({ "id": "large", "text": "x".repeat(30_000_000) });
+    assert_imported_or_refused_at_limit(&row.to_string(), &["--format", "ndjson"], 1).await;
+}
+
 #[tokio::test]
 async fn kml_with_very_many_outer_rings_is_imported_or_refused_at_a_limit() {
     // Only empty rings can be so many within the limit on vertices.

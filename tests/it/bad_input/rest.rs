@@ -400,6 +400,20 @@ async fn oversized_chunked_body_is_413() {
 }
 
 #[tokio::test]
+async fn client_that_writes_an_oversized_body_in_small_chunks_reads_its_refusal() {
+    let node = Node::builder().env("NODE_STORAGE_MAXOBJECTBYTES", 1_024).start();
+    let host = &node.rest;
+    let chunks = format!("100\r\n{}\r\n", "x".repeat(0x100)).repeat(60_000);
+    let request = format!(
+        "PUT /nomad/v1/objects/large HTTP/1.1\r\nHost: {host}\r\nTransfer-Encoding: chunked\r\n\r\n\
+         {chunks}0\r\n\r\n"
+    );
+    let mut wire = RawHttp::open(host).await;
+    assert!(wire.try_write(request.as_bytes()).await, "the node has closed the connection");
+    assert_refused(&wire.read_response().await, (413, "TOO_LARGE"), "1024");
+}
+
+#[tokio::test]
 async fn disconnect_mid_body_stores_nothing() {
     let (node, prefix) = (NODE.get(), unique("vanishing"));
     let host = &node.rest;

@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
-use http_body_util::Full;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
-use super::Failure;
+use super::{
+    Failure,
+    body::{self, RequestBody},
+};
 use crate::{Mode, op::AnyOperation, router::Subject};
 
 /// Characters encoded in a path or query. Includes the dot, because `.` and `..` are special in a
@@ -113,13 +115,13 @@ impl Request {
         self
     }
 
-    pub(super) fn to_http(&self, base_url: &str) -> Result<http::Request<Full<Bytes>>, Failure> {
+    pub(super) fn to_http(&self, base_url: &str) -> Result<http::Request<RequestBody>, Failure> {
         let url = format!("{base_url}{}", self.path);
-        let mut request = http::Request::new(Full::new(self.body.clone()));
+        let mut request = http::Request::new(self.body.clone());
         *request.uri_mut() = url.parse().map_err(|source| Failure::InvalidUrl { url, source })?;
         *request.method_mut() = self.method.clone();
         *request.headers_mut() = self.headers.clone();
-        Ok(request)
+        Ok(body::attach(request))
     }
 }
 

@@ -1,6 +1,7 @@
 //! HTTP with one node, without discovery or failover. [`Client`](crate::Client) is built on it, and
 //! tools use it for the paths that operate a node.
 
+mod body;
 mod connector;
 mod failure;
 mod message;
@@ -11,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderValue, header};
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper_util::{
     client::legacy::{Client, connect::capture_connection},
@@ -38,7 +39,7 @@ const EVENT_STREAM: &str = "text/event-stream";
 pub struct Transport {
     url: String,
     connector: Connector,
-    pool: Client<Connector, Full<Bytes>>,
+    pool: Client<Connector, body::RequestBody>,
 }
 
 impl Transport {

@@ -20,9 +20,8 @@ const SMALL_LIMIT_NAME: &str = "a call without a value";
 /// A rejected body is read and discarded for up to this much more than its limit, so that a client that
 /// writes before it reads still gets its response.
 const DISCARDED_EXCESS_BYTES: u64 = 16 << 20;
-/// What a chunk counts as at least, and if its size is unknown.
-const CHUNK_BYTES_MIN: u64 = 1 << 10;
-const UNKNOWN_CHUNK_BYTES: u64 = 64 << 10;
+/// What a chunk counts as at least.
+const CHUNK_BYTES_MIN: u64 = 64;
 
 /// Returns the maximum size of a JSON body that holds a value of `value_bytes` in base64.
 pub fn object_bytes_max(value_bytes: u64) -> u64 {
@@ -164,8 +163,8 @@ where
             None => return,
             Some(Ok(part)) => CHUNK_BYTES_MIN.max(part.remaining() as u64),
             Some(Err(error)) => match to_api_error(&error).code {
-                // Chunks over the limit are errors too, but the next one can still be read.
-                ErrorCode::TooLarge | ErrorCode::ResourceExhausted => UNKNOWN_CHUNK_BYTES,
+                // The first chunk over a limit is an error, but the next one can still be read.
+                ErrorCode::TooLarge | ErrorCode::ResourceExhausted => CHUNK_BYTES_MIN,
                 _ => return,
             },
         });
