@@ -79,10 +79,13 @@ pub struct ShardState {
 }
 
 impl Register {
-    /// Returns whether the dispatcher should examine this subject at once: it has events, or it is deleted and has samples.
+    /// Returns whether the dispatcher should examine this subject at once: it has events, it is deleted and has samples,
+    /// or it has just arrived from another group (trigger rule 3).
     pub fn is_urgent(&self) -> bool {
         let tracking = self.lineage.tracking();
-        tracking.has_events() || self.value.object().is_none() && tracking.has_backlog()
+        tracking.has_events()
+            || self.value.object().is_none() && tracking.has_backlog()
+            || self.lineage.ownership().is_some_and(|ownership| !ownership.receipts.is_empty())
     }
 
     /// Returns the state of a subject of triggers; `None` unless this group is its home.
@@ -179,6 +182,26 @@ impl Value {
             Self::Live(object) => Some(object.version),
             Self::Tombstone(tombstone) => Some(tombstone.version),
             Self::Unrecoverable(version) | Self::Damaged(version) => Some(*version),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        ownership::{Ownership, TransferReceipt},
+        *,
+    };
+    use crate::model::HomeEpoch;
+
+    #[test]
+    fn subject_is_urgent_from_its_arrival_until_the_source_has_released_it() {
+        let mut register = Register::default();
+        let receipt = TransferReceipt { from: "source".into(), epoch: HomeEpoch::NONE };
+        for (receipts, is_urgent) in [(vec![receipt], true), (Vec::new(), false)] {
+            let ownership = Ownership { receipts, ..Ownership::implicit(&register.value) };
+            register.lineage.record_change(&register.value, Some(ownership));
+            assert_eq!(register.is_urgent(), is_urgent);
         }
     }
 }
