@@ -50,6 +50,7 @@ node:
   position:                     # must be inside the world; default: its centre
     # x: 5.0
     # y: 5.0
+  # randomPosition: false       # random instead of the centre; default: true with migration or voronoiGrouping and no position
 
 network:
   # name: nomad

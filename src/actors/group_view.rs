@@ -125,6 +125,11 @@ impl ViewCell {
                 info!(group = to, from, "the node is in a group");
             }
             ViewChange::Group { from, to: None } => warn!(from, "the node is in no group"),
+            ViewChange::OtherReplicationFactor { configured, applied } => warn!(
+                group,
+                "node.storage.replicationFactor is {configured}, but the group's value {applied} applies; \
+                 POST /nomad/config/groups/replication-factor changes that"
+            ),
             ViewChange::Role { from, to } => {
                 info!(group, state = to.as_str(), from = from.as_str(), "the node's role changed");
             }

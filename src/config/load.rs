@@ -87,6 +87,12 @@ pub fn load(sources: Sources<'_>) -> Result<Loaded, ConfigErrors> {
 
 fn deserialise(mut values: BTreeMap<&str, ValueKind>) -> Result<Config, config::ConfigError> {
     let has_position = ["node.position.x", "node.position.y"].map(|key| values.contains_key(key));
+    let is_on = |key| values.get(key) == Some(&ValueKind::Boolean(true));
+    if has_position == [false; 2]
+        && (is_on("node.group.migration") || is_on("node.group.voronoiGrouping"))
+    {
+        values.entry("node.randomPosition").or_insert(ValueKind::Boolean(true));
+    }
     // A position needs both coordinates. Those that are not given are replaced below.
     for coordinate in ["node.position.x", "node.position.y"] {
         values.entry(coordinate).or_insert(ValueKind::Float(0.0));

@@ -50,6 +50,9 @@ sections! {
         /// This node's position, which must be inside the world.
         #[serde(with = "PositionFields")]
         pub position: Position = WorldConfig::default().centre(),
+        /// Whether a `position` in the middle of the world is replaced by a random one. In a loaded configuration, the
+        /// default is `true` if it has no position, and `group.migration` or `group.voronoi_grouping` is on.
+        pub random_position: bool,
     }
 
     /// Section `node.ports`: 0 = a random free port. Other ports must be distinct.

@@ -29,6 +29,7 @@ pub fn founder(
 ) -> Founder {
     let hosts = &config.node.network_hostnames;
     let peer_host = if permanent { &hosts.super_peer_server } else { &hosts.peer_server };
+    let world = config.node.world.to_world();
     Founder {
         permanent,
         incarnation: 1,
@@ -38,9 +39,12 @@ pub fn founder(
             rest: advertised_address(sockets.rest_address).to_string(),
             peer: advertise(peer_host.as_deref(), sockets.peer_address),
             storage: advertise(hosts.group_storage_server.as_deref(), sockets.storage_address),
-            position: config.node.position,
+            position: match has_random_position(config) {
+                true => world.random_position(identity.node.tag()),
+                false => config.node.position,
+            },
         },
-        world: config.node.world.to_world(),
+        world,
         settings: Settings {
             storage_mode: config.node.storage.storage_mode,
             retrieval_mode: config.node.storage.retrieval_mode,
@@ -48,6 +52,10 @@ pub fn founder(
             replication_factor: config.node.storage.replication_factor as u32,
         },
     }
+}
+
+fn has_random_position(config: &Config) -> bool {
+    config.node.random_position && config.node.position == config.node.world.centre()
 }
 
 /// Returns the address to advertise: the configured one, with the bound port if it has none.
@@ -75,6 +83,7 @@ pub fn membership_config(
             pinned: config.node.group.pinned,
         },
         voronoi_grouping: config.node.group.voronoi_grouping,
+        has_random_position: has_random_position(config),
         has_sources: sources != OverlaySources::Nothing,
         discovery_window_us: us(config.bootstrap.discovery_window),
         silence_us: match sources {

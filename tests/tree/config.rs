@@ -240,7 +240,7 @@ fn lists_parse_from_commas_and_repeated_flags() {
 /// Returns a valid value other than the default.
 fn non_default_value(key: &ConfigKey) -> String {
     match key.kind {
-        ValueType::Bool => (key.default_text() == "false").to_string(),
+        ValueType::Bool => (key.default_text() != "true").to_string(),
         ValueType::Count { max, .. } => (max - 1).to_string(),
         ValueType::Real { .. } => "0.25".to_owned(),
         ValueType::Duration { max, .. } if max.as_millis() < 1234 => "123ms".to_owned(),

@@ -13,6 +13,11 @@ pub enum ViewChange {
         from: Option<String>,
         to: Option<String>,
     },
+    /// The node's new group has another replication factor than the node's configuration.
+    OtherReplicationFactor {
+        configured: u32,
+        applied: u32,
+    },
     /// The node's role changed.
     Role {
         from: RoleState,
@@ -57,6 +62,10 @@ pub fn changes(old: &View, new: &View) -> Vec<ViewChange> {
         changes.push(ViewChange::Role { from: old.state, to: new.state });
     }
     let Some(is) = is else { return changes };
+    let (configured, applied) = (new.settings.replication_factor, is.settings.replication_factor);
+    if !same_group && configured != applied {
+        changes.push(ViewChange::OtherReplicationFactor { configured, applied });
+    }
     if !same_group || old.super_peer != new.super_peer {
         changes.push(ViewChange::SuperPeer { to: new.super_peer, term: new.term });
     }

@@ -74,6 +74,8 @@ pub struct MembershipConfig {
     pub profile: MemberProfile,
     /// `node.group.voronoiGrouping`: join the nearest group instead of the first.
     pub voronoi_grouping: bool,
+    /// Whether the node's position is random. If its group has stored another one, that stays.
+    pub has_random_position: bool,
     /// Whether any discovery source is configured. Without one, the node founds a group at once.
     pub has_sources: bool,
     /// `bootstrap.discoveryWindow`.
@@ -164,6 +166,7 @@ impl MembershipConfig {
             settings,
             profile: MemberProfile::default(),
             voronoi_grouping: false,
+            has_random_position: false,
             has_sources: true,
             discovery_window_us: 5 * S,
             silence_us: 2 * S,

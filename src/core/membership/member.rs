@@ -472,9 +472,12 @@ impl Membership {
 
     fn run_member_update(&mut self) {
         let Some((group, incarnation)) = self.group_and_incarnation() else { return };
-        let member = self.this.clone();
-        let known = self.table().and_then(|table| table.entries.get(&member.node));
+        let known = self.table().and_then(|table| table.entries.get(&self.this.node));
         let Some(known) = known.map(|entry| entry.member.clone()) else { return };
+        if self.config.has_random_position {
+            self.this.position = known.position;
+        }
+        let member = self.this.clone();
         if known == member {
             self.is_description_pending = false;
             return;

@@ -143,6 +143,16 @@ impl World {
         Position { x: self.min.x + self.width / 2.0, y: self.min.y + self.height / 2.0 }
     }
 
+    /// Returns a position that is uniformly random if `seed` is, on a grid of 10,000 by 10,000.
+    pub fn random_position(self, seed: u64) -> Position {
+        const STEPS: u64 = 10_000;
+        let part = |size: f64, step: u64| size * (step % STEPS) as f64 / STEPS as f64;
+        Position {
+            x: self.min.x + part(self.width, seed),
+            y: self.min.y + part(self.height, seed / STEPS),
+        }
+    }
+
     /// Returns whether a node can be configured with this world.
     pub fn is_valid(self) -> bool {
         let Self { geometry, min, width, height } = self;

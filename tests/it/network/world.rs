@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::support::{
     assert_mentions,
     cli::nomad,
-    cluster::{CONVERGE_TIMEOUT, Cluster, Role, status},
+    cluster::{CONVERGE_TIMEOUT, Cluster, Role, status, wait_for_log},
     json::objects_named,
     node::Builder,
     report,
@@ -101,6 +101,66 @@ async fn nodes_migrate_to_group_of_their_cell() {
     };
     cluster.eventually("the other group shows it", CONVERGE_TIMEOUT, shown).await;
     report(&cluster.assert_one_history());
+}
+
+/// Returns the position in a node's status.
+async fn position_of(cluster: &Cluster, number: usize) -> Value {
+    cluster.node(number).status().await["position"].clone()
+}
+
+#[tokio::test]
+async fn super_peers_without_a_position_take_random_ones_and_retain_them() {
+    let mut cluster = Cluster::new();
+    for switch in ["NODE_GROUP_VORONOIGROUPING", "NODE_GROUP_MIGRATION"] {
+        cluster.add_all([cluster.builder(Role::SuperPeer).env(switch, true)]).await;
+    }
+    let groups = cluster.wait_for_groups(CONVERGE_TIMEOUT).await;
+    assert_eq!(groups.len(), 2);
+    for group in groups {
+        let has_cell = async || {
+            let corners = cell(&cluster, 0, &group.group).await["corners"].as_array()?.len();
+            (corners >= 3).then_some(())
+        };
+        cluster.eventually("the group has a cell", CONVERGE_TIMEOUT, has_cell).await;
+    }
+    let positions = [position_of(&cluster, 0).await, position_of(&cluster, 1).await];
+    assert_ne!(positions[0], positions[1]);
+    assert!(!positions.contains(&json!({ "x": 5.0, "y": 5.0 })), "{positions:?}");
+    cluster.stop(1).await;
+    cluster.start([1]).await;
+    assert_eq!(position_of(&cluster, 1).await, positions[1]);
+}
+
+#[tokio::test]
+async fn stored_or_given_position_is_not_replaced_by_a_random_one() {
+    let mut cluster = Cluster::new();
+    cluster.add(Role::SuperPeer).await;
+    let given = with_position(cluster.builder(Role::Peer), 5.0);
+    cluster.add_all([given.env("NODE_GROUP_VORONOIGROUPING", true)]).await;
+    cluster.wait_for_group([0, 1], CONVERGE_TIMEOUT).await;
+    cluster.stop(0).await;
+    cluster.reconfigure(0, |builder| builder.env("NODE_GROUP_VORONOIGROUPING", true));
+    cluster.start([0]).await;
+    let view = cluster.wait_for_group([0, 1], CONVERGE_TIMEOUT).await;
+    let middle = json!({ "x": 5.0, "y": 5.0 });
+    for number in [0, 1] {
+        assert_eq!(position_of(&cluster, number).await, middle);
+        assert_eq!(view.member(cluster.id(number))["position"], middle);
+    }
+}
+
+#[tokio::test]
+async fn peer_warns_once_that_the_replication_factor_of_its_group_applies() {
+    let mut cluster = Cluster::new();
+    cluster.add(Role::SuperPeer).await;
+    cluster.add_all([cluster.builder(Role::Peer).env("NODE_STORAGE_REPLICATIONFACTOR", 2)]).await;
+    cluster.wait_for_group([0, 1], CONVERGE_TIMEOUT).await;
+    let text = "node.storage.replicationFactor is 2, but the group's value 3 applies";
+    let is_warning =
+        |line: &Value| line["level"] == "WARN" && line["msg"].to_string().contains(text);
+    wait_for_log(cluster.node(1), "about the replication factor", is_warning).await;
+    let count = |number| cluster.node(number).output().text().matches("value 3 applies").count();
+    assert_eq!([count(0), count(1)], [0, 1]);
 }
 
 /// The position is acknowledged, and then the actor that would act on it is killed.

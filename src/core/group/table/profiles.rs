@@ -12,6 +12,7 @@ use crate::{
         profile::{ADVERTISED_ZONES_MAX, GroupProfile, MemberProfile},
     },
     model::node_id::NodeId,
+    world::World,
 };
 
 impl GroupTable {
@@ -44,7 +45,16 @@ impl GroupTable {
     /// Returns whether balancing must leave the group alone. One member that asks for that is enough.
     pub fn is_pinned(&self) -> bool {
         let configured = self.tail.profiles.values().filter_map(|profile| profile.pinned).max();
-        configured.unwrap_or_else(|| self.world().is_none_or(|world| self.site != world.centre()))
+        configured.unwrap_or_else(|| self.world().is_none_or(|world| self.has_chosen_site(world)))
+    }
+
+    /// A node's random position follows from its id, so every member can tell it from a chosen one. A site outlasts
+    /// the node that has given it, so it is also taken as random if all present members have random positions.
+    fn has_chosen_site(&self, world: World) -> bool {
+        let random = |node: &NodeId| world.random_position(node.tag());
+        self.site != world.centre()
+            && self.entries.keys().all(|node| self.site != random(node))
+            && self.entries.iter().any(|(node, entry)| entry.member.position != random(node))
     }
 
     /// Returns whether the members are spares: the group is provisional, and has never had a member for
@@ -95,5 +105,36 @@ impl GroupTable {
     fn store_profile(&mut self, node: NodeId, profile: &MemberProfile) {
         self.tail.profiles.insert(node, profile.clone());
         self.tail.profiles.retain(|_, profile| !profile.is_empty());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use crate::{
+        group::view::{Founder, View},
+        world::Position,
+    };
+
+    #[test]
+    fn only_a_chosen_site_pins_a_group() {
+        let mut founder = Founder::example(7);
+        let world = founder.world;
+        let [own, former] = [founder.this.node.tag(), 1].map(|seed| world.random_position(seed));
+        let chosen = Position { x: 1.0, y: 2.0 };
+        for (site, position, is_pinned) in [
+            (world.centre(), chosen, false),
+            (own, own, false),
+            (own, chosen, false),
+            (former, own, false),
+            (chosen, chosen, true),
+            (chosen, world.centre(), true),
+        ] {
+            founder.this.position = position;
+            let mut table = View::founded("g".into(), &founder).table.unwrap();
+            Arc::make_mut(&mut table).site = site;
+            assert_eq!(table.is_pinned(), is_pinned, "{site:?}, {position:?}");
+        }
     }
 }
