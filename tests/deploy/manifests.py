@@ -112,9 +112,10 @@ def check_chart():
 
 
 def main():
-    """Checks each kustomization, and the chart."""
-    for folder in sorted((ROOT / "deploy/kubernetes").iterdir()):
-        check(f"kubernetes/{folder.name}", rendered(folder))
+    """Checks the plain manifest, each kustomization, and the chart."""
+    check("kubernetes/plain", (ROOT / "deploy/kubernetes/nomad.yaml").read_text())
+    for kustomization in sorted(ROOT.glob("deploy/kubernetes/*/kustomization.yaml")):
+        check(f"kubernetes/{kustomization.parent.name}", rendered(kustomization.parent))
     check_chart()
 
     # What is shown of a unit that is not installed goes to standard output, with the sum at its end.

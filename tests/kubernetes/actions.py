@@ -7,7 +7,7 @@ import time
 from dataclasses import replace
 
 from cluster import GATEWAY, run, say, wait
-from deployments import READY_S, SELECTOR, SITES, get, kubectl
+from deployments import READY_S, SELECTOR, SITES, Manifests, get, kubectl
 from phones import ROUTES
 
 RETAINED_SNAPSHOTS = 7
@@ -32,7 +32,8 @@ def check_access(deployment, metrics_token):
     expect("a listing without a token", anonymous.request(address, "/nomad/v1/objects").status, 401)
     expect("a scrape", prometheus.request(address, "/metrics").status, 200)
     expect("a listing by Prometheus", prometheus.request(address, "/nomad/v1/objects").status, 403)
-    for name in "nomad-client.default.svc", "nomad-client.default.svc.cluster.local", f"{pod}.nomad.default.svc":
+    headless = ["nomad-headless"] if isinstance(deployment, Manifests) else []
+    for name in "nomad-client.default.svc", "nomad-client.default.svc.cluster.local", f"{pod}.nomad.default.svc", *headless:
         expect(f"a request to {name}", replace(client, name=name).request(address, "/nomad/v1/status").status, 200)
 
 

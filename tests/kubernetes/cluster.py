@@ -189,8 +189,7 @@ class Cluster:
         self.spawn("containerd", config=self.write("containerd.toml", "\n".join(runtime)))
         wait("containerd responds", 60, lambda: "Server" in run("ctr", "version", check=False))
         self.load_image("busybox:1", {"bin/busybox": self.tools / "deb/bin/busybox"}, {"Entrypoint": ["/bin/busybox", "sleep", "9999999"]})
-        loader = "lib64/ld-linux-x86-64.so.2"
-        self.load_image("kubectl:1", {"bin/kubectl": self.tools / "conda/bin/kubectl", loader: Path("/", loader)}, {})
+        self.load_kubectl_image("kubectl:1")
         kubelet = {
             "apiVersion": "kubelet.config.k8s.io/v1beta1",
             "kind": "KubeletConfiguration",
@@ -224,6 +223,10 @@ class Cluster:
 
     def volume_folder(self, name):
         return self.folder / "volumes" / name
+
+    def load_kubectl_image(self, name):
+        loader = "lib64/ld-linux-x86-64.so.2"
+        self.load_image(name, {"bin/kubectl": self.tools / "conda/bin/kubectl", loader: Path("/", loader)}, {})
 
     def load_image(self, name, files, config):
         """Gives the runtime an image of one layer. `files` maps its paths to files or folders of this machine."""

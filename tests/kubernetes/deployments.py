@@ -47,7 +47,8 @@ class Response:
 
 @dataclass
 class Client:
-    authority: Path
+    # None for open nodes, which have no TLS.
+    authority: Path | None
     token: str
     # The local address. The service sends each one to one pod.
     source: str = ""
@@ -62,7 +63,7 @@ class Client:
         token = {"Authorization": f"Bearer {self.token}"} if self.token else {}
         try:
             connection.sock = socket.create_connection((address, 8080), timeout, (self.source, 0))
-            if not is_plain:
+            if self.authority and not is_plain:
                 connection.sock = self.context.wrap_socket(connection.sock, server_hostname=self.name)
             connection.request(method, path, body, {**token, **(headers or {})})
             response = connection.getresponse()

@@ -8,12 +8,14 @@ import argparse
 import re
 import subprocess
 import sys
+from contextlib import contextmanager
 from pathlib import Path
 
 import actions
 import first_starts
+import plain
 from cluster import Cluster, enter_namespaces, install_tools, run, say
-from deployments import Chart, Client, Manifests, Release, kubectl
+from deployments import Chart, Client, Deployment, Manifests, Release, kubectl
 from phones import Fleet
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -30,7 +32,7 @@ def parse_arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=Path, help="the current nomad")
     parser.add_argument("previous", help="the commit of the release to upgrade from")
-    parser.add_argument("--variant", choices=VARIANTS, default="positions", help="how to deploy (default: positions)")
+    parser.add_argument("--variant", choices=[*VARIANTS, "plain"], default="positions", help="how to deploy (default: positions)")
     parser.add_argument("--restarts", type=int, default=20, help="the number of rolling restarts (default: 20)")
     parser.add_argument("--tools", type=Path, default=ROOT / "target/kubernetes", help="the folder for the downloads")
     return parser.parse_args()
@@ -99,11 +101,24 @@ def describe(deployment):
         print(kubectl("logs", pod, "--container=nomad", "--tail=30", check=False))
 
 
-def main():
-    arguments = parse_arguments()
-    arguments.binary, tools = arguments.binary.resolve(), arguments.tools.resolve()
-    tools.mkdir(parents=True, exist_ok=True)
-    install_tools(tools)
+@contextmanager
+def described_on_failure(deployment):
+    try:
+        yield
+    except (SystemExit, Exception):
+        describe(deployment)
+        raise
+
+
+def run_plain(arguments, tools):
+    cluster = Cluster(enter_namespaces(), tools)
+    release = load_release(cluster, plain.IMAGE, arguments.binary, ROOT)
+    deployment = Deployment(Client(None, ""), {"nomad": 4})
+    with described_on_failure(deployment):
+        plain.apply_and_scale(cluster, deployment, release)
+
+
+def run_secure(arguments, tools):
     previous_binary = run(ROOT / "tests/compat/build-release", arguments.previous)
     folder = enter_namespaces()
     previous_tree = folder / "previous"
@@ -122,15 +137,20 @@ def main():
         return run("env", f"SECURITY_NETWORKKEY={secrets}/network.key", previous_binary, "token", "create", "test", "--grant", grant)
 
     deployment = VARIANTS[arguments.variant](Client(secrets / "ca.crt", token("admin")))
-    try:
+    with described_on_failure(deployment):
         if arguments.variant == "first-starts":
             first_starts.correct_wrong_image(deployment, current)
             first_starts.apply_twice(deployment, current, load_release(cluster, "nomad:next", arguments.binary, ROOT))
         else:
             operate(cluster, deployment, previous, current, arguments, token("metrics"))
-    except (SystemExit, Exception):
-        describe(deployment)
-        raise
+
+
+def main():
+    arguments = parse_arguments()
+    arguments.binary, tools = arguments.binary.resolve(), arguments.tools.resolve()
+    tools.mkdir(parents=True, exist_ok=True)
+    install_tools(tools)
+    (run_plain if arguments.variant == "plain" else run_secure)(arguments, tools)
     say(f"{arguments.variant}: all checks have passed")
 
 

@@ -1,9 +1,29 @@
+# Four open nodes in one group: kubectl apply -f deploy/kubernetes/nomad.yaml
+# That path is a link to this file, since a kustomization reads no file outside its folder.
+
 # Headless service for discovery. It includes pods that are not ready: readiness needs a group first.
 apiVersion: v1
 kind: Service
 metadata:
   name: nomad
   labels: {app.kubernetes.io/name: nomad}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: nomad}
+  ports:
+    - {name: rest, port: 8080}
+    - {name: peer, port: 6731}
+    - {name: storage, port: 6735}
+    - {name: overlay, port: 4001}
+---
+# The same pods under a second name. The StatefulSet stays with the first, since its serviceName is immutable.
+apiVersion: v1
+kind: Service
+metadata:
+  name: nomad-headless
+  # The ServiceMonitor skips a service with a component, so it scrapes each pod once.
+  labels: {app.kubernetes.io/name: nomad, app.kubernetes.io/component: headless}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -112,6 +132,8 @@ spec:
       containers:
         - name: nomad
           image: nomad
+          # Without this, the tag `latest` is always pulled, even if the image was loaded into the cluster.
+          imagePullPolicy: IfNotPresent
           ports:
             - {name: rest, containerPort: 8080}
             - {name: peer, containerPort: 6731}
@@ -133,6 +155,10 @@ spec:
                 nomad-client.$(POD_NAMESPACE),\
                 nomad-client.$(POD_NAMESPACE).svc,\
                 nomad-client.$(POD_NAMESPACE).svc.cluster.local,\
+                nomad-headless,\
+                nomad-headless.$(POD_NAMESPACE),\
+                nomad-headless.$(POD_NAMESPACE).svc,\
+                nomad-headless.$(POD_NAMESPACE).svc.cluster.local,\
                 $(NODE_NAME).nomad,\
                 $(NODE_NAME).nomad.$(POD_NAMESPACE),\
                 $(NODE_NAME).nomad.$(POD_NAMESPACE).svc,\

@@ -4,7 +4,7 @@ metadata:
   name: nomad
   labels: {app.kubernetes.io/name: nomad}
 spec:
-  # Selects the headless service, not the client one, so that nodes that are not ready are scraped too.
+  # Selects only the service `nomad`, which includes the nodes that are not ready.
   selector:
     matchLabels: {app.kubernetes.io/name: nomad}
     matchExpressions:
