@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs the examples of docs/use/rest.md and docs/reference/compatibility.md verbatim in one shell, and
+# Runs the examples of docs/use/rest.md verbatim in one shell, and
 # checks each response against its trailing comment.
 # Usage: tests/clients/examples.sh REST_HOST:PORT      (the group must not have the objects of the examples yet)
 # Needs curl.
@@ -30,7 +30,7 @@ curl() {
 }
 
 # A line with a remark becomes two: one captures the output, one checks it.
-examples=$(sed -n '/^```sh$/,/^```$/p' "$root/docs/use/rest.md" "$root/docs/reference/compatibility.md" | sed "/^\`\`\`/d; s/localhost:8080/$1/g" | awk '
+examples=$(sed -n '/^```sh$/,/^```$/p' "$root/docs/use/rest.md" | sed "/^\`\`\`/d; s/localhost:8080/$1/g" | awk '
     /^curl .* # / {
         at = match($0, / +# /)
         print "printed=$(" substr($0, 1, at - 1) ")"

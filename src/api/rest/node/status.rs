@@ -35,7 +35,7 @@ pub struct Ready {
     ready: bool,
 }
 
-/// Liveness probe for older clients.
+/// Liveness probe, the same as `/healthz`.
 #[cfg_attr(test, utoipa::path(
     get, path = "/nomad/storage/get/health", operation_id = "storageHealth", tag = "storage",
     responses((status = 200, description = "The node is alive", body = Health))
