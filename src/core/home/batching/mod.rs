@@ -40,7 +40,7 @@ pub enum BatchKind {
     Releases,
     /// Fast writes on their way to the home.
     Deliveries,
-    /// Safe moves and heartbeats. Each is encoded with its trace.
+    /// Safe moves and heartbeats.
     Reports,
 }
 
@@ -56,7 +56,7 @@ pub struct BatchToken {
 #[derive(Debug, PartialEq)]
 pub(super) struct BatchedRequest {
     pub request: GroupRequest,
-    /// Only reports have one.
+    /// Reports have one, and so have the requests of clients.
     pub trace: Option<TraceContext>,
 }
 
@@ -104,8 +104,9 @@ impl BatchKind {
         }
     }
 
+    /// The trace follows the request, where the previous release ignores it, or for a report requires it.
     fn encode(self, request: &GroupRequest, trace: TraceContext) -> Option<Encoded> {
-        if self != Self::Reports {
+        if self != Self::Reports && !trace.is_client_request {
             return encode(request);
         }
         let trace = EncodedTrace {
@@ -116,12 +117,15 @@ impl BatchKind {
         };
         encode(&(request, trace))
     }
+}
 
-    fn decode(self, bytes: &Encoded) -> Option<BatchedRequest> {
-        if self != Self::Reports {
-            return Some(BatchedRequest { request: decode(bytes)?, trace: None });
+impl BatchedRequest {
+    fn decode(Encoded(bytes): &Encoded) -> Option<Self> {
+        let (request, rest) = postcard::take_from_bytes(bytes).ok()?;
+        if rest.is_empty() {
+            return Some(Self { request, trace: None });
         }
-        let (request, trace): (GroupRequest, EncodedTrace) = decode(bytes)?;
+        let trace: EncodedTrace = postcard::from_bytes(rest).ok()?;
         let trace = TraceContext {
             trace: TraceId(u128::from_be_bytes(trace.trace)),
             span: SpanId(u64::from_be_bytes(trace.span)),
@@ -129,7 +133,7 @@ impl BatchKind {
             idempotency_key: None,
             is_client_request: trace.is_client_request,
         };
-        Some(BatchedRequest { request, trace: Some(trace) })
+        Some(Self { request, trace: Some(trace) })
     }
 }
 
@@ -143,7 +147,7 @@ impl RequestBatch {
     pub(super) fn decode(&self) -> Option<Vec<BatchedRequest>> {
         let requests = Some(&self.requests).filter(|it| (1..=REQUESTS_MAX).contains(&it.len()))?;
         let is_of_kind = |it: &BatchedRequest| BatchKind::of(&it.request) == Some(self.kind);
-        requests.iter().map(|bytes| self.kind.decode(bytes).filter(is_of_kind)).collect()
+        requests.iter().map(|bytes| BatchedRequest::decode(bytes).filter(is_of_kind)).collect()
     }
 }
 

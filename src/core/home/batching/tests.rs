@@ -188,6 +188,16 @@ fn batch_that_is_empty_too_long_mixed_or_nested_is_malformed() {
 }
 
 #[test]
+fn only_requests_of_clients_have_a_trace_and_the_previous_release_ignores_it() {
+    let request = probes(1).remove(0);
+    for (sent, received) in [(trace(0), Some(trace(0))), (TraceContext::default(), None)] {
+        let bytes = BatchKind::Probes.encode(&request, sent).unwrap();
+        assert_eq!(BatchedRequest::decode(&bytes).unwrap().trace, received);
+        assert_eq!(decode(&bytes).as_ref(), Some(&request));
+    }
+}
+
+#[test]
 fn reports_retain_their_traces_and_deadlines_and_are_never_repeated() {
     let mut sender = Sender { timeout_us: SLOW_US, ..Sender::default() };
     let message = sender.ask("a", &reports(2)).remove(0);

@@ -11,7 +11,6 @@ use crate::{
         request_handler,
     },
     model::time::MonotonicUs,
-    model::trace::TraceContext,
     register::{OpId, RegisterOutcome},
 };
 
@@ -29,7 +28,6 @@ impl CoordinatorStep<'_> {
         from: &GroupName,
         request: Box<GroupRequest>,
         deadline: MonotonicUs,
-        trace: Option<TraceContext>,
     ) {
         if let Err(reason) = request.check(self.now.wall, from) {
             return self.reject(requester, reason);
@@ -62,7 +60,7 @@ impl CoordinatorStep<'_> {
                 operation,
                 idempotency_key,
                 deadline,
-                trace,
+                trace: None,
             });
         }
         let hops = match *request {
@@ -125,7 +123,13 @@ impl CoordinatorStep<'_> {
             return self.respond(Requester::Single(op), GroupResponse::Failed(HomeError::Busy));
         };
         for (part, BatchedRequest { request, trace }) in parts.zip(requests) {
-            self.on_group_request(Requester::Part(part), from, Box::new(request), deadline, trace);
+            let earlier = self.out.len();
+            self.on_group_request(Requester::Part(part), from, Box::new(request), deadline);
+            for effect in self.out.iter_mut().skip(earlier) {
+                if let HomeEffect::Execute { trace: own, .. } = effect {
+                    *own = own.or(trace);
+                }
+            }
         }
     }
 

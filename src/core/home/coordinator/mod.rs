@@ -159,7 +159,7 @@ impl StateMachine for HomeCoordinator {
             }
             HomeEvent::Abandon { op } => coordinator.abandon(op),
             HomeEvent::GroupRequest { op, from, request, deadline } => {
-                coordinator.on_group_request(Requester::Single(op), &from, request, deadline, None);
+                coordinator.on_group_request(Requester::Single(op), &from, request, deadline);
             }
             HomeEvent::UnfinishedTransfers { transfers } => {
                 let queues = &mut coordinator.coordinator.resume_queues;

@@ -52,7 +52,7 @@ pub(super) struct HomeOp {
     id: ObjectId,
     kind: HomeOpKind,
     idempotency_key: Option<IdempotencyKey>,
-    /// Set for a report, whose steps may run within those of other requests (home rule 22).
+    /// Set for a local request, whose steps may run within those of other requests (home rule 22).
     trace: Option<TraceContext>,
     deadline: MonotonicUs,
     state: HomeOpState,
@@ -239,10 +239,8 @@ impl HomeOp {
         Self { retry_until, ..self }
     }
 
-    /// Lets a report retain its trace.
     pub fn with_trace(self, trace: TraceContext) -> Self {
-        let is_report = matches!(&self.kind, HomeOpKind::Object(it) if it.is_report());
-        Self { trace: is_report.then_some(trace), ..self }
+        Self { trace: Some(trace), ..self }
     }
 
     pub fn id(&self) -> &ObjectId {
