@@ -39,7 +39,8 @@ use nomad_core::{
 };
 use nomad_ports::{Clock, ObjectStore, PeerHandler, PeerTransport, peer_transport::Service};
 use nomad_runtime::{
-    ActorContext, Address, HandlerResult, Outcome, Reply, RequestContext, StatusCell, Worker,
+    ActorContext, Address, HandlerResult, Outcome, Reply, RequestContext, StatusCell, Traceable,
+    Worker,
     driver::{Driver, DriverEvent},
 };
 
@@ -138,6 +139,15 @@ impl Worker for LivePositionsActor {
     fn handle(&mut self, cx: &LiveCx<'_>, message: LivePositionsMsg) -> HandlerResult {
         let event = match message {
             LivePositionsMsg::Move { moves, limit, reply } => {
+                for id in cx.system.recorder.followed() {
+                    // The step of the whole batch names the first object.
+                    if moves.iter().skip(1).any(|(moved, ..)| *moved == id) {
+                        let sender = (cx.me.name(), cx.request.trace);
+                        cx.handle_part(sender, FollowedMove(id), |_, _| {
+                            Outcome::Done("in a batch")
+                        });
+                    }
+                }
                 let results = self.take(cx, moves, limit);
                 // The local replicas have the moves before the caller learns of them.
                 self.step(cx, LiveEvent::Tick);
@@ -172,6 +182,19 @@ impl Worker for LivePositionsActor {
         };
         self.step(cx, event);
         Ok(Outcome::Done("stepped"))
+    }
+}
+
+/// The move of an object whose trace an operator is looking for.
+struct FollowedMove(ObjectId);
+
+impl Traceable for FollowedMove {
+    fn kind(&self) -> &'static str {
+        "Move"
+    }
+
+    fn object(&self) -> Option<&ObjectId> {
+        Some(&self.0)
     }
 }
 

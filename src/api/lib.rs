@@ -22,6 +22,7 @@ mod filter;
 pub mod groups;
 pub mod grpc;
 mod history_search;
+mod inspection;
 mod listing;
 pub mod metrics;
 mod moves;

@@ -335,6 +335,7 @@ impl TestNode {
         });
         backend.share_summary();
         backend.share_compaction();
+        backend.share_inspection();
         let mut children = vec![membership_spec];
         children.extend(storage.children);
         let root = RootSupervisor::start(&system, "node", children).await.unwrap();

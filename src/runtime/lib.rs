@@ -19,6 +19,7 @@ pub mod supervisor;
 mod task;
 #[doc(hidden)]
 pub mod testing;
+mod trace_buffer;
 pub mod trace_recorder;
 mod yield_backoff;
 

@@ -14,40 +14,11 @@ use std::{
 use hdrhistogram::Histogram;
 use parking_lot::Mutex;
 use ractor::ActorCell;
-use strum::IntoStaticStr;
 
-use nomad_core::model::time::UnixMs;
+pub use nomad_core::read::inspection::{ActorFailure, ActorSnapshot, ActorState};
 
 /// The maximum number of restart causes retained per actor.
 const CAUSES_MAX: usize = 16;
-
-/// The lifecycle state of an actor.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, IntoStaticStr)]
-#[strum(serialize_all = "lowercase")]
-pub enum ActorState {
-    /// Not started yet.
-    Starting,
-    /// Handling messages.
-    Running,
-    /// Failed, and about to be restarted.
-    Restarting,
-    /// Stopped permanently.
-    Stopped,
-}
-
-impl ActorState {
-    /// Returns the state's lowercase name.
-    pub fn as_str(self) -> &'static str {
-        self.into()
-    }
-}
-
-/// The time and cause of an actor's failure.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ActorFailure {
-    pub at: UnixMs,
-    pub text: String,
-}
 
 /// Counters and histograms of one actor. They survive its restarts.
 #[derive(Debug)]
@@ -76,29 +47,6 @@ struct Lifecycle {
     restarts: u64,
     causes: VecDeque<ActorFailure>,
     cell: Option<ActorCell>,
-}
-
-/// A snapshot of one actor's stats.
-#[derive(Debug, Clone)]
-pub struct ActorSnapshot {
-    pub name: Arc<str>,
-    /// The name of its supervisor.
-    pub parent: Option<Arc<str>>,
-    pub state: ActorState,
-    /// Messages in the mailbox.
-    pub mailbox: u64,
-    pub handled: u64,
-    /// Messages whose handler failed.
-    pub failed: u64,
-    /// Messages dropped unhandled, because they were late or abandoned.
-    pub dropped: u64,
-    pub restarts: u64,
-    /// The most recent restart causes, oldest first.
-    pub causes: Vec<ActorFailure>,
-    /// Median and 99th percentile of the time in the mailbox.
-    pub wait_us: (u64, u64),
-    /// Median and 99th percentile of the time in the handler.
-    pub run_us: (u64, u64),
 }
 
 impl ActorStats {
@@ -215,7 +163,6 @@ impl ActorRegistry {
     }
 }
 
-/// Returns a histogram of up to a minute with two significant digits, which takes a few kilobytes.
 /// Longer times are recorded as this.
 const RECORDED_MAX_US: u64 = 60_000_000;
 

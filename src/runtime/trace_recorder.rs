@@ -1,4 +1,5 @@
-//! The trace recorder: an always-on, bounded ring buffer with a record of every handled message.
+//! The trace recorder: an always-on, bounded buffer with a record of every handled message. The records of slow and
+//! failed requests stay longer.
 //!
 //! A *capture* additionally retains the next `limit` matching records outside the ring, with the
 //! contents of their messages.
@@ -8,21 +9,33 @@ use std::{
     fmt,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
 };
 
 use parking_lot::Mutex;
 
-use nomad_core::model::{
-    object::ObjectId,
-    time::{MonotonicUs, UnixMs},
-    trace::{SpanId, TraceContext, TraceId},
+pub use crate::trace_buffer::Retention;
+use crate::trace_buffer::TraceBuffer;
+use nomad_core::{
+    model::{
+        object::ObjectId,
+        time::{MonotonicUs, UnixMs},
+        trace::{SpanId, TraceContext, TraceId},
+    },
+    read::inspection::StepResult,
 };
 use nomad_ports::{Clock, Entropy};
 
 /// The maximum number of records in a capture.
 pub const CAPTURE_MAX: usize = 10_000;
+
+/// A client request with a step that waits and runs this long is slow.
+const SLOW_US: u64 = 100_000;
+
+/// The maximum number of followed objects, and the time for which one is followed.
+const FOLLOWED_MAX: usize = 16;
+const FOLLOWED_US: u64 = 10_000_000;
 
 /// The outcome of a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,6 +58,17 @@ impl Outcome {
         match result {
             Ok(_) => Self::Done(done),
             Err(error) => Self::Failed(error.to_string().into()),
+        }
+    }
+
+    #[inline]
+    pub fn result(&self) -> StepResult {
+        match self {
+            Self::Done(_) | Self::Responded(0 | 100..400) => StepResult::Ok,
+            // The gRPC codes UNKNOWN, DEADLINE_EXCEEDED, INTERNAL, UNAVAILABLE and DATA_LOSS.
+            Self::Failed(_) | Self::Responded(2 | 4 | 13..=15 | 500..) => StepResult::Failed,
+            Self::Refused(_) | Self::Responded(_) => StepResult::Refused,
+            Self::Dropped(_) => StepResult::Dropped,
         }
     }
 }
@@ -94,6 +118,14 @@ pub struct TraceRecord {
     pub outcome: Outcome,
     /// The message's contents. Set only in a capture.
     pub detail: Option<Box<str>>,
+}
+
+impl TraceRecord {
+    /// Returns the time at which handling ended.
+    #[inline]
+    pub fn end(&self) -> MonotonicUs {
+        self.at.plus_us(self.run_us)
+    }
 }
 
 /// A filter for trace records. The default matches all.
@@ -150,33 +182,15 @@ pub struct TraceRecorder {
     entropy: Arc<dyn Entropy>,
     next_span: AtomicU64,
     next_seq: AtomicU64,
-    /// Sharded by thread: a contended lock would cost more than the record, especially if its
-    /// holder is preempted.
-    rings: Vec<Mutex<Ring>>,
+    buffer: TraceBuffer,
     capturing: AtomicBool,
     capture: Mutex<Option<Capture>>,
+    /// The objects that an operator is looking for, each with the end of that, the latest last.
+    followed: Mutex<Vec<(ObjectId, MonotonicUs)>>,
+    has_followed: AtomicBool,
     /// Wakes the followers of the trace, if there are any.
     record_added: tokio::sync::Notify,
     has_followers: AtomicBool,
-}
-
-struct Ring {
-    records: Vec<TraceRecord>, // invariant: at most records_max long
-    /// The index of the oldest record.
-    oldest: usize,
-    records_max: usize,
-}
-
-/// The maximum number of rings, and the minimum number of records per ring.
-const RINGS_MAX: usize = 8;
-const RING_RECORDS_MIN: usize = 1_024;
-
-thread_local! {
-    /// This thread's ring index, modulo the number of rings.
-    static RING: usize = {
-        static NEXT: AtomicUsize = AtomicUsize::new(0);
-        NEXT.fetch_add(1, Relaxed)
-    };
 }
 
 impl fmt::Debug for TraceRecorder {
@@ -186,22 +200,21 @@ impl fmt::Debug for TraceRecorder {
 }
 
 impl TraceRecorder {
-    /// Creates a recorder that retains at most `records_max` records.
+    /// Creates a recorder that retains at most `records_max` recent records, and a quarter as many each of slow and of
+    /// failed requests.
     pub fn new(records_max: usize, clock: Arc<dyn Clock>, entropy: Arc<dyn Entropy>) -> Self {
         let first = entropy.next_u64();
-        let rings = (records_max / RING_RECORDS_MIN).clamp(1, RINGS_MAX);
-        let ring = |_| {
-            let records_max = (records_max / rings).max(1);
-            Mutex::new(Ring { records: Vec::new(), oldest: 0, records_max })
-        };
+        let buffer = TraceBuffer::new(records_max, clock.monotonic());
         Self {
             clock,
             entropy,
             next_span: AtomicU64::new(first),
             next_seq: AtomicU64::new(1),
-            rings: (0..rings).map(ring).collect(),
+            buffer,
             capturing: AtomicBool::new(false),
             capture: Mutex::new(None),
+            followed: Mutex::default(),
+            has_followed: AtomicBool::new(false),
             record_added: tokio::sync::Notify::new(),
             has_followers: AtomicBool::new(false),
         }
@@ -238,19 +251,54 @@ impl TraceRecorder {
             self.add_to_capture(record.clone());
         }
         record.detail = None;
-        let own = RING.with(|own| own % self.rings.len());
-        if let Some(ring) = self.rings.get(own) {
-            let Ring { records, oldest, records_max } = &mut *ring.lock();
-            if records.len() < *records_max {
-                records.push(record.clone());
-            } else if let Some(slot) = records.get_mut(*oldest) {
-                std::mem::swap(slot, record);
-                *oldest = (*oldest + 1) % *records_max;
+        if record.from_client {
+            if record.outcome.result() == StepResult::Failed {
+                self.retain(record.trace, Retention::Failed);
+            } else if record.wait_us + record.run_us >= SLOW_US {
+                self.retain(record.trace, Retention::Notable);
             }
         }
+        self.buffer.exchange(record);
         if self.has_followers.load(Relaxed) && self.has_followers.swap(false, Relaxed) {
             self.record_added.notify_waiters();
         }
+    }
+
+    /// Retains the past and future records of a request longer than the others.
+    pub fn retain(&self, trace: TraceId, retention: Retention) {
+        self.buffer.retain(trace, retention);
+    }
+
+    /// Asks that for a while an object gets a step of its own, where a batch would have only one for all its objects.
+    pub fn follow(&self, id: ObjectId) {
+        let mut followed = self.followed.lock();
+        followed.retain(|(other, _)| *other != id);
+        if followed.len() == FOLLOWED_MAX {
+            followed.remove(0);
+        }
+        followed.push((id, self.clock.monotonic().plus_us(FOLLOWED_US)));
+        self.has_followed.store(true, Relaxed);
+    }
+
+    /// Returns the objects that are [followed](Self::follow) now.
+    pub fn followed(&self) -> Vec<ObjectId> {
+        if !self.has_followed.load(Relaxed) {
+            return Vec::new();
+        }
+        let (now, mut followed) = (self.clock.monotonic(), self.followed.lock());
+        followed.retain(|(_, until)| now < *until);
+        self.has_followed.store(!followed.is_empty(), Relaxed);
+        followed.iter().map(|(id, _)| id.clone()).collect()
+    }
+
+    /// Returns the time after which no record, or none of one request, has been overwritten.
+    pub fn complete_since(&self, trace: Option<TraceId>) -> MonotonicUs {
+        self.buffer.complete_since(trace)
+    }
+
+    /// Visits all records, in no particular order. Recording waits meanwhile.
+    pub fn for_each(&self, mut visit: impl FnMut(&TraceRecord)) {
+        self.buffer.for_each_ring(|records| records.for_each(&mut visit));
     }
 
     fn add_to_capture(&self, record: TraceRecord) {
@@ -308,14 +356,11 @@ impl TraceRecorder {
     }
 
     /// Returns the newest `limit` records that are `wanted`, oldest first.
-    fn newest(&self, limit: usize, wanted: impl Fn(&TraceRecord) -> bool) -> Vec<TraceRecord> {
+    pub fn newest(&self, limit: usize, wanted: impl Fn(&TraceRecord) -> bool) -> Vec<TraceRecord> {
         let mut found = Vec::new();
-        for ring in &self.rings {
-            let ring = ring.lock();
-            let (newer, older) = ring.records.split_at(ring.oldest);
-            let records = older.iter().chain(newer).rev();
+        self.buffer.for_each_ring(|records| {
             found.extend(records.filter(|record| wanted(record)).take(limit).cloned());
-        }
+        });
         found.sort_by_key(|record| record.seq);
         found.split_off(found.len().saturating_sub(limit))
     }
@@ -375,6 +420,56 @@ mod tests {
             recorder.find(&TraceFilter { after: Some(4), ..TraceFilter::default() }, 10).len(),
             1
         );
+    }
+
+    /// Adds a step that ends at `end_us`.
+    fn add(recorder: &TraceRecorder, trace: u128, end_us: u64, run_us: u64, code: u16) {
+        let (at, outcome) = (MonotonicUs(end_us - run_us), Outcome::Responded(code));
+        recorder.add(TraceRecord { at, run_us, outcome, from_client: true, ..record(trace, None) });
+    }
+
+    fn traces(recorder: &TraceRecorder) -> Vec<u128> {
+        recorder.find(&TraceFilter::default(), 100).iter().map(|it| it.trace.0).collect()
+    }
+
+    #[test]
+    fn failed_and_slow_requests_outlast_others_with_their_earlier_and_later_steps() {
+        let recorder = recorder(12);
+        let steps = [(1, 0, 200), (1, 0, 503), (1, 0, 200), (2, 0, 200), (2, SLOW_US, 200)];
+        for (trace, run_us, code) in steps.into_iter().chain([(3, SLOW_US - 1, 404), (4, 0, 14)]) {
+            add(&recorder, trace, SLOW_US, run_us, code);
+            if trace == 3 {
+                (0..12).for_each(|_| add(&recorder, 9, SLOW_US, 0, 200));
+                assert_eq!(traces(&recorder)[..6], [1, 1, 1, 2, 2, 9]);
+            }
+        }
+        (10..40).for_each(|trace| add(&recorder, trace, SLOW_US, SLOW_US, 200));
+        let retained = traces(&recorder);
+        assert_eq!(retained[..3], [1, 1, 4], "slow requests do not displace failed ones");
+        assert_eq!(retained[3..], Vec::from_iter(25..40));
+    }
+
+    #[test]
+    fn completeness_ends_at_the_last_record_that_a_request_may_have_lost() {
+        let recorder = recorder(4);
+        let start = recorder.complete_since(None).0;
+        let since = |trace: Option<u128>| recorder.complete_since(trace.map(TraceId)).0 - start;
+        (1..=4).for_each(|time| add(&recorder, 9, start + time, 0, 200));
+        assert_eq!(since(None), 0);
+        add(&recorder, 1, start + 5, 0, 500);
+        (6..=10).for_each(|time| add(&recorder, 9, start + time, 0, 200));
+        assert_eq!([since(None), since(Some(9)), since(Some(1))], [6, 6, 0]);
+        add(&recorder, 2, start + 11, 0, 500);
+        (12..=15).for_each(|time| add(&recorder, 9, start + time, 0, 200));
+        assert_eq!([since(Some(1)), since(Some(2))], [5, 6]);
+    }
+
+    #[test]
+    fn only_the_latest_objects_are_followed() {
+        let recorder = recorder(1);
+        let id = |number: usize| ObjectId::parse(&number.to_string()).unwrap();
+        (0..=FOLLOWED_MAX).chain([FOLLOWED_MAX]).for_each(|number| recorder.follow(id(number)));
+        assert_eq!(recorder.followed(), Vec::from_iter((1..=FOLLOWED_MAX).map(id)));
     }
 
     #[test]

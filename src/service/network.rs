@@ -117,6 +117,9 @@ impl ReadPath {
             GroupReadRequest::ReportProblems { prefix } => {
                 GroupReadResponse::ReportProblems(self.report_problems(cx, prefix).await)
             }
+            GroupReadRequest::Inspect(inspection) => {
+                GroupReadResponse::Findings(Box::new(self.inspect_members(&inspection).await))
+            }
             GroupReadRequest::Candidates(query) => {
                 GroupReadResponse::Candidates(self.candidates(from, cx, &query).await?)
             }

@@ -257,6 +257,7 @@ impl Storage {
         );
         let summary = Arc::clone(&listing.summary);
         let compaction = Arc::clone(&listing.compaction);
+        let inspection = Arc::clone(&listing.inspection);
         let report_problems = Arc::clone(&listing.report_problems);
         let handlers = [
             (Service::Replica, member_filter.wrap(Service::Replica, replicas)),
@@ -273,6 +274,7 @@ impl Storage {
         reads.ledger = Arc::clone(&stats.ledger);
         reads.summary = summary;
         reads.compaction = compaction;
+        reads.inspection = inspection;
         reads.report_problems = report_problems;
         let writes = WritePath {
             publisher: args.publisher.clone(),

@@ -42,6 +42,16 @@ pub struct ActorReading {
 pub struct ActorTree {
     /// Sorted by name; `parent` defines the tree.
     pub actors: Vec<ActorReading>,
+    /// Whether the node has `debug.allowKill`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allows_kill: bool,
+    /// Who has sent how many messages to whom within the window.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub flows: Vec<Flow>,
+    /// The time that the flows cover: the last 5 s, or less if the trace records do not reach back
+    /// so far.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub window_micros: Option<u64>,
 }
 
 /// An object that the loss has damaged.
@@ -207,6 +217,22 @@ pub struct ConflictList {
     /// The `cursor` of the next page; null on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
+}
+
+/// The recent messages from one sender to one receiver.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Flow {
+    /// The sender, as a trace names it.
+    pub from: String,
+    /// The number of messages.
+    pub messages: u64,
+    /// The sum of their times in the handler.
+    pub run_micros: u64,
+    /// The receiver.
+    pub to: String,
+    /// The sum of their times in the mailbox.
+    pub wait_micros: u64,
 }
 
 /// The progress in forgetting an object. A node is named as `group/node`.

@@ -11,7 +11,9 @@ mod tests;
 
 use std::{sync::Arc, time::Duration};
 
-pub use self::rpc::{CURRENT_QUERY_ENCODING, CompactionSource, ListingRpcHandler, SummarySource};
+pub use self::rpc::{
+    CURRENT_QUERY_ENCODING, CompactionSource, InspectionSource, ListingRpcHandler, SummarySource,
+};
 use super::shared::{
     blocking_reads::BlockingReads,
     local_read::{self, Fetched},

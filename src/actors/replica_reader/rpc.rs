@@ -29,6 +29,7 @@ use nomad_core::{
     },
     read::{
         compaction::{CompactionProgress, CompactionRequest},
+        inspection::{Findings, Inspection},
         node_summary::NodeSummary,
         report_problems::ReportProblems,
     },
@@ -59,6 +60,10 @@ pub type CompactionSource = Arc<
     >,
 >;
 
+/// Inspects this node's actors or traces. The edge sets it too.
+pub type InspectionSource =
+    Arc<OnceLock<Box<dyn Fn(&Inspection) -> Option<Findings> + Send + Sync>>>;
+
 /// A query that is served on the link's task, as a step of the actor.
 struct ShortQuery;
 
@@ -81,6 +86,7 @@ pub struct ListingRpcHandler {
     inline_pause: InlinePause,
     pub summary: SummarySource,
     pub compaction: CompactionSource,
+    pub inspection: InspectionSource,
     /// The edge records them.
     pub report_problems: Arc<Mutex<ReportProblems>>,
 }
@@ -103,6 +109,7 @@ impl ListingRpcHandler {
             inline_pause: InlinePause::default(),
             summary: SummarySource::default(),
             compaction: CompactionSource::default(),
+            inspection: InspectionSource::default(),
             report_problems: Arc::default(),
         }
     }
@@ -218,6 +225,7 @@ impl PeerHandler for ListingRpcHandler {
         let outbox = self.outbox.clone();
         let summary = Arc::clone(&self.summary);
         let compaction = Arc::clone(&self.compaction);
+        let inspect = Arc::clone(&self.inspection);
         let report_problems = Arc::clone(&self.report_problems);
         Box::pin(async move {
             let cx = RequestContext { trace, deadline: Some(deadline) };
@@ -272,6 +280,9 @@ impl PeerHandler for ListingRpcHandler {
                 }
                 ListingRequest::Summary { .. } => Ok(Ok(ListingResponse::Summary(
                     summary.get().and_then(|build| build()).map(Box::new),
+                ))),
+                ListingRequest::Inspect { inspection, .. } => Ok(Ok(ListingResponse::Findings(
+                    inspect.get().and_then(|inspect| inspect(&inspection)).map(Box::new),
                 ))),
                 ListingRequest::Compaction { request, .. } => {
                     let run = compaction.get().ok_or("this node is starting")?;

@@ -13,7 +13,7 @@ use super::{
         search::{BufferQuery, CleaningQuery, FencesQuery, SearchQuery, TripsQuery},
     },
     network::{adopt, adoption_report, balance, groups, members, recovery, repair, world},
-    node::{actors, demo, log_level, nodes, security, settings, status, trace},
+    node::{actors, demo, log_level, nodes, requests, security, settings, status, trace},
     objects::{
         self, backup, batch, compat, conflicts, edits, listing, location, pipeline, transaction,
     },
@@ -260,8 +260,10 @@ routes! {
         DELETE: AdminChange => trace::stop,
     }
     "/nomad/debug/trace/capture" { GET: Admin => trace::capture as untraced }
-    "/nomad/debug/actors" { GET: Admin => actors::actors as untraced }
-    "/nomad/debug/actors/{name}/kill" { POST: AdminChange => actors::kill }
+    "/nomad/debug/requests".query(&[requests::RequestsQuery::NAMES]) { GET: Admin => requests::list as untraced }
+    "/nomad/debug/requests/{name}" { GET: Admin => requests::steps as untraced }
+    "/nomad/debug/actors".query(&[actors::NodeQuery::NAMES]) { GET: Admin => actors::actors as untraced }
+    "/nomad/debug/actors/{name}/kill".query(&[actors::NodeQuery::NAMES]) { POST: AdminChange => actors::kill }
     "/healthz".any_query() { GET: Probe => status::healthz as untraced }
     "/readyz".any_query() { GET: Probe => status::readyz as untraced }
     "/nomad/openapi.json" { GET: Public => openapi::document as untraced }

@@ -82,6 +82,9 @@ static GAME: [DemoFile; 4] = [
     },
 ];
 
+/// A node of the demo has one thread, which gets an eighth of these records.
+const TRACE_RECORDS: usize = 131_072;
+
 /// Adapts the configuration to the demo, and returns the nodes' ports.
 ///
 /// The REST ports are chosen before any node starts, because the map fails over to another node,
@@ -91,6 +94,8 @@ pub(super) fn prepare(config: &mut Config, key: &NetworkKey) -> Vec<PortsConfig>
     config.security.network_key = Some(key.to_pem().into());
     config.security.mode = Some(SecurityMode::Permissive);
     config.node.max_peers = GROUP_SIZE;
+    config.debug.allow_kill = true;
+    config.trace.records = config.trace.records.max(TRACE_RECORDS);
     (config.node.group.voronoi_grouping, config.node.group.pinned) = (true, Some(false));
     // A visitor should see the load even out within seconds.
     (config.network.balance, config.network.balance_objects) = (BalanceMode::All, BALANCE_OBJECTS);

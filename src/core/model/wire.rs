@@ -56,7 +56,8 @@ impl CommonVersion {
             | Feature::LiveInSafeQueries
             | Feature::CancelledDrains
             | Feature::LivenessWatermark
-            | Feature::Forgetting => self >= Self(12),
+            | Feature::Forgetting
+            | Feature::Inspection => self >= Self(12),
         }
     }
 }
@@ -74,6 +75,8 @@ pub enum Feature {
     LivenessWatermark,
     /// A node drops what it has of a forgotten object.
     Forgetting,
+    /// A node reports its actors and traces to another node.
+    Inspection,
 }
 
 impl Default for CommonVersion {

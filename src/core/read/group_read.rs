@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     adoption_report::AdoptionReport,
     compaction::{CompactionRequest, MemberProgress},
+    inspection::{Findings, Inspection},
     listing::{ListingPage, ListingQuery},
     network_listing::QuorumPage,
     node_summary::NodeSummary,
@@ -84,6 +85,9 @@ pub enum GroupReadRequest {
     },
     /// Asks for the candidates of a search in the history. Response: [`GroupReadResponse::Candidates`].
     Candidates(CandidateQuery),
+    /// Passes a request on to the members. It changes no object. Response: [`GroupReadResponse::Findings`]. Since wire
+    /// version 12.
+    Inspect(Inspection),
 }
 
 /// The response to a [`GroupReadRequest`].
@@ -108,6 +112,7 @@ pub enum GroupReadResponse {
     ReportProblems(super::report_problems::ProblemPage),
     /// `None` while too few members have a complete index of segments.
     Candidates(Option<CandidatePage>),
+    Findings(Box<Findings>),
 }
 
 /// A group as one of its members sees it. Unverified, and for display only.

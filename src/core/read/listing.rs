@@ -157,6 +157,11 @@ pub enum ListingRequest {
         group: String,
         id: ObjectId,
     },
+    /// Asks about the member's actors or traces. Since wire version 12.
+    Inspect {
+        group: String,
+        inspection: super::inspection::Inspection,
+    },
 }
 
 /// A request to test versions of objects. Its response has a verdict for each, or `None` if the version
@@ -182,6 +187,7 @@ impl ListingRequest {
             | Self::ReportProblems { group, .. }
             | Self::Candidates { group, .. }
             | Self::Flush { group, .. }
+            | Self::Inspect { group, .. }
             | Self::Evaluate { group, .. } => group,
         }
     }
@@ -217,6 +223,8 @@ pub enum ListingResponse {
     Candidates(Option<CandidatePage>),
     /// Whether the entries have been replicated in time.
     Flushed(bool),
+    /// `None` while the member starts.
+    Findings(Option<Box<super::inspection::Findings>>),
 }
 
 /// One member's result of a spatial query.

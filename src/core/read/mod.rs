@@ -5,6 +5,7 @@ pub mod compaction;
 pub mod conflict;
 pub mod forgetting;
 pub mod group_read;
+pub mod inspection;
 pub mod listing;
 pub mod network_listing;
 pub mod node_summary;

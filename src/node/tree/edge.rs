@@ -121,6 +121,7 @@ pub fn backend(
     });
     backend.share_summary();
     backend.share_compaction();
+    backend.share_inspection();
     Ok(backend)
 }
 

@@ -122,7 +122,7 @@ impl AdminCall<'_> {
 }
 
 /// Returns the groups to ask.
-fn nearest(network: &NetworkStatus, own: &GroupName, to: Position) -> Vec<GroupName> {
+pub(super) fn nearest(network: &NetworkStatus, own: &GroupName, to: Position) -> Vec<GroupName> {
     let live = network.table.iter().flat_map(|table| table.live_groups());
     let others =
         live.filter(|(group, _)| *group != own && !network.unreachable.contains_key(*group));

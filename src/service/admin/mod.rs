@@ -6,6 +6,7 @@ pub(super) mod balance;
 pub(super) mod compaction;
 pub(super) mod conflicts;
 pub(super) mod group_reports;
+pub(super) mod inspection;
 pub(super) mod location;
 pub(super) mod node_summaries;
 pub(super) mod report_problems;

@@ -4,6 +4,7 @@ mod balance;
 mod copies;
 pub mod fixture;
 pub mod homes;
+mod inspection;
 mod lies;
 mod operations;
 mod outages;

@@ -164,6 +164,18 @@ class FeatureProperties(TypedDict):
     version: str
 
 
+Flow = TypedDict(
+    'Flow',
+    {
+        'from': str,
+        'messages': int,
+        'runMicros': int,
+        'to': str,
+        'waitMicros': int,
+    },
+)
+
+
 class Forgetting(TypedDict):
     complete: bool
     failures: list[str]
@@ -740,14 +752,17 @@ Step = TypedDict(
     'Step',
     {
         'at': int,
+        'atMicros': int,
         'batch': int,
         'detail': NotRequired[str | None],
         'from': str,
         'kind': str,
+        'nodeId': str,
         'object': NotRequired[str | None],
         'outcome': str,
         'parent': NotRequired[str | None],
         'request': str,
+        'result': str,
         'runMicros': int,
         'seq': int,
         'span': str,
@@ -758,6 +773,7 @@ Step = TypedDict(
 
 
 class Steps(TypedDict):
+    completeSince: int
     next: int
     steps: list[Step]
 
@@ -784,6 +800,12 @@ class StuckSubject(TypedDict):
     event: str
     status: int
     subject: str
+
+
+class TracedNode(TypedDict):
+    completeSince: int
+    name: NotRequired[str | None]
+    nodeId: str
 
 
 class TransactionDelete(OldObject, Existence):
@@ -974,6 +996,9 @@ class ActorReading(TypedDict):
 
 class ActorTree(TypedDict):
     actors: list[ActorReading]
+    allowsKill: NotRequired[bool]
+    flows: NotRequired[list[Flow]]
+    windowMicros: NotRequired[int]
 
 
 class AskedArea(TypedDict):
@@ -1139,6 +1164,13 @@ class MoveResult(TypedDict):
 
 class MoveResults(TypedDict):
     results: list[MoveResult]
+
+
+class NetworkSteps(TypedDict):
+    hasMore: bool
+    missing: list[str]
+    nodes: list[TracedNode]
+    steps: list[Step]
 
 
 class NewObject(TypedDict):

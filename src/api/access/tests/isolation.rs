@@ -317,6 +317,8 @@ async fn player_finds_nodes_but_no_counts_traces_or_metrics() {
         ("/nomad/debug/trace?object=player:1", "admin"),
         ("/nomad/debug/trace/capture", "admin"),
         ("/nomad/debug/actors", "admin"),
+        ("/nomad/debug/requests", "admin"),
+        ("/nomad/debug/requests/4bf92f3577b34da6a3ce929d0e0e4736", "admin"),
         ("/metrics", "metrics"),
         ("/nomad/v1/status", "metrics"),
     ] {

@@ -1,7 +1,7 @@
 //! Debug endpoints for request traces: query, follow by long polling, and capture with message
 //! details.
 
-use std::{borrow::Borrow, convert::Infallible, iter, pin::pin, sync::Arc, time::Duration};
+use std::{borrow::Borrow, convert::Infallible, iter, pin::pin, time::Duration};
 
 use http::{StatusCode, header};
 use serde::Serialize;
@@ -11,6 +11,7 @@ use crate::{
     access::lease::Lease,
     backend::{Call, NodePhase},
     error::{ApiError, ErrorCode},
+    inspection::StepExporter,
     rest::{
         parsing::{
             fields::{members, parameters},
@@ -20,11 +21,11 @@ use crate::{
         response,
     },
 };
-use nomad_core::model::trace::{SpanId, TraceId};
-use nomad_runtime::{
-    TraceRecorder,
-    trace_recorder::{CAPTURE_MAX, CaptureState, TraceFilter, TraceRecord},
+use nomad_core::{
+    model::trace::{SpanId, TraceId},
+    read::inspection::NodeStep,
 };
+use nomad_runtime::trace_recorder::{CAPTURE_MAX, CaptureState, TraceFilter, TraceRecord};
 
 /// Default steps per response.
 const STEPS_DEFAULT: usize = 200;
@@ -45,6 +46,7 @@ const STEPS_PER_CHUNK: usize = 64;
 /// Recorded trace steps.
 #[derive(Debug)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
+#[cfg_attr(test, schema(rename_all = "camelCase"))]
 pub struct Steps {
     /// Oldest first.
     #[cfg_attr(test, schema(value_type = Vec<Step>))]
@@ -52,6 +54,8 @@ pub struct Steps {
     /// The `seq` of the last step, or the given `after` if there is none. Pass it as `after` to
     /// continue.
     next: u64,
+    /// Matching steps from before this time, in Unix milliseconds, may have been overwritten or lost in a restart.
+    complete_since: u64,
 }
 
 /// A trace step (span record): a message that an actor handled, or a request that an edge served.
@@ -59,10 +63,14 @@ pub struct Steps {
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Step {
+    /// The node that recorded it.
+    node_id: String,
     /// Sequence number. Steps are recorded when they end.
     seq: u64,
     /// When handling began, in Unix milliseconds.
     at: u64,
+    /// The same in Unix microseconds. Differences are exact between the steps of one node in one response.
+    at_micros: u64,
     /// The request id, as in `Nomad-Request-Id`.
     request: String,
     /// The span id.
@@ -74,7 +82,7 @@ pub struct Step {
     /// The receiver.
     to: String,
     /// The message kind.
-    kind: &'static str,
+    kind: String,
     /// The id of the object concerned.
     object: Option<String>,
     /// Time queued, in microseconds.
@@ -85,6 +93,8 @@ pub struct Step {
     batch: u32,
     /// The result of handling it.
     outcome: String,
+    /// The class of the outcome: `ok`, `refused` (as by a status of 4xx), `dropped` or `failed`.
+    result: &'static str,
     /// The message's content; only in a capture.
     detail: Option<String>,
 }
@@ -147,23 +157,26 @@ parameters! {
     }
 }
 
-impl Step {
-    fn of(recorder: &TraceRecorder, record: &TraceRecord) -> Self {
+impl From<NodeStep> for Step {
+    fn from(step: NodeStep) -> Self {
         Self {
-            seq: record.seq,
-            at: recorder.to_wall_time(record.at).0,
-            request: record.trace.to_string(),
-            span: record.span.to_string(),
-            parent: (record.parent != SpanId(0)).then(|| record.parent.to_string()),
-            from: record.from.to_string(),
-            to: record.to.to_string(),
-            kind: record.kind,
-            object: record.object.as_ref().map(ToString::to_string),
-            wait_micros: record.wait_us,
-            run_micros: record.run_us,
-            batch: record.batch_len,
-            outcome: record.outcome.to_string(),
-            detail: record.detail.as_deref().map(str::to_owned),
+            node_id: step.node.to_string(),
+            seq: step.seq,
+            at: step.at_us / 1000,
+            at_micros: step.at_us,
+            request: TraceId(u128::from_be_bytes(step.request)).to_string(),
+            span: SpanId(step.span).to_string(),
+            parent: (step.parent != 0).then(|| SpanId(step.parent).to_string()),
+            from: step.from,
+            to: step.to,
+            kind: step.kind,
+            object: step.object,
+            wait_micros: step.wait_us,
+            run_micros: step.run_us,
+            batch: step.batch_len,
+            outcome: step.outcome,
+            result: step.result.into(),
+            detail: None,
         }
     }
 }
@@ -212,12 +225,13 @@ pub async fn find(request: &RestRequest) -> RestResult {
     };
     lease.as_deref().map(Lease::check).transpose()?;
     let next = records.last().map_or(after.unwrap_or_default(), |record| record.seq);
-    Steps { steps: records, next }.send(request)
+    let complete_since = recorder.to_wall_time(recorder.complete_since(trace)).0;
+    Steps { steps: records, next, complete_since }.send(request)
 }
 
 impl Steps {
     fn send(self, request: &RestRequest) -> RestResult {
-        let tail = format!(r#"],"next":{}}}"#, self.next);
+        let tail = format!(r#"],"next":{},"completeSince":{}}}"#, self.next, self.complete_since);
         send(request, r#"{"steps":["#.to_owned(), self.steps, tail)
     }
 }
@@ -297,7 +311,7 @@ where
     R: Borrow<TraceRecord> + Send + Sync + 'static,
 {
     let permit = request.acquire_trace_steps(records.len())?;
-    let recorder = Arc::clone(&request.backend().service.system.recorder);
+    let exporter = StepExporter::new(request.backend());
     let (mut records, mut is_first) = (records.into_iter(), true);
     let parts = iter::from_fn(move || {
         let _permit = &permit;
@@ -306,8 +320,13 @@ where
             if !std::mem::take(&mut is_first) {
                 part.push(b',');
             }
+            let record: &TraceRecord = record.borrow();
+            let detail = record.detail.as_deref().map(str::to_owned);
             // Writing to a `Vec` cannot fail.
-            let _ = serde_json::to_writer(&mut part, &Step::of(&recorder, record.borrow()));
+            let _ = serde_json::to_writer(
+                &mut part,
+                &Step { detail, ..exporter.export(record).into() },
+            );
         }
         (!part.is_empty()).then_some(part)
     });
@@ -318,7 +337,7 @@ where
     Ok(response)
 }
 
-fn trace_id(text: &str) -> Result<TraceId, ApiError> {
+pub(super) fn trace_id(text: &str) -> Result<TraceId, ApiError> {
     let is_id = text.len() == 32 && text.bytes().all(|b| b.is_ascii_hexdigit());
     is_id.then(|| text.parse().ok()).flatten().ok_or_else(|| {
         let text = shorten(text);

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::Client;
 use crate::{backend::NodePhase, test_backend::NODE};
 use nomad_config::Config;
+use nomad_core::model::node_id::NodeId;
 use nomad_ports::object_store::StoreHealth;
 
 #[tokio::test]
@@ -110,7 +111,7 @@ async fn trace_steps_can_be_queried_captured_and_followed() {
     let last = client.get("/nomad/debug/trace?limit=1").await.json()["next"].clone();
     // Reading the trace is not recorded, so the edge has no new step until the next request.
     let none = client.get(&format!("/nomad/debug/trace?after={last}&actor=rest")).await.json();
-    assert_eq!(none, json!({ "steps": [], "next": last }));
+    assert_eq!(none, json!({ "steps": [], "next": last, "completeSince": none["completeSince"] }));
     let follow = format!("/nomad/debug/trace?after={last}&wait=30&object=b");
     let object = json!({ "id": "b" });
     let (followed, put) =
@@ -143,6 +144,68 @@ async fn trace_steps_can_be_queried_captured_and_followed() {
     assert!(capture["steps"][0]["detail"].as_str().unwrap().contains("Group tier"));
     assert_eq!(client.send("DELETE /nomad/debug/trace", &[], "").await.status, 204);
     assert_eq!(client.get("/nomad/debug/trace/capture").await.status, 404);
+    client.node.stop().await;
+}
+
+#[tokio::test]
+async fn requests_are_filtered_and_their_steps_outlast_others_once_read() {
+    let mut config = Config::default();
+    config.trace.records = 128;
+    let client = Client::with(config).await;
+    let mut ids = Vec::new();
+    for id in ["van:1", "van:2"] {
+        let put = client.post("/nomad/storage/put", &json!({ "id": id })).await;
+        ids.push(put.header("nomad-request-id").to_owned());
+    }
+    client.get("/nomad/storage/get/absent").await;
+    let debug = async |path: &str| client.get(&format!("/nomad/debug/{path}")).await.json();
+    for (query, objects) in [
+        ("", &["absent", "van:2", "van:1"][..]),
+        ("object=van:*", &["van:2", "van:1"]),
+        ("object=van:", &[]),
+        ("object=van:1&actor=writer&kind=Tick,Commit", &["van:1"]),
+        ("object=van:1&actor=rest&kind=Commit", &[]),
+        ("result=refused", &["absent"]),
+        ("minMillis=3600000", &[]),
+        ("limit=1", &["absent"]),
+    ] {
+        let found = debug(&format!("requests?{query}")).await;
+        let steps = found["steps"].as_array().unwrap();
+        assert_eq!(Vec::from_iter(steps.iter().map(|it| &it["object"])), objects, "{query}");
+        assert_eq!(
+            (&found["hasMore"], &found["missing"]),
+            (&json!(query == "limit=1"), &json!([]))
+        );
+    }
+    for path in ["requests?result=slow", "requests?limit=2001", "requests/abc", "actors?node=x"] {
+        assert_eq!(client.get(&format!("/nomad/debug/{path}")).await.problem().0, 400, "{path}");
+    }
+
+    let path = format!("requests/{}", ids[1]);
+    let before = debug(&path).await;
+    for _ in 0..128 {
+        client.get("/nomad/v1/whoami").await;
+    }
+    let after = debug(&path).await;
+    let count = |found: &Value| found["steps"].as_array().unwrap().len();
+    assert!(count(&before) >= 3 && count(&after) == count(&before), "{before}\n{after}");
+    let lost = debug(&format!("requests/{}", ids[0])).await;
+    let since = |found: &Value| found["nodes"][0]["completeSince"].as_u64().unwrap();
+    assert!(count(&lost) == 0 && since(&lost) >= since(&after), "{lost}");
+    client.node.stop().await;
+}
+
+#[tokio::test]
+async fn flows_count_the_messages_between_actors() {
+    let client = Client::start().await;
+    client.put_at(&[("a", "1,1"), ("b", "2,2")]).await;
+    let tree = client.get("/nomad/debug/actors").await.json();
+    let flows = tree["flows"].as_array().unwrap();
+    let requests = flows.iter().find(|flow| flow["from"] == "client" && flow["to"] == "rest");
+    assert_eq!((&requests.unwrap()["messages"], &tree["allowsKill"]), (&json!(2), &json!(false)));
+    let other = format!("/nomad/debug/actors?node={}", NodeId::from_key([9; 32]));
+    client.get(&other).await.assert_problem(404, "", "not a member");
+    assert_eq!(client.get(&format!("{other}&group=absent")).await.status, 503);
     client.node.stop().await;
 }
 

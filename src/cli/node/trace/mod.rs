@@ -16,7 +16,7 @@ use serde_json::Value;
 use self::{
     args::{TraceArgs, TraceCommand, TraceFilter},
     follow::StepBuffer,
-    step::{TracePage, TraceStep},
+    step::{NetworkSteps, TracePage, TraceStep},
 };
 use crate::{
     args::Output,
@@ -24,7 +24,7 @@ use crate::{
     commands::{run_and_print, with_client},
     error::CliError,
     objects::pretty,
-    output,
+    output::{self, format::time},
 };
 use nomad_client::operator::Status;
 use nomad_ports::{Clock as _, SystemClock};
@@ -53,52 +53,80 @@ async fn run(client: &ApiClient, args: &TraceArgs) -> Result<(), CliError> {
     output::write(&match args.output {
         Output::Json => pretty(&response.json::<Value>()?),
         Output::Text => {
-            let mut steps = response.json::<TracePage>()?.steps();
-            if args.only.request.is_some() {
-                steps.extend(fetch_member_steps(client, args).await);
+            let page: TracePage = response.json()?;
+            let (mut steps, mut notes) = (page.steps(), Vec::new());
+            let mut nodes = Vec::from_iter(page.complete_since.map(|at| ("this node".into(), at)));
+            if let Some(id) = &args.only.request {
+                match fetch_other_nodes(client, id, args.limit).await {
+                    Ok(others) => {
+                        let is_wanted = |step: &TraceStep| {
+                            args.only.actor.iter().all(|it| *it == step.from || *it == step.to)
+                        };
+                        steps.extend(others.steps.into_iter().filter(is_wanted));
+                        nodes.extend(
+                            others.nodes.iter().map(|it| (it.label().into(), it.complete_since)),
+                        );
+                        notes.extend(
+                            others
+                                .missing
+                                .iter()
+                                .map(|it| format!("{it} is left out: it has not responded")),
+                        );
+                        notes.extend(
+                            others
+                                .has_more
+                                .then(|| "other nodes have further steps; raise --limit".into()),
+                        );
+                    }
+                    Err(error) => notes.push(format!("the other nodes are left out: {error}")),
+                }
             }
+            notes.extend(loss_note(&steps, &nodes));
             if steps.is_empty() {
                 let hint =
                     if args.only.all { "" } else { "; --all includes the node's background work" };
-                let _ = writeln!(stderr(), "no step that was recorded matches{hint}");
+                notes.insert(0, format!("no step that was recorded matches{hint}"));
+            }
+            for note in notes {
+                let _ = writeln!(stderr(), "{note}");
             }
             tree::render(&steps).into_bytes()
         }
     })
 }
 
-/// Fetches the request's steps from the other group members. Reports unreachable members on
-/// standard error.
-async fn fetch_member_steps(client: &ApiClient, args: &TraceArgs) -> Vec<TraceStep> {
-    let status = client.send(CliRequest::get("/nomad/v1/status", "show the members")).await;
-    let Ok(status) = status.and_then(|response| response.json::<Status>()) else {
-        return Vec::new();
-    };
-    let others = status.members.iter().filter(|member| member.node_id != status.node_id);
-    let fetches = others.map(async |member| {
-        let tail = member.node_id.get(member.node_id.len().saturating_sub(6)..).unwrap_or_default();
-        let name = member.name.as_deref().unwrap_or(tail);
-        let found = async {
-            let response = client
-                .member(&member.node_id, &member.rest)
-                .await?
-                .send(trace_request(&args.only, args.limit, None))
-                .await?;
-            response.json::<TracePage>()
-        };
-        match found.await {
-            Ok(page) => page
-                .steps()
-                .into_iter()
-                .map(|step| TraceStep { node: name.to_owned(), ..step })
-                .collect::<Vec<_>>(),
-            Err(error) => {
-                let _ = writeln!(stderr(), "the member {name} is left out: {error}");
-                Vec::new()
-            }
-        }
-    });
-    futures::future::join_all(fetches).await.concat()
+/// Fetches a request's steps from the other nodes of the network, at most `limit` of each.
+async fn fetch_other_nodes(
+    client: &ApiClient,
+    id: &str,
+    limit: u32,
+) -> Result<NetworkSteps, CliError> {
+    let status = client.send(CliRequest::get("/nomad/v1/status", "identify the node")).await?;
+    let own = status.json::<Status>()?.node_id;
+    let request = CliRequest::get(format!("/nomad/debug/requests/{id}"), "ask the other nodes");
+    let mut found: NetworkSteps = client.send(request).await?.json()?;
+    found.nodes.retain(|node| node.node_id != own);
+    let all = std::mem::take(&mut found.steps);
+    for node in &found.nodes {
+        let mut steps = all.iter().rev().filter(|step| step.node_id == node.node_id);
+        let label = |step: &TraceStep| TraceStep { node: node.label().to_owned(), ..step.clone() };
+        found.steps.extend(steps.by_ref().take(limit as usize).map(label));
+        found.has_more |= steps.next().is_some();
+    }
+    Ok(found)
+}
+
+/// Names the nodes that may have lost steps since the first one shown. Each has a name, and the time since which it has all.
+fn loss_note(steps: &[TraceStep], nodes: &[(String, u64)]) -> Option<String> {
+    let first = steps.iter().filter_map(|step| step.at.as_u64()).min().unwrap_or_default();
+    let lossy = Vec::from_iter(nodes.iter().filter(|(_, since)| *since > first));
+    let since = lossy.iter().map(|(_, since)| *since).max()?;
+    let names = Vec::from_iter(lossy.iter().map(|(name, _)| name.as_str())).join(", ");
+    Some(format!(
+        "steps from before {} may have been overwritten, or lost in a restart, on {names}; \
+         trace.records sets how many a node retains",
+        time(&since.into())
+    ))
 }
 
 /// Shows the latest steps, then follows new ones until interrupted.
@@ -157,6 +185,17 @@ fn trace_request(only: &TraceFilter, limit: u32, after: Option<u64>) -> CliReque
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn loss_is_noted_for_nodes_whose_records_begin_after_the_first_step() {
+        let nodes = [("a".to_owned(), 1_000), ("b".to_owned(), 2_000)];
+        let note =
+            |at: u64| loss_note(&[TraceStep { at: at.into(), ..TraceStep::default() }], &nodes);
+        assert_eq!(note(2_000), None);
+        let late = note(1_999).unwrap();
+        assert!(late.contains("before 1970-01-01T00:00:02") && late.contains("on b;"), "{late}");
+        assert!(loss_note(&[], &nodes).unwrap().contains("on a, b;"));
+    }
 
     #[test]
     fn followed_records_are_written_once() {

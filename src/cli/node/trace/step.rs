@@ -14,11 +14,40 @@ pub(super) struct TracePage {
     pub records: Vec<Value>,
     /// The `after` cursor for the next page.
     pub next: Option<u64>,
+    /// Steps from before this time, in Unix milliseconds, may be lost.
+    #[serde(rename = "completeSince")]
+    pub complete_since: Option<u64>,
     /// Capacity of the capture, in steps.
     pub limit: u64,
     /// Steps captured so far.
     #[serde(rename = "kept")]
     pub captured: u64,
+}
+
+/// Response of `GET /nomad/debug/requests/{id}`.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct NetworkSteps {
+    pub steps: Vec<TraceStep>,
+    pub has_more: bool,
+    pub nodes: Vec<TracedNode>,
+    pub missing: Vec<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct TracedNode {
+    pub node_id: String,
+    pub name: Option<String>,
+    pub complete_since: u64,
+}
+
+impl TracedNode {
+    /// Returns its name, or else the end of its id.
+    pub(super) fn label(&self) -> &str {
+        let tail = || self.node_id.get(self.node_id.len().saturating_sub(6)..);
+        self.name.as_deref().or_else(tail).unwrap_or_default()
+    }
 }
 
 impl TracePage {
@@ -36,6 +65,7 @@ pub(super) struct TraceStep {
     pub seq: u64,
     /// Start time.
     pub at: Value,
+    pub node_id: String,
     pub request: String,
     pub span: String,
     /// The step that caused it.
