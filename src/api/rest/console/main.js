@@ -2,6 +2,8 @@
 
 import { navigate, parameter } from "./address.js";
 import { ClusterPage } from "./cluster/page.js";
+import { ActorsPage } from "./debug/actors-page.js";
+import { TracesPage } from "./debug/traces-page.js";
 import { DemoControls } from "./demo.js";
 import { byId, input, onClick, onSubmit, setShown, showText } from "./dom.js";
 import { describeIdentity } from "./grants.js";
@@ -49,6 +51,8 @@ const pages = {
   reports: new ReportsPage(session),
   triggers: new TriggersPage(session),
   cluster: new ClusterPage(session, demo),
+  actors: new ActorsPage(session),
+  traces: new TracesPage(session),
 };
 const links = [...document.querySelectorAll("a")].filter((link) => link.matches("nav a"));
 const viewOf = (/** @type {HTMLAnchorElement} */ link) => new URLSearchParams(link.search).get("view") ?? "";

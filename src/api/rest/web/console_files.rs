@@ -37,6 +37,8 @@ files! {
     "address.js" "connection.js" "demo.js" "dom.js" "format.js" "geometry.js" "grants.js" "main.js"
     "session.js" "style.css" "token.js" "topology.js"
     "cluster/health.js" "cluster/page.js" "cluster/rates.js"
+    "debug/actor-tree.js" "debug/actors-page.js" "debug/parts.js" "debug/sequence.js"
+    "debug/style.css" "debug/timeline.js" "debug/traces-page.js"
     "follow/follower.js" "follow/link.js" "follow/main.js" "follow/style.css"
     "map/base-map.js" "map/canvas.js" "map/draw.js" "map/earth.json" "map/fence-editor.js"
     "map/gestures.js" "map/graticule.js" "map/inspector.js" "map/labels.js" "map/objects.js"
