@@ -45,6 +45,7 @@ async function setUpFleet(page) {
   await shows(page, "#details .seen", /^[1-9]/);
   const { x, y } = await drawn(page, "van:1");
   await drag(page, { x, y: y + LABEL_OFFSET_PX }, { x: 480, y: 220 });
+  await page.click("#move-here");
 }
 
 async function seeVisitAndTrack(page) {

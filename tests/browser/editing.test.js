@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 
 import { readGeoJson } from "../../src/api/rest/console/objects/geojson.js";
-import { call, drag, drawn, launchBrowser, notDrawn, openTab, openView, shows, startDev, startServer, submit } from "./support.js";
+import { call, drag, drawn, drop, launchBrowser, notDrawn, openTab, openView, shows, startDev, startServer, submit } from "./support.js";
 
 const EARTH = { kind: "earth", minX: -180, minY: -90, width: 360, height: 180 };
 let browser, dev;
@@ -21,15 +21,6 @@ const urlOf = (id) => `${dev.origin}/nomad/v1/objects/${encodeURIComponent(id)}`
 const put = (id, value, headers) => call("PUT", urlOf(id), JSON.stringify(value), { "Nomad-Mode": "safe", ...headers });
 const open = (t, query, options) => openTab(t, browser, `${dev.origin}/nomad/world?${query}`, { prepare: (tab) => tab.on("dialog", (it) => it.accept()), ...options });
 const point = (id, coordinates, properties = {}) => ({ type: "Feature", id, geometry: { type: "Point", coordinates }, properties });
-
-async function drop(page, name, text) {
-  const dataTransfer = await page.evaluateHandle((file) => {
-    const transfer = new DataTransfer();
-    transfer.items.add(new File([file.text], file.name));
-    return transfer;
-  }, { name, text });
-  await page.dispatchEvent("main:visible", "drop", { dataTransfer });
-}
 
 test("a GeoJSON file reads the same however it was saved, or the error names the cause", () => {
   const features = [point("Zoë", [1, 2]), point(7, [3, 4], { radius: 5 })], text = JSON.stringify({ type: "FeatureCollection", features }, null, 1);

@@ -128,7 +128,7 @@ test("on a plane the table needs a radius, and requests only the pages that it s
   await page.getByRole("button", { name: "=bot1129" }).click();
   await Promise.all([shows(page, "#timeline", "Trip of 2.29"), drawn(page, "1")]);
   await submit(page, { "#report-radius": "0" });
-  await shows(page, "#day-map-error", "stopRadius");
+  await shows(page, "#day-map-error", "The radius of a stop is 0");
 });
 
 test("the console creates paired triggers and alerts, and shows the fields of events", async (t) => {

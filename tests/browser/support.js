@@ -17,6 +17,9 @@ import { chromium } from "playwright-core";
 /** Bounds every wait. Only a failing test waits this long. */
 export const TIMEOUT_MS = 60_000;
 
+/** The options of a tab on a phone. */
+export const PHONE = { viewport: { width: 360, height: 700 }, hasTouch: true };
+
 export function launchBrowser(args = ["--disable-gpu"]) {
   return chromium.launch({ executablePath: path.join(import.meta.dirname, "chromium"), args: [...args, "--disable-quic"] });
 }
@@ -200,6 +203,16 @@ export async function drag(page, from, to) {
   await page.mouse.down();
   await page.mouse.move(to.x, to.y, { steps: 3 });
   await page.mouse.up();
+}
+
+/** Drops a file on the page. */
+export async function drop(page, name, text) {
+  const dataTransfer = await page.evaluateHandle((file) => {
+    const transfer = new DataTransfer();
+    transfer.items.add(new File([file.text], file.name));
+    return transfer;
+  }, { name, text });
+  await page.dispatchEvent("main:visible", "drop", { dataTransfer });
 }
 
 export const openView = (page, name) => page.getByRole("navigation").getByRole("link", { name }).click();

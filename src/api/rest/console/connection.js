@@ -1,5 +1,8 @@
 // Requests and watches, through one node at a time.
 
+import { synchronize } from "./clock.js";
+import { rewordError } from "./field-errors.js";
+
 const REQUEST_TIMEOUT_MS = 12_000;
 const BACKOFF_MIN_MS = 100;
 const BACKOFF_MAX_MS = 5000;
@@ -10,9 +13,9 @@ const SILENCE_MAX_MS = 25_000;
 
 /** An error response of the node. */
 export class Refusal extends Error {
-  /** @param {number} status @param {string} detail */
-  constructor(status, detail) {
-    super(detail);
+  /** @param {number} status @param {{detail?: string, field?: string}} problem */
+  constructor(status, { detail = `The request has failed with status ${status}.`, field = "" }) {
+    super(rewordError(detail, field));
     this.status = status;
   }
 }
@@ -119,9 +122,12 @@ export class Connection {
     if (body) headers.set("Content-Type", "application/json");
     if (mode) headers.set("Nomad-Mode", mode);
     const timeout = AbortSignal.timeout(REQUEST_TIMEOUT_MS);
-    const response = await fetch(origin + path, { method, headers, body: JSON.stringify(body), signal: signal ? AbortSignal.any([signal, timeout]) : timeout });
-    const result = response.headers.get("Content-Type")?.includes("json") ? await response.json() : {};
-    if (!response.ok) throw new Refusal(response.status, result.detail ?? `status ${response.status}`);
+    const sentAt = Date.now();
+    const fail = (/** @type {unknown} */ cause) => Promise.reject(signal?.aborted ? cause : new Error("The node does not respond. Check your connection.", { cause }));
+    const response = await fetch(origin + path, { method, headers, body: JSON.stringify(body), signal: signal ? AbortSignal.any([signal, timeout]) : timeout }).catch(fail);
+    synchronize(response, sentAt);
+    const result = response.headers.get("Content-Type")?.includes("json") ? await response.json().catch(fail) : {};
+    if (!response.ok) throw new Refusal(response.status, result);
     return result;
   }
 
@@ -134,9 +140,14 @@ export class Connection {
 
   /** Runs one operation, and throws if it fails. Unlike a path, a batch takes any id, also `..`. @param {object} operation */
   async execute(operation) {
-    const [result = { status: 500 }] = await this.batch([operation]);
-    if (result.status >= 400) throw new Refusal(result.status, result.detail ?? `status ${result.status}`);
-    return result;
+    try {
+      const [result = { status: 500 }] = await this.batch([operation]);
+      if (result.status >= 400) throw new Refusal(result.status, result);
+      return result;
+    } catch (error) {
+      if ("get" in operation || !isOutcomeUnknown(error)) throw error;
+      throw new Error("The node has not confirmed the change, so it may or may not have been made. Check your connection, and try again.", { cause: error });
+    }
   }
 
   /** Returns an object, or null if there is none. @param {string} id */
@@ -155,6 +166,9 @@ export const statusOf = (error) => error instanceof Refusal ? error.status : 0;
 
 /** Whether another client has created, changed or deleted the object. @type {(error: unknown) => boolean} */
 export const isConflict = (error) => [404, 409, 412].includes(statusOf(error));
+
+/** Whether a write that has failed may have taken effect. A proxy sends 502. @type {(error: unknown) => boolean} */
+export const isOutcomeUnknown = (error) => [0, 502, 504].includes(statusOf(error));
 
 /** @type {(error: unknown) => string} */
 export const reasonOf = (error) => error instanceof Error ? error.message : String(error);

@@ -1,9 +1,15 @@
 // Numbers, times and values as text.
 
+import { nodeTime } from "./clock.js";
+
 const HEX_BYTES_MAX = 256;
+const UNITS_MS = { d: 86_400_000, h: 3_600_000, min: 60_000 };
 
 /** Returns an id up to its first separator. @type {(id: string) => string} */
 export const prefixOf = (id) => /^.*?[:/_.-]/s.exec(id)?.[0] ?? "";
+
+/** Returns the prefix that a viewer means: `van:*` is `van:`, as in a grant. @type {(typed: string) => string} */
+export const parsePrefix = (typed) => typed.trim().replace(/\*$/, "");
 
 /** @type {(count: number) => string} */
 export const formatCount = (count) => Math.round(count).toLocaleString("en");
@@ -19,8 +25,15 @@ export function formatBytes(bytes) {
 
 /** @param {number} ms */
 export function formatDuration(ms) {
-  const [unit, unitMs] = Object.entries({ d: 86_400_000, h: 3_600_000, min: 60_000 }).find(([, length]) => ms >= 2 * length) ?? ["s", 1000];
+  const [unit, unitMs] = Object.entries(UNITS_MS).find(([, length]) => ms >= 2 * length) ?? ["s", 1000];
   return `${Math.floor(Math.max(ms, 0) / unitMs)} ${unit}`;
+}
+
+/** Returns a setting exactly, as in "2 min 30 s". @param {number} ms @returns {string} */
+export function formatPeriod(ms) {
+  const [unit, unitMs] = Object.entries(UNITS_MS).find(([, length]) => ms >= length) ?? [];
+  if (!unitMs) return `${ms / 1000} s`;
+  return `${Math.floor(ms / unitMs)} ${unit}${ms % unitMs > 0 ? ` ${formatPeriod(ms % unitMs)}` : ""}`;
 }
 
 /** Unlike `formatDuration`, it is exact to the minute. @param {number} ms */
@@ -37,7 +50,7 @@ export const formatClock = (timeMs) => new Date(timeMs).toTimeString().slice(0, 
 export const formatDate = (timeMs) => new Date(timeMs).toLocaleDateString("sv");
 
 /** @type {(timeMs: number) => string} */
-export const formatAge = (timeMs) => `${formatDuration(Date.now() - timeMs)} ago`;
+export const formatAge = (timeMs) => `${formatDuration(nodeTime() - timeMs)} ago`;
 
 /** Returns the local time, with the date unless that is today's. @param {number} timeMs */
 export function formatTime(timeMs) {

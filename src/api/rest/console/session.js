@@ -107,7 +107,7 @@ export class Session extends EventTarget {
         this.connection.close();
         this.notify("refused");
       } else if (origin === this.connection.origin) {
-        this.#errors.set(action, `${statusOf(error) ? "The node refuses the console" : "The node does not respond"}: ${reasonOf(error)}`);
+        this.#errors.set(action, `${statusOf(error) ? "The node refuses the console: " : ""}${reasonOf(error)}`);
       }
     }
   }

@@ -118,7 +118,7 @@ interface MapNode extends Member {
 interface Listing { items: { id: string; size: number; ttl: number }[]; next: string | null; warnings?: string[] }
 
 /** `POST /nomad/v1/batch`. */
-interface OperationResult { status: number; detail?: string; warnings?: string[]; object?: StoredObject }
+interface OperationResult { status: number; detail?: string; field?: string; warnings?: string[]; object?: StoredObject }
 
 interface StoredObject {
   id: string;
@@ -224,7 +224,7 @@ interface GeoJsonDocument extends GeoJsonGeometry {
 interface Sketch { lines?: Point[][]; isArea?: boolean; handles?: Point[]; active?: Point; label?: string }
 
 /** Takes the pixels of a drag. */
-interface Drag { move(pixel: Point): void; drop?(pixel: Point): void; cancel?(): void }
+interface Drag { move(pixel: Point): void; cancel?(): void }
 
 /** Not all browsers have it. */
 interface JSON { rawJSON?(text: string): unknown }

@@ -1,5 +1,6 @@
 // The cluster: its health, its groups and members, and the progress of joins and balancing.
 
+import { nodeTime } from "../clock.js";
 import { actionOf } from "../demo.js";
 import { actionButton, byId, element, onAction, render, showText, table } from "../dom.js";
 import { counted, formatBytes, formatCount, formatDuration } from "../format.js";
@@ -114,7 +115,7 @@ export class ClusterPage {
   #section(group) {
     const { name, label, state, load, criticalZones, unreachableSince } = group, { topology } = this.#session;
     const facts = [
-      unreachableSince === null ? state : `no response for ${formatDuration(Date.now() - unreachableSince)}`,
+      unreachableSince === null ? state : `no response for ${formatDuration(nodeTime() - unreachableSince)}`,
       load && `${counted(load.objects, "object")}, ${formatBytes(load.bytes)} of values`,
       load?.operations && `${formatCount(load.operations)} writes and moves/s`,
       load?.ratio && `${load.ratio.toFixed(2)} times its fair load`,

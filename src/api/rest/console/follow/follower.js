@@ -50,7 +50,8 @@ export class Follower {
     if (!connection.isOpen) this.#enter("lost");
     try {
       if (!connection.isOpen) return await this.#checkToken();
-      this.space ??= /** @type {World} */ (await connection.request("/nomad/v1/world")).world;
+      // The response also sets the clock, so each socket repeats the request.
+      this.space = /** @type {World} */ (await connection.request("/nomad/v1/world")).world;
       if (change === this.#socketChanges) this.#watch(this.space);
     } catch (error) {
       if (statusOf(error) === 401) this.#end(/expired|revoked/.test(reasonOf(error)) ? "expired" : "invalid");

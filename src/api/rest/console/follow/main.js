@@ -1,5 +1,6 @@
 // The page that follows one object, for a link such as /nomad/follow#id=van:7&token=TOKEN&to=2.35,48.86.
 
+import { nodeTime } from "../clock.js";
 import { byId, setShown, showText } from "../dom.js";
 import { formatAge } from "../format.js";
 import { boxIn, continuous, distanceIn, formatDistance, isEarth } from "../geometry.js";
@@ -73,10 +74,10 @@ class FollowPage {
   }
 
   #showTexts() {
-    const { state, space, marker, positionTime = Date.now() } = this.#follower;
+    const { state, space, marker, positionTime = nodeTime() } = this.#follower;
     if (space) this.#map ??= this.#createMap(space);
     const destination = this.#destination;
-    showState(state === "live" && Date.now() - positionTime > STALE_MS ? "stale" : state);
+    showState(state === "live" && nodeTime() - positionTime > STALE_MS ? "stale" : state);
     setShown("stage", marker !== null);
     showText("age", marker ? `Updated ${formatAge(positionTime)}` : "");
     showText("distance", space && marker && destination ? `${formatDistance(space, distanceIn(space, marker.to, destination))} from the destination` : "");

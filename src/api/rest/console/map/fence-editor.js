@@ -1,6 +1,6 @@
 // Draws a polygon or a circle, or edits a stored one.
 
-import { isConflict } from "../connection.js";
+import { isConflict, isOutcomeUnknown } from "../connection.js";
 import { attempt, input, onClick, onSubmit, reveal, setShown, showText } from "../dom.js";
 import { decodeText, encodeText, prefixOf } from "../format.js";
 import { circleRing, continuous, distanceIn, isEarth } from "../geometry.js";
@@ -15,6 +15,12 @@ const CORNERS_MAX = 1000;
 const pointOf = ([x = 0, y = 0, z]) => ({ x, y, z });
 /** @type {(point: Position) => number[]} */
 const coordinatesOf = ({ x, y, z }) => z === undefined ? [x, y] : [x, y, z];
+
+/** Throws unless the value is JSON. @param {StoredObject | null} object @param {ReturnType<FenceEditor["feature"]>} feature */
+function hasOutline(object, { geometry, properties }) {
+  const value = JSON.parse(decodeText(object?.value ?? "") ?? "");
+  return JSON.stringify((value.geometry ?? value).coordinates) === JSON.stringify(geometry.coordinates) && (!properties.radius || value.properties?.radius === properties.radius);
+}
 
 export class FenceEditor {
   /** @type {"" | "polygon" | "circle"} Empty while the editor is closed. */
@@ -151,12 +157,15 @@ export class FenceEditor {
   }
 
   async #save() {
-    const id = input("fence-id").value, feature = this.feature(), stored = this.#stored, points = this.#points;
+    const { connection } = this.#map.session, feature = this.feature(), stored = this.#stored, points = this.#points;
+    const id = stored ? input("fence-id").value : input("fence-id").value.trim();
     // A patch leaves the other properties and the expiry as they are.
     const operation = stored
       ? { patch: { id, version: stored.version, patch: stored.isFeature ? feature : feature.geometry } }
       : { put: { id, create: true, contentType: "application/geo+json", value: encodeText(JSON.stringify(feature)) } };
-    await this.#map.session.connection.execute(operation).catch((error) => {
+    await connection.execute(operation).catch(async (error) => {
+      // This write, or an earlier one whose response was lost, may have succeeded.
+      if ((isConflict(error) || isOutcomeUnknown(error)) && await connection.read(id).then((found) => hasOutline(found, feature)).catch(() => false)) return;
       const conflict = stored ? "was changed or deleted meanwhile. Cancel, and edit the new version." : "exists already. Choose another id.";
       throw isConflict(error) ? new Error(`Nothing was saved: ${id} ${conflict}`) : error;
     });

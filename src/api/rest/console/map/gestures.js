@@ -13,7 +13,7 @@ export const ZOOM_STEP = 1.5;
  * @property {(isPan: boolean) => void} onChange
  * @property {(pixel: Point) => void} onClick
  * @property {(pixel: Point | null) => void} onHover
- * @property {(pixel: Point) => Drag | undefined} grab returns what a drag from there moves instead of the map
+ * @property {(pixel: Point, isTouch: boolean) => Drag | undefined} grab returns what a drag from there moves instead of the map
  * @property {() => void} onFit
  */
 
@@ -32,7 +32,7 @@ export function attachPointer(canvas, view, { onChange, onClick, onHover, grab }
     canvas.setPointerCapture(event.pointerId);
     clickStart = pressed.size === 0 ? pixelOf(event) : null;
     drag?.cancel?.();
-    drag = clickStart ? grab(clickStart) : undefined;
+    drag = clickStart ? grab(clickStart, event.pointerType === "touch") : undefined;
     pressed.set(event.pointerId, pixelOf(event));
   });
   canvas.addEventListener("pointermove", (event) => {
@@ -51,7 +51,6 @@ export function attachPointer(canvas, view, { onChange, onClick, onHover, grab }
   canvas.addEventListener("pointerup", (event) => {
     if (!pressed.delete(event.pointerId)) return;
     if (clickStart) onClick(clickStart);
-    else drag?.drop?.(pixelOf(event));
     drag = undefined;
   });
   canvas.addEventListener("pointercancel", (event) => {

@@ -2,7 +2,7 @@
 
 import { remember, showDay } from "../address.js";
 import { attempt, byId, definitions, onClick, render, restrict, reveal, setShown, showText } from "../dom.js";
-import { continuous } from "../geometry.js";
+import { continuous, distanceIn, formatDistance, formatPoint } from "../geometry.js";
 import { cellDetails, nodeDetails, objectDetails } from "./panel.js";
 import { SelectedObject } from "./selection.js";
 import { Track } from "./track.js";
@@ -15,10 +15,10 @@ export class Inspector {
   selected = null;
   /** @type {"off" | "pending" | "on"} Whether the view stays centred on the object; pending until it has a position. */
   following = "off";
-  /** Whether the next click moves the object. */
+  /** Whether a click chooses the object's new position. */
   isPlacing = false;
-  /** @type {Sketch} The way of a drag. */
-  sketch = {};
+  /** @type {Point | null} Where the viewer would move the object. Only "Move here" writes. */
+  #target = null;
   /** The id of a node, or the name of a group. */
   #nodeOrGroup = "";
   #map;
@@ -34,9 +34,11 @@ export class Inspector {
       reshape: (id) => map.fence.edit(id).then(() => this.select({})),
       visited: (id) => map.visitors.openFence(id),
       move: () => this.#beginPlacing(),
+      "move-here": (id) => this.#move(id),
+      "move-cancel": () => this.#endPlacing(),
       replay: (id) => this.track.open(id),
       report: (id) => showDay(id),
-      remove: (id) => editor.remove(id, this.selected?.put?.object?.version),
+      remove: (id) => editor.remove({ id, version: this.selected?.put?.object?.version, positionTime: this.selected?.positionTime }),
     };
     for (const [button, action] of Object.entries(actions)) onClick(button, () => attempt("map-error", async () => action(this.selected?.id ?? "")));
   }
@@ -50,6 +52,7 @@ export class Inspector {
     this.#nodeOrGroup = nodeOrGroup;
     this.following = follows ? "pending" : "off";
     this.isPlacing = false;
+    this.#target = null;
     this.track.close();
     this.#map.visitors.close();
     remember({ id });
@@ -65,7 +68,9 @@ export class Inspector {
     const rows = definitions(selected ? objectDetails(selected, topology, view.world) : node ? nodeDetails(node, view.world) : cell && world ? cellDetails(cell, world) : {});
     render("details", ...rows);
     setShown("inspector", rows.length > 0);
-    setShown("actions", Boolean(selected?.put));
+    setShown("actions", Boolean(selected?.put) && !this.isPlacing);
+    setShown("placing", Boolean(selected?.put) && this.isPlacing);
+    setShown("move-here", this.#target !== null);
     showText("actions-note", selected?.put ? this.#offerActions(selected) : "");
   }
 
@@ -78,7 +83,20 @@ export class Inspector {
       reshape: session.denial("write", id), visited: session.denial("history"), move: session.denial("move", id),
       replay: session.denial("history", id), report: session.denial("history", id), remove: session.denial("delete", id),
     });
-    return this.isPlacing ? "Click the new position." : denials || (marker ? "Drag the object to move it." : "");
+    return this.isPlacing ? this.#describeMove(id, marker?.to) : denials;
+  }
+
+  /** @param {string} id @param {Point | undefined} from */
+  #describeMove(id, from) {
+    const { world } = this.#map.view, to = this.#target;
+    if (!to) return "Click the new position.";
+    return `Move ${id}${from ? ` by ${formatDistance(world, distanceIn(world, from, to))}` : ""} to ${formatPoint(world, to)}? Triggers and the history treat that as a report.`;
+  }
+
+  /** @returns {Sketch} The way to the chosen position. */
+  get sketch() {
+    const from = this.selected?.marker?.to, to = this.#target;
+    return to ? { lines: from ? [continuous(this.#map.view.world, [from, to])] : [], handles: [to], active: to } : {};
   }
 
   #beginPlacing() {
@@ -88,24 +106,34 @@ export class Inspector {
     this.#map.refresh();
   }
 
-  /** Moves the object to a pixel. @param {Point} pixel */
-  click(pixel) {
-    const { session, view, refresh } = this.#map, id = this.selected?.id;
+  #endPlacing() {
     this.isPlacing = false;
-    this.sketch = {};
-    if (id) void attempt("map-error", () => session.connection.execute({ move: { id, ...view.positionAt(pixel), z: this.selected?.height } }));
-    refresh();
+    this.#target = null;
+    this.#map.refresh();
   }
 
-  /** Only the selected object can be dragged, so that panning never moves one by accident. @param {Point} pixel @returns {Drag | undefined} */
-  grab(pixel) {
-    const { session, view, refresh } = this.#map, from = this.selected?.marker?.to;
-    if (!from || distance(view.toScreen(from), pixel) > HIT_RADIUS_PX || session.denial("move", this.selected?.id)) return undefined;
-    const preview = (/** @type {Point | undefined} */ to) => {
-      this.following = "off";
-      this.sketch = to ? { lines: [continuous(view.world, [from, to])], handles: [to], active: to } : {};
-      refresh();
-    };
-    return { move: (to) => preview(view.positionAt(to)), drop: (to) => this.click(to), cancel: () => preview(undefined) };
+  /** @param {string} id */
+  async #move(id) {
+    const target = this.#target;
+    if (!target) return;
+    this.#endPlacing();
+    await this.#map.session.connection.execute({ move: { id, ...target, z: this.selected?.height } });
+  }
+
+  /** Proposes to move the object to a pixel. @param {Point} pixel */
+  click(pixel) {
+    this.isPlacing = true;
+    this.following = "off";
+    this.#target = this.#map.view.positionAt(pixel);
+    this.show();
+    reveal("placing");
+    this.#map.refresh();
+  }
+
+  /** A finger pans instead: after Find, the object is where a swipe begins. @param {Point} pixel @param {boolean} isTouch @returns {Drag | undefined} */
+  grab(pixel, isTouch) {
+    const { session, view } = this.#map, from = this.#target ?? this.selected?.marker?.to;
+    if (!from || (isTouch && !this.isPlacing) || distance(view.toScreen(from), pixel) > HIT_RADIUS_PX || session.denial("move", this.selected?.id)) return undefined;
+    return { move: (to) => this.click(to), cancel: () => this.#endPlacing() };
   }
 }

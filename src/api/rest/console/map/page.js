@@ -264,7 +264,7 @@ export class MapPage {
       onChange: (isPan) => this.#onGesture(isPan),
       onClick: (pixel) => this.#click(pixel),
       onFit: () => void this.#fit(),
-      grab: (pixel) => this.fence.grab(pixel) ?? this.inspector.grab(pixel),
+      grab: (pixel, isTouch) => this.fence.grab(pixel) ?? this.inspector.grab(pixel, isTouch),
       onHover: (pixel) => {
         this.#pointer = pixel;
         this.#showHover();

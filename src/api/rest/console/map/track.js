@@ -1,5 +1,6 @@
 // Shows an object's history as a line, and replays it with a slider.
 
+import { nodeTime } from "../clock.js";
 import { reasonOf } from "../connection.js";
 import { byId, input, onClick, reveal, setShown, showText } from "../dom.js";
 import { counted, formatTime } from "../format.js";
@@ -68,7 +69,7 @@ export class Track {
   async #read(id) {
     const end = Date.parse(input("track-end").value), periodMs = Number(byId("track-period", HTMLSelectElement).value) * 3_600_000;
     /** @type {HistoryPage} */
-    let track = { items: [], next: (end || Date.now()) - periodMs, dropped: 0 };
+    let track = { items: [], next: (end || nodeTime()) - periodMs, dropped: 0 };
     while (track.next !== null && track.items.length < POSITIONS_MAX) {
       /** @type {HistoryPage} */
       const page = await this.#map.session.connection.request(`/nomad/v1/history?id=${encodeURIComponent(id)}&from=${track.next}${end ? `&to=${end}` : ""}`);

@@ -1,26 +1,41 @@
-// Creates, edits and deletes one object. A write names the version of the value that the viewer has seen, so it overwrites no other value.
+// The dialog that creates, edits and deletes one object.
 
-import { isConflict } from "../connection.js";
-import { attempt, byId, input, onClick, onSubmit, restrict, setShown, showText } from "../dom.js";
-import { decodeText, encodeText, formatAge, formatTime, formatValue } from "../format.js";
+import { reasonOf } from "../connection.js";
+import { attempt, byId, input, onClick, onSubmit, restrict, reveal, setShown, showText } from "../dom.js";
+import { decodeText, formatAge, formatTime, formatValue } from "../format.js";
 import { isEarth } from "../geometry.js";
+import { Conflict, Edit, deleteObject } from "./writes.js";
 
 const SHOWN_LENGTH_MAX = 10_000;
 
-/** @param {string} text @returns {Position} */
-function parsePosition(text) {
+/** @param {string} text @param {Space} world @returns {Position} */
+function parsePosition(text, { minX, minY, width, height }) {
   const numbers = text.split(",").map((part) => part.trim() === "" ? NaN : Number(part)), [x, y, z] = numbers;
   if (x === undefined || y === undefined || numbers.length > 3 || !numbers.every(Number.isFinite)) {
     throw new Error(`The position is "${text}", but must be two numbers and an optional height, such as 2.35, 4.8.`);
   }
+  if (x < minX || x > minX + width || y < minY || y > minY + height) {
+    throw new Error(`The position ${text} is not in the world, which reaches from ${minX}, ${minY} to ${minX + width}, ${minY + height}.`);
+  }
   return { x, y, z };
 }
 
+/** @param {string} text */
+function checkJson(text) {
+  try {
+    JSON.parse(text);
+  } catch (cause) {
+    throw new Error(`The value is not valid JSON: ${reasonOf(cause)}`, { cause });
+  }
+}
+
 export class ObjectEditor {
-  /** @type {StoredObject | null} The version that a write replaces; null for a new object. */
+  /** @type {StoredObject | null} The version that the viewer edits; null for a new object. */
   #base = null;
   /** @type {StoredObject | null} What a conflict has found instead. */
   #found = null;
+  /** @type {"save" | "delete"} What the conflict has prevented. */
+  #prevented = "save";
   #dialog = byId("editor", HTMLDialogElement);
   #value = byId("object-value", HTMLTextAreaElement);
   /** The fields as they were filled. A text area changes line breaks, so an unchanged value is not taken from there. */
@@ -31,10 +46,10 @@ export class ObjectEditor {
   constructor(session) {
     this.#session = session;
     showText("object-axes", isEarth(session.space) ? "Longitude, latitude" : "Position: x, y");
-    onSubmit("editor-form", () => this.#commit(() => this.#save()));
-    onClick("delete-object", () => this.#commit(() => this.remove(input("object-id").value, this.#base?.version)));
-    onClick("take-stored", () => this.#fill(input("object-id").value, this.#found));
-    onClick("keep-own", () => this.#keepChanges());
+    onSubmit("editor-form", () => this.#commit("save", () => this.#save()));
+    onClick("delete-object", () => this.#commit("delete", async () => confirm(`Delete ${this.#id}?`) && this.#delete({ ...this.#base, id: this.#id })));
+    onClick("take-stored", () => this.#fill(this.#id, this.#found));
+    onClick("keep-own", () => this.#prevented === "save" ? this.#keepChanges() : this.#commit("delete", () => this.#delete({ id: this.#id })));
     input("object-id").addEventListener("input", () => setShown("conflict", false));
   }
 
@@ -52,12 +67,20 @@ export class ObjectEditor {
     this.#dialog.showModal();
   }
 
-  /** Deletes a version of an object if the viewer confirms that, and returns whether it has. @param {string} id @param {string | undefined} version */
-  async remove(id, version) {
-    if (!confirm(`Delete ${id}?`)) return false;
-    await this.#session.connection.execute({ delete: { id, version } });
-    this.#session.notify("written");
-    return true;
+  /** Deletes an object if the viewer confirms that. A conflict opens the dialog. @param {Parameters<typeof deleteObject>[1]} seen */
+  async remove(seen) {
+    try {
+      if (confirm(`Delete ${seen.id}?`)) await this.#delete(seen);
+    } catch (error) {
+      if (!(error instanceof Conflict)) throw error;
+      this.#fill(seen.id, error.found);
+      this.#dialog.showModal();
+      this.#showConflict("delete", error);
+    }
+  }
+
+  get #id() {
+    return this.#base?.id ?? input("object-id").value.trim();
   }
 
   #fields() {
@@ -87,50 +110,68 @@ export class ObjectEditor {
     setShown("conflict", false);
   }
 
+  #edit() {
+    const { value, type } = this.#fields(), isNew = this.#base === null;
+    return new Edit(this.#id, this.#base, { text: isNew || value !== this.#filled.value ? value : undefined, type: isNew || type !== this.#filled.type ? type : undefined });
+  }
+
   /** Applies the fields that the viewer has changed to the version that a conflict has found. */
   #keepChanges() {
-    const own = this.#fields(), before = this.#filled, isDeleted = this.#found === null, isText = !this.#value.readOnly;
-    this.#fill(input("object-id").value, this.#found);
-    if (isText && (isDeleted || own.value !== before.value)) this.#value.value = own.value;
+    const own = this.#fields(), before = this.#filled, isDeleted = this.#found === null;
+    const text = isDeleted && !this.#value.readOnly ? own.value : this.#edit().textOn(this.#found);
+    this.#fill(this.#id, this.#found);
+    if (text !== undefined) this.#value.value = text;
     if (isDeleted || own.type !== before.type) input("object-type").value = own.type;
     if (isDeleted || own.position !== before.position) input("object-position").value = own.position;
   }
 
-  /** Runs a write, and closes the dialog if that returns true. Shows a conflict. @param {() => Promise<boolean>} write */
-  #commit(write) {
+  /** Runs a write, and closes the dialog if that returns true. Shows a conflict. @param {"save" | "delete"} action @param {() => Promise<boolean>} write */
+  #commit(action, write) {
     // The viewer may open another object before the response.
-    const filled = this.#filled, id = input("object-id").value;
+    const filled = this.#filled;
+    setShown("conflict", false);
     return attempt("editor-error", async () => {
       try {
         if (await write() && filled === this.#filled) this.#dialog.close();
       } catch (error) {
-        if (!isConflict(error)) throw error;
-        const found = await this.#session.connection.read(id);
-        if (filled !== this.#filled || found?.version === this.#base?.version) throw error;
-        this.#found = found;
-        showText("stored-value", found ? formatValue(found.value, SHOWN_LENGTH_MAX) : "");
-        setShown("conflict", true);
-        const cause = !found ? "was deleted meanwhile." : `${this.#base ? "was changed meanwhile" : "exists already"}. Its value is now:`;
-        showText("editor-error", `Nothing was written: ${id} ${cause}`);
+        if (!(error instanceof Conflict) || filled !== this.#filled) throw error;
+        this.#showConflict(action, error);
       }
     });
   }
 
-  async #save() {
-    const { connection } = this.#session, id = input("object-id").value, base = this.#base, fields = this.#fields(), filled = this.#filled;
-    const position = fields.position === filled.position ? undefined : parsePosition(fields.position), isEdited = fields.value !== filled.value;
-    // Its error names the place.
-    if (isEdited && /[/+]json\b/.test(fields.type)) JSON.parse(fields.value);
-    const hasSameValue = base !== null && !isEdited && fields.type === filled.type;
-    if (hasSameValue && !position) return true;
-    const value = base && !isEdited ? base.value : encodeText(fields.value), condition = base ? { version: base.version, ttl: base.ttl } : { create: true };
-    const result = await connection.execute(hasSameValue && !this.#session.denial("move", id)
-      ? { move: { id, ...position } }
-      : { put: { id, value, contentType: fields.type || undefined, position, ...condition } });
+  /** @param {"save" | "delete"} action @param {Conflict} conflict */
+  #showConflict(action, { found, fields }) {
+    const isSave = action === "save", subject = fields.length > 0 ? `${fields.join(", ")} of ${this.#id}` : this.#id;
+    const cause = !found ? "was deleted meanwhile." : `${this.#base ? "was changed meanwhile" : "exists already"}. The value is now:`;
+    this.#found = found;
+    this.#prevented = action;
+    showText("editor-error", `Nothing was ${isSave ? "written" : "deleted"}: ${subject} ${cause}`);
+    showText("stored-value", found ? formatValue(found.value, SHOWN_LENGTH_MAX) : "");
+    showText("keep-own", isSave ? "Continue with my changes" : "Delete anyway");
+    showText("take-stored", isSave ? "Discard my changes" : "Keep the object");
+    reveal("conflict");
+  }
+
+  /** @param {Parameters<typeof deleteObject>[1]} seen */
+  async #delete(seen) {
+    await deleteObject(this.#session.connection, seen);
     this.#session.notify("written");
-    if (!result.warnings?.length || filled !== this.#filled) return true;
+    return true;
+  }
+
+  async #save() {
+    const session = this.#session, id = this.#id, fields = this.#fields(), filled = this.#filled, edit = this.#edit();
+    const position = fields.position === filled.position ? undefined : parsePosition(fields.position, session.space);
+    if (fields.value !== filled.value && /[/+]json\b/.test(fields.type)) checkJson(fields.value);
+    // A move replaces no value, so it has no conflict with a report.
+    const isMove = position && this.#base && !session.denial("move", id), placed = isMove ? undefined : position;
+    const warnings = placed || !edit.isIn(this.#base) ? await edit.save(session.connection, placed) : [];
+    if (isMove) await session.connection.execute({ move: { id, ...position } });
+    session.notify("written");
+    if (warnings.length === 0 || filled !== this.#filled) return true;
     await this.open(id);
-    showText("editor-error", result.warnings.join(" "));
+    showText("editor-error", warnings.join(" "));
     return false;
   }
 }

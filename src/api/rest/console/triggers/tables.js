@@ -1,7 +1,7 @@
 // The tables of triggers, events, history rules and the devices' problems.
 
 import { actionButton, definitions, element, table } from "../dom.js";
-import { counted, formatCount, formatDuration, formatTime } from "../format.js";
+import { counted, formatCount, formatDuration, formatPeriod, formatTime } from "../format.js";
 import { formatPoint } from "../geometry.js";
 
 /** @typedef {import("../session.js").Session} Session */
@@ -47,8 +47,8 @@ export function triggerDetails(trigger, events, missing, session) {
     "condition": trigger.where,
     "paired by": trigger.pairBy,
     "fields": trigger.fields?.join(", "),
-    "dwell after": trigger.dwellMs ? formatDuration(trigger.dwellMs) : "",
-    "silent after": trigger.silentMs ? formatDuration(trigger.silentMs) : "",
+    "dwell after": trigger.dwellMs ? formatPeriod(trigger.dwellMs) : "",
+    "silent after": trigger.silentMs ? formatPeriod(trigger.silentMs) : "",
     "retention": trigger.retention,
     "webhook": trigger.webhook,
     "no response from": session.topology.namesOf([...new Set([...trigger.missing, ...missing])]),
