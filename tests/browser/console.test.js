@@ -112,6 +112,7 @@ test("a secure network, for an admin and for a reader", async (t) => {
   await setUpFleet(admin);
   await reader.goto(admin.url());
   await assertDenied(reader, { "#draw-polygon": "write", "#move": "move:van:1", "#remove": "delete:van:1" });
+  assert.deepEqual(await Promise.all([admin, reader].map((page) => page.getByRole("link", { name: "Trace the next write" }).count())), [1, 0]);
   await Promise.all([admin, reader].map(seeVisitAndTrack));
   await group.kill(2);
   await Promise.all([admin, reader].map((page) => shows(page, "#health", "node-2 is down.")));

@@ -51,6 +51,7 @@ async function seeWalking(page, id, setOff = () => {}) {
 
 test("walkers move, and show their value, home and replicas", async (t) => {
   const page = await openMap(t);
+  assert.match(await page.innerText("#tour"), /^(?!.*Vehicles).*300 walkers/s);
   await seeWalking(page, "walker:7");
   await shows(page, "#details .value", '{"gold":100}');
   await shows(page, "#details .home", "group-");

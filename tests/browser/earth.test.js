@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 
-import { call, drawn, launchBrowser, notDrawn, openTab, shows, startDev, submit } from "./support.js";
+import { call, drawn, launchBrowser, notDrawn, openTab, shows, startDev } from "./support.js";
 
 let browser, dev;
 
@@ -120,7 +120,8 @@ test("the demo on Earth has vehicles between cities, their events and tracks, va
   await Promise.all([drawn(page, "site:paris"), drawn(page, "France"), shows(page, "#visits", "vehicle:0: silent")]);
   const labels = await page.evaluate(() => [...window.frame.labels.values()]);
   assert.deepEqual(labels.filter((a) => labels.some((b) => a !== b && Math.abs(a.y - b.y) < 12 && Math.abs(a.x - b.x) < (a.width + b.width) / 2)), []);
-  await submit(page, { "#search": "vehicle:7" });
+  await shows(page, "#tour", /What this demo shows.*super-peer.*Vehicles drive between depots/s);
+  await page.locator("#tour").getByRole("button", { name: "vehicle:7" }).click();
   await page.click("#replay");
   await shows(page, "#track-note", /[4-9]\d positions/);
   await page.click("#report");

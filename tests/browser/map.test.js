@@ -51,7 +51,7 @@ test("the entry page leads to the map, on which a click only inspects a node", a
   await page.getByRole("link", { name: "Console" }).click();
   await page.getByRole("button", { name: "node-0" }).click();
   await shows(page, "#details .role", "super-peer");
-  assert.ok(await page.locator("#demo").isHidden());
+  assert.ok(await page.locator("#demo").isHidden() && await page.locator("#tour").isHidden());
 });
 
 test("objects appear, move and disappear", async (t) => {

@@ -174,6 +174,16 @@ test("errors and settings are in the words and units of the form", async (t) => 
   await shows(page, "#fleet-error", "The time of a stop is 0 s; give 1 s to 1 d");
 });
 
+test("the follow page zooms out for an object that is too fast for the scale of streets", async (t) => {
+  const start = Date.now() - 10_000;
+  const move = (second) => call("PUT", `${urlOf("jet")}/position?upsert=true`, JSON.stringify({ x: 2, y: 48 + second / 10, recordedAt: new Date(start + 1000 * second) }));
+  await move(0);
+  const page = await openTab(t, browser, `${dev.origin}/nomad/follow#id=jet&to=2,49`, PHONE);
+  await drawn(page, "200 m");
+  for (const [second, distance] of [[1, "100.1 km"], [2, "89.0 km"], [3, "77.8 km"]]) await Promise.all([move(second), shows(page, "#distance", distance)]);
+  await Promise.all([drawn(page, "jet"), drawn(page, "Destination")]);
+});
+
 test("the follow page takes the time from the node", async (t) => {
   await put("van:5", {});
   const page = await openTab(t, browser, `${dev.origin}/nomad/follow#id=van:5`, { ...PHONE, prepare: (tab) => tab.clock.setSystemTime(Date.now() + 3_600_000) });

@@ -15,7 +15,8 @@ export class DemoControls {
   constructor(session) {
     this.#session = session;
     if (session.settings.demoOrigins.length === 0) return;
-    for (const id of ["demo", "demo-actions"]) setShown(id, true);
+    for (const id of ["tour", "demo", "demo-actions"]) setShown(id, true);
+    for (const line of document.querySelectorAll(`#tour [data-world]:not([data-world=${session.space.kind}])`)) line.remove();
     onClick("crowd", () => this.#change("steer the walkers", "crowd", { method: this.#hasCrowd ? "DELETE" : "POST" }));
     onClick("add-group", () => this.#change("add a group", "groups", { method: "POST" }));
     session.poll(POLL_MS, async () => this.#apply(await session.connection.request("/nomad/demo/nodes")));

@@ -49,24 +49,35 @@ export function continuous(world, line) {
   return line.map(({ x, y }) => ({ x: last = Math.abs(x - last) === 360 ? x : wrapX(world, x, last), y }));
 }
 
+/** @type {(points: Point[], axis: "x" | "y") => number[]} */
+const sorted = (points, axis) => points.map((point) => point[axis]).sort((a, b) => a - b);
+
+/** Returns the box from the least to the greatest coordinates. @type {(points: Point[]) => Box} */
+export function boundsOf(points) {
+  const xs = sorted(points, "x"), ys = sorted(points, "y");
+  return { minX: xs[0] ?? 0, minY: ys[0] ?? 0, maxX: xs.at(-1) ?? 0, maxY: ys.at(-1) ?? 0 };
+}
+
 /** Returns a box around points on Earth. Across the antimeridian, `maxX` exceeds 180. @type {(points: Point[]) => Box} */
 export function boxAround(points) {
-  const xs = points.map(({ x }) => x).sort((a, b) => a - b), ys = points.map(({ y }) => y);
+  const xs = sorted(points, "x");
   let minX = xs[0] ?? 0, maxX = xs.at(-1) ?? 0;
   // Points within one hemisphere may lie across the antimeridian.
   xs.forEach((x, index) => {
     const around = (xs[index - 1] ?? Infinity) + 360;
     if (around - x < 180) [minX, maxX] = [x, around];
   });
-  return { minX, minY: Math.min(...ys), maxX, maxY: Math.max(...ys) };
+  return { ...boundsOf(points), minX, maxX };
 }
 
 /** Returns a box around points in any world. @type {(world: Space, points: Point[]) => Box} */
-export function boxIn(world, points) {
-  if (isEarth(world)) return boxAround(points);
-  const xs = points.map(({ x }) => x), ys = points.map(({ y }) => y);
-  return { minX: Math.min(...xs), minY: Math.min(...ys), maxX: Math.max(...xs), maxY: Math.max(...ys) };
-}
+export const boxIn = (world, points) => isEarth(world) ? boxAround(points) : boundsOf(points);
+
+/** Returns the area within a ring, in the square of the coordinates' unit. @type {(ring: Point[]) => number} */
+export const ringArea = (ring) => Math.abs(ring.reduce((sum, { x, y }, index) => {
+  const last = ring.at(index - 1) ?? { x, y };
+  return sum + (x - last.x) * (y + last.y) / 2;
+}, 0));
 
 /** @type {(world: Space, point: Point) => string} */
 export function formatPoint(world, { x, y }) {

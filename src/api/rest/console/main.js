@@ -68,7 +68,7 @@ for (const link of links) {
   link.addEventListener("click", (event) => {
     if (event.ctrlKey || event.metaKey || event.shiftKey) return;
     event.preventDefault();
-    navigate({ view: viewOf(link), cursor: "", vehicle: "" });
+    navigate({ view: viewOf(link), cursor: "", vehicle: "", trip: "" });
   });
 }
 addEventListener("popstate", showView);

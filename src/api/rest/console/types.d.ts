@@ -51,10 +51,10 @@ interface Density {
 }
 
 /** `GET /nomad/v1/within`. */
-interface Sample { items: { id: string; version: string; position: Point; distance?: number }[]; next: string | null }
+interface Sample { items: { id: string; version: string; position: Point; distance?: number }[]; next: string | null; complete: boolean }
 
 /** `GET /nomad/v1/intersects?format=geojson`. */
-interface ShapePage { features: { id: string; geometry: GeoJsonGeometry; properties: { radius?: number } }[] }
+interface ShapePage { features: { id: string; geometry: GeoJsonGeometry; properties: { radius?: number } }[]; complete: boolean }
 interface GeoJsonGeometry { type: string; coordinates?: Coordinates; geometries?: GeoJsonGeometry[]; longSides?: string }
 type Coordinates = unknown[];
 /** The rings of polygons, or lines and points. */

@@ -1,8 +1,11 @@
 // Watches one object's position, and never asks for its value.
 
 import { Connection, reasonOf, statusOf } from "../connection.js";
+import { distanceIn } from "../geometry.js";
 import { denialOf } from "../grants.js";
 import { Marker } from "../map/objects.js";
+
+const SPEEDS_MAX = 3;
 
 /** @typedef {"connecting" | "live" | "lost" | "absent" | "unplaced" | "unknown" | "expired" | "invalid"} State */
 
@@ -15,6 +18,8 @@ export class Follower {
   marker = null;
   /** @type {number | undefined} */
   positionTime;
+  /** @type {number[]} The speeds between its latest positions, in lengths per second. */
+  #speeds = [];
   #connection = new Connection(() => void this.#onSocket());
   /** Counts the changes of the socket, so that a request can tell that its socket is gone. */
   #socketChanges = 0;
@@ -30,6 +35,11 @@ export class Follower {
     document.addEventListener("visibilitychange", () => this.connect());
     addEventListener("online", () => this.connect());
     addEventListener("offline", () => this.#connection.reconnect());
+  }
+
+  /** The least of the latest speeds, so that a jump of the position does not count. */
+  get speed() {
+    return this.#speeds.length < SPEEDS_MAX ? 0 : Math.min(...this.#speeds);
   }
 
   get #hasEnded() {
@@ -91,6 +101,8 @@ export class Follower {
   /** @param {WatchEvent["object"]} object @param {Space} space */
   #place(object, space) {
     const position = object?.position, now = performance.now();
+    const seconds = ((object?.positionTime ?? NaN) - (this.positionTime ?? NaN)) / 1000;
+    if (position && this.marker && seconds > 0) this.#speeds = [...this.#speeds, distanceIn(space, this.marker.to, position) / seconds].slice(-SPEEDS_MAX);
     this.positionTime = object?.positionTime;
     if (position && this.marker) this.marker.moveTo(position, now, space);
     else this.marker = position ? new Marker(position, now) : null;

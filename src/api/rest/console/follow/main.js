@@ -10,6 +10,10 @@ import { parseLink, parsePoint } from "./link.js";
 
 /** The scale of streets: the metres of a pixel. */
 const STREET_PIXEL_M = 2.5;
+/** For an object that would cross more pixels in a second, the map zooms out. */
+const SPEED_MAX_PX = 40;
+/** The highest speed counts for this long, so that the scale does not change at each stop. */
+const PEAK_MS = 60_000;
 /** On a plane, the map shows this fraction of the world's side instead. */
 const PLANE_FRACTION = 0.125;
 /** To show the destination too, the map zooms out by up to this factor. */
@@ -45,6 +49,7 @@ class FollowPage {
   /** @type {Point | null} */
   #destination = null;
   #isFollowing = true;
+  #peak = { speed: 0, at: 0 };
   #link;
   #follower;
 
@@ -85,10 +90,11 @@ class FollowPage {
 
   /** @param {number} now @returns {import("../map/sketch-map.js").Drawing} */
   #frame(now) {
-    const { marker, state } = this.#follower, view = this.#map?.view, destination = this.#destination;
+    const { marker, state, speed } = this.#follower, view = this.#map?.view, destination = this.#destination;
     if (!marker || !view) return { lines: [], pins: [] };
     const at = marker.at(now), isMoving = marker.isMoving(now);
-    if (this.#isFollowing) aim(view, at, destination);
+    if (speed >= this.#peak.speed || now - this.#peak.at > PEAK_MS) this.#peak = { speed, at: now };
+    if (this.#isFollowing) aim(view, at, destination, this.#peak.speed);
     /** @type {import("../map/sketch-map.js").Pin} */
     const pin = { at, colour: state === "live" ? "link" : "soft", radius: 10, label: this.#link.id };
     if (!destination) return { lines: [], pins: [pin], isMoving };
@@ -100,10 +106,10 @@ class FollowPage {
   }
 }
 
-/** Shows the object at the scale of streets, with the destination if that is near. @param {import("../map/view.js").View} view @param {Point} at @param {Point | null} destination */
-function aim(view, at, destination) {
+/** Shows the object at the scale of streets, with the destination if that is near. @param {import("../map/view.js").View} view @param {Point} at @param {Point | null} destination @param {number} speed */
+function aim(view, at, destination, speed) {
   view.moveTo(at);
-  const streetZoom = isEarth(view.world) ? view.zoom * view.pixelLength(view.centre.y) / STREET_PIXEL_M : 1 / PLANE_FRACTION;
+  const streetZoom = isEarth(view.world) ? view.zoom * view.pixelLength(view.centre.y) / Math.max(STREET_PIXEL_M, speed / SPEED_MAX_PX) : 1 / PLANE_FRACTION;
   if (destination) view.fit(boxIn(view.world, [at, destination]));
   if (destination && view.zoom * ZOOM_OUT_MAX >= streetZoom) return view.zoomBy(Math.min(streetZoom / view.zoom, CLEARANCE));
   view.moveTo(at);

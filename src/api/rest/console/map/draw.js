@@ -1,7 +1,7 @@
 // Draws the scene on the canvas.
 
 import { prefixOf } from "../format.js";
-import { isEarth } from "../geometry.js";
+import { isEarth, ringArea } from "../geometry.js";
 import { BaseMap } from "./base-map.js";
 import { addLine, beginFrame, cross, disc, polygon, readTheme, trace } from "./canvas.js";
 import { graticule, scaleBar } from "./graticule.js";
@@ -47,7 +47,7 @@ export class Painter {
   nodes = [];
   /** @type {DrawnObject[]} */
   objects = [];
-  /** @type {{id: string, path: Path2D, isArea: boolean}[]} */
+  /** @type {(Outline & {id: string, path: Path2D})[]} */
   #outlines = [];
   /** @type {import("./labels.js").Label[]} */
   #labels = [];
@@ -90,12 +90,12 @@ export class Painter {
     return this.#drawEvents(now) || isMoving || (selected?.marker?.isMoving(now) ?? false);
   }
 
-  /** Returns the id of the shape whose outline is at a pixel, else of one that contains it. @param {Point} pixel */
+  /** Returns the id of the smallest shape at a pixel, so that a fence within another can be selected. @param {Point} pixel */
   shapeAt(pixel) {
     const pen = this.#pen, x = pixel.x * devicePixelRatio, y = pixel.y * devicePixelRatio;
     pen.lineWidth = 12;
-    const outlined = this.#outlines.find(({ path }) => pen.isPointInStroke(path, x, y));
-    return (outlined ?? this.#outlines.find(({ path, isArea }) => isArea && pen.isPointInPath(path, x, y, "evenodd")))?.id;
+    const hit = this.#outlines.filter(({ path, isArea }) => pen.isPointInStroke(path, x, y) || (isArea && pen.isPointInPath(path, x, y, "evenodd")));
+    return hit.map(({ id, isArea, lines }) => ({ id, area: isArea ? ringArea(lines[0] ?? []) : 0 })).sort((a, b) => a.area - b.area)[0]?.id;
   }
 
   /** @param {string | undefined} group */
@@ -160,7 +160,7 @@ export class Painter {
         if (isArea) this.#fill(path, this.#shade(hue, 0.18), "evenodd");
         else if (radius > 0) this.#stroke(path, this.#shade(hue, 0.18), 2 * radius / view.pixelLength(top.y));
         this.#stroke(path, this.#shade(hue), id === selected?.id ? 3 : 1.5);
-        this.#outlines.push({ id, path, isArea });
+        this.#outlines.push({ id, path, isArea, lines });
       }
       if (shapes.shown.length <= LABELS_MAX && !objects.markers.has(id)) this.#label("shape", id, view.toScreen(top), -6);
     }

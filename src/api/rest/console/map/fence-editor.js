@@ -31,6 +31,8 @@ export class FenceEditor {
   #active = 0;
   /** @type {StoredFence | null} */
   #stored = null;
+  /** Called when a click or a drag has changed the outline. */
+  onChange = () => {};
   #map;
 
   /** @param {import("./page.js").MapPage} map */
@@ -46,12 +48,17 @@ export class FenceEditor {
     input("fence-radius").addEventListener("input", map.refresh);
   }
 
-  /** Begins an outline, without the form that saves it. @param {"polygon" | "circle"} kind */
-  beginOutline(kind) {
+  /** Begins an outline, without the form that saves it. @param {"polygon" | "circle"} kind @param {number[]} numbers as in `numbers` */
+  beginOutline(kind, numbers = []) {
     this.kind = kind;
-    this.#points = [];
+    this.#points = Array.from({ length: Math.floor(numbers.length / 2) }, (_, index) => pointOf(numbers.slice(2 * index, 2 * index + 2)));
     this.#stored = null;
-    input("fence-radius").value = "";
+    input("fence-radius").value = kind === "circle" ? `${numbers[2] ?? ""}` : "";
+  }
+
+  /** The x and y of each corner, or those of the centre and then the radius. */
+  get numbers() {
+    return [...this.#points.flatMap(({ x, y }) => [x, y]), ...this.kind === "circle" ? [input("fence-radius").valueAsNumber] : []];
   }
 
   /** @param {"polygon" | "circle"} kind */
@@ -83,7 +90,7 @@ export class FenceEditor {
     this.#stored = { version: object.version, isFeature, isDirect: longSides === "direct", holes: isCircle ? [] : coordinates.slice(1) };
     Object.assign(input("fence-id"), { readOnly: true, value: id });
     if (isCircle) input("fence-radius").value = value.properties.radius;
-    this.#map.refresh();
+    this.#map.bringIntoView(this.sketch().lines?.flat() ?? []);
   }
 
   close() {
@@ -115,6 +122,7 @@ export class FenceEditor {
     if (this.#active < 0) {
       this.#active = this.#stored ? this.#nearestSide(pixel) + 1 : this.#points.length;
       this.#points.splice(this.#active, 0, this.#map.view.positionAt(pixel));
+      this.onChange();
     }
     this.#map.refresh();
   }
@@ -140,6 +148,7 @@ export class FenceEditor {
     if (this.kind === "circle" && centre && index > 0) input("fence-radius").valueAsNumber = +distanceIn(view.world, centre, position).toPrecision(3);
     else if (this.kind) this.#points[index] = { ...this.#points[index], ...position };
     this.#active = index;
+    this.onChange();
     refresh();
   }
 

@@ -1,14 +1,20 @@
 // The details of the selected object, node or group, and what the viewer can do with an object.
 
-import { remember, showDay } from "../address.js";
+import { navigate, remember, showDay } from "../address.js";
+import { reasonOf } from "../connection.js";
 import { attempt, byId, definitions, onClick, render, restrict, reveal, setShown, showText } from "../dom.js";
+import { decodeText } from "../format.js";
 import { continuous, distanceIn, formatDistance, formatPoint } from "../geometry.js";
-import { cellDetails, nodeDetails, objectDetails } from "./panel.js";
+import { cellDetails, nodeDetails, objectDetails, storageDetails } from "./panel.js";
 import { SelectedObject } from "./selection.js";
+import { outlinesIn, pointsOf } from "./shapes.js";
 import { Track } from "./track.js";
 import { distance } from "./view.js";
 
 export const HIT_RADIUS_PX = 14;
+
+/** @type {(id: string) => import("../address.js").Changes} */
+const traceOf = (id) => ({ view: "traces", object: id, next: "1" });
 
 export class Inspector {
   /** @type {SelectedObject | null} */
@@ -21,6 +27,8 @@ export class Inspector {
   #target = null;
   /** The id of a node, or the name of a group. */
   #nodeOrGroup = "";
+  /** @type {{put: WatchEvent | null, outlines: Outline[]}} The selected shape, as of an event of its watch. */
+  #shape = { put: null, outlines: [] };
   #map;
 
   /** @param {import("./page.js").MapPage} map @param {import("../objects/editor.js").ObjectEditor} editor */
@@ -41,6 +49,12 @@ export class Inspector {
       remove: (id) => editor.remove({ id, version: this.selected?.put?.object?.version, positionTime: this.selected?.positionTime }),
     };
     for (const [button, action] of Object.entries(actions)) onClick(button, () => attempt("map-error", async () => action(this.selected?.id ?? "")));
+    setShown("trace-next", !map.session.denial("admin"));
+    onClick("trace-next", (event) => {
+      if (event.ctrlKey || event.metaKey || event.shiftKey) return;
+      event.preventDefault();
+      navigate(traceOf(this.selected?.id ?? ""));
+    });
   }
 
   /** @param {{id?: string, nodeOrGroup?: string, follows?: boolean}} target */
@@ -53,9 +67,11 @@ export class Inspector {
     this.following = follows ? "pending" : "off";
     this.isPlacing = false;
     this.#target = null;
+    this.#shape = { put: null, outlines: [] };
     this.track.close();
     this.#map.visitors.close();
     remember({ id });
+    byId("trace-next", HTMLAnchorElement).href = `?${new URLSearchParams(traceOf(id))}`;
     showText("map-error", "");
     this.show();
     if (id) reveal("inspector");
@@ -65,18 +81,46 @@ export class Inspector {
   show() {
     const { session, view } = this.#map, { topology } = session, { world } = topology, { selected } = this;
     const node = topology.nodes().find(({ nodeId }) => nodeId === this.#nodeOrGroup), cell = world?.cells.find(({ group }) => group === this.#nodeOrGroup);
-    const rows = definitions(selected ? objectDetails(selected, topology, view.world) : node ? nodeDetails(node, view.world) : cell && world ? cellDetails(cell, world) : {});
-    render("details", ...rows);
+    const rows = definitions(selected ? objectDetails(selected, view.world) : node ? nodeDetails(node, view.world) : cell && world ? cellDetails(cell, world) : {});
+    render("facts", ...rows);
+    render("storage", ...definitions(selected?.put ? storageDetails(selected, topology) : {}));
+    setShown("more", Boolean(selected?.put));
     setShown("inspector", rows.length > 0);
     setShown("actions", Boolean(selected?.put) && !this.isPlacing);
     setShown("placing", Boolean(selected?.put) && this.isPlacing);
     setShown("move-here", this.#target !== null);
     showText("actions-note", selected?.put ? this.#offerActions(selected) : "");
+    if (!selected || selected.put === this.#shape.put) return;
+    // The card has grown.
+    if (!this.#shape.put && byId("visitors", HTMLElement).hidden) reveal("inspector");
+    this.#readShape(selected).catch((error) => selected === this.selected && showText("map-error", reasonOf(error)));
+  }
+
+  /** Brings a shape into view that the viewer has searched for. @param {SelectedObject} selected */
+  async #readShape({ id, put, isShape, marker }) {
+    const { session, view, refresh } = this.#map, shape = this.#shape = { put, outlines: isShape ? this.#shape.outlines : [] };
+    if (!isShape) return;
+    const value = put?.valueOmitted ? (await session.connection.read(id))?.value : put?.object?.value;
+    if (shape !== this.#shape) return;
+    try {
+      shape.outlines = outlinesIn(JSON.parse(decodeText(value ?? "") ?? ""), view.world);
+    } catch (cause) {
+      throw new Error(`The value of ${id} is not valid GeoJSON, so the map cannot draw it.`, { cause });
+    }
+    const points = pointsOf(shape.outlines);
+    if (this.following === "pending" && !marker && points.length > 0) this.#map.bringIntoView(points);
+    refresh();
+  }
+
+  /** @returns {Sketch} The selected shape, if the filter or the limit of shapes leaves it out. */
+  get hiddenShape() {
+    const { shapes, objects } = this.#map, isHidden = (objects.isFiltered || shapes.hasMore) && !shapes.shown.some(({ id }) => id === this.selected?.id);
+    return isHidden ? { lines: this.#shape.outlines.flatMap(({ lines }) => lines) } : {};
   }
 
   /** Shows the buttons that apply, and returns a note on them. @param {SelectedObject} selected */
-  #offerActions({ id, put, marker }) {
-    const { session } = this.#map, isShape = put?.object?.contentType?.startsWith("application/geo+json") ?? false;
+  #offerActions({ id, isShape, marker }) {
+    const { session } = this.#map;
     for (const button of ["reshape", "visited"]) setShown(button, isShape);
     for (const button of ["move", "replay", "report"]) setShown(button, marker !== null || !isShape);
     const denials = restrict({

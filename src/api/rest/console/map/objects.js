@@ -2,8 +2,10 @@
 
 import { boxAround, isEarth, wrapX } from "../geometry.js";
 import { spreadSample } from "./sample.js";
+import { pointsOf, readShapes } from "./shapes.js";
 import { clamp } from "./view.js";
 
+const EARTH = { minX: -180, minY: -90, maxX: 180, maxY: 90 };
 const MARKERS_MAX = 5000;
 /** Below the maximum, so that the display does not alternate. */
 const ESTIMATE_MAX = 4000;
@@ -129,16 +131,19 @@ export class ObjectLayer {
     this.sync();
   }
 
-  /** Returns the box around the objects on Earth, if the viewer sees any. @returns {Promise<Box | undefined>} */
+  /** Returns the box around the objects and shapes on Earth, if the viewer sees any. @returns {Promise<Box | undefined>} */
   async extent() {
-    const density = await this.#readDensity(), sample = this.bound ? null : await this.#readSample({ minX: -180, minY: -90, maxX: 180, maxY: 90 }, density);
+    const { world } = this.#view, density = await this.#readDensity(), sample = this.bound ? null : await this.#readSample(EARTH, density);
+    const read = this.bound ? null : await readShapes(this, EARTH, world, density).catch(() => null);
     const points = sample?.items.map(({ position }) => position) ?? [...this.markers.values()].map(({ to }) => to);
-    const squares = sample?.next ? density.groups.flatMap((group) => group.squares) : [];
+    // The density knows no filters.
+    const squares = sample?.next && !this.isFiltered ? density.groups.flatMap((group) => group.squares) : [];
     // The density shows where there are objects that the sample has missed.
-    const missed = [...new Set(squares.map(([index]) => index))].map((index) => squareBox(index, density.cells, this.#view.world))
+    const missed = [...new Set(squares.map(([index]) => index))].map((index) => squareBox(index, density.cells, world))
       .filter((box) => !points.some(({ x, y }) => x >= box.minX && x <= box.maxX && y >= box.minY && y <= box.maxY));
     points.push(...missed.flatMap((box) => [{ x: box.minX, y: box.minY }, { x: box.maxX, y: box.maxY }]));
-    return points.length > 0 ? boxAround(points) : undefined;
+    const all = points.concat(pointsOf(read?.shapes.flatMap(({ outlines }) => outlines) ?? []).map(({ x, y }) => ({ x: wrapX(world, x), y })));
+    return all.length > 0 ? boxAround(all) : undefined;
   }
 
   /** Without counts the watch is tried anyway: it is cancelled if it turns out too large. @returns {Promise<Density>} */
@@ -152,9 +157,14 @@ export class ObjectLayer {
     return this.query(`within?${query}`);
   }
 
-  /** Sends a query with the filter. @template [T=Sample] @param {string} target @returns {Promise<T | null>} */
+  /** Sends a query with the filter. @template T @param {string} target @returns {Promise<T>} */
+  request(target, prefix = this.prefix) {
+    return this.#connection.request(`/nomad/v1/${target}&${new URLSearchParams({ prefix, where: this.where })}`);
+  }
+
+  /** Returns null if the query fails. @param {string} target @returns {Promise<Sample | null>} */
   query(target, prefix = this.prefix) {
-    return this.#connection.request(`/nomad/v1/${target}&${new URLSearchParams({ prefix, where: this.where })}`).catch(() => null);
+    return this.request(target, prefix).catch(() => null);
   }
 
   /** Shows only the objects that match, from the next poll. @param {string} prefix @param {string} where */
@@ -163,6 +173,7 @@ export class ObjectLayer {
     this.markers.clear();
     Object.assign(this, { prefix, where });
     this.density = this.#sample = this.#refusal = null;
+    this.fallback = "";
   }
 
   /** Ends the watch, and starts a new one if possible. @param {boolean} isPaused */

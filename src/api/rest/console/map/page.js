@@ -2,9 +2,9 @@
 
 import { navigate, parameter, remember } from "../address.js";
 import { actionOf } from "../demo.js";
-import { byId, input, log, onAction, onClick, onSubmit, restrict, showText } from "../dom.js";
-import { counted, prefixOf } from "../format.js";
-import { formatPoint, isEarth } from "../geometry.js";
+import { byId, input, log, onAction, onClick, onSubmit, restrict, setShown, showText } from "../dom.js";
+import { counted, parsePrefix, prefixOf } from "../format.js";
+import { boundsOf, formatPoint, isEarth } from "../geometry.js";
 import { boundOf } from "../grants.js";
 import { POLL_MS, SLOW_POLL_MS } from "../session.js";
 import { penOf } from "./canvas.js";
@@ -18,7 +18,7 @@ import { Probe } from "./probe.js";
 import { ShapeLayer } from "./shapes.js";
 import { TriggerLayer } from "./triggers.js";
 import { View, distance } from "./view.js";
-import { Visitors } from "./visitors.js";
+import { Visitors, questionInAddress } from "./visitors.js";
 
 /** The minimum time between two updates of the panel, and of the watched box. */
 const THROTTLE_MS = 150;
@@ -27,6 +27,8 @@ const ADDRESS_THROTTLE_MS = 400;
 /** A search zooms in at least this far, on a plane and on Earth. */
 const SEARCH_ZOOM = { plane: 4, earth: 40 };
 const SUGGESTIONS_MAX = 8;
+/** The map zooms in on a track or a fence that takes a smaller part of its width and height. */
+const SUBJECT_FILL_MIN = 0.25;
 
 /**
  * Returns a function that runs `action` soon, once for any number of calls.
@@ -88,6 +90,7 @@ export class MapPage {
     this.#painter = new Painter(penOf("map"), this, this.#redraw);
     if (isEarth(session.space)) this.#painter.baseMap.streets.offer(session.settings);
     this.#pollNow = session.poll(SLOW_POLL_MS, () => this.#isShown && this.#pollObjects());
+    session.poll(SLOW_POLL_MS, () => this.#isShown && this.selected?.poll());
     session.poll(POLL_MS, () => this.#isShown && this.triggers.poll(session.connection));
     this.#attachSession();
     this.#attachCanvas();
@@ -109,7 +112,7 @@ export class MapPage {
 
   /** @returns {Sketch[]} */
   get sketches() {
-    return [this.inspector.track.sketch, this.inspector.sketch, this.probe.sketch, this.fence.sketch()];
+    return [this.inspector.hiddenShape, this.inspector.track.sketch, this.inspector.sketch, this.probe.sketch, this.fence.sketch()];
   }
 
   /** What takes the clicks instead of the selection. */
@@ -124,21 +127,28 @@ export class MapPage {
     if (!isShown) return;
     this.#measure();
     const prefix = input("prefix").value = parameter("prefix"), where = input("where").value = parameter("where");
-    if (prefix !== this.objects.prefix || where !== this.objects.where) this.objects.filter(prefix, where);
+    if (prefix !== this.objects.prefix || where !== this.objects.where) {
+      this.objects.filter(prefix, where);
+      this.shapes.clear();
+    }
+    setShown("filtered", this.objects.isFiltered);
     input("colour").checked = (parameter("colour") || (isEarth(this.view.world) ? "prefix" : "cell")) === "prefix";
     input("show-groups").checked = (parameter("groups") || (isEarth(this.view.world) ? "off" : "on")) === "on";
     const hasPlace = this.view.restore(parameter("at"));
     if (hasPlace) this.#wantsFit = false;
+    // A selection closes the visits, and so removes them from the address.
+    const visits = questionInAddress();
     if (!hasPlace || parameter("id") !== (this.selected?.id ?? "")) this.inspector.select({ id: parameter("id"), follows: !hasPlace });
+    this.visitors.restore(visits);
     this.triggers.relist();
     this.#pollNow();
   }
 
-  /** Changes the view, unless it shows all of these points. @param {Point[]} points */
+  /** Fits the view to a line or an outline, unless it shows all of that at a useful size. @param {Point[]} points */
   bringIntoView(points) {
-    const { width, height } = this.view.screen, xs = points.map(({ x }) => x), ys = points.map(({ y }) => y);
-    const isInView = points.map(this.view.toScreen).every(({ x, y }) => x > 0 && y > 0 && x < width && y < height);
-    if (!isInView) this.view.fit({ minX: Math.min(...xs), minY: Math.min(...ys), maxX: Math.max(...xs), maxY: Math.max(...ys) });
+    const { view } = this, { width, height } = view.screen, { minX, minY, maxX, maxY } = boundsOf(points.map(view.toScreen));
+    const isInView = minX > 0 && minY > 0 && maxX < width && maxY < height;
+    if (!isInView || Math.max((maxX - minX) / width, (maxY - minY) / height) < SUBJECT_FILL_MIN) view.fit(boundsOf(points));
     this.#onGesture(true);
   }
 
@@ -162,7 +172,7 @@ export class MapPage {
     this.#redraw();
   }
 
-  /** Shows the whole plane, or the objects on Earth. */
+  /** Shows the whole plane, or the objects and shapes on Earth. */
   async #fit() {
     this.view.fit(isEarth(this.view.world) ? await this.objects.extent() : undefined);
     this.#onGesture(true);
@@ -205,8 +215,9 @@ export class MapPage {
     const state = session.isPaused ? "paused" : objects.fallback && !session.error ? objects.markers.size > 0 ? "sample" : "density" : watchState;
     showText("status", state);
     byId("status", HTMLElement).className = `badge ${state}`;
-    showText("trouble", objects.fallback || (missing && `Changes from ${missing} may be late.`));
-    const count = objects.fallback ? counted(totalOf(objects.density), "object") : `${counted(objects.markers.size, "object")} in view`;
+    showText("trouble", `${objects.fallback || (missing && `Changes from ${missing} may be late.`)}\n${shapes.trouble}`.trim());
+    const total = totalOf(objects.density), isKnown = objects.fallback ? total > 0 : objects.isLive || objects.markers.size > 0;
+    const count = !isKnown ? "Objects not known yet" : objects.fallback ? counted(total, "object") : `${counted(objects.markers.size, "object")} in view`;
     const shapeCount = shapes.shown.length > 0 ? `${shapes.hasMore ? "the first " : ""}${counted(shapes.shown.length, "shape")}, ` : "";
     showText("summary", `${count}, ${shapeCount}${counted(topology.nodes().length, "node")}, ${counted(topology.world?.cells.length ?? 0, "group")}, via ${via}`);
     showGroups(topology);
@@ -289,6 +300,20 @@ export class MapPage {
     this.#redraw();
   }
 
+  /** @param {string} prefix @param {string} where */
+  #filter(prefix, where) {
+    navigate({ prefix, where, at: parameter("at") && String(this.view) });
+  }
+
+  /** Selects an object, or shows all that a pattern such as `van:*` matches. @param {string} typed */
+  async #find(typed) {
+    const isListed = this.objects.markers.has(typed), id = isListed ? typed : typed.trim();
+    if (isListed || !id.endsWith("*")) return this.inspector.select({ id, follows: true });
+    this.inspector.select({});
+    this.#filter(parsePrefix(id), "");
+    await this.#fit();
+  }
+
   #attachPanel() {
     const search = input("search"), denial = this.session.denial("write");
     const tools = {
@@ -314,10 +339,12 @@ export class MapPage {
       });
     }
     onAction("groups", "node", (nodeId) => this.#clickNode(nodeId));
-    onSubmit("find", () => this.inspector.select({ id: search.value, follows: true }));
-    onSubmit("filter", () => navigate({ prefix: input("prefix").value, where: input("where").value.trim(), at: parameter("at") && String(this.view) }));
+    onSubmit("find", () => void this.#find(search.value));
+    onSubmit("filter", () => this.#filter(parsePrefix(input("prefix").value), input("where").value.trim()));
+    onClick("unfilter", () => this.#filter("", ""));
+    onAction("tour", "find", (id) => this.#find(id));
     search.addEventListener("input", () => {
-      showSuggestions([...this.objects.markers.keys()].filter((id) => id.startsWith(search.value)).sort().slice(0, SUGGESTIONS_MAX));
+      showSuggestions([...this.objects.markers.keys()].filter((id) => id.startsWith(parsePrefix(search.value))).sort().slice(0, SUGGESTIONS_MAX));
     });
     document.addEventListener("keydown", (event) => {
       if (!this.#isShown || document.querySelector("dialog[open]")) return;

@@ -69,15 +69,19 @@ export function showGroups(topology) {
   }));
 }
 
-/** @param {import("./selection.js").SelectedObject} selected @param {import("../topology.js").Topology} topology @param {Space} world */
-export function objectDetails({ id, put, marker, positionTime, location, absence }, topology, world) {
+/** @typedef {import("./selection.js").SelectedObject} SelectedObject */
+
+/** What a phone shows without scrolling. @param {SelectedObject} selected @param {Space} world */
+export function objectDetails({ id, put, marker, isShape, positionTime, absence }, world) {
   if (!put) return { id, state: absence };
+  return { id, "position": marker ? formatPoint(world, marker.to) : isShape ? undefined : "none", "last seen": positionTime ? formatAge(positionTime) : undefined };
+}
+
+/** @param {SelectedObject} selected @param {import("../topology.js").Topology} topology */
+export function storageDetails({ put, location }, topology) {
   const rows = {
-    id,
-    "value": put.valueOmitted ? "(more than 16 KiB: open the object)" : formatValue(put.object?.value ?? "", VALUE_LENGTH_MAX),
-    "type": put.object?.contentType,
-    "position": marker ? formatPoint(world, marker.to) : "none",
-    "last seen": positionTime ? formatAge(positionTime) : undefined,
+    value: put?.valueOmitted ? "(more than 16 KiB: open the object)" : formatValue(put?.object?.value ?? "", VALUE_LENGTH_MAX),
+    type: put?.object?.contentType,
   };
   if (typeof location === "string") return { ...rows, home: location };
   const { home, onItsWay, replicas } = location;

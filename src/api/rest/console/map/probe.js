@@ -47,7 +47,12 @@ export class Probe {
     /** @type {(path: string) => Promise<Sample>} */
     const search = (path) => session.connection.request(`/nomad/v1/${path}?${query}`);
     this.sketch = { handles: [point], active: point };
-    const [shapes, nearest] = await Promise.all([search("intersects"), search("nearby")]);
+    render("probe-result", element("p", "soft", "Asking…"));
+    refresh();
+    const [shapes, nearest] = await Promise.all([search("intersects"), search("nearby")]).catch((error) => {
+      if (this.sketch.active === point) render("probe-result", element("p", "", "There is no result. Click the point again."));
+      throw error;
+    });
     if (this.sketch.active !== point) return;
     this.sketch.lines = nearest.items.slice(0, 1).map(({ position }) => continuous(view.world, [point, position]));
     /** @type {(page: Sample) => HTMLElement} */
@@ -55,7 +60,7 @@ export class Probe {
       "li", "",
       actionButton(id, { name: "select", value: id, className: "link" }),
       distance === undefined ? "" : ` ${formatLength(view.world, +distance.toPrecision(3))}`,
-    )), element("li", "soft", next ? "There may be more." : items.length > 0 ? "" : "None."));
+    )), element("li", "soft", next ? "There may be more." : items.length > 0 ? "" : prefix || where ? "None that the filter admits." : "None."));
     const heading = element("strong", "", formatPoint(view.world, point));
     render("probe-result", heading, element("h2", "", "Shapes at this point"), list(shapes), element("h2", "", "Nearest objects"), list(nearest));
     reveal("probe");

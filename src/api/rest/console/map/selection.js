@@ -30,6 +30,10 @@ export class SelectedObject {
     this.#onChange = onChange;
   }
 
+  get isShape() {
+    return this.put?.object?.contentType?.startsWith("application/geo+json") ?? false;
+  }
+
   /** Starts the watch, or starts it again. */
   start() {
     this.stop();

@@ -2,7 +2,7 @@
 
 import { statusOf } from "../connection.js";
 import { attempt, byId, element, input, onSubmit, render, showText } from "../dom.js";
-import { counted, encodeText, formatBytes, formatCount } from "../format.js";
+import { counted, encodeText, formatBytes, formatCount, parsePrefix } from "../format.js";
 import { readGeoJson } from "./geojson.js";
 
 const FILE_BYTES_MAX = 32 * 2 ** 20;
@@ -46,7 +46,7 @@ export class Importer {
     document.addEventListener("drop", (event) => {
       const file = event.dataTransfer?.files[0];
       if (file) event.preventDefault();
-      if (!document.querySelector("dialog[open]")) void this.#open(file);
+      if (!document.querySelector("dialog[open]:not(#import)")) void this.#open(file);
     });
     onSubmit("import-form", () => attempt("import-error", () => this.#write().finally(() => session.notify("written"))));
   }
@@ -59,10 +59,11 @@ export class Importer {
   /** Checks a whole file before anything is written. @param {File | undefined} file */
   async #open(file) {
     if (!file) return;
+    if (this.#dialog.open && byId("import-form", HTMLElement).ariaBusy === "true") return showText("import-error", `${file.name} was not opened: wait for this import to end, or close it.`);
     const start = byId("start-import", HTMLButtonElement);
     start.disabled = true;
     this.#objects = [];
-    this.#stored = new Set();
+    const stored = this.#stored = new Set();
     input("import-replace").checked = false;
     showText("import-note", file.name);
     render("import-problems");
@@ -70,7 +71,9 @@ export class Importer {
     await attempt("import-error", async () => {
       if (this.#session.denial("write")) throw new Error(this.#session.denial("write"));
       if (file.size > FILE_BYTES_MAX) throw new Error(`The file has ${formatBytes(file.size)}, and the limit is ${formatBytes(FILE_BYTES_MAX)}. Use nomad import.`);
-      const objects = this.#objects = readGeoJson(new Uint8Array(await file.arrayBuffer()), this.#session.space);
+      const bytes = new Uint8Array(await file.arrayBuffer());
+      if (stored !== this.#stored) return;
+      const objects = this.#objects = readGeoJson(bytes, this.#session.space);
       const shapes = objects.filter(({ contentType }) => contentType.includes("geo")).length;
       input("import-prefix").value = objects.every(({ id }) => id.includes(":")) ? "" : `${file.name.split(".")[0]}:`;
       showText("import-note", `${file.name} has ${counted(objects.length, "feature")}, ${counted(shapes, "shape")} among them. The first id is "${objects[0]?.id}".`);
@@ -80,12 +83,13 @@ export class Importer {
 
   /** Writes until the end, or until the dialog is closed. */
   async #write() {
-    const objects = this.#objects, prefix = input("import-prefix").value, create = !input("import-replace").checked, problems = [];
+    const objects = this.#objects, prefix = parsePrefix(input("import-prefix").value), create = !input("import-replace").checked, problems = [];
     const done = this.#stored, rest = objects.filter(({ id }) => !done.has(prefix + id));
     let failed = 0, sent = objects.length - rest.length;
     for (const batch of batchesOf(rest)) {
       if (!this.#dialog.open || objects !== this.#objects) return;
       const results = await this.#send(batch.map(({ id, text, ...others }) => ({ put: { id: prefix + id, value: encodeText(text), create, ...others } })));
+      if (objects !== this.#objects) return;
       for (const [index, { status, detail, warnings = [] }] of results.entries()) {
         if (status < 400) done.add(prefix + batch[index]?.id);
         else failed++;

@@ -3,7 +3,7 @@
 import { navigate, parameter, showOnMap } from "../address.js";
 import { reasonOf, statusOf } from "../connection.js";
 import { actionButton, attempt, byId, element, input, onAction, onClick, onSubmit, render, restrict, showText, table } from "../dom.js";
-import { counted, formatAge, formatBytes, formatTime, formatValue } from "../format.js";
+import { counted, formatAge, formatBytes, formatTime, formatValue, parsePrefix } from "../format.js";
 import { formatPoint } from "../geometry.js";
 
 /** Larger values are read only when they are opened. */
@@ -15,6 +15,8 @@ const PREVIEW_LENGTH_MAX = 56;
 export class ObjectsPage {
   #isShown = false;
   #next = "";
+  /** The query whose result the table shows. */
+  #listed = "";
   /** Counts the loads, so that an earlier one can tell that it is obsolete. */
   #loads = 0;
   #session;
@@ -23,7 +25,7 @@ export class ObjectsPage {
   constructor(session, editor, importer) {
     this.#session = session;
     session.addEventListener("written", () => this.show(this.#isShown));
-    onSubmit("list-form", () => navigate({ prefix: input("list-prefix").value, where: input("list-where").value.trim(), cursor: "" }));
+    onSubmit("list-form", () => navigate({ prefix: parsePrefix(input("list-prefix").value), where: input("list-where").value.trim(), cursor: "" }));
     onClick("first-page", () => navigate({ cursor: "" }));
     onClick("next-page", () => navigate({ cursor: this.#next }));
     onClick("new-object", () => editor.create(parameter("prefix")));
@@ -44,21 +46,27 @@ export class ObjectsPage {
 
   async #load() {
     const load = ++this.#loads;
+    const query = new URLSearchParams({ scope: "network", noHistory: "true", prefix: parameter("prefix"), where: parameter("where"), cursor: parameter("cursor") }).toString();
+    if (query !== this.#listed) {
+      for (const id of ["list", "list-error"]) render(id);
+      byId("next-page", HTMLButtonElement).disabled = true;
+    }
+    this.#listed = query;
     showText("list-note", "Loading…");
-    const page = await this.#read().catch((error) => ({ rows: null, next: null, warnings: [reasonOf(error)] }));
+    const page = await this.#read(query).catch((error) => ({ rows: null, next: null, warnings: [reasonOf(error)] }));
     if (load !== this.#loads) return;
     this.#next = page.next ?? "";
     const ifEmpty = page.next ? "None of the objects that were examined matches. The next page examines more." : "There is no such object. Create one, or drop a GeoJSON file here.";
     render("list", ...page.rows ? [table(page.rows, ifEmpty)] : []);
     showText("list-error", page.warnings.join(" "));
-    showText("list-note", `${counted(page.rows?.length ?? 0, "object")}${page.next ? " on this page" : ""}, as of ${formatTime(Date.now())}`);
+    showText("list-note", page.rows ? `${counted(page.rows.length, "object")}${page.next ? " on this page" : ""}, as of ${formatTime(Date.now())}` : "");
     byId("first-page", HTMLButtonElement).disabled = !parameter("cursor");
     byId("next-page", HTMLButtonElement).disabled = !page.next;
   }
 
-  async #read() {
+  /** @param {string} query */
+  async #read(query) {
     const { connection } = this.#session;
-    const query = new URLSearchParams({ scope: "network", noHistory: "true", prefix: parameter("prefix"), where: parameter("where"), cursor: parameter("cursor") });
     /** @type {Listing} */
     const { items, next, warnings = [] } = await connection.request(`/nomad/v1/objects?${query}`);
     const small = items.filter(({ size }) => size <= PREVIEW_BYTES_MAX);

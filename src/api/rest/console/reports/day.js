@@ -1,5 +1,6 @@
 // One vehicle's day: the timeline of its trips and stops, their map, and the chart of its speed.
 
+import { parameter, remember } from "../address.js";
 import { reasonOf } from "../connection.js";
 import { actionButton, byId, element, onAction, onClick, render, showText } from "../dom.js";
 import { counted, formatClock, formatCount, formatSpan } from "../format.js";
@@ -41,13 +42,13 @@ export class VehicleDay {
   /** @param {import("../session.js").Session} session */
   constructor(session) {
     this.#session = session;
-    this.#map = new SketchMap("day-", session, { drawing: () => this.#frame(), onGesture: () => (this.#isFitted = false), onFit: () => this.#select(undefined) });
+    this.#map = new SketchMap("day-", session, { drawing: () => this.#frame(), onGesture: () => (this.#isFitted = false), onFit: () => this.#choose(undefined) });
     this.#chart = new SpeedChart(session.space, (step) => {
       this.#pointed = step;
       this.#map.redraw();
     });
     onClick("day-csv", () => this.#save());
-    onAction("timeline", "part", (index) => this.#select(this.#parts[Number(index)] === this.#selected ? undefined : this.#parts[Number(index)]));
+    onAction("timeline", "part", (index) => this.#choose(this.#parts[Number(index)] === this.#selected ? undefined : this.#parts[Number(index)]));
   }
 
   close() {
@@ -79,7 +80,8 @@ export class VehicleDay {
         search.isCut ? `These are only the first ${formatCount(PARTS_MAX)} trips and stops. Choose a longer time for a stop.` : "",
         isCut ? `After the first ${formatCount(fixes.length)} positions, a trip is a straight line at its mean speed.` : "",
       ].join(" ").trim());
-      this.#select(undefined);
+      this.#select(this.#parts.find(({ start }) => `${start}` === parameter("trip")));
+      document.querySelector("#timeline [aria-pressed=true]")?.scrollIntoView({ block: "nearest" });
     } catch (error) {
       if (signal.aborted) return;
       showText("day-note", "");
@@ -107,6 +109,12 @@ export class VehicleDay {
     if (!all[0]) return `No trip and no stop on ${this.#day}, which has ${counted(positionCount, "position")}.`;
     const { distance, drivingMs, trips, stops } = all[0];
     return `${formatDistance(this.#session.space, distance)} in ${formatSpan(drivingMs)}: ${counted(trips, "trip")} and ${counted(stops, "stop")}.`;
+  }
+
+  /** @param {Part | undefined} part */
+  #choose(part) {
+    remember({ trip: `${part?.start ?? ""}` });
+    this.#select(part);
   }
 
   /** Shows one part in the map and the chart, or all. @param {Part | undefined} selected */

@@ -1,6 +1,6 @@
 // The fleet's table: each vehicle's totals of one day.
 
-import { navigate } from "../address.js";
+import { navigate, parameter, remember } from "../address.js";
 import { actionButton, byId, onAction, showText } from "../dom.js";
 import { formatCount, formatSpan } from "../format.js";
 import { formatDistance, formatSpeed, isEarth } from "../geometry.js";
@@ -13,25 +13,38 @@ const VEHICLES_MAX = 20_000;
 
 /** @typedef {import("./totals.js").Totals} Totals */
 
+/** By their names in the address. @type {Map<string, import("./paged-table.js").Order<Totals>>} */
+const ORDERS = new Map(/** @type {const} */ (["distance", "drivingMs", "stops"]).map((key) => [key, (a, b) => b[key] - a[key]]));
+
 export class FleetTable {
   /** @type {PagedTable<Trip, Totals>} */
   #table = new PagedTable("fleet");
+  #select = byId("fleet-order", HTMLSelectElement);
   #session;
 
   /** @param {import("../session.js").Session} session */
   constructor(session) {
     this.#session = session;
-    const select = byId("fleet-order", HTMLSelectElement);
-    select.value = "";
-    select.addEventListener("change", () => {
-      const key = /** @type {"" | "distance" | "drivingMs" | "stops"} */ (select.value);
-      void this.#table.sort(key ? (a, b) => b[key] - a[key] : null);
+    this.#select.addEventListener("change", () => {
+      remember({ order: this.#select.value, page: "" });
+      this.arrange();
     });
-    onAction("fleet-rows", "vehicle", (vehicle) => navigate({ vehicle }));
+    onAction("fleet-rows", "vehicle", (vehicle) => navigate({ vehicle, trip: "" }));
   }
 
   close() {
     this.#table.close();
+  }
+
+  /** Applies the address's order and page. */
+  arrange() {
+    void this.#table.arrange(this.#arrangement());
+  }
+
+  #arrangement() {
+    const order = ORDERS.get(parameter("order"));
+    this.#select.value = order ? parameter("order") : "";
+    return { order, page: parameter("page") };
   }
 
   /** @param {string} prefix @param {import("./page.js").Report} report */
@@ -67,6 +80,6 @@ export class FleetTable {
         [onEarth ? "max_speed_m_s" : "max_speed"]: csvNumber(maxSpeed),
       }),
     };
-    void this.#table.open({ search, format });
+    void this.#table.open({ search, format }, this.#arrangement());
   }
 }

@@ -3,7 +3,7 @@
 import { navigate, parameter } from "../address.js";
 import { reasonOf } from "../connection.js";
 import { byId, input, onClick, onSubmit, setShown, showText } from "../dom.js";
-import { formatDate, prefixOf } from "../format.js";
+import { formatDate, parsePrefix, prefixOf } from "../format.js";
 import { isEarth } from "../geometry.js";
 import { VehicleDay } from "./day.js";
 import { FleetTable } from "./fleet.js";
@@ -35,12 +35,16 @@ export class ReportsPage {
     showText("report-radius-name", onEarth ? "Within, in metres" : "Within a radius of");
     Object.assign(input("report-radius"), { placeholder: onEarth ? "50" : "required", required: !onEarth });
     onSubmit("report-form", () => {
-      this.#loaded = "";
-      navigate(Object.fromEntries(Object.entries(FIELDS).map(([name, id]) => [name, input(id).value])));
+      this.#closeFleet();
+      const fields = Object.fromEntries(Object.entries(FIELDS).map(([name, id]) => [name, input(id).value.trim()])), { vehicle = "", fleet = "" } = fields;
+      const subject = vehicle.endsWith("*") ? { vehicle: "", fleet: parsePrefix(vehicle) } : { vehicle, fleet: parsePrefix(fleet) };
+      navigate({ ...fields, ...subject, trip: "", page: "" });
     });
+    // The table stays while the viewer copies an id from it.
+    byId("report-form", HTMLElement).addEventListener("input", ({ target }) => target !== input("report-vehicle") && this.#showNotice("Click Show for the new report."));
     onClick("day-fleet", () => {
       const vehicle = parameter("vehicle"), prefix = parameter("fleet") || this.#prefix;
-      navigate({ vehicle: "", fleet: prefix && vehicle.startsWith(prefix) ? prefix : prefixOf(vehicle) });
+      navigate({ vehicle: "", trip: "", fleet: prefix && vehicle.startsWith(prefix) ? prefix : prefixOf(vehicle) });
     });
     session.addEventListener("refused", () => this.show(false));
   }
@@ -52,12 +56,16 @@ export class ReportsPage {
     if (!isShown) return this.#closeFleet();
     for (const [name, id] of Object.entries(FIELDS)) input(id).value = parameter(name);
     showText("report-notice", "");
-    this.#open(show).catch((error) => {
-      if (show !== this.#shows) return;
-      this.#closeFleet();
-      for (const id of ["fleet", "day"]) setShown(id, false);
-      showText("report-notice", reasonOf(error));
-    });
+    this.#open(show).catch((error) => show === this.#shows && this.#showNotice(reasonOf(error)));
+  }
+
+  /** Shows a text instead of any result. @param {string} text */
+  #showNotice(text) {
+    this.#shows++;
+    this.#day.close();
+    this.#closeFleet();
+    for (const id of ["fleet", "day"]) setShown(id, false);
+    showText("report-notice", text);
   }
 
   #closeFleet() {
@@ -87,6 +95,7 @@ export class ReportsPage {
     if (vehicle) return this.#day.open(vehicle, report);
     const wanted = JSON.stringify({ prefix, report });
     if (wanted !== this.#loaded) this.#fleet.open(prefix, report);
+    else this.#fleet.arrange();
     this.#loaded = wanted;
     this.#prefix = prefix;
   }

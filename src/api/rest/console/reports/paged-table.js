@@ -1,5 +1,6 @@
 // Shows the rows of a search a page at a time, and saves all of them as CSV.
 
+import { remember } from "../address.js";
 import { reasonOf } from "../connection.js";
 import { byId, onClick, render, setShown, showText, table } from "../dom.js";
 import { counted, formatCount } from "../format.js";
@@ -21,28 +22,30 @@ const PAGE_ROWS = 100;
 
 /** @template Item, Row @typedef {{search: import("./search.js").Search<Item, Row>, format: RowFormat<Row>}} Source */
 
+/** @template Row @typedef {(a: Row, b: Row) => number} Order */
+
 /** @template Item, Row */
 export class PagedTable {
   /** @type {Source<Item, Row> | null} */
   #source = null;
-  /** @type {((a: Row, b: Row) => number) | null} */
-  #order = null;
+  /** @type {Order<Row> | undefined} */
+  #order;
   #offset = 0;
   #id;
 
   /** @param {string} id the start of its elements' ids */
   constructor(id) {
     this.#id = id;
-    onClick(`${id}-previous`, () => this.#show(Math.max(this.#offset - PAGE_ROWS, 0)));
-    onClick(`${id}-next`, () => this.#show(this.#offset + PAGE_ROWS));
+    onClick(`${id}-previous`, () => this.#turn(Math.max(this.#offset - PAGE_ROWS, 0)));
+    onClick(`${id}-next`, () => this.#turn(this.#offset + PAGE_ROWS));
     onClick(`${id}-csv`, () => this.#save());
   }
 
-  /** @param {Source<Item, Row>} source */
-  open(source) {
+  /** @param {Source<Item, Row>} source @param {{page: string, order?: Order<Row>}} start `page` is that of the address */
+  open(source, start) {
     this.close();
     this.#source = source;
-    return this.#show(0);
+    return this.arrange(start);
   }
 
   close() {
@@ -54,10 +57,11 @@ export class PagedTable {
     this.#enable({ csv: false });
   }
 
-  /** Any order but that of the search needs all rows. @param {((a: Row, b: Row) => number) | null} order */
-  sort(order) {
+  /** Any order but that of the search needs all rows. @param {{page: string, order?: Order<Row>}} arrangement */
+  arrange({ page, order }) {
+    if (order !== this.#order) render(`${this.#id}-rows`);
     this.#order = order;
-    return this.#show(0);
+    return this.#show(Math.max(Number.parseInt(page) - 1 || 0, 0) * PAGE_ROWS);
   }
 
   /** @param {Record<string, boolean>} buttons */
@@ -84,11 +88,18 @@ export class PagedTable {
   }
 
   /** @param {number} offset */
-  async #show(offset) {
+  #turn(offset) {
+    remember({ page: offset > 0 ? `${offset / PAGE_ROWS + 1}` : "" });
+    return this.#show(offset);
+  }
+
+  /** Shows the last page instead of one beyond it. @param {number} wanted */
+  async #show(wanted) {
     // One more tells whether there is a next page.
-    const loaded = await this.#load(offset + PAGE_ROWS + 1);
+    const loaded = await this.#load(wanted + PAGE_ROWS + 1);
     if (!loaded) return;
-    const { search, format, rows } = loaded, shown = rows.slice(offset, offset + PAGE_ROWS);
+    const { search, format, rows } = loaded, offset = Math.min(wanted, Math.max(Math.ceil(rows.length / PAGE_ROWS) - 1, 0) * PAGE_ROWS);
+    const shown = rows.slice(offset, offset + PAGE_ROWS);
     this.#offset = offset;
     const part = rows.length > PAGE_ROWS ? `${formatCount(offset + 1)} to ${formatCount(offset + shown.length)} of ` : "";
     const whole = `${search.isCut ? "the first " : search.isFinished ? "" : "at least "}${counted(rows.length, format.noun)}`;

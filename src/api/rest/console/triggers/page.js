@@ -1,7 +1,8 @@
 // The triggers with their events, the history rules, and the reports of devices that were not stored.
 
 import { navigate, parameter, showOnMap } from "../address.js";
-import { attempt, byId, element, onAction, onClick, onSubmit, render, restrict, showText } from "../dom.js";
+import { attempt, byId, element, input, onAction, onClick, onSubmit, render, restrict, showText } from "../dom.js";
+import { parsePrefix } from "../format.js";
 import { SLOW_POLL_MS } from "../session.js";
 import { EventFeed, triggerPath } from "./feed.js";
 import { problemTable, ruleTable, triggerDetails, triggerTable } from "./tables.js";
@@ -29,7 +30,10 @@ export class TriggersPage {
     this.#attachDialog("trigger", (fields) => this.#createTrigger(fields));
     this.#attachDialog("rule", (fields) => this.#createRule(fields));
     showText("triggers-denied", restrict({ "new-trigger": session.denial("admin"), "new-rule": session.denial("admin") }));
-    byId("device-prefix", HTMLInputElement).addEventListener("input", () => this.#pollNow());
+    input("device-prefix").addEventListener("input", () => {
+      render("device-problems");
+      this.#pollNow();
+    });
     onAction("triggers-view", "select", (trigger) => navigate({ trigger }));
     onAction("triggers-view", "locate", showOnMap);
     onAction("triggers-view", "delete-trigger", (name) => this.#confirm(`Delete the trigger ${name} and its waiting events?`, triggerPath(name), { method: "DELETE" }));
@@ -64,8 +68,15 @@ export class TriggersPage {
       render("trigger", ...triggerDetails(selected, this.#events, this.#feed.missing, session));
     }
     render("rule-list", ruleTable(await this.#list("history/rules"), session));
-    const denial = session.denial("admin"), prefix = encodeURIComponent(byId("device-prefix", HTMLInputElement).value.trim());
-    render("device-problems", ...denial ? [element("p", "soft", denial)] : problemTable(await session.connection.request(`/nomad/v1/trackers/problems?prefix=${prefix}`), session));
+    await this.#pollProblems();
+  }
+
+  async #pollProblems() {
+    const session = this.#session, denial = session.denial("admin"), typed = input("device-prefix").value, prefix = parsePrefix(typed);
+    if (denial) return render("device-problems", element("p", "soft", denial));
+    /** @type {DeviceProblems} */
+    const problems = await session.connection.request(`/nomad/v1/trackers/problems?prefix=${encodeURIComponent(prefix)}`);
+    if (typed === input("device-prefix").value) render("device-problems", ...problemTable(problems, prefix, session));
   }
 
   /** @param {string} question @param {string} path @param {{method: string, body?: object}} options */
@@ -79,7 +90,7 @@ export class TriggersPage {
     const dialog = byId(`${kind}-dialog`, HTMLDialogElement);
     onClick(`new-${kind}`, () => dialog.showModal());
     onSubmit(`${kind}-form`, (form) => attempt(`${kind}-error`, async () => {
-      await create(Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, String(value).trim() || undefined])));
+      await create(Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, (["subjects", "fences"].includes(name) ? parsePrefix(String(value)) : String(value).trim()) || undefined])));
       form.reset();
       dialog.close();
       this.#pollNow();

@@ -11,9 +11,18 @@ const badge = (className, text) => element("span", `badge ${className}`, text);
 /** @type {(id: string) => HTMLElement} */
 const objectLink = (id) => actionButton(id, { name: "locate", value: id, className: "link" });
 /** @type {(rule: Rule, noun: string) => string} */
-const backlogOf = ({ waiting, lagMs }, noun) => waiting > 0 ? `${counted(waiting, noun)}, the oldest for ${formatDuration(lagMs)}` : "none";
+const backlogOf = ({ waiting, lagMs, missing }, noun) => waiting > 0 ? `${counted(waiting, noun)}, the oldest for ${formatDuration(lagMs)}` : missing.length > 0 ? "unknown" : "none";
 /** @type {(rule: Rule) => HTMLElement} */
 const readinessOf = ({ ready, missing }) => !ready ? badge("warn", "not ready") : missing.length > 0 ? badge("warn", "incomplete") : badge("good", "ready");
+
+/** @param {Trigger} trigger */
+function stateOf(trigger) {
+  const { stuckCount, webhookError, ready, missing, fences, fenceCount, invalidFenceCount } = trigger;
+  if (stuckCount) return badge("alert", `${formatCount(stuckCount)} stuck`);
+  if (webhookError) return badge("alert", "webhook fails");
+  const flaw = invalidFenceCount > 0 ? counted(invalidFenceCount, "invalid fence") : fences && fenceCount === 0 ? "no fence" : "";
+  return ready && missing.length === 0 && flaw ? badge("warn", `ready, but ${flaw}`) : readinessOf(trigger);
+}
 
 /** @param {Trigger} trigger */
 function fencesOf({ fences, fenceCount, pairBy, silentMs }) {
@@ -31,7 +40,7 @@ function fieldsOf({ fields = {}, fieldsTruncated }) {
 export function triggerTable(triggers, session) {
   return table(triggers.map((trigger) => ({
     "Name": actionButton(trigger.name, { name: "select", value: trigger.name, className: "link" }),
-    "State": trigger.stuckCount ? badge("alert", `${formatCount(trigger.stuckCount)} stuck`) : trigger.webhookError ? badge("alert", "webhook fails") : readinessOf(trigger),
+    "State": stateOf(trigger),
     "Subjects": trigger.subjects,
     "Fences": fencesOf(trigger),
     "Backlog": backlogOf(trigger, "event"),
@@ -81,7 +90,7 @@ export function triggerDetails(trigger, events, missing, session) {
     element("p", "alert", invalid && `${counted(trigger.invalidFenceCount, "invalid fence")}. ${invalid}`),
     table(stuck ?? []),
     element("p", "soft", "The latest events, in local time. Looking at them acknowledges none."),
-    element("div", "scrolls", table(rows, "There is no recent event.")),
+    element("div", "scrolls", table(rows, missing.length > 0 ? "The nodes that respond have no recent event." : "There is no recent event.")),
   ];
 }
 
@@ -97,17 +106,18 @@ export function ruleTable(rules, session) {
   })), session.denial("history") || "There is no history rule. With one, the map can replay the track of an object.");
 }
 
-/** @param {DeviceProblems} problems @param {Session} session */
-export function problemTable({ items, more, missing }, session) {
+/** @param {DeviceProblems} problems @param {string} prefix @param {Session} session */
+export function problemTable({ items, more, missing }, prefix, session) {
+  const devices = prefix ? `a device whose id begins with ${prefix}` : "a phone or tracker";
   const rows = items.map(({ id, time, status, detail }) => ({
-    Time: new Date(time).toLocaleString(),
+    Time: formatTime(time),
     Device: id ? objectLink(id) : "unnamed",
     Result: status === 200 ? badge("warn", "not stored") : badge("alert", `refused with ${status}`),
     Reason: detail,
   }));
   return [
     element("p", "alert", missing.length > 0 ? `No response from ${session.topology.namesOf(missing)}.` : ""),
-    element("div", "scrolls", table(rows, "No node has refused or discarded a report of a phone or tracker since its start.")),
+    element("div", "scrolls", table(rows, `No node${missing.length > 0 ? " that responds" : ""} has refused or discarded a report of ${devices} since its start.`)),
     element("p", "soft", more ? "More devices have earlier problems. Enter the start of an id to find them." : ""),
   ];
 }
