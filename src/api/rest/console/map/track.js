@@ -63,6 +63,7 @@ export class Track {
     this.#slider.valueAsNumber = REPLAY_FRAMES;
     this.#map.bringIntoView(this.#line);
     this.#showTime();
+    reveal("track");
   }
 
   /** @param {string} id */
