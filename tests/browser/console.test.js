@@ -45,6 +45,7 @@ async function setUpFleet(page) {
   await shows(page, "#details .seen", /^[1-9]/);
   const { x, y } = await drawn(page, "van:1");
   await drag(page, { x, y: y + LABEL_OFFSET_PX }, { x: 480, y: 220 });
+  await page.click("#move-here");
 }
 
 async function seeVisitAndTrack(page) {
@@ -111,6 +112,7 @@ test("a secure network, for an admin and for a reader", async (t) => {
   await setUpFleet(admin);
   await reader.goto(admin.url());
   await assertDenied(reader, { "#draw-polygon": "write", "#move": "move:van:1", "#remove": "delete:van:1" });
+  assert.deepEqual(await Promise.all([admin, reader].map((page) => page.getByRole("link", { name: "Trace the next write" }).count())), [1, 0]);
   await Promise.all([admin, reader].map(seeVisitAndTrack));
   await group.kill(2);
   await Promise.all([admin, reader].map((page) => shows(page, "#health", "node-2 is down.")));

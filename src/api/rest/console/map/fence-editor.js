@@ -1,6 +1,6 @@
 // Draws a polygon or a circle, or edits a stored one.
 
-import { isConflict } from "../connection.js";
+import { isConflict, isOutcomeUnknown } from "../connection.js";
 import { attempt, input, onClick, onSubmit, reveal, setShown, showText } from "../dom.js";
 import { decodeText, encodeText, prefixOf } from "../format.js";
 import { circleRing, continuous, distanceIn, isEarth } from "../geometry.js";
@@ -16,6 +16,12 @@ const pointOf = ([x = 0, y = 0, z]) => ({ x, y, z });
 /** @type {(point: Position) => number[]} */
 const coordinatesOf = ({ x, y, z }) => z === undefined ? [x, y] : [x, y, z];
 
+/** Throws unless the value is JSON. @param {StoredObject | null} object @param {ReturnType<FenceEditor["feature"]>} feature */
+function hasOutline(object, { geometry, properties }) {
+  const value = JSON.parse(decodeText(object?.value ?? "") ?? "");
+  return JSON.stringify((value.geometry ?? value).coordinates) === JSON.stringify(geometry.coordinates) && (!properties.radius || value.properties?.radius === properties.radius);
+}
+
 export class FenceEditor {
   /** @type {"" | "polygon" | "circle"} Empty while the editor is closed. */
   kind = "";
@@ -25,6 +31,8 @@ export class FenceEditor {
   #active = 0;
   /** @type {StoredFence | null} */
   #stored = null;
+  /** Called when a click or a drag has changed the outline. */
+  onChange = () => {};
   #map;
 
   /** @param {import("./page.js").MapPage} map */
@@ -40,12 +48,17 @@ export class FenceEditor {
     input("fence-radius").addEventListener("input", map.refresh);
   }
 
-  /** Begins an outline, without the form that saves it. @param {"polygon" | "circle"} kind */
-  beginOutline(kind) {
+  /** Begins an outline, without the form that saves it. @param {"polygon" | "circle"} kind @param {number[]} numbers as in `numbers` */
+  beginOutline(kind, numbers = []) {
     this.kind = kind;
-    this.#points = [];
+    this.#points = Array.from({ length: Math.floor(numbers.length / 2) }, (_, index) => pointOf(numbers.slice(2 * index, 2 * index + 2)));
     this.#stored = null;
-    input("fence-radius").value = "";
+    input("fence-radius").value = kind === "circle" ? `${numbers[2] ?? ""}` : "";
+  }
+
+  /** The x and y of each corner, or those of the centre and then the radius. */
+  get numbers() {
+    return [...this.#points.flatMap(({ x, y }) => [x, y]), ...this.kind === "circle" ? [input("fence-radius").valueAsNumber] : []];
   }
 
   /** @param {"polygon" | "circle"} kind */
@@ -77,7 +90,7 @@ export class FenceEditor {
     this.#stored = { version: object.version, isFeature, isDirect: longSides === "direct", holes: isCircle ? [] : coordinates.slice(1) };
     Object.assign(input("fence-id"), { readOnly: true, value: id });
     if (isCircle) input("fence-radius").value = value.properties.radius;
-    this.#map.refresh();
+    this.#map.bringIntoView(this.sketch().lines?.flat() ?? []);
   }
 
   close() {
@@ -109,6 +122,7 @@ export class FenceEditor {
     if (this.#active < 0) {
       this.#active = this.#stored ? this.#nearestSide(pixel) + 1 : this.#points.length;
       this.#points.splice(this.#active, 0, this.#map.view.positionAt(pixel));
+      this.onChange();
     }
     this.#map.refresh();
   }
@@ -134,6 +148,7 @@ export class FenceEditor {
     if (this.kind === "circle" && centre && index > 0) input("fence-radius").valueAsNumber = +distanceIn(view.world, centre, position).toPrecision(3);
     else if (this.kind) this.#points[index] = { ...this.#points[index], ...position };
     this.#active = index;
+    this.onChange();
     refresh();
   }
 
@@ -151,12 +166,15 @@ export class FenceEditor {
   }
 
   async #save() {
-    const id = input("fence-id").value, feature = this.feature(), stored = this.#stored, points = this.#points;
+    const { connection } = this.#map.session, feature = this.feature(), stored = this.#stored, points = this.#points;
+    const id = stored ? input("fence-id").value : input("fence-id").value.trim();
     // A patch leaves the other properties and the expiry as they are.
     const operation = stored
       ? { patch: { id, version: stored.version, patch: stored.isFeature ? feature : feature.geometry } }
       : { put: { id, create: true, contentType: "application/geo+json", value: encodeText(JSON.stringify(feature)) } };
-    await this.#map.session.connection.execute(operation).catch((error) => {
+    await connection.execute(operation).catch(async (error) => {
+      // This write, or an earlier one whose response was lost, may have succeeded.
+      if ((isConflict(error) || isOutcomeUnknown(error)) && await connection.read(id).then((found) => hasOutline(found, feature)).catch(() => false)) return;
       const conflict = stored ? "was changed or deleted meanwhile. Cancel, and edit the new version." : "exists already. Choose another id.";
       throw isConflict(error) ? new Error(`Nothing was saved: ${id} ${conflict}`) : error;
     });
