@@ -40,12 +40,13 @@ async function edit(page, id, from = "", to = "") {
 
 test("an edit becomes a patch and a condition where those can express it", () => {
   for (const [from, to, expectedPatch, condition] of [
-    ['{"a":"it\'s","b":{"c":1.0,"d":2}}', '{"b":{"c":9007199254740993,"d":2},"e":[null]}', '{"a":null,"b":{"c":9007199254740993},"e":[null]}', `"a" = 'it''s' AND "b"."c" = 1.0 AND "e" IS NULL`],
+    ['{"a":"it\'s","b":{"c":1.0,"d":2}}', '{"b":{"c":9007199254740993,"d":2}}', '{"a":null,"b":{"c":9007199254740993}}', `"a" = 'it''s' AND "b"."c" = 1.0`],
+    ['{"a":null}', '{"a":1,"b":[null]}', '{"a":1,"b":[null]}', ""],
     ['{"a":true}', '{"a":{"b":null}}', "null", '"a" = true'],
     ['{"a":[1]}', '{"a":[2]}', '{"a":[2]}', ""],
     ['{"a\\"":1}', '{"a\\"":2}', '{"a\\"":2}', ""],
     ['{"type":"Feature","a":1}', '{"type":"Feature","a":2}', '{"a":2}', ""],
-    ["", '{"__proto__":1}', '{"__proto__":1}', '"__proto__" IS NULL'],
+    ["", '{"__proto__":1}', '{"__proto__":1}', ""],
   ]) {
     const base = parseObject(from), changes = changesBetween(base, parseObject(to));
     assert.deepEqual([JSON.stringify(patchOf(changes)), conditionOf(base, changes), applied(base, changes)], [expectedPatch, condition, to]);
@@ -98,6 +99,16 @@ for (const [device, options] of Object.entries({ desktop: {}, phone: PHONE })) {
     await shows(page, "#list", "no such object");
   });
 }
+
+test("a new field conflicts with a write that has replaced its parent", async (t) => {
+  await put("van:7", { load: { kg: 5 } });
+  const page = await open(t, "view=objects&prefix=van:7");
+  await edit(page, "van:7", "5", '5, "note": "cold"');
+  await patch("van:7", { load: "empty" });
+  await page.click("#save-object");
+  await shows(page, "#editor-error", "load.note of van:7 was changed meanwhile");
+  assert.deepEqual(await call("GET", urlOf("van:7")), { load: "empty" });
+});
 
 test("a write whose response is lost is recognised, at once or at the next attempt", async (t) => {
   await put("van:3", { driver: "Ada" });

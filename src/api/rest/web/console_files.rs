@@ -34,8 +34,8 @@ macro_rules! files {
 }
 
 files! {
-    "address.js" "connection.js" "demo.js" "dom.js" "format.js" "geometry.js" "grants.js" "main.js"
-    "session.js" "style.css" "token.js" "topology.js"
+    "address.js" "clock.js" "connection.js" "demo.js" "dom.js" "field-errors.js" "format.js"
+    "geometry.js" "grants.js" "main.js" "session.js" "style.css" "token.js" "topology.js"
     "cluster/health.js" "cluster/page.js" "cluster/rates.js"
     "debug/actor-tree.js" "debug/actors-page.js" "debug/parts.js" "debug/sequence.js"
     "debug/style.css" "debug/timeline.js" "debug/traces-page.js"
@@ -45,7 +45,8 @@ files! {
     "map/page.js" "map/panel.js" "map/probe.js" "map/sample.js" "map/selection.js" "map/shapes.js"
     "map/sketch-map.js" "map/street-tiles.js" "map/track.js" "map/triggers.js" "map/view.js"
     "map/visitors.js"
-    "objects/editor.js" "objects/geojson.js" "objects/importer.js" "objects/page.js"
+    "objects/changes.js" "objects/editor.js" "objects/geojson.js" "objects/importer.js"
+    "objects/page.js" "objects/writes.js"
     "reports/csv.js" "reports/day.js" "reports/fleet.js" "reports/page.js" "reports/paged-table.js"
     "reports/route.js" "reports/search.js" "reports/speed-chart.js" "reports/style.css"
     "reports/totals.js"

@@ -41,6 +41,9 @@ export function changesBetween(from, to, path = []) {
 /** @type {(object: JsonObject, path: string[], value: unknown) => boolean} */
 export const hasAt = (object, path, value) => changesBetween(path.reduce(fieldOf, object), value).length === 0;
 
+/** @type {(object: JsonObject, path: string[]) => boolean} */
+export const hasParent = (object, path) => isObject(path.slice(0, -1).reduce(fieldOf, object));
+
 /** @type {(object: unknown, path: string[], value: unknown) => unknown} */
 function withField(object, [name, ...rest], value) {
   return name === undefined ? value : { ...isObject(object) && object, [name]: withField(fieldOf(object, name), rest, value) };
@@ -58,11 +61,13 @@ export function patchOf(changes) {
   return changes.reduce((patch, { path, to }) => withField(patch, path, to ?? null), /** @type {unknown} */ ({}));
 }
 
-/** Returns "" if no filter can test that a field still has its old value. @param {Change} change */
+/**
+ * Returns "" if no filter can test that a field still has its old value. `IS NULL` would also hold below a parent that is no object any more.
+ * @param {Change} change
+ */
 function testOf({ path, from }) {
   if (path.length > PATH_NAMES_MAX || !path.every((name) => /^[\p{L}\p{N}_ -]+$/u.test(name))) return "";
   const field = path.map((name) => `"${name}"`).join("."), text = JSON.stringify(from ?? null);
-  if (text === "null") return `${field} IS NULL`;
   if (typeof from === "string") return /\p{C}/u.test(from) ? "" : `${field} = '${from.replaceAll("'", "''")}'`;
   return /^(true|false|-?[\d.]{1,38})$/.test(text) ? `${field} = ${text}` : "";
 }

@@ -1,8 +1,8 @@
-// Saves and deletes an object that others write too, such as a vehicle that reports. No write replaces a change that the viewer has not seen.
+// Saves and deletes an object that others write too, such as a vehicle that reports. No save replaces a change that the viewer has not seen.
 
 import { isConflict, isOutcomeUnknown } from "../connection.js";
 import { decodeText, encodeText } from "../format.js";
-import { applied, changesBetween, conditionOf, hasAt, parseObject, patchOf } from "./changes.js";
+import { applied, changesBetween, conditionOf, hasAt, hasParent, parseObject, patchOf } from "./changes.js";
 
 /** A write that names a version is repeated while reports overtake it. */
 const ATTEMPTS_MAX = 10;
@@ -62,7 +62,7 @@ export class Edit {
     if (!base || !current) throw new Conflict(current);
     if (this.#type !== undefined && ![this.#type, base.contentType ?? ""].includes(current.contentType ?? "")) throw new Conflict(current, ["the content type"]);
     if (json && this.#changes.length > 0) {
-      const contested = this.#changes.filter(({ path, from, to }) => !hasAt(json, path, from) && !hasAt(json, path, to));
+      const contested = this.#changes.filter(({ path, from, to }) => !hasParent(json, path) || (!hasAt(json, path, from) && !hasAt(json, path, to)));
       if (contested.length > 0) throw new Conflict(current, contested.map(({ path }) => path.join(".")));
     } else if (this.#text !== undefined && current.value !== base.value) {
       throw new Conflict(current);
@@ -103,7 +103,7 @@ export class Edit {
 }
 
 /**
- * Deletes an object, unless its value has changed since the viewer saw it. The changes of an object that reports do not count.
+ * Deletes an object, unless its value has changed since the viewer saw it. The changes of an object that has also moved do not count.
  * @param {Connection} connection @param {{id: string, version?: string, positionTime?: number}} seen without a version, any is deleted
  */
 export async function deleteObject(connection, { id, version, positionTime }) {
