@@ -12,7 +12,7 @@ use http_body_util::{Either, Full, StreamBody};
 use hyper::body::Frame;
 use tokio::{sync::Notify, time::timeout};
 
-/// A node reads at least this much of a body that it refuses. Then it closes the connection, so a client that is
+/// A node reads at least this much of a body that is too large. Then it closes the connection, so a client that is
 /// still writing never sees the refusal.
 const UNASKED_BYTES_MAX: usize = 16 << 20;
 /// The wait for `100 Continue`, which a proxy may not send.
