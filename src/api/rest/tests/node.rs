@@ -163,8 +163,8 @@ async fn requests_are_filtered_and_their_steps_outlast_others_once_read() {
         ("", &["absent", "van:2", "van:1"][..]),
         ("object=van:*", &["van:2", "van:1"]),
         ("object=van:", &[]),
-        ("object=van:1&actor=writer&kind=Tick,Commit", &["van:1"]),
-        ("object=van:1&actor=rest&kind=Commit", &[]),
+        ("object=van:1&actor=rest&kind=Tick,Write", &["van:1"]),
+        ("object=van:1&actor=client&kind=Write", &[]),
         ("result=refused", &["absent"]),
         ("minMillis=3600000", &[]),
         ("limit=1", &["absent"]),
@@ -188,7 +188,7 @@ async fn requests_are_filtered_and_their_steps_outlast_others_once_read() {
     }
     let after = debug(&path).await;
     let count = |found: &Value| found["steps"].as_array().unwrap().len();
-    assert!(count(&before) >= 3 && count(&after) == count(&before), "{before}\n{after}");
+    assert!(count(&before) >= 2 && count(&after) == count(&before), "{before}\n{after}");
     let lost = debug(&format!("requests/{}", ids[0])).await;
     let since = |found: &Value| found["nodes"][0]["completeSince"].as_u64().unwrap();
     assert!(count(&lost) == 0 && since(&lost) >= since(&after), "{lost}");

@@ -73,7 +73,8 @@ export function drawTrace(steps, nameOf, searched) {
   /** @type {(some: TraceStep[]) => string[]} */
   const nodesOf = (some) => [...new Set(some.map(({ nodeId }) => nodeId))].map(nameOf).sort();
   const objects = [...new Set(steps.flatMap(({ object }) => object ?? []))], first = objects.includes(searched) ? searched : objects[0] ?? "";
-  const writers = nodesOf(steps.filter(({ to, result }) => to === "writer" && result === "ok"));
+  // A node that is no replica may commit its own state, or the object's directory entry.
+  const writers = nodesOf(steps.filter(({ to, result, object }) => to === "writer" && result === "ok" && object && object === (request?.object ?? object)));
   const facts = [
     request ? `${request.outcome} in ${formatMicros(request.runMicros)}` : "no response is recorded",
     `${counted(steps.length, "step")} on ${counted(nodesOf(steps).length, "node")}`,
