@@ -285,6 +285,8 @@ async fn actors_document_shows_live_tree() {
 async fn put_trace_spans_edge_to_store() {
     let (node, id) = (NODE.get(), unique("traced"));
     let http = node.http();
+    // A write that waits for its shard to open is committed outside its trace.
+    http.delete(&format!("/nomad/storage/delete/{}", segment(&id))).await.expect(200);
     let request = put(&http, &id).await.expect(200).request_id().to_owned();
     put(&http, &unique("other")).await.expect(200);
     for query in [format!("object={}", segment(&id)), format!("request={request}")] {
