@@ -91,7 +91,8 @@ test("a tenant sees its fleet, a vehicle's day and who was at a place, under a p
   await page.click("#ask-visitors");
   await page.press("#visitors-prefix", "Enter");
   await shows(page, "#visitors-error", "at least three corners");
-  for (const [x, y] of [[300, 360], [332, 360], [332, 384], [300, 384]]) await page.mouse.click(x, y);
+  const map = await page.locator("#map").boundingBox();
+  for (const [x, y] of [[-16, -12], [16, -12], [16, 12], [-16, 12]]) await page.mouse.click(map.x + map.width / 2 + x, map.y + map.height / 2 + y);
   await page.press("#visitors-prefix", "Enter");
   await shows(page, "#visitors-note", "1 visit by 1 object");
   assert.match((await download(page, "#visitors-csv")).lines[1], /^van:a<i>,.*T00:20:00\+05:30,.*T00:30:30\+05:30,630,false,false$/);
