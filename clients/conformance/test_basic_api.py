@@ -106,6 +106,10 @@ class Services:
         message = json_format.ParseDict(request, request_type()).SerializeToString()
         listener = "storage" if "Storage" in service else "peer"
         responses = []
+        transient = [grpc.StatusCode.UNAVAILABLE]
+        if name == "PeerService.addPeer":
+            # A node that has just left closes its links, which can interrupt the invitation.
+            transient.append(grpc.StatusCode.DEADLINE_EXCEEDED)
 
         def attempt():
             with grpc.insecure_channel(self.member[listener]) as channel:
@@ -115,7 +119,7 @@ class Services:
                     response = stub(message, timeout=PATIENCE_S)
                     responses.append(next(response) if descriptor.server_streaming else response)
                 except grpc.RpcError as error:
-                    assert error.code() == grpc.StatusCode.UNAVAILABLE, f"{name}: {error}"
+                    assert error.code() in transient, f"{name}: {error}"
             return bool(responses)
 
         eventually(attempt, True)
