@@ -240,8 +240,8 @@ function visitsQuery(options) {
   if (area === void 0 === (fences === void 0)) throw new Invalid("give exactly one of area and fences, the prefix of the fences' ids");
   return { ...searchQuery(options), fences, exitBuffer };
 }
-function tripOf({ id, kind, start, end, first, last, distance, maxSpeed }) {
-  return { id, kind, start, end, first: decodePoint(first), last: decodePoint(last), distance, maxSpeed };
+function tripOf({ id, kind, start, end, first, last, distance, maxSpeed, straightDistance, cutAtStart, cutAtEnd }) {
+  return { id, kind, start, end, first: decodePoint(first), last: decodePoint(last), distance, maxSpeed, straightDistance, cutAtStart, cutAtEnd };
 }
 function visitOf({ id, fence, start, end, cutAtStart, cutAtEnd }) {
   return { id, fence: fence ?? void 0, start, end, cutAtStart, cutAtEnd };

@@ -574,6 +574,9 @@ fn trip(trip: Trip) -> Value {
         "last": position(trip.last),
         "distance": trip.distance,
         "maxSpeed": trip.max_speed,
+        "straightDistance": trip.straight_distance,
+        "cutAtStart": trip.cut_at_start,
+        "cutAtEnd": trip.cut_at_end,
     })
 }
 

@@ -47,11 +47,11 @@ impl Subjects {
 pub struct Trip {
     /// The object's id.
     pub id: String,
-    /// `trip`, `stop`, or `gap` if the object has not reported and was elsewhere afterwards.
+    /// `trip`, `stop`, or `gap` if the object has long been silent and was far away afterwards.
     pub kind: String,
-    /// The time of the first sample.
+    /// The start. It may lie between two samples, as may the end.
     pub start: SystemTime,
-    /// The time of the last sample, with which the next part starts.
+    /// The end, at which the next part starts.
     pub end: SystemTime,
     /// The first position. A stop has its centre as both the first and the last.
     pub first: Position,
@@ -61,6 +61,13 @@ pub struct Trip {
     pub distance: f64,
     /// A trip's highest speed over ten seconds or more, per second; else 0.
     pub max_speed: f64,
+    /// The part of `distance` that is a straight line between samples at least
+    /// [`stop`](HistorySearch::stop) apart.
+    pub straight_distance: f64,
+    /// Whether it began before the range.
+    pub cut_at_start: bool,
+    /// Whether it continues after the range.
+    pub cut_at_end: bool,
 }
 
 /// An object's stay in an area.
@@ -71,13 +78,13 @@ pub struct Visit {
     pub id: String,
     /// The fence's id; `None` for an area that is no fence.
     pub fence: Option<String>,
-    /// The time of the first sample inside.
+    /// When the object entered, or where the visit is cut.
     pub start: SystemTime,
-    /// The time of the first sample outside after that, or else of the range's last sample.
+    /// When it left, or where the visit is cut.
     pub end: SystemTime,
-    /// Whether the range has no earlier sample, so that the visit may have begun before.
+    /// Whether it may have begun earlier: the range, the track's start or a gap cuts it.
     pub cut_at_start: bool,
-    /// Whether the object is still inside at the range's last sample.
+    /// Whether it may have lasted longer: the range, the track's end or a gap cuts it.
     pub cut_at_end: bool,
 }
 
@@ -97,6 +104,9 @@ fn decode_trips(response: Response) -> Result<Page<Trip>, Failure> {
         last: position(item.last),
         distance: item.distance,
         max_speed: item.max_speed,
+        straight_distance: item.straight_distance,
+        cut_at_start: item.cut_at_start,
+        cut_at_end: item.cut_at_end,
     });
     Ok((trips.collect(), next))
 }
@@ -170,12 +180,12 @@ impl<T: Send + 'static> HistorySearch<T> {
         self
     }
 
-    /// The first time of the range, which has at most 32 days; by default 24 hours before its end.
+    /// The start of the range, which has at most 32 days; by default 24 hours before its end.
     pub fn start(self, time: SystemTime) -> Self {
         self.set("from", unix_ms(time).to_string())
     }
 
-    /// The last time of the range; by default now.
+    /// The end of the range; by default now. Items are cut at both ends, so adjacent ranges add up.
     pub fn end(self, time: SystemTime) -> Self {
         self.set("to", unix_ms(time).to_string())
     }
@@ -185,8 +195,8 @@ impl<T: Send + 'static> HistorySearch<T> {
         self.set("maxAccuracy", format!("{accuracy:?}"))
     }
 
-    /// Skips up to three samples that jump away and back above this speed; on Earth, by default 70
-    /// metres a second.
+    /// Skips a run of up to eight samples, or of two minutes, if the object cannot have gone there
+    /// and back at this speed; on Earth, by default 70 metres a second.
     pub fn spike_speed(self, speed: f64) -> Self {
         self.set("spikeSpeed", format!("{speed:?}"))
     }
@@ -220,15 +230,16 @@ impl HistorySearch<Trip> {
         self.set("stopRadius", format!("{radius:?}"))
     }
 
-    /// The time without a sample that is a gap, unless the object is still at the same place; by
-    /// default one hour.
+    /// The time without a sample that is a gap, if the object is far away afterwards; by default
+    /// 90 minutes.
     pub fn gap(self, duration: Duration) -> Self {
         self.set("gapMs", duration.as_millis().to_string())
     }
 }
 
 impl HistorySearch<Visit> {
-    /// How far an object must be from an area to have left it; by default 0.
+    /// How far an object must be from an area to have left it; by default 30 metres on Earth, and
+    /// 0 on a plane.
     pub fn exit_buffer(self, distance: f64) -> Self {
         self.set("exitBuffer", format!("{distance:?}"))
     }

@@ -1238,22 +1238,30 @@ pub struct TriggerList {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Trip {
-    /// The length of a trip, 0 for a stop, and the straight line for a gap. On Earth, in metres.
+    /// Whether the item continues after the range.
+    pub cut_at_end: bool,
+    /// Whether the item began before the range.
+    pub cut_at_start: bool,
+    /// The length of a trip, 0 for a stop, and the straight line for a gap. On Earth, in metres. A
+    /// total distance is the sum over all items.
     pub distance: f64,
-    /// The time of the last sample, with which the next item starts.
+    /// The end, at which the next item starts.
     pub end: u64,
     /// The first position. A stop has its centre as both, which its trips share.
     pub first: TripPosition,
     /// The object's id.
     pub id: String,
-    /// `trip`, `stop`, or `gap` if the object has not reported and was elsewhere afterwards.
+    /// `trip`, `stop`, or `gap` if the object has long been silent and was far away afterwards.
     pub kind: String,
     /// The last position.
     pub last: TripPosition,
     /// A trip's highest speed over ten seconds or more, per second; else 0.
     pub max_speed: f64,
-    /// The time of the first sample, in Unix milliseconds.
+    /// The start, in Unix milliseconds. It may lie between two samples, as may the end.
     pub start: u64,
+    /// The part of `distance` that is a straight line between samples which are `stopMs` or more
+    /// apart. For a gap, all of it.
+    pub straight_distance: f64,
 }
 
 /// A page of trips, stops and gaps.
@@ -1281,18 +1289,20 @@ pub struct TripPosition {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Visit {
-    /// Whether the object is still inside at the range's last sample.
+    /// Whether the visit may have lasted longer: the range, the end of the track or a gap cuts it.
     pub cut_at_end: bool,
-    /// Whether the range has no earlier sample, so that the visit may have begun before.
+    /// Whether the visit may have begun earlier: the range, the start of the track or a gap cuts
+    /// it.
     pub cut_at_start: bool,
-    /// The time of the first sample outside after that, or else of the range's last sample.
+    /// When it left, or where the visit is cut. A gap that ends outside the area ends the visit at
+    /// the gap's start.
     pub end: u64,
     /// The fence's id; absent for an area that the request has given itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fence: Option<String>,
     /// The object's id.
     pub id: String,
-    /// The time of the first sample inside, in Unix milliseconds.
+    /// When the object entered, or where the visit is cut, in Unix milliseconds.
     pub start: u64,
 }
 

@@ -8,14 +8,14 @@ import type { components } from "./wire.js";
 
 type Schemas = components["schemas"];
 
-/** Give `id` or `prefix`. The range has at most 32 days, by default the last 24 hours. */
+/** Give `id` or `prefix`. The range has at most 32 days, by default the last 24 hours. It cuts the items exactly at its ends. */
 export interface HistorySearchOptions extends HistoryOptions {
   id?: string;
   /** The prefix of the objects' ids, deleted ones included. */
   prefix?: string;
   /** Samples whose field `accuracy` is above this are skipped; on Earth, by default 100 metres. */
   maxAccuracy?: number;
-  /** Up to three samples that jump away and back above this speed are skipped; on Earth, by default 70 metres a second. */
+  /** A run of up to eight samples, or of two minutes, is skipped if going there and back exceeds this speed; on Earth, by default 70 metres a second. */
   spikeSpeed?: number;
   /** Items per request; default 1,000. */
   pageSize?: number;
@@ -26,7 +26,7 @@ export interface TripsOptions extends HistorySearchOptions {
   stopMs?: number;
   /** The radius of a stop. On Earth, by default 50 metres; on a plane, it is required. */
   stopRadius?: number;
-  /** The time without a sample that is a gap, unless the object is still at the same place; default one hour. */
+  /** The time without a sample that is a gap, if the object is far away afterwards; default 90 minutes. */
   gapMs?: number;
 }
 
@@ -43,7 +43,7 @@ export interface VisitsOptions extends HistorySearchOptions {
 export interface Trip {
   /** The object's id. */
   id: string;
-  /** `trip`, `stop`, or `gap` if the object has not reported and was elsewhere afterwards. */
+  /** `trip`, `stop`, or `gap` if the object has long been silent and was far away afterwards. */
   kind: string;
   start: number;
   end: number;
@@ -54,6 +54,12 @@ export interface Trip {
   distance: number;
   /** A trip's highest speed over ten seconds or more, per second; else 0. */
   maxSpeed: number;
+  /** The part of `distance` that is a straight line between samples `stopMs` or more apart. */
+  straightDistance: number;
+  /** Whether it began before the range. */
+  cutAtStart: boolean;
+  /** Whether it continues after the range. */
+  cutAtEnd: boolean;
 }
 
 /** An object's stay in an area. Times are Unix milliseconds. */
@@ -62,13 +68,13 @@ export interface Visit {
   id: string;
   /** Absent for an area that is no fence. */
   fence?: string;
-  /** The time of the first sample inside. */
+  /** When the object entered, or where the visit is cut. */
   start: number;
-  /** The time of the first sample outside after that, or else of the range's last sample. */
+  /** When it left, or where the visit is cut. */
   end: number;
-  /** Whether the range has no earlier sample, so that the visit may have begun before. */
+  /** Whether it may have begun earlier: the range, the track's start or a gap cuts it. */
   cutAtStart: boolean;
-  /** Whether the object is still inside at the range's last sample. */
+  /** Whether it may have lasted longer: the range, the track's end or a gap cuts it. */
   cutAtEnd: boolean;
 }
 
@@ -92,8 +98,8 @@ export function visitsQuery(options: VisitsOptions): Query {
   return { ...searchQuery(options), fences, exitBuffer };
 }
 
-export function tripOf({ id, kind, start, end, first, last, distance, maxSpeed }: Schemas["Trip"]): Trip {
-  return { id, kind, start, end, first: decodePoint(first), last: decodePoint(last), distance, maxSpeed };
+export function tripOf({ id, kind, start, end, first, last, distance, maxSpeed, straightDistance, cutAtStart, cutAtEnd }: Schemas["Trip"]): Trip {
+  return { id, kind, start, end, first: decodePoint(first), last: decodePoint(last), distance, maxSpeed, straightDistance, cutAtStart, cutAtEnd };
 }
 
 export function visitOf({ id, fence, start, end, cutAtStart, cutAtEnd }: Schemas["Visit"]): Visit {

@@ -1179,21 +1179,25 @@ export interface components {
         };
         /** @description A trip, a stop or a gap. */
         Trip: {
+            /** @description Whether the item continues after the range. */
+            cutAtEnd: boolean;
+            /** @description Whether the item began before the range. */
+            cutAtStart: boolean;
             /**
              * Format: double
-             * @description The length of a trip, 0 for a stop, and the straight line for a gap. On Earth, in metres.
+             * @description The length of a trip, 0 for a stop, and the straight line for a gap. On Earth, in metres. A total distance is the sum over all items.
              */
             distance: number;
             /**
              * Format: int64
-             * @description The time of the last sample, with which the next item starts.
+             * @description The end, at which the next item starts.
              */
             end: number;
             /** @description The first position. A stop has its centre as both, which its trips share. */
             first: components["schemas"]["TripPosition"];
             /** @description The object's id. */
             id: string;
-            /** @description `trip`, `stop`, or `gap` if the object has not reported and was elsewhere afterwards. */
+            /** @description `trip`, `stop`, or `gap` if the object has long been silent and was far away afterwards. */
             kind: string;
             /** @description The last position. */
             last: components["schemas"]["TripPosition"];
@@ -1204,9 +1208,14 @@ export interface components {
             maxSpeed: number;
             /**
              * Format: int64
-             * @description The time of the first sample, in Unix milliseconds.
+             * @description The start, in Unix milliseconds. It may lie between two samples, as may the end.
              */
             start: number;
+            /**
+             * Format: double
+             * @description The part of `distance` that is a straight line between samples which are `stopMs` or more apart. For a gap, all of it.
+             */
+            straightDistance: number;
         };
         /** @description A page of trips, stops and gaps. */
         TripPage: {
@@ -1230,13 +1239,13 @@ export interface components {
         };
         /** @description An object's stay in an area. */
         Visit: {
-            /** @description Whether the object is still inside at the range's last sample. */
+            /** @description Whether the visit may have lasted longer: the range, the end of the track or a gap cuts it. */
             cutAtEnd: boolean;
-            /** @description Whether the range has no earlier sample, so that the visit may have begun before. */
+            /** @description Whether the visit may have begun earlier: the range, the start of the track or a gap cuts it. */
             cutAtStart: boolean;
             /**
              * Format: int64
-             * @description The time of the first sample outside after that, or else of the range's last sample.
+             * @description When it left, or where the visit is cut. A gap that ends outside the area ends the visit at the gap's start.
              */
             end: number;
             /** @description The fence's id; absent for an area that the request has given itself. */
@@ -1245,7 +1254,7 @@ export interface components {
             id: string;
             /**
              * Format: int64
-             * @description The time of the first sample inside, in Unix milliseconds.
+             * @description When the object entered, or where the visit is cut, in Unix milliseconds.
              */
             start: number;
         };

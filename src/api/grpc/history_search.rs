@@ -46,6 +46,9 @@ pub(super) async fn trips(
         last: Some(object::point(trip.last, None)),
         distance: trip.distance,
         max_speed: trip.max_speed,
+        straight_distance: trip.straight_distance,
+        cut_at_start: trip.is_cut_at_start,
+        cut_at_end: trip.is_cut_at_end,
     };
     Ok(TripPage { items: items.into_iter().map(encode).collect(), next: next.unwrap_or_default() })
 }

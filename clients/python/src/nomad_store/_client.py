@@ -792,7 +792,8 @@ class AsyncClient:
 
         They come by id, and then by start. The range has at most 32 days, by default the last 24
         hours. A stop lasts at least `stop` seconds within `stop_radius`, which a plane requires.
-        `gap` seconds without a sample are a gap, unless the object is still at the same place.
+        `gap` seconds without a sample are a gap, if the object is far away afterwards.
+        The items are cut exactly at `start` and `end`, so adjacent ranges add up.
         """
         query = search_query(id, prefix, start, end, page_size)
         query |= {"maxAccuracy": max_accuracy, "spikeSpeed": spike_speed}

@@ -14,7 +14,7 @@ class Trip:
     id: str
     """The object's id."""
     kind: str
-    """`trip`, `stop`, or `gap` if the object has not reported and was elsewhere afterwards."""
+    """`trip`, `stop`, or `gap` if the object has long been silent and was far away afterwards."""
     start: float
     end: float
     first: Position
@@ -24,6 +24,12 @@ class Trip:
     """The length of a trip, 0 for a stop, and the straight line for a gap."""
     max_speed: float
     """A trip's highest speed over ten seconds or more, per second; else 0."""
+    straight_distance: float
+    """The part of `distance` that is a straight line between samples `stop` or more apart."""
+    cut_at_start: bool
+    """Whether it began before the range."""
+    cut_at_end: bool
+    """Whether it continues after the range."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,13 +41,13 @@ class Visit:
     fence: str | None
     """None for an area that is no fence."""
     start: float
-    """The time of the first sample inside."""
+    """When the object entered, or where the visit is cut."""
     end: float
-    """The time of the first sample outside after that, or else of the range's last sample."""
+    """When it left, or where the visit is cut."""
     cut_at_start: bool
-    """Whether the range has no earlier sample, so that the visit may have begun before."""
+    """Whether it may have begun earlier: the range, the track's start or a gap cuts it."""
     cut_at_end: bool
-    """Whether the object is still inside at the range's last sample."""
+    """Whether it may have lasted longer: the range, the track's end or a gap cuts it."""
 
 
 def search_query(
@@ -63,6 +69,9 @@ def decode_trip(item: _wire.Trip) -> Trip:
         last=Position(item["last"]["x"], item["last"]["y"]),
         distance=item["distance"],
         max_speed=item["maxSpeed"],
+        straight_distance=item["straightDistance"],
+        cut_at_start=item["cutAtStart"],
+        cut_at_end=item["cutAtEnd"],
     )
 
 

@@ -1358,6 +1358,8 @@ class TransactionPut(NewPut, Existence):
 
 
 class Trip(TypedDict):
+    cutAtEnd: bool
+    cutAtStart: bool
     distance: float
     end: int
     first: TripPosition
@@ -1366,6 +1368,7 @@ class Trip(TypedDict):
     last: TripPosition
     maxSpeed: float
     start: int
+    straightDistance: float
 
 
 class TripPage(TypedDict):

@@ -29,10 +29,10 @@ parameters! {
         /// The start of the objects' ids. It covers those whose history the caller may read, deleted ones included.
         #[cfg_attr(test, param(min_length = 1, max_length = 1024, example = "van:"))]
         "prefix" => prefix: Option<String> = query,
-        /// The first time of the range, in Unix milliseconds or in RFC 3339; by default 24 hours before its end. A range has at most 32 days.
+        /// The start of the range, in Unix milliseconds or in RFC 3339; by default 24 hours before its end. A range has at most 32 days.
         #[cfg_attr(test, param(value_type = Option<String>))]
         "from" => from: Option<UnixMs> = query_time,
-        /// The last time of the range; by default now.
+        /// The end of the range; by default now. A day ends at the next midnight.
         #[cfg_attr(test, param(value_type = Option<String>))]
         "to" => to: Option<UnixMs> = query_time,
         /// Maximum number of items; default 1000.
@@ -47,7 +47,7 @@ parameters! {
     pub struct CleaningQuery in Query {
         /// Skip the samples whose field `accuracy` is above this. On Earth, by default 100 metres; on a plane, none are skipped.
         "maxAccuracy" => max_accuracy: Option<f64> = query_float,
-        /// Skip up to three samples that jump away and back above this speed. On Earth, by default 70 metres a second; on a plane, none are skipped.
+        /// Skip a run of up to eight samples, or of two minutes, if the object cannot have gone there and back at this speed. On Earth, by default 70 metres a second; on a plane, none are skipped.
         "spikeSpeed" => spike_speed: Option<f64> = query_float,
     }
 }
@@ -59,7 +59,7 @@ parameters! {
         "stopMs" => stop_ms: Option<u64> = query_number(0..=u64::MAX),
         /// The radius of a stop. On Earth, by default 50 metres; on a plane, it is required.
         "stopRadius" => stop_radius: Option<f64> = query_float,
-        /// The time without a sample that is a gap, unless the object is still at the same place; default 3600000.
+        /// The time without a sample that is a gap, if the object is far away afterwards; default 5400000.
         #[cfg_attr(test, param(minimum = 1_000, maximum = 2_764_800_000_u64))]
         "gapMs" => gap_ms: Option<u64> = query_number(0..=u64::MAX),
     }
@@ -98,20 +98,26 @@ pub struct TripPosition {
 pub struct Trip<'a> {
     /// The object's id.
     id: &'a str,
-    /// `trip`, `stop`, or `gap` if the object has not reported and was elsewhere afterwards.
+    /// `trip`, `stop`, or `gap` if the object has long been silent and was far away afterwards.
     kind: &'static str,
-    /// The time of the first sample, in Unix milliseconds.
+    /// The start, in Unix milliseconds. It may lie between two samples, as may the end.
     start: u64,
-    /// The time of the last sample, with which the next item starts.
+    /// The end, at which the next item starts.
     end: u64,
     /// The first position. A stop has its centre as both, which its trips share.
     first: TripPosition,
     /// The last position.
     last: TripPosition,
-    /// The length of a trip, 0 for a stop, and the straight line for a gap. On Earth, in metres.
+    /// The length of a trip, 0 for a stop, and the straight line for a gap. On Earth, in metres. A total distance is the sum over all items.
     distance: f64,
     /// A trip's highest speed over ten seconds or more, per second; else 0.
     max_speed: f64,
+    /// The part of `distance` that is a straight line between samples which are `stopMs` or more apart. For a gap, all of it.
+    straight_distance: f64,
+    /// Whether the item began before the range.
+    cut_at_start: bool,
+    /// Whether the item continues after the range.
+    cut_at_end: bool,
 }
 
 /// A page of trips, stops and gaps.
@@ -134,13 +140,13 @@ pub struct Visit<'a> {
     /// The fence's id; absent for an area that the request has given itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     fence: Option<&'a str>,
-    /// The time of the first sample inside, in Unix milliseconds.
+    /// When the object entered, or where the visit is cut, in Unix milliseconds.
     start: u64,
-    /// The time of the first sample outside after that, or else of the range's last sample.
+    /// When it left, or where the visit is cut. A gap that ends outside the area ends the visit at the gap's start.
     end: u64,
-    /// Whether the range has no earlier sample, so that the visit may have begun before.
+    /// Whether the visit may have begun earlier: the range, the start of the track or a gap cuts it.
     cut_at_start: bool,
-    /// Whether the object is still inside at the range's last sample.
+    /// Whether the visit may have lasted longer: the range, the end of the track or a gap cuts it.
     cut_at_end: bool,
 }
 
@@ -191,6 +197,9 @@ impl<'a> Trip<'a> {
             last: position(trip.last),
             distance: trip.distance,
             max_speed: trip.max_speed,
+            straight_distance: trip.straight_distance,
+            cut_at_start: trip.is_cut_at_start,
+            cut_at_end: trip.is_cut_at_end,
         }
     }
 }
@@ -223,7 +232,8 @@ fn history_query(request: &RestRequest) -> Result<HistoryQuery, ApiError> {
 
 /// Divides tracks into trips, stops and gaps.
 ///
-/// The result is a function of the positions in the range. It reflects every safe report that was acknowledged before the request.
+/// The search reads up to 96 hours before and after the range, and cuts the items exactly at its ends. So adjacent ranges add up.
+/// The result reflects every safe report that was acknowledged before the request.
 #[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/history/trips", operation_id = "getTrips", tag = "history", params(SearchQuery, TripsQuery, CleaningQuery),
     responses((status = 200, description = "A page", body = TripPage), (status = 400), (status = 404), (status = 503))
@@ -244,7 +254,7 @@ pub async fn trips(call: &mut Call, request: &RestRequest) -> RestResult {
 
 /// Finds the past visits to fences, to one fence or to a rectangle.
 ///
-/// Give `fences`, `geofence` or `bbox`. The fences count as they are now.
+/// Give `fences`, `geofence` or `bbox`. The fences count as they are now. The range cuts visits as it cuts trips.
 #[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/history/visits", operation_id = "getVisits", tag = "history",
     params(SearchQuery, FencesQuery, AreaQuery, BufferQuery, CleaningQuery),
