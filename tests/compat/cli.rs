@@ -10,6 +10,8 @@ use crate::{
 const REMOVED: &[&str] = &[
     // It is the default now, and takes an optional value.
     "nomad history show --cut-antimeridian",
+    // An hourly tracker has trips and no gaps.
+    "nomad history trips --gap default",
     // A long side needs the flag.
     "nomad history visits --long-sides default",
     "nomad import --long-sides default",

@@ -8,6 +8,7 @@ mod purge;
 mod range;
 mod search;
 mod table;
+pub(crate) mod time;
 mod track_writer;
 mod trips;
 mod visits;
@@ -17,7 +18,8 @@ use http::Method;
 use serde_json::json;
 
 use self::{
-    range::Time,
+    range::{RANGE_FLAGS, RangeArgs, from_the_oldest},
+    time::{Time, local_time, now_ms},
     track_writer::{TrackFormat, TrackWriter},
 };
 use super::{
@@ -43,16 +45,17 @@ Examples:
   nomad history record fleet --subjects van: --retention 30d --fields speed,heading,accuracy
   nomad history show van:7                                 the last 24 hours
   nomad history show van:7 --at 2026-05-17T09:30:00+02:00  where it was then
+  nomad history show van:7 --day 2026-05-17 --time-zone Europe/Berlin
   nomad history show van:7 --from 7d --output gpx > van-7.gpx
   nomad history trips --prefix van: --by-day               today's distance of each van
-  nomad history visits --prefix van: --fences depot:
+  nomad history visits --prefix van: --fences depot: --month 2026-05
   nomad history export --prefix van: fleet.parquet
   nomad history erase van:7 --from 3h --to 1h
   nomad history purge
   nomad history rules
   nomad history stop fleet
 
-A TIME is one with an offset as above, a date (its start in UTC), Unix milliseconds, or an age such as 90m.
+A TIME is one with an offset, a local time or a date (its start) in --time-zone, Unix milliseconds, or an age such as 90m.
 erase refuses a time before 1973 other than 0, such as one in seconds, and show warns of it.
 With security, reading needs the grant history:ID, and erase also delete:ID. record, purge and stop need admin.";
 
@@ -118,14 +121,10 @@ pub(super) struct RecordArgs {
 pub(super) struct TrackArgs {
     /// The object's id
     id: String,
-    /// The first time [default: 24 hours before the last]
-    #[arg(long, value_name = "TIME", value_parser = Time::parse)]
-    from: Option<Time>,
-    /// The last time [default: now]
-    #[arg(long, value_name = "TIME", value_parser = Time::parse)]
-    to: Option<Time>,
+    #[command(flatten)]
+    range: RangeArgs,
     /// Print only the last position at or before this time, if it is at most 48 hours older
-    #[arg(long, value_name = "TIME", value_parser = Time::parse, conflicts_with_all = ["from", "to"])]
+    #[arg(long, value_name = "TIME", value_parser = Time::parse, conflicts_with_all = RANGE_FLAGS)]
     at: Option<Time>,
     /// Whether to leave out the hours that cannot be read, with a warning for each [default: refuse]
     #[arg(long, value_parser = ["allow", "refuse"])]
@@ -141,17 +140,14 @@ pub(super) struct TrackArgs {
 }
 
 #[derive(Debug, Args)]
+#[command(mut_arg("from", from_the_oldest))]
 pub(super) struct EraseArgs {
     /// The object's id
     id: String,
-    /// The first time [default: that of the oldest position]
-    #[arg(long, value_name = "TIME", value_parser = Time::parse)]
-    from: Option<Time>,
-    /// The last time [default: now]
-    #[arg(long, value_name = "TIME", value_parser = Time::parse)]
-    to: Option<Time>,
+    #[command(flatten)]
+    range: RangeArgs,
     /// Erase all of the object's positions
-    #[arg(long, conflicts_with_all = ["from", "to"], required_unless_present_any = ["from", "to"])]
+    #[arg(long, conflicts_with_all = RANGE_FLAGS, required_unless_present_any = RANGE_FLAGS)]
     all: bool,
     #[command(flatten)]
     connection: ConnectionArgs,
@@ -280,13 +276,20 @@ async fn show(client: &ApiClient, args: &TrackArgs) -> Result<(), CliError> {
     }
     let mut writer = TrackWriter::new(args.output, &args.id, is_earth, columns)?;
     writer.is_cut = args.cut_antimeridian && is_earth;
+    let zone = &args.range.time_zone;
+    writer.zone = zone.clone();
+    let now_ms = now_ms();
+    let range = args.range.of_positions(now_ms);
+    if args.at.is_none() {
+        range.or_last_24_hours(now_ms).print(zone);
+    }
     let request = CliRequest::get(PATH, format!("get the history of {:?}", args.id)).query([
         ("id", Some(args.id.clone())),
-        ("to", args.to.map(Time::unix_ms)),
-        ("at", args.at.map(Time::unix_ms)),
+        ("to", range.to.map(|ms| ms.to_string())),
+        ("at", args.at.map(|at| at.resolve(now_ms, zone).to_string())),
         ("partial", args.partial.clone()),
     ]);
-    let mut from = args.from.map(Time::unix_ms);
+    let mut from = range.from.map(|ms| ms.to_string());
     let mut progress = Progress::new("read", None);
     let mut is_empty = true;
     loop {
@@ -298,7 +301,7 @@ async fn show(client: &ApiClient, args: &TrackArgs) -> Result<(), CliError> {
         for start in &page.missing_hours {
             print_status(&format!(
                 "warning: the hour from {} could not be read, and may have positions",
-                format::time(&json!(start))
+                local_time(*start, zone)
             ));
         }
         is_empty &= page.items.is_empty();
@@ -331,10 +334,12 @@ async fn show(client: &ApiClient, args: &TrackArgs) -> Result<(), CliError> {
 }
 
 async fn erase(client: &ApiClient, args: &EraseArgs) -> Result<Vec<u8>, CliError> {
+    let range = args.range.of_positions(now_ms());
+    range.print(&args.range.time_zone);
     let request =
         CliRequest::new(Method::DELETE, PATH, format!("erase the history of {:?}", args.id))
-            .query([("id", Some(args.id.clone())), ("to", args.to.map(Time::unix_ms))]);
-    let mut from = args.from.map(Time::unix_ms);
+            .query([("id", Some(args.id.clone())), ("to", range.to.map(|ms| ms.to_string()))]);
+    let mut from = range.from.map(|ms| ms.to_string());
     let mut progress = Progress::new("erased", None);
     let mut count = 0;
     loop {

@@ -3,18 +3,17 @@
 use std::marker::PhantomData;
 
 use clap::{Args, builder::NonEmptyStringValueParser};
-use jiff::tz::TimeZone;
 use serde::{Deserialize, de::DeserializeOwned};
 
 use super::{
-    range::{Range, Time, now_ms},
+    range::{Range, RangeArgs},
     table::{Row, Table, TableFormat},
+    time::now_ms,
 };
 use crate::{
     args::ConnectionArgs,
     client::{ApiClient, CliRequest},
     error::CliError,
-    files::time_zone,
     network::world::WorldJson,
     output::format::{one_line, print_status},
     snapshot::send_with_retry,
@@ -29,19 +28,12 @@ pub(super) struct SearchArgs {
     /// All objects with this id prefix instead, deleted ones included
     #[arg(long, conflicts_with = "id", value_parser = NonEmptyStringValueParser::new())]
     prefix: Option<String>,
-    /// The first time, at most 32 days before the last [default: 24 hours before the last]
-    #[arg(long, value_name = "TIME", value_parser = Time::parse)]
-    from: Option<Time>,
-    /// The last time [default: now]
-    #[arg(long, value_name = "TIME", value_parser = Time::parse)]
-    to: Option<Time>,
-    /// The zone of dates, days and printed times, such as Europe/Berlin or +02:00
-    #[arg(long, value_name = "ZONE", default_value = "UTC", value_parser = time_zone, allow_hyphen_values = true)]
-    pub time_zone: TimeZone,
+    #[command(flatten)]
+    pub range: RangeArgs,
     /// Skip the positions whose field accuracy is above this [default on Earth: 100 metres]
     #[arg(long, value_name = "DISTANCE", allow_negative_numbers = true)]
     max_accuracy: Option<f64>,
-    /// Skip up to three positions that jump away and back above this speed [default on Earth: 70 metres a second]
+    /// Skip a run of up to eight positions, or of two minutes, if going there and back exceeds this speed [default on Earth: 70 metres a second]
     #[arg(long, value_name = "SPEED", allow_negative_numbers = true)]
     spike_speed: Option<f64>,
     /// Print at most this many items [default: all]
@@ -66,20 +58,16 @@ impl SearchArgs {
         ]
     }
 
-    pub fn range(&self, now_ms: u64) -> Result<Range, CliError> {
-        // An age is measured on this machine's clock, so the end is too. Otherwise 32d would be too long.
-        let end = matches!(self.from, Some(Time::Ago(_))).then_some(Time::Ago(Default::default()));
-        Range::new(self.from, self.to.or(end), now_ms, &self.time_zone)
-    }
-
-    /// Adds the subjects and the range to a request.
+    /// Adds the subjects and the range to a request, and prints the range.
     pub fn select(&self, request: CliRequest) -> Result<CliRequest, CliError> {
-        Ok(between(request.query(self.subjects()), self.range(now_ms())?))
+        let range = self.range.of_search(now_ms())?;
+        range.print(&self.range.time_zone);
+        Ok(between(request.query(self.subjects()), range))
     }
 
     pub async fn table<R: Row>(&self, client: &ApiClient) -> Result<Table<R>, CliError> {
         let geometry = WorldJson::fetch(client).await?.to_world().geometry;
-        Ok(Table::new(self.output, geometry, self.time_zone.clone()))
+        Ok(Table::new(self.output, geometry, self.range.time_zone.clone()))
     }
 
     /// Prints the items of a search, up to `--limit`.

@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use jiff::tz::TimeZone;
 use serde::Serialize;
 
-use super::range::local_time;
+use super::time::{local_time, short_time};
 use crate::{
     error::CliError,
     files::csv_text,
@@ -58,7 +58,7 @@ pub(super) enum Cell<'a> {
         x: f64,
         y: f64,
     },
-    /// Which ends of a visit the range has cut. Two columns in CSV.
+    /// Which ends of an item are cut. Two columns in CSV.
     Cut {
         start: bool,
         end: bool,
@@ -137,7 +137,7 @@ impl<R: Row> Table<R> {
         match cell {
             Cell::Text(text) => one_line(text.unwrap_or("-")),
             Cell::Word(word) => word.to_owned(),
-            Cell::UnixMs(ms) => local_time(ms - ms % 1_000, &self.zone).replacen(".000", "", 1),
+            Cell::UnixMs(ms) => short_time(ms - ms % 1_000, &self.zone),
             Cell::DurationMs(ms) => {
                 let seconds = ms.saturating_add(500) / 1_000;
                 format!("{}:{:02}:{:02}", seconds / 3_600, seconds / 60 % 60, seconds % 60)

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::ValueEnum;
+use jiff::tz::TimeZone;
 use serde_json::json;
 
+use super::time::local_time;
 use crate::{error::CliError, files::csv_text, output::format};
 use nomad_api::track_feature;
 use nomad_client::operator::HistoryPosition;
@@ -40,6 +42,8 @@ pub(super) struct TrackWriter {
     header: String,
     /// Whether GeoJSON is cut at the antimeridian.
     pub is_cut: bool,
+    /// The zone of the times in text and CSV.
+    pub zone: TimeZone,
     /// GeoJSON has all coordinates before all times, so it is written at the end.
     samples: Vec<Sample>,
     fields: Vec<SampleFields>,
@@ -70,7 +74,8 @@ impl TrackWriter {
             }
             TrackFormat::Gpx => format!(
                 "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
-                 <gpx version=\"1.1\" creator=\"nomad\" xmlns=\"http://www.topografix.com/GPX/1/1\">\n\
+                 <gpx version=\"1.1\" creator=\"nomad\" xmlns=\"http://www.topografix.com/GPX/1/1\" \
+                 xmlns:nomad=\"urn:x-nomad:gpx:1\">\n\
                  <trk><name>{}</name><trkseg>\n",
                 xml_text(id)
             ),
@@ -81,6 +86,7 @@ impl TrackWriter {
             id: id.to_owned(),
             header,
             is_cut: false,
+            zone: TimeZone::UTC,
             samples: Vec::new(),
             fields: Vec::new(),
             columns,
@@ -101,7 +107,10 @@ impl TrackWriter {
     fn line(&mut self, position: &HistoryPosition) -> String {
         let HistoryPosition { time, x, y, z, ref detail, ref fields } = *position;
         let fields = fields.as_ref().map(sample_fields).unwrap_or_default();
-        let time = format::time(&time.into());
+        let time = match self.format {
+            TrackFormat::Text | TrackFormat::Csv => local_time(time, &self.zone),
+            _ => format::time(&time.into()),
+        };
         let spot = Spot { z, ..Spot::of(Position { x, y }) };
         match self.format {
             TrackFormat::Text => {
@@ -124,7 +133,10 @@ impl TrackWriter {
                 let height = z.map(|z| format!("<ele>{z}</ele>")).unwrap_or_default();
                 // The longitudes of GPX end below 180.
                 let lon = if x < 180.0 { x } else { -x };
-                format!("<trkpt lat=\"{y}\" lon=\"{lon}\">{height}<time>{time}</time></trkpt>\n")
+                let extensions = gpx_extensions(&fields);
+                format!(
+                    "<trkpt lat=\"{y}\" lon=\"{lon}\">{height}<time>{time}</time>{extensions}</trkpt>\n"
+                )
             }
             TrackFormat::Geojson => {
                 self.samples.push(Sample { time: UnixMs(position.time), spot });
@@ -148,6 +160,16 @@ impl TrackWriter {
 fn sample_fields(object: &serde_json::Value) -> SampleFields {
     let names = object.as_object().into_iter().flat_map(|members| members.keys().cloned());
     SampleFields::of_json(object.to_string().as_bytes(), &names.collect())
+}
+
+/// The name of a rule's field is a valid name in XML.
+fn gpx_extensions(fields: &SampleFields) -> String {
+    if fields.is_empty() {
+        return String::new();
+    }
+    let elements =
+        fields.iter().map(|(name, value)| format!("<nomad:{name}>{value}</nomad:{name}>"));
+    format!("<extensions>{}</extensions>", String::from_iter(elements))
 }
 
 /// Escapes an id. Of its possible characters, XML forbids two.

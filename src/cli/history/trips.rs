@@ -18,29 +18,31 @@ use crate::{
 
 pub(super) const TRIPS_HELP: &str = "\
 Examples:
-  nomad history trips van:7                                            the last 24 hours
-  nomad history trips van:7 --from 2026-05-17 --to 2026-05-18 --stop 2m
+  nomad history trips van:7                                             the last 24 hours
+  nomad history trips van:7 --day 2026-05-17 --stop 2m
   nomad history trips --prefix van: --by-day --time-zone Europe/Berlin  today's distance of each van
-  nomad history trips --prefix van: --by-day --from 2026-05-01 --to 2026-05-31 --output csv
+  nomad history trips --prefix van: --by-day --month 2026-05 --output csv
 
-A TIME is one with an offset, a date (its start in --time-zone), Unix milliseconds, or an age such as 90m.
-A gap is a time without positions, after which the object was elsewhere. Its distance is a straight line.
+A TIME is one with an offset, a local time or a date (its start) in --time-zone, Unix milliseconds, or an age such as 90m.
+A range has at most 32 days. Items are cut exactly at its ends, so adjacent ranges add up.
+A gap is a long time without positions, after which the object was far away. STRAIGHT is the part of a distance
+that is a straight line between positions which are --stop or more apart. That is all of a gap's distance.
 
---by-day covers whole days, from that of --from to that of --to, and by default today. An item that crosses
-midnight is counted on its first day, and its time and distance are divided between the days. Gaps add no
-distance. The time before an object's first position in the range, and after its last, is in no total.";
+--by-day divides the range at each midnight; without a range, it covers today. An item counts on the day on which
+it begins, and its time and distance are divided between the days. A day's distance includes that of its gaps.
+The time before an object's first position, and after its last, is in no total.";
 
 #[derive(Debug, Args)]
 pub(crate) struct TripsArgs {
     /// The shortest stop, 1s to 1d [default: 5m]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
-    pub(super) stop: Option<Duration>,
+    stop: Option<Duration>,
     /// The radius of a stop; required on a plane [default on Earth: 50 metres]
     #[arg(long, value_name = "DISTANCE", allow_negative_numbers = true)]
     stop_radius: Option<f64>,
-    /// The time without a position that is a gap, 1s to 32d [default: 1h]
+    /// The time without a position that is a gap, 1s to 32d [default: 90m]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
-    pub(super) gap: Option<Duration>,
+    gap: Option<Duration>,
     /// Print each object's totals for each day instead
     #[arg(long, conflicts_with = "limit")]
     by_day: bool,
@@ -74,15 +76,28 @@ pub(super) struct Trip {
     last: End,
     pub distance: f64,
     pub max_speed: f64,
+    pub straight_distance: f64,
+    pub cut_at_start: bool,
+    cut_at_end: bool,
 }
 
 impl Row for Trip {
     const NOUN: &str = "trips or stops";
-    const HEADINGS: &[&str] =
-        &["ID", "KIND", "START", "END", "FROM", "TO", "TIME", "DISTANCE", "MAX SPEED"];
+    const HEADINGS: &[&str] = &[
+        "ID",
+        "KIND",
+        "START",
+        "END",
+        "FROM",
+        "TO",
+        "TIME",
+        "DISTANCE",
+        "MAX SPEED",
+        "STRAIGHT",
+        "CUT",
+    ];
     const TEXTS: usize = 6;
-    const CSV_HEADER: &str =
-        "id,kind,start,end,firstX,firstY,lastX,lastY,durationMs,distance,maxSpeed";
+    const CSV_HEADER: &str = "id,kind,start,end,firstX,firstY,lastX,lastY,durationMs,distance,maxSpeed,straightDistance,cutAtStart,cutAtEnd";
 
     fn cells(&self) -> Vec<Cell<'_>> {
         let position = |End { x, y }| Cell::Position { x, y };
@@ -100,6 +115,8 @@ impl Row for Trip {
             Cell::DurationMs(self.end.saturating_sub(self.start)),
             Cell::Length(self.distance),
             Cell::Speed(self.max_speed),
+            Cell::Length(self.straight_distance),
+            Cell::Cut { start: self.cut_at_start, end: self.cut_at_end },
         ]
     }
 }
@@ -114,7 +131,7 @@ pub(super) async fn run(client: &ApiClient, args: &TripsArgs) -> Result<(), CliE
             ("gapMs", millis(args.gap)),
         ]);
     match args.by_day {
-        true => day_totals::print(client, args, &request).await,
+        true => day_totals::print(client, &args.search, request).await,
         false => args.search.print::<Trip>(client, request).await,
     }
 }

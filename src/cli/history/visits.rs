@@ -19,14 +19,14 @@ use crate::{
 pub(super) const VISITS_HELP: &str = "\
 Examples:
   nomad history visits van:7 --fences depot:                           the last 24 hours
-  nomad history visits --prefix van: --bbox 13.37,52.51,13.38,52.52 --from 2026-05-17 --to 2026-05-18
+  nomad history visits --prefix van: --bbox 13.37,52.51,13.38,52.52 --day 2026-05-17
   nomad history visits --prefix van: --geojson borough.geojson --output csv
   nomad history visits --prefix van: --fences depot: --from 7d --by-fence
-  nomad history visits --prefix van: --fences depot: --from 7d --by-fence --per-object
+  nomad history visits --prefix van: --fences depot: --month 2026-05 --by-fence --per-object
 
-A TIME is one with an offset, a date (its start in --time-zone), Unix milliseconds, or an age such as 90m.
-A visit lasts from the first position inside to the first outside. The fences count as they are now.
-A visit is cut if it has the object's first or last position in the range, so that it may have been longer.";
+A TIME is one with an offset, a local time or a date (its start) in --time-zone, Unix milliseconds, or an age such as 90m.
+A range has at most 32 days. The fences count as they are now. A stop is one visit, and a gap is no time on site.
+A visit that is cut may have been longer: the range, an end of the track or a gap has cut it.";
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("area").required(true)))]
@@ -67,7 +67,7 @@ struct Sum {
     visits: u64,
     duration_ms: u64,
     longest_ms: u64,
-    /// The number of visits that the range has cut.
+    /// The number of visits that are cut.
     cut: u64,
 }
 

@@ -7,7 +7,7 @@ use http::{Method, header};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::{format_result, move_to::merge_patch, path, with_expiry};
+use super::{format_result, move_to::merge_patch, path, recorded_at::RecordedAtArgs, with_expiry};
 use crate::{
     args::{ConnectionArgs, Output, ttl},
     client::{ApiClient, CliRequest},
@@ -31,9 +31,8 @@ pub(crate) struct HeartbeatArgs {
     /// Create the object if it does not exist
     #[arg(long)]
     upsert: bool,
-    /// When the device has made the report, in RFC 3339 or Unix milliseconds
-    #[arg(long, value_name = "TIME")]
-    recorded_at: Option<String>,
+    #[command(flatten)]
+    recorded_at: RecordedAtArgs,
     /// Also apply this JSON merge patch (RFC 7396) to the value
     #[arg(long, value_name = "JSON", value_parser = merge_patch)]
     patch: Option<Box<RawValue>>,
@@ -64,6 +63,7 @@ pub(crate) async fn heartbeat(
     args: &HeartbeatArgs,
 ) -> Result<Vec<u8>, CliError> {
     let HeartbeatArgs { id, upsert, recorded_at, patch, ttl, expires, output, .. } = args;
+    let recorded_at = recorded_at.text()?;
     let body = HeartbeatBody { recorded_at: recorded_at.as_deref(), patch: patch.as_deref() };
     let body = serde_json::to_vec(&body).map_err(CliError::setup("encode the heartbeat"))?;
     let request = CliRequest::new(

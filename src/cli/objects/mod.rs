@@ -9,6 +9,7 @@ pub(super) mod location;
 pub(super) mod lost;
 pub(super) mod move_to;
 pub(super) mod put;
+mod recorded_at;
 pub(super) mod selection;
 pub(super) mod transaction;
 pub(super) mod transaction_operation;

@@ -10,7 +10,7 @@ use http::{HeaderValue, Method, header};
 use serde::Serialize;
 use serde_json::{json, value::RawValue};
 
-use super::{MODE, path, pretty, print_warning, with_expiry};
+use super::{MODE, path, pretty, print_warning, recorded_at::RecordedAtArgs, with_expiry};
 use crate::{
     args::{ConnectionArgs, Output, point::LonLatArgs, ttl, write_modes},
     client::{ApiClient, CliRequest},
@@ -49,9 +49,8 @@ pub(crate) struct MoveArgs {
     /// The payload of the position: up to 64 bytes, in base64
     #[arg(long, value_name = "BASE64")]
     pub detail: Option<String>,
-    /// When the position was recorded, in RFC 3339 or Unix milliseconds; a newer position stays
-    #[arg(long, value_name = "TIME")]
-    pub recorded_at: Option<String>,
+    #[command(flatten)]
+    pub recorded_at: RecordedAtArgs,
     /// Also apply this JSON merge patch (RFC 7396) to the value
     #[arg(long, value_name = "JSON", value_parser = merge_patch)]
     pub patch: Option<Box<RawValue>>,
@@ -100,12 +99,13 @@ fn move_mode() -> impl TypedValueParser<Value = HeaderValue> {
 pub(crate) async fn move_to(client: &ApiClient, args: &MoveArgs) -> Result<Vec<u8>, CliError> {
     let MoveArgs { id, mode, output, upsert, .. } = args;
     let to = args.lon_lat.required_spot(args.to.as_ref())?;
+    let recorded_at = args.recorded_at.text()?;
     let body = MoveBody {
         x: to.at.x,
         y: to.at.y,
         z: to.z,
         detail: args.detail.as_deref(),
-        recorded_at: args.recorded_at.as_deref(),
+        recorded_at: recorded_at.as_deref(),
         patch: args.patch.as_deref(),
     };
     let body = serde_json::to_vec(&body).expect("the body has only strings as keys");

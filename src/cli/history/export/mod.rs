@@ -16,8 +16,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::{geoparquet::GeoParquetWriter, spool::Spool, tracks::Tracks};
 use super::{
-    range::{Range, Time, now_ms},
+    range::{RangeArgs, from_the_oldest},
     rules_request,
+    time::now_ms,
     track_writer::{TrackFormat, TrackWriter},
 };
 use crate::{
@@ -36,25 +37,23 @@ pub(super) const EXPORT_HELP: &str = "\
 Examples:
   nomad history export --prefix van: fleet.parquet                     all retained positions
   nomad history export --prefix van: --from 2026-01-01 --to 2027-01-01 2026.parquet
+  nomad history export --prefix van: --month 2026-05 --time-zone Europe/Berlin may.csv
   nomad history export --prefix van: --from 7d week.csv.gz
 
-A TIME is one with an offset, a date (its start in UTC), Unix milliseconds, or an age such as 90m.
+A TIME is one with an offset, a local time or a date (its start) in --time-zone, Unix milliseconds, or an age such as 90m.
 Each position is a row, with the rule's fields. Each object's rows are in order of time. Deleted objects are
 included. With security, the file has the objects that the grant history covers. After a failure, it is as it was.";
 
 #[derive(Debug, Args)]
+#[command(mut_arg("from", from_the_oldest))]
 pub(crate) struct ExportArgs {
     /// The file to create or replace: .parquet, .csv or .csv.gz; - is standard output
     file: PathBuf,
     /// The start of the objects' ids
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     prefix: String,
-    /// The first time [default: that of the oldest position]
-    #[arg(long, value_name = "TIME", value_parser = Time::parse)]
-    from: Option<Time>,
-    /// The last time [default: now]
-    #[arg(long, value_name = "TIME", value_parser = Time::parse)]
-    to: Option<Time>,
+    #[command(flatten)]
+    range: RangeArgs,
     /// The file's format [default: by its name]
     #[arg(long, value_enum)]
     format: Option<ExportFormat>,
@@ -97,7 +96,9 @@ pub(super) async fn run(client: &ApiClient, args: &ExportArgs) -> Result<(), Cli
     let ExportArgs { file, prefix, .. } = args;
     let format = args.format.map_or_else(|| ExportFormat::of_name(file), Ok)?;
     let now_ms = now_ms();
-    let range = Range::new(args.from, args.to, now_ms, &TimeZone::UTC)?;
+    let range = args.range.of_positions(now_ms).checked()?;
+    let zone = &args.range.time_zone;
+    range.print(zone);
     let geometry = WorldJson::fetch(client).await?.to_world().geometry;
     let HistoryRuleList { items: mut rules } =
         send_with_retry(client, rules_request).await?.json()?;
@@ -114,7 +115,7 @@ pub(super) async fn run(client: &ApiClient, args: &ExportArgs) -> Result<(), Cli
 
     let file = destination::file(Some(file));
     let written = destination::write(file, async |into| match format {
-        ExportFormat::Csv => export.write_csv(into).await,
+        ExportFormat::Csv => export.write_csv(into, zone).await,
         ExportFormat::Parquet => export.write_parquet(into, file).await,
     });
     // The default action of a signal would leave the temporary file behind.
@@ -137,9 +138,14 @@ async fn interruption() -> CliError {
 }
 
 impl Export<'_> {
-    async fn write_csv(&self, into: &mut (dyn Write + Send)) -> Result<u64, CliError> {
+    async fn write_csv(
+        &self,
+        into: &mut (dyn Write + Send),
+        zone: &TimeZone,
+    ) -> Result<u64, CliError> {
         let is_earth = self.geometry == Geometry::Earth;
         let mut writer = TrackWriter::new(TrackFormat::Csv, "", is_earth, self.fields.clone())?;
+        writer.zone = zone.clone();
         // The header waits for the first page, so that a refused export prints nothing.
         let count = self
             .tracks
