@@ -296,7 +296,8 @@ impl Area {
     }
 
     /// Returns the union of the polygons in a GeoJSON geometry, Feature or FeatureCollection. A Feature with
-    /// the property `radius` may also have points, which are circles, and lines, which are corridors.
+    /// the property `radius` may also have points, which are circles, and lines, which are corridors. Beside
+    /// those parts, points and lines need no radius, since maps store an area together with its label.
     ///
     /// On Earth, a side of more than 180 degrees crosses the antimeridian, unless the text has the member
     /// `"longSides":"direct"`.
@@ -304,11 +305,13 @@ impl Area {
     /// # Errors
     /// Fails if the text is not that, and as [`from_polygons`](Self::from_polygons) does.
     pub fn from_geojson(geometry: Geometry, text: &[u8]) -> Result<Self, AreaError> {
-        Self::read(geometry, text, None)
+        let area = Self::from_any_geojson(geometry, text)?;
+        // The second reading names the part that lacks a radius.
+        if area.has_surface() { Ok(area) } else { Self::read(geometry, text, None) }
     }
 
-    /// Like [`from_geojson`](Self::from_geojson), but points and lines need no radius. This is how a stored
-    /// shape is read.
+    /// Like [`from_geojson`](Self::from_geojson), but the text may have only points and lines without a radius.
+    /// This is how a stored shape is read.
     ///
     /// # Errors
     /// As for [`from_geojson`](Self::from_geojson).

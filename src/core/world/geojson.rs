@@ -299,6 +299,20 @@ mod tests {
     }
 
     #[test]
+    fn area_with_a_label_is_a_fence_but_the_label_alone_is_not() {
+        use crate::world::{Area, Geometry};
+        let label = r#"{"type":"Point","coordinates":[1,1]}"#;
+        let area = format!(r#"{{"type":"GeometryCollection","geometries":[{label},{POLYGON}]}}"#);
+        for geometry in [Geometry::Plane, Geometry::Earth] {
+            let fence = Area::from_geojson(geometry, area.as_bytes()).unwrap();
+            assert_eq!([2.0, 5.0].map(|x| fence.contains(Position { x, y: 1.0 })), [true, false]);
+            assert_eq!(Area::from_any_geojson(geometry, area.as_bytes()), Ok(fence));
+            let error = Area::from_geojson(geometry, label.as_bytes()).unwrap_err();
+            assert!(error.to_string().contains("a Point without a radius"), "{error}");
+        }
+    }
+
+    #[test]
     fn rounding_past_the_antimeridian_is_accepted() {
         use crate::world::{Area, Geometry};
         let read = |x| Area::from_geojson(Geometry::Earth, POLYGON.replace("[4,0]", x).as_bytes());
