@@ -140,7 +140,10 @@ interface TimeRange { from: number; to: number }
 
 /** `GET /nomad/v1/history/trips` and `GET /nomad/v1/history/visits`. */
 interface SearchPage<T> { items: T[]; next: string | null }
-interface Trip { id: string; kind: "trip" | "stop" | "gap"; start: number; end: number; first: Point; last: Point; distance: number; maxSpeed: number }
+interface Trip {
+  id: string; kind: "trip" | "stop" | "gap"; start: number; end: number; first: Point; last: Point;
+  distance: number; maxSpeed: number; straightDistance: number; cutAtStart: boolean; cutAtEnd: boolean;
+}
 interface Visit { id: string; start: number; end: number; cutAtStart: boolean; cutAtEnd: boolean }
 
 /** `GET /nomad/v1/history/rules` and `GET /nomad/v1/triggers`. */

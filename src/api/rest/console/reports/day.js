@@ -10,7 +10,7 @@ import { csvNumber, csvTime, saveCsv } from "./csv.js";
 import { partsOf } from "./route.js";
 import { Search } from "./search.js";
 import { SpeedChart } from "./speed-chart.js";
-import { addToTotals } from "./totals.js";
+import { addToTotals, straightRemark } from "./totals.js";
 
 const PARTS_MAX = 1000;
 /** More than a position a second for 25 hours. */
@@ -34,6 +34,7 @@ export class VehicleDay {
   #drawing = { lines: [], pins: [] };
   #isFitted = true;
   #day = "";
+  #dayEnd = 0;
   #abort = new AbortController();
   #session;
   #map;
@@ -63,6 +64,7 @@ export class VehicleDay {
     this.close();
     const { connection, space } = this.#session, { signal } = this.#abort = new AbortController();
     this.#day = day;
+    this.#dayEnd = query.to;
     showText("day-title", id);
     showText("day-note", "Loading…");
     /** @type {Search<Trip, Trip>} */
@@ -89,13 +91,13 @@ export class VehicleDay {
     }
   }
 
-  /** @param {string} id @param {TimeRange} range @param {AbortSignal} signal */
+  /** Returns the positions before the range's end. @param {string} id @param {TimeRange} range @param {AbortSignal} signal */
   async #readFixes(id, { from, to }, signal) {
     /** @type {HistoryPage} */
     let track = { items: [], next: from, dropped: 0 };
     while (track.next !== null && track.items.length < POSITIONS_MAX) {
       /** @type {HistoryPage} */
-      const page = await this.#session.connection.request(`/nomad/v1/history?id=${encodeURIComponent(id)}&from=${track.next}&to=${to}`, { signal });
+      const page = await this.#session.connection.request(`/nomad/v1/history?id=${encodeURIComponent(id)}&from=${track.next}&to=${to - 1}`, { signal });
       track = { ...page, items: track.items.concat(page.items) };
     }
     return { fixes: track.items, isCut: track.next !== null };
@@ -107,8 +109,11 @@ export class VehicleDay {
     const all = [];
     for (const part of this.#parts) addToTotals(all, part);
     if (!all[0]) return `No trip and no stop on ${this.#day}, which has ${counted(positionCount, "position")}.`;
-    const { distance, drivingMs, trips, stops } = all[0];
-    return `${formatDistance(this.#session.space, distance)} in ${formatSpan(drivingMs)}: ${counted(trips, "trip")} and ${counted(stops, "stop")}.`;
+    const { space } = this.#session, { distance, straightDistance, drivingMs, gapMs, trips, stops } = all[0], [first] = this.#parts;
+    const length = formatDistance(space, distance) + straightRemark(space, straightDistance);
+    const time = formatSpan(drivingMs) + (gapMs > 0 ? `, and ${formatSpan(gapMs)} without reports` : "");
+    const continued = first?.cutAtStart && first.kind !== "gap" ? ` The first ${first.kind} began on an earlier day, and counts there.` : "";
+    return `${length} in ${time}: ${counted(trips, "trip")} and ${counted(stops, "stop")}.${continued}`;
   }
 
   /** @param {Part | undefined} part */
@@ -132,15 +137,16 @@ export class VehicleDay {
 
   /** @param {Part} part @param {number} index @param {number} stopNumber */
   #entry(part, index, stopNumber) {
-    const { space } = this.#session, { kind, start, end, first, distance, maxSpeed } = part;
+    const { space } = this.#session, { kind, start, end, first, distance, straightDistance, maxSpeed } = part;
     const { title, detail } = {
-      trip: { title: `Trip of ${formatDistance(space, distance)}`, detail: `up to ${formatSpeed(space, maxSpeed)}` },
+      trip: { title: `Trip of ${formatDistance(space, distance)}`, detail: `up to ${formatSpeed(space, maxSpeed)}${straightRemark(space, straightDistance)}` },
       stop: { title: `Stop ${stopNumber}`, detail: formatPoint(space, first) },
-      gap: { title: "No reports", detail: `then ${formatDistance(space, distance)} away` },
+      gap: { title: "No reports", detail: `${formatDistance(space, distance)} as a straight line` },
     }[kind];
     const button = actionButton("", { name: "part", value: `${index}`, className: kind });
     button.ariaPressed = String(part === this.#selected);
-    button.append(element("time", "", `${formatClock(start)}–${formatClock(end)}`), " ", element("strong", "", title), " ", element("span", "soft", formatSpan(end - start)), " ", element("span", "soft", detail));
+    const times = `${formatClock(start)}–${end === this.#dayEnd ? "24:00" : formatClock(end)}`;
+    button.append(element("time", "", times), " ", element("strong", "", title), " ", element("span", "soft", formatSpan(end - start)), " ", element("span", "soft", detail));
     return element("li", "", button);
   }
 
@@ -174,7 +180,7 @@ export class VehicleDay {
 
   #save() {
     const onEarth = isEarth(this.#session.space), [x, y] = onEarth ? ["lon", "lat"] : ["x", "y"];
-    saveCsv(["trips", this.#parts[0]?.id ?? "", this.#day], this.#parts.map(({ id, kind, start, end, first, last, distance, maxSpeed }) => ({
+    saveCsv(["trips", this.#parts[0]?.id ?? "", this.#day], this.#parts.map(({ id, kind, start, end, first, last, distance, maxSpeed, straightDistance, cutAtStart, cutAtEnd }) => ({
       id,
       kind,
       start: csvTime(start),
@@ -186,6 +192,9 @@ export class VehicleDay {
       [`first_${y}`]: first.y,
       [`last_${x}`]: last.x,
       [`last_${y}`]: last.y,
+      [onEarth ? "straight_distance_m" : "straight_distance"]: csvNumber(straightDistance),
+      cut_at_start: cutAtStart,
+      cut_at_end: cutAtEnd,
     })));
   }
 }

@@ -7,7 +7,7 @@ import { formatDistance, formatSpeed, isEarth } from "../geometry.js";
 import { csvNumber } from "./csv.js";
 import { PagedTable } from "./paged-table.js";
 import { Search } from "./search.js";
-import { addToTotals } from "./totals.js";
+import { addToTotals, straightRemark } from "./totals.js";
 
 const VEHICLES_MAX = 20_000;
 
@@ -15,6 +15,9 @@ const VEHICLES_MAX = 20_000;
 
 /** By their names in the address. @type {Map<string, import("./paged-table.js").Order<Totals>>} */
 const ORDERS = new Map(/** @type {const} */ (["distance", "drivingMs", "stops"]).map((key) => [key, (a, b) => b[key] - a[key]]));
+
+/** @type {(rows: Totals[], key: "distance" | "straightDistance") => number} */
+const sumOf = (rows, key) => rows.reduce((sum, row) => sum + row[key], 0);
 
 export class FleetTable {
   /** @type {PagedTable<Trip, Totals>} */
@@ -57,10 +60,11 @@ export class FleetTable {
       noun: "vehicle",
       ifEmpty: "No vehicle with this prefix has a trip or a stop on this day.",
       ifCut: "For the others, give a longer prefix, or use nomad history trips.",
-      summary: (rows) => `, which drove ${formatDistance(space, rows.reduce((sum, { distance }) => sum + distance, 0))} in all`,
-      cells: ({ id, distance, drivingMs, stops, stoppedMs, gapMs, maxSpeed }) => ({
+      summary: (rows) => `, which drove ${formatDistance(space, sumOf(rows, "distance"))} in all${straightRemark(space, sumOf(rows, "straightDistance"))}`,
+      cells: ({ id, distance, straightDistance, drivingMs, stops, stoppedMs, gapMs, maxSpeed }) => ({
         "Vehicle": actionButton(id, { name: "vehicle", value: id, className: "link" }),
         "Distance": formatDistance(space, distance),
+        "Straight line": straightDistance > 0 ? formatDistance(space, straightDistance) : "",
         "Driving": formatSpan(drivingMs),
         "Stops": formatCount(stops),
         "Stopped": formatSpan(stoppedMs),
@@ -68,7 +72,7 @@ export class FleetTable {
         "Gaps": gapMs > 0 ? formatSpan(gapMs) : "",
       }),
       fileName: ["fleet", prefix, day],
-      csvCells: ({ id, distance, drivingMs, trips, stops, stoppedMs, gapMs, maxSpeed }) => ({
+      csvCells: ({ id, distance, straightDistance, drivingMs, trips, stops, stoppedMs, gapMs, maxSpeed }) => ({
         id,
         day,
         [onEarth ? "distance_m" : "distance"]: csvNumber(distance),
@@ -78,6 +82,7 @@ export class FleetTable {
         stopped_s: stoppedMs / 1000,
         gaps_s: gapMs / 1000,
         [onEarth ? "max_speed_m_s" : "max_speed"]: csvNumber(maxSpeed),
+        [onEarth ? "straight_distance_m" : "straight_distance"]: csvNumber(straightDistance),
       }),
     };
     void this.#table.open({ search, format }, this.#arrangement());

@@ -1,4 +1,4 @@
-// The line and the speeds of each trip, from the positions that the history has recorded.
+// The line and the speeds of each trip, from the positions that the history has recorded. They are only drawn: all figures are the node's.
 
 import { distanceIn } from "../geometry.js";
 
@@ -14,8 +14,8 @@ const SPEED_SLACK = 1.5;
  */
 
 /**
- * Returns a trip's positions. The history also has those that the node has skipped as spikes. They are out of the reach of the
- * trip's highest speed.
+ * Returns a trip's positions between its ends, which need not be recorded ones. The history also has those that the node has
+ * skipped as spikes. They are out of the reach of the trip's highest speed.
  * @param {Trip} trip @param {Fix[]} recorded @param {Tolerances} tolerances
  */
 function fixesOf({ first, last, start, end, maxSpeed }, recorded, { world, stopRadius, accuracyMax }) {
