@@ -29,6 +29,7 @@ mod moves;
 mod parsers;
 pub mod phone;
 mod pipeline;
+pub mod readings;
 pub mod request_id;
 pub mod rest;
 #[cfg(test)]

@@ -6,6 +6,7 @@ use serde::de::IgnoredAny;
 
 use crate::{
     error::ApiError,
+    readings::truth,
     rest::parsing::{json::shorten, query::decoded_pairs},
 };
 use nomad_core::{
@@ -111,11 +112,7 @@ impl<'a> Fields<'a> {
     }
 
     pub fn flag(&self, name: &str) -> Option<bool> {
-        match &*self.text(name)?.to_ascii_lowercase() {
-            "true" | "1" => Some(true),
-            "false" | "0" => Some(false),
-            _ => None,
-        }
+        truth(self.text(name)?)
     }
 
     /// Returns `None` if both coordinates are absent.

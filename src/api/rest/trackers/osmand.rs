@@ -7,11 +7,12 @@ use super::{
     attributes::Attributes,
     fields::{Fields, json_of, malformed},
     overland,
-    report::{DeviceReport, KILOMETRE_PER_HOUR, Upload},
+    report::{DeviceReport, Upload},
 };
 use crate::{
     error::{ApiError, ErrorCode},
     moves::MOVES_MAX,
+    readings::{KNOT, Readings, speed_unit},
     rest::objects::batch::operations,
 };
 use nomad_core::{
@@ -19,8 +20,6 @@ use nomad_core::{
     world::Position,
 };
 
-/// In metres a second.
-const KNOT: f64 = 1.852 * KILOMETRE_PER_HOUR;
 pub const NAME_FORM: &str = "the name of the device";
 const PARAMETERS: &[&str] = &[
     "id",
@@ -46,6 +45,8 @@ const PARAMETERS: &[&str] = &[
     "token",
     "notificationToken",
 ];
+/// The protocol's own names of measures. Each overrides the earlier ones and any alias.
+const MEASURES: [&str; 5] = ["valid", "speed", "heading", "bearing", "accuracy"];
 const MEMBERS: &[&str] = &[
     "timestamp",
     "lat",
@@ -97,17 +98,25 @@ fn elements(array: &str) -> Result<Vec<&str>, ApiError> {
 
 fn of_parameters(forms: &[&[u8]]) -> Result<Upload, ApiError> {
     let mut attributes = Attributes::default();
-    let fields =
-        Fields::with_others(forms, PARAMETERS, |name, text| attributes.add_parameter(name, text));
+    let mut readings = Readings::default();
+    let fields = Fields::with_others(forms, PARAMETERS, |name, text| {
+        attributes.add_parameter(name, text);
+        readings.add(name, text);
+    });
+    for name in MEASURES {
+        if let Some(text) = fields.text(name) {
+            readings.add(name, text);
+        }
+    }
     let device = fields.text("id").or_else(|| fields.text("deviceid")).map(str::to_owned);
-    let report = of_fields(&fields).map(|report| DeviceReport { attributes, ..report });
+    let report = of_fields(&fields, readings).map(|report| DeviceReport { attributes, ..report });
     Ok(Upload {
         device: device.ok_or_else(|| fields.invalid("id", NAME_FORM))?,
         reports: vec![report],
     })
 }
 
-fn of_fields(fields: &Fields<'_>) -> Result<DeviceReport, ApiError> {
+fn of_fields(fields: &Fields<'_>, readings: Readings) -> Result<DeviceReport, ApiError> {
     let at = match fields.text("location").map(|text| text.parse::<Spot>()) {
         Some(Ok(Spot { at, .. })) => Some(Position { x: at.y, y: at.x }),
         Some(Err(_)) => return Err(fields.invalid("location", "latitude,longitude")),
@@ -117,20 +126,17 @@ fn of_fields(fields: &Fields<'_>) -> Result<DeviceReport, ApiError> {
     if at.is_none() && fields.text("latitude").or_else(|| fields.text("longitude")).is_some() {
         return Err(fields.invalid("lat", "the position as lat and lon"));
     }
-    let speed_unit = match fields.text("speedUnit") {
-        None | Some("kn") => KNOT,
-        Some("kmh") => KILOMETRE_PER_HOUR,
-        Some("mps") => 1.0,
-        Some(_) => return Err(fields.invalid("speedUnit", "kn, kmh or mps")),
-    };
+    let unit = fields.text("speedUnit").map_or(Some(KNOT), speed_unit);
+    let unit = unit.ok_or_else(|| fields.invalid("speedUnit", "kn, kmh, mph or mps"))?;
     Ok(DeviceReport {
         at,
-        is_invalid: fields.flag("valid") == Some(false),
+        is_invalid: readings.is_invalid,
         recorded_at: fields.time("timestamp")?,
         altitude_m: fields.number("altitude"),
-        speed_mps: fields.number("speed").map(|speed| speed * speed_unit),
-        heading_degrees: fields.number("bearing").or_else(|| fields.number("heading")),
-        accuracy_m: fields.number("accuracy"),
+        speed_mps: readings.speed_mps(unit),
+        heading_degrees: readings.heading_degrees,
+        accuracy_m: readings.accuracy_m,
+        ignition: readings.ignition,
         battery_percent: fields.number("batt"),
         is_charging: fields.flag("charge"),
         ..DeviceReport::default()

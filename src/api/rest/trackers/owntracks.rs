@@ -5,9 +5,9 @@ use http::HeaderMap;
 use super::{
     attributes::Attributes,
     fields::{Fields, json_of},
-    report::{DeviceReport, KILOMETRE_PER_HOUR, Upload},
+    report::{DeviceReport, Upload},
 };
-use crate::error::ApiError;
+use crate::{error::ApiError, readings::KILOMETRE_PER_HOUR};
 use nomad_core::model::time::UnixMs;
 
 const PARAMETERS: &[&str] = &["id", "u", "d"];
@@ -70,6 +70,7 @@ fn of_location(json: &str, message: &Fields<'_>) -> Result<DeviceReport, ApiErro
         speed_mps: message.number("vel").map(|speed| speed * KILOMETRE_PER_HOUR),
         heading_degrees: message.number("cog"),
         accuracy_m: message.number("acc"),
+        ignition: None,
         battery_percent: message.number("batt"),
         // 1 is unplugged, 2 charging, and 3 full.
         is_charging: message.number("bs").filter(|state| *state > 0.0).map(|state| state > 1.0),

@@ -1,10 +1,9 @@
 //! Decides which writes a report amounts to.
 
 use super::{remark::Remark, report::DeviceReport};
-use crate::metrics::trackers::HeartbeatReason;
+use crate::{metrics::trackers::HeartbeatReason, readings::FixCheck};
 use nomad_core::{
     model::time::UnixMs,
-    world::{Geometry, Position},
     write::{ClockOffset, DeviceClock, DeviceTime, Write},
 };
 
@@ -19,9 +18,7 @@ pub struct Planner {
     pub is_offset_estimated: bool,
     /// The device's time of a report that counts from its arrival too.
     pub overtaken_time: Option<UnixMs>,
-    pub geometry: Geometry,
-    /// 0 for no limit.
-    pub max_accuracy_m: u64,
+    pub check: FixCheck,
     pub attributes: Option<std::sync::Arc<str>>,
     /// The earliest time that the object's history retains, if a rule records the object.
     pub horizon: Option<UnixMs>,
@@ -41,7 +38,9 @@ pub struct ReportPlan {
 impl Planner {
     pub fn plan(&self, report: &DeviceReport) -> ReportPlan {
         let mut plan = ReportPlan { writes: Vec::with_capacity(1), ..ReportPlan::default() };
-        let defect = self.defect(report);
+        let defect =
+            report.at.and_then(|at| self.check.defect(at, report.is_invalid, report.accuracy_m));
+        let defect = defect.map(Remark::Unusable);
         let at = report.at.filter(|_| defect.is_none());
         plan.remarks.extend(defect);
         plan.heartbeat = match (defect, at) {
@@ -76,21 +75,6 @@ impl Planner {
             _ => {}
         }
         plan
-    }
-
-    /// Returns why a report's position is not usable.
-    fn defect(&self, report: &DeviceReport) -> Option<Remark> {
-        let (at, max_m) = (report.at?, self.max_accuracy_m);
-        match report.accuracy_m {
-            _ if report.is_invalid => Some(Remark::Invalid),
-            _ if self.geometry == Geometry::Earth && at == Position::default() => {
-                Some(Remark::ZeroPosition)
-            }
-            Some(accuracy_m) if max_m > 0 && accuracy_m > max_m as f64 => {
-                Some(Remark::Inaccurate { accuracy_m, max_m })
-            }
-            _ => None,
-        }
     }
 
     /// Returns the time that counts. A time in the future does not, or a device whose clock is ahead would lose every report.

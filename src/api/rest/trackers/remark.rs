@@ -3,18 +3,16 @@
 use std::time::Duration;
 
 use super::attributes::{ATTRIBUTE_BYTES_MAX, ATTRIBUTES_MAX};
-use crate::metrics::trackers::{HeartbeatReason, WarningReason};
+use crate::{
+    metrics::trackers::{HeartbeatReason, WarningReason},
+    readings::Defect,
+};
 use nomad_core::model::time::UnixMs;
 
 /// A reason why a report is not where its sender expects it, or was corrected.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Remark {
-    Invalid,
-    ZeroPosition,
-    Inaccurate {
-        accuracy_m: f64,
-        max_m: u64,
-    },
+    Unusable(Defect),
     Future {
         ahead_ms: u64,
     },
@@ -45,9 +43,9 @@ impl Remark {
     /// Returns the counter of a position that is not usable.
     pub fn heartbeat_reason(self) -> Option<HeartbeatReason> {
         match self {
-            Self::Invalid => Some(HeartbeatReason::Invalid),
-            Self::ZeroPosition => Some(HeartbeatReason::ZeroPosition),
-            Self::Inaccurate { .. } => Some(HeartbeatReason::Inaccurate),
+            Self::Unusable(Defect::Invalid) => Some(HeartbeatReason::Invalid),
+            Self::Unusable(Defect::ZeroPosition) => Some(HeartbeatReason::ZeroPosition),
+            Self::Unusable(Defect::Inaccurate { .. }) => Some(HeartbeatReason::Inaccurate),
             _ => None,
         }
     }
@@ -55,7 +53,7 @@ impl Remark {
     /// Returns the counter of any other remark.
     pub fn warning_reason(self) -> Option<WarningReason> {
         Some(match self {
-            Self::Invalid | Self::ZeroPosition | Self::Inaccurate { .. } => return None,
+            Self::Unusable(_) => return None,
             Self::Future { .. } | Self::Shifted { .. } => WarningReason::FutureTime,
             Self::RolledOver { .. } => WarningReason::WeekRollover,
             Self::Superseded | Self::Late { .. } => WarningReason::Late,
@@ -67,9 +65,11 @@ impl Remark {
     pub fn text(self) -> String {
         const ONLY_HEARTBEAT: &str = "so the report is only a heartbeat";
         match self {
-            Self::Invalid => format!("valid is false, {ONLY_HEARTBEAT}"),
-            Self::ZeroPosition => format!("the position is 0,0, {ONLY_HEARTBEAT}"),
-            Self::Inaccurate { accuracy_m, max_m } => {
+            Self::Unusable(Defect::Invalid) => format!("valid is false, {ONLY_HEARTBEAT}"),
+            Self::Unusable(Defect::ZeroPosition) => {
+                format!("the position is 0,0, {ONLY_HEARTBEAT}")
+            }
+            Self::Unusable(Defect::Inaccurate { accuracy_m, max_m }) => {
                 format!(
                     "the accuracy is {accuracy_m} m, and trackers.maxAccuracy is {max_m}, {ONLY_HEARTBEAT}"
                 )

@@ -7,15 +7,12 @@ use std::sync::Arc;
 use serde::{Serialize, Serializer, ser::SerializeMap as _};
 
 use super::attributes::Attributes;
-use crate::error::ApiError;
+use crate::{error::ApiError, readings::known};
 use nomad_core::{
     model::{compact_bytes, moves::Report, position::Spot, time::UnixMs},
     world::Position,
     write::{ClockOffset, ExpiryChange, Write},
 };
-
-/// In metres a second.
-pub const KILOMETRE_PER_HOUR: f64 = 1_000.0 / 3_600.0;
 
 /// The field of a device's value that has its [`ClockOffset`].
 pub const CLOCK_FIELD: &str = "deviceClock";
@@ -39,14 +36,10 @@ pub struct DeviceReport {
     pub speed_mps: Option<f64>,
     pub heading_degrees: Option<f64>,
     pub accuracy_m: Option<f64>,
+    pub ignition: Option<bool>,
     pub battery_percent: Option<f64>,
     pub is_charging: Option<bool>,
     pub attributes: Attributes,
-}
-
-/// Devices send -1 for what they do not know. Two decimals hide the conversion of units.
-fn known(number: Option<f64>) -> Option<f64> {
-    number.filter(|it| *it >= 0.0).map(|it| (it * 100.0).round() / 100.0)
 }
 
 /// The merge patch of a report. A null removes the field that described the previous position.
@@ -75,6 +68,9 @@ impl Serialize for Patch<'_> {
         }
         if let Some(offset) = clock_change {
             patch.serialize_entry(CLOCK_FIELD, &offset)?;
+        }
+        if let Some(is_on) = report.ignition {
+            patch.serialize_entry("ignition", &is_on)?;
         }
         if has_position {
             patch.serialize_entry("heading", &known(report.heading_degrees))?;

@@ -15,6 +15,7 @@ use super::{
 use crate::{
     backend::{Backend, Call},
     error::{ApiError, ErrorCode},
+    readings::FixCheck,
 };
 use nomad_config::TrackersConfig;
 use nomad_core::{
@@ -187,8 +188,10 @@ fn planner(call: &Call, config: &TrackersConfig, id: &ObjectId, offset_ms: i64) 
         clock_change: None,
         is_offset_estimated: false,
         overtaken_time: None,
-        geometry: call.backend().service.view.load().world.geometry,
-        max_accuracy_m: config.max_accuracy,
+        check: FixCheck {
+            geometry: call.backend().service.view.load().world.geometry,
+            max_accuracy_m: config.max_accuracy,
+        },
         attributes: name.map(Into::into),
         horizon: call.history_horizon(id),
     }

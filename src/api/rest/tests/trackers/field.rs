@@ -125,9 +125,19 @@ async fn attributes_are_those_of_the_last_report_and_a_dropped_alarm_is_reported
 
     let client = start_with(|config| config.trackers.attributes = "extra".into()).await;
     for (query, value) in [
-        ("alarm=sos&ignition=true", json!({ "extra": { "alarm": "sos", "ignition": true } })),
-        ("ignition=false&token=secret", json!({ "extra": { "ignition": false } })),
-        ("", json!({})),
+        (
+            "alarm=sos&ignition=true",
+            json!({ "extra": { "alarm": "sos", "ignition": true }, "ignition": true }),
+        ),
+        (
+            "ignition=false&token=secret",
+            json!({ "extra": { "ignition": false }, "ignition": false }),
+        ),
+        (
+            "hAcc=7&Course=90",
+            json!({ "extra": { "hAcc": 7, "Course": 90 }, "ignition": false, "accuracy": 7.0, "heading": 90.0 }),
+        ),
+        ("", json!({ "ignition": false })),
     ] {
         assert_eq!(client.send_report(&format!("lat=1&lon=1&{query}")).await["stored"], true);
         assert_eq!(client.get(OBJECT).await.json(), value);
