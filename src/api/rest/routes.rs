@@ -163,6 +163,7 @@ routes! {
     "/nomad/v1/history".body(Batch).query(&[history::tracks::RangeQuery::NAMES, history::tracks::PageQuery::NAMES, AntimeridianQuery::NAMES]) {
         GET: History => history::tracks::get,
         PUT: History => history::replacement::replace,
+        POST: History => history::replacement::add,
         DELETE: History => history::tracks::erase,
     }
     "/nomad/v1/history/trips".query(&[SearchQuery::NAMES, TripsQuery::NAMES, CleaningQuery::NAMES]) { GET: History => history::search::trips }

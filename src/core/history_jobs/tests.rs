@@ -608,3 +608,24 @@ fn replacement_outlasts_an_erasure_and_the_samples_that_it_has_replaced() {
     let long = TimeRange { from: UnixMs(NOW - 33 * DAY_MS), to: UnixMs(NOW) };
     assert!(Update::replace(home.subject(), long, Vec::new()).is_err());
 }
+
+#[test]
+fn addition_retains_the_stored_samples_and_the_erasures() {
+    let start = NOW - 5 * HOUR_MS;
+    let mut home = Home::with([start, start + 9_000]);
+    let add = |home: &mut Home, times: &[u64]| {
+        let samples = times.iter().map(|time| sample(*time, 3.0)).collect();
+        home.run(Update::add(home.subject(), samples)?).map(drop)
+    };
+    home.erase(Some(UnixMs(start + 8_000)), Some(UnixMs(start + 10_000))).unwrap();
+    for _ in 0..2 {
+        let times = [start + HOUR_MS, start + 9_000, start + 3_000, start + 500, 1];
+        assert_eq!(add(&mut home, &times), Ok(()));
+        assert_eq!(home.times(9), [start, start + 3_000, start + HOUR_MS]);
+    }
+    assert!(add(&mut home, &[start + 5_000, NOW + 30 * DAY_MS]).is_err());
+    assert_eq!(home.times(9).len(), 3);
+    let hourly = Vec::from_iter((1..=769).map(|hours| NOW - hours * HOUR_MS));
+    assert!(add(&mut home, &hourly).is_err());
+    assert_eq!(add(&mut home, &hourly[1..]), Ok(()));
+}

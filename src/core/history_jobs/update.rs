@@ -1,4 +1,4 @@
-//! The job that merges samples and markers into segments: a flush, an erasure, a replacement, a restore, an extension or a purge (history rules 2, 5, 6, 9, 11 and 12).
+//! The job that merges samples and markers into segments: a flush, an erasure, a replacement, an addition, a restore, an extension or a purge (history rules 2, 5, 6, 9, 11 and 12).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,7 +20,7 @@ use crate::{
     trigger::{Catalog, TriggerError, TriggerStep},
 };
 
-/// Maximum number of segments that one erasure examines: 32 days.
+/// Maximum number of segments that one erasure or addition examines: 32 days.
 const ERASED_HOURS_MAX: usize = 768;
 /// Maximum number of steps in which a job finds that another has written a segment first.
 const CONFLICTS_MAX: u32 = 16;
@@ -55,7 +55,7 @@ struct SegmentWrite {
 pub struct Update {
     subject: Subject,
     erasure: Option<TimeRange>,
-    /// The samples to merge: the pending list, or a saved segment.
+    /// The samples to merge: the pending list, a saved segment, or a client's samples.
     added: BTreeMap<Hour, Segment>,
     /// The samples that take the place of the erased ones.
     replacement: BTreeMap<Hour, Vec<StoredSample>>,
@@ -156,6 +156,29 @@ impl Update {
             job.replacement.entry(Hour::of(sample.time)).or_default().push(sample);
         }
         Ok(job)
+    }
+
+    /// Returns the job that merges samples into their segments, as a restore does. It skips those beyond the retention, and the fields that the rule lacks.
+    pub fn add(subject: Subject, samples: Vec<StoredSample>) -> Result<Self, TriggerError> {
+        if let Some(future) = samples.iter().find(|it| it.time > subject.latest()) {
+            let reason = format!("has the time {}, which is in the future", future.time);
+            return Err(TriggerError::invalid("items", reason));
+        }
+        let horizon = subject.spec.horizon(subject.now);
+        let mut added = BTreeMap::<Hour, Segment>::new();
+        for mut sample in samples.into_iter().filter(|sample| sample.time >= horizon) {
+            sample.fields.retain(&subject.spec.fields);
+            added.entry(Hour::of(sample.time)).or_default().samples.push(sample);
+        }
+        if added.len() > ERASED_HOURS_MAX {
+            let reason = format!(
+                "has positions in {} hours, but the limit is {ERASED_HOURS_MAX}; send them in several requests",
+                added.len()
+            );
+            return Err(TriggerError::invalid("items", reason));
+        }
+        let hours = added.keys().copied().collect();
+        Ok(Self { added, hours, ignores_pending: true, ..Self::flush(subject) })
     }
 
     pub fn restore(subject: Subject, hour: Hour, saved: Segment) -> Self {

@@ -269,6 +269,19 @@ impl HistoryCall<'_> {
         self.run_update(replacement).await
     }
 
+    /// Adds positions to the history alone. A request can be repeated.
+    pub async fn add(
+        &mut self,
+        id: &ObjectId,
+        samples: Vec<StoredSample>,
+    ) -> Result<(), ServiceError> {
+        self.call.check(Verb::Move, id)?;
+        self.call.authorize(|access| access.check_unlimited("add to a track"))?;
+        let subject = self.subject(id).await?;
+        samples.iter().try_for_each(|sample| self.call.check_spot(&sample.spot))?;
+        self.run_update(Update::add(subject, samples)?).await.map(drop)
+    }
+
     pub async fn saved(&self) -> Result<SavedHistory, ServiceError> {
         let may_save = self
             .call

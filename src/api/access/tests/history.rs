@@ -33,6 +33,24 @@ async fn start() -> Fixture {
 }
 
 #[tokio::test]
+async fn addition_needs_the_grants_history_and_move() {
+    let fixture = start().await;
+    let track = json!({ "items": [] });
+    for (grants, query, status) in [
+        ("history:*", "", 403),
+        ("history:van:2 move:*", "", 403),
+        ("history:* move:van:2", "", 403),
+        ("history:van:1 move:van:1", "&from=0", 400),
+        ("history:van:1 move:van:1", "", 204),
+    ] {
+        let sender = fixture.sender("1", grants);
+        let reply = fixture.send(&sender, &format!("POST {TRACK}{query}"), track.clone()).await;
+        assert_eq!(reply.status, status, "{grants}: {reply:?}");
+    }
+    fixture.node.stop().await;
+}
+
+#[tokio::test]
 async fn only_the_grant_history_reveals_positions() {
     let fixture = start().await;
     fixture.put("a", "1,1").await;

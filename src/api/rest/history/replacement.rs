@@ -1,7 +1,8 @@
-//! The endpoint that replaces a part of an object's history (history rule 12).
+//! The endpoints that replace a part of an object's history (history rule 12), and that add to it.
 
 use std::collections::BTreeMap;
 
+use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -12,6 +13,7 @@ use crate::{
     parsers,
     rest::{
         objects::{batch::operations, resource::decode_base64},
+        parsing::fields::parameters,
         request::{RestRequest, RestResult},
         response,
     },
@@ -19,13 +21,21 @@ use crate::{
 use nomad_core::{
     history::{FIELDS_MAX, SampleFields, StoredSample, TimeRange},
     history_jobs::PAGE_LEN_MAX,
-    model::{position::Spot, time::UnixMs, truncate::truncate},
+    model::{object::ObjectId, position::Spot, time::UnixMs, truncate::truncate},
     world::Position,
 };
 
 const FIELDS_BYTES_MAX: usize = 1_024;
 
-/// The positions that take the place of those in a range.
+parameters! {
+    pub struct SubjectQuery in Query {
+        /// The object's id.
+        #[cfg_attr(test, param(value_type = String, min_length = 1, max_length = 1024, example = "van:7"))]
+        "id" => id: ObjectId = query_subject,
+    }
+}
+
+/// Positions for an object's history.
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[cfg_attr(test, schema(example = json!({ "items": [{ "time": 1_779_010_200_120_u64, "x": 2, "y": 2 }] })))]
@@ -112,6 +122,34 @@ pub async fn replace(call: &mut Call, request: &RestRequest) -> RestResult {
             format!("{name} is missing; a replacement needs both ends of its range"),
         ));
     };
+    let samples = read_samples(call, request).await?;
+    let erased = call.history().replace(&id, TimeRange { from, to }, samples).await?.erased;
+    Ok(response::ok(&HistoryReplacement { erased }))
+}
+
+/// Adds positions to an object's history alone.
+///
+/// The positions may lie in up to 768 different hours, and a request can be repeated. It also needs the grant `move` on the object. The
+/// object stays as it is, and no trigger reports an event. Thinning, the retention and erased ranges apply as to any report.
+#[cfg_attr(test, utoipa::path(
+    post, path = "/nomad/v1/history", operation_id = "addHistory", tag = "history", params(SubjectQuery), request_body = NewTrack,
+    responses((status = 204, description = "The positions are added"), (status = 400), (status = 404), (status = 413), (status = 415), (status = 503))
+))]
+pub async fn add(call: &mut Call, request: &RestRequest) -> RestResult {
+    let mut names = PageQuery::NAMES.iter().chain(&["from", "to"]);
+    if let Some(name) = names.find(|name| request.has_query(name)) {
+        return Err(ApiError::invalid(name, format!("an addition takes no {name}; give only id")));
+    }
+    let SubjectQuery { id } = SubjectQuery::read(request)?;
+    let samples = read_samples(call, request).await?;
+    call.history().add(&id, samples).await?;
+    Ok(response::empty(StatusCode::NO_CONTENT))
+}
+
+async fn read_samples(
+    call: &mut Call,
+    request: &RestRequest,
+) -> Result<Vec<StoredSample>, ApiError> {
     let body = request.body()?;
     let samples: Vec<_> = parsers::run(body.len(), move || {
         let NewTrack { items } = serde_json::from_slice(&body).map_err(|error| {
@@ -122,6 +160,5 @@ pub async fn replace(call: &mut Call, request: &RestRequest) -> RestResult {
     })
     .await?;
     call.count_items(samples.len())?;
-    let erased = call.history().replace(&id, TimeRange { from, to }, samples).await?.erased;
-    Ok(response::ok(&HistoryReplacement { erased }))
+    Ok(samples)
 }
