@@ -8,6 +8,7 @@ use jiff::tz::TimeZone;
 
 use super::{Format, InputFormat, cell::DecimalMark, times};
 use crate::args::{ConnectionArgs, area_file::LongSides, storage_mode};
+use nomad_api::readings;
 use nomad_core::group::StorageMode;
 
 pub(crate) const IMPORT_HELP: &str = "\
@@ -19,14 +20,18 @@ Examples:
   nomad import track.csv --id-prefix vehicle: --recorded-at time
   nomad import ride.gpx --object bike:7
   nomad import log.csv --object van:7 --time-zone Europe/Berlin --replace
+  nomad import december.csv --recorded-at time --speed-unit kmh --history-only
+  nomad import plates.csv --id-prefix van: --merge
   nomad import zones.kmz --id-prefix site:
   nomad import depots.csv --id-prefix site: --circles
 
 The columns id, x or lon, y or lat, and z are found by name. The others become a JSON value. A GeoJSON or WKT
 point becomes the position; a Feature with another geometry is stored whole, without a position.
-Existing objects are replaced, so an import can be run again. Of several rows with one id, the last wins.
+Existing objects are replaced unless --merge is given, and an import can be run again. Of several rows with one id,
+the last wins; if they have times, --recorded-at or --last-wins must say what is meant.
 With --recorded-at or --object, each row is a move at its time instead, which triggers report and a history rule
 records. The rows may be in any order. GPX, KML and Google's location history have tracks too.
+As from a tracker, a point is skipped if it is at 0,0 on Earth, has valid=false, or is too inaccurate.
 Bad rows are skipped and reported with their line, and the exit code is then 1.";
 
 pub(crate) const EXPORT_HELP: &str = "\
@@ -49,14 +54,27 @@ pub(crate) struct ImportArgs {
     /// Check the rows and write nothing
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Replace each object's history between its first and its last row, instead of adding to it
-    #[arg(long)]
-    pub(super) replace: bool,
+    #[command(flatten)]
+    pub(super) target: TargetOptions,
     /// When a write is acknowledged
     #[arg(long, value_parser = storage_mode(), default_value = "safe")]
     pub(super) mode: StorageMode,
     #[command(flatten)]
     pub(super) connection: ConnectionArgs,
+}
+
+/// What the rows change.
+#[derive(Debug, Clone, Copy, Args)]
+pub(super) struct TargetOptions {
+    /// Replace each object's history between its first and its last row, instead of adding to it
+    #[arg(long)]
+    pub replace: bool,
+    /// Write tracks into the history alone: the objects stay as they are, and no trigger reports an event
+    #[arg(long)]
+    pub history_only: bool,
+    /// Change only the fields and positions that the rows have, instead of replacing the objects
+    #[arg(long, conflicts_with_all = ["history_only", "circles"])]
+    pub merge: bool,
 }
 
 /// How a file becomes records.
@@ -102,6 +120,18 @@ pub(super) struct ReadOptions {
     /// The input is the track of this one object. Its times are in a column such as time or timestamp, unless --recorded-at names one
     #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new(), conflicts_with_all = ["id", "number_rows", "no_position", "circles"])]
     pub object: Option<String>,
+    /// With --object, accept rows of several devices
+    #[arg(long, requires = "object")]
+    pub one_track: bool,
+    /// Store the last row of each id, although the rows have times and could be tracks
+    #[arg(long, conflicts_with_all = ["recorded_at", "object"])]
+    pub last_wins: bool,
+    /// Skip the points of tracks whose accuracy is worse than this; 0 for no limit [default: 100]
+    #[arg(long, value_name = "METRES")]
+    pub max_accuracy: Option<u64>,
+    /// The unit of a track's speeds, unless the column's name has one: mps, kmh, mph or kn [default: mps, or kn in Traccar's files]
+    #[arg(long, value_name = "UNIT", value_parser = speed_unit)]
+    pub speed_unit: Option<f64>,
     /// The zone of the times that have none, such as Europe/Berlin, UTC or +02:00
     #[arg(long, value_name = "ZONE", value_parser = times::zone, allow_hyphen_values = true)]
     pub time_zone: Option<TimeZone>,
@@ -209,6 +239,10 @@ fn separator(text: &str) -> Result<u8, &'static str> {
         [byte] if byte.is_ascii_punctuation() && *byte != b'"' => Ok(*byte),
         _ => Err("give one punctuation character other than a quote, or tab or space"),
     }
+}
+
+fn speed_unit(name: &str) -> Result<f64, &'static str> {
+    readings::speed_unit(name).ok_or("give mps, kmh, mph or kn")
 }
 
 fn encoding(name: &str) -> Result<&'static Encoding, &'static str> {

@@ -110,6 +110,10 @@ impl Sample {
         Some(Self { dialect, line: rank.1, rank, names, rows, quoted })
     }
 
+    pub fn names(&self) -> Vec<&str> {
+        self.names.iter().map(String::as_str).collect()
+    }
+
     /// Returns whether all cells of the header have quotes, which shows that the writer uses them.
     pub fn is_header_quoted(&self) -> bool {
         self.line > 0 && self.quoted.first().is_some_and(|cells| cells.iter().all(|it| *it))
@@ -144,7 +148,7 @@ impl Sample {
         options: &ReadOptions,
         warnings: &mut Vec<String>,
     ) -> Result<Vec<Column>, String> {
-        let names: Vec<_> = self.names.iter().map(String::as_str).collect();
+        let names = self.names();
         let is_absent = |given: &&String| !names.iter().any(|name| roles::is_named(name, given));
         if let Some(given) = options.named_columns().chain(&options.id).find(is_absent) {
             return Err(format!("the header has no column {}", quoted(given)));

@@ -6,6 +6,7 @@ use super::{
     FileError,
     args::ReadOptions,
     cell::{self, DecimalMark},
+    columns,
     csv_header::{Column, ID_ADVICE, Sample},
     csv_records::Records,
     quoted,
@@ -42,7 +43,11 @@ pub(super) struct CsvReader {
 
 impl CsvReader {
     /// Consumes the text up to the end of the header.
-    pub fn open(text: &mut Text<impl Read>, options: &ReadOptions) -> Result<Self, FileError> {
+    pub fn open(
+        text: &mut Text<impl Read>,
+        options: &mut ReadOptions,
+        findings: &mut Findings,
+    ) -> Result<Self, FileError> {
         let first_line = text.line();
         let lines = text.peek(SAMPLE_LINES)?.to_vec();
         let Some(sample) = Sample::best(&lines, first_line, options) else {
@@ -58,6 +63,8 @@ impl CsvReader {
             let (rows, line) = (pluralize(skipped, "row"), sample.line);
             warnings.push(format!("skipped {rows} above the header, which is on line {line}"));
         }
+        columns::recognize_traccar(&sample.names(), options, findings);
+        columns::find_time(&sample.names(), findings);
         let columns = sample.columns(options, &mut warnings);
         let columns = columns.map_err(|it| FileError::at(sample.line.max(first_line), it))?;
         let mark = options.decimal.unwrap_or_else(|| sample.decimal_mark(&columns));

@@ -119,6 +119,7 @@ fn of_batch(object: GameObject) -> Record {
         expires,
         spot,
         recorded_at: None,
+        repeated_time: None,
         position_time,
     }
 }
@@ -135,6 +136,7 @@ fn of_snapshot(object: SavedObject) -> Option<Record> {
         expires,
         spot,
         recorded_at: None,
+        repeated_time: None,
         position_time: object.position_time.map(UnixMs),
     })
 }

@@ -105,7 +105,7 @@ async fn run(client: Option<&ApiClient>, args: &ImportArgs, input: Input) -> Res
     let distributor = Distributor {
         lanes: client.map(|_| Lanes::new(lanes)),
         world,
-        replaces: args.replace,
+        target: args.target,
         sorted_rows,
     };
     // The formats of tracks are recognized by their content.
@@ -118,9 +118,12 @@ async fn run(client: Option<&ApiClient>, args: &ImportArgs, input: Input) -> Res
     let write = async {
         let Some((client, histories)) = client.zip(histories.as_ref()) else { return Ok(()) };
         let batches = Batches::new(client, "import the rows");
-        let lanes = queues
-            .into_iter()
-            .map(|queue| lane::run(&batches, histories, args.mode, queue, &report));
+        let lanes = queues.into_iter().map(|queue| async {
+            match args.target.history_only {
+                true => lane::run_history(histories, args.target.replace, queue, &report).await,
+                false => lane::run(&batches, histories, args.mode, queue, &report).await,
+            }
+        });
         try_join_all(lanes).await.map(drop)
     };
     let read = async {
@@ -135,13 +138,14 @@ async fn run(client: Option<&ApiClient>, args: &ImportArgs, input: Input) -> Res
         }
         ended.await.map_err(CliError::setup("read the input"))
     };
-    let Ended { mut warnings, result } =
+    let Ended { mut warnings, skipped, result } =
         tokio::try_join!(write, read).map_or_else(Ended::failed, |((), ended)| ended);
-    let Progress { tally, reading, writing, .. } = progress.into_inner();
+    let Progress { mut tally, reading, writing, .. } = progress.into_inner();
+    tally.skipped = skipped;
     drop([reading, writing]);
     warnings.extend(histories.iter().flat_map(Histories::warnings));
     warnings.iter().for_each(|warning| print_status(&format!("warning: {warning}")));
-    if let Some(histories) = histories.filter(|_| args.replace) {
+    if let Some(histories) = histories.filter(|_| args.target.replace) {
         print_status(&histories.replaced_text());
     }
     tally.conclude(verb, result)

@@ -6,6 +6,7 @@ use std::io::Read;
 use super::{
     FileError,
     args::ReadOptions,
+    columns,
     json_record::{self, Members, StringTracker},
     quoted,
     record::{Findings, Parsed},
@@ -48,7 +49,8 @@ impl JsonReader {
     pub fn next(
         &mut self,
         text: &mut Text<impl Read>,
-        context: (&ReadOptions, &mut Findings),
+        options: &mut ReadOptions,
+        findings: &mut Findings,
     ) -> Result<Option<(u64, Parsed)>, FileError> {
         let mut row = Vec::new();
         let line = loop {
@@ -98,7 +100,13 @@ impl JsonReader {
             }
         };
         let is_feature = matches!(self, Self::Features { .. });
-        Ok(Some((line, json_record::parse(&String::from_utf8_lossy(&row), context, is_feature))))
+        let row = String::from_utf8_lossy(&row);
+        if !std::mem::replace(&mut findings.has_first_row, true) {
+            let members = Members::parse(&row, "").unwrap_or_default();
+            let names = Vec::from_iter(members.0.iter().map(|(name, _)| name.as_str()));
+            columns::recognize_traccar(&names, options, findings);
+        }
+        Ok(Some((line, json_record::parse(&row, (&*options, findings), is_feature))))
     }
 }
 

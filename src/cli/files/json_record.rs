@@ -12,6 +12,7 @@ use serde_json::{json, value::RawValue};
 use super::{
     args::ReadOptions,
     cell::DecimalMark,
+    columns,
     csv_records::COLUMNS_MAX,
     quoted,
     record::{Field, Findings, GEOJSON, OtherPosition, Parsed, Record, spot},
@@ -87,6 +88,7 @@ impl<'a> Members<'a> {
         let names: Vec<_> = self.0.iter().map(|(name, _)| name.as_str()).collect();
         let has_column = |given: &str| names.iter().any(|name| roles::is_named(name, given));
         findings.unseen_columns.retain(|given| !has_column(given));
+        columns::find_time(&names, findings);
         let roles = roles::assign(&names, options, wanted)?;
         let other = match point {
             _ if options.position.is_some() => OtherPosition::Members(options, findings),

@@ -3,21 +3,16 @@
 
 use std::collections::{HashSet, VecDeque};
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::StatusCode;
-use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use serde::Deserialize;
+use tokio::sync::mpsc;
 
 use super::{
     batch::{BATCH_BYTES_MAX, Batches, OPERATIONS_MAX},
-    record::{self, Record},
-    rows::id_hash,
+    put::{Put, TrackPart},
+    record,
     tally::Outcome,
-    tracks::{
-        history::{Histories, ReplacingRow, SentRow},
-        sorter::TrackRow,
-    },
+    tracks::history::{Histories, ReplacingRow, SentRow},
 };
 use crate::{
     bench::clock::now,
@@ -25,59 +20,9 @@ use crate::{
     error::CliError,
     snapshot::{RETRY_DELAY, RETRY_TIMEOUT},
 };
-use nomad_client::wire::Point;
 use nomad_core::group::StorageMode;
 
 const TOO_LARGE: &str = "the value is larger than the node's node.storage.maxObjectBytes";
-
-/// A row on its way to the node.
-pub(super) struct Put {
-    line: u64,
-    pub id_hash: u64,
-    expires: Option<u64>,
-    pub operation: String,
-    track: Option<Box<TrackPart>>,
-    /// Its share of the memory for rows.
-    pub permit: Option<OwnedSemaphorePermit>,
-}
-
-/// What a move has besides its operation.
-struct TrackPart {
-    row: TrackRow,
-    /// Whether it has yet to replace the history since its object's previous row.
-    replaces: bool,
-    previous_time: Option<u64>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
-enum Operation<'a> {
-    Put {
-        id: &'a str,
-        value: String,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        content_type: Option<&'a str>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        ttl: Option<u64>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        position: Option<Point>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        position_detail: Option<String>,
-    },
-    Move {
-        id: &'a str,
-        #[serde(flatten)]
-        position: Point,
-        recorded_at: u64,
-        upsert: bool,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        detail: Option<&'a str>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        patch: Option<&'a RawValue>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        ttl: Option<u64>,
-    },
-}
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -86,54 +31,6 @@ struct OperationResult {
     code: Option<String>,
     detail: Option<String>,
     ignored: bool,
-}
-
-impl Put {
-    pub fn of(line: u64, record: &Record) -> Result<Self, CliError> {
-        let Record { id, value, content_type, expires, spot, .. } = record;
-        let detail = spot.as_ref().map(|spot| &spot.detail).filter(|detail| !detail.is_empty());
-        let operation = Operation::Put {
-            id,
-            value: STANDARD.encode(value),
-            content_type: content_type.as_deref(),
-            ttl: *expires,
-            position: spot.as_ref().map(|spot| Point { x: spot.at.x, y: spot.at.y, z: spot.z }),
-            position_detail: detail.map(|detail| STANDARD.encode(detail)),
-        };
-        Self::new(line, id, *expires, &operation)
-    }
-
-    pub fn of_move(
-        row: TrackRow,
-        replaces: bool,
-        previous_time: Option<u64>,
-    ) -> Result<Self, CliError> {
-        let TrackRow { ref id, time, line, x, y, z, ref detail, ref patch, expires, .. } = row;
-        let patch = patch.as_deref().and_then(|json| serde_json::from_str(json).ok());
-        let position = Point { x, y, z };
-        let operation = Operation::Move {
-            id,
-            position,
-            recorded_at: time,
-            upsert: true,
-            detail: detail.as_deref(),
-            patch,
-            ttl: expires,
-        };
-        let put = Self::new(line, id, expires, &operation)?;
-        Ok(Self { track: Some(Box::new(TrackPart { row, replaces, previous_time })), ..put })
-    }
-
-    fn new(
-        line: u64,
-        id: &str,
-        expires: Option<u64>,
-        operation: &Operation<'_>,
-    ) -> Result<Self, CliError> {
-        let operation =
-            serde_json::to_string(operation).map_err(CliError::setup("encode a row"))?;
-        Ok(Self { line, id_hash: id_hash(id), expires, operation, track: None, permit: None })
-    }
 }
 
 /// The end of a batch.
@@ -200,6 +97,30 @@ pub(super) async fn run(
     }
 }
 
+/// Like [`run`], for rows of tracks that go into the history alone.
+pub(super) async fn run_history(
+    histories: &Histories<'_>,
+    replaces: bool,
+    mut queue: mpsc::Receiver<Put>,
+    report: impl Fn(Vec<Outcome>),
+) -> Result<(), CliError> {
+    let mut received = Vec::new();
+    while queue.recv_many(&mut received, OPERATIONS_MAX).await > 0 {
+        let mut pending = VecDeque::from(std::mem::take(&mut received));
+        while !pending.is_empty() {
+            let mut batch = take_batch(&mut pending, BATCH_BYTES_MAX);
+            prepare_tracks(histories, &mut batch).await?;
+            let parts = batch.iter_mut().filter_map(|put| put.track.take());
+            let rows = Vec::from_iter(parts.map(|part| SentRow { row: part.row, is_late: false }));
+            if !replaces {
+                histories.add(&rows).await?;
+            }
+            report(histories.check(&rows).await);
+        }
+    }
+    Ok(())
+}
+
 /// Runs the replacements that the rows ask for. Returns whether a history rule records some row.
 async fn prepare_tracks(histories: &Histories<'_>, batch: &mut [Put]) -> Result<bool, CliError> {
     let mut replacing = Vec::new();
@@ -230,7 +151,9 @@ fn take_batch(pending: &mut VecDeque<Put>, bytes_max: usize) -> Vec<Put> {
 fn settle(batch: Vec<Put>, results: Vec<OperationResult>) -> Settled {
     let Settled { mut outcomes, mut sent, mut again, mut failure } = Settled::default();
     let mut repeated_ids = HashSet::new();
-    for (put, OperationResult { status, code, detail, ignored }) in batch.into_iter().zip(results) {
+    for (mut put, OperationResult { status, code, detail, ignored }) in
+        batch.into_iter().zip(results)
+    {
         let detail = detail.unwrap_or_default();
         let status =
             StatusCode::from_u16(status as u16).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -241,6 +164,9 @@ fn settle(batch: Vec<Put>, results: Vec<OperationResult>) -> Settled {
             let refused = Box::new(CliRefusal { status, code, detail, ..CliRefusal::default() });
             let what = format!("import line {}", put.line);
             failure.get_or_insert(CliError::Refused { what, refused, hint: "" });
+            repeated_ids.insert(put.id_hash);
+            again.push(put);
+        } else if put.switch_after(status) {
             repeated_ids.insert(put.id_hash);
             again.push(put);
         } else if status.is_success() {
@@ -259,7 +185,7 @@ fn settle(batch: Vec<Put>, results: Vec<OperationResult>) -> Settled {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{super::record::Record, *};
 
     fn puts(ids: &[&str]) -> Vec<Put> {
         let record = |id: &str| Record { id: id.to_owned(), ..Record::default() };

@@ -7,6 +7,7 @@ mod args;
 mod bar;
 pub(crate) mod batch;
 mod cell;
+mod columns;
 mod csv_header;
 mod csv_reader;
 mod csv_records;
@@ -14,18 +15,23 @@ mod csv_writer;
 pub(crate) mod destination;
 mod distributor;
 mod export;
+mod fixes;
+mod ids;
 mod import;
 mod input;
 mod json_reader;
 mod json_record;
 mod json_writer;
 mod lane;
+mod local_times;
 mod point;
+mod put;
 mod reader;
 mod record;
 mod roles;
 mod rows;
 mod shape;
+mod spool;
 mod tally;
 #[cfg(test)]
 mod tests;
@@ -126,6 +132,9 @@ pub(super) enum FileError {
     /// The rest of the input cannot be read.
     #[error("line {line}: {reason}")]
     Unreadable { line: u64, reason: String },
+    /// The flags do not say what the rows mean. The rows that were held back are not written.
+    #[error("{0}")]
+    Ambiguous(String),
     /// Each of them has been reported or counted.
     #[error("the input has {}; correct it and import it again", pluralize(*.0, "bad row"))]
     BadRows(u64),

@@ -2,6 +2,8 @@
 
 use std::io::Read;
 
+use jiff::tz::TimeZone;
+
 use super::{
     FileError, InputFormat,
     args::ReadOptions,
@@ -29,31 +31,37 @@ pub(super) enum Reader<R> {
     Empty(Text<R>),
     Csv(Text<R>, Box<CsvReader>),
     Json(Text<R>, JsonReader),
-    Google(Text<R>, GoogleReader),
+    Google(Text<R>, Box<GoogleReader>),
     Listing(Text<R>),
-    Gpx(Xml<R>, GpxReader),
+    Gpx(Xml<R>, Box<GpxReader>),
     Kml(Xml<R>, Box<KmlReader>),
 }
 
 impl<R: Read> Reader<R> {
-    /// The header of an exported track adds `--recorded-at` to the options.
-    pub fn open(from: R, options: &mut ReadOptions) -> Result<Self, FileError> {
+    /// The header of an exported track, or of Traccar's, adds to the options.
+    pub fn open(
+        from: R,
+        options: &mut ReadOptions,
+        findings: &mut Findings,
+    ) -> Result<Self, FileError> {
         use InputFormat::{Csv, Geojson, Geojsonl, Google, Gpx, Kml, Ndjson, Tsv};
         let mut text = Text::new(from, options.encoding);
         // A leading tab may be a separator.
         let first = text.skip(|byte| is_blank(byte) && byte != b'\t')?;
         // Whatever the flags say, the lines of XML are no rows.
         if first == Some(b'<') && xml::is_xml(text.peek(1)?) {
-            return Self::open_xml(text);
+            return Self::open_xml(text, options);
         }
         let reader = match (options.format, first) {
-            (None, Some(_)) if !options.columns.is_empty() => return Self::open_csv(text, options),
+            (None, Some(_)) if !options.columns.is_empty() => {
+                return Self::open_csv(text, options, findings);
+            }
             (Some(Ndjson | Geojsonl), None) => return Ok(Self::Empty(text)),
             (_, None) => return Err(FileError::at(text.line(), "the input is empty")),
-            (Some(Gpx | Kml), _) => return Self::open_xml(text),
-            (Some(Google), _) => Self::Google(text, GoogleReader::default()),
+            (Some(Gpx | Kml), _) => return Self::open_xml(text, options),
+            (Some(Google), _) => Self::Google(text, Box::default()),
             (None, Some(b'{' | b'[')) if is_google(&mut text)? => {
-                Self::Google(text, GoogleReader::default())
+                Self::Google(text, Box::default())
             }
             (Some(Geojson), _) | (Some(Ndjson) | None, Some(b'[')) => {
                 return Ok(Self::Json(text, JsonReader::Values));
@@ -64,7 +72,7 @@ impl<R: Read> Reader<R> {
                 return Ok(Self::Json(text, reader));
             }
             (None, _) if listing::is_listing(text.peek(1)?) => Self::Listing(text),
-            (Some(Csv | Tsv) | None, _) => return Self::open_csv(text, options),
+            (Some(Csv | Tsv) | None, _) => return Self::open_csv(text, options, findings),
         };
         match options.object {
             Some(_) => Ok(reader),
@@ -75,22 +83,30 @@ impl<R: Read> Reader<R> {
         }
     }
 
-    fn open_csv(mut text: Text<R>, options: &mut ReadOptions) -> Result<Self, FileError> {
+    fn open_csv(
+        mut text: Text<R>,
+        options: &mut ReadOptions,
+        findings: &mut Findings,
+    ) -> Result<Self, FileError> {
         let header = text.peek(1)?;
         if TRACK_HEADERS.iter().any(|it| header.starts_with(it.as_bytes()))
-            && !(options.no_position || options.circles || options.number_rows)
+            && !(options.no_position || options.circles || options.number_rows || options.last_wins)
             && options.columns.is_empty()
         {
             options.recorded_at.get_or_insert_with(|| "time".to_owned());
         }
-        let reader = CsvReader::open(&mut text, options)?;
+        let reader = CsvReader::open(&mut text, options, findings)?;
         Ok(Self::Csv(text, Box::new(reader)))
     }
 
-    fn open_xml(text: Text<R>) -> Result<Self, FileError> {
+    fn open_xml(text: Text<R>, options: &mut ReadOptions) -> Result<Self, FileError> {
         let xml = Xml::open(text)?;
         match xml.name(0) {
-            "gpx" => Ok(Self::Gpx(xml, GpxReader::default())),
+            "gpx" => {
+                // The times of GPX are in UTC by definition.
+                options.time_zone.get_or_insert(TimeZone::UTC);
+                Ok(Self::Gpx(xml, Box::default()))
+            }
             "kml" | "Document" | "Folder" => Ok(Self::Kml(xml, Box::default())),
             "" => Err(FileError::at(xml.line(), "the input has no element of XML")),
             root => Err(FileError::at(
@@ -106,23 +122,23 @@ impl<R: Read> Reader<R> {
     /// Returns the next row with its first line. If that is a whole track, its points are in the findings instead.
     pub fn next(
         &mut self,
-        options: &ReadOptions,
+        options: &mut ReadOptions,
         findings: &mut Findings,
     ) -> Result<Option<(u64, Parsed)>, FileError> {
         match self {
             Self::Empty(_) => Ok(None),
-            Self::Csv(text, reader) => reader.next(text, (options, findings)),
-            Self::Json(text, reader) => reader.next(text, (options, findings)),
+            Self::Csv(text, reader) => reader.next(text, (&*options, findings)),
+            Self::Json(text, reader) => reader.next(text, options, findings),
             Self::Listing(text) => listing::next(text, options),
-            Self::Gpx(xml, reader) => reader.next(xml, (options, findings)),
-            Self::Kml(xml, reader) => reader.next(xml, (options, findings)),
-            Self::Google(text, reader) => {
-                Ok(reader.next(text, (options, findings))?.map(|(line, points)| {
-                    findings.track = Some(points);
-                    (line, Err(String::new()))
-                }))
-            }
+            Self::Gpx(xml, reader) => reader.next(xml, (&*options, findings)),
+            Self::Kml(xml, reader) => reader.next(xml, (&*options, findings)),
+            Self::Google(text, reader) => reader.next(text, (&*options, findings)),
         }
+    }
+
+    /// Returns whether the rows have columns that the flags can name.
+    pub fn is_table(&self) -> bool {
+        matches!(self, Self::Csv(..) | Self::Json(..))
     }
 
     pub fn warnings(&self, options: &ReadOptions) -> Vec<String> {

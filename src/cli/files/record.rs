@@ -9,8 +9,8 @@ use super::{
     cell::{self, DecimalMark},
     json_record::{Members, compact, json_string},
     point, quoted,
-    roles::Role,
-    times,
+    roles::{Role, is_named, usual_rank},
+    times::{self, Instants},
 };
 use nomad_core::{
     model::{object::parse_content_type, position::Spot, time::UnixMs},
@@ -31,6 +31,8 @@ pub(super) struct Record {
     pub spot: Option<Spot>,
     /// With a time, the record is a move, and its value a patch.
     pub recorded_at: Option<UnixMs>,
+    /// The later meaning of a local time that occurs twice. The order of the rows decides between that and `recorded_at`.
+    pub repeated_time: Option<UnixMs>,
     /// The time of an exported position. An import ignores it.
     pub position_time: Option<UnixMs>,
 }
@@ -58,6 +60,12 @@ pub(super) struct Findings {
     /// The quoted name of the first track whose object is named after it.
     pub track_name: Option<String>,
     pub has_several_devices: bool,
+    /// The first column whose name suggests times.
+    pub time_column: Option<String>,
+    /// Whether the first row of JSON was examined for Traccar's columns.
+    pub has_first_row: bool,
+    /// Whether the speeds count as knots because the columns are Traccar's.
+    pub is_traccar: bool,
     /// The number of parts of the input that are no rows, by their noun and what follows that in a warning.
     pub skipped: BTreeMap<(&'static str, &'static str), u64>,
 }
@@ -156,9 +164,9 @@ impl<'a> Field<'a> {
         bytes.map_err(|error| format!("{name} is not base64: {error}"))
     }
 
-    fn time(self, name: &str, options: &ReadOptions) -> Result<UnixMs, String> {
+    fn time(self, name: &str, options: &ReadOptions) -> Result<Instants, String> {
         let text = self.text(name)?;
-        let parse = |text: &str| times::parse(text, options.time_zone.as_ref());
+        let parse = |text: &str| times::instants(text, options.time_zone.as_ref());
         let number = cell::with_point(text.trim(), self.mark).and_then(|it| parse(&it).ok());
         number
             .map_or_else(|| parse(text.trim()), Ok)
@@ -223,6 +231,24 @@ fn position(fields: &[NamedField<'_>], other: OtherPosition<'_>) -> Result<Optio
     }
 }
 
+/// If the time of a track is in two columns, such as `Date` and `Time`, returns its text and removes the second column.
+fn take_split_time(fields: &mut Vec<NamedField<'_>>) -> Option<String> {
+    let (name, _, own) = *fields.iter().find(|(_, role, _)| *role == Role::RecordedAt)?;
+    let own = own.text(name).ok()?;
+    let name = name.to_ascii_lowercase();
+    let is_date = name.contains("date") && !name.contains("time");
+    let (own_word, other_word) = if is_date { ("date", "time") } else { ("time", "date") };
+    let counterpart = name.replace(own_word, other_word);
+    let (index, text) = fields.iter().enumerate().find_map(|(index, (other, role, field))| {
+        let is_other = is_named(other, &counterpart) || usual_rank(other, &[other_word]).is_some();
+        let other = (*role == Role::Member && is_other).then(|| field.text(other))?.ok()?;
+        let text = if is_date { times::joined(&own, &other) } else { times::joined(&other, &own) };
+        Some((index, text?))
+    })?;
+    fields.remove(index);
+    Some(text)
+}
+
 impl Record {
     /// Assembles a record. The id is empty if no field has it.
     pub fn of<'a>(
@@ -233,7 +259,8 @@ impl Record {
         let is_set = |(_, role, field): &NamedField<'_>| {
             *role == Role::Member || !(field.is_json && field.raw == "null")
         };
-        let fields: Vec<_> = fields.filter(is_set).collect();
+        let mut fields: Vec<_> = fields.filter(is_set).collect();
+        let split_time = take_split_time(&mut fields);
         let mut record = Self { spot: position(&fields, other)?, ..Self::default() };
         let has_height =
             options.has_separate_height() || fields.iter().any(|(_, role, _)| *role == Role::X);
@@ -257,8 +284,17 @@ impl Record {
                     content_type = Some(parsed.map_err(|error| error.to_string())?);
                 }
                 Role::Expires => record.expires = Some(field.seconds(name)?).filter(|at| *at > 0),
-                Role::RecordedAt => record.recorded_at = Some(field.time(name, options)?),
-                Role::PositionTime => record.position_time = field.time(name, options).ok(),
+                Role::RecordedAt => {
+                    let time = match &split_time {
+                        Some(text) => Field::plain(text).time(name, options)?,
+                        None => field.time(name, options)?,
+                    };
+                    record.recorded_at = Some(time.first);
+                    record.repeated_time = time.second;
+                }
+                Role::PositionTime => {
+                    record.position_time = field.time(name, options).ok().map(|it| it.first)
+                }
                 Role::Detail => detail = Some(field.base64(name)?),
                 Role::Member | Role::Z => add_member(&mut members, Role::member_name(name), field),
                 Role::Fields => {

@@ -1,10 +1,6 @@
 //! The rows of an input in any format, with their final ids.
 
-use std::{
-    collections::HashSet,
-    hash::{DefaultHasher, Hash as _, Hasher as _},
-    io::Read,
-};
+use std::io::Read;
 
 use serde_json::json;
 
@@ -12,28 +8,30 @@ use super::{
     FileError,
     args::ReadOptions,
     csv_header::ID_ADVICE,
+    fixes::Fixes,
+    ids::Ids,
     json_record::{FEATURE_START, Members},
+    local_times::LocalTimes,
     quoted,
     reader::Reader,
     record::{Findings, GEOJSON, JSON, Parsed, Record},
 };
 use crate::output::format::{one_line, pluralize};
+use nomad_api::readings::length_unit;
 use nomad_core::{
-    model::object::ObjectId,
+    model::{json::visit_members, object::ObjectId},
     world::{Area, Geometry},
 };
 
-/// The number of ids that are remembered to warn of repetitions. Their hashes take 36 MiB.
-const SEEN_IDS_MAX: usize = 3_500_000;
 /// The ids of a last row that probably sums up the others.
 const TOTALS: [&str; 4] = ["total", "totals", "grand total", "sum"];
 
 /// A number of rows, with the line and the reason of the first.
 #[derive(Default)]
-struct Problems(u64, Option<(u64, String)>);
+pub(super) struct Problems(pub u64, pub Option<(u64, String)>);
 
 impl Problems {
-    fn add(&mut self, line: u64, reason: String) {
+    pub fn add(&mut self, line: u64, reason: String) {
         self.0 += 1;
         self.1.get_or_insert((line, reason));
     }
@@ -44,8 +42,6 @@ pub(super) struct Rows<R> {
     /// The further points of a row that is a whole track, and its line.
     points: std::vec::IntoIter<Parsed>,
     points_line: u64,
-    /// With `--object`, the first id that the input has.
-    first_id: Option<String>,
     options: ReadOptions,
     /// The kind of the world, if it is known.
     geometry: Option<Geometry>,
@@ -55,10 +51,9 @@ pub(super) struct Rows<R> {
     doubtful_shapes: Problems,
     defective_shapes: Problems,
     count: u64,
-    seen_ids: HashSet<u64>,
-    repeated: u64,
-    /// The line and quoted id of the first repetition.
-    first_repeated: Option<(u64, String)>,
+    ids: Ids,
+    local_times: LocalTimes,
+    fixes: Fixes,
     shapes: u64,
     unpositioned: u64,
     /// The points whose values have a field `radius`, and those with a field `recordedAt`.
@@ -74,15 +69,16 @@ impl<R: Read> Rows<R> {
         mut options: ReadOptions,
         geometry: Option<Geometry>,
     ) -> Result<Self, FileError> {
-        let reader = Reader::open(from, &mut options)?;
+        let mut findings = Findings::default();
+        let reader = Reader::open(from, &mut options, &mut findings)?;
         // A header has shown its columns.
         let named = options.named_columns().filter(|_| matches!(reader, Reader::Json(..)));
-        let findings = Findings { unseen_columns: named.cloned().collect(), ..Findings::default() };
+        findings.unseen_columns = named.cloned().collect();
         Ok(Self {
             reader,
             points: Vec::new().into_iter(),
             points_line: 0,
-            first_id: None,
+            fixes: Fixes::new(&options, geometry.unwrap_or_default()),
             options,
             geometry,
             findings,
@@ -90,9 +86,8 @@ impl<R: Read> Rows<R> {
             doubtful_shapes: Problems::default(),
             defective_shapes: Problems::default(),
             count: 0,
-            seen_ids: HashSet::new(),
-            repeated: 0,
-            first_repeated: None,
+            ids: Ids::default(),
+            local_times: LocalTimes::default(),
             shapes: 0,
             unpositioned: 0,
             with_radius: 0,
@@ -101,25 +96,59 @@ impl<R: Read> Rows<R> {
         })
     }
 
-    /// Returns the next row with its first line.
+    /// Returns the next row with its first line. It skips the points of tracks that are not usable.
     pub fn next(&mut self) -> Result<Option<(u64, Parsed)>, FileError> {
-        let (line, parsed) = loop {
-            if let Some(point) = self.points.next() {
-                break (self.points_line, point);
-            }
-            let Some((line, parsed)) = self.reader.next(&self.options, &mut self.findings)? else {
-                return self.check_end().map(|()| None);
+        while let Some((line, parsed)) = self.read()? {
+            self.count += 1;
+            let own_id = parsed.as_ref().ok().filter(|_| self.options.object.is_some());
+            let own_id = own_id.map(|record| record.id.clone());
+            let record = match parsed.and_then(|record| self.identify(line, record)) {
+                Ok(record) => record,
+                Err(reason) => return Ok(Some((line, Err(reason)))),
             };
-            match self.findings.track.take() {
-                Some(points) => (self.points, self.points_line) = (points.into_iter(), line),
-                None => break (line, parsed),
+            let time_column = self.findings.time_column.as_deref().filter(|_| self.may_be_tracks());
+            self.ids.add(line, own_id.as_deref().unwrap_or(&record.id), &record, time_column)?;
+            if time_column.is_some() || self.reader.is_table() && record.recorded_at.is_some() {
+                self.ids.add_device(line, &record, &self.options)?;
             }
-        };
-        self.count += 1;
-        Ok(Some((line, parsed.and_then(|record| self.identify(line, record)))))
+            if let Some(record) = self.fixes.clean(line, record, &self.options) {
+                return Ok(Some((line, Ok(record))));
+            }
+        }
+        self.check_end().map(|()| None)
+    }
+
+    fn read(&mut self) -> Result<Option<(u64, Parsed)>, FileError> {
+        loop {
+            if let Some(point) = self.points.next() {
+                return Ok(Some((self.points_line, point)));
+            }
+            let row = self.reader.next(&mut self.options, &mut self.findings)?;
+            match (row, self.findings.track.take()) {
+                (Some((line, _)), Some(points)) => {
+                    self.points = points.into_iter();
+                    self.points_line = line;
+                }
+                (row, _) => return Ok(row),
+            }
+        }
+    }
+
+    /// Returns whether the rows are read as objects, although a repeated id would show that they are tracks.
+    pub fn may_be_tracks(&self) -> bool {
+        let ReadOptions { last_wins, number_rows, no_position, circles, .. } = self.options;
+        let is_decided =
+            last_wins || number_rows || no_position || circles || self.options.is_track();
+        !is_decided && self.reader.is_table() && self.findings.time_column.is_some()
+    }
+
+    /// The number of points that were not usable.
+    pub fn skipped(&self) -> u64 {
+        self.fixes.skipped()
     }
 
     fn check_end(&self) -> Result<(), FileError> {
+        self.ids.check_end(&self.options)?;
         match self.findings.unseen_columns.first() {
             Some(name) if self.count > 0 => Err(FileError::UnusedFlag(quoted(name))),
             _ if self.count == 0 && !self.findings.skipped.is_empty() => Err(FileError::NoRows),
@@ -130,9 +159,7 @@ impl<R: Read> Rows<R> {
     fn identify(&mut self, line: u64, mut record: Record) -> Parsed {
         let is_total = TOTALS.iter().any(|word| record.id.eq_ignore_ascii_case(word));
         if let Some(object) = &self.options.object {
-            let given = std::mem::replace(&mut record.id, object.clone());
-            self.findings.has_several_devices |=
-                !given.is_empty() && *self.first_id.get_or_insert_with(|| given.clone()) != given;
+            record.id.clone_from(object);
         } else if self.options.number_rows {
             record.id = self.count.to_string();
         } else if record.id.is_empty() {
@@ -144,14 +171,8 @@ impl<R: Read> Rows<R> {
             return Err("with --recorded-at or --object, a row needs a time and a point".to_owned());
         }
         self.examine_point(&mut record)?;
-        let hash = id_hash(&record.id);
-        let is_new = match self.seen_ids.len() < SEEN_IDS_MAX {
-            true => self.seen_ids.insert(hash),
-            false => !self.seen_ids.contains(&hash),
-        };
-        if !is_new && record.recorded_at.is_none() {
-            self.repeated += 1;
-            self.first_repeated.get_or_insert_with(|| (line, quoted(&record.id)));
+        if self.options.time_zone.is_some() {
+            self.local_times.resolve(line, &mut record)?;
         }
         match (&mut record.spot, record.content_type.as_deref()) {
             (None, Some(GEOJSON)) => self.check_shape(line, &record.value),
@@ -165,20 +186,26 @@ impl<R: Read> Rows<R> {
     /// Makes a circle of a point with a radius, or counts the fields that are probably not meant as data.
     fn examine_point(&mut self, record: &mut Record) -> Result<(), String> {
         let is_json = record.content_type.as_deref() == Some(JSON);
-        let value = str::from_utf8(&record.value).ok().filter(|_| is_json);
+        let value =
+            str::from_utf8(&record.value).ok().filter(|_| is_json && record.recorded_at.is_none());
         let Some((spot, value)) = record.spot.as_ref().zip(value) else { return Ok(()) };
-        let member =
-            |name| value.contains(name).then(|| Members::parse(value, "").ok()?.get(name))?;
-        self.with_time += u64::from(member("recordedAt").is_some());
+        let has_time = value.contains("recordedAt")
+            && Members::parse(value, "").is_ok_and(|it| it.get("recordedAt").is_some());
+        self.with_time += u64::from(has_time);
+        let radius = radius_of(value);
         if !self.options.circles {
-            self.with_radius += u64::from(member("radius").is_some());
+            self.with_radius += u64::from(radius.is_some());
             return Ok(());
         }
-        if !member("radius").is_some_and(|it| it.parse().is_ok_and(|radius: f64| radius > 0.0)) {
+        let Some(Radius { metres, is_property }) = radius else {
             return Err(
-                "with --circles, a point needs a column radius with a number above 0".to_owned()
+                "with --circles, a point needs a column radius with a number above 0, in m, km or ft".to_owned()
             );
-        }
+        };
+        let value = match value.trim_end().strip_suffix('}').filter(|_| !is_property) {
+            Some(fields) => format!(r#"{fields},"radius":{metres}}}"#),
+            None => value.to_owned(),
+        };
         let geometry = json!({ "type": "Point", "coordinates": [spot.at.x, spot.at.y] });
         record.value =
             format!(r#"{FEATURE_START}"geometry":{geometry},"properties":{value}}}"#).into();
@@ -210,18 +237,23 @@ impl<R: Read> Rows<R> {
                 "each track's name is the id of its object, such as {name}; --object gives another"
             ));
         }
-        if self.findings.has_several_devices {
+        if self.findings.is_traccar {
+            warnings.push(
+                "the columns are Traccar's, so the rows are tracks, and their speeds in knots; --speed-unit names another unit"
+                    .to_owned(),
+            );
+        }
+        warnings.extend(self.fixes.warnings().chain(self.local_times.warning()));
+        let has_several_devices =
+            self.findings.has_several_devices || self.ids.may_be_several_devices(&self.options);
+        if has_several_devices && !self.options.one_track {
             warnings.push(
                 "the rows have several ids or devices, but --object makes one track of them"
                     .to_owned(),
             );
         }
-        if let Some((line, id)) = &self.first_repeated {
-            let rows = pluralize(self.repeated, "row");
-            warnings.push(format!(
-                "{rows} with the id of an earlier one, first {id} on line {line}; the last row wins, unless --recorded-at makes a track of them"
-            ));
-        }
+        let time_column = self.findings.time_column.as_deref().filter(|_| self.may_be_tracks());
+        warnings.extend(self.ids.warnings(&self.options, time_column));
         if let Some(columns) =
             self.findings.point_columns.as_ref().filter(|_| self.options.position.is_none())
         {
@@ -249,7 +281,7 @@ impl<R: Read> Rows<R> {
                 "{points} with a radius, which is only data; --circles makes fences of them"
             ));
         }
-        if self.with_time > 0 && !self.options.is_track() {
+        if self.with_time > 0 && !self.options.is_track() && !self.options.last_wins {
             let rows = pluralize(self.with_time, "row");
             warnings.push(format!(
                 "{rows} with recordedAt, which is only data, so an old row replaces a newer position; \
@@ -272,8 +304,23 @@ impl<R: Read> Rows<R> {
     }
 }
 
-pub(super) fn id_hash(id: &str) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    id.hash(&mut hasher);
-    hasher.finish()
+struct Radius {
+    metres: f64,
+    /// Whether the field is named `radius`, as a circle needs it.
+    is_property: bool,
+}
+
+/// Returns the number above 0 in the field `radius`, or else in one such as `Radius (m)`.
+fn radius_of(value: &str) -> Option<Radius> {
+    let mut found = None::<Radius>;
+    let mut has_property = false;
+    visit_members(value, |member| {
+        let name = member.name();
+        let Some(unit) = length_unit(&name, "radius").filter(|_| !has_property) else { return };
+        has_property = name == "radius";
+        let metres = member.value.parse::<f64>().ok().map(|radius| radius * unit);
+        let metres = metres.filter(|metres| *metres > 0.0 && metres.is_finite());
+        found = metres.map(|metres| Radius { metres, is_property: has_property });
+    });
+    found
 }

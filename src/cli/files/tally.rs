@@ -40,6 +40,8 @@ pub(super) struct Tally {
     /// The backfilled rows are among these.
     imported: u64,
     backfilled: u64,
+    /// The points whose position is not usable. They have no [`Outcome`].
+    pub skipped: u64,
     expired: u64,
     late: u64,
     beyond_retention: u64,
@@ -91,6 +93,7 @@ impl Tally {
         }
         let mut counts = format!("{} {verb}", pluralize(self.imported, "row"));
         let others = [
+            (self.skipped, "skipped", ""),
             (self.expired, "expired", ""),
             (
                 self.late,

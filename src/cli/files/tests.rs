@@ -1,5 +1,8 @@
 //! Files as people save them, and the round trip through each format.
 
+mod google_timeline;
+mod gpx_and_kml;
+mod reports;
 mod tools;
 mod tracks;
 
@@ -346,6 +349,7 @@ fn random_record(random: &mut SmallRng) -> Record {
     let types = [None, Some("application/json"), Some("application/geo+json"), Some("=a;\"b\"")];
     Record {
         recorded_at: None,
+        repeated_time: None,
         position_time: None,
         id: Some(random_text(random).replace(char::is_control, ""))
             .filter(|id| !id.is_empty())

@@ -1,6 +1,10 @@
 //! Reads the times in files, as devices, spreadsheets and GDAL write them.
 
-use jiff::{Timestamp, fmt::temporal::DateTimeParser, tz::TimeZone};
+use jiff::{
+    Timestamp,
+    fmt::temporal::DateTimeParser,
+    tz::{AmbiguousOffset, TimeZone},
+};
 
 use nomad_core::{
     model::{
@@ -12,33 +16,65 @@ use nomad_core::{
 
 const FORMS: &str = "must be Unix seconds or milliseconds, or a time such as 2026-05-17T09:30:00Z";
 
+/// Parses a name of the IANA database, or an offset such as `+02:00` or `UTC+2`, whose plus is east.
+/// It refuses the rules of POSIX, such as `CET+1`, whose plus is west.
 pub(crate) fn zone(text: &str) -> Result<TimeZone, &'static str> {
-    DateTimeParser::new()
-        .parse_time_zone(text)
-        .map_err(|_| "give a name such as Europe/Berlin or UTC, or an offset such as +02:00")
+    let upper = text.to_ascii_uppercase();
+    let offset = upper.strip_prefix("UTC").or(upper.strip_prefix("GMT")).unwrap_or(&upper);
+    let zone = match offset.split_at_checked(1) {
+        Some((sign @ ("+" | "-"), rest)) => {
+            let padding = "0".repeat(rest.bytes().take_while(u8::is_ascii_digit).count() % 2);
+            DateTimeParser::new().parse_time_zone(format!("{sign}{padding}{rest}"))
+        }
+        _ => TimeZone::get(text),
+    };
+    zone.map_err(|_| "give a name such as Europe/Berlin or UTC, or an offset such as +02:00")
+}
+
+/// The instants that a time may mean.
+pub(super) struct Instants {
+    pub first: UnixMs,
+    /// Set for a local time that the zone's clocks show twice.
+    pub second: Option<UnixMs>,
 }
 
 /// `zone` applies to a time without an offset. The error follows "but".
 pub(super) fn parse(text: &str, zone: Option<&TimeZone>) -> Result<UnixMs, &'static str> {
+    match instants(text, zone)? {
+        Instants { first, second: None } => Ok(first),
+        _ => Err("occurs twice in that zone, whose clocks change then; give the row an offset"),
+    }
+}
+
+/// Like [`parse`], and accepts a local time that occurs twice.
+pub(super) fn instants(text: &str, zone: Option<&TimeZone>) -> Result<Instants, &'static str> {
     if let Ok(number) = text.parse::<f64>() {
-        let is_seconds = (0.0..SECONDS_MAX as f64).contains(&number);
-        return if is_seconds {
-            Ok(UnixMs((number * 1e3).round() as u64))
-        } else {
-            parse_unix_ms(text).ok_or(FORMS)
+        let first = match (0.0..SECONDS_MAX as f64).contains(&number) {
+            true => UnixMs((number * 1e3).round() as u64),
+            false => parse_unix_ms(text).ok_or(FORMS)?,
         };
+        return Ok(Instants { first, second: None });
     }
     let parsed =
         DateTime::parse(text).or_else(|| DateTime::parse(&normalized(text)?)).ok_or(FORMS)?;
-    let nanos = match zone {
-        _ if parsed.has_offset => parsed.nanos,
-        Some(zone) => in_zone(parsed.nanos, zone)?,
-        None if parsed.has_time => {
-            return Err("has no zone; name it with --time-zone, such as Europe/Berlin or UTC");
+    match zone {
+        Some(zone) if !parsed.has_offset => in_zone(parsed.nanos, zone),
+        None if parsed.has_time && !parsed.has_offset => {
+            Err("has no zone; name it with --time-zone, such as Europe/Berlin or UTC")
         }
-        None => parsed.nanos,
-    };
+        _ => Ok(Instants { first: unix_ms(parsed.nanos)?, second: None }),
+    }
+}
+
+fn unix_ms(nanos: i128) -> Result<UnixMs, &'static str> {
     u64::try_from(nanos.div_euclid(1_000_000)).map(UnixMs).map_err(|_| "must be from 1970 on")
+}
+
+/// Returns the text of a time, if `time` is only a time of day and `date` only a date.
+pub(super) fn joined(date: &str, time: &str) -> Option<String> {
+    let (hours, rest) = time.trim().split_once(':')?;
+    let is_hour = (1..=2).contains(&hours.len()) && hours.bytes().all(|it| it.is_ascii_digit());
+    (is_hour && !date.contains(':')).then(|| format!("{} {hours:0>2}:{rest}", date.trim()))
 }
 
 /// Gives a date with slashes its dashes, and a time of day its seconds.
@@ -52,18 +88,44 @@ fn normalized(text: &str) -> Option<String> {
 }
 
 /// Converts a local time, given as if it were in UTC.
-fn in_zone(local_nanos: i128, zone: &TimeZone) -> Result<i128, &'static str> {
+fn in_zone(local_nanos: i128, zone: &TimeZone) -> Result<Instants, &'static str> {
     let local =
         TimeZone::UTC.to_datetime(Timestamp::from_nanosecond(local_nanos).map_err(|_| FORMS)?);
-    let instant = zone.to_ambiguous_timestamp(local).unambiguous();
-    instant.map(Timestamp::as_nanosecond).map_err(
-        |_| "occurs twice or never in that zone, whose clocks change then; give the row an offset",
-    )
+    if matches!(zone.to_ambiguous_timestamp(local).offset(), AmbiguousOffset::Gap { .. }) {
+        return Err("never occurs in that zone, whose clocks change then; give the row an offset");
+    }
+    let first = zone.to_ambiguous_timestamp(local).earlier().map_err(|_| FORMS)?;
+    let second = zone.to_ambiguous_timestamp(local).later().map_err(|_| FORMS)?;
+    Ok(Instants {
+        first: unix_ms(first.as_nanosecond())?,
+        second: (second != first).then(|| unix_ms(second.as_nanosecond())).transpose()?,
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn plus_in_an_offset_is_east() {
+        for (text, minutes) in [
+            ("UTC+2", 120),
+            ("gmt+2", 120),
+            ("+2", 120),
+            ("UTC+02:00", 120),
+            ("GMT+0530", 330),
+            ("UTC+5:30", 330),
+            ("UTC-11", -660),
+            ("-03:30", -210),
+            ("GMT", 0),
+        ] {
+            let offset = zone(text).unwrap().to_offset(Timestamp::UNIX_EPOCH);
+            assert_eq!(offset.seconds(), minutes * 60, "{text}");
+        }
+        for text in ["", "UTC+", "UTC2", "UTC+99", "UTC+2x", "CET+1", "UT+2", "<+02>-2"] {
+            assert!(zone(text).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn each_form_gives_the_same_time() {

@@ -97,8 +97,9 @@ async fn imported_track_has_its_events_and_an_old_row_changes_nothing() {
         http.get("/nomad/v1/objects/van:1").await.json(),
         json!({ "driver": "Ada", "fuel": 8 })
     );
+    assert_mentions(&import(track, "import --dry-run").fails(1).await, "--recorded-at recordedAt");
     assert_mentions(
-        &import(track, "import --dry-run").ok().await.stderr,
+        &import("1,2,2,1779010260000,8\n", "import --dry-run").ok().await.stderr,
         "--recorded-at recordedAt",
     );
 }

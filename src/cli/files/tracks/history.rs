@@ -1,10 +1,10 @@
-//! Replaces the history under the rows of a track, and reads back what the history has of them.
+//! Writes the rows of a track into the history, as a replacement or an addition, and reads back what the history has of them.
 //!
 //! A move's result does not tell that: thinning and erasures apply only when its position reaches a segment.
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
 };
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -17,10 +17,11 @@ use crate::{
     args::duration,
     client::{ApiClient, CliRequest},
     error::CliError,
-    files::{quoted, tally::Outcome},
+    files::{json_record::Members, quoted, tally::Outcome},
     output::format::{one_line, pluralize},
     snapshot::send_with_retry,
 };
+use nomad_api::readings::Measure;
 use nomad_client::operator::{HistoryPage, HistoryPosition, HistoryRule, HistoryRuleList};
 use nomad_core::{
     history::{HistorySpec, SampleFields},
@@ -32,10 +33,14 @@ const PATH: &str = "/nomad/v1/history";
 const HOUR_MS: u64 = 3_600_000;
 /// The range of one replacement, which a node limits to 32 days.
 const REPLACED_MS_MAX: u64 = 30 * 24 * HOUR_MS;
+/// The rows of one addition, whose hours a node limits to 768.
+const ADDED_ROWS_MAX: usize = 500;
+/// The number of fields that a warning names.
+const LOST_FIELDS_MAX: usize = 12;
 /// The number of requests that a batch has in flight.
 const REQUESTS_MAX: usize = 16;
 
-/// A row whose move has succeeded.
+/// A row whose move has succeeded, or that goes into the history alone.
 pub(in crate::files) struct SentRow {
     pub row: TrackRow,
     pub is_late: bool,
@@ -54,6 +59,8 @@ pub(in crate::files) struct Histories<'a> {
     failure: RefCell<Option<String>>,
     /// The first object with several rows that no rule records.
     unrecorded: RefCell<Option<String>>,
+    /// The quoted names of the first fields that the rows have and the history lacks.
+    lost_fields: RefCell<BTreeSet<String>>,
     replaced: Cell<u64>,
 }
 
@@ -79,6 +86,7 @@ impl<'a> Histories<'a> {
             rules: OnceCell::new(),
             failure: RefCell::default(),
             unrecorded: RefCell::default(),
+            lost_fields: RefCell::default(),
             replaced: Cell::new(0),
         }
     }
@@ -112,11 +120,59 @@ impl<'a> Histories<'a> {
                 "the history may lack some imported rows, since it could not be checked: {reason}"
             )
         });
-        failure.or(unrecorded).into_iter()
+        let names = Vec::from_iter(self.lost_fields.take());
+        let lost = (!names.is_empty()).then(|| {
+            format!(
+                "the history does not record these columns: {}. It takes only numbers and truth values, and only those in the rule's \
+                 fields; see --fields of nomad history record",
+                names.join(", ")
+            )
+        });
+        failure.or(unrecorded).into_iter().chain(lost)
     }
 
     pub fn replaced_text(&self) -> String {
         format!("replaced {} of the history", pluralize(self.replaced.get(), "position"))
+    }
+
+    async fn needed_rule(&self, id: &str, flag: &'static str) -> Result<&HistorySpec, CliError> {
+        self.rule_of(id).await.ok_or_else(|| {
+            let unrecorded = || {
+                format!(
+                    "no history rule that you may read records {}; see nomad history rules",
+                    quoted(id)
+                )
+            };
+            CliError::InvalidRequest {
+                what: flag,
+                reason: self.failure.take().unwrap_or_else(unrecorded),
+            }
+        })
+    }
+
+    /// The rows are sorted by object.
+    pub async fn add(&self, rows: &[SentRow]) -> Result<(), CliError> {
+        let tracks = rows.chunk_by(|a, b| a.row.id == b.row.id);
+        stream::iter(tracks)
+            .map(|track| self.add_track(track))
+            .buffer_unordered(REQUESTS_MAX)
+            .try_collect()
+            .await
+    }
+
+    async fn add_track(&self, track: &[SentRow]) -> Result<(), CliError> {
+        let Some(id) = track.first().map(|it| &it.row.id) else { return Ok(()) };
+        let rule = self.needed_rule(id, "--history-only").await?;
+        for rows in track.chunks(ADDED_ROWS_MAX) {
+            let body =
+                json!({ "items": Vec::from_iter(rows.iter().map(|it| item(&it.row, rule))) });
+            let request =
+                CliRequest::new(Method::POST, PATH, format!("add to the history of {id:?}"))
+                    .query([("id", Some(id.clone()))])
+                    .json(body.to_string());
+            send_with_retry(self.client, || request).await?;
+        }
+        Ok(())
     }
 
     /// The rows are sorted by object and time.
@@ -131,18 +187,7 @@ impl<'a> Histories<'a> {
 
     async fn replace_track(&self, track: &[ReplacingRow<'_>]) -> Result<(), CliError> {
         let Some(id) = track.first().map(|it| &it.row.id) else { return Ok(()) };
-        let Some(rule) = self.rule_of(id).await else {
-            let unrecorded = || {
-                format!(
-                    "no history rule that you may read records {}; see nomad history rules",
-                    quoted(id)
-                )
-            };
-            return Err(CliError::InvalidRequest {
-                what: "--replace",
-                reason: self.failure.take().unwrap_or_else(unrecorded),
-            });
-        };
+        let rule = self.needed_rule(id, "--replace").await?;
         // A row with a stray time must not widen the range.
         let retained = rule.horizon(now()).0..=now().0;
         let track = Vec::from_iter(track.iter().filter(|it| retained.contains(&it.row.time)));
@@ -189,6 +234,14 @@ impl<'a> Histories<'a> {
             }
             return run.iter().map(of_move).collect();
         };
+        for sent in run {
+            let mut lost = self.lost_fields.borrow_mut();
+            let room = LOST_FIELDS_MAX.saturating_sub(lost.len());
+            let names = Vec::from_iter(
+                lost_fields(&sent.row, rule).into_iter().filter(|it| !lost.contains(it)).take(room),
+            );
+            lost.extend(names);
+        }
         let stored =
             self.read(id, rule, run).await.map_err(|error| self.fail(&error)).unwrap_or_default();
         let horizon = rule.horizon(now()).0;
@@ -240,6 +293,24 @@ impl<'a> Histories<'a> {
         }
         Ok(Some(stored))
     }
+}
+
+/// Returns the quoted names of a row's fields that the rule does not record. An alias counts under its measure's name.
+fn lost_fields(row: &TrackRow, rule: &HistorySpec) -> Vec<String> {
+    let patch = row.patch.as_deref().unwrap_or("{}");
+    let recorded = SampleFields::of_json(patch.as_bytes(), &rule.fields);
+    let members = Members::parse(patch, "").unwrap_or_default();
+    let is_represented = |name: &str| match Measure::of(name) {
+        Some((Measure::Valid, _)) => true,
+        Some((measure, _)) => {
+            measure.name() != name && members.0.iter().any(|(other, _)| other == measure.name())
+        }
+        None => false,
+    };
+    let lost = members.0.iter().filter(|(name, json)| {
+        *json != "null" && recorded.get(name).is_none() && !is_represented(name)
+    });
+    lost.map(|(name, _)| quoted(name)).collect()
 }
 
 fn has_row(position: &HistoryPosition, row: &TrackRow, rule: &HistorySpec) -> bool {
