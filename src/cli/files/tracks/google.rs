@@ -1,10 +1,11 @@
 //! Reads Google's location history: Takeout's records, semantic history and timeline edits, and the timeline that a phone exports.
-//! It holds one element of their arrays in memory.
+//! It parses one element of their arrays at a time.
 
 use std::io::Read;
 
 use serde_json::{Map, Value};
 
+use super::schedule::{Point, Schedule};
 use crate::files::{
     FileError,
     args::ReadOptions,
@@ -67,37 +68,82 @@ enum Place {
 pub(in crate::files) struct GoogleReader {
     place: Place,
     device: Option<i64>,
+    schedule: Schedule,
+    /// How the input has ended. That is reported after the points that have waited.
+    end: Option<Result<(), FileError>>,
 }
 
 impl GoogleReader {
-    /// Returns the points of the next element, with its line.
+    /// Returns the next point, with the line of its element.
     pub fn next(
         &mut self,
         text: &mut Text<impl Read>,
         (options, findings): (&ReadOptions, &mut Findings),
-    ) -> Result<Option<(u64, Vec<Parsed>)>, FileError> {
-        let mut json = Vec::new();
-        let Some(line) = self.next_element(text, &mut json)? else { return Ok(None) };
-        if json.len() > ELEMENT_BYTES_MAX {
-            return Ok(Some((
-                line,
-                vec![Err(format!("the entry has more than {ELEMENT_BYTES_MAX} bytes"))],
-            )));
+    ) -> Result<Option<(u64, Parsed)>, FileError> {
+        loop {
+            if let Some(row) = self.schedule.rows.pop_front() {
+                return Ok(Some(row));
+            }
+            if let Some(end) = self.end.take() {
+                return end.map(|()| None);
+            }
+            match self.read_element(text, (options, findings)) {
+                Ok(true) => {}
+                end => {
+                    self.schedule.finish();
+                    self.end = Some(end.map(drop));
+                }
+            }
         }
-        let element: Value = match serde_json::from_slice(&json) {
+    }
+
+    /// Returns false at the end of the input.
+    fn read_element(
+        &mut self,
+        text: &mut Text<impl Read>,
+        (options, findings): (&ReadOptions, &mut Findings),
+    ) -> Result<bool, FileError> {
+        let mut json = Vec::new();
+        let Some(line) = self.next_element(text, &mut json)? else { return Ok(false) };
+        let element = match parse(&json) {
             Ok(element) => element,
-            Err(error) => {
-                return Ok(Some((line, vec![Err(format!("invalid JSON: {error} of the entry"))])));
+            Err(reason) => {
+                self.schedule.rows.push_back((line, Err(reason)));
+                return Ok(true);
             }
         };
         if let Some(device) = element.get("deviceTag").and_then(Value::as_i64) {
             findings.has_several_devices |= *self.device.get_or_insert(device) != device;
         }
-        let points = points(&element, options);
-        if points.is_empty() {
-            findings.skip("record", " without a position");
+        self.add(line, Entry::of(line, &element, options), findings);
+        Ok(true)
+    }
+
+    fn add(&mut self, line: u64, entry: Entry, findings: &mut Findings) {
+        let Entry { is_visit, start, end, path, fix } = entry;
+        if [&start, &end, &fix].iter().all(|it| it.is_none()) && path.is_empty() {
+            return findings.skip("record", " without a position");
         }
-        Ok(Some((line, points)))
+        let mut valid = |point: Result<Point, String>| {
+            point.map_err(|reason| self.schedule.rows.push_back((line, Err(reason)))).ok()
+        };
+        let [start, end, fix] = [start, end, fix].map(|it| it.and_then(&mut valid));
+        let path = Vec::from_iter(path.into_iter().filter_map(valid));
+        match (start, end) {
+            (None, None) => {}
+            (Some(arrival), Some(departure)) if is_visit => {
+                if !self.schedule.add_visit(arrival, departure) {
+                    findings.skip("visit", " within another visit");
+                }
+            }
+            (origin, destination) => self.schedule.add_activity(origin, destination),
+        }
+        if !path.is_empty() {
+            self.schedule.add_path(path);
+        }
+        if let Some(fix) = fix {
+            self.schedule.add_fix(fix);
+        }
     }
 
     fn next_element(
@@ -156,33 +202,58 @@ fn enter_member(text: &mut Text<impl Read>, is_first: bool) -> Result<Place, Fil
     Ok(Place::Members { is_first: false })
 }
 
-/// A visit or an activity gives a point at its start and one at its end, besides those of its path.
-fn points(element: &Value, options: &ReadOptions) -> Vec<Parsed> {
-    let segment = first(element, &["/placeVisit", "/activitySegment"]).unwrap_or(element);
-    let start =
-        first(segment, &["/startTime", "/duration/startTimestamp", "/duration/startTimestampMs"]);
-    let end = first(segment, &["/endTime", "/duration/endTimestamp", "/duration/endTimestampMs"]);
-    let time = |json: Option<&Value>| super::time(json.map(text_of).as_deref(), options);
-    let place = first(segment, &["/visit/topCandidate/placeLocation", "/location"]);
-    let origin = first(segment, &["/activity/start", "/startLocation"]).or(place);
-    let destination = first(segment, &["/activity/end", "/endLocation"]).or(place);
-    let raw = first(element, &["/position", "/rawSignal/signal/position"]).unwrap_or(element);
-    let path =
-        first(segment, &["/timelinePath", "/simplifiedRawPath/points"]).and_then(Value::as_array);
-    let start_time = time(start);
-    let fix_time = |fix: &Value| match fix.get("durationMinutesOffsetFromStartTime") {
-        Some(offset) => {
-            let minutes: u32 = text_of(offset).parse().map_err(|_| {
-                format!("the offset is {}, but must be minutes", quoted(&text_of(offset)))
-            })?;
-            Ok(UnixMs(start_time.clone()?.0.saturating_add(u64::from(minutes) * 60_000)))
+fn parse(json: &[u8]) -> Result<Value, String> {
+    if json.len() > ELEMENT_BYTES_MAX {
+        return Err(format!("the entry has more than {ELEMENT_BYTES_MAX} bytes"));
+    }
+    serde_json::from_slice(json).map_err(|error| format!("invalid JSON: {error} of the entry"))
+}
+
+/// The points of an element, or why each is bad.
+struct Entry {
+    is_visit: bool,
+    /// The ends of a visit or an activity.
+    start: Option<Result<Point, String>>,
+    end: Option<Result<Point, String>>,
+    path: Vec<Result<Point, String>>,
+    fix: Option<Result<Point, String>>,
+}
+
+impl Entry {
+    fn of(line: u64, element: &Value, options: &ReadOptions) -> Self {
+        let segment = first(element, &["/placeVisit", "/activitySegment"]).unwrap_or(element);
+        let start = first(
+            segment,
+            &["/startTime", "/duration/startTimestamp", "/duration/startTimestampMs"],
+        );
+        let end =
+            first(segment, &["/endTime", "/duration/endTimestamp", "/duration/endTimestampMs"]);
+        let time = |json: Option<&Value>| super::time(json.map(text_of).as_deref(), options);
+        let place = first(segment, &["/visit/topCandidate/placeLocation", "/location"]);
+        let origin = first(segment, &["/activity/start", "/startLocation"]).or(place);
+        let destination = first(segment, &["/activity/end", "/endLocation"]).or(place);
+        let raw = first(element, &["/position", "/rawSignal/signal/position"]).unwrap_or(element);
+        let path = first(segment, &["/timelinePath", "/simplifiedRawPath/points"])
+            .and_then(Value::as_array);
+        let start_time = time(start);
+        let fix_time = |fix: &Value| match fix.get("durationMinutesOffsetFromStartTime") {
+            Some(offset) => {
+                let minutes: u32 = text_of(offset).parse().map_err(|_| {
+                    format!("the offset is {}, but must be minutes", quoted(&text_of(offset)))
+                })?;
+                Ok(UnixMs(start_time.clone()?.0.saturating_add(u64::from(minutes) * 60_000)))
+            }
+            None => time(first(fix, &["/timestamp", "/timestampMs", "/time"])),
+        };
+        let of_fix = |fix: &Value| point(line, fix, || fix_time(fix));
+        Self {
+            is_visit: place.is_some(),
+            start: origin.and_then(|place| point(line, place, || time(start))),
+            end: destination.and_then(|place| point(line, place, || time(end))),
+            path: path.into_iter().flatten().filter_map(of_fix).collect(),
+            fix: of_fix(raw),
         }
-        None => time(first(fix, &["/timestamp", "/timestampMs", "/time"])),
-    };
-    let fixes =
-        path.into_iter().flatten().chain([raw]).filter_map(|fix| point(fix, || fix_time(fix)));
-    let of_end = |place: Option<&Value>, at| point(place?, || time(at));
-    of_end(origin, start).into_iter().chain(fixes).chain(of_end(destination, end)).collect()
+    }
 }
 
 fn first<'a>(json: &'a Value, pointers: &[&str]) -> Option<&'a Value> {
@@ -195,17 +266,23 @@ fn text_of(json: &Value) -> String {
 }
 
 /// Returns `None` if the JSON has no position.
-fn point(fix: &Value, time: impl FnOnce() -> Result<UnixMs, String>) -> Option<Parsed> {
+fn point(
+    line: u64,
+    fix: &Value,
+    time: impl FnOnce() -> Result<UnixMs, String>,
+) -> Option<Result<Point, String>> {
     let number = |names: &[&str]| names.iter().find_map(|name| fix.get(name)?.as_f64());
     let at = position(fix)?;
-    let mut members = Map::from_iter(
+    let mut fields = Map::from_iter(
         MEASURES
             .iter()
             .filter_map(|(name, names)| Some(((*name).to_owned(), number(names)?.into()))),
     );
-    members.extend(number(&["accuracyMm"]).map(|mm| ("accuracy".to_owned(), (mm / 1e3).into())));
+    fields.extend(number(&["accuracyMm"]).map(|mm| ("accuracy".to_owned(), (mm / 1e3).into())));
     let z = number(&["altitude", "altitudeMeters"]);
-    Some(at.and_then(|at| Ok(super::point("", time()?, Spot { z, ..Spot::of(at) }, members))))
+    Some(at.and_then(|at| {
+        Ok(Point { line, time_ms: time()?.0, spot: Spot { z, ..Spot::of(at) }, fields })
+    }))
 }
 
 fn position(fix: &Value) -> Option<Result<Position, String>> {

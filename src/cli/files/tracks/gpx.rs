@@ -4,20 +4,41 @@ use std::io::Read;
 
 use serde_json::{Map, Value, json};
 
-use super::xml::{Attributes, Tag, Xml};
+use super::{
+    overlap::Overlaps,
+    xml::{Attributes, Tag, Xml},
+};
 use crate::files::{
     FileError,
     args::ReadOptions,
     record::{Field, Findings, Parsed, spot},
 };
+use nomad_core::history::FIELDS_MAX;
 
 const POINTS: [&str; 3] = ["trkpt", "wpt", "rtept"];
 /// The elements of a waypoint that become fields of its value.
 const WAYPOINT_MEMBERS: [&str; 6] = ["name", "desc", "cmt", "sym", "type", "time"];
+/// The elements that give a field, in GPX 1.0 and in the extensions of 1.1. Of those for one field, the first is preferred:
+/// beside a `course`, a `bearing` may point to a waypoint, and OsmAnd's `heading` is that of the compass.
+const MEASURES: [(&str, &str); 10] = [
+    ("speed", "speed"),
+    ("course", "heading"),
+    ("cog", "heading"),
+    ("bearing", "heading"),
+    ("heading", "heading"),
+    ("accuracy", "accuracy"),
+    ("accuracy_horizontal", "accuracy"),
+    ("horizontalAccuracy", "accuracy"),
+    ("hAcc", "accuracy"),
+    ("hdop", "accuracy"),
+];
+/// The programs whose `hdop` is the accuracy in metres. In other files it is a factor without a unit.
+const HDOP_CREATORS: [&str; 2] = ["OsmAnd", "Locus"];
 
 #[derive(Default)]
 pub(in crate::files) struct GpxReader {
     track_name: String,
+    overlaps: Overlaps,
 }
 
 #[derive(Default)]
@@ -25,8 +46,11 @@ struct Point {
     attributes: Attributes,
     height: Option<String>,
     texts: Map<String, Value>,
-    /// `speed` and `heading`.
-    motion: Map<String, Value>,
+    /// The number in each element of `MEASURES`.
+    measures: [Option<f64>; MEASURES.len()],
+    /// The fields in nomad's own extension, up to one more than a sample can have.
+    fields: Map<String, Value>,
+    has_no_fix: bool,
 }
 
 impl GpxReader {
@@ -39,6 +63,7 @@ impl GpxReader {
             let (line, kind) = (xml.line(), POINTS.into_iter().find(|it| *it == xml.name(0)));
             match (tag, kind) {
                 (Tag::Start(_), None) if xml.name(0) == "trk" => self.track_name.clear(),
+                (Tag::End(_), None) if xml.name(0) == "trk" => self.overlaps.end_track()?,
                 (Tag::End(name), None)
                     if [xml.name(1), xml.name(0)] == ["trk", "name"]
                         && options.object.is_none() =>
@@ -52,7 +77,9 @@ impl GpxReader {
                             super::check_name(&self.track_name, options)
                                 .map_err(|it| FileError::at(line, it))?;
                             findings.name_track(&self.track_name);
-                            return Ok(Some((line, point.into_move(&self.track_name, options))));
+                            let row = point.into_move(&self.track_name, options);
+                            self.overlaps.add(line, &row, options)?;
+                            return Ok(Some((line, row)));
                         }
                         _ if options.recorded_at.is_some() => {
                             return Ok(Some((line, point.into_move("", options))));
@@ -77,31 +104,47 @@ impl Point {
     /// Reads the rest of the element.
     fn read(xml: &mut Xml<impl Read>, attributes: Attributes) -> Result<Self, FileError> {
         let (mut point, mut depth) = (Self { attributes, ..Self::default() }, 1);
+        let mut is_nomad = false;
         while depth > 0
             && let Some(tag) = xml.next()?
         {
-            let Tag::End(text) = tag else {
-                depth += 1;
-                continue;
+            let text = match tag {
+                Tag::Start(attributes) => {
+                    depth += 1;
+                    is_nomad = attributes.is_nomad;
+                    continue;
+                }
+                Tag::End(text) => text,
             };
             depth -= 1;
-            let number =
-                || text.trim().parse::<f64>().ok().filter(|it| *it >= 0.0 && it.is_finite());
             match xml.name(0) {
-                // GPX 1.1 has these two only in extensions.
-                "speed" => point.motion.extend(number().map(|it| ("speed".to_owned(), it.into()))),
-                "course" => {
-                    point.motion.extend(number().map(|it| ("heading".to_owned(), it.into())))
-                }
-                _ if depth > 1 => {}
-                "ele" => point.height = Some(text),
-                name if WAYPOINT_MEMBERS.contains(&name) => {
+                name if std::mem::take(&mut is_nomad) => point.add_field(name, text.trim()),
+                "hdop" if !HDOP_CREATORS.iter().any(|it| xml.creator.starts_with(it)) => {}
+                "ele" if depth == 1 => point.height = Some(text),
+                "fix" if depth == 1 => point.has_no_fix = text.trim() == "none",
+                name if depth == 1 && WAYPOINT_MEMBERS.contains(&name) => {
                     drop(point.texts.insert(name.to_owned(), text.trim().into()))
                 }
-                _ => {}
+                name => point.add_measure(name, text.trim()),
             }
         }
         Ok(point)
+    }
+
+    fn add_field(&mut self, name: &str, text: &str) {
+        let value = text.parse::<bool>().ok().map(Value::from).or(number(text).map(Value::from));
+        if self.fields.len() <= FIELDS_MAX {
+            self.fields.extend(value.map(|value| (name.to_owned(), value)));
+        }
+    }
+
+    /// Apple's devices write a negative number for an unknown one.
+    fn add_measure(&mut self, name: &str, text: &str) {
+        let mut slots = MEASURES.iter().zip(&mut self.measures);
+        if let Some((_, slot)) = slots.find(|((element, _), _)| element.eq_ignore_ascii_case(name))
+        {
+            *slot = number(text).filter(|it| *it >= 0.0).or(*slot);
+        }
     }
 
     fn spot(&self) -> Result<nomad_core::model::position::Spot, String> {
@@ -113,7 +156,22 @@ impl Point {
 
     fn into_move(self, id: &str, options: &ReadOptions) -> Parsed {
         let time = super::time(self.texts.get("time").and_then(Value::as_str), options)?;
-        Ok(super::point(id, time, self.spot()?, self.motion))
+        let spot = self.spot()?;
+        let mut fields = self.fields;
+        if fields.len() > FIELDS_MAX {
+            return Err(format!(
+                "the point has more than {FIELDS_MAX} elements with the prefix nomad; remove some"
+            ));
+        }
+        for ((_, field), number) in MEASURES.into_iter().zip(self.measures) {
+            if let Some(number) = number {
+                fields.entry(field).or_insert(number.into());
+            }
+        }
+        if self.has_no_fix {
+            fields.insert("valid".to_owned(), false.into());
+        }
+        Ok(super::point(id, time, spot, fields))
     }
 
     fn into_object(self, context: (&ReadOptions, &mut Findings)) -> Parsed {
@@ -125,4 +183,8 @@ impl Point {
             context,
         )
     }
+}
+
+fn number(text: &str) -> Option<f64> {
+    text.parse().ok().filter(|it: &f64| it.is_finite())
 }

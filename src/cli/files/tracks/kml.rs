@@ -11,7 +11,11 @@ use serde_json::{
     value::{RawValue, to_raw_value},
 };
 
-use super::xml::{Tag, Xml};
+use super::{
+    inreach::{self, Devices},
+    overlap::Overlaps,
+    xml::{Tag, Xml},
+};
 use crate::files::{
     FileError,
     args::ReadOptions,
@@ -34,6 +38,10 @@ pub(in crate::files) struct KmlReader {
     times: VecDeque<Option<UnixMs>>,
     /// Why the last of those is invalid.
     time_fault: String,
+    overlaps: Overlaps,
+    /// Whether a Placemark has been a report of an inReach.
+    is_inreach: bool,
+    devices: Devices,
 }
 
 #[derive(Default)]
@@ -86,29 +94,66 @@ impl KmlReader {
                 (Tag::End(text), "when") if xml.name(1) == "Track" => {
                     self.add_time(&text, options).map_err(|it| FileError::at(line, it))?
                 }
+                (Tag::End(text), "coord") if text.trim().is_empty() => {
+                    self.times.pop_front();
+                    self.placemark.has_track = true;
+                    findings.skip("point", " without coordinates");
+                }
                 (Tag::End(text), "coord") => {
                     let name = if options.object.is_some() { "" } else { &self.placemark.name };
                     super::check_name(name, options).map_err(|it| FileError::at(line, it))?;
                     findings.name_track(name);
                     let name = name.to_owned();
                     self.placemark.has_track = true;
-                    return Ok(Some((line, self.track_point(&name, &text))));
+                    let row = self.track_point(&name, &text);
+                    self.overlaps.add(line, &row, options)?;
+                    return Ok(Some((line, row)));
                 }
                 (Tag::End(_), "Track") => self.times.clear(),
                 (Tag::End(_), "Placemark") => {
-                    let placemark = std::mem::take(&mut self.placemark);
-                    if placemark.has_track {
-                        continue;
+                    self.overlaps.end_track()?;
+                    let line = self.placemark.line;
+                    if let Some(row) = self.end_placemark((options, findings))? {
+                        return Ok(Some((line, row)));
                     }
-                    if !options.is_track() || placemark.may_be_move(options) {
-                        return Ok(Some((placemark.line, placemark.into_row((options, findings)))));
-                    }
-                    findings.skip("Placemark", " without a point and a time");
                 }
                 (Tag::End(text), _) => self.placemark.add(xml, text.trim()),
             }
         }
         Ok(None)
+    }
+
+    /// Returns the Placemark's row, if it is one.
+    fn end_placemark(
+        &mut self,
+        (options, findings): (&ReadOptions, &mut Findings),
+    ) -> Result<Option<Parsed>, FileError> {
+        let placemark = std::mem::take(&mut self.placemark);
+        if placemark.has_track {
+            return Ok(None);
+        }
+        let is_report = inreach::is_report(&placemark.properties)
+            && placemark.fault.is_none()
+            && !options.no_position;
+        self.is_inreach |= is_report;
+        if let Some(point) = placemark.only("Point").filter(|_| is_report) {
+            let row = inreach::report(&placemark.properties, point, options);
+            if let Ok(record) = &row {
+                self.devices.add(placemark.line, &record.id, (options, findings))?;
+            }
+            return Ok(Some(row));
+        }
+        // A line repeats the reports of each device.
+        let is_unused = is_report || options.is_track() || placemark.only("LineString").is_some();
+        if self.is_inreach && is_unused && placemark.fault.is_none() {
+            findings.skip("Placemark", " without a report of a position");
+            return Ok(None);
+        }
+        if options.is_track() && !placemark.may_be_move(options) {
+            findings.skip("Placemark", " without a point and a time");
+            return Ok(None);
+        }
+        Ok(Some(placemark.into_row((options, findings))))
     }
 
     fn add_time(&mut self, text: &str, options: &ReadOptions) -> Result<(), String> {
@@ -220,9 +265,17 @@ impl Placemark {
             Some(given) => roles::is_named(name, given),
             None => roles::usual_rank(name, roles::TIME_NAMES).is_some(),
         };
-        let is_point =
-            matches!(&*self.geometries, [only] if only.get("type") == Some(&json!("Point")));
-        self.fault.is_some() || is_point && self.properties.keys().any(is_time)
+        self.fault.is_some() || self.only("Point").is_some() && self.properties.keys().any(is_time)
+    }
+
+    /// Returns the coordinates of the only geometry, if that has this type.
+    fn only(&self, kind: &str) -> Option<&Value> {
+        match &*self.geometries {
+            [only] if only.get("type").and_then(Value::as_str) == Some(kind) => {
+                only.get("coordinates")
+            }
+            _ => None,
+        }
     }
 
     fn into_row(mut self, context: (&ReadOptions, &mut Findings)) -> Parsed {

@@ -3,9 +3,12 @@
 pub(super) mod google;
 pub(super) mod gpx;
 pub(super) mod history;
+mod inreach;
 pub(super) mod kml;
 pub(super) mod line_string;
 pub(super) mod listing;
+mod overlap;
+mod schedule;
 pub(super) mod sorter;
 pub(super) mod xml;
 

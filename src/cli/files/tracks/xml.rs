@@ -29,6 +29,9 @@ pub(super) struct Attributes {
     pub lat: Option<String>,
     pub id: Option<String>,
     pub name: Option<String>,
+    pub creator: Option<String>,
+    /// Whether the element's name has the prefix `nomad`.
+    pub is_nomad: bool,
 }
 
 pub(super) enum Tag {
@@ -50,6 +53,8 @@ pub(in crate::files) struct Xml<R> {
     /// The names of the open elements, without their prefixes. The element of the last tag is the last.
     path: Vec<String>,
     has_ended_element: bool,
+    /// The program that has written the document, or the empty text.
+    pub(super) creator: String,
 }
 
 impl<R: Read> Read for Source<R> {
@@ -89,9 +94,16 @@ impl<R: Read> Xml<R> {
         reader.config_mut().expand_empty_elements = true;
         // Apps write names such as `Park & Ride` without an escape.
         reader.config_mut().allow_dangling_amp = true;
-        let mut xml =
-            Self { reader, buffer: Vec::new(), path: Vec::new(), has_ended_element: false };
-        xml.next()?;
+        let mut xml = Self {
+            reader,
+            buffer: Vec::new(),
+            path: Vec::new(),
+            has_ended_element: false,
+            creator: String::new(),
+        };
+        if let Some(Tag::Start(root)) = xml.next()? {
+            xml.creator = root.creator.unwrap_or_default();
+        }
         Ok(xml)
     }
 
@@ -170,7 +182,8 @@ fn quoted_error(error: &quick_xml::Error) -> String {
 }
 
 fn attributes(start: &BytesStart<'_>) -> Result<Attributes, quick_xml::Error> {
-    let mut found = Attributes::default();
+    let is_nomad = start.name().as_ref().starts_with("nomad:");
+    let mut found = Attributes { is_nomad, ..Attributes::default() };
     // The check for repeated names is not needed, and its time could grow with the square of their number.
     for attribute in start.attributes().with_checks(false) {
         let attribute = attribute?;
@@ -179,6 +192,7 @@ fn attributes(start: &BytesStart<'_>) -> Result<Attributes, quick_xml::Error> {
             "lat" => &mut found.lat,
             "id" => &mut found.id,
             "name" => &mut found.name,
+            "creator" => &mut found.creator,
             _ => continue,
         };
         *slot = Some(attribute.normalized_value(XmlVersion::Implicit1_0)?.into_owned());
