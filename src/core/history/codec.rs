@@ -9,7 +9,6 @@ use smallvec::SmallVec;
 use super::{
     FieldValue, Fix, SampleFields, StoredSample,
     fields::{FIELDS_MAX, Field, is_name},
-    fix::ACCURACY_FIELD,
 };
 use crate::model::{
     compact_bytes,
@@ -224,15 +223,10 @@ impl SampleCodec {
 
     /// Like [`take`](Self::take), without allocations.
     pub fn take_fix(&mut self, bytes: &mut &[u8]) -> Option<Fix> {
-        let mut accuracy = 0.0;
-        let BorrowedSample { time, at, .. } = self.take_parts(bytes, |name, value| {
-            if let FieldValue::Number(number) = value
-                && **name == *ACCURACY_FIELD
-            {
-                accuracy = number;
-            }
-        })?;
-        Some(Fix { time, at, accuracy })
+        let mut fix = Fix::new(UnixMs::default(), Position::default());
+        let BorrowedSample { time, at, .. } =
+            self.take_parts(bytes, |name, value| fix.add_field(name, value))?;
+        Some(Fix { time, at, ..fix })
     }
 
     fn take_parts<'a>(

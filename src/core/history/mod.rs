@@ -29,7 +29,7 @@ pub(crate) mod spec;
 
 pub use self::{
     fields::{FIELDS_MAX, FieldValue, SampleFields},
-    fix::Fix,
+    fix::{Fix, Motion},
     pending::{PENDING_MAX, Pending},
     prefixes::SegmentPrefixes,
     sample::{Sample, StoredSample, TimeRange},

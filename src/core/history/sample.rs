@@ -81,6 +81,11 @@ impl TimeRange {
             .filter(|it| it.from <= it.to)
     }
 
+    /// Returns the range with this time before and after it.
+    pub(crate) fn widened(self, ms: u64) -> Self {
+        Self { from: UnixMs(self.from.0.saturating_sub(ms)), to: UnixMs(self.to.0 + ms) }
+    }
+
     /// Checks the ends that a client has given.
     pub(crate) fn check(from: Option<UnixMs>, to: Option<UnixMs>) -> Result<(), TriggerError> {
         match from.zip(to) {

@@ -275,6 +275,13 @@ impl FenceSet {
         )
     }
 
+    /// Returns the fences whose rectangles are within a distance of a position, some perhaps twice.
+    pub(crate) fn around(&self, at: Position, distance: f64) -> impl Iterator<Item = &Fence> {
+        let areas = widened(self.geometry, Bounds { min: at, max: at }, distance).into_iter();
+        let leaves = areas.flat_map(|it| self.tree.locate_in_envelope_intersecting(envelope(&it)));
+        leaves.map(|leaf| &*leaf.1)
+    }
+
     /// Returns whether two positions are in the same of the fences that count, and within `distance` of the same.
     pub(super) fn is_same_place(
         &self,

@@ -122,7 +122,8 @@ impl HistoryCall<'_> {
         &mut self,
         query: HistoryQuery,
     ) -> Result<HistoryPage<RecordedObject>, ServiceError> {
-        let running = self.begin_search(query).await?;
+        let mut running = self.begin_search(query).await?;
+        running.search.omit_context();
         let mut spans = Spans::new(&running, None);
         let mut page = HistoryPage::default();
         while let Some(candidates) = self.next_span(&running, &mut spans, &mut page).await? {

@@ -12,7 +12,7 @@ use super::{
     program::topology_of,
     request::{Action, Condition, Id, Mode, Move, Operation, Request},
     search::{Areas, Item, MAX_ACCURACY, Question, Search, Subjects, Tracks},
-    search_model::{GAP_MS, STOP_MS, Sample},
+    search_model::{GAP_MS, SILENCE_MS, STOP_MS, Sample},
     tracks::FIELD,
     trigger::{FENCES, Fence, Rule, SUBJECTS},
     writer::Writer,
@@ -104,11 +104,12 @@ impl Drives {
             at: self.neighbour(Position { x: 2.25, y: 2.25 }),
         };
         for _ in 0..1 + self.random.below(3) {
-            let mut last = self.tracks.get(id).map_or(first, |track| track[track.len() - 1]);
+            let mut track = self.tracks.get(id).cloned().unwrap_or_else(|| vec![first]);
             let mut samples = Vec::new();
             for _ in 0..1 + self.random.below(30) {
-                last = self.next_sample(last);
-                samples.extend(Some(last).filter(|it| it.time_ms < now_ms - LAST_AGE_MS));
+                track.push(self.next_sample(&track));
+                samples
+                    .extend(track.last().copied().filter(|it| it.time_ms < now_ms - LAST_AGE_MS));
             }
             if samples.is_empty() {
                 break;
@@ -122,15 +123,26 @@ impl Drives {
     }
 
     /// Some steps take exactly the time of a stop or of a gap, or a millisecond less.
-    fn next_sample(&self, last: Sample) -> Sample {
+    fn next_sample(&self, track: &[Sample]) -> Sample {
+        let last = track[track.len() - 1];
         let step_ms = match self.random.below(40) {
             0 => GAP_MS - self.random.below(2) as u64,
             1 => GAP_MS + self.random.below(2 * HOUR_MS as usize) as u64,
             2..4 => STOP_MS - self.random.below(2) as u64,
             _ => self.random.millis(STEP_MS_MIN..STEP_MS_MAX).as_millis() as u64,
         };
-        let at = if self.random.chance(0.4) { last.at } else { self.neighbour(last.at) };
-        Sample { time_ms: last.time_ms + step_ms, at }
+        let time_ms = last.time_ms + step_ms;
+        if self.random.chance(0.4) || (SILENCE_MS..=STOP_MS).contains(&step_ms) {
+            return Sample { time_ms, ..last };
+        }
+        // After a silence the van is too far away to have rested. A quick return would make the samples in between outliers.
+        let opposite = |own: f64| if own < 2.5 { 4.75 } else { 0.25 };
+        let at = match step_ms > STOP_MS {
+            true => Position { x: opposite(last.at.x), y: opposite(last.at.y) },
+            false => self.neighbour(last.at),
+        };
+        let is_return = track.iter().rev().take(3).any(|it| it.at == at);
+        Sample { time_ms, at: if is_return { last.at } else { at } }
     }
 
     /// Returns a position on a grid that avoids the borders of the fences and of their buffers.
@@ -212,8 +224,6 @@ impl Drives {
             if index % 2 == 0 {
                 search.question = Question::Trips;
             }
-            // A range may cut off the neighbours of a spike.
-            search.range.take_if(|_| skips_noise);
             search.skips_noise = skips_noise;
             for item in self.writer.check_search(&search, &self.tracks).await? {
                 self.count(match &item {

@@ -92,12 +92,11 @@ impl Search {
     }
 
     fn predict(&self, tracks: &Tracks, fences: &BTreeMap<Id, Fence>) -> Vec<Item> {
+        let range = self.range.as_ref().unwrap_or(&(0..=u64::MAX));
         let mut items = Vec::new();
         for (id, track) in tracks.iter().filter(|(id, _)| self.covers(id)) {
-            let mut track = track.clone();
-            track.retain(|it| self.range.as_ref().is_none_or(|range| range.contains(&it.time_ms)));
             let Question::Visits { areas, exit_buffer } = &self.question else {
-                items.extend(search_model::trips(id, &track).into_iter().map(Item::Trip));
+                items.extend(search_model::trips(id, track, range).into_iter().map(Item::Trip));
                 continue;
             };
             let mut searched = match areas {
@@ -107,8 +106,9 @@ impl Search {
             };
             searched.retain(|id, _| !self.has_token || id.0.is_empty() || id.0 == READABLE_FENCE);
             let mut visits = Vec::from_iter(searched.iter().flat_map(|(fence_id, fence)| {
-                search_model::visits(id, &track, fence_id, fence, *exit_buffer)
+                search_model::visits(id, track, fence_id, fence, *exit_buffer)
             }));
+            visits = visits.into_iter().filter_map(|visit| visit.cut(range)).collect();
             visits.sort_by_key(|visit| (visit.start_ms, visit.fence.clone()));
             items.extend(visits.into_iter().map(Item::Visit));
         }

@@ -1,13 +1,14 @@
-//! The job that passes one subject's track through an analysis (history rule 15).
+//! The job that passes one subject's timeline through an analysis, part by part (history rule 15).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::{collections::BTreeMap, ops::Range};
 
 use super::{
     Candidate, Item, Search, SubjectItems,
-    cleaning::{Cleaner, Waypoint},
+    hours::{TrackHour, TrackHours, Unread},
+    timeline::{Scales, Timeline},
 };
 use crate::{
-    history::{Fix, Hour, Segment, TimeRange},
+    history::{Fix, Hour, Segment, TimeRange, segment::HOUR_MS},
     history_jobs::{Job, JobError, Progress, Subject},
     model::{position::Position, time::UnixMs},
     register::RegisterOutcome,
@@ -19,11 +20,20 @@ use crate::{
 const STEP_DIVISOR: usize = 4;
 /// The [steps](StepBudget) after which the job yields: a few milliseconds.
 const SLICE_STEPS: usize = 200_000;
+/// Each new attempt to settle an analysis begins this many times as long before the range.
+const LEAD_FACTOR: u64 = 4;
 
-/// A function of a clean track, with bounded state. It counts the steps of its geometric tests.
+/// A function of a timeline, with bounded state. It counts the steps of its geometric tests.
 pub trait Analysis {
     type Item: Item;
     type State: Default;
+
+    fn scales(&self) -> Scales;
+
+    /// Returns how long before and after the range it needs the waypoints.
+    fn lead_ms(&self) -> u64 {
+        0
+    }
 
     /// Returns rectangles that cover the positions which it [selects](Self::selects); `None` = everywhere.
     fn areas(&self) -> Option<Vec<Bounds>> {
@@ -35,15 +45,27 @@ pub trait Analysis {
         true
     }
 
+    /// Returns whether a sample at this position may continue an item.
+    fn is_near(&self, _at: Position) -> bool {
+        true
+    }
+
     /// Returns whether only a sample that it selects can change the result.
     fn is_idle(&self, _state: &Self::State) -> bool {
         false
     }
 
+    /// Returns whether the state is independent of the waypoints before the first that it has taken.
+    fn is_settled(&self, _state: &Self::State) -> bool {
+        true
+    }
+
+    /// Takes a waypoint. Unless the analysis is idle, it has taken the one before, or none at all.
     fn add(
         &self,
         state: &mut Self::State,
-        sample: &Waypoint,
+        timeline: &Timeline,
+        index: usize,
         items: &mut SubjectItems<Self::Item>,
         steps: &mut StepBudget,
     );
@@ -51,31 +73,54 @@ pub trait Analysis {
     fn finish(&self, state: Self::State, items: &mut SubjectItems<Self::Item>);
 }
 
-/// An hour that may have samples.
-#[derive(Debug)]
-struct TrackHour {
-    hour: Hour,
-    /// Whether it has a selected sample, or may have one if it is unread.
-    is_selected: bool,
-    fixes: Option<Vec<Fix>>,
-    /// While the fixes are searched for a selected one: the number of those that are not.
-    tested: Option<usize>,
+/// Why the job cannot continue at once.
+enum Wait {
+    Yield,
+    Read(Unread),
+}
+
+impl From<Unread> for Wait {
+    fn from(unread: Unread) -> Self {
+        Self::Read(unread)
+    }
+}
+
+/// A part of the timeline with its context, and the waypoints that are yet to be passed.
+struct Pass {
+    timeline: Timeline,
+    indexes: Range<usize>,
+    /// The time of the last of those; `None` if the track ends before it.
+    next: Option<UnixMs>,
+}
+
+/// How far the job has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// It is not yet known whether an item is open when the range begins.
+    Beginning,
+    /// The timeline must be passed from this time on.
+    Opening(UnixMs),
+    /// No earlier sample is to be examined.
+    At(UnixMs),
+    Finished,
 }
 
 pub struct Analyse<'a, A: Analysis> {
     subject: Subject,
     analysis: &'a A,
+    search: &'a Search,
+    scales: Scales,
+    /// The search's, with the analysis's lead.
     range: TimeRange,
     /// Set until the hours are listed.
     candidate: Option<Candidate>,
     pending: BTreeMap<Hour, Segment>,
-    /// Those that are still to be passed or skipped, in order.
-    hours: VecDeque<TrackHour>,
-    /// The indexes of those that are being read.
-    reading: Vec<usize>,
-    cleaner: Cleaner,
-    /// Whether a clean sample has been passed.
-    has_started: bool,
+    hours: TrackHours,
+    reading: Unread,
+    stage: Stage,
+    pass: Option<Pass>,
+    /// The times of the first and of the last waypoint that the state has taken.
+    taken: Option<TimeRange>,
     /// Those of the present call of [`Job::advance`].
     steps: StepBudget,
     state: A::State,
@@ -83,114 +128,204 @@ pub struct Analyse<'a, A: Analysis> {
 }
 
 impl<'a, A: Analysis> Analyse<'a, A> {
-    pub fn new(subject: Subject, candidate: Candidate, search: &Search, analysis: &'a A) -> Self {
+    pub fn new(
+        subject: Subject,
+        candidate: Candidate,
+        search: &'a Search,
+        analysis: &'a A,
+    ) -> Self {
         Self {
             items: search.items_of(&subject.id),
             subject,
             analysis,
-            range: search.range,
+            search,
+            scales: Scales { spike_speed: search.spike_speed, ..analysis.scales() },
+            range: search.range.widened(analysis.lead_ms()),
             candidate: Some(candidate),
             pending: BTreeMap::new(),
-            hours: VecDeque::new(),
-            reading: Vec::new(),
-            cleaner: Cleaner::new(search.cleaning),
-            has_started: false,
+            hours: TrackHours::default(),
+            reading: Unread::default(),
+            stage: Stage::Beginning,
+            pass: None,
+            taken: None,
             steps: StepBudget::unlimited(),
             state: A::State::default(),
         }
     }
 
-    /// Lists the retained hours that the candidate or the pending list has.
+    /// Returns the retained part of the search's context.
+    fn context(&self) -> Option<TimeRange> {
+        let from = self.subject.spec.horizon(self.subject.now);
+        self.search.context.within(TimeRange { from, to: UnixMs(u64::MAX) })
+    }
+
+    /// Lists the hours that the candidate or the pending list has, and those about which the index was not asked.
     fn plan(&mut self, candidate: &Candidate) {
-        let first = Hour::of(self.range.from);
-        let retained =
-            TimeRange { from: self.subject.spec.horizon(self.subject.now), ..self.range };
-        let Some(range) = self.range.within(retained) else { return };
-        self.range = range;
-        let hours = Hour::all_of(range).filter_map(|hour| {
-            let offset = (hour.0 - first.0) as usize;
-            let is_pending = self.pending.contains_key(&hour);
-            let is_selected = candidate.selected.contains(offset) || is_pending;
-            let exists = candidate.stored.contains(offset) || is_pending;
-            exists.then_some(TrackHour { hour, is_selected, fixes: None, tested: None })
+        let indexed = self.search.indexed();
+        let indexed = Hour::of(indexed.from)..=Hour::of(indexed.to);
+        let hours = self.context().into_iter().flat_map(Hour::all_of).filter_map(|hour| {
+            let is_unknown = !indexed.contains(&hour) || self.pending.contains_key(&hour);
+            let offset = hour.0.saturating_sub(indexed.start().0) as usize;
+            let is_selected = is_unknown || candidate.selected.contains(offset);
+            let exists = is_unknown || candidate.stored.contains(offset);
+            exists.then_some(TrackHour { hour, is_selected, fixes: None })
         });
-        self.hours = hours.collect();
+        let step_len = self.subject.step_hours().div_ceil(STEP_DIVISOR);
+        self.hours = TrackHours { all: hours.collect(), step_len };
     }
 
     fn on_segments(&mut self, outcomes: Vec<RegisterOutcome>) -> Result<(), JobError> {
-        for (index, outcome) in std::mem::take(&mut self.reading).into_iter().zip(outcomes) {
-            let Some(entry) = self.hours.get_mut(index) else { continue };
+        let context = self.context();
+        let counts = |fix: &Fix| {
+            fix.accuracy <= self.search.max_accuracy
+                && context.is_some_and(|it| it.contains(fix.time))
+        };
+        for (index, outcome) in std::mem::take(&mut self.reading.0).into_iter().zip(outcomes) {
+            let Some(entry) = self.hours.all.get_mut(index) else { continue };
             let mut fixes =
                 self.subject.fixes(entry.hour, outcome.read()?.as_ref(), &self.pending)?;
-            fixes.retain(|fix| self.range.contains(fix.time));
-            (entry.fixes, entry.tested) = (Some(fixes), Some(0));
+            fixes.retain(counts);
+            entry.fixes = Some(fixes);
         }
         Ok(())
     }
 
-    /// Finds out which of the hours that were read have a selected sample. Returns `false` if the slice ends first.
-    fn select_hours(&mut self) -> bool {
-        for entry in &mut self.hours {
-            let (Some(fixes), Some(tested)) = (&entry.fixes, &mut entry.tested) else { continue };
-            while let Some(fix) = fixes.get(*tested)
-                && !self.analysis.selects(fix.at, &mut self.steps)
-            {
-                *tested += 1;
+    /// Returns the time of the range's next sample that the analysis selects.
+    fn next_selected(&mut self, mut next: UnixMs) -> Result<Option<UnixMs>, Wait> {
+        loop {
+            let mut hours = self.hours.since(next).filter(|(_, it)| it.is_selected);
+            let rest = TimeRange { from: next, ..self.range };
+            let found = hours.next().and_then(|(index, it)| {
+                Some((index, it.fixes.is_some(), it.hour.range().within(rest)?))
+            });
+            drop(hours);
+            let Some((index, is_read, range)) = found else { return Ok(None) };
+            if !is_read {
+                return Err(self.hours.read_ahead(index, self.range.to).into());
+            }
+            for fix in self.hours.fixes(range) {
+                self.stage = Stage::At(fix.time);
                 if self.steps.spent() >= SLICE_STEPS {
-                    return false;
+                    return Err(Wait::Yield);
+                }
+                if self.analysis.selects(fix.at, &mut self.steps) {
+                    self.stage = Stage::Opening(fix.time);
+                    return Ok(Some(fix.time));
                 }
             }
-            let was_selected = std::mem::replace(&mut entry.is_selected, *tested < fixes.len());
-            entry.tested = None;
-            // The hours that were selected in vain would fill the memory. Those that are needed are read again.
-            entry.fixes.take_if(|fixes| was_selected && !entry.is_selected && !fixes.is_empty());
+            next = UnixMs(range.to.0 + 1);
+            self.stage = Stage::At(next);
+            self.hours.release_before(next);
         }
+    }
+
+    /// Returns the time from which the timeline must be passed next.
+    fn next_start(&mut self) -> Result<Option<UnixMs>, Wait> {
+        let TimeRange { from, to } = self.range;
+        let analysis = self.analysis;
+        let is_near = |fix: &Fix| analysis.is_near(fix.at);
+        let is_idle = analysis.is_idle(&self.state);
+        if self.stage == Stage::Beginning {
+            let may_be_open = !is_idle || self.hours.before(from).begins_near(is_near)?;
+            self.stage = if may_be_open { Stage::Opening(from) } else { Stage::At(from) };
+        }
+        let next = match self.stage {
+            Stage::Opening(start) => return Ok(Some(start)),
+            Stage::At(next) if !is_idle => return Ok(Some(next)),
+            Stage::At(next) => next,
+            Stage::Beginning | Stage::Finished => return Ok(None),
+        };
+        match self.next_selected(next)? {
+            // A silent stop may begin in the range at the place of a later fix.
+            None if self.scales.stop_radius > 0.0 => {
+                Ok(self.hours.after(to).begins_near(is_near)?.then_some(to))
+            }
+            start => Ok(start),
+        }
+    }
+
+    /// Returns the end of a pass: as late as the hours that are read allow.
+    fn end_of_pass(&self, start: UnixMs) -> Result<UnixMs, Unread> {
+        let end = self.range.to;
+        let Some((index, unread)) = self.hours.since(start).find(|(_, it)| it.fixes.is_none())
+        else {
+            return Ok(end);
+        };
+        let is_beyond = unread.hour.range().from > end;
+        match self.hours.determined_before(unread.hour, &self.scales).filter(|it| *it >= start) {
+            _ if is_beyond && !self.analysis.is_idle(&self.state) => Ok(end),
+            Some(determined) => Ok(determined.min(end)),
+            None if is_beyond => Ok(end),
+            None => Err(self.hours.read_ahead(index, end)),
+        }
+    }
+
+    /// Builds the timeline from the last waypoint before `start` to the first after the end of the pass.
+    fn begin_pass(&self, start: UnixMs) -> Result<Pass, Unread> {
+        let before = self.hours.before(start).context(&self.scales);
+        let end = match self.end_of_pass(start) {
+            Ok(end) => end,
+            unread => Unread::join(before, unread)?.1,
+        };
+        let timeline = self.hours.timeline(TimeRange { from: start, to: end }, self.scales)?;
+        let count_up_to = |time| timeline.points.partition_point(|it| it.time <= time);
+        let first = timeline.points.partition_point(|it| it.time < start).saturating_sub(1);
+        let first = first.max(self.taken.map_or(0, |it| count_up_to(it.to)));
+        let last = count_up_to(end);
+        let next = timeline.points.get(last).map(|it| it.time);
+        Ok(Pass { indexes: first..last + 1, next, timeline })
+    }
+
+    /// Begins again before the first waypoint that the state has taken. Returns `false` if no earlier one can begin an item.
+    fn begin_earlier(&mut self) -> bool {
+        let Some(TimeRange { from: first, .. }) = self.taken else { return false };
+        let mut earlier = self.hours.all.iter().take_while(|it| it.hour.range().from < first);
+        if !earlier.any(|it| it.is_selected) {
+            return false;
+        }
+        let lead_ms = (LEAD_FACTOR * self.range.from.0.saturating_sub(first.0)).max(HOUR_MS);
+        self.stage = Stage::Opening(self.range.widened(lead_ms).from);
+        self.taken = None;
+        self.state = A::State::default();
         true
     }
 
-    /// Reads the first unread hours that `is_wanted` accepts, by index.
-    fn read(
-        &mut self,
-        is_wanted: impl Fn(&VecDeque<TrackHour>, usize) -> bool,
-    ) -> Progress<SubjectItems<A::Item>> {
-        let unread = self
-            .hours
-            .iter()
-            .enumerate()
-            .filter(|(index, it)| it.fixes.is_none() && is_wanted(&self.hours, *index));
-        let step = unread.take(self.subject.step_hours().div_ceil(STEP_DIVISOR));
-        let requests;
-        (self.reading, requests) =
-            step.map(|(index, it)| (index, self.subject.read_request(it.hour))).unzip();
-        Progress::Run(requests)
+    fn continue_pass(&mut self) -> Result<(), Wait> {
+        let Some(mut pass) = self.pass.take() else { return Ok(()) };
+        while let Some(index) = pass.indexes.clone().next()
+            && let Some(time) = pass.timeline.points.get(index).map(|it| it.time)
+        {
+            if self.steps.spent() >= SLICE_STEPS {
+                self.pass = Some(pass);
+                return Err(Wait::Yield);
+            }
+            if time >= self.range.from
+                && !self.analysis.is_settled(&self.state)
+                && self.begin_earlier()
+            {
+                return Ok(());
+            }
+            let Self { state, items, steps, .. } = self;
+            self.analysis.add(state, &pass.timeline, index, items, steps);
+            self.taken = Some(TimeRange { from: self.taken.map_or(time, |it| it.from), to: time });
+            pass.indexes.start += 1;
+        }
+        self.stage = Stage::Finished;
+        if let Some(next) = pass.next.filter(|it| *it <= self.range.to) {
+            self.stage = Stage::At(next);
+            self.hours.release_before(next);
+        }
+        Ok(())
     }
 
-    /// Returns `false` if the slice ends first.
-    fn pass_samples_before(&mut self, horizon: UnixMs) -> bool {
-        self.cleaner.decide(horizon, |sample| {
-            self.has_started = true;
-            self.analysis.add(&mut self.state, sample, &mut self.items, &mut self.steps);
-            self.steps.spent() < SLICE_STEPS
-        })
+    fn run(&mut self) -> Result<(), Wait> {
+        loop {
+            self.continue_pass()?;
+            let Some(start) = self.next_start()? else { return Ok(()) };
+            self.stage = Stage::Opening(start);
+            self.pass = Some(self.begin_pass(start)?);
+        }
     }
-
-    /// Returns whether the result depends on the first hour, given the first that is selected.
-    fn needs(&mut self, hour: Hour, selected: Option<Hour>) -> bool {
-        !self.analysis.is_idle(&self.state)
-            || self
-                .cleaner
-                .undecided()
-                .any(|sample| self.analysis.selects(sample.at, &mut self.steps))
-            || selected.is_some_and(|selected| !self.has_started || selected.0 <= hour.0 + 1)
-    }
-}
-
-/// Returns whether an hour directly precedes one that is known to have a selected sample.
-fn precedes_selected(hours: &VecDeque<TrackHour>, index: usize) -> bool {
-    let pair = hours.get(index).zip(hours.get(index + 1));
-    pair.is_some_and(|(own, next)| {
-        next.is_selected && next.fixes.is_some() && next.hour.0 == own.hour.0 + 1
-    })
 }
 
 impl<A: Analysis> Job for Analyse<'_, A> {
@@ -213,34 +348,17 @@ impl<A: Analysis> Job for Analyse<'_, A> {
             None => self.on_segments(outcomes)?,
         }
         self.steps = StepBudget::unlimited();
-        if !self.select_hours() {
-            return Ok(Progress::YIELD);
-        }
-        while let Some(hour) = self.hours.front().map(|it| it.hour) {
-            if !self.pass_samples_before(hour.range().from) {
-                return Ok(Progress::YIELD);
+        match self.run() {
+            Ok(()) => {
+                self.analysis.finish(std::mem::take(&mut self.state), &mut self.items);
+                Ok(Progress::Done(self.items.take()))
             }
-            let selected = self.hours.iter().find(|it| it.is_selected);
-            if selected.is_some_and(|it| it.fixes.is_none()) {
-                return Ok(
-                    self.read(|hours, index| hours.get(index).is_some_and(|it| it.is_selected))
-                );
+            Err(Wait::Yield) => Ok(Progress::YIELD),
+            Err(Wait::Read(unread)) => {
+                self.reading = unread;
+                let hours = self.reading.0.iter().filter_map(|index| self.hours.all.get(*index));
+                Ok(Progress::Run(hours.map(|it| self.subject.read_request(it.hour)).collect()))
             }
-            let selected = selected.map(|it| it.hour);
-            if self.needs(hour, selected) {
-                let Some(fixes) = self.hours.front().and_then(|it| it.fixes.as_ref()) else {
-                    return Ok(
-                        self.read(|hours, index| index == 0 || precedes_selected(hours, index))
-                    );
-                };
-                self.cleaner.add(fixes);
-            }
-            self.hours.pop_front();
         }
-        if !self.pass_samples_before(UnixMs(u64::MAX)) {
-            return Ok(Progress::YIELD);
-        }
-        self.analysis.finish(std::mem::take(&mut self.state), &mut self.items);
-        Ok(Progress::Done(self.items.take()))
     }
 }

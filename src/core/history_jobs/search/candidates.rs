@@ -19,7 +19,7 @@ const INTOS_MAX: usize = 32;
 const SUBJECTS_MAX: usize = 2_000;
 const ENTRIES_MAX: usize = 50_000;
 /// A range may end in the future, and covers parts of two hours.
-const HOURS_MAX: usize = (RANGE_MS_MAX / HOUR_MS) as usize + 24;
+pub(super) const HOURS_MAX: usize = (RANGE_MS_MAX / HOUR_MS) as usize + 24;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CandidateSource {
@@ -116,6 +116,13 @@ impl HourSet {
 
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(|word| *word == 0)
+    }
+
+    /// Returns the lowest and the highest offset.
+    pub(super) fn bounds(&self) -> Option<(usize, usize)> {
+        let mut offsets = (0..64 * self.0.len()).filter(|offset| self.contains(*offset));
+        let first = offsets.next()?;
+        Some((first, offsets.next_back().unwrap_or(first)))
     }
 
     fn unite(&mut self, other: &Self) {
@@ -217,9 +224,8 @@ impl<'a> CandidateBuilder<'a> {
         // The position of a committed transaction joins the list when its intent is resolved (history rule 3).
         let intended =
             lineage.intent().and_then(|it| it.next.as_ref()?.object()?.position.as_ref());
-        let intended = intended.and_then(|it| {
-            Some(Fix { time: hlc::to_wall(it.version), at: it.spot.as_ref()?.at, accuracy: 0.0 })
-        });
+        let intended =
+            intended.and_then(|it| Some(Fix::new(hlc::to_wall(it.version), it.spot.as_ref()?.at)));
         let mut found = Candidate { has_list: true, ..Candidate::default() };
         for fix in waiting.chain(intended).filter(|fix| query.range.contains(fix.time)) {
             if let Some(offset) = query.offset_of(Hour::of(fix.time)) {

@@ -6,22 +6,24 @@
 //! | `summary` | where a segment has samples, as a replica's index records it |
 //! | `candidates` | the subjects and hours that replicas name |
 //! | `scan` | the order in which a search asks for those |
-//! | `analysis` | the job that reads one subject's hours |
-//! | `cleaning` | skips inaccurate samples and spikes |
-//! | `trips`, `visits` | the functions of a clean track |
+//! | `analysis` | the job that passes one subject's timeline through an analysis |
+//! | `hours` | the hours that the job must read for that |
+//! | `timeline` | a track's credible positions, stops, gaps and lengths |
+//! | `trips`, `visits` | the functions of a timeline |
 //! | `point` | distances |
 
 mod analysis;
 mod candidates;
-mod cleaning;
-#[cfg(test)]
-mod noisy_days;
+mod hours;
 mod point;
 mod query;
+#[cfg(test)]
+mod range_tests;
 mod scan;
 mod summary;
 #[cfg(test)]
 mod tests;
+mod timeline;
 mod trips;
 mod visits;
 

@@ -1,5 +1,7 @@
 //! Positions as Cartesian points. A distance then needs no trigonometry, and a mean is right across the antimeridian.
 
+use std::ops::{Add, Mul, Sub};
+
 use crate::{
     model::position::Position,
     world::{EARTH_RADIUS_M, Geometry},
@@ -16,6 +18,12 @@ pub(super) struct Point {
     x: f64,
     y: f64,
     z: f64,
+}
+
+/// Returns the lower median; 0 for no numbers.
+pub(super) fn median(numbers: &mut [f64]) -> f64 {
+    let middle = numbers.len().checked_sub(1).map(|last| last / 2);
+    middle.map_or(0.0, |middle| *numbers.select_nth_unstable_by(middle, f64::total_cmp).1)
 }
 
 impl Point {
@@ -44,8 +52,7 @@ impl Point {
 
     /// On Earth, along the great circle.
     pub fn distance(self, other: Self, geometry: Geometry) -> f64 {
-        let [x, y, z] = [self.x - other.x, self.y - other.y, self.z - other.z];
-        let chord = (x * x + y * y + z * z).sqrt();
+        let chord = (self - other).length();
         match geometry {
             Geometry::Earth if chord > CHORD_EXACT_M => {
                 2.0 * EARTH_RADIUS_M * libm::asin((chord / (2.0 * EARTH_RADIUS_M)).min(1.0))
@@ -56,11 +63,51 @@ impl Point {
 
     /// Returns the point at this fraction of the way to another.
     pub fn towards(self, other: Self, fraction: f64) -> Self {
-        let between = |own: f64, other: f64| own + (other - own) * fraction;
-        Self {
-            x: between(self.x, other.x),
-            y: between(self.y, other.y),
-            z: between(self.z, other.z),
-        }
+        self + (other - self) * fraction
+    }
+
+    pub fn dot(self, other: Self) -> f64 {
+        self.x * other.x + self.y * other.y + self.z * other.z
+    }
+
+    pub fn length(self) -> f64 {
+        self.dot(self).sqrt()
+    }
+
+    /// The mean of equal points is exact.
+    pub fn mean(mut points: impl ExactSizeIterator<Item = Self>) -> Option<Self> {
+        let count = points.len() as f64;
+        let first = points.next()?;
+        Some(first + points.fold(Self::default(), |sum, it| sum + (it - first)) * count.recip())
+    }
+
+    /// Returns the median of each coordinate.
+    pub fn median<const N: usize>(points: [Self; N]) -> Self {
+        let middle = |coordinate: fn(Self) -> f64| median(&mut points.map(coordinate));
+        Self { x: middle(|it| it.x), y: middle(|it| it.y), z: middle(|it| it.z) }
+    }
+}
+
+impl Add for Point {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self { x: self.x + other.x, y: self.y + other.y, z: self.z + other.z }
+    }
+}
+
+impl Sub for Point {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        Self { x: self.x - other.x, y: self.y - other.y, z: self.z - other.z }
+    }
+}
+
+impl Mul<f64> for Point {
+    type Output = Self;
+
+    fn mul(self, factor: f64) -> Self {
+        Self { x: self.x * factor, y: self.y * factor, z: self.z * factor }
     }
 }

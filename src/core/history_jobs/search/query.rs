@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde::{Deserialize, Serialize};
 
-use super::{Candidate, cleaning::Cleaning};
+use super::{Candidate, candidates::HOURS_MAX};
 use crate::{
     access::IdRange,
     history::{Hour, TimeRange, segment::HOUR_MS},
@@ -19,6 +19,8 @@ pub const ITEMS_MAX: usize = 10_000;
 const ITEMS_DEFAULT: usize = 1_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 pub(super) const RANGE_MS_MAX: u64 = 32 * DAY_MS;
+/// How far before and after its range a search may read: a long weekend.
+pub(super) const CONTEXT_MS: u64 = 4 * DAY_MS;
 const ACCURACY_DEFAULT_M: f64 = 100.0;
 /// 252 km/h.
 const SPIKE_SPEED_DEFAULT_M_S: f64 = 70.0;
@@ -35,7 +37,7 @@ pub struct HistoryQuery {
     pub to: Option<UnixMs>,
     /// Samples whose field `accuracy` is above this are skipped. On Earth, by default 100 metres; on a plane, none are.
     pub max_accuracy: Option<f64>,
-    /// Up to three samples that jump away and back above this speed are skipped. On Earth, by default 70 metres a second; on a plane, none are.
+    /// A few samples to which the object cannot have gone and come back at this speed are skipped. On Earth, by default 70 metres a second; on a plane, none are.
     pub spike_speed: Option<f64>,
     /// Maximum number of items: 1 to 10,000, by default 1,000.
     pub limit: Option<usize>,
@@ -87,18 +89,23 @@ struct Cursor {
 pub struct Search {
     pub subjects: IdRange,
     pub range: TimeRange,
+    /// The times whose samples may count.
+    pub(super) context: TimeRange,
     /// The lowest id of the page's subjects.
     pub start: String,
     /// The last item of that subject on the previous page.
     after: Option<ItemKey>,
     pub limit: usize,
-    pub(super) cleaning: Cleaning,
+    pub(super) max_accuracy: f64,
+    pub(super) spike_speed: f64,
 }
 
 /// The first items of a subject that belong on a page.
 #[derive(Debug)]
 pub struct SubjectItems<T> {
     pub(super) id: ObjectId,
+    /// The items are cut at its ends.
+    pub(super) range: TimeRange,
     after: Option<ItemKey>,
     /// One more than a page has, to tell whether more follow.
     len_max: usize,
@@ -190,16 +197,16 @@ impl HistoryQuery {
             None if geometry == Geometry::Earth => Ok(on_earth),
             None => Ok(f64::INFINITY),
         };
-        let cleaning = Cleaning {
-            geometry,
-            max_accuracy: bound("maxAccuracy", self.max_accuracy, ACCURACY_DEFAULT_M)?,
-            spike_speed: bound("spikeSpeed", self.spike_speed, SPIKE_SPEED_DEFAULT_M_S)?,
-        };
+        let max_accuracy = bound("maxAccuracy", self.max_accuracy, ACCURACY_DEFAULT_M)?;
+        let spike_speed = bound("spikeSpeed", self.spike_speed, SPIKE_SPEED_DEFAULT_M_S)?;
         let Cursor { range, start, after } = match &self.cursor {
             Some(text) => self.cursor(text, now)?,
             None => Cursor { range: self.range(now)?, start: String::new(), after: None },
         };
-        Ok(Search { subjects: self.subjects, range, start, after, limit, cleaning })
+        let mut context = range.widened(CONTEXT_MS);
+        context.to = context.to.min(UnixMs(now.0 + 2 * AHEAD_MS_MAX)).max(range.to);
+        let subjects = self.subjects;
+        Ok(Search { subjects, range, context, start, after, limit, max_accuracy, spike_speed })
     }
 }
 
@@ -223,9 +230,22 @@ pub(super) fn check_duration(
 }
 
 impl Search {
+    /// Confines the search to the samples in its range.
+    pub fn omit_context(&mut self) {
+        self.context = self.range;
+    }
+
+    /// Returns as much of the context as a query of the indexes can cover.
+    pub(super) fn indexed(&self) -> TimeRange {
+        let spare_hours = HOURS_MAX.saturating_sub(Hour::all_of(self.range).count());
+        let widest = self.range.widened(spare_hours as u64 / 2 * HOUR_MS);
+        self.context.within(widest).unwrap_or(self.range)
+    }
+
     pub(super) fn items_of<T>(&self, id: &ObjectId) -> SubjectItems<T> {
         let after = self.after.clone().filter(|_| id.as_str() == self.start);
-        SubjectItems { id: id.clone(), after, len_max: self.limit + 1, items: BTreeMap::new() }
+        let Self { range, limit, .. } = *self;
+        SubjectItems { id: id.clone(), range, after, len_max: limit + 1, items: BTreeMap::new() }
     }
 
     /// Returns the cursor of a page that begins with the subjects from `start` on.
@@ -302,6 +322,6 @@ impl<T: Item> SubjectItems<T> {
 
     pub(super) fn take(&mut self) -> Self {
         let items = std::mem::take(&mut self.items);
-        Self { id: self.id.clone(), after: self.after.take(), len_max: self.len_max, items }
+        Self { id: self.id.clone(), after: self.after.take(), items, ..*self }
     }
 }

@@ -1,10 +1,16 @@
 //! The order in which a search finds its subjects: for each span of ids, the pending lists before the segments (history rule 14).
 
+use std::ops::Range;
+
 use super::{
     Candidate, CandidatePage, CandidateQuery, CandidateSource, Search, candidates::AREAS_MAX,
 };
 use crate::{
-    access::IdRange, history::HistorySpec, model::object::ObjectId, trigger::Catalog, world::Bounds,
+    access::IdRange,
+    history::{HistorySpec, Hour},
+    model::object::ObjectId,
+    trigger::Catalog,
+    world::Bounds,
 };
 
 /// Without an area every subject has items, so a page needs about this many times fewer subjects than items.
@@ -25,6 +31,10 @@ pub struct Scan {
     query: CandidateQuery,
     /// The response to the span's first query.
     lists: CandidatePage,
+    /// The offsets of the hours that the search's range has, among those of the query.
+    offsets: Range<usize>,
+    /// Whether the query covers the search's whole context.
+    covers_context: bool,
     is_of_prefix: bool,
     is_finished: bool,
 }
@@ -74,7 +84,7 @@ impl Scan {
             start: search.start.as_str().max(&scope.subjects.text).to_owned(),
             end: None,
             intos: scope.intos.clone(),
-            range: search.range,
+            range: search.indexed(),
             areas: areas.map(|areas| enclosing(&mut areas.to_vec(), AREAS_MAX)),
             limit: 0,
         };
@@ -84,7 +94,10 @@ impl Scan {
             SUBJECTS_MIN.max(search.limit / ITEMS_PER_SUBJECT)
         };
         query.limit = wanted.min(query.limit_max());
+        let offset = |time| (Hour::of(time).0 - Hour::of(query.range.from).0) as usize;
         Self {
+            offsets: offset(search.range.from)..offset(search.range.to) + 1,
+            covers_context: query.range == search.context,
             query,
             lists: CandidatePage::default(),
             is_of_prefix: scope.subjects.is_prefix,
@@ -124,13 +137,18 @@ impl Scan {
             Some(end) => self.query.start = end,
             None => self.is_finished = true,
         }
-        let selected =
-            span.subjects.into_iter().filter(|(_, candidate)| !candidate.selected.is_empty());
-        Some(
-            selected
-                .filter_map(|(id, candidate)| Some((ObjectId::parse(&id).ok()?, candidate)))
-                .collect(),
-        )
+        let subjects = span.subjects.into_iter().filter(|(_, it)| self.may_have_items(it));
+        let parse = |(id, mut candidate): (String, Candidate)| {
+            candidate.has_list |= !self.covers_context;
+            Some((ObjectId::parse(&id).ok()?, candidate))
+        };
+        Some(subjects.filter_map(parse).collect())
+    }
+
+    /// A subject without a sample in the range has items only if it has samples on both sides.
+    fn may_have_items(&self, Candidate { stored, selected, .. }: &Candidate) -> bool {
+        let reaches_range = |(first, last)| first < self.offsets.end && last >= self.offsets.start;
+        !self.covers_context || !selected.is_empty() && stored.bounds().is_some_and(reaches_range)
     }
 }
 

@@ -1,24 +1,25 @@
-//! The functions of a track, and the searches that skip hours and end pages.
-
-use std::collections::BTreeMap;
+//! The limits of trips and stops, and the parts of a search.
 
 use rand::{RngExt as _, SeedableRng, rngs::SmallRng};
 
-use super::{cleaning::Cleaner, *};
+use super::{
+    timeline::{Scales, Timeline},
+    *,
+};
 use crate::{
     access::IdRange,
     fixtures::id,
-    history::{Fix, HistorySpec, Hour, Sample, Segment, StoredSample, segment::HOUR_MS},
-    history_jobs::{Job, Progress, Subject},
-    home::group_message::ObjectOp,
+    history::{
+        Fix, HistorySpec, Hour, Motion, Sample, SampleFields, Segment, StoredSample,
+        segment::HOUR_MS,
+    },
     model::{
-        object::{Object, Version},
+        object::Version,
         position::{Position, Spot},
         time::UnixMs,
     },
-    register::RegisterOutcome,
-    trigger::{Catalog, FenceRecord, RuleSet, Tracking},
-    world::{Bounds, Geometry},
+    trigger::Catalog,
+    world::{Bounds, Geometry, StepBudget},
 };
 
 /// 2027-01-15T08:00:00Z.
@@ -29,18 +30,27 @@ fn query() -> HistoryQuery {
     HistoryQuery::of_prefix("van:").between(UnixMs(START), NOW)
 }
 
-/// Passes a whole track through an analysis.
-fn analysed<A: Analysis>(analysis: &A, search: &Search, fixes: &[Fix]) -> Vec<A::Item> {
-    let mut cleaner = Cleaner::new(search.cleaning);
+/// Returns a search whose range has all times.
+pub(super) fn whole_search(geometry: Geometry) -> Search {
+    let mut query = query();
+    query.spike_speed = Some(70.0);
+    let mut search = query.check(geometry, NOW).unwrap();
+    search.range.to = UnixMs(2 * START);
+    search
+}
+
+/// Passes the timeline of a whole track through an analysis.
+pub(super) fn analysed<A: Analysis>(analysis: &A, search: &Search, fixes: &[Fix]) -> Vec<A::Item> {
+    let scales = Scales { spike_speed: search.spike_speed, ..analysis.scales() };
+    let timeline =
+        Timeline::of(scales, fixes.iter().filter(|it| it.accuracy <= search.max_accuracy));
     let mut state = A::State::default();
     let mut search = search.clone();
     search.limit = usize::MAX - 1;
     let mut items = search.items_of(&id("van:1"));
-    cleaner.add(fixes);
-    cleaner.decide(UnixMs(u64::MAX), |sample| {
-        analysis.add(&mut state, sample, &mut items, &mut crate::world::StepBudget::unlimited());
-        true
-    });
+    for index in 0..timeline.points.len() {
+        analysis.add(&mut state, &timeline, index, &mut items, &mut StepBudget::unlimited());
+    }
     analysis.finish(state, &mut items);
     let mut page = HistoryPage::default();
     search.fill(&mut page, items);
@@ -48,19 +58,18 @@ fn analysed<A: Analysis>(analysis: &A, search: &Search, fixes: &[Fix]) -> Vec<A:
 }
 
 pub(super) fn trips_of(geometry: Geometry, fixes: &[Fix], options: TripOptions) -> Vec<Trip> {
-    let mut query = query();
-    query.spike_speed = Some(70.0);
-    analysed(&Trips::new(geometry, options).unwrap(), &query.check(geometry, NOW).unwrap(), fixes)
+    analysed(&Trips::new(geometry, options).unwrap(), &whole_search(geometry), fixes)
 }
 
 /// Takes seconds and values of x, and describes the parts with a radius of 50.
 fn parts(track: impl IntoIterator<Item = (u64, i32)>) -> Vec<String> {
-    let fix = |(s, x): (u64, i32)| Fix {
-        time: UnixMs(START + 1_000 * s),
-        at: Position { x: x.into(), y: 0.0 },
-        accuracy: 0.0,
-    };
-    let options = TripOptions { stop_radius: Some(50.0), ..Default::default() };
+    parts_with(None, track)
+}
+
+fn parts_with(stop_ms: Option<u64>, track: impl IntoIterator<Item = (u64, i32)>) -> Vec<String> {
+    let fix =
+        |(s, x): (u64, i32)| Fix::new(UnixMs(START + 1_000 * s), Position { x: x.into(), y: 0.0 });
+    let options = TripOptions { stop_ms, stop_radius: Some(50.0), ..Default::default() };
     let seconds = |time: UnixMs| (time.0 - START) / 1_000;
     let describe = |it: Trip| {
         format!(
@@ -85,39 +94,47 @@ fn track_is_divided_at_the_limits_of_a_stop_and_of_a_gap() {
     assert_eq!(parts([(0, 0), (150, 0), (300, 51)]), ["trip 0-300 51"]);
     assert_eq!(parts([(0, 0), (300, 100)]), ["stop 0-300 0"]);
     assert_eq!(parts([(0, 0), (300, 101)]), ["trip 0-300 101"]);
-    assert_eq!(parts([(0, 0), (3_599, 900)]), ["trip 0-3599 900"]);
-    assert_eq!(parts([(0, 0), (3_600, 900)]), ["gap 0-3600 900"]);
+    assert_eq!(parts([(0, 0), (5_399, 900)]), ["trip 0-5399 900"]);
+    assert_eq!(parts([(0, 0), (5_400, 900)]), ["gap 0-5400 900"]);
     assert_eq!(parts([(0, 0), (90_000, 0)]), ["stop 0-90000 0"]);
     assert_eq!(
-        parts([(0, 0), (60, 600), (400, 600), (460, 900), (5_000, 2_000), (5_060, 2_100)]),
+        parts([(0, 0), (60, 600), (400, 600), (460, 900), (6_000, 9_000), (6_060, 9_100)]),
         [
             "trip 0-60 600",
             "stop 60-400 0",
             "trip 400-460 300",
-            "gap 460-5000 1100",
-            "trip 5000-5060 100"
+            "gap 460-6000 8100",
+            "trip 6000-6060 100"
         ]
     );
 }
 
 #[test]
+fn stop_that_is_shorter_than_a_long_limit_is_part_of_a_trip() {
+    let track = [(0, 0), (60, 600), (1_260, 600), (1_320, 900), (3_000, 900)];
+    let expected = ["trip 0-60 600", "stop 60-1260 0", "trip 1260-1320 300", "stop 1320-3000 0"];
+    assert_eq!(parts_with(Some(1_200_000), track), expected);
+    assert_eq!(parts_with(Some(1_200_001), track), ["trip 0-1320 900", "stop 1320-3000 0"]);
+}
+
+#[test]
 fn device_that_reports_by_distance_has_its_stop_and_a_slow_journey_is_not_one() {
     let drive = (0..20).map(|n| (8 * n + if n < 10 { 0 } else { 2_400 }, 75 * n as i32));
-    assert_eq!(parts(drive), ["trip 0-72 712.5", "stop 72-2480 0", "trip 2480-2552 712.5"]);
+    assert_eq!(parts(drive), ["trip 0-72 675", "stop 72-2472 0", "trip 2472-2552 750"]);
     let journey = parts((0..30).map(|n| (600 * n, 90 * n as i32)));
     let lengths = journey.iter().map(|it| it.rsplit(' ').next().unwrap().parse::<f64>().unwrap());
     assert!(lengths.sum::<f64>() > 2_400.0, "{journey:?}");
 }
 
 #[test]
-fn spike_of_up_to_three_samples_is_skipped_anywhere_in_a_track() {
+fn spike_of_up_to_two_minutes_is_skipped_anywhere_in_a_track() {
     let drive = |bad: std::ops::Range<u64>| {
-        parts((0..20).map(|n| (10 * n, if bad.contains(&n) { 90_000 } else { 100 * n as i32 })))
+        parts((0..40).map(|n| (10 * n, if bad.contains(&n) { 90_000 } else { 100 * n as i32 })))
     };
-    assert_eq!(drive(8..11), ["trip 0-190 1900"]);
-    assert_eq!(drive(0..3), ["trip 30-190 1600"]);
-    assert_eq!(drive(19..20), ["trip 0-180 1800"]);
-    assert_eq!(drive(8..12), ["trip 0-190 179500"]);
+    assert_eq!(drive(14..27), ["trip 0-390 3900"]);
+    assert_eq!(drive(0..8), ["trip 80-390 3100"]);
+    assert_eq!(drive(39..40), ["trip 0-380 3800"]);
+    assert_eq!(drive(14..28), ["trip 0-390 178300"]);
     // No step of a flight is plausible, so none of its samples is a spike.
     assert_eq!(parts((0..20).map(|n| (10 * n, 2_500 * n as i32))), ["trip 0-190 47500"]);
 }
@@ -129,8 +146,29 @@ fn stop_outlasts_outliers_and_a_drift_but_no_drive_around_the_block() {
     };
     assert_eq!(parked(40..43, 400), ["stop 0-990 0"]);
     assert_eq!(parked(40..60, 100), ["stop 0-990 0"]);
-    assert_eq!(parked(40..44, 400), ["stop 0-390 0", "trip 390-440 800", "stop 440-990 0"]);
-    assert_eq!(parked(50..100, 70), ["stop 0-490 0", "trip 490-500 70", "stop 500-990 0"]);
+    assert_eq!(parked(50..100, 110), ["stop 0-490 0", "trip 490-500 110", "stop 500-990 0"]);
+    let block = (0..100).map(|n: i32| (10 * n as u64, (400 - 80 * (n - 45).abs()).max(0)));
+    assert_eq!(parts(block), ["stop 0-400 0", "trip 400-500 800", "stop 500-990 0"]);
+}
+
+#[test]
+fn fix_has_what_its_device_says_about_its_motion() {
+    let names = ["accuracy", "ignition", "speed"].map(String::from).into();
+    for (json, accuracy, motion) in [
+        (r#"{"accuracy":12}"#, 12.0, Motion::Unknown),
+        (r#"{"speed":-1,"ignition":true}"#, 0.0, Motion::Unknown),
+        (r#"{"speed":0.2,"ignition":true}"#, 0.0, Motion::Still),
+        (r#"{"speed":0,"ignition":false}"#, 0.0, Motion::Off),
+        (r#"{"speed":1,"ignition":0}"#, 0.0, Motion::Moving),
+    ] {
+        let plain = Sample { time: UnixMs(START), spot: Spot::of(Position::default()) };
+        let fields = SampleFields::of_json(json.as_bytes(), &names);
+        let sample = StoredSample { fields, ..plain.into() };
+        let fix = Fix::from(&sample);
+        assert_eq!((fix.accuracy, fix.motion), (accuracy, motion), "{json}");
+        let segment = Segment { samples: vec![sample], ..Segment::default() };
+        assert_eq!(Segment::decode_fixes(&segment.encode(), Hour::of(fix.time)), Some(vec![fix]));
+    }
 }
 
 #[test]
@@ -220,219 +258,4 @@ fn scopes_are_the_recorded_parts_of_the_granted_ranges() {
         Vec::from_iter(scopes.iter().map(|it| it.precedes("b:27"))),
         [true, true, true, false]
     );
-}
-
-/// A track in segments and in a pending list.
-struct Stored {
-    subject: Subject,
-    segments: BTreeMap<Hour, Object>,
-    tracking: Tracking,
-    reads: usize,
-}
-
-impl Stored {
-    /// The samples for which `is_pending` holds are not flushed.
-    fn new(fixes: &[Fix], mut is_pending: impl FnMut() -> bool) -> Self {
-        let version = Version { time: 1, node: 1 };
-        let rule = RuleSet::default()
-            .put_history("fleet", HistorySpec::new("van:", 100 * HOUR_MS), version)
-            .unwrap();
-        let subject = Subject::new(&id("van:1"), Some(&rule), NOW).unwrap();
-        let mut tracking = Tracking::default();
-        let mut segments = BTreeMap::<Hour, Segment>::new();
-        for fix in fixes {
-            let fields = crate::history::SampleFields::of_json(
-                format!(r#"{{"accuracy":{}}}"#, fix.accuracy).as_bytes(),
-                &["accuracy".into()].into(),
-            );
-            let sample =
-                StoredSample { fields, ..Sample { time: fix.time, spot: Spot::of(fix.at) }.into() };
-            match is_pending() {
-                true => {
-                    assert!(tracking.record(&rule, &subject.id, sample, NOW))
-                }
-                false => segments.entry(Hour::of(fix.time)).or_default().samples.push(sample),
-            }
-        }
-        let object = |(hour, segment): (Hour, Segment)| {
-            let plain =
-                Object::plain(subject.segment_id(hour), segment.encode(), version, NOW.secs());
-            (
-                hour,
-                Object { content_type: Some(crate::history::SEGMENT_MEDIA_TYPE.into()), ..plain },
-            )
-        };
-        Self { segments: segments.into_iter().map(object).collect(), subject, tracking, reads: 0 }
-    }
-
-    fn candidates(&self, query: &CandidateQuery) -> CandidatePage {
-        assert!(query.is_valid());
-        let mut page = CandidateBuilder::new(query);
-        if query.source == CandidateSource::Lists {
-            let mut history = crate::register::Lineage::default();
-            history.set_tracking(self.tracking.clone());
-            page.add_register("van:1", Some(&history));
-        } else {
-            for (hour, object) in &self.segments {
-                page.add_segment("van:1", *hour, &SegmentSummary::of(object, *hour).unwrap());
-            }
-        }
-        page.finish(0)
-    }
-
-    fn page<A: Analysis>(&mut self, analysis: &A, search: &Search) -> HistoryPage<A::Item> {
-        let catalog = {
-            let rule = RuleSet::default().put_history(
-                "fleet",
-                self.subject.spec.clone(),
-                self.subject.rule,
-            );
-            Catalog::restore(vec![rule.unwrap().into()], Default::default())
-        };
-        let scope = Scope::all(std::slice::from_ref(&search.subjects), &catalog).remove(0);
-        let mut scan = Scan::new(&scope, search, analysis.areas().as_deref());
-        let mut page = HistoryPage::default();
-        while let Some(query) = scan.query() {
-            for (_, candidate) in scan.advance(self.candidates(query)).into_iter().flatten() {
-                let items =
-                    self.run(Analyse::new(self.subject.clone(), candidate, search, analysis));
-                search.fill(&mut page, items);
-            }
-        }
-        page
-    }
-
-    fn run<J: Job>(&mut self, mut job: J) -> J::Output {
-        let mut outcomes = Vec::new();
-        loop {
-            let requests = match job.advance(outcomes).unwrap() {
-                Progress::Run(requests) => requests,
-                Progress::Done(output) => return output,
-            };
-            assert!(!requests.is_empty());
-            self.reads += requests.len();
-            let serve = |request: crate::history_jobs::Request| match request.operation {
-                ObjectOp::Read => RegisterOutcome::Read(
-                    self.segments.values().find(|it| it.id == request.id).cloned(),
-                ),
-                _ => RegisterOutcome::Tracked(self.tracking.clone()),
-            };
-            outcomes = requests.into_iter().map(serve).collect();
-        }
-    }
-
-    fn all_pages<A: Analysis>(&mut self, analysis: &A, mut query: HistoryQuery) -> Vec<A::Item> {
-        let mut items = Vec::new();
-        loop {
-            let page = self.page(analysis, &query.clone().check(Geometry::Plane, NOW).unwrap());
-            items.extend(page.items);
-            query.cursor = page.next;
-            if query.cursor.is_none() {
-                return items;
-            }
-        }
-    }
-}
-
-/// Two fences that overlap around x = 100.
-fn fences(exit_buffer: f64) -> Visits {
-    let record = |(name, from, to)| {
-        FenceRecord {
-        id: id(name),
-        version: Version::default(),
-        content_type: None,
-        value: format!(r#"{{"type":"Polygon","coordinates":[[[{from},-9],[{to},-9],[{to},9],[{from},9],[{from},-9]]]}}"#).into(),
-    }
-    };
-    Visits::of_fences(
-        Geometry::Plane,
-        [("f1", 80, 110), ("f2", 100, 140)].map(record).into(),
-        exit_buffer,
-    )
-}
-
-/// A walk with long stays far from the fences, silences, spikes and inaccurate samples.
-fn random_track(rng: &mut SmallRng) -> Vec<Fix> {
-    let mut time = START + rng.random_range(0..3 * HOUR_MS);
-    let mut x = 0.0;
-    let mut fixes = Vec::new();
-    while time < NOW.0 && fixes.len() < 300 {
-        x = match rng.random_range(0..40) {
-            0 => rng.random_range(50.0..200.0),
-            1..4 => rng.random_range(400.0..900.0),
-            _ => x + rng.random_range(-15.0..15.0),
-        };
-        let spike = [100.0, 1e6][rng.random_range(0..2)];
-        let at = Position { x: if rng.random_bool(0.03) { spike } else { x }, y: 0.0 };
-        fixes.push(Fix {
-            time: UnixMs(time),
-            at,
-            accuracy: if rng.random_bool(0.1) { 500.0 } else { 5.0 },
-        });
-        time += 1_000
-            * [rng.random_range(1..9), rng.random_range(1..900), rng.random_range(1..9_000)]
-                [rng.random_range(0..21) / 10];
-    }
-    fixes
-}
-
-#[test]
-fn visits_are_the_same_whichever_hours_are_skipped_and_wherever_pages_end() {
-    let mut count = 0;
-    for seed in 0..300 {
-        let mut rng = SmallRng::seed_from_u64(seed);
-        let fixes = random_track(&mut rng);
-        let share = [0.0, 0.1][seed as usize % 2];
-        let mut stored = Stored::new(&fixes, || rng.random_bool(share));
-        let from = UnixMs(START + rng.random_range(0..8 * HOUR_MS));
-        let mut query = query().between(from, UnixMs(from.0 + rng.random_range(0..40 * HOUR_MS)));
-        query.max_accuracy = Some(100.0);
-        query.spike_speed = Some(0.3);
-        query.limit = Some(rng.random_range(3..30));
-        let search = query.clone().check(Geometry::Plane, NOW).unwrap();
-        let within =
-            Vec::from_iter(fixes.into_iter().filter(|fix| search.range.contains(fix.time)));
-        let visits = fences([0.0, 30.0, 500.0][seed as usize % 3]);
-        let expected = analysed(&visits, &search, &within);
-        assert_eq!(stored.all_pages(&visits, query.clone()), expected, "seed {seed}");
-        count += expected.len();
-        let trips = Trips::new(
-            Geometry::Plane,
-            TripOptions { stop_radius: Some(20.0), ..Default::default() },
-        )
-        .unwrap();
-        assert_eq!(
-            stored.all_pages(&trips, query),
-            analysed(&trips, &search, &within),
-            "seed {seed}"
-        );
-    }
-    assert!(count > 1_000, "{count}");
-}
-
-#[test]
-fn search_for_visits_reads_only_the_hours_around_them_and_the_first() {
-    let fix = |minute: u64| {
-        let x = if (1_230..1_240).contains(&minute) { 90.0 } else { 500.0 };
-        Fix { time: UnixMs(START + 60_000 * minute), at: Position { x, y: 0.0 }, accuracy: 0.0 }
-    };
-    let mut stored = Stored::new(&Vec::from_iter((0..2_400).map(fix)), || false);
-    let visit = Visit {
-        id: id("van:1"),
-        fence: Some(id("f1")),
-        start: fix(1_230).time,
-        end: fix(1_240).time,
-        is_cut_at_start: false,
-        is_cut_at_end: false,
-    };
-    assert_eq!(stored.all_pages(&fences(0.0), query()), std::slice::from_ref(&visit));
-    assert_eq!(stored.reads, 3);
-    let cut = Visit {
-        start: fix(1_232).time,
-        end: fix(1_235).time,
-        is_cut_at_start: true,
-        is_cut_at_end: true,
-        ..visit
-    };
-    assert_eq!(stored.all_pages(&fences(0.0), query().between(cut.start, cut.end)), [cut]);
 }

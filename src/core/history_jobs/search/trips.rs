@@ -1,37 +1,19 @@
-//! Divides a clean track into trips, stops and gaps.
-//!
-//! Successive samples form a *cluster* while they are within the radius of their mean. A cluster that lasts long enough is a stop.
-//! The samples of any other cluster belong to a trip.
-
-use std::collections::VecDeque;
+//! Joins the steps of a timeline into trips, stops and gaps, and cuts those at the range.
 
 use strum::IntoStaticStr;
 
 use super::{
     Analysis, Item, ItemKey, SubjectItems,
-    cleaning::Waypoint,
     point::Point,
     query::{check_duration, check_length},
+    timeline::{Noise, Scales, Timeline, Waypoint},
 };
 use crate::{
+    history::TimeRange,
     model::{object::ObjectId, position::Position, time::UnixMs},
     trigger::TriggerError,
-    world::Geometry,
+    world::{Geometry, StepBudget},
 };
-
-const STOP_DEFAULT_MS: u64 = 300_000;
-const STOP_RADIUS_DEFAULT_M: f64 = 50.0;
-const GAP_DEFAULT_MS: u64 = 3_600_000;
-/// A cluster survives an excursion that is shorter than a stop, has at most this many samples, and stays within this many radii.
-const EXCURSION_LEN_MAX: usize = 600;
-const DRIFT_RADII_MAX: f64 = 2.0;
-/// Beyond those radii, the excursion may have this many outliers. Each run of them must lie within this time of a nearer sample.
-const OUTLIERS_MAX: usize = 3;
-const OUTLIERS_MS_MAX: u64 = 60_000;
-/// A silent stop may end this many radii from the mean, which still has the approach. Without a limit, any slow journey would be one stop.
-const SILENT_RADII_MAX: f64 = 3.0;
-/// The shortest time over which a speed is measured.
-const SPEED_WINDOW_MS: u64 = 10_000;
 
 /// What counts as a stop and as a gap. `None` selects the default.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -41,7 +23,7 @@ pub struct TripOptions {
     pub stop_ms: Option<u64>,
     /// The radius of a stop. On Earth, by default 50 metres; on a plane, it is required.
     pub stop_radius: Option<f64>,
-    /// The time without a sample that is a gap: one second to 32 days, by default one hour.
+    /// The time without a sample that is a gap if the object is far away afterwards: one second to 32 days, by default 90 minutes.
     pub gap_ms: Option<u64>,
 }
 
@@ -54,7 +36,7 @@ pub enum TripKind {
     Trip,
     /// It has stayed in one place.
     Stop,
-    /// It has not reported, and was elsewhere afterwards.
+    /// It has not reported, and was far away afterwards.
     Gap,
 }
 
@@ -66,9 +48,9 @@ pub struct Trip {
     pub id: ObjectId,
     /// What the object has done.
     pub kind: TripKind,
-    /// The time of the first sample.
+    /// When the item begins, or else the range.
     pub start: UnixMs,
-    /// The time of the last sample, with which the next part starts.
+    /// When the item ends and the next begins, or else the end of the range.
     pub end: UnixMs,
     /// The first position. A stop has its centre as both, which its trips share.
     pub first: Position,
@@ -78,6 +60,12 @@ pub struct Trip {
     pub distance: f64,
     /// A trip's highest speed over ten seconds or more, per second; else 0.
     pub max_speed: f64,
+    /// The part of `distance` that is a straight line between positions which are five minutes or more apart, or a shorter `stop_ms`.
+    pub straight_distance: f64,
+    /// Whether the item has begun before the range.
+    pub is_cut_at_start: bool,
+    /// Whether the item continues after the range.
+    pub is_cut_at_end: bool,
 }
 
 impl Item for Trip {
@@ -86,273 +74,148 @@ impl Item for Trip {
     }
 }
 
-/// An end of a part.
-#[derive(Debug, Clone, Copy)]
-struct End {
-    time: UnixMs,
-    at: Position,
-    point: Point,
-}
-
-/// A trip so far.
-#[derive(Debug, Clone, Copy)]
-struct Path {
-    start: End,
-    /// The length grows in steps of at least the radius, so that jitter adds none. This is the end of the last step.
-    anchor: Point,
-    distance: f64,
-    speed_window_start: End,
-    max_speed: f64,
-}
-
-#[derive(Debug)]
-struct Cluster {
-    mean: Point,
-    count: u32,
-    since: UnixMs,
-    last: End,
-    /// The trip that ends here if this is a stop, and the trip through the cluster if it is none.
-    arrival: Path,
-    passage: Path,
-}
-
 #[derive(Debug, Clone, Copy)]
 pub struct Trips {
-    geometry: Geometry,
+    scales: Scales,
+    /// May exceed the timeline's. A shorter stop is then part of a trip.
     stop_ms: u64,
-    stop_radius: f64,
-    gap_ms: u64,
+}
+
+/// Successive steps of one kind. The times are uncut, and the other fields describe the part in the range.
+#[derive(Debug, Clone, Copy)]
+struct Part {
+    kind: TripKind,
+    start: UnixMs,
+    end: UnixMs,
+    /// The first and the last position; `None` while no step is in the range.
+    ends: Option<[Position; 2]>,
+    distance: f64,
+    straight_distance: f64,
+    max_speed: f64,
+    /// Whether it has a step that is not part of a stop.
+    has_travel: bool,
+    /// The mean of a stop's positions, and their number.
+    centre: Point,
+    count: u32,
 }
 
 #[derive(Debug, Default)]
 pub struct TripState {
-    cluster: Option<Cluster>,
-    /// The samples since the cluster's last one, and the number of outliers among them.
-    outside: Vec<End>,
-    outliers: usize,
-    /// The samples that are to be examined again, since their cluster has ended without them.
-    queue: VecDeque<End>,
+    /// The part before the present one. It may yet be continued, or get a stop's centre.
+    previous: Option<Part>,
+    present: Option<Part>,
+    noise: Noise,
 }
 
-impl Path {
-    fn starting_at(start: End) -> Self {
+impl Part {
+    fn new(kind: TripKind, start: UnixMs) -> Self {
         Self {
+            kind,
             start,
-            anchor: start.point,
+            end: start,
+            ends: None,
             distance: 0.0,
-            speed_window_start: start,
+            straight_distance: 0.0,
             max_speed: 0.0,
+            has_travel: kind != TripKind::Stop,
+            centre: Point::default(),
+            count: 0,
         }
+    }
+
+    fn add_position(&mut self, point: Point) {
+        self.count += 1;
+        self.centre = self.centre.towards(point, 1.0 / f64::from(self.count));
+    }
+
+    fn append(&mut self, next: &Self) {
+        self.end = next.end;
+        self.ends = match (self.ends, next.ends) {
+            (Some([first, _]), Some([_, last])) => Some([first, last]),
+            (own, next) => own.or(next),
+        };
+        self.distance += next.distance;
+        self.straight_distance += next.straight_distance;
+        self.max_speed = self.max_speed.max(next.max_speed);
+        self.has_travel |= next.has_travel;
+    }
+
+    fn add_to(self, items: &mut SubjectItems<Trip>) {
+        let Some([first, last]) = self.ends else { return };
+        if self.kind == TripKind::Trip && !self.has_travel {
+            return;
+        }
+        let TimeRange { from, to } = items.range;
+        items.add(Trip {
+            id: items.id.clone(),
+            kind: self.kind,
+            start: self.start.max(from),
+            end: self.end.min(to),
+            first,
+            last,
+            distance: self.distance.max(self.straight_distance),
+            max_speed: self.max_speed,
+            straight_distance: self.straight_distance,
+            is_cut_at_start: self.start < from,
+            is_cut_at_end: self.end > to,
+        });
     }
 }
 
 impl Trips {
     pub fn new(geometry: Geometry, options: TripOptions) -> Result<Self, TriggerError> {
         let TripOptions { stop_ms, stop_radius, gap_ms } = options;
+        let defaults = Scales::of(geometry);
         let missing = || {
             TriggerError::invalid(
                 "stopRadius",
                 "is missing; a plane has no default, so give it in the world's units",
             )
         };
-        let default = (geometry == Geometry::Earth).then_some(STOP_RADIUS_DEFAULT_M);
-        Ok(Self {
-            geometry,
-            stop_ms: check_duration("stopMs", stop_ms.unwrap_or(STOP_DEFAULT_MS), 1)?,
-            stop_radius: check_length("stopRadius", stop_radius.or(default).ok_or_else(missing)?)?,
-            gap_ms: check_duration("gapMs", gap_ms.unwrap_or(GAP_DEFAULT_MS), 32)?,
-        })
-    }
-
-    fn extend(&self, path: &mut Path, to: &End) {
-        let step = path.anchor.distance(to.point, self.geometry);
-        if step >= self.stop_radius {
-            path.distance += step;
-            path.anchor = to.point;
-        }
-        self.measure_speed(path, to);
-    }
-
-    fn measure_speed(&self, path: &mut Path, to: &End) {
-        if to.time.0 >= path.speed_window_start.time.0 + SPEED_WINDOW_MS {
-            let from = std::mem::replace(&mut path.speed_window_start, *to);
-            let distance = from.point.distance(to.point, self.geometry);
-            path.max_speed = path.max_speed.max(speed(distance, &from, to));
-        }
-    }
-
-    fn trip(&self, id: &ObjectId, path: &Path, end: &End) -> Option<Trip> {
-        let mut path = *path;
-        self.measure_speed(&mut path, end);
-        let distance = path.distance + path.anchor.distance(end.point, self.geometry);
-        (path.start.time < end.time).then(|| Trip {
-            distance,
-            max_speed: path.max_speed.max(speed(distance, &path.start, end)),
-            ..part(id, TripKind::Trip, &path.start, end)
-        })
-    }
-
-    /// Ends a trip at the last sample before a gap or the range's end. One that has not left its place is none.
-    fn interrupt(&self, path: &Path, last: &End, items: &mut SubjectItems<Trip>) {
-        if let Some(trip) =
-            self.trip(&items.id, path, last).filter(|it| it.distance >= self.stop_radius)
-        {
-            items.add(trip);
-        }
-    }
-
-    fn is_outlier(&self, cluster: &Cluster, sample: &End) -> bool {
-        cluster.mean.distance(sample.point, self.geometry) > DRIFT_RADII_MAX * self.stop_radius
-    }
-
-    /// Returns whether two successive samples are a stop by themselves. Many devices report nothing at rest, and next only after some distance.
-    fn is_silent_stop(&self, from: &End, to: &End) -> bool {
-        to.time.0 - from.time.0 >= self.stop_ms
-            && from.point.distance(to.point, self.geometry) <= 2.0 * self.stop_radius
-    }
-
-    /// Returns whether the excursion may end in its cluster. It has just got a sample, which is no outlier if `is_near`.
-    fn may_return(&self, state: &TripState, cluster: &Cluster, is_near: bool) -> bool {
-        let Some((latest, earlier)) = state.outside.split_last() else { return true };
-        let Some((first, last)) = earlier.first().zip(earlier.last()) else { return true };
-        // A receiver that is switched on or off has a near sample on only one side of its outliers.
-        let is_run_brief = || {
-            let run_len =
-                earlier.iter().rev().take_while(|it| self.is_outlier(cluster, it)).count();
-            let (before, run) = earlier.split_at(earlier.len() - run_len);
-            run.first().is_none_or(|first| {
-                let away_ms = last.time.0 - before.last().unwrap_or(&cluster.last).time.0;
-                away_ms.min(latest.time.0 - first.time.0) <= OUTLIERS_MS_MAX.min(self.stop_ms)
-            })
+        let stop_radius = stop_radius.or(Some(defaults.stop_radius).filter(|it| *it > 0.0));
+        let stop_ms = check_duration("stopMs", stop_ms.unwrap_or(defaults.stop_ms), 1)?;
+        let scales = Scales {
+            stop_ms: stop_ms.min(defaults.stop_ms),
+            stop_radius: check_length("stopRadius", stop_radius.ok_or_else(missing)?)?,
+            gap_ms: check_duration("gapMs", gap_ms.unwrap_or(defaults.gap_ms), 32)?,
+            ..defaults
         };
-        earlier.len() <= EXCURSION_LEN_MAX
-            && state.outliers <= OUTLIERS_MAX
-            && last.time.0 - first.time.0 < self.stop_ms
-            && (state.outliers == 0 || !is_near || is_run_brief())
+        Ok(Self { scales, stop_ms })
     }
 
-    fn examine(&self, state: &mut TripState, sample: End, items: &mut SubjectItems<Trip>) {
-        let Some(cluster) = &state.cluster else {
-            state.cluster = Some(self.cluster_at(Path::starting_at(sample), sample));
-            return;
-        };
-        let distance = cluster.mean.distance(sample.point, self.geometry);
-        let previous = state.outside.last().unwrap_or(&cluster.last);
-        let has_rested = distance > self.stop_radius && self.is_silent_stop(previous, &sample);
-        let is_near = distance <= DRIFT_RADII_MAX * self.stop_radius;
-        // A single sample has no outliers. Otherwise each sample of a drive would be examined four times.
-        if cluster.count == 1 && state.outside.is_empty() && !is_near {
-            state.cluster = Some(self.cluster_after(cluster, sample, items));
-            return;
-        }
-        state.outside.push(sample);
-        if has_rested && state.outside.len() > 1 {
-            // The stop belongs to the cluster of the previous sample.
-            return self.leave(state, items);
-        }
-        if has_rested && distance <= SILENT_RADII_MAX * self.stop_radius {
-            return self.join(state);
-        }
-        state.outliers += usize::from(!is_near);
-        if !self.may_return(state, cluster, is_near) {
-            self.leave(state, items);
-        } else if distance <= self.stop_radius {
-            self.join(state);
-        }
-    }
-
-    /// Adds an excursion that has ended to its cluster. The mean follows a drift, since it may have begun on the approach.
-    fn join(&self, state: &mut TripState) {
-        let Some(cluster) = &mut state.cluster else { return };
-        for sample in state.outside.drain(..) {
-            self.extend(&mut cluster.passage, &sample);
-            if state.outliers == 0 || !self.is_outlier(cluster, &sample) {
-                cluster.count += 1;
-                cluster.mean = cluster.mean.towards(sample.point, 1.0 / f64::from(cluster.count));
+    /// Returns the position at a time of a step.
+    fn position(&self, [from, to]: &[Waypoint; 2], time: UnixMs) -> Position {
+        match time {
+            _ if time <= from.time || from.at == to.at => from.at,
+            _ if time >= to.time => to.at,
+            _ => {
+                let fraction = (time.0 - from.time.0) as f64 / (to.time.0 - from.time.0) as f64;
+                from.point.towards(to.point, fraction).position(self.scales.geometry)
             }
-            cluster.last = sample;
-        }
-        state.outliers = 0;
-    }
-
-    fn cluster_at(&self, arrival: Path, sample: End) -> Cluster {
-        let mut passage = arrival;
-        self.extend(&mut passage, &sample);
-        Cluster { mean: sample.point, count: 1, since: sample.time, last: sample, arrival, passage }
-    }
-
-    /// Ends the cluster, and begins that of the excursion's first sample. The other samples are examined again.
-    fn leave(&self, state: &mut TripState, items: &mut SubjectItems<Trip>) {
-        state.outliers = 0;
-        state.outside.drain(..).rev().for_each(|sample| state.queue.push_front(sample));
-        let Some((cluster, next)) = state.cluster.as_ref().zip(state.queue.pop_front()) else {
-            return;
-        };
-        state.cluster = Some(self.cluster_after(cluster, next, items));
-    }
-
-    /// Ends a cluster, and returns that of the next sample.
-    fn cluster_after(
-        &self,
-        cluster: &Cluster,
-        next: End,
-        items: &mut SubjectItems<Trip>,
-    ) -> Cluster {
-        let Departure { mut path, last } = self.close(cluster, items);
-        if next.time.0 - last.time.0 >= self.gap_ms {
-            self.interrupt(&path, &last, items);
-            let distance = last.point.distance(next.point, self.geometry);
-            items.add(Trip { distance, ..part(&items.id, TripKind::Gap, &last, &next) });
-            path = Path::starting_at(next);
-        }
-        self.cluster_at(path, next)
-    }
-
-    /// If the cluster is a stop, adds the trip to it and the stop.
-    fn close(&self, cluster: &Cluster, items: &mut SubjectItems<Trip>) -> Departure {
-        if cluster.last.time.0 - cluster.since.0 < self.stop_ms {
-            return Departure { path: cluster.passage, last: cluster.last };
-        }
-        let first = End {
-            time: cluster.since,
-            at: cluster.mean.position(self.geometry),
-            point: cluster.mean,
-        };
-        let last = End { time: cluster.last.time, ..first };
-        if let Some(trip) = self.trip(&items.id, &cluster.arrival, &first) {
-            items.add(trip);
-        }
-        items.add(part(&items.id, TripKind::Stop, &first, &last));
-        Departure { path: Path::starting_at(last), last }
-    }
-
-    fn examine_queue(&self, state: &mut TripState, items: &mut SubjectItems<Trip>) {
-        while let Some(sample) = state.queue.pop_front() {
-            self.examine(state, sample, items);
         }
     }
-}
 
-/// The trip that goes on after a cluster, and its last point.
-struct Departure {
-    path: Path,
-    last: End,
-}
-
-fn speed(distance: f64, from: &End, to: &End) -> f64 {
-    distance * 1e3 / (to.time.0 - from.time.0) as f64
-}
-
-fn part(id: &ObjectId, kind: TripKind, start: &End, end: &End) -> Trip {
-    Trip {
-        id: id.clone(),
-        kind,
-        start: start.time,
-        end: end.time,
-        first: start.at,
-        last: end.at,
-        distance: 0.0,
-        max_speed: 0.0,
+    /// Ends the present part.
+    fn close(&self, state: &mut TripState, items: &mut SubjectItems<Trip>) {
+        let Some(mut part) = state.present.take() else { return };
+        if part.kind == TripKind::Stop {
+            if self.lead_ms() > 0 && part.end.0 - part.start.0 < self.stop_ms {
+                part.kind = TripKind::Trip;
+            } else if let Some(ends) = &mut part.ends {
+                *ends = [part.centre.position(self.scales.geometry); 2];
+            }
+        }
+        if let Some(previous) = state.previous.as_mut().filter(|it| it.end == part.start) {
+            match (previous.kind, &mut previous.ends, part.kind, &mut part.ends) {
+                (TripKind::Trip, _, TripKind::Trip, _) => return previous.append(&part),
+                (TripKind::Stop, Some([_, centre]), _, Some([first, _])) => *first = *centre,
+                (_, Some([_, last]), TripKind::Stop, Some([centre, _])) => *last = *centre,
+                _ => {}
+            }
+        }
+        if let Some(previous) = state.previous.replace(part) {
+            previous.add_to(items);
+        }
     }
 }
 
@@ -360,25 +223,57 @@ impl Analysis for Trips {
     type Item = Trip;
     type State = TripState;
 
+    fn scales(&self) -> Scales {
+        self.scales
+    }
+
+    fn lead_ms(&self) -> u64 {
+        if self.stop_ms > self.scales.stop_ms { self.stop_ms } else { 0 }
+    }
+
     fn add(
         &self,
         state: &mut TripState,
-        sample: &Waypoint,
+        timeline: &Timeline,
+        index: usize,
         items: &mut SubjectItems<Trip>,
-        _: &mut crate::world::StepBudget,
+        _: &mut StepBudget,
     ) {
-        self.examine(state, End { time: sample.time, at: sample.at, point: sample.point }, items);
-        self.examine_queue(state, items);
+        let Some(step @ [from, to]) = timeline.step(index) else { return };
+        let continues = |part: &Part| Some(part.kind) == to.kind && part.kind != TripKind::Gap;
+        if !state.present.as_ref().is_some_and(continues) {
+            self.close(state, items);
+        }
+        let Some(kind) = to.kind else { return };
+        let part = state.present.get_or_insert_with(|| Part::new(kind, from.time));
+        part.end = to.time;
+        if to.time <= items.range.from || from.time >= items.range.to {
+            return;
+        }
+        let [start, end] = [from.time.max(items.range.from), to.time.min(items.range.to)];
+        let first = part.ends.map_or_else(|| self.position(step, start), |[first, _]| first);
+        part.ends = Some([first, self.position(step, end)]);
+        if kind == TripKind::Stop {
+            if part.count == 0 {
+                part.add_position(from.point);
+            }
+            return part.add_position(to.point);
+        }
+        let share = (end.0 - start.0) as f64 / (to.time.0 - from.time.0) as f64;
+        let distance = share * timeline.length(index, &mut state.noise);
+        part.distance += distance;
+        if timeline.is_straight(index) {
+            part.straight_distance += distance;
+        }
+        if kind == TripKind::Trip {
+            part.max_speed = timeline.speed_above(index, part.max_speed).unwrap_or(part.max_speed);
+        }
     }
 
     fn finish(&self, mut state: TripState, items: &mut SubjectItems<Trip>) {
-        while !state.outside.is_empty() {
-            self.leave(&mut state, items);
-            self.examine_queue(&mut state, items);
-        }
-        if let Some(cluster) = &state.cluster {
-            let Departure { path, last } = self.close(cluster, items);
-            self.interrupt(&path, &last, items);
+        self.close(&mut state, items);
+        if let Some(last) = state.previous {
+            last.add_to(items);
         }
     }
 }

@@ -1,9 +1,16 @@
-//! Finds a clean track's stays in areas, as a trigger does.
+//! Finds a timeline's stays in areas, as a trigger does.
 
-use std::collections::BTreeMap;
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
-use super::{Analysis, Item, ItemKey, SubjectItems, cleaning::Waypoint};
+use super::{
+    Analysis, Item, ItemKey, SubjectItems, TripKind,
+    timeline::{Scales, Timeline, Waypoint},
+};
 use crate::{
+    history::TimeRange,
     model::{object::ObjectId, position::Position, time::UnixMs},
     trigger::{EXIT_BUFFER_MAX, Fence, FenceRecord, FenceSet, TriggerError},
     world::{Area, Bounds, Geometry, StepBudget},
@@ -34,14 +41,31 @@ pub struct Visit {
     pub id: ObjectId,
     /// The fence; `None` for [`VisitAreas::Area`].
     pub fence: Option<ObjectId>,
-    /// The time of the first sample inside.
+    /// The time of the first position inside, or else the start of the range.
     pub start: UnixMs,
-    /// The time of the first sample outside after that, or else of the range's last sample.
+    /// The time of the first position outside after that, unless the visit is cut.
     pub end: UnixMs,
-    /// Whether the range has no earlier sample, so that the visit may have begun before.
+    /// Whether the visit may have begun earlier: before the range, before the track, or in a gap.
     pub is_cut_at_start: bool,
-    /// Whether the object is still inside at the range's last sample.
+    /// Whether the visit may have ended later: after the range, after the track, or in a gap.
     pub is_cut_at_end: bool,
+}
+
+impl Visit {
+    /// Adds the part that lies in the range.
+    fn add_to(self, items: &mut SubjectItems<Self>) {
+        let Self { start, end, .. } = self;
+        let range @ TimeRange { from, to } = items.range;
+        if start < to && end > from || start == end && range.contains(start) {
+            items.add(Self {
+                start: start.max(from),
+                end: end.min(to),
+                is_cut_at_start: self.is_cut_at_start || start < from,
+                is_cut_at_end: self.is_cut_at_end || end > to,
+                ..self
+            });
+        }
+    }
 }
 
 impl Item for Visit {
@@ -54,12 +78,15 @@ impl Item for Visit {
 pub struct Visits {
     fences: FenceSet,
     exit_buffer: f64,
+    scales: Scales,
 }
 
 #[derive(Debug, Default)]
 pub struct VisitState {
     /// By fence.
     open: BTreeMap<ObjectId, Visit>,
+    /// The fences that the object is near to, and may have entered before the first waypoint.
+    undecided: BTreeSet<ObjectId>,
     last: Option<UnixMs>,
 }
 
@@ -87,7 +114,12 @@ impl Visits {
         let mut fences = FenceSet::default();
         all.for_each(|fence| drop(fences.insert(fence)));
         fences.finish_loading(fences.index(geometry));
-        Self { fences, exit_buffer }
+        Self { fences, exit_buffer, scales: Scales::of(geometry) }
+    }
+
+    /// Returns how far from its fence a sample of a visit may be.
+    fn reach(&self) -> f64 {
+        self.exit_buffer + self.scales.drift_max()
     }
 
     fn containing(
@@ -115,6 +147,10 @@ impl Analysis for Visits {
     type Item = Visit;
     type State = VisitState;
 
+    fn scales(&self) -> Scales {
+        self.scales
+    }
+
     fn areas(&self) -> Option<Vec<Bounds>> {
         Some(self.fences.rectangles())
     }
@@ -123,50 +159,77 @@ impl Analysis for Visits {
         !self.containing(at, None, steps).is_empty()
     }
 
+    fn is_near(&self, at: Position) -> bool {
+        self.fences.around(at, self.reach()).next().is_some()
+    }
+
     fn is_idle(&self, state: &VisitState) -> bool {
-        state.open.is_empty()
+        state.open.is_empty() && self.is_settled(state)
+    }
+
+    fn is_settled(&self, state: &VisitState) -> bool {
+        state.undecided.is_empty()
     }
 
     fn add(
         &self,
         state: &mut VisitState,
-        sample: &Waypoint,
+        timeline: &Timeline,
+        index: usize,
         items: &mut SubjectItems<Visit>,
         steps: &mut StepBudget,
     ) {
-        let Waypoint { time, at, .. } = *sample;
-        let is_first = state.last.replace(time).is_none();
-        let inside = self.containing(at, Some(&items.id), steps);
-        let has_left = |id: &ObjectId, _: &mut Visit| {
-            inside.binary_search_by(|fence| fence.id.cmp(id)).is_err()
-                && (self.exit_buffer == 0.0
-                    || self.fences.get(id).is_none_or(|it| {
-                        steps.spend(it.steps_max());
-                        !it.is_near(at, self.exit_buffer)
-                    }))
-        };
-        for (_, visit) in state.open.extract_if(.., has_left) {
-            items.add(Visit { end: time, ..visit });
+        let Some(&Waypoint { time, at, kind, .. }) = timeline.points.get(index) else { return };
+        let previous = state.last.replace(time);
+        if time >= items.range.from {
+            state.undecided.clear();
+        } else if previous.is_none() && index > 0 {
+            let near = self.fences.around(at, self.reach());
+            state.undecided = near.map(|fence| fence.id.clone()).collect();
         }
-        for Fence { id: fence, .. } in inside {
-            state.open.entry(fence.clone()).or_insert_with(|| Visit {
+        let inside = self.containing(at, Some(&items.id), steps);
+        let is_inside = |id: &ObjectId| inside.binary_search_by(|it| it.id.cmp(id)).is_ok();
+        // During a stop, its place must confirm a fix, so that jitter neither begins nor ends a visit.
+        let rest = LazyCell::new(|| timeline.rest_at(index));
+        let mut has_left = |id: &ObjectId| {
+            !is_inside(id)
+                && self.fences.get(id).is_none_or(|fence| {
+                    steps.spend(fence.steps_max());
+                    !(self.exit_buffer > 0.0 && fence.is_near(at, self.exit_buffer)
+                        || rest.is_some_and(|(place, uncertainty)| {
+                            fence.is_near(place, self.exit_buffer + uncertainty)
+                        }))
+                })
+        };
+        let gap_start = previous.filter(|_| kind == Some(TripKind::Gap));
+        for (_, visit) in state.open.extract_if(.., |id, _| has_left(id)) {
+            let end = gap_start.unwrap_or(time);
+            Visit { end, is_cut_at_end: gap_start.is_some(), ..visit }.add_to(items);
+        }
+        state.undecided.retain(|id| !has_left(id));
+        for fence in &inside {
+            if state.open.contains_key(&fence.id)
+                || rest.is_some_and(|(place, _)| place != at && !fence.is_near(place, 0.0))
+            {
+                continue;
+            }
+            state.undecided.remove(&fence.id);
+            let visit = Visit {
                 id: items.id.clone(),
-                fence: Some(fence.clone()).filter(|it| !it.is_hidden()),
+                fence: Some(fence.id.clone()).filter(|it| !it.is_hidden()),
                 start: time,
                 end: time,
-                is_cut_at_start: is_first,
+                is_cut_at_start: index == 0 || kind == Some(TripKind::Gap),
                 is_cut_at_end: false,
-            });
+            };
+            state.open.insert(fence.id.clone(), visit);
         }
     }
 
     fn finish(&self, state: VisitState, items: &mut SubjectItems<Visit>) {
         for visit in state.open.into_values() {
-            items.add(Visit {
-                end: state.last.unwrap_or(visit.start),
-                is_cut_at_end: true,
-                ..visit
-            });
+            let end = state.last.unwrap_or(visit.start);
+            Visit { end, is_cut_at_end: true, ..visit }.add_to(items);
         }
     }
 }

@@ -142,6 +142,9 @@ fn read_json(question: &Question, item: &Value) -> Item {
             last: Sample { time_ms: end_ms, at: read_position(&item["last"]).unwrap() },
             distance: Approximate(item["distance"].as_f64().unwrap()),
             max_speed: Approximate(item["maxSpeed"].as_f64().unwrap()),
+            straight_distance: Approximate(item["straightDistance"].as_f64().unwrap()),
+            is_cut_at_start: item["cutAtStart"].as_bool().unwrap(),
+            is_cut_at_end: item["cutAtEnd"].as_bool().unwrap(),
         }),
         Question::Visits { .. } => Item::Visit(Visit {
             id,
@@ -178,6 +181,9 @@ fn read_trip_message(trip: spatial::Trip) -> Item {
         kind: trip.kind,
         first: Sample { time_ms: trip.start, at: position(trip.first.unwrap()) },
         last: Sample { time_ms: trip.end, at: position(trip.last.unwrap()) },
+        straight_distance: Approximate(trip.straight_distance),
+        is_cut_at_start: trip.cut_at_start,
+        is_cut_at_end: trip.cut_at_end,
         distance: Approximate(trip.distance),
         max_speed: Approximate(trip.max_speed),
     })
@@ -238,6 +244,9 @@ fn read_trip(trip: search::Trip) -> Item {
         kind: <&str>::from(trip.kind).to_owned(),
         first: Sample { time_ms: trip.start.0, at: trip.first },
         last: Sample { time_ms: trip.end.0, at: trip.last },
+        straight_distance: Approximate(trip.straight_distance),
+        is_cut_at_start: trip.is_cut_at_start,
+        is_cut_at_end: trip.is_cut_at_end,
         distance: Approximate(trip.distance),
         max_speed: Approximate(trip.max_speed),
     })

@@ -1,0 +1,385 @@
+//! Searches in stored tracks, which skip hours, end pages and cut items (history rule 15).
+
+use std::collections::BTreeMap;
+
+use rand::{RngExt as _, SeedableRng, rngs::SmallRng};
+
+use super::{
+    tests::{START, analysed},
+    timeline::generated::{Day, FILTERED, shifted},
+    *,
+};
+use crate::{
+    fixtures::id,
+    history::{Fix, HistorySpec, Hour, Sample, Segment, StoredSample, segment::HOUR_MS},
+    history_jobs::{Job, Progress, Subject},
+    home::group_message::ObjectOp,
+    model::{
+        object::{Object, Version},
+        position::{Position, Spot},
+        time::UnixMs,
+    },
+    register::RegisterOutcome,
+    trigger::{Catalog, FenceRecord, RuleSet, Tracking},
+    world::{Area, Circle, Geometry, Shape},
+};
+
+const NOW: UnixMs = UnixMs(START + 1_000 * HOUR_MS);
+
+fn query() -> HistoryQuery {
+    hours(0, 48)
+}
+
+fn hours(from: u64, to: u64) -> HistoryQuery {
+    let [from, to] = [from, to].map(|hour| UnixMs(START + hour * HOUR_MS));
+    HistoryQuery::of_prefix("van:").between(from, to)
+}
+
+/// A track in segments and in a pending list.
+struct Stored {
+    subject: Subject,
+    segments: BTreeMap<Hour, Object>,
+    tracking: Tracking,
+    reads: usize,
+}
+
+impl Stored {
+    /// The samples for which `is_pending` holds are not flushed.
+    fn new(fixes: &[Fix], mut is_pending: impl FnMut() -> bool) -> Self {
+        let version = Version { time: 1, node: 1 };
+        let rule = RuleSet::default()
+            .put_history("fleet", HistorySpec::new("van:", 2 * NOW.0.abs_diff(START)), version)
+            .unwrap();
+        let subject = Subject::new(&id("van:1"), Some(&rule), NOW).unwrap();
+        let mut tracking = Tracking::default();
+        let mut segments = BTreeMap::<Hour, Segment>::new();
+        for fix in fixes {
+            let fields = crate::history::SampleFields::of_json(
+                format!(r#"{{"accuracy":{}}}"#, fix.accuracy).as_bytes(),
+                &["accuracy".into()].into(),
+            );
+            let sample =
+                StoredSample { fields, ..Sample { time: fix.time, spot: Spot::of(fix.at) }.into() };
+            match is_pending() {
+                true => {
+                    assert!(tracking.record(&rule, &subject.id, sample, NOW))
+                }
+                false => segments.entry(Hour::of(fix.time)).or_default().samples.push(sample),
+            }
+        }
+        let object = |(hour, segment): (Hour, Segment)| {
+            let plain =
+                Object::plain(subject.segment_id(hour), segment.encode(), version, NOW.secs());
+            (
+                hour,
+                Object { content_type: Some(crate::history::SEGMENT_MEDIA_TYPE.into()), ..plain },
+            )
+        };
+        Self { segments: segments.into_iter().map(object).collect(), subject, tracking, reads: 0 }
+    }
+
+    fn candidates(&self, query: &CandidateQuery) -> CandidatePage {
+        assert!(query.is_valid());
+        let mut page = CandidateBuilder::new(query);
+        if query.source == CandidateSource::Lists {
+            let mut history = crate::register::Lineage::default();
+            history.set_tracking(self.tracking.clone());
+            page.add_register("van:1", Some(&history));
+        } else {
+            for (hour, object) in &self.segments {
+                page.add_segment("van:1", *hour, &SegmentSummary::of(object, *hour).unwrap());
+            }
+        }
+        page.finish(0)
+    }
+
+    fn page<A: Analysis>(&mut self, analysis: &A, search: &Search) -> HistoryPage<A::Item> {
+        let catalog = {
+            let rule = RuleSet::default().put_history(
+                "fleet",
+                self.subject.spec.clone(),
+                self.subject.rule,
+            );
+            Catalog::restore(vec![rule.unwrap().into()], Default::default())
+        };
+        let scope = Scope::all(std::slice::from_ref(&search.subjects), &catalog).remove(0);
+        let mut scan = Scan::new(&scope, search, analysis.areas().as_deref());
+        let mut page = HistoryPage::default();
+        while let Some(query) = scan.query() {
+            for (_, candidate) in scan.advance(self.candidates(query)).into_iter().flatten() {
+                let items =
+                    self.run(Analyse::new(self.subject.clone(), candidate, search, analysis));
+                search.fill(&mut page, items);
+            }
+        }
+        page
+    }
+
+    fn run<J: Job>(&mut self, mut job: J) -> J::Output {
+        let mut outcomes = Vec::new();
+        loop {
+            let requests = match job.advance(outcomes).unwrap() {
+                Progress::Run(requests) => requests,
+                Progress::Done(output) => return output,
+            };
+            self.reads += requests.len();
+            let serve = |request: crate::history_jobs::Request| match request.operation {
+                ObjectOp::Read => RegisterOutcome::Read(
+                    self.segments.get(&Hour::split(request.id.as_str()).unwrap().1).cloned(),
+                ),
+                _ => RegisterOutcome::Tracked(self.tracking.clone()),
+            };
+            outcomes = requests.into_iter().map(serve).collect();
+        }
+    }
+
+    fn all_pages<A: Analysis>(&mut self, analysis: &A, mut query: HistoryQuery) -> Vec<A::Item> {
+        let geometry = analysis.scales().geometry;
+        let mut items = Vec::new();
+        loop {
+            let page = self.page(analysis, &query.clone().check(geometry, NOW).unwrap());
+            items.extend(page.items);
+            query.cursor = page.next;
+            if query.cursor.is_none() {
+                return items;
+            }
+        }
+    }
+}
+
+/// Two fences that overlap around x = 100.
+fn fences(exit_buffer: f64) -> Visits {
+    let record = |(name, from, to)| {
+        FenceRecord {
+        id: id(name),
+        version: Version::default(),
+        content_type: None,
+        value: format!(r#"{{"type":"Polygon","coordinates":[[[{from},-9],[{to},-9],[{to},9],[{from},9],[{from},-9]]]}}"#).into(),
+    }
+    };
+    Visits::of_fences(
+        Geometry::Plane,
+        [("f1", 80, 110), ("f2", 100, 140)].map(record).into(),
+        exit_buffer,
+    )
+}
+
+/// A walk with long stays far from the fences, silences, spikes and inaccurate samples.
+fn random_track(rng: &mut SmallRng) -> Vec<Fix> {
+    let mut time = START + rng.random_range(0..3 * HOUR_MS);
+    let mut x = 0.0;
+    let mut fixes = Vec::new();
+    while time < START + 48 * HOUR_MS && fixes.len() < 300 {
+        x = match rng.random_range(0..40) {
+            0 => rng.random_range(50.0..200.0),
+            1..4 => rng.random_range(400.0..900.0),
+            _ => x + rng.random_range(-15.0..15.0),
+        };
+        let spike = [100.0, 1e6][rng.random_range(0..2)];
+        let at = Position { x: if rng.random_bool(0.03) { spike } else { x }, y: 0.0 };
+        let accuracy = if rng.random_bool(0.1) { 500.0 } else { 5.0 };
+        fixes.push(Fix { accuracy, ..Fix::new(UnixMs(time), at) });
+        time += 1_000
+            * [rng.random_range(1..9), rng.random_range(1..900), rng.random_range(1..9_000)]
+                [rng.random_range(0..21) / 10];
+    }
+    fixes
+}
+
+#[test]
+fn visits_are_the_same_whichever_hours_are_skipped_and_wherever_pages_end() {
+    let mut count = 0;
+    for seed in 0..500 {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let fixes = random_track(&mut rng);
+        let share = [0.0, 0.1][seed as usize % 2];
+        let mut stored = Stored::new(&fixes, || rng.random_bool(share));
+        let from = UnixMs(START + rng.random_range(0..8 * HOUR_MS));
+        let mut query = query().between(from, UnixMs(from.0 + rng.random_range(0..40 * HOUR_MS)));
+        query.max_accuracy = Some(100.0);
+        query.spike_speed = Some(0.3);
+        query.limit = Some(rng.random_range(3..30));
+        let search = query.clone().check(Geometry::Plane, NOW).unwrap();
+        let visits = fences([0.0, 30.0, 500.0][seed as usize % 3]);
+        let expected = analysed(&visits, &search, &fixes);
+        assert_eq!(stored.all_pages(&visits, query.clone()), expected, "seed {seed}");
+        count += expected.len();
+        let trips = Trips::new(
+            Geometry::Plane,
+            TripOptions { stop_radius: Some(20.0), ..Default::default() },
+        )
+        .unwrap();
+        assert_eq!(
+            stored.all_pages(&trips, query),
+            analysed(&trips, &search, &fixes),
+            "seed {seed}"
+        );
+    }
+    assert!(count > 1_000, "{count}");
+}
+
+#[test]
+fn search_for_visits_reads_only_their_hours() {
+    let fix = |minute: u64| {
+        let x = if (1_230..1_240).contains(&minute) { 90.0 } else { 500.0 };
+        Fix::new(UnixMs(START + 60_000 * minute), Position { x, y: 0.0 })
+    };
+    let mut stored = Stored::new(&Vec::from_iter((0..2_400).map(fix)), || false);
+    let visit = Visit {
+        id: id("van:1"),
+        fence: Some(id("f1")),
+        start: fix(1_230).time,
+        end: fix(1_240).time,
+        is_cut_at_start: false,
+        is_cut_at_end: false,
+    };
+    assert_eq!(stored.all_pages(&fences(0.0), query()), std::slice::from_ref(&visit));
+    assert_eq!(stored.reads, 1);
+    let cut = Visit {
+        start: fix(1_232).time,
+        end: fix(1_235).time,
+        is_cut_at_start: true,
+        is_cut_at_end: true,
+        ..visit
+    };
+    assert_eq!(stored.all_pages(&fences(0.0), query().between(cut.start, cut.end)), [cut]);
+}
+
+fn visits_around(centre: Position, radius: f64) -> Visits {
+    let area = Area::with_geometry(Geometry::Earth, Shape::Circle(Circle { centre, radius }));
+    Visits::of_area(None, area.unwrap(), 30.0)
+}
+
+/// What must add up over adjacent ranges.
+#[derive(Debug, Default)]
+struct Totals {
+    distance: f64,
+    straight_distance: f64,
+    max_speed: f64,
+    /// The milliseconds of each kind, and the number of its items that begin in the range.
+    kinds: BTreeMap<&'static str, [u64; 2]>,
+}
+
+impl Totals {
+    fn add(&mut self, trips: &[Trip], visits: &[Visit], from: UnixMs) {
+        let mut add = |kind, start: UnixMs, end: UnixMs, is_cut: bool| {
+            let [ms, count] = self.kinds.entry(kind).or_default();
+            *ms += end.0 - start.0;
+            *count += u64::from(!is_cut);
+        };
+        trips.iter().for_each(|it| add(it.kind.into(), it.start, it.end, it.is_cut_at_start));
+        for it in visits {
+            add("visit", it.start, it.end, it.is_cut_at_start && it.start == from);
+        }
+        for trip in trips {
+            self.distance += trip.distance;
+            self.straight_distance += trip.straight_distance;
+            self.max_speed = self.max_speed.max(trip.max_speed);
+        }
+    }
+}
+
+#[test]
+fn answers_for_adjacent_ranges_add_up_to_the_answer_for_their_union() {
+    for seed in 0..200 {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let day = if seed % 4 == 0 { Day::of_van(seed / 4) } else { Day::of_each_kind(seed) };
+        let mut stored = Stored::new(&day.fixes, || false);
+        let stop_ms = [None, None, Some(60_000), Some(1_200_000)][rng.random_range(0..4)];
+        let trips = Trips::new(Geometry::Earth, TripOptions { stop_ms, ..Default::default() });
+        let trips = trips.unwrap();
+        // The stop lies inside, in the exit buffer, or outside.
+        let stop = &day.stops[rng.random_range(0..day.stops.len())];
+        let visits = visits_around(shifted(stop.at, [rng.random_range(-140.0..140.0), 0.0]), 100.0);
+        let end_ms = (1_000 * day.time_s).min(700 * HOUR_MS);
+        // Half of the cuts are near an arrival or a departure, and some are at a fix.
+        let mut cuts = Vec::from_iter((0..12).map(|_| {
+            let stop = &day.stops[rng.random_range(0..day.stops.len())];
+            let near = |time_s: u64, rng: &mut SmallRng| {
+                1_000 * (time_s + rng.random_range(0..400)).saturating_sub(200)
+            };
+            let ms = match rng.random_range(0..4) {
+                0 => near(stop.start_s, &mut rng),
+                1 => near(stop.end_s, &mut rng),
+                _ => rng.random_range(0..end_ms),
+            };
+            UnixMs(START + ms.min(end_ms))
+        }));
+        cuts.sort_unstable();
+        cuts.dedup();
+        let mut add = |totals: &mut Totals, from, to| {
+            let query = query().between(from, to);
+            let found = stored.all_pages(&trips, query.clone());
+            totals.add(&found, &stored.all_pages(&visits, query), from);
+        };
+        let [mut parts, mut union, mut whole] = [(); 3].map(|()| Totals::default());
+        cuts.array_windows().for_each(|[from, to]| add(&mut parts, *from, *to));
+        let [from, to] = [cuts[0], cuts[cuts.len() - 1]];
+        add(&mut union, from, to);
+        let search = query().between(from, to).check(Geometry::Earth, NOW).unwrap();
+        let found = analysed(&trips, &search, &day.fixes);
+        whole.add(&found, &analysed(&visits, &search, &day.fixes), from);
+        for totals in [parts, union] {
+            // A part of a trip may be shorter than its noise, and no distance is negative.
+            assert!(
+                totals.kinds == whole.kinds
+                    && (totals.distance - whole.distance).abs() < 5.0
+                    && (totals.straight_distance - whole.straight_distance).abs() < 1e-3
+                    && totals.max_speed == whole.max_speed,
+                "seed {seed}, each {} s: {totals:?} instead of {whole:?}",
+                day.interval_s
+            );
+        }
+    }
+}
+
+/// Drives to a depot in the first hour, and on after a silence.
+fn silent_at_depot(silence_h: u64) -> (Stored, Visits) {
+    let mut day = Day::new(0, 10, FILTERED);
+    day.go(20_000.0, 12.0);
+    let depot = visits_around(day.at, 100.0);
+    day.fall_silent(|day| {
+        day.rest(silence_h * 3_600);
+        day.go(250.0, 12.0);
+    });
+    day.go(20_000.0, 12.0);
+    (Stored::new(&day.fixes, || false), depot)
+}
+
+#[test]
+fn search_by_prefix_finds_a_van_that_is_silent_for_the_whole_range_up_to_the_limit() {
+    let trips = Trips::new(Geometry::Earth, TripOptions::default()).unwrap();
+    for (silence_h, from_h, is_found) in
+        [(38, 8, true), (120, 96, true), (122, 97, false), (120, 1, true), (121, 1, false)]
+    {
+        let (mut stored, depot) = silent_at_depot(silence_h);
+        let day = hours(from_h, from_h + 24);
+        let expected = Vec::from_iter(is_found.then_some((24 * HOUR_MS, true, true)));
+        let stops = stored.all_pages(&trips, day.clone());
+        assert!(stops.iter().all(|it| it.kind == TripKind::Stop), "{stops:?}");
+        let stops =
+            stops.iter().map(|it| (it.end.0 - it.start.0, it.is_cut_at_start, it.is_cut_at_end));
+        assert_eq!(Vec::from_iter(stops), expected, "{silence_h} hours, from {from_h}");
+        let visits = stored.all_pages(&depot, day);
+        let visits =
+            visits.iter().map(|it| (it.end.0 - it.start.0, it.is_cut_at_start, it.is_cut_at_end));
+        assert_eq!(Vec::from_iter(visits), expected, "{silence_h} hours, from {from_h}");
+    }
+}
+
+#[test]
+fn longest_range_reads_the_context_that_the_index_cannot_name() {
+    let (mut stored, depot) = silent_at_depot(90);
+    let visits = stored.all_pages(&depot, hours(80, 80 + 32 * 24));
+    assert_eq!(Vec::from_iter(visits.iter().map(|it| it.start.0 - START)), [80 * HOUR_MS]);
+}
+
+#[test]
+fn search_for_trips_reads_one_hour_beyond_each_end_of_a_dense_track() {
+    let mut day = Day::new(0, 10, FILTERED);
+    day.rest(100 * 3_600);
+    let mut stored = Stored::new(&day.fixes, || false);
+    let trips = Trips::new(Geometry::Earth, TripOptions::default()).unwrap();
+    assert_eq!(stored.all_pages(&trips, hours(30, 54)).len(), 1);
+    assert_eq!(stored.reads, 26);
+}
