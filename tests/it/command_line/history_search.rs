@@ -12,16 +12,16 @@ use crate::support::{
     unix_now,
 };
 
-const MINUTE_MS: i64 = 60_000;
-const DAY_MS: i64 = 86_400_000;
-const RECORD: &str = "history record fleet --subjects van: --retention 400d";
+pub(super) const MINUTE_MS: i64 = 60_000;
+pub(super) const DAY_MS: i64 = 86_400_000;
+pub(super) const RECORD: &str = "history record fleet --subjects van: --retention 400d";
 
 /// Prepares a command whose arguments have no spaces.
-fn command(line: &str) -> Invocation {
+pub(super) fn command(line: &str) -> Invocation {
     nomad(line.split_whitespace())
 }
 
-async fn items(node: &Node, line: &str) -> Vec<Value> {
+pub(super) async fn items(node: &Node, line: &str) -> Vec<Value> {
     let text = command(&format!("{line} --output json")).on(node).ok().await.text();
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
@@ -53,7 +53,7 @@ async fn fleet() -> (Node, i64) {
     (node, midnight)
 }
 
-fn minutes(value: &Value) -> i64 {
+pub(super) fn minutes(value: &Value) -> i64 {
     value.as_i64().unwrap() / MINUTE_MS
 }
 
@@ -68,7 +68,10 @@ async fn trips_are_listed_and_their_totals_are_divided_at_local_midnight() {
     assert_eq!(items(&node, &trips("van:1 --from 5d --stop 11m --gap 4h")).await.len(), 1);
     let first = command(&trips("van:1 --from 5d --limit 1 --time-zone +02:00 --output csv"));
     let first = first.on(&node).ok().await;
-    assert!(first.text().ends_with("T23:40:00.000+02:00,1,2,1,2,600000,0,0\r\n"), "{first:?}");
+    assert!(
+        first.text().ends_with("T23:40:00.000+02:00,1,2,1,2,600000,0,0,0,false,false\r\n"),
+        "{first:?}"
+    );
     assert_mentions(&first.stderr, "there are more");
 
     let by_day = |flags: &str| trips(&format!("--prefix van: --by-day --time-zone +02:00 {flags}"));
@@ -83,18 +86,18 @@ async fn trips_are_listed_and_their_totals_are_divided_at_local_midnight() {
         Vec::from_iter(days.iter().map(summary)),
         [
             "van:1 1.000 1/20 1/10 0/0",
-            "van:1 3.000 0/10 2/20 1/160",
+            "van:1 7.000 0/10 2/20 1/160",
             "van:2 0.000 0/0 1/120 0/0",
             "van:2 0.000 0/0 0/60 0/0",
         ]
     );
     for day in &days[..2] {
         let date = day["day"].as_str().unwrap();
-        let alone = items(&node, &by_day(&format!("--from {date} --to {date}"))).await;
+        let alone = items(&node, &by_day(&format!("--day {date}"))).await;
         assert_eq!(alone[0], *day);
     }
-    let table = command(&by_day(&format!("--to {midnight}"))).on(&node).ok().await.text();
-    assert!(table.starts_with("ID ") && table.ends_with("1  2:40:00\n"), "{table}");
+    let table = command(&by_day(&format!("--from {midnight}"))).on(&node).ok().await.text();
+    assert!(table.starts_with("ID ") && table.contains("1  2:40:00         4\n"), "{table}");
 
     for (line, code, reason) in [
         (by_day("--from 40d"), 2, "over 32 days"),
