@@ -60,7 +60,8 @@ def test_trips_of_an_id_and_of_a_prefix_span_pages(client: Driver, van: str, pro
     assert (trip["id"], trip["first"], trip["last"]) == (van, [1, 1], [5, 1])
     assert (trip["distance"], trip["maxSpeed"]) == pytest.approx((4, 0.1))
     assert client.trips(id=van, **STOPS) == []
-    assert client.trips(id=van, startMs=at(0), endMs=at(130), **STOPS) == trips[:1]
+    assert [it["straightDistance"] for it in trips] == [0, 0, 0, 3, 0]
+    assert not any(it["cutAtStart"] or it["cutAtEnd"] for it in trips)
 
     fleet = {"prefix": client.id("van"), "pageSize": 2, **RANGE, **STOPS}
     *first, second = client.trips(**fleet)
@@ -73,6 +74,16 @@ def test_trips_of_an_id_and_of_a_prefix_span_pages(client: Driver, van: str, pro
     client.connect(proxy.address, discover=False)
     proxy.script.append(empty_page)
     assert client.trips(**fleet) == [*trips[2:], second]
+
+
+def test_a_range_cuts_the_items_at_its_ends(client: Driver, van: str) -> None:
+    parts = client.trips(id=van, startMs=at(130), endMs=at(630), **STOPS)
+    assert seconds(parts) == [[130, 160], [160, 280], [280, 630]]
+    cuts = [(it["cutAtStart"], it["cutAtEnd"]) for it in parts]
+    assert cuts == [(True, False), (False, False), (False, True)]
+    trip, _, gap = parts
+    assert [*trip["first"], trip["distance"]] == pytest.approx([2, 1, 3])
+    assert [*gap["last"], gap["straightDistance"]] == pytest.approx([5, 2.5, 1.5])
 
 
 def test_visits_to_fences_and_to_each_kind_of_area_span_pages(client: Driver, van: str) -> None:

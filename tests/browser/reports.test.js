@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { readFile } from "node:fs/promises";
 import { after, before, test } from "node:test";
 
-import { toCsv } from "../../src/api/rest/console/reports/csv.js";
+import { csvNumber, toCsv } from "../../src/api/rest/console/reports/csv.js";
 import { Search } from "../../src/api/rest/console/reports/search.js";
 import { addToTotals, rangeOfDay } from "../../src/api/rest/console/reports/totals.js";
 import { call, drawn, launchBrowser, openTab, openView, shows, startBehindProxy, startDev, submit } from "./support.js";
@@ -46,28 +46,31 @@ after(async () => {
 
 const openOnEarth = (t, query, token) => openTab(t, browser, `${earth.url}/nomad/world?${query}#token=${token}`, { ignoreHTTPSErrors: true, timezoneId });
 
+/** Returns a function that writes to the node on Earth as an admin. */
+const putterOf = (page) => async (path, data, type = "application/json") => {
+  const headers = { "Authorization": `Bearer ${asAdmin}`, "Content-Type": type, "Nomad-Mode": "safe" };
+  const response = await page.request.put(`${earth.url}/nomad/v1/${path}`, { data: JSON.stringify(data), headers });
+  assert.ok(response.ok(), await response.text());
+};
+
 test("a tenant sees its fleet, a vehicle's day and who was at a place, under a proxy's prefix", async (t) => {
   // The fleet drives north for 10 minutes at 40 km/h, and back at 20.
   const track = trackThrough([[-20, 48.86], [10, 48.86], [20, 48.92], [30, 48.92], [50, 48.86], [60, 48.86]].map(([minute, y]) => ({ minute, x: 2.35, y })));
   track[70].x = 3;
   const page = await openOnEarth(t, `view=reports&day=${DAY}`, await earth.run("token", "create", "ada", "--grant", "read:* history:van:a*"));
   await shows(page, "#report-notice", "No history rule");
-  const put = async (path, data, type = "application/json") => {
-    const headers = { "Authorization": `Bearer ${asAdmin}`, "Content-Type": type, "Nomad-Mode": "safe" };
-    const response = await page.request.put(`${earth.url}/nomad/v1/${path}`, { data: JSON.stringify(data), headers });
-    assert.ok(response.ok(), await response.text());
-  };
+  const put = putterOf(page);
   await put("history/rules/fleet", { subjects: "van:", retention: "30d" });
   await put("objects/site:depot", DEPOT, "application/geo+json");
   for (const id of ["van:a<i>", "van:b"]) await put(historyPath(id, track), { items: track });
 
   await page.getByRole("button", { name: "Show" }).click();
   await Promise.all([shows(page, "#fleet-note", "1 vehicle, which drove 13.3 km"), shows(page, "#fleet-title", `van:* on ${DAY}`)]);
-  assert.deepEqual(await page.locator("#fleet-rows td").allTextContents(), ["van:a<i>", "13.3 km", "30 min", "3", "30 min", "40 km/h", ""]);
-  assert.match((await download(page, "#fleet-csv")).lines.join("\n"), /^id,day,distance_m,driving_s,trips,stops,.*\nvan:a<i>,[\d-]+,1334\d\.\d+,1800,2,3,1800,0,11\.1\d+$/);
+  assert.deepEqual(await page.locator("#fleet-rows td").allTextContents(), ["van:a<i>", "13.3 km", "", "30 min", "2", "30 min", "40 km/h", ""]);
+  assert.match((await download(page, "#fleet-csv")).lines.join("\n"), /^id,day,distance_m,driving_s,trips,stops,.*\nvan:a<i>,[\d-]+,1334\d\.\d+,1800,2,2,1800,0,11\.1\d+,0$/);
 
   await page.getByRole("button", { name: "van:a<i>" }).click();
-  await shows(page, "#day-note", "13.3 km in 30 min: 2 trips and 3 stops.");
+  await shows(page, "#day-note", "13.3 km in 30 min: 2 trips and 2 stops. The first stop began on an earlier day, and counts there.");
   assert.deepEqual((await page.locator("#timeline li").allTextContents()).slice(0, 2), ["00:00–00:10 Stop 1 10 min lon 2.35, lat 48.86", "00:10–00:20 Trip of 6.7 km 10 min up to 40 km/h"]);
   const [depot, customer] = [await drawn(page, "1"), await drawn(page, "2")];
   assert.ok(depot.y - customer.y > 250, "the spike, which is 48 km away, is not in view");
@@ -100,6 +103,47 @@ test("a tenant sees its fleet, a vehicle's day and who was at a place, under a p
   await shows(page, "#day-note", "2 trips");
 });
 
+test("a day's totals are the command line's, also where midnight lies between positions or the day has none", async (t) => {
+  const page = await openOnEarth(t, "", asAdmin), put = putterOf(page);
+  const northwards = (kmByMinute) => kmByMinute.map(([minute, km]) => ({ time: MIDNIGHT + minute * MINUTE_MS, x: 10, y: 40 + km / 111.195 }));
+  const tracks = {
+    // 180 km at 90 km/h, with a position every five minutes. Midnight is in the middle of a step.
+    "truck:night": northwards([[-60, 0], ...Array.from({ length: 25 }, (_, step) => [5 * step - 42.5, 7.5 * step]), [90, 180]]),
+    "truck:parked": northwards([[-420, 0], [1860, 0]]),
+    "truck:shipped": northwards([[-730, 0], [-720, 0], [2160, 900], [2170, 900]]),
+  };
+  await put("history/rules/trucks", { subjects: "truck:", retention: "30d" });
+  for (const [id, items] of Object.entries(tracks)) await put(historyPath(id, items), { items });
+
+  let nightKm = 0;
+  for (const day of [new Date(Date.parse(DAY) - 86_400_000).toISOString().slice(0, 10), DAY]) {
+    await page.goto(`${earth.url}/nomad/world?view=reports&day=${day}&fleet=truck:`);
+    await shows(page, "#fleet-note", "3 vehicles");
+    const rows = (await download(page, "#fleet-csv")).lines.slice(1);
+    const printed = await earth.run("history", "trips", "--prefix", "truck:", "--by-day", "--day", day, "--time-zone", timezoneId, "--output", "json");
+    assert.deepEqual(rows, printed.split("\n").map((line) => JSON.parse(line)).map((it) => [
+      it.id, it.day, csvNumber(it.distance), it.tripMs / 1000, it.trips, it.stops, it.stopMs / 1000, it.gapMs / 1000, csvNumber(it.maxSpeed), csvNumber(it.straightDistance),
+    ].join()));
+    nightKm += rows[0].split(",")[2] / 1000;
+  }
+  assert.equal(nightKm.toFixed(1), "180.0");
+  assert.deepEqual(await page.locator("#fleet-rows tr:has-text('shipped') td").allTextContents(), ["truck:shipped", "450.0 km", "450.0 km", "0 min", "0", "0 min", "0 km/h", "24 h 00 min"]);
+
+  for (const [vehicle, summary, entry] of [
+    ["truck:parked", "0 trips and 0 stops. The first stop began on an earlier day", "00:00–24:00 Stop 1 24 h 00 min"],
+    ["truck:shipped", "450.0 km (450.0 km as a straight line) in 0 min, and 24 h 00 min without reports", "00:00–24:00 No reports"],
+    ["truck:night", "0 trips and 1 stop. The first trip began on an earlier day", "00:00–01:17 Trip of 116."],
+  ]) {
+    await submit(page, { "#report-vehicle": vehicle });
+    await Promise.all([shows(page, "#day-note", summary), shows(page, "#timeline", entry)]);
+    assert.doesNotMatch(await page.locator("#speed path").getAttribute("d"), /NaN|Infinity/);
+    if (vehicle === "truck:parked") await drawn(page, "1");
+  }
+  const chart = await page.locator("#speed rect.trip").boundingBox();
+  await page.mouse.move(chart.x + 3, chart.y - 20);
+  await page.waitForFunction(() => [...window.frame.labels.keys()].some((label) => /^00:00, 90 km\/h$/.test(label)));
+});
+
 test("on a plane the table needs a radius, and requests only the pages that it shows", async (t) => {
   await call("PUT", `${plane.origin}/nomad/v1/history/rules/bots`, '{"subjects":"=bot","retention":"30d"}');
   const trackOf = (number) => trackThrough([{ minute: 0, x: 1, y: 1 }, { minute: 5, x: 1, y: 1 }, { minute: 6, x: 2 + number / 100, y: 1 }]);
@@ -117,7 +161,7 @@ test("on a plane the table needs a radius, and requests only the pages that it s
   await shows(page, "#report-notice", "give the radius of a stop");
   await submit(page, { "#report-radius": "0.1" });
   await shows(page, "#fleet-note", /^1 to 100 of at least 1[0-2]\d vehicles$/);
-  assert.deepEqual(await page.locator("#fleet-rows tr:has-text('=bot1035') td").allTextContents(), ["=bot1035", "1.35", "1 min", "1", "5 min", "0.0225 units/s", ""]);
+  assert.deepEqual(await page.locator("#fleet-rows tr:has-text('=bot1035') td").allTextContents(), ["=bot1035", "1.35", "", "1 min", "1", "5 min", "0.0225 units/s", ""]);
   await page.click("#fleet-next");
   await shows(page, "#fleet-note", "101 to 130 of 130 vehicles, which drove 213.");
   const requestsForAll = requests;
@@ -148,7 +192,7 @@ test("the console creates paired triggers and alerts, and shows the fields of ev
 });
 
 test("a search ends at its limit of rows, and goes on after an empty page or a failure", async () => {
-  const trip = (id) => ({ id, kind: "trip", start: 0, end: 1, distance: 1, maxSpeed: 1 });
+  const trip = (id) => ({ id, kind: "trip", start: 0, end: 1, distance: 1, maxSpeed: 1, straightDistance: 0, cutAtStart: false });
   const pages = [{ items: [trip("a")], next: "1" }, { items: [], next: "2" }, { items: [trip("a"), trip("b"), trip("c")], next: "3" }];
   let hasFailed = false;
   const request = async (target) => {
@@ -166,7 +210,7 @@ test("a search ends at its limit of rows, and goes on after an empty page or a f
 
 test("a day follows the summer time, and a CSV file has no formula", () => {
   process.env.TZ = "Europe/Paris";
-  assert.deepEqual(rangeOfDay("2026-10-25"), { from: Date.parse("2026-10-24T22:00Z"), to: Date.parse("2026-10-25T23:00Z") - 1 });
+  assert.deepEqual(rangeOfDay("2026-10-25"), { from: Date.parse("2026-10-24T22:00Z"), to: Date.parse("2026-10-25T23:00Z") });
   for (const date of ["2026-02-30", "today"]) assert.throws(() => rangeOfDay(date), new RegExp(date));
   assert.equal(toCsv([{ id: '=a("b")', x: -1 }, { id: " @a;b", x: 2 }]), `id,x\r\n"'=a(""b"")",-1\r\n"' @a;b",2\r\n`);
 });
