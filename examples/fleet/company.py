@@ -131,7 +131,8 @@ async def van_days(store: AsyncClient, start: float, end: float) -> dict[str, Va
     days: dict[str, VanDay] = defaultdict(VanDay)
     async for part in store.trips(prefix="van:", start=start, end=end):
         days[part.id].distance_m += part.distance
-        days[part.id].stops += part.kind == "stop"
+        # A stop that began before the range counts in the range that has its start.
+        days[part.id].stops += part.kind == "stop" and not part.cut_at_start
     async for visit in store.visits(prefix="van:", fences="depot:", start=start, end=end):
         days[visit.id].seconds_by_depot[str(visit.fence)] += visit.end - visit.start
     return days
