@@ -30,7 +30,8 @@ that is a straight line between positions which are --stop or more apart. That i
 
 --by-day divides the range at each midnight; without a range, it covers today. An item counts on the day on which
 it begins, and its time and distance are divided between the days. A day's distance includes that of its gaps.
-The time before an object's first position, and after its last, is in no total.";
+The time before an object's first position, and after its last, is in no total. A day reads 96 hours before and
+after it, so the totals may lack a longer silence, and its distance.";
 
 #[derive(Debug, Args)]
 pub(crate) struct TripsArgs {
