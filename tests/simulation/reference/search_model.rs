@@ -75,13 +75,14 @@ impl Visit {
         let (from, to) = (*range.start(), *range.end());
         let Self { start_ms, end_ms, .. } = self;
         let overlaps = start_ms < to && end_ms > from;
-        (overlaps || start_ms == end_ms && range.contains(&start_ms)).then(|| Self {
-            start_ms: start_ms.max(from),
-            end_ms: end_ms.min(to),
-            is_cut_at_start: self.is_cut_at_start || start_ms < from,
-            is_cut_at_end: self.is_cut_at_end || end_ms > to,
-            ..self
-        })
+        (overlaps || start_ms == end_ms && (start_ms == from || (from..to).contains(&start_ms)))
+            .then(|| Self {
+                start_ms: start_ms.max(from),
+                end_ms: end_ms.min(to),
+                is_cut_at_start: self.is_cut_at_start || start_ms < from,
+                is_cut_at_end: self.is_cut_at_end || end_ms > to,
+                ..self
+            })
     }
 }
 

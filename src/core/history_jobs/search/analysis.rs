@@ -89,7 +89,7 @@ impl From<Unread> for Wait {
 struct Pass {
     timeline: Timeline,
     indexes: Range<usize>,
-    /// The time of the last of those; `None` if the track ends before it.
+    /// The time at which the next pass begins; `None` at the end of the track.
     next: Option<UnixMs>,
 }
 
@@ -272,7 +272,9 @@ impl<'a, A: Analysis> Analyse<'a, A> {
         let first = timeline.points.partition_point(|it| it.time < start).saturating_sub(1);
         let first = first.max(self.taken.map_or(0, |it| count_up_to(it.to)));
         let last = count_up_to(end);
+        // If only outliers follow in the context, the track may still continue.
         let next = timeline.points.get(last).map(|it| it.time);
+        let next = next.or_else(|| self.hours.continues_after(end).then_some(UnixMs(end.0 + 1)));
         Ok(Pass { indexes: first..last + 1, next, timeline })
     }
 

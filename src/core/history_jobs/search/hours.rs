@@ -12,6 +12,9 @@ use crate::{
 const RETAINED_HOURS: usize = 2;
 const RETAINED_LEN_MAX: usize = 32;
 
+/// How often a context of outliers is widened. A track may consist of them.
+const WIDENINGS_MAX: usize = 3;
+
 /// An hour that may have samples.
 #[derive(Debug)]
 pub(super) struct TrackHour {
@@ -151,6 +154,7 @@ impl TrackHours {
     /// Returns a timeline that is that of the whole track from the last waypoint before a range to the first after it.
     pub fn timeline(&self, range: TimeRange, scales: Scales) -> Result<Timeline, Unread> {
         let mut edges = range;
+        let mut widenings = 0;
         loop {
             let before = self.before(edges.from).context(&scales);
             let (before, after) = Unread::join(before, self.after(edges.to).context(&scales))?;
@@ -164,12 +168,19 @@ impl TrackHours {
             let to = scales.reach(range.to, &mut later);
             let wider_from = before.credible.filter(|limit| from.is_none_or(|it| it < *limit));
             let wider_to = after.credible.filter(|limit| to.is_none_or(|it| it > *limit));
-            if wider_from.or(wider_to).is_none() {
+            if wider_from.or(wider_to).is_none() || widenings == WIDENINGS_MAX {
                 return Ok(timeline);
             }
+            widenings += 1;
             edges.from = wider_from.unwrap_or(edges.from);
             edges.to = wider_to.unwrap_or(edges.to);
         }
+    }
+
+    /// Returns whether the track may have a fix after a time.
+    pub fn continues_after(&self, time: UnixMs) -> bool {
+        let has_later = |fixes: &Vec<Fix>| fixes.last().is_some_and(|it| it.time > time);
+        self.since(time).any(|(_, it)| it.fixes.as_ref().is_none_or(has_later))
     }
 
     /// Frees the hours that a search has left behind. Those that it needs after all are read again.

@@ -37,7 +37,7 @@ pub struct HistoryQuery {
     pub to: Option<UnixMs>,
     /// Samples whose field `accuracy` is above this are skipped. On Earth, by default 100 metres; on a plane, none are.
     pub max_accuracy: Option<f64>,
-    /// A few samples to which the object cannot have gone and come back at this speed are skipped. On Earth, by default 70 metres a second; on a plane, none are.
+    /// A few samples to which the object cannot have gone and come back at this speed are skipped. On Earth, by default 70 metres a second; on a plane, any speed is credible.
     pub spike_speed: Option<f64>,
     /// Maximum number of items: 1 to 10,000, by default 1,000.
     pub limit: Option<usize>,

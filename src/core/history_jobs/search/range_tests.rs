@@ -197,7 +197,7 @@ fn visits_are_the_same_whichever_hours_are_skipped_and_wherever_pages_end() {
         let from = UnixMs(START + rng.random_range(0..8 * HOUR_MS));
         let mut query = query().between(from, UnixMs(from.0 + rng.random_range(0..40 * HOUR_MS)));
         query.max_accuracy = Some(100.0);
-        query.spike_speed = Some(0.3);
+        query.spike_speed = rng.random_bool(0.7).then_some(0.3);
         query.limit = Some(rng.random_range(3..30));
         let search = query.clone().check(Geometry::Plane, NOW).unwrap();
         let visits = fences([0.0, 30.0, 500.0][seed as usize % 3]);
@@ -365,6 +365,23 @@ fn search_by_prefix_finds_a_van_that_is_silent_for_the_whole_range_up_to_the_lim
             visits.iter().map(|it| (it.end.0 - it.start.0, it.is_cut_at_start, it.is_cut_at_end));
         assert_eq!(Vec::from_iter(visits), expected, "{silence_h} hours, from {from_h}");
     }
+}
+
+#[test]
+fn search_passes_days_of_outliers_in_parts_and_continues_after_them() {
+    let mut day = Day::new(0, 60, FILTERED);
+    day.rest(72 * 3_600);
+    // Two devices report under one id.
+    let other = day.fixes.iter_mut().skip(60).step_by(2).take(70 * 30);
+    other.for_each(|it| it.at = shifted(it.at, [50_000.0, 0.0]));
+    day.go(20_000.0, 12.0);
+    let mut stored = Stored::new(&day.fixes, || false);
+    let trips = Trips::new(Geometry::Earth, TripOptions::default()).unwrap();
+    let distance: f64 = stored.all_pages(&trips, hours(0, 80)).iter().map(|it| it.distance).sum();
+    assert!((19_000.0..20_100.0).contains(&distance), "{distance}");
+    stored.reads = 0;
+    stored.all_pages(&trips, hours(30, 31));
+    assert!(stored.reads < 20, "{}", stored.reads);
 }
 
 #[test]

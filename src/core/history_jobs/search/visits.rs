@@ -55,8 +55,11 @@ impl Visit {
     /// Adds the part that lies in the range.
     fn add_to(self, items: &mut SubjectItems<Self>) {
         let Self { start, end, .. } = self;
-        let range @ TimeRange { from, to } = items.range;
-        if start < to && end > from || start == end && range.contains(start) {
+        let TimeRange { from, to } = items.range;
+        // A visit of no length at the end of a range belongs to the next range.
+        if start < to && end > from
+            || start == end && (start == from || (from..to).contains(&start))
+        {
             items.add(Self {
                 start: start.max(from),
                 end: end.min(to),

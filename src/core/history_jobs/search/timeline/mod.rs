@@ -130,7 +130,8 @@ impl Scales {
     ) -> Option<Context> {
         let credible = self.reach(edge, &mut times)?;
         let end = match self.stop_radius == 0.0 && self.spike_speed.is_infinite() {
-            true => credible,
+            // The fix after the first tells that the track does not end there.
+            true => times.next()?,
             false => times.nth(outliers::reach(times.clone()) - 1)?,
         };
         Some(Context { credible: Some(credible), end })

@@ -28,13 +28,23 @@ struct Suspect {
     run: Range<usize>,
     /// The indexes of the adjacent fixes that contradict it.
     witnesses: [Option<usize>; 2],
+    /// Whether its position recurs exactly, as a cached one does.
+    is_repeated: bool,
 }
 
 impl Suspect {
+    fn new(points: &[Waypoint], run: Range<usize>, witnesses: [Option<usize>; 2]) -> Self {
+        let own = points.get(run.start).map(|it| it.at);
+        let before = points.iter().take(run.start).rev().take(NEIGHBOURS);
+        let after = points.iter().skip(run.end).take(NEIGHBOURS);
+        Self { is_repeated: before.chain(after).any(|it| Some(it.at) == own), run, witnesses }
+    }
+
     /// A run that only one side contradicts outweighs any that both sides contradict, unless that one is much longer.
     fn credit(&self) -> usize {
         let has_both = self.witnesses.iter().all(Option::is_some);
-        self.run.len() * if has_both { 1 } else { MAJORITY_FACTOR * RUN_LEN_MAX }
+        let credit = self.run.len() * if has_both { 1 } else { MAJORITY_FACTOR * RUN_LEN_MAX };
+        if self.is_repeated { credit } else { MAJORITY_FACTOR * NEIGHBOURS * credit }
     }
 }
 
@@ -117,7 +127,11 @@ impl Scales {
             false => (2 * home.ms_to(first).min(last.ms_to(back)), 2 * self.stop_ms / 5),
         };
         let is_off = run.iter().chain([home, back]).all(|it| it.motion == Motion::Off);
-        (is_off || (available_ms as f64) < manoeuvres_ms as f64 + driving_ms).then_some(run.len())
+        // More fixes along a way are a lap. Without a limit on the speed, more in one place are real too.
+        let is_way = was_seen_on_the_way || self.spike_speed.is_infinite();
+        let is_too_quick = (available_ms as f64) < manoeuvres_ms as f64 + driving_ms
+            && !(is_way && run.len() > NEIGHBOURS);
+        (is_off || is_too_quick).then_some(run.len())
     }
 
     fn suspects(&self, points: &[Waypoint]) -> Vec<Suspect> {
@@ -125,12 +139,10 @@ impl Scales {
             let step = next.checked_sub(1).and_then(|index| points.get(index..)?.first_chunk());
             step.is_some_and(|[from, to]| self.is_jump(from, to))
         };
-        let spike = |run: Range<usize>| Suspect {
-            witnesses: [
-                is_jump_to(run.start).then(|| run.start - 1),
-                is_jump_to(run.end).then_some(run.end),
-            ],
-            run,
+        let spike = |run: Range<usize>| {
+            let before = is_jump_to(run.start).then(|| run.start - 1);
+            let after = is_jump_to(run.end).then_some(run.end);
+            Suspect::new(points, run, [before, after])
         };
         let mut suspects = Vec::new();
         for (next, [from, to]) in (1..).zip(points.array_windows()) {
@@ -146,7 +158,7 @@ impl Scales {
                 && let Some(len) = self.stray_len(before, after)
             {
                 let witnesses = [Some(next - 1), Some(next + len)];
-                suspects.push(Suspect { run: next..next + len, witnesses });
+                suspects.push(Suspect::new(points, next..next + len, witnesses));
             }
         }
         suspects

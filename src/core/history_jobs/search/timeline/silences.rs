@@ -49,22 +49,26 @@ impl Scales {
         let explains = |side: &Side| {
             side.is_regular && side.travel_ms > REGULAR_TRAVEL_SHARE_MAX * silence_ms as f64
         };
-        // A receiver that is switched on needs some time for its first fix, so the rest usually comes first.
-        let rests_first = match (from.motion, to.motion) {
-            (Motion::Moving, motion) if motion.is_still() => false,
-            (motion, Motion::Moving) if motion.is_still() => true,
-            _ => departure.is_some(),
+        if arrival.iter().chain(&departure).any(explains) {
+            return None;
+        }
+        let travel_ms = |side: Option<Side>| {
+            Some(side?.travel_ms.ceil().max(1.0) as u64).filter(|ms| {
+                *ms as f64 <= TRAVEL_SHARE_MAX * silence_ms as f64
+                    && silence_ms - ms >= self.stop_ms
+                    && (silence_ms < self.gap_ms || *ms <= self.gap_ms / GAP_TRAVEL_DIVISOR)
+            })
         };
-        let travel = if rests_first { departure } else { arrival };
-        let travel_ms = travel?.travel_ms.ceil().max(1.0) as u64;
-        let is_rest = !arrival.iter().chain(&departure).any(explains)
-            && travel_ms as f64 <= TRAVEL_SHARE_MAX * silence_ms as f64
-            && silence_ms - travel_ms >= self.stop_ms
-            && (silence_ms < self.gap_ms || travel_ms <= self.gap_ms / GAP_TRAVEL_DIVISOR);
-        is_rest.then(|| match rests_first {
-            true => Waypoint { time: UnixMs(to.time.0 - travel_ms), ..*from },
-            false => Waypoint { time: UnixMs(from.time.0 + travel_ms), ..*to },
-        })
+        let rest_first =
+            travel_ms(departure).map(|ms| Waypoint { time: UnixMs(to.time.0 - ms), ..*from });
+        let travel_first =
+            travel_ms(arrival).map(|ms| Waypoint { time: UnixMs(from.time.0 + ms), ..*to });
+        match (from.motion, to.motion) {
+            (Motion::Moving, motion) if motion.is_still() => travel_first,
+            (motion, Motion::Moving) if motion.is_still() => rest_first,
+            // A receiver that is switched on needs some time for its first fix, so the rest usually comes first.
+            _ => rest_first.or(travel_first),
+        }
     }
 }
 

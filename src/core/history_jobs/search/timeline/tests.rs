@@ -182,6 +182,19 @@ fn rest_in_a_silence_is_where_the_device_says_that_it_stands() {
 }
 
 #[test]
+fn silence_between_a_drive_and_a_walk_is_travel_and_then_rest() {
+    let park = |day: &mut Day| {
+        day.go(5_000.0, 15.0);
+        day.fall_silent(|day| {
+            day.go(2_000.0, 15.0);
+            day.rest(2_400);
+        });
+        day.go(1_000.0, 1.4);
+    };
+    tracks(10, FILTERED, park).iter().for_each(|it| it.assert_stops(10));
+}
+
+#[test]
 fn tunnel_and_slow_hike_are_trips() {
     let tunnel = |day: &mut Day| {
         day.go(5_000.0, 33.0);
@@ -244,12 +257,17 @@ fn wide_drift_is_a_stop_if_the_device_is_still_or_inaccurate() {
 
 #[test]
 fn cached_fix_that_recurs_on_a_drive_leaves_the_true_fixes() {
-    let laps = |day: &mut Day| {
-        day.laps(3, 4_000.0, 15.0);
-        let cached = shifted(day.at, [0.0, 20_000.0]);
-        day.fixes.iter_mut().skip(5).step_by(6).for_each(|it| it.at = cached);
-    };
-    tracks(5, EXACT, laps).iter().for_each(|it| it.assert_distance(0.03));
+    for (cached_len, period) in [(1, 6), (1, 2), (2, 4), (3, 5)] {
+        let laps = |day: &mut Day| {
+            day.laps(3, 8_000.0, 15.0);
+            let cached = shifted(day.at, [0.0, 20_000.0]);
+            let inner = 10..day.fixes.len() - 10;
+            for fixes in day.fixes[inner].chunks_exact_mut(period) {
+                fixes[..cached_len].iter_mut().for_each(|it| it.at = cached);
+            }
+        };
+        tracks(5, FILTERED, laps).iter().for_each(|it| it.assert_distance(0.03));
+    }
 }
 
 #[test]
@@ -296,6 +314,9 @@ fn laps_hairpins_and_rows_have_their_length() {
             }
         }
     }
+    // Each lap returns to its start sooner than an errand could.
+    let cyclist = |day: &mut Day| between_rests(day, |day| day.laps(25, 400.0, 10.5));
+    tracks(5, FILTERED, cyclist).iter().for_each(|it| it.assert_distance(0.05));
     for course in [courses[0], courses[3]] {
         let noisy = tracks(1, JITTERY, |day| between_rests(day, course));
         noisy.iter().for_each(|it| it.assert_distance(0.08));
