@@ -26,12 +26,11 @@ Examples:
 A TIME is one with an offset, a local time or a date (its start) in --time-zone, Unix milliseconds, or an age such as 90m.
 A range has at most 32 days. Items are cut exactly at its ends, so adjacent ranges add up.
 A gap is a long time without positions, after which the object was far away. STRAIGHT is the part of a distance
-that is a straight line between positions which are --stop or more apart. That is all of a gap's distance.
+that is a straight line between positions which are five minutes or more apart, or a shorter --stop.
 
 --by-day divides the range at each midnight; without a range, it covers today. An item counts on the day on which
 it begins, and its time and distance are divided between the days. A day's distance includes that of its gaps.
-The time before an object's first position, and after its last, is in no total. A day reads 96 hours before and
-after it, so the totals may lack a longer silence, and its distance.";
+The time before an object's first position, and after its last, is in no total.";
 
 #[derive(Debug, Args)]
 pub(crate) struct TripsArgs {
@@ -77,8 +76,11 @@ pub(super) struct Trip {
     last: End,
     pub distance: f64,
     pub max_speed: f64,
+    #[serde(default)]
     pub straight_distance: f64,
+    #[serde(default)]
     pub cut_at_start: bool,
+    #[serde(default)]
     cut_at_end: bool,
 }
 

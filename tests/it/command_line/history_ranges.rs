@@ -176,3 +176,14 @@ async fn every_command_reads_a_day_in_its_zone_and_prints_the_range_apart() {
         assert_mentions(&command(&line).on(&fleet.node).fails(2).await, reason);
     }
 }
+
+#[tokio::test]
+async fn days_of_a_month_add_up_across_a_silence_of_ten_days() {
+    let fleet = Fleet::start().await;
+    let positions = [(0, 0.0), (1, 0.0), (241, 900.0), (242, 900.0)];
+    fleet.record("van:1", positions.map(|(hour, km)| (hour * HOUR_MS, km))).await;
+    for flags in ["", "--by-day"] {
+        let rows = fleet.history(&format!("trips van:1 --month {} {flags}", fleet.month)).await;
+        assert_eq!([km(&rows, "distance"), km(&rows, "straightDistance")], ["900.0"; 2], "{flags}");
+    }
+}

@@ -209,3 +209,28 @@ fn radius_may_have_any_case_and_a_unit() {
     }
     check_flags("id,x,y,Radius (yd)\na,1,2,5", "--circles", &["bad line 2: with --circles"]);
 }
+
+#[test]
+fn googles_records_of_alternating_devices_are_no_track() {
+    let records = |tags: [u8; 3]| {
+        let record = |(second, tag)| {
+            let time = format!("2024-03-16T12:30:0{second}Z");
+            format!(r#"{{"latitudeE7":1,"longitudeE7":2,"deviceTag":{tag},"timestamp":"{time}"}}"#)
+        };
+        let all = Vec::from_iter(tags.into_iter().enumerate().map(record));
+        format!(r#"{{"locations":[{}]}}"#, all.join(","))
+    };
+    let replaced = check_flags(&records([7, 7, 8]), "--object a", &["a"; 3]);
+    assert!(replaced.contains("several ids or devices"), "{replaced}");
+    let stop = "stop the records of the deviceTag 7 alternate";
+    check_flags(&records([7, 8, 7]), "--object a", &["a", "a", stop]);
+    check_flags(&records([7, 8, 7]), "--object a --one-track", &["a"; 3]);
+}
+
+#[test]
+fn listing_of_a_track_is_read_in_any_time_zone() {
+    assert_eq!(
+        times("2024-03-16T14:30:00.000+02:00  1,2\n", "--object a"),
+        times("2024-03-16T12:30:00.000Z  1,2\n", "--object a")
+    );
+}

@@ -67,7 +67,9 @@ enum Place {
 #[derive(Default)]
 pub(in crate::files) struct GoogleReader {
     place: Place,
+    /// The device of the last record, and the one before it.
     device: Option<i64>,
+    former_device: Option<i64>,
     schedule: Schedule,
     /// How the input has ended. That is reported after the points that have waited.
     end: Option<Result<(), FileError>>,
@@ -112,8 +114,17 @@ impl GoogleReader {
                 return Ok(true);
             }
         };
-        if let Some(device) = element.get("deviceTag").and_then(Value::as_i64) {
-            findings.has_several_devices |= *self.device.get_or_insert(device) != device;
+        let device = element.get("deviceTag").and_then(Value::as_i64);
+        if let Some(tag) = device.filter(|_| device != self.device) {
+            // A phone that replaces another continues its track.
+            if device == self.former_device && !options.one_track {
+                return Err(FileError::Ambiguous(format!(
+                    "the records of the deviceTag {tag} alternate with another device's from line {line} on. Import each \
+                     device's records by themselves; --one-track joins them"
+                )));
+            }
+            self.former_device = std::mem::replace(&mut self.device, device);
+            findings.has_several_devices |= self.former_device.is_some();
         }
         self.add(line, Entry::of(line, &element, options), findings);
         Ok(true)

@@ -19,7 +19,8 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 
 pub(in crate::files) fn is_listing(first_line: &[u8]) -> bool {
     let line = String::from_utf8_lossy(first_line);
-    line.contains("Z  ") && parse(&line, &ReadOptions::default()).is_ok()
+    let has_time = line.split_once("  ").is_some_and(|(time, _)| time.contains('T'));
+    has_time && parse(&line, &ReadOptions::default()).is_ok()
 }
 
 pub(in crate::files) fn next(
