@@ -54,7 +54,7 @@ export interface Trip {
   distance: number;
   /** A trip's highest speed over ten seconds or more, per second; else 0. */
   maxSpeed: number;
-  /** The part of `distance` that is a straight line between samples `stopMs` or more apart. */
+  /** The part of `distance` across silences of five minutes, or of a shorter `stopMs`. */
   straightDistance: number;
   /** Whether it began before the range. */
   cutAtStart: boolean;

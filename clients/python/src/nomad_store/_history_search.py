@@ -25,7 +25,7 @@ class Trip:
     max_speed: float
     """A trip's highest speed over ten seconds or more, per second; else 0."""
     straight_distance: float
-    """The part of `distance` that is a straight line between samples `stop` or more apart."""
+    """The part of `distance` across silences of five minutes, or of a shorter `stop`."""
     cut_at_start: bool
     """Whether it began before the range."""
     cut_at_end: bool
@@ -69,9 +69,9 @@ def decode_trip(item: _wire.Trip) -> Trip:
         last=Position(item["last"]["x"], item["last"]["y"]),
         distance=item["distance"],
         max_speed=item["maxSpeed"],
-        straight_distance=item["straightDistance"],
-        cut_at_start=item["cutAtStart"],
-        cut_at_end=item["cutAtEnd"],
+        straight_distance=item.get("straightDistance", 0.0),
+        cut_at_start=item.get("cutAtStart", False),
+        cut_at_end=item.get("cutAtEnd", False),
     )
 
 

@@ -112,7 +112,7 @@ pub struct Trip<'a> {
     distance: f64,
     /// A trip's highest speed over ten seconds or more, per second; else 0.
     max_speed: f64,
-    /// The part of `distance` that is a straight line between samples which are `stopMs` or more apart. For a gap, all of it.
+    /// The part of `distance` that is a straight line across silences of five minutes, or of a shorter `stopMs`. For a gap, all of it.
     straight_distance: f64,
     /// Whether the item began before the range.
     cut_at_start: bool,
