@@ -1259,8 +1259,8 @@ pub struct Trip {
     pub max_speed: f64,
     /// The start, in Unix milliseconds. It may lie between two samples, as may the end.
     pub start: u64,
-    /// The part of `distance` that is a straight line between samples which are `stopMs` or more
-    /// apart. For a gap, all of it.
+    /// The part of `distance` that is a straight line across silences of five minutes, or of a
+    /// shorter `stopMs`. For a gap, all of it.
     pub straight_distance: f64,
 }
 

@@ -1213,7 +1213,7 @@ export interface components {
             start: number;
             /**
              * Format: double
-             * @description The part of `distance` that is a straight line between samples which are `stopMs` or more apart. For a gap, all of it.
+             * @description The part of `distance` that is a straight line across silences of five minutes, or of a shorter `stopMs`. For a gap, all of it.
              */
             straightDistance: number;
         };
