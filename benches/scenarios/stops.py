@@ -5,6 +5,7 @@ Two stops agree if their times overlap. Each stop that only one side finds gets 
 """
 
 import argparse
+import bisect
 import csv
 import itertools
 import json
@@ -133,7 +134,10 @@ def movingpandas_stops(track: Track, radius_m: float, stop_s: int) -> list[Span]
 
 def describe(track: Track, stop: Span) -> str:
     """Returns the figures that explain most differences: the stop's size and its longest silence."""
-    samples = [it for it in track.samples if stop.start_s <= it.time_s <= stop.end_s]
+    # A stop may begin or end between two samples.
+    times_s = [it.time_s for it in track.samples]
+    first = max(bisect.bisect_right(times_s, stop.start_s) - 1, 0)
+    samples = track.samples[first : bisect.bisect_left(times_s, stop.end_s) + 1]
     mean = Sample(
         time_s=stop.start_s,
         lon=statistics.fmean(it.lon for it in samples),
