@@ -52,18 +52,25 @@ impl Measure {
 
     /// Returns what a name such as `hAcc` or `Speed (km/h)` measures, and the size of the unit that it states.
     pub fn of(name: &str) -> Option<(Self, Option<f64>)> {
+        // A report may have a million other names, of which few begin like an alias.
+        let first = letters(name).next().filter(char::is_ascii_lowercase)?;
         ALIASES.iter().find_map(|(measure, aliases, units)| {
-            let unit = aliases.iter().find_map(|alias| unit_after(name, alias, units))?;
-            Some((*measure, unit))
+            let mut similar = aliases.iter().filter(|alias| alias.starts_with(first));
+            Some((*measure, similar.find_map(|alias| unit_after(name, alias, units))?))
         })
     }
 }
 
-/// Returns `None` unless the name is `alias`, alone or with one of the units.
-fn unit_after(name: &str, alias: &str, units: Units) -> Option<Option<f64>> {
+/// Returns a name in lower case and without punctuation.
+fn letters(name: &str) -> impl Iterator<Item = char> + Clone {
     let is_letter =
         |letter: &char| !matches!(letter, ' ' | '_' | '-' | '/' | '(' | ')' | '[' | ']' | '°');
-    let mut rest = name.chars().filter(is_letter).map(|letter| letter.to_ascii_lowercase());
+    name.chars().filter(is_letter).map(|letter| letter.to_ascii_lowercase())
+}
+
+/// Returns `None` unless the name is `alias`, alone or with one of the units.
+fn unit_after(name: &str, alias: &str, units: Units) -> Option<Option<f64>> {
+    let mut rest = letters(name);
     if !rest.by_ref().take(alias.len()).eq(alias.chars()) {
         return None;
     }
