@@ -80,10 +80,10 @@ pub(super) async fn open(
         .handshake(TokioIo::new(stream))
         .await
         .map_err(|error| root_cause(&error))?;
-    let (failed, mut failure) = oneshot::channel();
+    let (failed, failure) = oneshot::channel();
     tasks.0.spawn(async move {
         // An open stream reports how the connection ended. A request that was not sent yet does
-        // not: it fails when the driver is dropped.
+        // not, and fails just before the driver returns the reason.
         if let Err(error) = (&mut driver).await {
             let _ = failed.send(root_cause(&error));
         }
@@ -91,8 +91,17 @@ pub(super) async fn open(
     let mut client = LinkClient::with_origin(GrpcSender(sender), origin)
         .max_decoding_message_size(options.message_bytes_max())
         .max_encoding_message_size(usize::MAX);
-    let explain = |status| failure.try_recv().unwrap_or_else(|_| status_message(&status));
-    let response = client.open(outgoing).await.map_err(explain)?;
+    let response = match client.open(outgoing).await {
+        Ok(response) => response,
+        Err(status) if std::error::Error::source(&status).is_none() => {
+            return Err(status_message(&status));
+        }
+        Err(status) => {
+            // Without a sender, the driver of a healthy connection ends too.
+            drop(client);
+            return Err(failure.await.unwrap_or_else(|_| status_message(&status)));
+        }
+    };
     let messages = response.into_inner().map(|m| m.map_err(|status| status_message(&status)));
     Ok((connection, messages.boxed()))
 }
