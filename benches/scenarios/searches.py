@@ -12,6 +12,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 
 from fleet import Fleet, Point, check, fleet, grid, until
 from history import DAY_MS, RULE, create, now_ms, show
@@ -27,6 +28,9 @@ WEST, SOUTH, WIDTH, HEIGHT = 13.25, 52.42, 0.295, 0.18
 # The side of the areas of "who was here", as a fraction of the city's: 200 m.
 AREA_SIDE = 0.01
 AREAS = 20
+HOUR_MS = 3_600_000
+# The stores compact what a load has written.
+SETTLING_S = 20
 EARTH = {"NODE_WORLD_KIND": "earth"}
 
 
@@ -58,7 +62,7 @@ def day_of(vehicle: int) -> list[Sample]:
         steps = math.ceil(math.hypot(to_x - x, to_y - y) / 0.012)
         points += [(x + (to_x - x) * it / steps, y + (to_y - y) * it / steps) for it in range(1, steps)]
         x, y = to_x, to_y
-    start_ms = 8 * 3_600_000 + rng.randrange(INTERVAL_MS)
+    start_ms = 8 * HOUR_MS + rng.randrange(INTERVAL_MS)
     return [
         Sample(
             start_ms + index * INTERVAL_MS,
@@ -165,23 +169,62 @@ def report_rate(network: Fleet, beside: Callable[[], object] | None) -> float:
         return sum(driver.result() for driver in drivers) / 3
 
 
+def areas() -> list[Box]:
+    rng = random.Random(0)
+    corners = [(WEST + WIDTH * rng.uniform(0.1, 0.9), SOUTH + HEIGHT * rng.uniform(0.1, 0.9)) for _ in range(AREAS)]
+    return [Box(x, y, x + WIDTH * AREA_SIDE, y + HEIGHT * AREA_SIDE) for x, y in corners]
+
+
+def times_ms(runs: dict[str, Callable[[], object]], rounds: int, count: int) -> dict[str, list[float]]:
+    """Each run makes `count` searches. The runs take turns, and the first turn only warms the caches."""
+    found: dict[str, list[float]] = defaultdict(list)
+    for _ in range(rounds + 1):
+        for name, run in runs.items():
+            started = time.monotonic()
+            run()
+            found[name].append((time.monotonic() - started) * 1_000 / count)
+    return {name: own[1:] for name, own in found.items()}
+
+
+def baseline(args: argparse.Namespace) -> None:
+    """The same vehicles in this program and in the program `--baseline`."""
+    tracks = [day_of(vehicle) for vehicle in range(VEHICLES)]
+    starts_ms = [(now_ms() // DAY_MS - days) * DAY_MS for days in range(12, 2, -1)]
+    day_ms = starts_ms[5]
+    day, last_day = (f"from={it}&to={it + DAY_MS - 1}" for it in (day_ms, starts_ms[-1]))
+    hour = f"from={day_ms + 11 * HOUR_MS}&to={day_ms + 12 * HOUR_MS - 1}"
+    boxes = [f"bbox={it.west},{it.south},{it.east},{it.north}" for it in areas()]
+    searches = {
+        "a day's trips": [f"trips?prefix=vehicle:&limit=10000&{day}"],
+        "the last day's trips": [f"trips?prefix=vehicle:&limit=10000&{last_day}"],
+        "one vehicle's trips": [f"trips?id=vehicle:{it}&{day}" for it in range(50)],
+        "a day's visits": [f"visits?prefix=vehicle:&{day}&{it}" for it in boxes],
+        "an hour's visits": [f"visits?prefix=vehicle:&{hour}&{it}" for it in boxes],
+        "one vehicle's visits": [f"visits?id=vehicle:{it}&{day}&{boxes[0]}" for it in range(50)],
+    }
+
+    def search(network: Fleet, paths: list[str]) -> list[bytes]:
+        return [page for path in paths for page in pages(network, f"history/{path}")]
+
+    with fleet(args.baseline, 3, **EARTH) as old, fleet(args.binary, 3, **EARTH) as new:
+        for network in (old, new):
+            fill_network(network, tracks, starts_ms)
+        time.sleep(SETTLING_S)
+        for title, paths in searches.items():
+            print(title)
+            runs = {"baseline": partial(search, old, paths), "nomad": partial(search, new, paths)}
+            show(times_ms(dict(runs), args.rounds, len(paths)), "baseline", "ms")
+
+
 def postgis(args: argparse.Namespace) -> None:
     """A day of 1,000 vehicles with a million positions, among ten days and alone, in groups of three and in PostGIS."""
     tracks = [day_of(vehicle) for vehicle in range(VEHICLES)]
     starts_ms = [(now_ms() // DAY_MS - days) * DAY_MS for days in range(12, 2, -1)]
     day_ms = starts_ms[5]
-    rng = random.Random(0)
-    corners = [(WEST + WIDTH * rng.uniform(0.1, 0.9), SOUTH + HEIGHT * rng.uniform(0.1, 0.9)) for _ in range(AREAS)]
-    boxes = [Box(x, y, x + WIDTH * AREA_SIDE, y + HEIGHT * AREA_SIDE) for x, y in corners]
+    boxes = areas()
 
     def compare(runs: dict[str, Callable[[], object]], count: int) -> None:
-        found: dict[str, list[float]] = defaultdict(list)
-        for _ in range(args.rounds + 1):
-            for name, run in runs.items():
-                started = time.monotonic()
-                run()
-                found[name].append((time.monotonic() - started) * 1_000 / count)
-        show({name: own[1:] for name, own in found.items()}, "nomad", "ms")
+        show(times_ms(runs, args.rounds, count), "nomad", "ms")
 
     with fleet(args.binary, 3, **EARTH) as small, fleet(args.binary, 3, **EARTH) as large, postgres() as database:
         fill_network(small, tracks, [day_ms])
@@ -189,8 +232,13 @@ def postgis(args: argparse.Namespace) -> None:
         fill_database(database, tracks, starts_ms)
         items = [it for page in trips(large, day_ms) for it in json.loads(page)["items"]]
         check(len({it["id"] for it in items}) == select(database, "distances", day_ms) == VEHICLES, "a vehicle is missing")
-        counts = [sum(page.count(b'"id"') for page in visits(large, day_ms, box)) for box in boxes]
-        check(counts == [select(database, "visits", day_ms, box) for box in boxes], f"PostGIS has other visits than {counts}")
+        counts = []
+        for box in boxes:
+            visitors = [it["id"] for page in visits(large, day_ms, box) for it in json.loads(page)["items"]]
+            counts.append(len(visitors))
+            # PostGIS counts each fix inside, also the jitter of a vehicle that rests just outside.
+            found, expected = len(set(visitors)), select(database, "ids", day_ms, box)
+            check(0.9 * expected <= found <= expected, f"{found} vehicles have visited {box}, but {expected} in PostGIS")
         print(f"a day's distances: {len(items)} trips and stops, {sum(it['distance'] for it in items) / 1_000:.0f} km")
         compare(
             {
@@ -285,16 +333,19 @@ def pairs(args: argparse.Namespace) -> None:
 
 
 def main() -> None:
-    steps = {step.__name__: step for step in [postgis, pairs]}
+    steps = {step.__name__: step for step in [postgis, pairs, baseline]}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--binary", default="target/release/nomad", help="the program")
-    parser.add_argument("--rounds", type=int, default=5, help="turns in `postgis`")
+    parser.add_argument("--rounds", type=int, default=5, help="turns in `postgis` and `baseline`")
+    parser.add_argument("--baseline", metavar="PROGRAM", help="another build, which the step `baseline` needs")
     parser.add_argument("--seconds", type=int, default=30, help="of changes in `pairs`")
     parser.add_argument("steps", nargs="*", metavar="STEP", help=", ".join(steps))
     args = parser.parse_args()
     for unknown in set(args.steps) - set(steps):
         parser.error(f"there is no step {unknown!r}, only {', '.join(steps)}")
-    for name in args.steps or steps:
+    if "baseline" in args.steps and not args.baseline:
+        parser.error("the step baseline needs --baseline")
+    for name in args.steps or [name for name in steps if name != "baseline" or args.baseline]:
         print(f"--- {name}: {steps[name].__doc__}", flush=True)
         steps[name](args)
 

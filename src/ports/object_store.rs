@@ -109,7 +109,14 @@ pub enum StoreJob {
     /// do not read them. The progress is durable.
     CheckPrefix { prefix: String, limit: usize, done: PrefixCheckDone },
     /// Index up to `limit` further segments with a prefix, which an earlier release may have stored. The progress is durable.
-    IndexSegments { prefix: String, limit: usize, done: IndexingDone },
+    IndexSegments { part: IndexPart, prefix: String, limit: usize, done: IndexingDone },
+}
+
+/// A part of the index of the segments, with a progress of its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum IndexPart {
+    Summaries,
+    Calendars,
 }
 
 /// The result of [`StoreJob::CheckPrefix`].

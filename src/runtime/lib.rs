@@ -31,5 +31,5 @@ pub use nomad_core::model::trace::Traceable;
 pub use pacer::Pacer;
 pub use status_cell::StatusCell;
 pub use step::StepGuard;
-pub use task::TaskScope;
+pub use task::{TaskScope, spawn_part};
 pub use trace_recorder::{Outcome, TraceRecorder};

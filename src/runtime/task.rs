@@ -3,7 +3,10 @@
 
 use std::{any::Any, panic::AssertUnwindSafe};
 
-use futures::{FutureExt as _, future::BoxFuture};
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, RemoteHandle},
+};
 use ractor::ActorCell;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -62,6 +65,16 @@ impl TaskScope {
             }
         });
     }
+}
+
+/// Spawns a part of the caller's own work, so that another core can run it. The result is part of the caller in every other way:
+/// dropping it cancels the work, and awaiting it resumes the work's panic.
+pub fn spawn_part<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> RemoteHandle<T> {
+    let (task, result) = work.remote_handle();
+    tokio::spawn(task);
+    result
 }
 
 /// Stops the actor with the panic's message. Its supervisor treats that as a failure.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! 01 name                    -> store metadata: "format", "loose", "held", "published", "commit"
-//!                               (see `commit_record`), "unindexed" (see `unindexed`), "segments" (see `segment_index`)
+//!                               (see `commit_record`), "unindexed" (see `unindexed`), "segments" and "calendars" (see `segment_index`)
 //! 02 id | 03 id              -> an object of the group tier | of the overlay tier
 //! 04 expires_at(be) tier id  -> empty: expiry index of objects without a register
 //! 05 shard id                -> a register, and a small object   } see `records`
@@ -16,6 +16,7 @@
 //! 0d name                    -> a rule, a fence, the end of a salvage or the filtered prefixes (see `local_records`)
 //! 0e id                      -> the last refresh of a published copy (see `location_records`)
 //! 0f hour(be) id             -> where a segment has samples (see `segment_index`)
+//! 10 hour(be) id             -> the hours from then on in which a subject has segments (see `segment_index`)
 //! ```
 //!
 //! Older directory formats are still read:

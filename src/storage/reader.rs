@@ -12,7 +12,7 @@ use super::{
     records::{
         self, RegisterRecord, TAG_EXPIRING, TAG_OUTBOX, TAG_REGISTER, damaged_head, register_key,
     },
-    segment_index::TAG_SEGMENT,
+    segment_index::{TAG_CALENDAR, TAG_SEGMENT},
     table::{RecordResult, RecordTable},
 };
 use nomad_core::{
@@ -81,7 +81,7 @@ fn live_bytes(table: &impl RecordTable) -> Result<u64, StoreError> {
     let held = table.range(vec![TAG_HOLDER], vec![TAG_HOLDER + 1]);
     records
         .chain(held)
-        .chain(table.range(vec![TAG_SEGMENT], vec![TAG_SEGMENT + 1]))
+        .chain(table.range(vec![TAG_SEGMENT], vec![TAG_CALENDAR + 1]))
         .map(|entry| entry.map(|(key, record)| (key.len() + record.len()) as u64))
         .sum()
 }

@@ -1,11 +1,12 @@
-//! The index of the segments by hour, and the candidates that a store names for a search in the history (history rules 13 and 14).
+//! The index of the segments, and the candidates that a store names for a search in the history (history rules 13 and 14).
 //!
 //! ```text
-//! 0f hour(4 bytes) id-without-hour -> a summary
-//! 01 "segments"                    -> 01 check prefixes: how far the older segments are indexed
+//! 0f hour(4 bytes) id-without-hour       -> a summary
+//! 10 first-hour(4 bytes) id-without-hour -> a calendar
+//! 01 "segments" | 01 "calendars"         -> 01 check prefixes: how far the older segments have summaries | are in calendars
 //! ```
 //!
-//! Invariant: the batch that writes or removes a segment also writes or removes its entry.
+//! Invariant: the batch that writes or removes a segment also updates its summary and its calendar.
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
@@ -19,33 +20,47 @@ use super::{
 use nomad_core::{
     history::Hour,
     history_jobs::search::{
-        CandidateBuilder, CandidatePage, CandidateQuery, CandidateSource, SegmentSummary,
+        Calendar, CandidateBuilder, CandidatePage, CandidateQuery, CandidateSource, SegmentIndex,
+        SegmentSummary,
     },
     model::{object::ObjectId, time::MonotonicUs},
     register::SHARDS,
 };
-use nomad_ports::{object_store::StoreError, planted::PlantedBug};
+use nomad_ports::{
+    object_store::{IndexPart, StoreError},
+    planted::PlantedBug,
+};
 
-pub const KEY_INDEXED_SEGMENTS: &[u8] = b"\x01segments";
 pub const TAG_SEGMENT: u8 = 15;
+pub const TAG_CALENDAR: u8 = 16;
 /// The tag and the hour.
 const KEY_HEAD_BYTES: usize = 5;
 
 /// The entry of an id that ends like a segment's.
 pub struct SegmentEntry {
     pub key: Vec<u8>,
+    pub calendar_key: Vec<u8>,
     pub hour: Hour,
 }
 
 impl SegmentEntry {
     pub fn of(id: &ObjectId) -> Option<Self> {
-        Hour::split(id.as_str()).map(|(stem, hour)| Self { key: key(hour, stem, ""), hour })
+        let (stem, hour) = Hour::split(id.as_str())?;
+        let calendar_key = key(TAG_CALENDAR, Calendar::start(hour), stem, "");
+        Some(Self { key: key(TAG_SEGMENT, hour, stem, ""), calendar_key, hour })
     }
 }
 
-fn key(hour: Hour, into: &str, subject: &str) -> Vec<u8> {
-    [&[TAG_SEGMENT][..], &(hour.0 as u32).to_be_bytes(), into.as_bytes(), subject.as_bytes()]
-        .concat()
+/// Returns the key of the record that says how far a part has the older segments.
+pub fn progress_key(part: IndexPart) -> &'static [u8] {
+    match part {
+        IndexPart::Summaries => b"\x01segments",
+        IndexPart::Calendars => b"\x01calendars",
+    }
+}
+
+fn key(tag: u8, hour: Hour, into: &str, subject: &str) -> Vec<u8> {
+    [&[tag][..], &(hour.0 as u32).to_be_bytes(), into.as_bytes(), subject.as_bytes()].concat()
 }
 
 /// Returns a key after all that begin with `start`, since no text has the byte 255.
@@ -61,16 +76,22 @@ pub fn candidates(
     departures: &Departures,
     now: MonotonicUs,
 ) -> Result<Option<CandidatePage>, StoreError> {
-    let indexed = unindexed::decode(table.get(KEY_INDEXED_SEGMENTS)?.as_deref());
-    if query.intos.iter().any(|into| indexed.get(into) != Some(&Examined::All)) {
+    let is_complete = |part| {
+        let indexed = unindexed::decode(table.get(progress_key(part))?.as_deref());
+        Ok(query.intos.iter().all(|into| indexed.get(into) == Some(&Examined::All)))
+    };
+    if !is_complete(IndexPart::Summaries)? {
         return Ok(None);
     }
     let mut page = CandidateBuilder::new(query);
     match query.source {
         CandidateSource::Lists if PlantedBug::SearchIgnoresPendingLists.is_planted() => {}
         CandidateSource::Lists => add_registers(table, query, &mut page)?,
-        CandidateSource::Segments => {
-            query.intos.iter().try_for_each(|into| add_segments(table, query, into, &mut page))?
+        CandidateSource::Segments | CandidateSource::Calendars { .. } => {
+            let has_calendars = is_complete(IndexPart::Calendars)?;
+            for into in &query.intos {
+                page.add_index(&StoredIndex { table, query, into, has_calendars })?;
+            }
         }
     }
     let departures_us = departures.visit(now, |id| {
@@ -81,29 +102,63 @@ pub fn candidates(
     Ok(Some(page.finish(departures_us)))
 }
 
-fn add_segments(
-    table: &impl RecordTable,
-    query: &CandidateQuery,
-    into: &str,
-    page: &mut CandidateBuilder<'_>,
-) -> Result<(), StoreError> {
-    let start = query.start.as_str().max(&query.prefix);
-    for hour in Hour::all_of(query.range) {
-        for entry in table.range(key(hour, into, start), end_of(key(hour, into, &query.prefix))) {
-            let (key, record) = entry?;
-            let Some(Ok(subject)) = key.get(KEY_HEAD_BYTES + into.len()..).map(str::from_utf8)
-            else {
-                continue;
-            };
-            if !page.wants(subject) {
-                break;
-            }
-            let summary =
-                record[..].try_into().map_or(SegmentSummary::EVERYWHERE, SegmentSummary::decode);
-            page.add_segment(subject, hour, &summary);
-        }
+struct StoredIndex<'a, T> {
+    table: &'a T,
+    query: &'a CandidateQuery,
+    into: &'a str,
+    has_calendars: bool,
+}
+
+fn decode_summary(record: &[u8]) -> SegmentSummary {
+    record.try_into().map_or(SegmentSummary::EVERYWHERE, SegmentSummary::decode)
+}
+
+impl<T: RecordTable> StoredIndex<'_, T> {
+    fn scan(
+        &self,
+        tag: u8,
+        hour: Hour,
+        mut visit: impl FnMut(&str, &[u8]) -> bool,
+    ) -> Result<(), StoreError> {
+        let CandidateQuery { prefix, start, .. } = self.query;
+        let key = |subject| key(tag, hour, self.into, subject);
+        self.table.visit_range(key(start.max(prefix)), end_of(key(prefix)), |key, record| match key
+            .get(KEY_HEAD_BYTES + self.into.len()..)
+            .map(str::from_utf8)
+        {
+            Some(Ok(subject)) => visit(subject, record),
+            _ => true,
+        })
     }
-    Ok(())
+}
+
+impl<T: RecordTable> SegmentIndex for StoredIndex<'_, T> {
+    type Error = StoreError;
+
+    fn has_calendars(&self) -> bool {
+        self.has_calendars
+    }
+
+    fn scan_calendars(
+        &self,
+        start: Hour,
+        mut visit: impl FnMut(&str, Calendar) -> bool,
+    ) -> Result<(), StoreError> {
+        self.scan(TAG_CALENDAR, start, |subject, record| visit(subject, Calendar::decode(record)))
+    }
+
+    fn scan_summaries(
+        &self,
+        hour: Hour,
+        mut visit: impl FnMut(&str, SegmentSummary) -> bool,
+    ) -> Result<(), StoreError> {
+        self.scan(TAG_SEGMENT, hour, |subject, record| visit(subject, decode_summary(record)))
+    }
+
+    fn summary(&self, subject: &str, hour: Hour) -> Result<Option<SegmentSummary>, StoreError> {
+        let record = self.table.get(&key(TAG_SEGMENT, hour, self.into, subject))?;
+        Ok(record.as_deref().map(decode_summary))
+    }
 }
 
 /// Examines the query's first registers in id order, as many as its limit.

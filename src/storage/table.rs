@@ -21,6 +21,19 @@ pub trait RecordTable {
 
     /// Reads the records in `start..end`, in key order.
     fn range(&self, start: Vec<u8>, end: Vec<u8>) -> impl Iterator<Item = RecordResult>;
+
+    /// Like [`range`](Self::range), for records that are not retained. It ends once `visit` returns `false`.
+    fn visit_range(
+        &self,
+        start: Vec<u8>,
+        end: Vec<u8>,
+        mut visit: impl FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StoreError> {
+        let ends = |entry: RecordResult| {
+            entry.map(|(key, record)| (!visit(&key, &record)).then_some(())).transpose()
+        };
+        self.range(start, end).find_map(ends).unwrap_or(Ok(()))
+    }
 }
 
 /// An in-memory table.
@@ -73,6 +86,26 @@ impl RecordTable for RecordSnapshot<'_> {
 
     fn range(&self, start: Vec<u8>, end: Vec<u8>) -> impl Iterator<Item = RecordResult> {
         scan(&self.snapshot, self.engine, start, end)
+    }
+
+    /// This saves the two allocations that share each record.
+    fn visit_range(
+        &self,
+        start: Vec<u8>,
+        end: Vec<u8>,
+        mut visit: impl FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StoreError> {
+        if start >= end {
+            return Ok(());
+        }
+        for guard in self.snapshot.range(&self.engine.objects, start..end) {
+            let (key, record) =
+                guard.into_inner().map_err(|error| self.engine.damage.classify(&error))?;
+            if !visit(&key, &record) {
+                break;
+            }
+        }
+        Ok(())
     }
 }
 

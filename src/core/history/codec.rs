@@ -78,6 +78,7 @@ impl Column {
         *self = next;
     }
 
+    #[inline]
     pub fn take_number(&mut self, bytes: &mut &[u8]) -> Option<f64> {
         match self.take_value(bytes)? {
             FieldValue::Number(number) => Some(number),
@@ -222,6 +223,7 @@ impl SampleCodec {
     }
 
     /// Like [`take`](Self::take), without allocations.
+    #[inline]
     pub fn take_fix(&mut self, bytes: &mut &[u8]) -> Option<Fix> {
         let mut fix = Fix::new(UnixMs::default(), Position::default());
         let BorrowedSample { time, at, .. } =
@@ -229,6 +231,7 @@ impl SampleCodec {
         Some(Fix { time, at, ..fix })
     }
 
+    #[inline]
     fn take_parts<'a>(
         &mut self,
         bytes: &mut &'a [u8],

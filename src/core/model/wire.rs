@@ -57,6 +57,7 @@ impl CommonVersion {
             | Feature::CancelledDrains
             | Feature::LivenessWatermark
             | Feature::Forgetting
+            | Feature::Calendars
             | Feature::Inspection => self >= Self(12),
         }
     }
@@ -77,6 +78,8 @@ pub enum Feature {
     Forgetting,
     /// A node reports its actors and traces to another node.
     Inspection,
+    /// A replica names the candidates of a search in the history by its calendars.
+    Calendars,
 }
 
 impl Default for CommonVersion {

@@ -189,8 +189,9 @@ impl FenceSet {
     }
 
     /// Returns rectangles that cover all fences.
-    pub(crate) fn rectangles(&self) -> Vec<Bounds> {
-        self.by_id.values().flat_map(|fence| fence.rectangles()).collect()
+    pub(crate) fn rectangles_within(&self, distance: f64) -> Vec<Bounds> {
+        let own = self.by_id.values().flat_map(|fence| fence.rectangles());
+        own.flat_map(|it| widened(self.geometry, it, distance)).collect()
     }
 
     /// Returns the numbers of valid and of invalid fences.

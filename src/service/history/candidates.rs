@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, stream};
+use tokio::sync::SetOnce;
 
 use crate::{
     HistoryCall, ListingError, ReadPath, ServiceError, listing::PAGE_TIMEOUT,
@@ -10,8 +11,8 @@ use crate::{
 };
 use nomad_actors::messages::replica_reader::ReplicaReaderMsg;
 use nomad_core::{
-    group::view::View,
-    history_jobs::search::{CandidatePage, CandidateQuery},
+    group::view::{Liveness, View},
+    history_jobs::search::{CandidatePage, CandidateQuery, Search},
     home::GroupName,
     model::node_id::NodeId,
     read::{
@@ -25,6 +26,12 @@ use nomad_core::{
 use nomad_runtime::RequestContext;
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The members beyond a quorum are asked only after this time, or after a failure.
+const SPARE_DELAY: Duration = Duration::from_millis(200);
+/// With more groups, asking them all costs more than reading one subject's absent hours.
+const ONE_SUBJECT_GROUPS_MAX: usize = 8;
+/// A group that is down may have none of that subject's hours, and must not use up the search's time.
+const ONE_SUBJECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl ReadPath {
     /// Unites the pages of the first members that include one of every write quorum. Returns `None` if those lack only their indexes.
@@ -41,17 +48,40 @@ impl ReadPath {
         let Some(table) = view.group() else { return Err(ReplicationError::NotReady.into()) };
         let request =
             ListingRequest::Candidates { group: table.name.clone(), query: query.clone() };
-        let ask = |node| self.member_candidates(from, cx, &view, node, &request);
-        let mut responses =
-            stream::FuturesUnordered::from_iter(table.entries.keys().copied().map(ask));
+        let mut members = Vec::from_iter(table.entries.keys().copied());
+        // The nearest successors come first, so that all members get the same load.
+        let this = view.this.node;
+        members
+            .sort_by_key(|node| (view.observation(node).liveness != Liveness::Alive, *node < this));
+        let needs_spares = SetOnce::new();
+        let mut asked = BTreeSet::new();
+        let ask = |node| {
+            let is_spare = covers_all_writes(table.configuration(), &asked);
+            asked.insert(node);
+            let (view, request, needs_spares) = (&view, &request, &needs_spares);
+            async move {
+                if is_spare {
+                    let _ = tokio::time::timeout(SPARE_DELAY, needs_spares.wait()).await;
+                }
+                self.member_candidates(from, cx, view, node, request).await
+            }
+        };
+        let mut responses = stream::FuturesUnordered::from_iter(members.into_iter().map(ask));
         let mut whole = CandidatePage::default();
         let mut responded = BTreeSet::new();
         let mut is_indexing = false;
         while let Some((node, response)) = responses.next().await {
-            let Some(ListingResponse::Candidates(page)) = response else { continue };
-            is_indexing |= page.is_none();
+            let page = match response {
+                Some(ListingResponse::Candidates(page)) => {
+                    is_indexing |= page.is_none();
+                    page
+                }
+                _ => None,
+            };
             if page.is_some_and(|page| whole.unite(page, query)) {
                 responded.insert(node);
+            } else {
+                let _ = needs_spares.set(());
             }
             if covers_all_writes(table.configuration(), &responded) {
                 // Members that have changed meanwhile may have passed their objects on.
@@ -110,6 +140,24 @@ impl HistoryCall<'_> {
                 page => return page.map_err(|error| self.call.service.with_outage(error)),
             }
         }
+    }
+
+    /// For a single subject, the indexes only save reads. So the search does without them if they fail.
+    pub(super) async fn candidates_of_one(
+        &self,
+        search: &Search,
+        query: &CandidateQuery,
+    ) -> CandidatePage {
+        let groups =
+            self.call.service.map.network().table.as_ref().map_or(1, |it| it.live_groups().count());
+        if search.has_calendars
+            && groups <= ONE_SUBJECT_GROUPS_MAX
+            && let Ok(Ok(page)) =
+                tokio::time::timeout(ONE_SUBJECT_TIMEOUT, self.try_candidates(query)).await
+        {
+            return page;
+        }
+        CandidatePage::of_one(query)
     }
 
     async fn try_candidates(&self, query: &CandidateQuery) -> Result<CandidatePage, ServiceError> {

@@ -89,11 +89,7 @@ impl HistoryCall<'_> {
     }
 
     fn ensure_upgraded(&self) -> Result<(), ServiceError> {
-        let service = &self.call.service;
-        let of_network =
-            service.map.network().table.as_ref().map(|table| table.header.wire_version);
-        let of_group = service.view.load().group().map(|table| table.wire_version());
-        if of_network.into_iter().chain(of_group).all(|it| it.supports(Feature::Forgetting)) {
+        if self.do_all_nodes_support(Feature::Forgetting) {
             return Ok(());
         }
         Err(ControlError::Busy { what: "the upgrade of the nodes".to_owned() }.into())
@@ -111,7 +107,7 @@ impl HistoryCall<'_> {
         self.discard_logs(id, flushed_rule).await?;
         // A flush in flight then meets the markers of these segments (history rule 5).
         if let Some(subject) = subject {
-            self.run_concurrent_job(&mut Update::flush(subject)).await?;
+            self.job_runner().run(&mut Update::flush(subject)).await?;
         }
         Ok(ForgetCursor::Segments { after: None })
     }
@@ -162,7 +158,7 @@ impl HistoryCall<'_> {
     async fn erase_segment(&self, id: &ObjectId) -> Result<(), ServiceError> {
         let now = self.call.service.system.clock.wall();
         match self.with_catalog(|it| Update::clear(it, id, now)).await? {
-            Some(mut job) => self.run_concurrent_job(&mut job).await.map(drop),
+            Some(mut job) => self.job_runner().run(&mut job).await.map(drop),
             None => self.delete(id).await,
         }
     }

@@ -9,18 +9,20 @@ use std::{collections::BTreeMap, sync::Arc};
 
 pub use self::{forget::ForgetProgress, purge::PurgedPage, search::SearchSlots};
 use crate::{
-    DurabilityScope, ErrorKind, ListingError, ListingScope, ServiceCall, ServiceError, TriggerInfo,
+    DurabilityScope, ErrorKind, ListingError, ListingScope, NodeService, ServiceCall, ServiceError,
+    TriggerInfo,
 };
 use nomad_actors::home_path::JobFailure;
 use nomad_core::{
     access::{Access, Verb},
     history::{Backlog, HistorySpec, Segment, StoredSample, TimeRange},
     history_jobs::{Job, Read, ReadPending, Subject, TrackPage, TrackQuery, Update, Updated},
-    model::{object::ObjectId, time::UnixMs},
+    model::{object::ObjectId, time::UnixMs, wire::Feature},
     order::Dependency,
     register::error::ReplicationError,
     trigger::{Catalog, Rule, TriggerError, check_name},
 };
+use nomad_runtime::RequestContext;
 
 /// A history rule with its state in the whole network.
 #[derive(Debug, Clone)]
@@ -74,12 +76,40 @@ pub struct HistoryCall<'a> {
     pub(crate) call: &'a mut ServiceCall,
 }
 
+/// Runs a request's jobs, on any task.
+struct JobRunner {
+    service: Arc<NodeService>,
+    from: &'static Arc<str>,
+    cx: RequestContext,
+}
+
+impl JobRunner {
+    async fn run<J: Job>(&self, job: &mut J) -> Result<J::Output, ServiceError> {
+        let ended = Box::pin(self.service.writes.homes.run_job(self.from, self.cx, job)).await;
+        ended.map_err(|failure| match failure {
+            JobFailure::Path(error) => error.into(),
+            JobFailure::Refused(error) => error.into(),
+            JobFailure::TimedOut => ListingError::SearchTimedOut.into(),
+        })
+    }
+}
+
 impl HistoryCall<'_> {
     /// Reads the catalog once this node has caught up.
     async fn with_catalog<T>(&self, read: impl FnOnce(&Catalog) -> T) -> Result<T, ServiceError> {
         self.call.service.await_group(self.call.cx).await?;
         self.call.triggers().await_rules().await?;
         Ok(self.call.triggers().peers().catalog.with(read))
+    }
+
+    fn do_all_nodes_support(&self, feature: Feature) -> bool {
+        let service = &self.call.service;
+        let of_network =
+            service.map.network().table.as_ref().map(|table| table.header.wire_version);
+        let view = service.view.load();
+        let of_group = view.group().map(|table| table.wire_version());
+        (of_network.is_some() || !view.is_federated())
+            && of_network.into_iter().chain(of_group).all(|it| it.supports(feature))
     }
 
     /// Creates or changes a rule. Returns it, and whether it is new.
@@ -185,20 +215,17 @@ impl HistoryCall<'_> {
     }
 
     async fn run_job<J: Job>(&mut self, job: &mut J) -> Result<J::Output, ServiceError> {
-        let output = self.run_concurrent_job(job).await?;
+        let output = self.job_runner().run(job).await?;
         self.call.scope = DurabilityScope::Quorum;
         Ok(output)
     }
 
-    async fn run_concurrent_job<J: Job>(&self, job: &mut J) -> Result<J::Output, ServiceError> {
-        let ended =
-            Box::pin(self.call.service.writes.homes.run_job(self.call.from, self.call.cx, job))
-                .await;
-        ended.map_err(|failure| match failure {
-            JobFailure::Path(error) => error.into(),
-            JobFailure::Refused(error) => error.into(),
-            JobFailure::TimedOut => ListingError::SearchTimedOut.into(),
-        })
+    fn job_runner(&self) -> JobRunner {
+        JobRunner {
+            service: Arc::clone(&self.call.service),
+            from: self.call.from,
+            cx: self.call.cx,
+        }
     }
 
     /// A wrong clock would take samples for expired.

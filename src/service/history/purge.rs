@@ -108,7 +108,7 @@ impl HistoryCall<'_> {
             .peers()
             .catalog
             .with(|catalog| Vec::from_iter(ids.iter().filter_map(|id| make(catalog, id, now))));
-        let run = |mut job: Update| async move { self.run_concurrent_job(&mut job).await };
+        let run = |mut job: Update| async move { self.job_runner().run(&mut job).await };
         let updates: Result<Vec<_>, _> =
             stream::iter(jobs).map(run).buffer_unordered(IN_FLIGHT_MAX).try_collect().await;
         Ok(updates.map_err(|error| after_writes(error, true))?.iter().map(|it| it.erased).sum())

@@ -1,8 +1,8 @@
-//! Serves the searches in the history. A search has no task of its own, so it ends with its request.
+//! Serves the searches in the history. A search and its tasks end with its request.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, future::join_all, stream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::{DurabilityScope, HistoryCall, ListingScope, ServiceError};
@@ -12,21 +12,23 @@ use nomad_core::{
     history_jobs::{
         Subject,
         search::{
-            Analyse, Analysis, Candidate, CandidatePage, FENCES_BYTES_MAX, FENCES_MAX, HistoryPage,
+            Analyse, Analysis, Areas, Candidate, FENCES_BYTES_MAX, FENCES_MAX, HistoryPage,
             HistoryQuery, RecordedObject, Scan, Scope, Search, Trip, TripOptions, Trips, Visit,
             VisitAreas, Visits,
         },
     },
-    model::{object::ObjectId, time::MonotonicUs},
+    model::{object::ObjectId, time::MonotonicUs, wire::Feature},
     register::error::ReplicationError,
     trigger::{FenceRecord, TriggerError},
-    world::Bounds,
 };
+use nomad_runtime::spawn_part;
 
 /// Maximum number of searches that a node runs at a time. The others wait.
 const SEARCHES_MAX: usize = 4;
-/// The number of subjects that a search analyses concurrently, and of fences that it reads.
-const SUBJECTS_IN_FLIGHT_MAX: usize = 16;
+/// A search analyses its subjects in this many tasks at a time, so that it can use several cores.
+const TASKS_MAX: usize = 4;
+const SUBJECTS_PER_TASK: usize = 4;
+/// The number of fences that a search reads concurrently.
 const FENCES_IN_FLIGHT_MAX: usize = 32;
 
 #[derive(Debug)]
@@ -55,7 +57,7 @@ struct Spans {
 }
 
 impl Spans {
-    fn new(running: &Running, areas: Option<&[Bounds]>) -> Self {
+    fn new(running: &Running, areas: Option<&Areas>) -> Self {
         let scan = |scope| {
             let mut scan = Scan::new(scope, &running.search, areas);
             scan.limit_pages(nomad_ports::page_len);
@@ -74,7 +76,7 @@ impl HistoryCall<'_> {
     ) -> Result<HistoryPage<Trip>, ServiceError> {
         let running = self.begin_search(query).await?;
         let trips = Trips::new(self.call.service.view.load().world.geometry, options)?;
-        self.analyse(&running, &trips).await
+        self.analyse(&running, Arc::new(trips)).await
     }
 
     /// Finds the stays of objects in areas.
@@ -112,8 +114,9 @@ impl HistoryCall<'_> {
                 Visits::of_area(None, area, exit_buffer)
             }
         };
-        let mut page = self.analyse(&running, &visits).await?;
-        page.warnings = [warnings, visits.warnings()].concat();
+        warnings.extend(visits.warnings());
+        let mut page = self.analyse(&running, Arc::new(visits)).await?;
+        page.warnings = warnings;
         Ok(page)
     }
 
@@ -135,7 +138,8 @@ impl HistoryCall<'_> {
     async fn begin_search(&mut self, query: HistoryQuery) -> Result<Running, ServiceError> {
         self.call.service.await_group(self.call.cx).await?;
         let clock = &self.call.service.system.clock;
-        let search = query.check(self.call.service.view.load().world.geometry, clock.wall())?;
+        let mut search = query.check(self.call.service.view.load().world.geometry, clock.wall())?;
+        search.has_calendars = self.do_all_nodes_support(Feature::Calendars);
         let until = self.call.scan_end();
         let wait = Duration::from_micros(until.since(clock.monotonic()));
         let IdRange { text, is_prefix } = &search.subjects;
@@ -181,7 +185,7 @@ impl HistoryCall<'_> {
             }
             let named = match scan.is_of_prefix() {
                 true => self.candidates(query).await?,
-                false => CandidatePage::of_one(query),
+                false => self.candidates_of_one(&running.search, query).await,
             };
             if let Some(candidates) = scan.advance(named) {
                 spans.has_advanced = true;
@@ -191,27 +195,40 @@ impl HistoryCall<'_> {
         Ok(None)
     }
 
-    async fn analyse<A: Analysis>(
+    async fn analyse<A>(
         &self,
         running: &Running,
-        analysis: &A,
-    ) -> Result<HistoryPage<A::Item>, ServiceError> {
+        analysis: Arc<A>,
+    ) -> Result<HistoryPage<A::Item>, ServiceError>
+    where
+        A: Analysis<Item: Send, State: Send> + Send + Sync + 'static,
+    {
         let Running { search, until, .. } = running;
         let clock = &self.call.service.system.clock;
-        let mut spans = Spans::new(running, analysis.areas().as_deref());
+        let shared_search = Arc::new(search.clone());
+        let mut spans = Spans::new(running, analysis.areas().as_ref());
         let mut page = HistoryPage::default();
         while let Some(candidates) = self.next_span(running, &mut spans, &mut page).await? {
-            let jobs = self.call.triggers().peers().catalog.with(|catalog| {
-                let job = |(id, candidate): (ObjectId, Candidate)| {
+            let subjects = self.call.triggers().peers().catalog.with(|catalog| {
+                let subject = |(id, candidate): (ObjectId, Candidate)| {
                     let rule = catalog.history_of(&id).map(|rule| &**rule);
-
-                    let subject = Subject::new(&id, rule, clock.wall()).ok()?;
-                    let mut job = Analyse::new(subject, candidate, search, analysis);
-                    Some(async move { self.run_concurrent_job(&mut job).await })
+                    Some((Subject::new(&id, rule, clock.wall()).ok()?, candidate))
                 };
-                Vec::from_iter(candidates.into_iter().filter_map(job))
+                Vec::from_iter(candidates.into_iter().filter_map(subject))
             });
-            let mut results = stream::iter(jobs).buffered(SUBJECTS_IN_FLIGHT_MAX);
+            let tasks = stream::iter(subjects).chunks(SUBJECTS_PER_TASK).map(|subjects| {
+                let (search, analysis) = (Arc::clone(&shared_search), Arc::clone(&analysis));
+                let runner = self.job_runner();
+                spawn_part(async move {
+                    let run = |(subject, candidate): (Subject, Candidate)| {
+                        let mut job = Analyse::new(subject, &candidate, &search, &*analysis);
+                        let runner = &runner;
+                        async move { runner.run(&mut job).await }
+                    };
+                    join_all(subjects.into_iter().map(run)).await
+                })
+            });
+            let mut results = tasks.buffered(TASKS_MAX).flat_map(stream::iter).boxed();
             let mut is_late = false;
             while page.next.is_none()
                 && let Some(items) = results.next().await

@@ -179,8 +179,8 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
                 StoreJob::CheckPrefix { prefix, limit, done } => {
                     PendingResponse::PrefixCheck(done, self.check_prefix(prefix, limit))
                 }
-                StoreJob::IndexSegments { prefix, limit, done } => {
-                    PendingResponse::Indexing(done, self.index_older_segments(prefix, limit))
+                StoreJob::IndexSegments { part, prefix, limit, done } => {
+                    PendingResponse::Indexing(done, self.index_older_segments(part, prefix, limit))
                 }
                 StoreJob::Flush(done) => {
                     self.staged.persists_clock = true;

@@ -4,34 +4,49 @@ use super::BatchBuilder;
 use crate::{
     listing,
     location_records::encode_checked,
-    segment_index::{KEY_INDEXED_SEGMENTS, SegmentEntry},
+    segment_index::{SegmentEntry, progress_key},
     table::RecordTable,
     unindexed::{self, Examined},
 };
 use nomad_core::{
-    history_jobs::search::SegmentSummary,
+    history_jobs::search::{Calendar, Evidence, SegmentSummary},
     model::object::{Object, ObjectId},
 };
-use nomad_ports::object_store::StoreError;
+use nomad_ports::object_store::{IndexPart, StoreError};
 
 impl<T: RecordTable> BatchBuilder<'_, T> {
-    /// Updates the entry of an id for a new value, or for none.
+    /// Updates the entries of an id for a new value, or for none.
     pub(super) fn index_segment(&mut self, id: &ObjectId, object: Option<&Object>) {
-        let Some(SegmentEntry { key, hour }) = SegmentEntry::of(id) else { return };
-        match object.and_then(|object| SegmentSummary::of(object, hour)) {
-            Some(summary) => self.put(key, summary.encode()),
+        let Some(entry) = SegmentEntry::of(id) else { return };
+        let found = object.and_then(|object| SegmentSummary::of(object, entry.hour));
+        self.set_entries(entry, found);
+    }
+
+    fn set_entries(&mut self, entry: SegmentEntry, found: Option<(SegmentSummary, Evidence)>) {
+        let SegmentEntry { key, calendar_key, hour } = entry;
+        match found {
+            Some((summary, _)) => self.put(key, summary.encode()),
             None if self.record_len(&key).is_some() => self.remove(key),
-            None => {}
+            None => return,
+        }
+        let stored = self.record(&calendar_key).map_or(Calendar::UNKNOWN, |record| {
+            record.as_deref().map_or(Calendar::EMPTY, Calendar::decode)
+        });
+        match stored.with(hour, found.map(|(_, evidence)| evidence)) {
+            calendar if calendar == stored => {}
+            Calendar::EMPTY => self.remove(calendar_key),
+            calendar => self.put(calendar_key, calendar.encode()),
         }
     }
 
     /// Indexes the next committed objects of a prefix. Returns whether those were the last.
     pub(super) fn index_older_segments(
         &mut self,
+        part: IndexPart,
         prefix: String,
         limit: usize,
     ) -> Result<bool, StoreError> {
-        let mut all = unindexed::decode(self.record(KEY_INDEXED_SEGMENTS)?.as_deref());
+        let mut all = unindexed::decode(self.record(progress_key(part))?.as_deref());
         let after = match all.remove(&prefix) {
             Some(Examined::All) => return Ok(true),
             Some(Examined::UpTo(id)) => Some(id),
@@ -45,11 +60,11 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             prefix,
             ids.last().map_or(Examined::All, |last| Examined::UpTo(last.to_string())),
         );
-        self.put(KEY_INDEXED_SEGMENTS.to_vec(), encode_checked(&all)?);
+        self.put(progress_key(part).to_vec(), encode_checked(&all)?);
         for (id, object) in ids.iter().zip(objects) {
             match SegmentEntry::of(id) {
                 Some(entry) if object.is_none() => {
-                    self.put(entry.key, SegmentSummary::EVERYWHERE.encode())
+                    self.set_entries(entry, Some((SegmentSummary::EVERYWHERE, Evidence::Nothing)))
                 }
                 _ => self.index_segment(id, object.as_ref()),
             }

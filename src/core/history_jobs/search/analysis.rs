@@ -23,6 +23,13 @@ const SLICE_STEPS: usize = 200_000;
 /// Each new attempt to settle an analysis begins this many times as long before the range.
 const LEAD_FACTOR: u64 = 4;
 
+/// Rectangles that cover the positions which an analysis [selects](Analysis::selects), and those which are [near](Analysis::is_near).
+#[derive(Debug, Clone)]
+pub struct Areas {
+    pub(super) selected: Vec<Bounds>,
+    pub(super) near: Vec<Bounds>,
+}
+
 /// A function of a timeline, with bounded state. It counts the steps of its geometric tests.
 pub trait Analysis {
     type Item: Item;
@@ -35,8 +42,8 @@ pub trait Analysis {
         0
     }
 
-    /// Returns rectangles that cover the positions which it [selects](Self::selects); `None` = everywhere.
-    fn areas(&self) -> Option<Vec<Bounds>> {
+    /// Returns where it looks for items; `None` = everywhere.
+    fn areas(&self) -> Option<Areas> {
         None
     }
 
@@ -85,6 +92,12 @@ impl From<Unread> for Wait {
     }
 }
 
+/// What the last requests were for.
+enum Reading {
+    List,
+    Hours(Unread),
+}
+
 /// A part of the timeline with its context, and the waypoints that are yet to be passed.
 struct Pass {
     timeline: Timeline,
@@ -112,11 +125,10 @@ pub struct Analyse<'a, A: Analysis> {
     scales: Scales,
     /// The search's, with the analysis's lead.
     range: TimeRange,
-    /// Set until the hours are listed.
-    candidate: Option<Candidate>,
-    pending: BTreeMap<Hour, Segment>,
+    /// `None` until an hour needs the list.
+    pending: Option<BTreeMap<Hour, Segment>>,
     hours: TrackHours,
-    reading: Unread,
+    reading: Reading,
     stage: Stage,
     pass: Option<Pass>,
     /// The times of the first and of the last waypoint that the state has taken.
@@ -130,27 +142,28 @@ pub struct Analyse<'a, A: Analysis> {
 impl<'a, A: Analysis> Analyse<'a, A> {
     pub fn new(
         subject: Subject,
-        candidate: Candidate,
+        candidate: &Candidate,
         search: &'a Search,
         analysis: &'a A,
     ) -> Self {
-        Self {
+        let mut job = Self {
             items: search.items_of(&subject.id),
             subject,
             analysis,
             search,
             scales: Scales { spike_speed: search.spike_speed, ..analysis.scales() },
             range: search.range.widened(analysis.lead_ms()),
-            candidate: Some(candidate),
-            pending: BTreeMap::new(),
+            pending: None,
             hours: TrackHours::default(),
-            reading: Unread::default(),
+            reading: Reading::Hours(Unread::default()),
             stage: Stage::Beginning,
             pass: None,
             taken: None,
             steps: StepBudget::unlimited(),
             state: A::State::default(),
-        }
+        };
+        job.plan(candidate);
+        job
     }
 
     /// Returns the retained part of the search's context.
@@ -159,31 +172,37 @@ impl<'a, A: Analysis> Analyse<'a, A> {
         self.search.context.within(TimeRange { from, to: UnixMs(u64::MAX) })
     }
 
-    /// Lists the hours that the candidate or the pending list has, and those about which the index was not asked.
+    /// Lists the hours that the candidate has, and those about which the index was not asked.
     fn plan(&mut self, candidate: &Candidate) {
         let indexed = self.search.indexed();
         let indexed = Hour::of(indexed.from)..=Hour::of(indexed.to);
         let hours = self.context().into_iter().flat_map(Hour::all_of).filter_map(|hour| {
-            let is_unknown = !indexed.contains(&hour) || self.pending.contains_key(&hour);
+            let is_unknown = !indexed.contains(&hour);
             let offset = hour.0.saturating_sub(indexed.start().0) as usize;
             let is_selected = is_unknown || candidate.selected.contains(offset);
             let exists = is_unknown || candidate.stored.contains(offset);
-            exists.then_some(TrackHour { hour, is_selected, fixes: None })
+            let is_listed = is_unknown || candidate.listed.contains(offset);
+            exists.then_some(TrackHour { hour, is_selected, is_listed, fixes: None })
         });
         let step_len = self.subject.step_hours().div_ceil(STEP_DIVISOR);
         self.hours = TrackHours { all: hours.collect(), step_len };
     }
 
-    fn on_segments(&mut self, outcomes: Vec<RegisterOutcome>) -> Result<(), JobError> {
+    fn on_segments(
+        &mut self,
+        read: Unread,
+        outcomes: Vec<RegisterOutcome>,
+    ) -> Result<(), JobError> {
         let context = self.context();
+        let no_samples = BTreeMap::new();
+        let pending = self.pending.as_ref().unwrap_or(&no_samples);
         let counts = |fix: &Fix| {
             fix.accuracy <= self.search.max_accuracy
                 && context.is_some_and(|it| it.contains(fix.time))
         };
-        for (index, outcome) in std::mem::take(&mut self.reading.0).into_iter().zip(outcomes) {
+        for (index, outcome) in read.0.into_iter().zip(outcomes) {
             let Some(entry) = self.hours.all.get_mut(index) else { continue };
-            let mut fixes =
-                self.subject.fixes(entry.hour, outcome.read()?.as_ref(), &self.pending)?;
+            let mut fixes = self.subject.fixes(entry.hour, outcome.read()?.as_ref(), pending)?;
             fixes.retain(counts);
             entry.fixes = Some(fixes);
         }
@@ -337,17 +356,9 @@ impl<A: Analysis> Job for Analyse<'_, A> {
         &mut self,
         outcomes: Vec<RegisterOutcome>,
     ) -> Result<Progress<Self::Output>, JobError> {
-        if self.candidate.as_ref().is_some_and(|it| it.has_list) && outcomes.is_empty() {
-            return Ok(Progress::Run(vec![self.subject.request(TriggerStep::Read)]));
-        }
-        match self.candidate.take() {
-            Some(candidate) => {
-                if candidate.has_list {
-                    self.pending = self.subject.pending(outcomes)?.into_segments();
-                }
-                self.plan(&candidate);
-            }
-            None => self.on_segments(outcomes)?,
+        match std::mem::replace(&mut self.reading, Reading::Hours(Unread::default())) {
+            Reading::List => self.pending = Some(self.subject.pending(outcomes)?.into_segments()),
+            Reading::Hours(read) => self.on_segments(read, outcomes)?,
         }
         self.steps = StepBudget::unlimited();
         match self.run() {
@@ -357,9 +368,15 @@ impl<A: Analysis> Job for Analyse<'_, A> {
             }
             Err(Wait::Yield) => Ok(Progress::YIELD),
             Err(Wait::Read(unread)) => {
-                self.reading = unread;
-                let hours = self.reading.0.iter().filter_map(|index| self.hours.all.get(*index));
-                Ok(Progress::Run(hours.map(|it| self.subject.read_request(it.hour)).collect()))
+                let hours = || unread.0.iter().filter_map(|index| self.hours.all.get(*index));
+                // History rule 3.
+                if self.pending.is_none() && hours().any(|it| it.is_listed) {
+                    self.reading = Reading::List;
+                    return Ok(Progress::Run(vec![self.subject.request(TriggerStep::Read)]));
+                }
+                let requests = hours().map(|it| self.subject.read_request(it.hour)).collect();
+                self.reading = Reading::Hours(unread);
+                Ok(Progress::Run(requests))
             }
         }
     }

@@ -2,11 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{SegmentSummary, query::RANGE_MS_MAX};
+use super::{
+    naming::BEYOND_MAX,
+    query::{CONTEXT_MS, RANGE_MS_MAX},
+};
 use crate::{
-    history::{Fix, Hour, Pending, TimeRange, segment::HOUR_MS},
-    model::{hlc, object::ObjectId},
-    register::Lineage,
+    history::{Hour, TimeRange, segment::HOUR_MS},
+    model::object::ObjectId,
     world::Bounds,
 };
 
@@ -20,13 +22,20 @@ const SUBJECTS_MAX: usize = 2_000;
 const ENTRIES_MAX: usize = 50_000;
 /// A range may end in the future, and covers parts of two hours.
 pub(super) const HOURS_MAX: usize = (RANGE_MS_MAX / HOUR_MS) as usize + 24;
+const CONTEXT_HOURS: usize = (2 * CONTEXT_MS / HOUR_MS) as usize;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum CandidateSource {
     /// The subjects whose pending lists may have samples in the range.
     Lists,
     /// The subjects that have segments in the range.
     Segments,
+    /// The same subjects. Beyond the search's own range, only the hours to which one of its visits may extend are selected. Since wire version 12.
+    Calendars {
+        range: TimeRange,
+        /// The rectangles outside which a credible fix ends every visit.
+        near: Vec<Bounds>,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -52,11 +61,14 @@ pub struct HourSet(Vec<u64>);
 /// What replicas have of a subject.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Candidate {
-    /// Whether its pending list may have samples in the range.
+    /// Whether its pending list may have samples in the range. Only nodes of wire version 11 use this.
     pub has_list: bool,
     /// The hours that may have samples, and those that may have a selected one.
     pub stored: HourSet,
     pub selected: HourSet,
+    /// The hours that the pending list may have. The searching node derives them.
+    #[serde(skip)]
+    pub(super) listed: HourSet,
 }
 
 /// A superset of the subjects that match a query. Pages of several replicas are united.
@@ -70,43 +82,43 @@ pub struct CandidatePage {
     pub departures_us: u64,
 }
 
-/// Collects one replica's page.
-#[derive(Debug)]
-pub struct CandidateBuilder<'a> {
-    query: &'a CandidateQuery,
-    /// By id.
-    subjects: Vec<(String, Candidate)>,
-    /// The index after the last updated subject. Each hour of an index lists much the same subjects in order, so that is usually the next one.
-    next: usize,
-    end: Option<String>,
-}
-
 impl Candidate {
     /// Returns the candidate of a subject about which nothing is known.
-    fn whole(range: TimeRange) -> Self {
+    pub(super) fn whole(range: TimeRange) -> Self {
         let all = HourSet(vec![u64::MAX; Hour::all_of(range).count().div_ceil(64)]);
-        Self { has_list: true, stored: all.clone(), selected: all }
+        Self { has_list: true, stored: all.clone(), selected: all, ..Self::default() }
     }
 
-    fn add_hour(&mut self, offset: usize, is_selected: bool) {
+    pub(super) fn add_hour(&mut self, offset: usize, is_selected: bool) {
         self.stored.insert(offset);
         if is_selected {
             self.selected.insert(offset);
         }
     }
 
-    fn unite(&mut self, other: &Self) {
+    pub(super) fn unite(&mut self, other: &Self) {
         self.has_list |= other.has_list;
         self.stored.unite(&other.stored);
         self.selected.unite(&other.selected);
+        self.listed.unite(&other.listed);
     }
 }
 
 impl HourSet {
     fn insert(&mut self, offset: usize) {
-        self.0.resize(self.0.len().max(offset / 64 + 1), 0);
-        if let Some(word) = self.0.get_mut(offset / 64) {
-            *word |= 1 << (offset % 64);
+        self.insert_bits(offset, 1);
+    }
+
+    /// Inserts the hours whose bits are set, the lowest of which has this offset.
+    pub(super) fn insert_bits(&mut self, offset: usize, bits: u64) {
+        let shifted = u128::from(bits) << (offset % 64);
+        for (index, bits) in (offset / 64..).zip([shifted as u64, (shifted >> 64) as u64]) {
+            if bits != 0 && index >= self.0.len() {
+                self.0.resize(index + 1, 0);
+            }
+            if let Some(word) = self.0.get_mut(index) {
+                *word |= bits;
+            }
         }
     }
 
@@ -120,43 +132,59 @@ impl HourSet {
 
     /// Returns the lowest and the highest offset.
     pub(super) fn bounds(&self) -> Option<(usize, usize)> {
-        let mut offsets = (0..64 * self.0.len()).filter(|offset| self.contains(*offset));
-        let first = offsets.next()?;
-        Some((first, offsets.next_back().unwrap_or(first)))
+        let used = || self.0.iter().enumerate().filter(|(_, word)| **word != 0);
+        let first = used().next().map(|(index, word)| 64 * index + word.trailing_zeros() as usize);
+        first.zip(used().next_back().map(|(index, word)| 64 * index + word.ilog2() as usize))
     }
 
-    fn unite(&mut self, other: &Self) {
+    pub(super) fn unite(&mut self, other: &Self) {
         self.0.resize(self.0.len().max(other.0.len()), 0);
         self.0.iter_mut().zip(&other.0).for_each(|(own, other)| *own |= other);
     }
 }
 
+/// Returns how many subjects a page may have, if a replica examines this many entries for each.
+pub(super) fn subjects_max(entries: usize) -> usize {
+    SUBJECTS_MAX.min(ENTRIES_MAX / entries.max(1))
+}
+
 impl CandidateQuery {
-    fn hour_count(&self) -> usize {
+    pub(super) fn hour_count(&self) -> usize {
         (Hour::of(self.range.to).0 + 1).saturating_sub(Hour::of(self.range.from).0) as usize
     }
 
-    fn offset_of(&self, hour: Hour) -> Option<usize> {
+    pub(super) fn offset_of(&self, hour: Hour) -> Option<usize> {
         let offset = hour.0.checked_sub(Hour::of(self.range.from).0)? as usize;
         (offset < self.hour_count()).then_some(offset)
     }
 
-    /// Returns the highest limit for this range.
+    /// Returns the highest limit for this source and range.
     pub(super) fn limit_max(&self) -> usize {
-        SUBJECTS_MAX.min(ENTRIES_MAX / self.hour_count().max(1))
+        subjects_max(match self.source {
+            CandidateSource::Lists => 1,
+            CandidateSource::Segments => self.hour_count(),
+            CandidateSource::Calendars { range, .. } => {
+                Hour::all_of(range).count() + 2 * BEYOND_MAX
+            }
+        })
     }
 
     /// Checks a query from another node.
     pub fn is_valid(&self) -> bool {
         let is_upright = |it: &Bounds| it.min.x <= it.max.x && it.min.y <= it.max.y;
-        (1..=HOURS_MAX).contains(&self.hour_count())
+        let are_valid = |all: &Vec<Bounds>| all.len() <= AREAS_MAX && all.iter().all(is_upright);
+        let is_source_valid = match &self.source {
+            CandidateSource::Lists | CandidateSource::Segments => true,
+            CandidateSource::Calendars { range, near } => {
+                range.within(self.range) == Some(*range) && are_valid(near)
+            }
+        };
+        (1..=HOURS_MAX + CONTEXT_HOURS).contains(&self.hour_count())
+            && is_source_valid
             && (1..=self.limit_max()).contains(&self.limit)
             && ObjectId::parse(&self.prefix).is_ok()
             && self.intos.len() <= INTOS_MAX
-            && self
-                .areas
-                .as_ref()
-                .is_none_or(|all| all.len() <= AREAS_MAX && all.iter().all(is_upright))
+            && self.areas.as_ref().is_none_or(are_valid)
     }
 
     pub fn covers(&self, subject: &str) -> bool {
@@ -165,93 +193,8 @@ impl CandidateQuery {
             && self.end.as_deref().is_none_or(|end| subject < end)
     }
 
-    fn selects(&self, touches: impl FnMut(&Bounds) -> bool) -> bool {
+    pub(super) fn selects(&self, touches: impl FnMut(&Bounds) -> bool) -> bool {
         self.areas.as_ref().is_none_or(|areas| areas.iter().any(touches))
-    }
-}
-
-impl<'a> CandidateBuilder<'a> {
-    pub fn new(query: &'a CandidateQuery) -> Self {
-        Self { query, subjects: Vec::new(), next: 0, end: None }
-    }
-
-    /// Returns whether a subject belongs on the page. If one from the query's start on does not, no later one does.
-    pub fn wants(&self, subject: &str) -> bool {
-        self.query.covers(subject) && self.end.as_deref().is_none_or(|end| subject < end)
-    }
-
-    /// Ends the page before a subject that it [wants](Self::wants).
-    pub fn end_before(&mut self, subject: &str) {
-        self.end = Some(subject.to_owned());
-        self.subjects.retain(|(known, _)| known.as_str() < subject);
-    }
-
-    fn update(&mut self, subject: &str, update: impl FnOnce(&mut Candidate)) {
-        let found = match self.subjects.get(self.next) {
-            Some((known, _)) if known == subject => Ok(self.next),
-            _ => self.subjects.binary_search_by(|(known, _)| known.as_str().cmp(subject)),
-        };
-        let index = match found {
-            Ok(index) => index,
-            Err(index) if self.wants(subject) => {
-                self.subjects.insert(index, (subject.to_owned(), Candidate::default()));
-                index
-            }
-            Err(_) => return,
-        };
-        self.next = index + 1;
-        if let Some((_, candidate)) = self.subjects.get_mut(index) {
-            update(candidate);
-        }
-        if self.subjects.len() > self.query.limit {
-            self.end = self.subjects.pop().map(|(subject, _)| subject);
-        }
-    }
-
-    pub fn add_segment(&mut self, subject: &str, hour: Hour, summary: &SegmentSummary) {
-        let Some(offset) = self.query.offset_of(hour) else { return };
-        let is_selected = self.query.selects(|area| summary.touches(area));
-        self.update(subject, |candidate| candidate.add_hour(offset, is_selected));
-    }
-
-    /// Takes a subject's register; `None` if it cannot be read. The hours are named too, since a flush may empty the list before it is read.
-    pub fn add_register(&mut self, subject: &str, lineage: Option<&Lineage>) {
-        let query = self.query;
-        let Some(lineage) = lineage else {
-            return self.update(subject, |candidate| *candidate = Candidate::whole(query.range));
-        };
-        let waiting = lineage.tracking().lists().flat_map(Pending::fixes);
-        // The position of a committed transaction joins the list when its intent is resolved (history rule 3).
-        let intended =
-            lineage.intent().and_then(|it| it.next.as_ref()?.object()?.position.as_ref());
-        let intended =
-            intended.and_then(|it| Some(Fix::new(hlc::to_wall(it.version), it.spot.as_ref()?.at)));
-        let mut found = Candidate { has_list: true, ..Candidate::default() };
-        for fix in waiting.chain(intended).filter(|fix| query.range.contains(fix.time)) {
-            if let Some(offset) = query.offset_of(Hour::of(fix.time)) {
-                found.add_hour(offset, query.selects(|area| area.contains(fix.at)));
-            }
-        }
-        if !found.stored.is_empty() {
-            self.update(subject, |candidate| candidate.unite(&found));
-        }
-    }
-
-    /// Takes an object that has left for another group, where it may have arrived after that group's response.
-    pub fn add_departure(&mut self, id: &ObjectId) {
-        match self.query.source {
-            CandidateSource::Lists => self.add_register(id.as_str(), None),
-            CandidateSource::Segments => {
-                let Some((stem, hour)) = Hour::split(id.as_str()) else { return };
-                for subject in self.query.intos.iter().filter_map(|into| stem.strip_prefix(into)) {
-                    self.add_segment(subject, hour, &SegmentSummary::EVERYWHERE);
-                }
-            }
-        }
-    }
-
-    pub fn finish(self, departures_us: u64) -> CandidatePage {
-        CandidatePage { subjects: self.subjects, end: self.end, departures_us }
     }
 }
 

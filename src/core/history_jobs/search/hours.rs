@@ -21,6 +21,8 @@ pub(super) struct TrackHour {
     pub hour: Hour,
     /// Whether it may have a sample that the analysis selects.
     pub is_selected: bool,
+    /// Whether the pending list may have a sample of it.
+    pub is_listed: bool,
     /// The accurate ones; `None` while the hour is unread.
     pub fixes: Option<Vec<Fix>>,
 }

@@ -4,7 +4,9 @@
 //! |---|---|
 //! | `query` | a request, and its pages |
 //! | `summary` | where a segment has samples, as a replica's index records it |
-//! | `candidates` | the subjects and hours that replicas name |
+//! | `calendar` | the hours in which a subject has segments, likewise |
+//! | `candidates` | the subjects and hours that a search must read |
+//! | `naming` | how a replica finds those |
 //! | `scan` | the order in which a search asks for those |
 //! | `analysis` | the job that passes one subject's timeline through an analysis |
 //! | `hours` | the hours that the job must read for that |
@@ -13,8 +15,10 @@
 //! | `point` | distances |
 
 mod analysis;
+mod calendar;
 mod candidates;
 mod hours;
+mod naming;
 mod point;
 mod query;
 #[cfg(test)]
@@ -28,11 +32,12 @@ mod trips;
 mod visits;
 
 pub use self::{
-    analysis::{Analyse, Analysis},
+    analysis::{Analyse, Analysis, Areas},
+    calendar::{Calendar, Evidence},
     candidates::{
-        Candidate, CandidateBuilder, CandidatePage, CandidateQuery, CandidateSource,
-        DEPARTURES_RETAINED_US, HourSet,
+        Candidate, CandidatePage, CandidateQuery, CandidateSource, DEPARTURES_RETAINED_US, HourSet,
     },
+    naming::{CandidateBuilder, SegmentIndex},
     query::{
         HistoryPage, HistoryQuery, ITEMS_MAX, Item, ItemKey, RecordedObject, Search, SubjectItems,
     },

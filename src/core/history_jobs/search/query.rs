@@ -21,7 +21,7 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 pub(super) const RANGE_MS_MAX: u64 = 32 * DAY_MS;
 /// How far before and after its range a search may read: a long weekend.
 pub(super) const CONTEXT_MS: u64 = 4 * DAY_MS;
-const ACCURACY_DEFAULT_M: f64 = 100.0;
+pub(super) const ACCURACY_DEFAULT_M: f64 = 100.0;
 /// 252 km/h.
 const SPIKE_SPEED_DEFAULT_M_S: f64 = 70.0;
 const LENGTH_MAX: f64 = 1e9;
@@ -98,6 +98,8 @@ pub struct Search {
     pub limit: usize,
     pub(super) max_accuracy: f64,
     pub(super) spike_speed: f64,
+    /// Whether all nodes understand [`CandidateSource::Calendars`](super::CandidateSource::Calendars).
+    pub has_calendars: bool,
 }
 
 /// The first items of a subject that belong on a page.
@@ -206,7 +208,18 @@ impl HistoryQuery {
         let mut context = range.widened(CONTEXT_MS);
         context.to = context.to.min(UnixMs(now.0 + 2 * AHEAD_MS_MAX)).max(range.to);
         let subjects = self.subjects;
-        Ok(Search { subjects, range, context, start, after, limit, max_accuracy, spike_speed })
+        let has_calendars = true;
+        Ok(Search {
+            subjects,
+            range,
+            context,
+            start,
+            after,
+            limit,
+            max_accuracy,
+            spike_speed,
+            has_calendars,
+        })
     }
 }
 
@@ -237,6 +250,9 @@ impl Search {
 
     /// Returns as much of the context as a query of the indexes can cover.
     pub(super) fn indexed(&self) -> TimeRange {
+        if self.has_calendars {
+            return self.context;
+        }
         let spare_hours = HOURS_MAX.saturating_sub(Hour::all_of(self.range).count());
         let widest = self.range.widened(spare_hours as u64 / 2 * HOUR_MS);
         self.context.within(widest).unwrap_or(self.range)

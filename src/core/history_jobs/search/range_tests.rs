@@ -1,6 +1,6 @@
 //! Searches in stored tracks, which skip hours, end pages and cut items (history rule 15).
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, convert::Infallible};
 
 use rand::{RngExt as _, SeedableRng, rngs::SmallRng};
 
@@ -40,7 +40,44 @@ struct Stored {
     subject: Subject,
     segments: BTreeMap<Hour, Object>,
     tracking: Tracking,
+    /// The number of groups over which the segments are spread.
+    groups: u64,
+    has_calendars: bool,
     reads: usize,
+}
+
+/// One group's index.
+struct Index(BTreeMap<Hour, (SegmentSummary, Evidence)>);
+
+impl SegmentIndex for Index {
+    type Error = Infallible;
+
+    fn has_calendars(&self) -> bool {
+        true
+    }
+
+    fn scan_calendars(
+        &self,
+        start: Hour,
+        mut visit: impl FnMut(&str, Calendar) -> bool,
+    ) -> Result<(), Infallible> {
+        let own = self.0.iter().filter(|(hour, _)| Calendar::start(**hour) == start);
+        visit("van:1", own.fold(Calendar::EMPTY, |all, (hour, it)| all.with(*hour, Some(it.1))));
+        Ok(())
+    }
+
+    fn scan_summaries(
+        &self,
+        hour: Hour,
+        mut visit: impl FnMut(&str, SegmentSummary) -> bool,
+    ) -> Result<(), Infallible> {
+        self.0.get(&hour).map(|it| visit("van:1", it.0));
+        Ok(())
+    }
+
+    fn summary(&self, _: &str, hour: Hour) -> Result<Option<SegmentSummary>, Infallible> {
+        Ok(self.0.get(&hour).map(|it| it.0))
+    }
 }
 
 impl Stored {
@@ -75,7 +112,8 @@ impl Stored {
                 Object { content_type: Some(crate::history::SEGMENT_MEDIA_TYPE.into()), ..plain },
             )
         };
-        Self { segments: segments.into_iter().map(object).collect(), subject, tracking, reads: 0 }
+        let segments = segments.into_iter().map(object).collect();
+        Self { segments, subject, tracking, groups: 1, has_calendars: true, reads: 0 }
     }
 
     fn candidates(&self, query: &CandidateQuery) -> CandidatePage {
@@ -86,9 +124,15 @@ impl Stored {
             history.set_tracking(self.tracking.clone());
             page.add_register("van:1", Some(&history));
         } else {
-            for (hour, object) in &self.segments {
-                page.add_segment("van:1", *hour, &SegmentSummary::of(object, *hour).unwrap());
+            let mut whole = CandidatePage::default();
+            for group in 0..self.groups {
+                let own = self.segments.iter().filter(|(hour, _)| hour.0 % self.groups == group);
+                let entries = own.map(|(hour, it)| (*hour, SegmentSummary::of(it, *hour).unwrap()));
+                let mut page = CandidateBuilder::new(query);
+                let Ok(()) = page.add_index(&Index(entries.collect()));
+                assert!(whole.unite(page.finish(0), query));
             }
+            return whole;
         }
         page.finish(0)
     }
@@ -103,12 +147,12 @@ impl Stored {
             Catalog::restore(vec![rule.unwrap().into()], Default::default())
         };
         let scope = Scope::all(std::slice::from_ref(&search.subjects), &catalog).remove(0);
-        let mut scan = Scan::new(&scope, search, analysis.areas().as_deref());
+        let mut scan = Scan::new(&scope, search, analysis.areas().as_ref());
         let mut page = HistoryPage::default();
         while let Some(query) = scan.query() {
             for (_, candidate) in scan.advance(self.candidates(query)).into_iter().flatten() {
                 let items =
-                    self.run(Analyse::new(self.subject.clone(), candidate, search, analysis));
+                    self.run(Analyse::new(self.subject.clone(), &candidate, search, analysis));
                 search.fill(&mut page, items);
             }
         }
@@ -137,7 +181,9 @@ impl Stored {
         let geometry = analysis.scales().geometry;
         let mut items = Vec::new();
         loop {
-            let page = self.page(analysis, &query.clone().check(geometry, NOW).unwrap());
+            let mut search = query.clone().check(geometry, NOW).unwrap();
+            search.has_calendars = self.has_calendars;
+            let page = self.page(analysis, &search);
             items.extend(page.items);
             query.cursor = page.next;
             if query.cursor.is_none() {
@@ -194,6 +240,8 @@ fn visits_are_the_same_whichever_hours_are_skipped_and_wherever_pages_end() {
         let fixes = random_track(&mut rng);
         let share = [0.0, 0.1][seed as usize % 2];
         let mut stored = Stored::new(&fixes, || rng.random_bool(share));
+        stored.groups = rng.random_range(1..4);
+        stored.has_calendars = seed % 5 > 0;
         let from = UnixMs(START + rng.random_range(0..8 * HOUR_MS));
         let mut query = query().between(from, UnixMs(from.0 + rng.random_range(0..40 * HOUR_MS)));
         query.max_accuracy = Some(100.0);
@@ -385,10 +433,60 @@ fn search_passes_days_of_outliers_in_parts_and_continues_after_them() {
 }
 
 #[test]
-fn longest_range_reads_the_context_that_the_index_cannot_name() {
-    let (mut stored, depot) = silent_at_depot(90);
-    let visits = stored.all_pages(&depot, hours(80, 80 + 32 * 24));
-    assert_eq!(Vec::from_iter(visits.iter().map(|it| it.start.0 - START)), [80 * HOUR_MS]);
+fn longest_range_has_its_whole_context() {
+    for (silence_h, has_calendars) in [(90, false), (90, true), (900, true)] {
+        let (stored, depot) = silent_at_depot(silence_h);
+        let visits = Stored { has_calendars, ..stored }.all_pages(&depot, hours(80, 80 + 32 * 24));
+        assert_eq!(Vec::from_iter(visits.iter().map(|it| it.start.0 - START)), [80 * HOUR_MS]);
+    }
+}
+
+#[test]
+fn visits_in_a_short_range_are_found_whatever_lies_between_it_and_their_samples() {
+    let mut crossing = 0;
+    for seed in 0..1_500 {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let fixes = random_track(&mut rng);
+        let mut stored = Stored::new(&fixes, || false);
+        stored.groups = rng.random_range(1..4);
+        let from = UnixMs(rng.random_range(START..fixes[fixes.len() - 1].time.0));
+        let mut query = query().between(from, UnixMs(from.0 + rng.random_range(0..HOUR_MS)));
+        query.max_accuracy = Some([1.0, 100.0, 100.0, 1_000.0][rng.random_range(0..4)]);
+        query.spike_speed = rng.random_bool(0.4).then_some(0.3);
+        let search = query.clone().check(Geometry::Plane, NOW).unwrap();
+        let visits = fences([0.0, 30.0, 500.0][seed as usize % 3]);
+        let found = stored.all_pages(&visits, query.clone());
+        // With so low a limit, dozens of successive fixes may be outliers, which exceeds what any search examines.
+        let expected = match query.spike_speed {
+            Some(_) => Stored { has_calendars: false, ..stored }.all_pages(&visits, query),
+            None => analysed(&visits, &search, &fixes),
+        };
+        assert_eq!(found, expected, "seed {seed}");
+        crossing += expected.iter().filter(|it| it.is_cut_at_start).count();
+    }
+    assert!(crossing > 200, "{crossing}");
+}
+
+#[test]
+fn earlier_visit_costs_no_read_once_the_van_has_been_seen_elsewhere() {
+    // The interval of the reports elsewhere, for how long they last, their accuracy, and whether the index proves the visit's end.
+    for (interval_s, length_h, accuracy, is_proven) in
+        [(60, 1, 5.0, true), (60, 1, 500.0, false), (3_600, 6, 5.0, true), (3_600, 5, 5.0, false)]
+    {
+        let at = |x| Position { x, y: 0.0 };
+        let inside = (0..60).map(|minute| Fix::new(UnixMs(START + minute * 60_000), at(90.0)));
+        let elsewhere = (3_600..3_600 * (1 + length_h))
+            .step_by(interval_s)
+            .map(|s| Fix { accuracy, ..Fix::new(UnixMs(START + s * 1_000), at(900.0)) });
+        let later = Fix::new(UnixMs(START + 60 * HOUR_MS), at(900.0));
+        let fixes = Vec::from_iter(inside.chain(elsewhere).chain([later]));
+        let mut stored = Stored::new(&fixes, || false);
+        let mut query = hours(24, 48);
+        query.max_accuracy = Some(100.0);
+        let visits = stored.all_pages(&fences(30.0), query);
+        assert_eq!(visits.len(), usize::from(accuracy > 100.0));
+        assert_eq!(stored.reads == 0, is_proven, "{interval_s} s, {length_h} h, {accuracy}");
+    }
 }
 
 #[test]
@@ -399,4 +497,14 @@ fn search_for_trips_reads_one_hour_beyond_each_end_of_a_dense_track() {
     let trips = Trips::new(Geometry::Earth, TripOptions::default()).unwrap();
     assert_eq!(stored.all_pages(&trips, hours(30, 54)).len(), 1);
     assert_eq!(stored.reads, 26);
+    // The last fixes wait in the list, which only a search near them reads.
+    let mut left = day.fixes.len();
+    let mut stored = Stored::new(&day.fixes, || {
+        left -= 1;
+        left < 30
+    });
+    stored.all_pages(&trips, hours(30, 54));
+    assert_eq!(stored.reads, 26);
+    let last = stored.all_pages(&trips, hours(99, 101)).pop().unwrap();
+    assert_eq!(last.end, day.fixes[day.fixes.len() - 1].time);
 }

@@ -3,7 +3,8 @@
 use std::ops::Range;
 
 use super::{
-    Candidate, CandidatePage, CandidateQuery, CandidateSource, Search, candidates::AREAS_MAX,
+    Areas, Candidate, CandidatePage, CandidateQuery, CandidateSource, Search,
+    candidates::AREAS_MAX, query::ACCURACY_DEFAULT_M,
 };
 use crate::{
     access::IdRange,
@@ -29,13 +30,16 @@ pub struct Scope {
 pub struct Scan {
     /// The next query.
     query: CandidateQuery,
+    /// The source of each span's second query.
+    segments: CandidateSource,
     /// The response to the span's first query.
     lists: CandidatePage,
     /// The offsets of the hours that the search's range has, among those of the query.
     offsets: Range<usize>,
     /// Whether the query covers the search's whole context.
     covers_context: bool,
-    is_of_prefix: bool,
+    /// The id after the only subject; `None` for a prefix.
+    end: Option<String>,
     is_finished: bool,
 }
 
@@ -77,15 +81,28 @@ impl Scope {
 
 impl Scan {
     /// `areas` are those of the analysis.
-    pub fn new(scope: &Scope, search: &Search, areas: Option<&[Bounds]>) -> Self {
+    pub fn new(scope: &Scope, search: &Search, areas: Option<&Areas>) -> Self {
+        let few = |all: &[Bounds]| enclosing(&mut all.to_vec(), AREAS_MAX);
+        let source = match search.has_calendars {
+            true => CandidateSource::Calendars {
+                // A calendar's evidence consists of the fixes that count by default.
+                range: match search.max_accuracy < ACCURACY_DEFAULT_M {
+                    true => search.context,
+                    false => search.range,
+                },
+                near: areas.map(|it| few(&it.near)).unwrap_or_default(),
+            },
+            false => CandidateSource::Segments,
+        };
+        let end = (!scope.subjects.is_prefix).then(|| format!("{}\0", scope.subjects.text));
         let mut query = CandidateQuery {
-            source: CandidateSource::Lists,
+            source,
             prefix: scope.subjects.text.clone(),
             start: search.start.as_str().max(&scope.subjects.text).to_owned(),
-            end: None,
+            end: end.clone(),
             intos: scope.intos.clone(),
             range: search.indexed(),
-            areas: areas.map(|areas| enclosing(&mut areas.to_vec(), AREAS_MAX)),
+            areas: areas.map(|it| few(&it.selected)),
             limit: 0,
         };
         let wanted = if areas.is_some() {
@@ -98,9 +115,10 @@ impl Scan {
         Self {
             offsets: offset(search.range.from)..offset(search.range.to) + 1,
             covers_context: query.range == search.context,
+            segments: std::mem::replace(&mut query.source, CandidateSource::Lists),
             query,
             lists: CandidatePage::default(),
-            is_of_prefix: scope.subjects.is_prefix,
+            end,
             is_finished: false,
         }
     }
@@ -112,7 +130,7 @@ impl Scan {
 
     /// Returns `false` if the query's prefix is the id of the only subject.
     pub fn is_of_prefix(&self) -> bool {
-        self.is_of_prefix
+        self.end.is_none()
     }
 
     /// Returns the next query; `None` at the end of the prefix.
@@ -123,25 +141,23 @@ impl Scan {
     /// Takes the united response of all groups to the [query](Self::query). At the end of a span, returns its subjects to analyse, in order.
     pub fn advance(&mut self, page: CandidatePage) -> Option<Vec<(ObjectId, Candidate)>> {
         if self.query.source == CandidateSource::Lists {
-            self.query.source = CandidateSource::Segments;
-            self.query.end.clone_from(&page.end);
+            self.query.source.clone_from(&self.segments);
+            self.query.end = page.end.clone().or_else(|| self.end.clone());
             self.lists = page;
+            self.lists.subjects.iter_mut().for_each(|(_, it)| it.listed.clone_from(&it.stored));
             return None;
         }
         let mut span = std::mem::take(&mut self.lists);
         let is_united = span.unite(page, &self.query);
         debug_assert!(is_united, "a united response matches its query");
         self.query.source = CandidateSource::Lists;
-        self.query.end = None;
+        self.query.end.clone_from(&self.end);
         match span.end {
             Some(end) => self.query.start = end,
             None => self.is_finished = true,
         }
         let subjects = span.subjects.into_iter().filter(|(_, it)| self.may_have_items(it));
-        let parse = |(id, mut candidate): (String, Candidate)| {
-            candidate.has_list |= !self.covers_context;
-            Some((ObjectId::parse(&id).ok()?, candidate))
-        };
+        let parse = |(id, candidate): (String, _)| Some((ObjectId::parse(&id).ok()?, candidate));
         Some(subjects.filter_map(parse).collect())
     }
 

@@ -1,5 +1,6 @@
 //! Where a segment has samples: its bounding box, and the cells of a grid over that box (history rule 13).
 
+use super::Evidence;
 use crate::{
     history::{Hour, SEGMENT_MEDIA_TYPE, Segment},
     model::{object::Object, position::Position},
@@ -35,12 +36,12 @@ impl SegmentSummary {
     };
 
     /// Returns `None` unless the object is a segment with samples.
-    pub fn of(object: &Object, hour: Hour) -> Option<Self> {
+    pub fn of(object: &Object, hour: Hour) -> Option<(Self, Evidence)> {
         object.content_type.as_deref().filter(|it| *it == SEGMENT_MEDIA_TYPE)?;
         let Some(fixes) = Segment::decode_fixes(&object.value, hour) else {
-            return Some(Self::EVERYWHERE);
+            return Some((Self::EVERYWHERE, Evidence::Nothing));
         };
-        Self::of_positions(fixes.iter().map(|fix| fix.at))
+        Some((Self::of_positions(fixes.iter().map(|fix| fix.at))?, Evidence::of(&fixes)))
     }
 
     pub(super) fn of_positions(positions: impl Iterator<Item = Position> + Clone) -> Option<Self> {

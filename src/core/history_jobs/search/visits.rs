@@ -6,14 +6,14 @@ use std::{
 };
 
 use super::{
-    Analysis, Item, ItemKey, SubjectItems, TripKind,
+    Analysis, Areas, Item, ItemKey, SubjectItems, TripKind,
     timeline::{Scales, Timeline, Waypoint},
 };
 use crate::{
     history::TimeRange,
     model::{object::ObjectId, position::Position, time::UnixMs},
     trigger::{EXIT_BUFFER_MAX, Fence, FenceRecord, FenceSet, TriggerError},
-    world::{Area, Bounds, Geometry, StepBudget},
+    world::{Area, Geometry, StepBudget},
 };
 
 /// Maximum number and total size of the fences of a search.
@@ -154,8 +154,9 @@ impl Analysis for Visits {
         self.scales
     }
 
-    fn areas(&self) -> Option<Vec<Bounds>> {
-        Some(self.fences.rectangles())
+    fn areas(&self) -> Option<Areas> {
+        let [selected, near] = [0.0, self.reach()].map(|it| self.fences.rectangles_within(it));
+        Some(Areas { selected, near })
     }
 
     fn selects(&self, at: Position, steps: &mut StepBudget) -> bool {

@@ -15,7 +15,10 @@ mod tests;
 
 use std::ops::Range;
 
-pub(super) use self::{lengths::Noise, outliers::run_len};
+pub(super) use self::{
+    lengths::Noise,
+    outliers::{RUN_MS_MAX, run_len},
+};
 use super::{TripKind, point::Point};
 use crate::{
     history::{Fix, Motion},
@@ -32,6 +35,8 @@ const STILL_RADII: f64 = 3.0;
 /// The stages look this many times the shortest stop to each side, in total. One step counts as at most `CONTEXT_STEP_STOPS`.
 const CONTEXT_STOPS: u64 = 9;
 const CONTEXT_STEP_STOPS: u64 = 3;
+/// Room for the copies that divide silences.
+const COPIES_EXPECTED: usize = 8;
 
 /// The parameters from which all thresholds of a timeline follow.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -154,8 +159,10 @@ impl Scales {
 
 impl Timeline {
     /// `fixes` are in order of time.
-    pub(super) fn of<'a>(scales: Scales, fixes: impl Iterator<Item = &'a Fix>) -> Self {
-        let mut points = Vec::from_iter(fixes.map(|fix| scales.waypoint(fix)));
+    pub(super) fn of<'a>(scales: Scales, fixes: impl Iterator<Item = &'a Fix> + Clone) -> Self {
+        // Collecting from nested iterators takes twice as long.
+        let mut points = Vec::with_capacity(fixes.clone().count() + COPIES_EXPECTED);
+        fixes.for_each(|fix| points.push(scales.waypoint(fix)));
         outliers::remove(&scales, &mut points);
         let mut timeline = Self { scales, points, stops: Vec::new() };
         if scales.stop_radius > 0.0 {

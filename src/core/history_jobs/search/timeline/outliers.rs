@@ -7,7 +7,7 @@ use crate::{history::Motion, model::time::UnixMs};
 
 /// A run has up to this many fixes within this time.
 const RUN_LEN_MAX: usize = 8;
-const RUN_MS_MAX: u64 = 4 * 3_600_000;
+pub(in super::super) const RUN_MS_MAX: u64 = 4 * 3_600_000;
 /// Within a short time, it may have more.
 const BRIEF_RUN_LEN_MAX: usize = 128;
 const BRIEF_RUN_MS_MAX: u64 = 120_000;

@@ -38,7 +38,7 @@ impl Scales {
         let mut from = start;
         let near = fixes.take_while(|it| start.ms_to(it) <= 2 * self.stop_ms);
         let unit_ms = (2 * self.stop_ms / PACE_DIVISOR).max(1);
-        let mut steps = Vec::new();
+        let mut steps = Vec::with_capacity(PACE_DIVISOR as usize);
         for to in near {
             // Some devices report less often at rest, so a step has the weight of its time.
             let weight = from.ms_to(to) / unit_ms;

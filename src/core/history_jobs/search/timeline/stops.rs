@@ -90,9 +90,11 @@ impl Track<'_> {
             return None;
         }
         let centre = Point::mean(fixes.iter().map(|it| it.point))?;
-        let drifting = fixes.iter().filter(|it| !self.is_within(centre, 1.0, it));
-        if drifting.clone().count() as f64 > DRIFT_SHARE_MAX * fixes.len() as f64
-            || !drifting.clone().all(|it| self.is_within(centre, DRIFT_RADII_MAX, it))
+        let mut drifting = fixes.iter().filter(|it| !self.is_within(centre, 1.0, it));
+        let drifting_len = drifting.try_fold(0.0, |len, it| {
+            self.is_within(centre, DRIFT_RADII_MAX, it).then_some(len + 1.0)
+        })?;
+        if drifting_len > DRIFT_SHARE_MAX * fixes.len() as f64
             || STEADY_STEP_RADII
                 .iter()
                 .any(|it| self.is_steady(fixes, it * self.scales.stop_radius))
