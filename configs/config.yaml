@@ -98,7 +98,7 @@ triggers:
   # webhookHosts: []            # hosts to which this node sends webhooks: host or host:port
 
 trackers:                       # endpoints for phones, under /nomad/v1/trackers/
-  # osmand: false               # OsmAnd, Traccar Client, GPSLogger and Overland
+  # osmand: false               # OsmAnd, Traccar Client, GPSLogger, Overland and a Traccar server
   # owntracks: false
   # prefix: "device:"           # precedes a device's name in the id of its object
   # maxAccuracy: 100            # metres; a worse fix moves nothing. 0 = no limit

@@ -229,6 +229,17 @@ def test_alarm_of_the_manual_outlasts_the_next_report(empty_earth):
     assert run_script(script, empty_earth) == 1
 
 
+@pytest.fixture
+def gateway(tmp_path):
+    trackers = {"TRACKERS_OSMAND": "true", "TRACKERS_PREFIX": "van:"}
+    yield from single_node(tmp_path, {"NODE_WORLD_KIND": "earth", **trackers})
+
+
+def test_forwarded_position_fires_the_trigger_of_the_manual(gateway):
+    [script] = blocks("docs/use/hardware.md", "sh")
+    assert run_script(script, gateway) == 3
+
+
 def test_phones_fire_the_trigger_of_the_manual(earth):
     [script, _] = blocks("docs/use/trackers.md", "sh")
     assert run_script(script, earth) == 3

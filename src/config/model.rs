@@ -182,7 +182,7 @@ sections! {
     /// Section `trackers`.
     #[derive(Eq)]
     pub struct TrackersConfig {
-        /// Whether the node takes reports of OsmAnd, Traccar Client, GPSLogger and Overland.
+        /// Whether the node takes reports of OsmAnd, Traccar Client, GPSLogger, Overland and a Traccar server.
         pub osmand: bool,
         /// Whether it takes those of OwnTracks.
         pub owntracks: bool,

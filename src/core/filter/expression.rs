@@ -55,9 +55,23 @@ struct Evaluation<'a> {
 }
 
 impl Expression {
-    pub fn is_true_of(&self, document: &str) -> bool {
+    /// Returns `None` if the truth is unknown, and the expression's fields that the document lacks are some of the `awaited`.
+    pub fn verdict(&self, document: &str, awaited: &[&str]) -> Option<bool> {
         let members = self.members.iter().map(|member| (member, OnceCell::new())).collect();
-        Evaluation { document, members }.truth(&self.root) == Some(true)
+        let truth = Evaluation { document, members }.truth(&self.root);
+        if truth.is_some() || awaited.is_empty() {
+            return truth.or(Some(false));
+        }
+        let paths = self.members.iter().map(|member| &member.path);
+        let mut missing = paths
+            .filter(|path| json::find(document, path).is_none_or(|it| it == "null"))
+            .peekable();
+        let is_awaited = |path: &Path| matches!(&path[..], [name] if awaited.contains(&&**name));
+        (missing.peek().is_none() || !missing.all(is_awaited)).then_some(false)
+    }
+
+    pub fn is_true_of(&self, document: &str) -> bool {
+        self.verdict(document, &[]) == Some(true)
     }
 
     pub fn passes(&self) -> usize {

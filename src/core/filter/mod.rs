@@ -86,6 +86,11 @@ impl Filter {
         document(value).is_some_and(|document| self.0.1.is_true_of(document))
     }
 
+    /// Like [`matches`](Self::matches), but returns `None` if the result is unknown while some of these fields are missing, and no other.
+    pub(crate) fn verdict(&self, value: &[u8], awaited: &[&str]) -> Option<bool> {
+        document(value).map_or(Some(false), |document| self.0.1.verdict(document, awaited))
+    }
+
     /// Checks the filter as the condition of an operation.
     pub(crate) fn check(&self, current: Option<&Object>) -> Result<(), WriteRefusal> {
         match current.is_some_and(|object| self.matches(&object.value)) {

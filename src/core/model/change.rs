@@ -409,7 +409,7 @@ impl Change {
         match self {
             Self::Write { content, .. } => content.value.len(),
             Self::Edit(edit) => match &edit.value {
-                ValueEdit::Patch(patch) | ValueEdit::ReplacingPatch { patch, .. } => patch.len(),
+                ValueEdit::Patch(patch) | ValueEdit::DevicePatch { patch, .. } => patch.len(),
                 ValueEdit::Keep | ValueEdit::Increment(_) => 0,
             },
             Self::Moves(moves) => moves.list.iter().filter_map(Move::patch_bytes).sum(),

@@ -154,7 +154,7 @@ impl Move {
 
     pub fn patch(&self) -> Option<&[u8]> {
         match &self.edit.as_ref()?.value {
-            ValueEdit::Patch(patch) | ValueEdit::ReplacingPatch { patch, .. } => Some(patch),
+            ValueEdit::Patch(patch) | ValueEdit::DevicePatch { patch, .. } => Some(patch),
             ValueEdit::Keep | ValueEdit::Increment(_) => None,
         }
     }

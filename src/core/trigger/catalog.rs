@@ -213,10 +213,7 @@ impl Catalog {
     pub fn matches_alike(&self, id: &ObjectId, a: Option<&Object>, b: Option<&Object>) -> bool {
         self.covering(id).map(|rule| &rule.spec).all(|spec| {
             let matches = |object: Option<&Object>| {
-                spec.filter
-                    .as_ref()
-                    .zip(object)
-                    .is_some_and(|(filter, it)| filter.matches(&it.value))
+                object.filter(|_| spec.filter.is_some()).map_or(Some(false), |it| spec.admits(it))
             };
             let fields = |object: Option<&Object>| EventFields::of(&object?.value, &spec.fields);
             matches(a) == matches(b) && fields(a) == fields(b)

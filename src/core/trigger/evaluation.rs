@@ -285,14 +285,13 @@ impl Editor<'_> {
     /// Trigger rule 18.
     fn compare_value(&mut self) {
         let Observation { id, object, cause, time, now, .. } = self.seen;
-        let filter = object.zip(self.rule.spec.filter.as_ref());
-        let matches = filter.is_some_and(|(object, filter)| filter.matches(&object.value));
+        let matches = object.map_or(Some(false), |object| self.rule.spec.admits(object));
         // The patch of a report has changed the value.
         let cause = if cause == Cause::Moved { Cause::Filter } else { cause };
         self.add_dwells();
-        if !matches {
+        if matches == Some(false) {
             self.exit_all(cause);
-        } else if self.visits().is_empty() {
+        } else if matches == Some(true) && self.visits().is_empty() {
             let version = Version::default();
             let visit = Visit {
                 fence: id.clone(),
@@ -316,16 +315,17 @@ impl Editor<'_> {
             return;
         }
         self.add_dwells();
-        let filter = object.zip(self.rule.spec.filter.as_ref());
-        let matches = filter.is_none_or(|(object, filter)| filter.matches(&object.value));
+        let matches = object.and_then(|object| self.rule.spec.admits(object));
         match (at, fences) {
-            (Some(_), _) if !matches => self.exit_all(Cause::Filter),
+            (Some(_), _) if matches == Some(false) => self.exit_all(Cause::Filter),
             (None, _) => self.exit_all(cause),
             // The trigger has been an alert.
             _ if !self.rule.spec.has_fences() => self.exit_all(Cause::Area),
             (Some(at), Some(fences)) => {
                 self.add_exits(fences, at, &inside);
-                self.add_entries(fences, &inside);
+                if matches.is_some() {
+                    self.add_entries(fences, &inside);
+                }
             }
             (Some(_), None) => {}
         }

@@ -17,7 +17,7 @@ use crate::{
     history::HistorySpec,
     model::{
         hlc,
-        object::{ObjectId, Version},
+        object::{Object, ObjectId, Version},
         time::UnixMs,
         trigger_error::{TRIGGERS_MAX, TriggerError},
         truncate::truncate,
@@ -39,6 +39,9 @@ pub(super) const RETENTION_MAX_MS: u64 = 30 * DAY_MS;
 pub const EXIT_BUFFER_MAX: f64 = 1e6;
 /// The name of the deleted rule whose version tells all nodes when history was last erased (history rule 16).
 const ERASURE_NAME: &str = "_nomad_last_erasure";
+
+/// The fields that describe one fix. A device's report removes those that its fix lacks.
+const MEASURES: [&str; 3] = ["accuracy", "heading", "speed"];
 
 /// Returns the exit buffer that applies unless one is given. On Earth, it exceeds the jitter of a parked phone.
 pub fn default_exit_buffer(geometry: Geometry) -> f64 {
@@ -209,6 +212,12 @@ impl TriggerSpec {
     /// Returns whether a subject enters when its value matches, wherever it is (trigger rule 18).
     pub fn is_alert(&self) -> bool {
         !self.has_fences() && self.silent_ms == 0 && self.filter.is_some()
+    }
+
+    /// Returns whether a subject passes the filter; `None` if that depends on a measure which its last fix lacks (trigger rule 21).
+    pub(super) fn admits(&self, object: &Object) -> Option<bool> {
+        let awaited = if object.spot().is_some() { &MEASURES[..] } else { &[] };
+        self.filter.as_ref().map_or(Some(true), |filter| filter.verdict(&object.value, awaited))
     }
 
     /// Validates all but the webhook's URL, which depends on the node's configuration.

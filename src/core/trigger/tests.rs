@@ -475,6 +475,28 @@ fn alert_follows_the_value_of_a_subject_without_a_position() {
 }
 
 #[test]
+fn fix_without_a_speed_neither_begins_nor_ends_a_visit() {
+    let filter = Filter::parse("speed > 30 AND on = true").unwrap();
+    let fenced = TriggerSpec { filter: Some(filter.clone()), ..spec() };
+    for (spec, at_20) in [(TriggerSpec::of_values("s", filter), None), (fenced, Some("exit"))] {
+        let mut subject = Subject::new(spec);
+        let mut report = |value, x| {
+            subject.value = value;
+            subject.move_to(x).pop().map(|event| event.split(' ').next().unwrap().to_owned())
+        };
+        let [fast, unknown] = [r#"{"speed":35,"on":true}"#, r#"{"on":true}"#];
+        assert_eq!(report(unknown, 5.0), None);
+        for ending in [r#"{"speed":30,"on":true}"#, r#"{"on":false}"#, r#"{"speed":35}"#, "{}"] {
+            assert_eq!(report(fast, 5.0).as_deref(), Some("enter"));
+            assert_eq!([report(unknown, 5.0), report(fast, 5.0)], [None, None]);
+            assert_eq!(report(ending, 5.0).as_deref(), Some("exit"), "{ending}");
+        }
+        report(fast, 5.0);
+        assert_eq!(report(unknown, 20.0).as_deref(), at_20);
+    }
+}
+
+#[test]
 fn values_that_differ_in_a_field_of_the_events_are_told_apart() {
     let catalog = catalog(alert());
     let is_alike = |a, b| catalog.matches_alike(&id("s1"), Some(&unplaced(a)), Some(&unplaced(b)));

@@ -63,7 +63,7 @@ enum ValueChange {
     Keep,
     Set(NewValue),
     Patch(Bytes),
-    ReplacingPatch { member: Arc<str>, patch: Bytes },
+    DevicePatch { attributes: Arc<str>, patch: Bytes },
     Increment(Box<Increment>),
     Delete,
 }
@@ -182,8 +182,8 @@ impl Write {
             ValueEdit::Keep => ValueChange::Keep,
             ValueEdit::Increment(increment) => ValueChange::Increment(Box::new(increment)),
             ValueEdit::Patch(patch) => ValueChange::Patch(patch),
-            ValueEdit::ReplacingPatch { member, patch } => {
-                ValueChange::ReplacingPatch { member, patch }
+            ValueEdit::DevicePatch { attributes, patch } => {
+                ValueChange::DevicePatch { attributes, patch }
             }
         };
         Self { expiry, ..Self::new(value, condition) }
@@ -216,11 +216,11 @@ impl Write {
         Self { position, creates, ..Self::move_to(None, patch, expiry, false) }
     }
 
-    /// Makes the write's patch replace a member of the value whole, instead of merging with it.
+    /// Makes the write's patch that of a device, whose attributes are in this field.
     #[must_use]
-    pub fn replacing(mut self, member: Arc<str>) -> Self {
+    pub fn of_device(mut self, attributes: Arc<str>) -> Self {
         if let ValueChange::Patch(patch) = self.value {
-            self.value = ValueChange::ReplacingPatch { member, patch };
+            self.value = ValueChange::DevicePatch { attributes, patch };
         }
         self
     }
@@ -255,7 +255,7 @@ impl Write {
     /// Returns the write's merge patch.
     pub fn merge_patch(&self) -> Option<&Bytes> {
         match &self.value {
-            ValueChange::Patch(patch) | ValueChange::ReplacingPatch { patch, .. } => Some(patch),
+            ValueChange::Patch(patch) | ValueChange::DevicePatch { patch, .. } => Some(patch),
             _ => None,
         }
     }
@@ -299,8 +299,8 @@ impl Write {
             }
             ValueChange::Keep => ValueEdit::Keep,
             ValueChange::Patch(patch) => ValueEdit::Patch(patch),
-            ValueChange::ReplacingPatch { member, patch } => {
-                ValueEdit::ReplacingPatch { member, patch }
+            ValueChange::DevicePatch { attributes, patch } => {
+                ValueEdit::DevicePatch { attributes, patch }
             }
             ValueChange::Increment(increment) => ValueEdit::Increment(*increment),
         };

@@ -63,9 +63,9 @@ impl Write {
     ) -> Plan {
         let is_edit = match self.value {
             ValueChange::Keep => !self.is_move() || self.expiry != ExpiryChange::Keep,
-            ValueChange::Patch(_)
-            | ValueChange::ReplacingPatch { .. }
-            | ValueChange::Increment(_) => true,
+            ValueChange::Patch(_) | ValueChange::DevicePatch { .. } | ValueChange::Increment(_) => {
+                true
+            }
             ValueChange::Set(_) | ValueChange::Delete => false,
         };
         let has_filter = self.filter.is_some();
@@ -125,9 +125,7 @@ impl Write {
         match (&self.value, &self.position) {
             _ if !self.is_move() => Some("write a value"),
             _ if self.expiry != ExpiryChange::Keep => Some("set an expiry"),
-            (ValueChange::Patch(_) | ValueChange::ReplacingPatch { .. }, _) => {
-                Some("apply a patch")
-            }
+            (ValueChange::Patch(_) | ValueChange::DevicePatch { .. }, _) => Some("apply a patch"),
             (_, PositionChange::Remove) => Some("remove a position"),
             (_, PositionChange::Heartbeat(_)) => Some("be a heartbeat"),
             _ => None,

@@ -4,6 +4,7 @@ mod consistency;
 mod exposure;
 mod maps;
 mod phones;
+mod trucks;
 
 fn now_ms() -> u64 {
     std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64

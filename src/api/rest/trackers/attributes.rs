@@ -2,13 +2,10 @@
 
 use serde_json::{Map, Number, Value};
 
-use nomad_core::model::json::visit_members;
-
-pub const ATTRIBUTES_MAX: usize = 32;
-/// The size of all names and values of a report.
-pub const ATTRIBUTE_BYTES_MAX: usize = 1_024;
-/// This attribute does not count towards the limits, so that no others displace it.
-const ALARM: &str = "alarm";
+use nomad_core::model::{
+    edit::device::{ALARM, ATTRIBUTE_BYTES_MAX, ATTRIBUTES_MAX},
+    json::visit_members,
+};
 
 /// Texts, numbers and truth values by name.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -26,9 +23,13 @@ impl Attributes {
 
     /// Adds the fields of a JSON object that are not `known`. It skips objects and arrays.
     pub fn add_members(&mut self, object: Option<&str>, known: &[&str]) {
-        visit_members(object.unwrap_or_default(), |member| {
+        self.add_members_if(object.unwrap_or_default(), |name| !known.contains(&name));
+    }
+
+    pub fn add_members_if(&mut self, object: &str, is_wanted: impl Fn(&str) -> bool) {
+        visit_members(object, |member| {
             let (name, json) = (member.name(), member.value);
-            if !known.contains(&&*name) && !json.starts_with(['{', '[']) {
+            if is_wanted(&name) && !json.starts_with(['{', '[']) {
                 self.add(&name, json.len(), || serde_json::from_str(json).ok());
             }
         });
@@ -58,6 +59,12 @@ impl Attributes {
 
     pub fn has_alarm(&self) -> bool {
         self.members.contains_key(ALARM)
+    }
+
+    pub fn without_alarm(&self) -> Self {
+        let mut others = self.clone();
+        others.members.remove(ALARM);
+        others
     }
 
     /// Returns `None` if there are none.

@@ -5,7 +5,7 @@ use std::{borrow::Cow, fmt::Display};
 use serde::de::IgnoredAny;
 
 use crate::{
-    error::ApiError,
+    error::{ApiError, ErrorCode},
     readings::truth,
     rest::parsing::{json::shorten, query::decoded_pairs},
 };
@@ -17,6 +17,12 @@ use nomad_core::{
 
 pub fn malformed(error: impl Display) -> ApiError {
     ApiError::invalid("body", format!("the body cannot be read: {error}"))
+}
+
+/// No app sends such a body, so the error blocks no queue of reports.
+pub fn unrecognized(reason: &str) -> ApiError {
+    let detail = format!("the body is no report: {reason}");
+    ApiError { field: Some("body"), ..ApiError::new(ErrorCode::UnsupportedMediaType, detail) }
 }
 
 pub fn json_of(body: &[u8]) -> Result<&str, ApiError> {

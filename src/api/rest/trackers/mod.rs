@@ -13,6 +13,7 @@ pub(super) mod problems;
 mod remark;
 mod report;
 mod store;
+mod traccar;
 pub(super) mod url;
 
 use std::sync::Arc;
@@ -38,7 +39,7 @@ use nomad_service::Frontend;
 /// Takes a report in the OsmAnd protocol, from the URL.
 ///
 /// Needs `trackers.osmand`, and the grant `report`, or `move` and `write`. The parameters are `id`, and optionally `lat`, `lon`,
-/// `timestamp`, `speed`, `speedUnit`, `bearing`, `altitude`, `accuracy`, `batt`, `charge`, `clockOffset` and `retain`. The token may be the
+/// `timestamp`, `speed`, `speedUnit`, `bearing`, `altitude`, `accuracy`, `batt`, `charge`, `deviceTime`, `attributes`, `clockOffset` and `retain`. The token may be the
 /// parameter `token`, a further part of the path, or the password of basic authentication. Browsers are refused.
 #[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/trackers/osmand", operation_id = "reportOsmAndQuery", tag = "trackers",
@@ -48,12 +49,13 @@ pub async fn osmand_query(call: &mut Call, request: &RestRequest) -> RestResult 
     osmand_body(call, request).await
 }
 
-/// Takes reports in the OsmAnd protocol, of Traccar Client, or of Overland.
+/// Takes reports in the OsmAnd protocol, of Traccar Client, of Overland, or from a Traccar server.
 ///
 /// Like GET, with the parameters in the URL or as a form, or with the JSON of those apps. A batch has up to 10,000 reports.
+/// With `idFrom=name`, a forwarded position belongs to the device's name instead of its unique id. A body of no known form gets 415.
 #[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/trackers/osmand", operation_id = "reportOsmAnd", tag = "trackers",
-    responses((status = 200, description = "The reports are stored, or never can be", body = ReportReceipt), (status = 400), (status = 404), (status = 409), (status = 413))
+    responses((status = 200, description = "The reports are stored, or never can be", body = ReportReceipt), (status = 400), (status = 404), (status = 409), (status = 413), (status = 415))
 ))]
 pub async fn osmand_body(call: &mut Call, request: &RestRequest) -> RestResult {
     admit(request, "osmand", request.backend().config.trackers.osmand)
@@ -75,7 +77,7 @@ pub async fn osmand_body(call: &mut Call, request: &RestRequest) -> RestResult {
     responses(
         (status = 200, description = "An empty list. The report is stored, or never can be", body = Vec<String>,
          headers(("Nomad-Warning" = String, description = "Why the report is not stored"))),
-        (status = 400), (status = 404), (status = 409)
+        (status = 400), (status = 404), (status = 409), (status = 415)
     )
 ))]
 pub async fn owntracks_message(call: &mut Call, request: &RestRequest) -> RestResult {
@@ -170,12 +172,20 @@ async fn take(
     };
     let query = request.raw_query().to_owned();
     let headers = (endpoint == Endpoint::OwnTracks).then(|| request.headers().clone());
-    let (parsed, is_overland) = parsers::run(body.len(), move || {
+    let (parsed, is_overland, is_forwarded) = parsers::run(body.len(), move || {
         // Also if the text after that member is malformed.
-        let mut is_overland = false;
+        let [mut is_overland, mut is_forwarded] = [false; 2];
         let json = str::from_utf8(&body).unwrap_or_default().trim_start();
-        visit_members(json, |member| is_overland |= member.name() == "locations");
-        Ok((parse(endpoint, &query, &headers.unwrap_or_default(), &body), is_overland))
+        visit_members(json, |member| match &*member.name() {
+            "locations" => is_overland = true,
+            "position" => is_forwarded = true,
+            _ => {}
+        });
+        Ok((
+            parse(endpoint, &query, &headers.unwrap_or_default(), &body),
+            is_overland,
+            is_forwarded,
+        ))
     })
     .await?;
     let receipt = match parsed {
@@ -185,6 +195,10 @@ async fn take(
         Ok(None) => ReportReceipt::default(),
         // The reports of a batch are stored once the app has a name, or a lower batch size.
         Err(error) if is_overland || error.code == ErrorCode::TooLarge => return refuse(error),
+        // No queue waits behind these, and Traccar logs only the responses that are errors.
+        Err(error) if is_forwarded || error.code == ErrorCode::UnsupportedMediaType => {
+            return refuse(error);
+        }
         Err(error) => discard(error),
     };
     Ok(ReportReceipt { result: is_overland.then_some("ok"), ..receipt })

@@ -1,13 +1,14 @@
 //! Reads the OsmAnd protocol in its forms: parameters, the JSON of Traccar Client 9, and batches of that JSON. It also
-//! recognizes Overland's batches.
+//! recognizes Overland's batches, and what a Traccar server forwards.
 
 use serde_json::value::RawValue;
 
 use super::{
     attributes::Attributes,
-    fields::{Fields, json_of, malformed},
+    fields::{Fields, json_of, malformed, unrecognized},
     overland,
     report::{DeviceReport, Upload},
+    traccar,
 };
 use crate::{
     error::{ApiError, ErrorCode},
@@ -39,6 +40,8 @@ const PARAMETERS: &[&str] = &[
     "charge",
     "latitude",
     "longitude",
+    "deviceTime",
+    "attributes",
     // These are no attributes.
     "clockOffset",
     "retain",
@@ -63,18 +66,24 @@ const MEMBERS: &[&str] = &[
 ];
 
 pub fn parse(query: &str, body: &[u8]) -> Result<Upload, ApiError> {
-    if !body.trim_ascii_start().starts_with(b"{") {
-        return of_parameters(&[body, query.as_bytes()]);
+    match body.trim_ascii_start().first() {
+        Some(b'{') => {}
+        Some(b'[' | b'<') => return Err(unrecognized("send a form, or an app's JSON object")),
+        _ => return of_parameters(&[body, query.as_bytes()]),
     }
     let document = json_of(body)?;
     let in_url = Fields::of_forms(&[query.as_bytes()], &["id"]).text("id").map(str::to_owned);
-    let reports = match members(document, ["location", "locations"]) {
-        [Some(batch), _] if batch.starts_with('[') => {
+    let reports = match members(document, ["location", "locations", "position", "event"]) {
+        [Some(batch), ..] if batch.starts_with('[') => {
             elements(batch)?.into_iter().map(of_location).collect()
         }
-        [Some(location), _] => vec![of_location(location)],
-        [None, Some(batch)] => return overland::parse(in_url, &elements(batch)?),
-        [None, None] => return Err(malformed("it has neither the field location nor locations")),
+        [Some(location), ..] => vec![of_location(location)],
+        [None, Some(batch), ..] => return overland::parse(in_url, &elements(batch)?),
+        [.., Some(position), None] => return traccar::parse(query, document, position),
+        [.., Some(_)] => {
+            return Err(unrecognized("it is an event; give Traccar this URL as forward.url"));
+        }
+        _ => return Err(unrecognized("it has no field location, locations or position")),
     };
     let fields = Fields::of_json(document, &["device_id"])?;
     let device = fields.text("device_id").map(str::to_owned).or(in_url);
@@ -109,14 +118,18 @@ fn of_parameters(forms: &[&[u8]]) -> Result<Upload, ApiError> {
         }
     }
     let device = fields.text("id").or_else(|| fields.text("deviceid")).map(str::to_owned);
-    let report = of_fields(&fields, readings).map(|report| DeviceReport { attributes, ..report });
+    let report = of_fields(&fields, readings, attributes);
     Ok(Upload {
         device: device.ok_or_else(|| fields.invalid("id", NAME_FORM))?,
         reports: vec![report],
     })
 }
 
-fn of_fields(fields: &Fields<'_>, readings: Readings) -> Result<DeviceReport, ApiError> {
+fn of_fields(
+    fields: &Fields<'_>,
+    readings: Readings,
+    attributes: Attributes,
+) -> Result<DeviceReport, ApiError> {
     let at = match fields.text("location").map(|text| text.parse::<Spot>()) {
         Some(Ok(Spot { at, .. })) => Some(Position { x: at.y, y: at.x }),
         Some(Err(_)) => return Err(fields.invalid("location", "latitude,longitude")),
@@ -128,7 +141,7 @@ fn of_fields(fields: &Fields<'_>, readings: Readings) -> Result<DeviceReport, Ap
     }
     let unit = fields.text("speedUnit").map_or(Some(KNOT), speed_unit);
     let unit = unit.ok_or_else(|| fields.invalid("speedUnit", "kn, kmh, mph or mps"))?;
-    Ok(DeviceReport {
+    let mut report = DeviceReport {
         at,
         is_invalid: readings.is_invalid,
         recorded_at: fields.time("timestamp")?,
@@ -139,8 +152,18 @@ fn of_fields(fields: &Fields<'_>, readings: Readings) -> Result<DeviceReport, Ap
         ignition: readings.ignition,
         battery_percent: fields.number("batt"),
         is_charging: fields.flag("charge"),
-        ..DeviceReport::default()
-    })
+        attributes,
+        repeated_at: None,
+        message_time: fields.time("deviceTime").ok().flatten(),
+    };
+    match fields.text("attributes") {
+        Some(json) if json.starts_with('{') && json_of(json.as_bytes()).is_ok() => {
+            report.add_traccar_attributes(json)?;
+        }
+        Some(text) => report.attributes.add_parameter("attributes", text),
+        None => {}
+    }
+    Ok(report)
 }
 
 fn of_location(location: &str) -> Result<DeviceReport, ApiError> {

@@ -4,7 +4,7 @@ use http::HeaderMap;
 
 use super::{
     attributes::Attributes,
-    fields::{Fields, json_of},
+    fields::{Fields, json_of, unrecognized},
     report::{DeviceReport, Upload},
 };
 use crate::{error::ApiError, readings::KILOMETRE_PER_HOUR};
@@ -40,7 +40,8 @@ pub fn parse(query: &str, headers: &HeaderMap, body: &[u8]) -> Result<Option<Upl
     let message = Fields::of_json(json, MEMBERS)?;
     match message.text("_type") {
         Some("location") => {}
-        Some("encrypted") | None => {
+        None => return Err(unrecognized("it has no _type; only OwnTracks reports to this URL")),
+        Some("encrypted") => {
             return Err(message.invalid("_type", "location, without an encryption key"));
         }
         Some(_) => return Ok(None),
@@ -65,6 +66,7 @@ fn of_location(json: &str, message: &Fields<'_>) -> Result<DeviceReport, ApiErro
         is_invalid: false,
         recorded_at,
         repeated_at: message.time("created_at").ok().flatten().filter(is_repetition),
+        message_time: None,
         attributes,
         altitude_m: message.number("alt"),
         speed_mps: message.number("vel").map(|speed| speed * KILOMETRE_PER_HOUR),

@@ -32,6 +32,8 @@ pub struct ReportPlan {
     pub time: Option<UnixMs>,
     /// Set unless the last write is a move.
     pub heartbeat: Option<HeartbeatReason>,
+    /// Whether the last write has an alarm.
+    pub has_alarm: bool,
     pub remarks: Vec<Remark>,
 }
 
@@ -52,21 +54,29 @@ impl Planner {
         let (time, remark) = self.time(device_time);
         plan.time = time;
         plan.remarks.extend(remark);
-        let write =
-            |at, time| report.to_write(at, time, self.attributes.as_ref(), self.clock_change);
+        let mut steps = Vec::new();
+        let mut last = (at.filter(|_| plan.heartbeat.is_none()), time);
         if plan.heartbeat.is_none() {
-            plan.writes.push(write(at, time));
             let expired = time.filter(|time| Some(*time) < self.horizon);
             plan.remarks.extend(expired.map(|at| Remark::BeyondRetention { at }));
         } else {
             // A ping usually repeats the stored position, but may be the first report that has it.
             let recorded_at = at.and(self.time(report.recorded_at).0);
-            plan.writes.extend(recorded_at.map(|time| write(at, Some(time))));
-            plan.writes.push(write(None, time));
+            steps.extend(recorded_at.map(|time| (at, Some(time))));
         }
         if time.is_some() && device_time == self.overtaken_time {
-            plan.writes.push(write(at.filter(|_| plan.heartbeat.is_none()), None));
+            steps.push(last);
+            last.1 = None;
         }
+        let write = |report: &DeviceReport, (at, time)| {
+            report.to_write(at, time, self.attributes.as_ref(), self.clock_change)
+        };
+        // Each write with the alarm would cause an event.
+        let quiet =
+            || DeviceReport { attributes: report.attributes.without_alarm(), ..report.clone() };
+        plan.writes.extend(steps.into_iter().map(|step| write(&quiet(), step)));
+        plan.writes.push(write(report, last));
+        plan.has_alarm = self.attributes.is_some() && report.attributes.has_alarm();
         match self.attributes {
             None if report.attributes.has_alarm() => plan.remarks.push(Remark::DroppedAlarm),
             Some(_) if report.attributes.is_incomplete => {

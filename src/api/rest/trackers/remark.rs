@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use super::attributes::{ATTRIBUTE_BYTES_MAX, ATTRIBUTES_MAX};
 use crate::{
     metrics::trackers::{HeartbeatReason, WarningReason},
     readings::Defect,
 };
-use nomad_core::model::time::UnixMs;
+use nomad_core::model::{
+    edit::device::{ATTRIBUTE_BYTES_MAX, ATTRIBUTES_MAX},
+    time::UnixMs,
+};
 
 /// A reason why a report is not where its sender expects it, or was corrected.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -27,6 +29,8 @@ pub enum Remark {
     Late {
         is_in_history: bool,
     },
+    /// Follows [`Late`](Self::Late).
+    RaisedAlarm,
     BeyondRetention {
         at: UnixMs,
     },
@@ -53,7 +57,7 @@ impl Remark {
     /// Returns the counter of any other remark.
     pub fn warning_reason(self) -> Option<WarningReason> {
         Some(match self {
-            Self::Unusable(_) => return None,
+            Self::Unusable(_) | Self::RaisedAlarm => return None,
             Self::Future { .. } | Self::Shifted { .. } => WarningReason::FutureTime,
             Self::RolledOver { .. } => WarningReason::WeekRollover,
             Self::Superseded | Self::Late { .. } => WarningReason::Late,
@@ -96,6 +100,7 @@ impl Remark {
             Self::Late { is_in_history: false } => {
                 "the object has a newer position or heartbeat".to_owned()
             }
+            Self::RaisedAlarm => "its alarm is stored all the same".to_owned(),
             Self::BeyondRetention { at } => {
                 format!(
                     "the report's time is {at}, which is beyond the retention of the history; check the device's clock"

@@ -32,6 +32,8 @@ pub struct DeviceReport {
     pub recorded_at: Option<UnixMs>,
     /// When the device has repeated a position that it had recorded earlier.
     pub repeated_at: Option<UnixMs>,
+    /// When the device has made its message, according to a Traccar server.
+    pub message_time: Option<UnixMs>,
     pub altitude_m: Option<f64>,
     pub speed_mps: Option<f64>,
     pub heading_degrees: Option<f64>,
@@ -57,14 +59,16 @@ impl Serialize for Patch<'_> {
         if has_position {
             patch.serialize_entry("accuracy", &known(report.accuracy_m))?;
         }
-        if let Some(member) = attributes {
-            patch.serialize_entry(member, &report.attributes.members())?;
+        if let Some((name, members)) = attributes.zip(report.attributes.members()) {
+            patch.serialize_entry(name, members)?;
         }
-        if let Some(percent) = known(report.battery_percent) {
+        let battery = known(report.battery_percent);
+        if let Some(percent) = battery {
             patch.serialize_entry("battery", &percent)?;
         }
-        if let Some(is_charging) = report.is_charging {
-            patch.serialize_entry("charging", &is_charging)?;
+        // Traccar Client 8 says only that it is charging, and never that it is not.
+        if report.is_charging.is_some() || battery.is_some() {
+            patch.serialize_entry("charging", &report.is_charging)?;
         }
         if let Some(offset) = clock_change {
             patch.serialize_entry(CLOCK_FIELD, &offset)?;
@@ -81,7 +85,7 @@ impl Serialize for Patch<'_> {
 }
 
 impl DeviceReport {
-    /// Returns a move to `at`, or else a heartbeat. `attributes` names the member that the attributes replace.
+    /// Returns a move to `at`, or else a heartbeat. `attributes` names the field that has the attributes.
     pub fn to_write(
         &self,
         at: Option<Position>,
@@ -90,7 +94,9 @@ impl DeviceReport {
         clock_change: Option<Option<ClockOffset>>,
     ) -> Write {
         let patch = Patch { report: self, has_position: at.is_some(), attributes, clock_change };
-        let json = serde_json::to_vec(&patch).ok().filter(|json| json != b"{}");
+        // Even an empty patch removes the previous alarm.
+        let json =
+            serde_json::to_vec(&patch).ok().filter(|json| attributes.is_some() || json != b"{}");
         let patch = json.map(|json| compact_bytes::copy(&json));
         let write = match at {
             Some(at) => {
@@ -101,7 +107,7 @@ impl DeviceReport {
             None => Write::heartbeat(recorded_at, patch, ExpiryChange::Keep, true),
         };
         match attributes {
-            Some(member) => write.replacing(Arc::clone(member)),
+            Some(name) => write.of_device(Arc::clone(name)),
             None => write,
         }
     }

@@ -89,12 +89,15 @@ async fn execute(
     config: &TrackersConfig,
     query: &str,
     id: &ObjectId,
-    reports: Vec<Result<DeviceReport, ApiError>>,
+    mut reports: Vec<Result<DeviceReport, ApiError>>,
 ) -> Result<Vec<Fate>, ApiError> {
     if let Some(access) = call.access().map(|access| access.for_report(id)) {
         call.set_access(Arc::new(access.map_err(ServiceError::from)?));
     }
     call.count_items(reports.len())?;
+    for report in reports.iter_mut().flatten().filter(|it| it.message_time.is_some()) {
+        report.date_by_message(call.device_clock().now);
+    }
     // An operator can correct the URL, so the device retains its reports.
     let planner = match url::clock_offset_ms(query)? {
         Some(offset_ms) => planner(call, config, id, offset_ms),
@@ -106,7 +109,7 @@ async fn execute(
     // Each would take a round of its own, and all would have one time.
     let untimed =
         fates.iter_mut().flatten().filter(|plan| plan.time.is_none() && !plan.writes.is_empty());
-    for plan in untimed.rev().skip(1) {
+    for plan in untimed.rev().skip(1).filter(|plan| !plan.has_alarm) {
         plan.writes.clear();
         plan.remarks.push(Remark::Superseded);
     }
@@ -228,6 +231,7 @@ fn settle(fate: &mut Fate, result: Result<Written, ApiError>, planner: &Planner)
                 && planner.horizon.is_some()
                 && plan.time >= planner.horizon;
             plan.remarks.push(Remark::Late { is_in_history });
+            plan.remarks.extend(plan.has_alarm.then_some(Remark::RaisedAlarm));
         }
         (_, Ok(_)) => {}
         (fate, Err(error)) => *fate = Err(error),

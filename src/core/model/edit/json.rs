@@ -13,13 +13,19 @@ use crate::model::{
 };
 
 /// An object's fields by name. Of several with one name, the last counts.
-type Fields<'a> = IndexMap<Cow<'a, str>, Field<'a>, foldhash::fast::RandomState>;
+pub type Fields<'a> = IndexMap<Cow<'a, str>, Field<'a>, foldhash::fast::RandomState>;
 
-struct Field<'a> {
+pub struct Field<'a> {
     key: &'a str,
-    value: Option<&'a str>,
+    pub value: Option<&'a str>,
     /// What a patch has for the field.
-    change: Option<&'a str>,
+    pub change: Option<&'a str>,
+}
+
+impl Field<'_> {
+    pub fn is_removed(&self) -> bool {
+        self.change == Some("null")
+    }
 }
 
 fn validate(json: &[u8]) -> Result<&str, String> {
@@ -48,12 +54,16 @@ fn field<'f, 'a>(fields: &'f mut Fields<'a>, member: Member<'a>) -> &'f mut Fiel
 }
 
 /// Splits an object; `None` and any other value count as an empty one.
-fn fields_of(json: Option<&str>) -> Result<Fields<'_>, String> {
+pub fn fields_of(json: Option<&str>) -> Result<Fields<'_>, String> {
     let mut fields = Fields::with_capacity_and_hasher(14, Default::default());
     if let Some(object) = json.filter(|json| is_object(json)) {
         read(object, |member| field(&mut fields, member).value = Some(member.value))?;
     }
     Ok(fields)
+}
+
+pub fn read_changes<'a>(fields: &mut Fields<'a>, patch: &'a str) -> Result<(), String> {
+    read(patch, |member| field(fields, member).change = Some(member.value))
 }
 
 fn check_depth(depth: usize) -> Result<(), String> {
@@ -75,12 +85,10 @@ pub fn check_patch(patch: &str, depth: usize) -> Result<(), String> {
     checked
 }
 
-/// Appends the result of a merge patch that is nested `depth` deep (RFC 7396, section 2). The target's field `removed`
-/// is removed first.
+/// Appends the result of a merge patch that is nested `depth` deep (RFC 7396, section 2).
 pub fn patch(
     out: &mut String,
     target: Option<&str>,
-    removed: Option<&str>,
     patch: &str,
     depth: usize,
 ) -> Result<(), String> {
@@ -90,27 +98,24 @@ pub fn patch(
         return Ok(());
     }
     check_depth(depth)?;
-    if let Some(name) = removed {
-        fields.shift_remove(name);
-    }
-    read(patch, |member| field(&mut fields, member).change = Some(member.value))?;
-    write_object(out, fields.values().filter(|field| field.change != Some("null")), depth)
+    read_changes(&mut fields, patch)?;
+    write_object(out, fields.values(), depth)
 }
 
-fn write_object<'f, 'a: 'f>(
+pub fn write_object<'f, 'a: 'f>(
     out: &mut String,
     fields: impl Iterator<Item = &'f Field<'a>>,
     depth: usize,
 ) -> Result<(), String> {
     out.push('{');
-    for (index, &Field { key, value, change }) in fields.enumerate() {
+    for (index, &Field { key, value, change }) in fields.filter(|it| !it.is_removed()).enumerate() {
         if index > 0 {
             out.push(',');
         }
         out.push_str(key);
         out.push(':');
         match change {
-            Some(change) if is_object(change) => patch(out, value, None, change, depth + 1)?,
+            Some(change) if is_object(change) => patch(out, value, change, depth + 1)?,
             _ => out.push_str(change.or(value).unwrap_or_default()),
         }
     }

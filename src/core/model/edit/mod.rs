@@ -1,5 +1,7 @@
 //! Edits: changes whose new value the object's home computes from the current one, within one round.
 
+#[doc(hidden)]
+pub mod device;
 mod json;
 #[cfg(test)]
 mod tests;
@@ -49,11 +51,11 @@ pub enum ValueEdit {
     Increment(Increment),
     /// Applies a JSON merge patch (RFC 7396).
     Patch(#[serde(with = "plain_bytes")] Bytes),
-    /// Removes a field, and then applies a merge patch.
-    ReplacingPatch {
-        /// The name of the field.
-        member: Arc<str>,
-        /// The patch, which may set that field anew.
+    /// Applies the merge patch of a device's report. An alarm among its attributes lasts until the next report.
+    DevicePatch {
+        /// The name of the field that has the attributes.
+        attributes: Arc<str>,
+        /// The patch.
         #[serde(with = "plain_bytes")]
         patch: Bytes,
     },
@@ -187,17 +189,20 @@ fn parse_value(value: &[u8]) -> Result<&str, EditRefusal> {
     json::document(value).map_err(|reason| EditRefusal::NotJson { reason })
 }
 
-/// Applies a merge patch to a value, or to none, after removing the field `removed`.
+/// Applies a merge patch to a value, or to none. With `attributes`, it is a [device's](ValueEdit::DevicePatch).
 #[doc(hidden)]
 pub fn patched(
     value: Option<&[u8]>,
-    removed: Option<&str>,
+    attributes: Option<&str>,
     patch: &[u8],
 ) -> Result<String, EditRefusal> {
     let (target, patch) = (value.map(parse_value).transpose()?, parse_value(patch)?);
     let mut out = String::with_capacity(target.map_or(0, str::len) + patch.len());
-    json::patch(&mut out, target, removed, patch, 1)
-        .map_err(|reason| EditRefusal::NotJson { reason })?;
+    let written = match attributes {
+        Some(attributes) => device::patch(&mut out, target, attributes, patch),
+        None => json::patch(&mut out, target, patch, 1),
+    };
+    written.map_err(|reason| EditRefusal::NotJson { reason })?;
     Ok(out)
 }
 
@@ -226,7 +231,7 @@ impl Edit {
                 }),
                 _ => increment.tokens().map(drop),
             },
-            ValueEdit::Patch(patch) | ValueEdit::ReplacingPatch { patch, .. } => {
+            ValueEdit::Patch(patch) | ValueEdit::DevicePatch { patch, .. } => {
                 let invalid = |reason| EditError { field: "patch", reason };
                 if patch.len() as u64 > EDIT_BYTES_MAX {
                     let len = patch.len();
@@ -264,8 +269,8 @@ impl Edit {
                 (Some(text), Some(number))
             }
             ValueEdit::Patch(patch) => (Some(patched(old, None, patch)?), None),
-            ValueEdit::ReplacingPatch { member, patch } => {
-                (Some(patched(old, Some(member), patch)?), None)
+            ValueEdit::DevicePatch { attributes, patch } => {
+                (Some(patched(old, Some(attributes), patch)?), None)
             }
         };
         let edited = edited.map(|text| compact_bytes::copy(text.as_bytes()));

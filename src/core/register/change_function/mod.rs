@@ -7,7 +7,10 @@ pub(super) mod salvage;
 pub(super) mod tracking;
 pub(super) mod transaction_step;
 
-use self::{moves::MoveTarget, tracking::TrackingUpdate};
+use self::{
+    moves::MoveTarget,
+    tracking::{ChangeTimes, TrackingUpdate},
+};
 use super::{
     GroupVersionVector, IdempotencyRecord, Lineage, OpId, Ownership, RecordedEffect,
     RegisterOutcome, Registers, StepContext, Tombstone, Value, WriteLog,
@@ -151,7 +154,7 @@ impl Registers {
             (RoundTask::Changes(_), _) if !self.options.faults().triggers.coalesces_visits => {}
             (RoundTask::ChangeOwnership(..) | RoundTask::Salvage(..), _) | (_, None) => {}
             (_, Some(value)) => {
-                update.observe(found, value, None);
+                update.observe(found, value, ChangeTimes::default());
                 update.record_change(found, value);
             }
         }
@@ -384,7 +387,7 @@ impl Registers {
             match change {
                 Change::Restore(restored) => update.restore(&restored.tracking, &next),
                 _ => {
-                    self.observe_change(update, value, &next, None);
+                    self.observe_change(update, value, &next, ChangeTimes::default());
                     update.record_change(value, &next);
                 }
             }
@@ -407,11 +410,11 @@ impl Registers {
         update: &mut TrackingUpdate<'_>,
         before: &Value,
         after: &Value,
-        position_time: Option<Version>,
+        times: ChangeTimes,
     ) {
         let faults = self.options.faults().triggers;
         if !faults.events_apart && !faults.coalesces_visits {
-            update.observe(before, after, position_time);
+            update.observe(before, after, times);
         }
     }
 

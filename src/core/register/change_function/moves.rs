@@ -1,11 +1,15 @@
-//! The part of the change function that applies moves (trigger rules 8 and 10).
+//! The part of the change function that applies moves (trigger rules 8, 10 and 20).
 
 use bytes::Bytes;
 
-use super::{Evaluation, TaskTime, tracking::TrackingUpdate};
+use super::{
+    Evaluation, TaskTime,
+    tracking::{ChangeTimes, TrackingUpdate},
+};
 use crate::{
     model::{
         change::{Applied, Change, Condition, Content, WriteDecision, WriteRefusal, Written},
+        edit::{Edit, device::Alarm},
         hlc,
         moves::{AHEAD_MS_MAX, Move, Moves, Placement},
         object::{Object, ObjectId, Version},
@@ -37,8 +41,7 @@ pub(super) struct MoveTarget<'a> {
 
 struct State {
     value: Value,
-    /// The time of the position. That is before its version if the report is older than the object.
-    position_time: Option<Version>,
+    times: ChangeTimes,
 }
 
 /// The effects of the moves so far. They count only if no move is refused.
@@ -58,12 +61,17 @@ struct Progress {
 
 impl Progress {
     fn push(&mut self, object: Object) {
-        let position_time = self.writes.position_time(&object);
-        self.states.push(State { value: Value::Live(object), position_time });
+        let times = ChangeTimes { position: self.writes.position_time(&object), value: None };
+        self.states.push(State { value: Value::Live(object), times });
     }
 
     fn value<'a>(states: &'a [State], target: &'a MoveTarget<'_>) -> &'a Value {
         states.last().map_or(&target.value, |state| &state.value)
+    }
+
+    /// Returns the object after the moves so far, unless it is absent or has expired.
+    fn object<'a>(states: &'a [State], target: &'a MoveTarget<'_>) -> Option<&'a Object> {
+        Self::value(states, target).object().filter(|_| target.exists || !states.is_empty())
     }
 }
 
@@ -101,7 +109,18 @@ impl Registers {
             ..Progress::default()
         };
         for moved in &moves.list {
-            match self.apply_move(time, &target, floor, moved, evaluation, &mut progress) {
+            let applied = match moved.edit.as_ref().and_then(|edit| edit.alarm()) {
+                Some(alarm) => self.apply_alarm(
+                    time,
+                    &target,
+                    floor,
+                    (moved, alarm),
+                    evaluation,
+                    &mut progress,
+                ),
+                None => self.apply_move(time, &target, floor, moved, evaluation, &mut progress),
+            };
+            match applied {
                 Ok(result) => progress.results.push(result),
                 Err(refusal) => return RegisterOutcome::Refused(refusal),
             }
@@ -149,12 +168,37 @@ impl Registers {
         evaluation.ownership = evaluation.ownership.take().or(ownership);
         record_moves(update, &target.value, moves, &results);
         let mut before = target.value;
-        for State { value: after, position_time } in states {
-            self.observe_change(update, &before, &after, position_time);
+        for State { value: after, times } in states {
+            self.observe_change(update, &before, &after, times);
             before = after;
         }
         evaluation.value = Some(before);
         RegisterOutcome::Moved(Applied { results, value: written_value })
+    }
+
+    /// Applies a report so that the value begins to have its alarm, whatever the value has had and however late the report is.
+    fn apply_alarm(
+        &mut self,
+        time: TaskTime,
+        target: &MoveTarget<'_>,
+        floor: Option<Version>,
+        (moved, alarm): (&Move, Alarm<'_>),
+        evaluation: &Evaluation,
+        progress: &mut Progress,
+    ) -> Result<Written, WriteRefusal> {
+        let earlier_states = progress.states.len();
+        let current = Progress::object(&progress.states, target);
+        if let Some(clearing) = current.and_then(|object| alarm.clearing(&object.value)) {
+            self.edit_value(time, target, floor, Some(&clearing), progress)?;
+        }
+        let result = self.apply_move(time, target, floor, moved, evaluation, progress)?;
+        if result.is_late() && Progress::object(&progress.states, target).is_some() {
+            self.edit_value(time, target, floor, Some(&alarm.raising()), progress)?;
+        }
+        for state in progress.states.iter_mut().skip(earlier_states) {
+            state.times.value = moved.recorded_at().map(|at| at.min(time.now));
+        }
+        Ok(result)
     }
 
     fn apply_move(
@@ -167,7 +211,7 @@ impl Registers {
         progress: &mut Progress,
     ) -> Result<Written, WriteRefusal> {
         let value = Progress::value(&progress.states, target);
-        let current = value.object().filter(|_| target.exists || !progress.states.is_empty());
+        let current = Progress::object(&progress.states, target);
         if current.is_none() {
             let is_deleted_later = moved.accepted.is_some_and(|it| value.version() > Some(it));
             if is_deleted_later || !moved.creates {
@@ -176,8 +220,7 @@ impl Registers {
             }
         }
         if moved.heartbeat.is_some() {
-            let current = current.cloned();
-            return self.apply_heartbeat(time, target, floor, moved, current, evaluation, progress);
+            return self.apply_heartbeat(time, target, floor, moved, evaluation, progress);
         }
         let held = current.and_then(|object| object.position.as_ref()).map(|it| it.version);
         if let Some((object, accepted)) = current.zip(moved.accepted)
@@ -253,7 +296,7 @@ impl Registers {
         };
         let mut object = match current.filter(|_| !writes_value) {
             Some(object) => object.clone(),
-            None => edited(target.id, current, moved, time, issued)?,
+            None => edited(target.id, current, moved.edit.as_deref(), time, issued)?,
         };
         let version = match placement {
             None => issued,
@@ -296,25 +339,20 @@ impl Registers {
     }
 
     /// Applies a heartbeat's edit, unless a later report is known (trigger rule 16). Its result has the version of the position.
-    #[expect(
-        clippy::too_many_arguments,
-        reason = "those of `apply_move`, and the object that it has found"
-    )]
     fn apply_heartbeat(
         &mut self,
         time: TaskTime,
         target: &MoveTarget<'_>,
         floor: Option<Version>,
         moved: &Move,
-        current: Option<Object>,
         evaluation: &Evaluation,
         progress: &mut Progress,
     ) -> Result<Written, WriteRefusal> {
-        let value = Progress::value(&progress.states, target);
+        let current = Progress::object(&progress.states, target);
         let created = current.is_none();
-        let position = current.as_ref().and_then(|object| object.position.as_ref());
+        let position = current.and_then(|object| object.position.as_ref());
         let version = position.map(|it| it.version).unwrap_or_default();
-        let last_report = current.as_ref().and_then(|object| {
+        let last_report = current.and_then(|object| {
             let records =
                 target.lineage.idempotency_records().iter().chain(&evaluation.idempotency_records);
             let recorded = records.filter_map(IdempotencyRecord::heartbeat_time).next_back();
@@ -328,16 +366,32 @@ impl Registers {
         // A time in the future would make other heartbeats late until then.
         progress.heartbeat = Some(moved.recorded_at().unwrap_or(time.now).min(time.now));
         if created || moved.edit.is_some() {
-            let last = self.last_write(value, &progress.writes);
-            let issued = self.counters.next_version(time.now, last.max(floor), time.skew);
-            let object = edited(target.id, current.as_ref(), moved, time, issued)?;
-            let is_recreated = created && *value != Value::Absent;
-            let mut next = Value::Live(if is_recreated { object.begun_anew() } else { object });
-            progress.writes.record(value, &mut next);
-            progress.written_value = Some(Written::Stored { version: issued, created });
-            progress.states.push(State { value: next, position_time: None });
+            self.edit_value(time, target, floor, moved.edit.as_deref(), progress)?;
         }
         Ok(Written::Stored { version, created })
+    }
+
+    /// Edits or creates the value, and leaves the position alone.
+    fn edit_value(
+        &mut self,
+        time: TaskTime,
+        target: &MoveTarget<'_>,
+        floor: Option<Version>,
+        edit: Option<&Edit>,
+        progress: &mut Progress,
+    ) -> Result<(), WriteRefusal> {
+        let value = Progress::value(&progress.states, target);
+        let current = Progress::object(&progress.states, target);
+        let created = current.is_none();
+        let last = self.last_write(value, &progress.writes);
+        let issued = self.counters.next_version(time.now, last.max(floor), time.skew);
+        let object = edited(target.id, current, edit, time, issued)?;
+        let is_recreated = created && *value != Value::Absent;
+        let mut next = Value::Live(if is_recreated { object.begun_anew() } else { object });
+        progress.writes.record(value, &mut next);
+        progress.written_value = Some(Written::Stored { version: issued, created });
+        progress.states.push(State { value: next, times: ChangeTimes::default() });
+        Ok(())
     }
 
     /// Applies an acknowledged move in the order of acknowledgement (rule 29).
@@ -425,11 +479,11 @@ fn check_speed<'a>(
 fn edited(
     id: &ObjectId,
     current: Option<&Object>,
-    moved: &Move,
+    edit: Option<&Edit>,
     time: TaskTime,
     version: Version,
 ) -> Result<Object, WriteRefusal> {
-    let content = match &moved.edit {
+    let content = match edit {
         Some(edit) => edit.evaluate(current)?.0,
         None => Content::of(Bytes::new()),
     };

@@ -20,6 +20,15 @@ use crate::{
     },
 };
 
+/// The times that date the events of a change in place of its versions.
+#[derive(Debug, Clone, Copy, Default)]
+pub(in crate::register) struct ChangeTimes {
+    /// That of the position. It is before its version if the report is older than the object.
+    pub position: Option<Version>,
+    /// That of a device's alarm.
+    pub value: Option<UnixMs>,
+}
+
 /// A subject's tracking while a task is applied.
 pub(in crate::register) struct TrackingUpdate<'a> {
     catalog: Option<&'a Catalog>,
@@ -81,20 +90,21 @@ impl<'a> TrackingUpdate<'a> {
         self.catalog?.history_of(&subject)?.spec.history.as_ref()
     }
 
-    /// Adds the events of a change. Those of a move are dated by `position_time`, or else by the position's version.
-    pub fn observe(&mut self, before: &Value, after: &Value, position_time: Option<Version>) {
+    /// Adds the events of a change.
+    pub fn observe(&mut self, before: &Value, after: &Value, times: ChangeTimes) {
         if self.catalog.is_none() {
             return;
         }
         let (cause, version) = match (after.position_version(), after.object()) {
             (_, None) if before.object().is_some() => (Cause::Deleted, after.version()),
             (moved @ Some(_), _) if moved != before.position_version() => {
-                (Cause::Moved, position_time.or(moved))
+                (Cause::Moved, times.position.or(moved))
             }
             (_, Some(_)) if after.version() != before.version() => (Cause::Filter, after.version()),
             _ => return,
         };
-        self.apply(after, (cause, version.map_or(self.now, hlc::to_wall)), Catalog::advance);
+        let time = times.value.filter(|_| cause == Cause::Filter).or(version.map(hlc::to_wall));
+        self.apply(after, (cause, time.unwrap_or(self.now)), Catalog::advance);
     }
 
     /// Adds a position to the pending list, if a history rule covers the object. `patch` is that of its report.

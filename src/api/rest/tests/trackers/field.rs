@@ -114,7 +114,7 @@ async fn batch_is_applied_in_the_order_of_its_times_and_names_its_bad_reports() 
 }
 
 #[tokio::test]
-async fn attributes_are_those_of_the_last_report_and_a_dropped_alarm_is_reported() {
+async fn attributes_stay_until_they_are_reported_again_and_a_dropped_alarm_is_reported() {
     let client = start_with(|config| config.trackers.attributes.clear()).await;
     assert_receipt(
         &client.send_report("lat=1&lon=1&alarm=sos").await,
@@ -124,6 +124,7 @@ async fn attributes_are_those_of_the_last_report_and_a_dropped_alarm_is_reported
     client.node.stop().await;
 
     let client = start_with(|config| config.trackers.attributes = "extra".into()).await;
+    let sticky = json!({ "ignition": false, "hAcc": 7, "Course": 90 });
     for (query, value) in [
         (
             "alarm=sos&ignition=true",
@@ -135,9 +136,14 @@ async fn attributes_are_those_of_the_last_report_and_a_dropped_alarm_is_reported
         ),
         (
             "hAcc=7&Course=90",
-            json!({ "extra": { "hAcc": 7, "Course": 90 }, "ignition": false, "accuracy": 7.0, "heading": 90.0 }),
+            json!({ "extra": { "ignition": false, "hAcc": 7, "Course": 90 }, "ignition": false, "accuracy": 7.0, "heading": 90.0 }),
         ),
-        ("", json!({ "ignition": false })),
+        (
+            "batt=5&charge=true",
+            json!({ "extra": sticky, "ignition": false, "battery": 5.0, "charging": true }),
+        ),
+        ("", json!({ "extra": sticky, "ignition": false, "battery": 5.0, "charging": true })),
+        ("batt=6", json!({ "extra": sticky, "ignition": false, "battery": 6.0 })),
     ] {
         assert_eq!(client.send_report(&format!("lat=1&lon=1&{query}")).await["stored"], true);
         assert_eq!(client.get(OBJECT).await.json(), value);
