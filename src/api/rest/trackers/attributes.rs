@@ -1,5 +1,6 @@
 //! The further fields of a report, such as `alarm` and `ignition`.
 
+use serde::{Serialize, Serializer};
 use serde_json::{Map, Number, Value};
 
 use nomad_core::model::{
@@ -68,8 +69,21 @@ impl Attributes {
     }
 
     /// Returns `None` if there are none.
-    pub fn members(&self) -> Option<&Map<String, Value>> {
-        Some(&self.members).filter(|members| !members.is_empty())
+    pub fn members(&self) -> Option<&Self> {
+        Some(self).filter(|it| !it.members.is_empty())
+    }
+}
+
+/// Returns whether an attribute is one of a hardware tracker's numbered inputs, which matter less than the named ones.
+pub fn is_input(name: &str) -> bool {
+    name.strip_prefix("io").is_some_and(|number| number.parse::<u32>().is_ok())
+}
+
+// The inputs come last, since later reports displace a value's last attributes first.
+impl Serialize for Attributes {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let part = |inputs| self.members.iter().filter(move |(name, _)| is_input(name) == inputs);
+        serializer.collect_map(part(false).chain(part(true)))
     }
 }
 

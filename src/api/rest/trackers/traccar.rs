@@ -1,6 +1,7 @@
 //! Reads the positions that a Traccar server forwards from its hardware trackers.
 
 use super::{
+    attributes::is_input,
     fields::Fields,
     report::{DeviceReport, Upload},
 };
@@ -59,8 +60,6 @@ fn of_position(position: &str) -> Result<DeviceReport, ApiError> {
 impl DeviceReport {
     /// `json` is valid. The named attributes precede the numbered inputs, of which a unit may have more than the limit.
     pub(super) fn add_traccar_attributes(&mut self, json: &str) -> Result<(), ApiError> {
-        let is_input =
-            |name: &str| name.strip_prefix("io").is_some_and(|it| it.parse::<u32>().is_ok());
         self.attributes.add_members_if(json, |name| !is_input(name));
         self.attributes.add_members_if(json, is_input);
         // Traccar has 0 for an unknown accuracy.
