@@ -202,7 +202,9 @@ impl LinksInner {
         let origin = connection::origin(address).map_err(HandshakeError::Broken)?;
         let stream = self.connect(address).await?;
         let chain = dialer::peer_chain(&stream);
-        let opened = connection::open(origin, stream, outgoing, &self.options).await;
+        let connected = connection::Connected::start(stream, &self.options).await;
+        let opened =
+            connected.map_err(HandshakeError::Broken)?.open(origin, outgoing, &self.options).await;
         let (connection, messages) = opened.map_err(HandshakeError::Broken)?;
         Ok(OpenStream { messages, connection: Some(connection), chain })
     }

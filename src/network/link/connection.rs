@@ -59,51 +59,67 @@ pub(super) fn origin(address: &str) -> Result<Uri, String> {
         .map_err(|error| format!("it is not host:port: {error}"))
 }
 
-/// Opens a link's stream on a connection to a peer listener. The error is human-readable.
-pub(super) async fn open(
-    origin: Uri,
-    stream: PeerStream,
-    outgoing: SendStream,
-    options: &LinkOptions,
-) -> Result<(LinkConnection, BoxStream<'static, Result<Frames, String>>), String> {
-    let task = SharedTask::default();
-    let tasks = ConnectionExecutor(task.spawner());
-    let connection = AbortOnDropHandle::new(tokio::spawn(task.run(std::future::pending())));
-    let (sender, mut driver) = http2::Builder::new(tasks.clone())
-        .timer(TokioTimer::new())
-        .initial_stream_window_size(WINDOW_BYTES)
-        // h2 allows unread small frames half of this, and the one stream's window must fill first.
-        .initial_connection_window_size(32 * WINDOW_BYTES)
-        .keep_alive_interval(options.keep_alive_interval)
-        .keep_alive_timeout(options.keep_alive_timeout)
-        .keep_alive_while_idle(true)
-        .handshake(TokioIo::new(stream))
-        .await
-        .map_err(|error| root_cause(&error))?;
-    let (failed, failure) = oneshot::channel();
-    tasks.0.spawn(async move {
-        // An open stream reports how the connection ended. A request that was not sent yet does
-        // not, and fails just before the driver returns the reason.
-        if let Err(error) = (&mut driver).await {
-            let _ = failed.send(root_cause(&error));
-        }
-    });
-    let mut client = LinkClient::with_origin(GrpcSender(sender), origin)
-        .max_decoding_message_size(options.message_bytes_max())
-        .max_encoding_message_size(usize::MAX);
-    let response = match client.open(outgoing).await {
-        Ok(response) => response,
-        Err(status) if std::error::Error::source(&status).is_none() => {
-            return Err(status_message(&status));
-        }
-        Err(status) => {
-            // Without a sender, the driver of a healthy connection ends too.
-            drop(client);
-            return Err(failure.await.unwrap_or_else(|_| status_message(&status)));
-        }
-    };
-    let messages = response.into_inner().map(|m| m.map_err(|status| status_message(&status)));
-    Ok((connection, messages.boxed()))
+/// A connection to a peer listener on which no link is open yet.
+pub(super) struct Connected {
+    connection: LinkConnection,
+    sender: GrpcSender,
+    /// Why the connection has failed. An open stream reports that itself, but a request that was
+    /// not sent does not.
+    failure: oneshot::Receiver<String>,
+}
+
+impl Connected {
+    /// Starts HTTP/2. The error is human-readable.
+    pub(super) async fn start(stream: PeerStream, options: &LinkOptions) -> Result<Self, String> {
+        let task = SharedTask::default();
+        let tasks = ConnectionExecutor(task.spawner());
+        let connection = AbortOnDropHandle::new(tokio::spawn(task.run(std::future::pending())));
+        let (sender, driver) = http2::Builder::new(tasks.clone())
+            .timer(TokioTimer::new())
+            .initial_stream_window_size(WINDOW_BYTES)
+            // h2 allows unread small frames half of this, and the one stream's window must fill first.
+            .initial_connection_window_size(32 * WINDOW_BYTES)
+            .keep_alive_interval(options.keep_alive_interval)
+            .keep_alive_timeout(options.keep_alive_timeout)
+            .keep_alive_while_idle(true)
+            .handshake(TokioIo::new(stream))
+            .await
+            .map_err(|error| root_cause(&error))?;
+        let (failed, failure) = oneshot::channel();
+        tasks.0.spawn(async move {
+            if let Err(error) = driver.await {
+                let _ = failed.send(root_cause(&error));
+            }
+        });
+        Ok(Self { connection, sender: GrpcSender(sender), failure })
+    }
+
+    /// Opens the link's stream. The error is human-readable.
+    pub(super) async fn open(
+        self,
+        origin: Uri,
+        outgoing: SendStream,
+        options: &LinkOptions,
+    ) -> Result<(LinkConnection, BoxStream<'static, Result<Frames, String>>), String> {
+        let Self { connection, sender, failure } = self;
+        let mut client = LinkClient::with_origin(sender, origin)
+            .max_decoding_message_size(options.message_bytes_max())
+            .max_encoding_message_size(usize::MAX);
+        let response = match client.open(outgoing).await {
+            Ok(response) => response,
+            // The peer has responded with this status.
+            Err(status) if std::error::Error::source(&status).is_none() => {
+                return Err(status_message(&status));
+            }
+            Err(status) => {
+                // Without a sender, the driver of a healthy connection ends too.
+                drop(client);
+                return Err(failure.await.unwrap_or_else(|_| status_message(&status)));
+            }
+        };
+        let messages = response.into_inner().map(|m| m.map_err(|status| status_message(&status)));
+        Ok((connection, messages.boxed()))
+    }
 }
 
 /// The error message of a broken stream.
@@ -125,9 +141,38 @@ fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::{TcpListener, TcpStream};
+    use tokio::{
+        io::AsyncWriteExt as _,
+        net::{TcpListener, TcpStream},
+    };
 
     use super::*;
+
+    /// SETTINGS, then GOAWAY with INADEQUATE_SECURITY and a reason.
+    const REFUSAL: &[u8] = b"\0\0\0\x04\0\0\0\0\0\0\0\x0f\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0cuse TLS";
+
+    #[tokio::test]
+    async fn refusal_has_its_reason_whether_it_precedes_the_request_or_follows_it() {
+        let options = LinkOptions::new("test", 1_024);
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        for head_start in (0..20).chain([usize::MAX]) {
+            let (near, remote) = tokio::join!(TcpStream::connect(address), listener.accept());
+            let mut remote = remote.unwrap().0;
+            remote.write_all(REFUSAL).await.unwrap();
+            remote.shutdown().await.unwrap();
+            let connected =
+                Connected::start(PeerStream::Left(near.unwrap()), &options).await.unwrap();
+            for _ in (0..head_start).take_while(|_| !connected.sender.0.is_closed()) {
+                tokio::task::yield_now().await;
+            }
+            let (_handshake, outgoing) = SendStream::new();
+            let opened =
+                connected.open(origin(&address.to_string()).unwrap(), outgoing, &options).await;
+            let error = opened.err().unwrap();
+            assert!(error.contains("use TLS"), "after {head_start} turns: {error}");
+        }
+    }
 
     #[tokio::test]
     async fn accepted_streams_inherit_keep_alive() {
