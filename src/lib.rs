@@ -78,10 +78,13 @@ pub use nomad_config::{
 pub use nomad_core::{
     filter::{Filter, FilterError, Order, SortKey, Top},
     group::{RetrievalMode, StorageMode},
-    history::{FieldValue, Sample, SampleFields},
+    history::{FieldSummary, FieldValue, Sample, SampleFields},
     history_jobs::{
         TrackPage,
-        search::{HistoryPage, HistoryQuery, Trip, TripKind, TripOptions, Visit, VisitAreas},
+        search::{
+            FieldSums, Grouping, HistoryPage, HistoryQuery, Period, Total, Trip, TripKind,
+            TripOptions, TripSums, Visit, VisitAreas, VisitSums,
+        },
     },
     model::{
         change::{Condition, ContentError, WriteRefusal},

@@ -101,6 +101,20 @@ impl SpatialService for Bare {
         Err(Status::unimplemented("not used by any row"))
     }
 
+    async fn get_trip_totals(
+        &self,
+        _: Request<spatial::GetTripTotalsRequest>,
+    ) -> Result<Response<spatial::TripTotalPage>, Status> {
+        Err(Status::unimplemented("not used by any row"))
+    }
+
+    async fn get_visit_totals(
+        &self,
+        _: Request<spatial::GetVisitTotalsRequest>,
+    ) -> Result<Response<spatial::VisitTotalPage>, Status> {
+        Err(Status::unimplemented("not used by any row"))
+    }
+
     async fn erase_history(
         &self,
         _: Request<spatial::EraseHistoryRequest>,

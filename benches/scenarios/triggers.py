@@ -316,6 +316,49 @@ def latency(args: argparse.Namespace) -> None:
         print(f"{len(delays)} events: {', '.join(shown)}, at most {delays[-1]:.0f} ms")
 
 
+def feed(args: argparse.Namespace) -> None:
+    """The kind `report` at 1,000 reports a second, and then through the kill of a node."""
+    seconds, tick_s, per_tick, trucks = 20, 0.01, 10, 800
+    receiver = Receiver()
+    with fleet(args.binary, 3, **SETTINGS) as network, ThreadPoolExecutor(32) as pool:
+        network.add_groups(grid(1, 1))
+        rule = {"subjects": "vehicle:", "kinds": ["report"], "fields": ["n"], "webhook": receiver.url}
+        send(network, [report(truck, (1, 1), recordedAt=int(time.time() * 1_000)) for truck in range(trucks)])
+        response = network.nodes[0].request("PUT", TRIGGER, json.dumps(rule).encode())
+        check(response.status == 201 and response.json()["ready"], str(response))
+        ticks = round(seconds / tick_s)
+        count = ticks * per_tick
+
+        def has_all_events() -> bool:
+            return len(receiver.arrivals) >= count and len(receiver.events()) >= count
+
+        for turn, title in enumerate(["without a failure", "with a node killed after 5 s"]):
+            started, requests = time.time(), []
+            receiver.arrivals.clear()
+            for tick in range(ticks):
+                due = started + tick * tick_s
+                first = (turn * ticks + tick) * per_tick
+                moves = [
+                    report(number % trucks, (1, 1), recordedAt=int(due * 1_000)) | {"patch": {"n": number}}
+                    for number in range(first, first + per_tick)
+                ]
+                time.sleep(max(due - time.time(), 0))
+                if turn == 1 and tick == ticks // 4:
+                    network.nodes[2].kill()
+                requests.append(pool.submit(send, network, moves))
+            for request in requests:
+                request.result()
+            until("all events have arrived", 120, has_all_events)
+            events = receiver.events()
+            numbers = sorted(event["fields"]["n"] for _, event in events)
+            check(numbers == [*range(turn * count, (turn + 1) * count)], "a report lacks its event, or has two")
+            delays = sorted(at * 1_000 - event["time"] for at, event in events)
+            shown = (f"p{it} {delays[len(delays) * it // 100]:.0f} ms" for it in (50, 99))
+            print(f"{title}: {count} events, {', '.join(shown)}, at most {delays[-1]:.0f} ms", flush=True)
+            if turn == 0:
+                wait_for_delivery(network, 60)
+
+
 def memory(args: argparse.Namespace) -> None:
     """The growth of one node's resident memory with the fences, and with waiting events."""
 
@@ -343,7 +386,7 @@ def memory(args: argparse.Namespace) -> None:
 
 
 def main() -> None:
-    steps = {step.__name__: step for step in [outage, rates, latency, memory]}
+    steps = {step.__name__: step for step in [outage, rates, latency, feed, memory]}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--binary", default="target/release/nomad", help="the program")
     parser.add_argument("--baseline", help="another program for `rates`, without a trigger")

@@ -56,7 +56,17 @@ def arguments(request: Json) -> Json:
     return converted
 
 
+def members_of(value: Any) -> Json:
+    return {
+        re.sub("_(.)", lambda lower: lower[1].upper(), field.name): getattr(value, field.name)
+        for field in dataclasses.fields(value)
+    }
+
+
 def encode(value: Any) -> object:
+    if isinstance(value, nomad.FieldSummary):
+        times = value.true_time, value.false_time, value.stop_true_time
+        return [value.first, value.last, *(round(it * 1000) for it in times)]
     if isinstance(value, bytes):
         return value.decode()
     if isinstance(value, nomad.Position):
@@ -67,10 +77,7 @@ def encode(value: Any) -> object:
         kind = type(value).__name__
         details = dict(code=value.code, operation=value.operation, position=value.position)
         return dict(kind=kind, message=str(value), **details)
-    members = {
-        re.sub("_(.)", lambda lower: lower[1].upper(), field.name): getattr(value, field.name)
-        for field in dataclasses.fields(value)
-    }
+    members = members_of(value)
     for name in "positionTime", "start", "end":
         if members.get(name):
             members[name] = round(members[name] * 1000)
@@ -131,6 +138,12 @@ class Driver:
                 return await self.collect(client.nearby(centre, **given))
             case "within" | "intersects" | "trips" | "visits":
                 return await self.collect(getattr(client, op)(**given))
+            case "tripTotals":
+                totals = await self.collect(client.trip_totals(**given))
+                return [members_of(it) | {"tripMs": round(it.trip_time * 1000)} for it in totals]
+            case "visitTotals":
+                totals = await self.collect(client.visit_totals(**given))
+                return [members_of(it) | {"durationMs": round(it.duration * 1000)} for it in totals]
             case "bind":
                 return nomad.bind(given["where"], *given["parameters"])
             case "watch" | "view":

@@ -54,6 +54,7 @@ RUST_NAMES = {"matching": "where", "if_matching": "if", "visits_to_fences": "fen
 NOT_IN_COMMANDS = {("list", "limit"), ("list", "scope"), ("increment", "by")}
 COMMAND_NAMES = {"token": "resume", "snapshot": "noSnapshot", "format": "output"}
 COMMAND_NAMES |= {"antimeridian": "cutAntimeridian", "secret": "secretFile"}
+COMMAND_NAMES |= {"webhookHeaders": "webhookHeadersFile"}
 
 
 def parameters(method, path):

@@ -1,7 +1,9 @@
 """Runs the Python in the documents, and the fleet example."""
 
+import json
 import os
 import re
+import runpy
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -204,6 +206,43 @@ def test_delivery_company_prints_the_morning_of_its_readme(empty_earth):
 
     again = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S)
     assert again.returncode == 1 and "a new `nomad dev --earth`" in again.stderr, again.stderr
+
+
+def test_trucks_have_the_mileage_hours_and_alerts_of_their_true_routes(empty_earth):
+    path = ROOT / "examples/fleet/trucks.py"
+    example = runpy.run_path(path)
+    command = [sys.executable, "-B", path, empty_earth.address]
+    printed = subprocess.check_output(command, text=True, timeout=4 * PATIENCE_S)
+    step_km, step = example["METRES_PER_REPORT"] / 1_000, example["REPORT_INTERVAL"]
+    border_km = (example["BORDER_LON"] - example["DEPOT_LON"]) * example["METRES_PER_DEGREE"] / 1e3
+    alerts = {"after-hours": [], "sos": []}
+    for truck in "7", "8":
+        tours = [it for it in example["tours"]() if it.truck == truck]
+        reach_km = [it.outward_reports * step_km for it in tours]
+        abroad_km = sum(2 * max(km - border_km, 0) for km in reach_km)
+        found = re.findall(rf"device:{truck} has driven (\d+) km in country:(\w+)", printed)
+        true_km = {"DE": 2 * sum(reach_km) - abroad_km} | ({"PL": abroad_km} if abroad_km else {})
+        assert {country: int(km) for km, country in found} == pytest.approx(true_km, rel=0.05)
+        assert sum(int(km) for km, _ in found) == pytest.approx(2 * sum(reach_km), rel=0.002)
+        idle = sum(it.idle_reports for it in tours) * step.seconds // 60
+        engine = idle + sum(2 * it.outward_reports for it in tours) * step.seconds // 60
+        assert f"{truck} has run its engine for {engine} minutes, and has idled for {idle}\n" in printed
+        for tour in tours:
+            turn = tour.start + (tour.idle_reports + tour.outward_reports) * step
+            alerts["sos"] += [("enter", truck, turn)] * tour.has_sos
+            if tour.start.weekday() == 5:
+                end = turn + tour.outward_reports * step
+                alerts["after-hours"] += [("enter", truck, tour.start), ("exit", truck, end)]
+    lines = [
+        f"{trigger}: {kind} device:{truck} on {at:%A %Y-%m-%d at %H:%M}"
+        for trigger, events in alerts.items()
+        for kind, truck, at in events
+    ]
+    assert printed.splitlines()[-4:] == lines
+    [shown] = blocks("examples/fleet/README.md", "console")
+    assert printed.splitlines()[:5] == shown.splitlines()[1:6]
+    for trigger in alerts:
+        assert json.loads(empty_earth.get(f"/nomad/v1/triggers/{trigger}"))["waiting"] == 0
 
 
 def test_fleet_of_the_manual_verifies_its_webhook_with_a_stock_library(earth):

@@ -137,3 +137,31 @@ def test_refusals_have_their_kinds_and_name_the_option(client: Driver, van: str)
     assert client.fails("visits", id=van)["kind"] == "Invalid"
     assert client.fails("visits", id=van, area={"around": [van, 1]})["kind"] == "Invalid"
     assert client.fails("visits", id=van, area={"fence": client.id("absent")})["kind"] == "NotFound"
+
+
+def test_totals_have_the_fields_and_a_stop_its_fences(client: Driver, van: str) -> None:
+    rule = {"subjects": client.id("van"), "retentionMs": 3 * DAY_MS}
+    client.putHistoryRule(name=client.prefix[:-1], fields=["on", "cab.driver"], **rule)
+    for second, position in TRACK.items():
+        patch = {"on": second < 160, "cab": {"driver": "Ada" if second < 900 else "Bob"}}
+        record(client, "van2", {second: position}, patch=patch)
+    site = client.id("site:a")
+    client.put(id=site, value=json.dumps(square(1, 1)))
+    stop, trip, *_ = client.trips(id=client.id("van2"), fences=client.id("site:"), **RANGE, **STOPS)
+    assert (stop["fences"], trip["fences"]) == ([site], [])
+    assert trip["fields"]["on"] == [True, False, 40_000, 0, 0]
+
+    fleet = {"prefix": client.id("van"), "timeZone": "UTC", "pageSize": 1, **RANGE}
+    first, second = client.tripTotals(groupBy=["object"], **fleet, **STOPS)
+    assert (first["id"], first["distance"], first["stops"], first["tripMs"]) == (van, 7, 3, 40_000)
+    on = [True, False, 160_000, 240_000, 120_000]
+    assert second["fields"] == {"on": on, "cab.driver": ["Ada", "Bob", 0, 0, 0]}
+    days = client.tripTotals(groupBy=["day"], **fleet, **STOPS)
+    assert days[0]["period"] == time.strftime("%Y-%m-%d", time.gmtime(START_MS // 1000))
+    assert (days[0]["objects"], sum(it["distance"] for it in days)) == (2, pytest.approx(14))
+
+    [total] = client.visitTotals(groupBy=["fence"], fences=client.id("site:"), **fleet)
+    assert (total["fence"], total["objects"]) == (site, 2)
+    assert (total["durationMs"], total["distance"]) == (280_000, 4)
+    [visit] = client.visits(id=van, fences=client.id("site:"), **RANGE)
+    assert visit["distance"] == 2

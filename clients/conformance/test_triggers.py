@@ -181,3 +181,18 @@ def test_alert_has_no_fence_and_its_events_carry_the_fields(client: Driver) -> N
         dict(kind="exit", subject=van, fields={"speed": 80}, fieldsTruncated=True),
     ]
     assert client.deleteTrigger(name=name) is True
+
+
+def test_alert_has_hours_and_a_condition_that_ends_it(client: Driver) -> None:
+    name, van = client.prefix[:-1], client.id("v")
+    alert = {"where": "speed > 25", "until": "speed < 22", "hours": "outside 06:00-19:00"}
+    client.putTrigger(name=name, subjects=van, timeZone="+02:00", **alert)
+    # 18:00 in that zone, two days ago.
+    start = (int(time.time()) // 86_400 - 2) * 86_400_000 + 16 * 3_600_000
+    times = [start + minutes * 60_000 for minutes in (59, 60, 61, 62, 63)]
+    for at, speed in zip(times, [30, 30, 24, 30, 20], strict=True):
+        client.move(id=van, position=[1, 1], upsert=True, recordedAtMs=at, patch={"speed": speed})
+    client.events(name=name)
+    events = [(event[1], event[4]) for event in client.nextEvents(count=2)]
+    assert events == [("enter", times[1]), ("exit", times[4])]
+    assert client.deleteTrigger(name=name) is True

@@ -1,8 +1,9 @@
 //! Searches in the history: the rules that REST and gRPC share.
 
 use crate::{area::AreaSource, backend::Call, error::ApiError};
-use nomad_core::history_jobs::search::{HistoryQuery, VisitAreas};
+use nomad_core::history_jobs::search::{Grouping, HistoryQuery, VisitAreas};
 use nomad_proto::spatial::area::Shape;
+use nomad_service::ServiceError;
 
 /// Returns the query for exactly one of the two.
 pub fn subjects(id: Option<String>, prefix: Option<String>) -> Result<HistoryQuery, ApiError> {
@@ -17,6 +18,12 @@ pub fn subjects(id: Option<String>, prefix: Option<String>) -> Result<HistoryQue
             Err(ApiError::invalid("prefix", "id and prefix are both given; give one of them"))
         }
     }
+}
+
+pub fn grouping(by: Option<String>, time_zone: Option<String>) -> Result<Grouping, ServiceError> {
+    let mut grouping = by.map_or(Ok(Grouping::default()), |by| Grouping::parse(&by))?;
+    grouping.time_zone = time_zone;
+    Ok(grouping)
 }
 
 /// Returns the areas for exactly one of the two.

@@ -16,7 +16,7 @@ pub struct TriggerEvent<'a> {
     id: AsText<EventId>,
     /// The trigger's name.
     trigger: &'a str,
-    /// `enter`, `exit`, `dwell`, `silent` or `resumed`; `gap` if events of the subject may be missing or repeated here; `dropped` if
+    /// `enter`, `exit`, `dwell`, `silent`, `resumed` or `report`; `gap` if events of the subject may be missing or repeated here; `dropped` if
     /// some were dropped at a limit.
     kind: &'static str,
     /// The id of the object that the event is about.
@@ -33,7 +33,7 @@ pub struct TriggerEvent<'a> {
     position_detail: Option<Base64<'a>>,
     /// When it happened, in Unix milliseconds; for a move, its `recordedAt`.
     time: u64,
-    /// `moved`, `filter`, `area`, `deleted`, `expired`, `stayed` or `timeout`. For `gap`: `adopted` or `merged`. For
+    /// `moved`, `filter`, `area`, `deleted`, `expired`, `stayed`, `timeout` or `reported`. For `gap`: `adopted` or `merged`. For
     /// `dropped`: `limit`, `retention` or `overlap`.
     cause: &'static str,
     /// Counts the events of this subject and trigger from 1.
@@ -41,7 +41,13 @@ pub struct TriggerEvent<'a> {
     /// For `dropped`, the number of events.
     #[serde(skip_serializing_if = "Option::is_none")]
     count: Option<u64>,
-    /// The trigger's `fields` that the subject's value had, by name.
+    /// For `dropped`, the time of the earliest report among those. The history has their positions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    from: Option<u64>,
+    /// The time of the latest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    to: Option<u64>,
+    /// The trigger's `fields` that the subject's value had, by name. For `report`, those of the report itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<Object>))]
     fields: Option<&'a RawValue>,
@@ -66,6 +72,8 @@ impl<'a> TriggerEvent<'a> {
             cause: event.cause.into(),
             sequence: event.sequence,
             count: (event.count > 0).then_some(event.count),
+            from: event.range.map(|range| range.from.0),
+            to: event.range.map(|range| range.to.0),
             fields: event.fields.as_ref().and_then(|it| serde_json::from_str(&it.json).ok()),
             fields_truncated: event.fields.as_ref().and_then(|it| it.is_truncated.then_some(true)),
         }

@@ -7,7 +7,10 @@ use nomad_core::{
     history::{HistorySpec, Sample},
     history_jobs::{
         PAGE_LEN_MAX, TrackPage, TrackQuery,
-        search::{HistoryPage, HistoryQuery, Trip, TripOptions, Visit, VisitAreas},
+        search::{
+            Grouping, HistoryPage, HistoryQuery, Total, Trip, TripOptions, TripSums, Visit,
+            VisitAreas, VisitSums,
+        },
     },
     model::{object::ObjectId, time::UnixMs},
 };
@@ -171,7 +174,44 @@ impl Node {
         options: TripOptions,
     ) -> Result<HistoryPage<Trip>, ServiceError> {
         let mut call = self.begin("getTrips", None);
-        let result = call.history().trips(query, options).await;
+        let result = call.history().trips(query, options, None).await;
+        end(call, result)
+    }
+
+    /// Like [`trips`](Self::trips). Each stop names those of the fences with this prefix that contain it.
+    pub async fn trips_with_fences(
+        &self,
+        query: HistoryQuery,
+        options: TripOptions,
+        fences: &str,
+    ) -> Result<HistoryPage<Trip>, ServiceError> {
+        let mut call = self.begin("getTrips", None);
+        let result = call.history().trips(query, options, Some(fences.to_owned())).await;
+        end(call, result)
+    }
+
+    /// Returns a page of the totals of [trips](Self::trips). By day or by month, the range may have 367 days.
+    pub async fn trip_totals(
+        &self,
+        query: HistoryQuery,
+        options: TripOptions,
+        grouping: Grouping,
+    ) -> Result<HistoryPage<Total<TripSums>>, ServiceError> {
+        let mut call = self.begin("getTripTotals", None);
+        let result = call.history().trip_totals(query, options, grouping).await;
+        end(call, result)
+    }
+
+    /// Like [`trip_totals`](Self::trip_totals), for [visits](Self::visits).
+    pub async fn visit_totals(
+        &self,
+        query: HistoryQuery,
+        areas: VisitAreas,
+        exit_buffer: impl Into<Option<f64>>,
+        grouping: Grouping,
+    ) -> Result<HistoryPage<Total<VisitSums>>, ServiceError> {
+        let mut call = self.begin("getVisitTotals", None);
+        let result = call.history().visit_totals(query, areas, exit_buffer.into(), grouping).await;
         end(call, result)
     }
 

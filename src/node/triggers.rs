@@ -1,15 +1,13 @@
 //! The client API for triggers.
 
-use std::time::Duration;
+use std::{ops::RangeInclusive, time::Duration};
 
 use crate::{Node, client_api::end};
 use nomad_core::{
     filter::Filter,
     model::{object::ObjectId, position::Spot, time::UnixMs},
     trigger::OmittedOptions,
-    trigger::{
-        Cause, Event, EventKind, SubjectEvent, TriggerError, TriggerSpec, Webhook, WebhookOptions,
-    },
+    trigger::{Cause, Event, EventKind, Hours, SubjectEvent, TriggerError, TriggerSpec, Webhook},
 };
 use nomad_security::webhook::{SECRET_FORM, parse_secret};
 use nomad_service::{EventQuery, SecretChange, ServiceError, TriggerInfo};
@@ -61,6 +59,8 @@ pub struct TriggerEvent {
     pub time: UnixMs,
     /// For [`EventKind::Dropped`], the number of events; else 0.
     pub count: u64,
+    /// For [`EventKind::Dropped`], the times of the reports among those. The history has their positions.
+    pub dropped_times: Option<RangeInclusive<UnixMs>>,
     /// The trigger's [fields](Trigger::fields) that the subject's value had, as a JSON object.
     pub fields: Option<String>,
     /// Whether some were left out, because the fields may have 512 bytes.
@@ -115,6 +115,25 @@ impl Trigger {
     /// Creates an alert: an object enters when its value begins to match, and exits when it ceases to. It needs no position.
     pub fn of_values(subjects: impl Into<String>, filter: Filter) -> Self {
         Self(Ok(TriggerSpec::of_values(subjects, filter)), OmittedOptions::ALL)
+    }
+
+    /// Creates a trigger with an event for each safe report, late ones and heartbeats included. A [filter](Self::filter) and
+    /// the [fields](Self::fields) apply to the report's own patch.
+    pub fn of_reports(subjects: impl Into<String>) -> Self {
+        Self(Ok(TriggerSpec::of_reports(subjects)), OmittedOptions::ALL)
+    }
+
+    /// Makes an [alert](Self::of_values) last until this condition holds, instead of until its own ceases to.
+    pub fn until(self, filter: Filter) -> Self {
+        self.with(|spec| spec.until = Some(filter))
+    }
+
+    /// Confines an [alert](Self::of_values) to the reports of some hours, such as `outside Mon-Fri 06:00-19:00` in `Europe/Berlin`.
+    pub fn hours(self, hours: &str, time_zone: &str) -> Self {
+        match Hours::parse(hours, time_zone) {
+            Ok(hours) => self.with(|spec| spec.hours = Some(hours)),
+            Err(error) => Self(Err(error), self.1),
+        }
     }
 
     /// Applies each fence only to the subjects that this property of the fence names, as an id or a list of ids.
@@ -182,20 +201,30 @@ impl Trigger {
 
     /// Sets how long the [webhook](Self::webhook)'s receiver may take for a response: 1 to 60 s, by default 15 s.
     pub fn webhook_timeout(self, timeout: Duration) -> Self {
-        self.with_webhook("webhookTimeout", |options| options.timeout_ms = millis(timeout))
+        self.with_webhook("webhookTimeout", |it| it.options.timeout_ms = millis(timeout))
     }
 
     /// Limits each node's requests in flight to the [webhook](Self::webhook): 1 to 256, by default 32.
     pub fn webhook_concurrency(self, requests: u32) -> Self {
-        self.with_webhook("webhookConcurrency", |options| options.concurrency = requests)
+        self.with_webhook("webhookConcurrency", |it| it.options.concurrency = requests)
     }
 
-    fn with_webhook(self, field: &'static str, change: impl FnOnce(&mut WebhookOptions)) -> Self {
+    /// Sets up to eight headers of the [webhook](Self::webhook)'s requests. By default, the stored ones stay if the URL does.
+    pub fn webhook_headers(
+        mut self,
+        headers: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>,
+    ) -> Self {
+        self.1.webhook_headers = false;
+        let headers = headers.into_iter().map(|(name, value)| (name.into(), value.into()));
+        self.with_webhook("webhookHeaders", |it| it.set_headers(headers))
+    }
+
+    fn with_webhook(self, field: &'static str, change: impl FnOnce(&mut Webhook)) -> Self {
         Self(
             self.0.and_then(|mut spec| {
                 let missing =
                     || TriggerError::invalid(field, "goes with a webhook; set that first");
-                change(&mut spec.webhook.as_mut().ok_or_else(missing)?.options);
+                change(spec.webhook.as_mut().ok_or_else(missing)?);
                 Ok(spec)
             }),
             self.1,
@@ -227,7 +256,8 @@ impl TriggerStatus {
 impl TriggerEvent {
     fn of(stored: SubjectEvent) -> Self {
         let id = stored.id().to_string();
-        let Event { sequence, kind, cause, fence, spot, time, count, fields, .. } = stored.event;
+        let Event { sequence, kind, cause, fence, spot, time, count, fields, range, .. } =
+            stored.event;
         let has_truncated_fields = fields.as_ref().is_some_and(|it| it.is_truncated);
         let fields = fields.map(|it| it.json.to_string());
         Self {
@@ -240,6 +270,7 @@ impl TriggerEvent {
             spot,
             time,
             count,
+            dropped_times: range.map(|it| it.from..=it.to),
             fields,
             has_truncated_fields,
         }

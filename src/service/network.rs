@@ -9,6 +9,7 @@ use nomad_core::{
     home::GroupName,
     model::object::Tier,
     model::time::MonotonicUs,
+    model::wire::Feature,
     network::{status::NetworkError, table::NetworkTable},
     read::group_read::{GroupReadRequest, GroupReadResponse},
     register::error::ReplicationError,
@@ -19,6 +20,7 @@ use nomad_runtime::RequestContext;
 pub(crate) const GROUPS_IN_FLIGHT_MAX: usize = 64;
 /// The timeout of the check of the table with the root.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+const TABLE_POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The time allowed for serving another group's request.
 const SERVE_TIMEOUT_US: u64 = 3_000_000;
 
@@ -34,6 +36,35 @@ impl ServiceCall {
     pub fn scan_end(&self) -> MonotonicUs {
         let now = self.service.system.clock.monotonic();
         now.plus_us(self.cx.deadline.map_or(u64::MAX, |deadline| deadline.since(now)) / 2)
+    }
+
+    /// Returns `None` until this node has the network's table.
+    fn support_of(&self, feature: Feature) -> Option<bool> {
+        let of_network = self.service.map.network().table.as_ref().map(|it| it.header.wire_version);
+        let view = self.service.view.load();
+        let of_group = view.group().map(|table| table.wire_version());
+        let mut versions = of_network.into_iter().chain(of_group);
+        (of_network.is_some() || !view.is_federated())
+            .then(|| versions.all(|it| it.supports(feature)))
+    }
+
+    pub(crate) fn do_all_nodes_support(&self, feature: Feature) -> bool {
+        self.support_of(feature) == Some(true)
+    }
+
+    /// Like [`do_all_nodes_support`](Self::do_all_nodes_support). A node that has just started may need a moment to know.
+    pub(crate) async fn await_support(&self, feature: Feature) -> Result<bool, ServiceError> {
+        self.service.await_group(self.cx).await?;
+        let until = self.scan_end();
+        loop {
+            match self.support_of(feature) {
+                Some(is_supported) => return Ok(is_supported),
+                None if until <= self.service.system.clock.monotonic() => {
+                    return Err(NetworkError::NotJoined.into());
+                }
+                None => tokio::time::sleep(TABLE_POLL_INTERVAL).await,
+            }
+        }
     }
 
     /// Returns a table that was current after the call began and lists the node's group, `own`

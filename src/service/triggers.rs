@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, future::join_all, stream};
 
 use crate::{ServiceCall, ServiceError, Storage, WorldMap, realtime::FenceWatches};
 use nomad_actors::{
@@ -18,15 +18,18 @@ use nomad_actors::{
     triggers::{TriggerPeers, TriggerStatusCell, TriggersActor, TriggersArgs, Webhooks},
 };
 use nomad_core::{
+    access::IdSet,
     home::group_message::ObjectOp,
     model::{
         object::ObjectId,
         time::{MonotonicUs, UnixMs},
+        wire::Feature,
     },
     register::{RegisterOutcome, error::ReplicationError},
     trigger::{
         EventId, PAGE_EVENTS_MAX, Rule, SECRET_OVERLAP_DEFAULT_MS, SubjectEvent, TriggerError,
-        TriggerReport, TriggerRequest, TriggerResponse, TriggerSpec, TriggerStep, check_name,
+        TriggerReport, TriggerRequest, TriggerResponse, TriggerSpec, TriggerStep, Webhook,
+        check_name,
     },
 };
 use nomad_ports::peer_transport::Service;
@@ -52,7 +55,7 @@ pub struct Triggers {
 /// A trigger with its state in the whole network.
 #[derive(Debug, Clone)]
 pub struct TriggerInfo {
-    /// Without the webhook's secret. Only an admin sees its URL.
+    /// Without the webhook's secret and the values of its headers. Only an admin sees its URL.
     pub rule: Rule,
     pub report: TriggerReport,
     /// The groups and members that the report lacks.
@@ -191,10 +194,45 @@ impl<'a> TriggerCall<'a> {
         self.call.service.system.clock.monotonic()
     }
 
-    /// Returns a trigger whose events the caller may have.
+    /// Returns a trigger of which the caller may have all events.
     pub(crate) async fn rule(&self, name: &str) -> Result<Arc<Rule>, ServiceError> {
         check_name(name)?;
         self.call.authorize(|access| access.check_events(name))?;
+        self.find(name).await
+    }
+
+    /// Returns the subjects whose events of a trigger the caller may have.
+    fn subjects(&self, name: &str) -> Result<IdSet, ServiceError> {
+        check_name(name)?;
+        Ok(self
+            .call
+            .access
+            .as_ref()
+            .map_or(Ok(IdSet::all()), |access| access.event_subjects(name))?)
+    }
+
+    /// Like [`subjects`](Self::subjects), for a request that passes them on to other nodes.
+    async fn shared_subjects(&self, name: &str) -> Result<IdSet, ServiceError> {
+        let subjects = self.subjects(name)?;
+        if !subjects.is_all() && !self.call.await_support(Feature::RestrictedEvents).await? {
+            return Err(
+                TriggerError::before_upgrade("a grant for the events of some subjects").into()
+            );
+        }
+        Ok(subjects)
+    }
+
+    /// Returns the trigger of some events that the caller may have.
+    async fn rule_of(&self, name: &str, ids: &[EventId]) -> Result<Arc<Rule>, ServiceError> {
+        check_name(name)?;
+        self.call
+            .authorize(|access| access.check_events_of(name, ids.iter().map(|id| &id.subject)))?;
+        let rule = self.find(name).await?;
+        check_count(ids)?;
+        Ok(rule)
+    }
+
+    async fn find(&self, name: &str) -> Result<Arc<Rule>, ServiceError> {
         self.call.service.await_group(self.call.cx).await?;
         let find = || self.peers().catalog.with(|it| it.rules().trigger(name).cloned());
         if find().is_err() {
@@ -229,6 +267,11 @@ impl<'a> TriggerCall<'a> {
             checked.map_err(|reason| TriggerError::invalid("webhook", reason))?;
         }
         self.call.service.await_group(self.call.cx).await?;
+        if let Some(option) = spec.tagged_option()
+            && !self.call.await_support(Feature::TaggedOptions).await?
+        {
+            return Err(TriggerError::before_upgrade(option).into());
+        }
         let may_overlap = secret.overlap_ms > 0;
         let until =
             UnixMs(self.call.service.system.clock.wall().0.saturating_add(secret.overlap_ms));
@@ -282,7 +325,8 @@ impl<'a> TriggerCall<'a> {
     }
 
     pub async fn get(&self, name: &str) -> Result<TriggerInfo, ServiceError> {
-        let described = self.describe(vec![self.rule(name).await?]).await.pop();
+        let subjects = self.shared_subjects(name).await?;
+        let described = self.describe_for(vec![self.find(name).await?], &subjects).await.pop();
         Ok(described.ok_or(ReplicationError::NotReady)?)
     }
 
@@ -290,19 +334,37 @@ impl<'a> TriggerCall<'a> {
     pub async fn list(&self) -> Result<Vec<TriggerInfo>, ServiceError> {
         self.call.service.await_group(self.call.cx).await?;
         self.await_rules().await?;
+        let mut by_subjects = Vec::<(IdSet, Vec<Arc<Rule>>)>::new();
         let mut rules = self.peers().catalog.with(|it| it.triggers().to_vec());
-        rules.retain(|rule| self.call.authorize(|access| access.check_events(&rule.name)).is_ok());
-        Ok(if rules.is_empty() { Vec::new() } else { self.describe(rules).await })
+        rules.retain(|rule| self.subjects(&rule.name).is_ok());
+        for rule in rules {
+            let subjects = self.shared_subjects(&rule.name).await?;
+            match by_subjects.iter_mut().find(|(known, _)| *known == subjects) {
+                Some((_, rules)) => rules.push(rule),
+                None => by_subjects.push((subjects, vec![rule])),
+            }
+        }
+        let described =
+            by_subjects.iter().map(|(subjects, rules)| self.describe_for(rules.clone(), subjects));
+        let mut all = join_all(Vec::from_iter(described)).await.concat();
+        all.sort_by(|a, b| a.rule.name.cmp(&b.rule.name));
+        Ok(all)
     }
 
     pub(crate) async fn describe(&self, rules: Vec<Arc<Rule>>) -> Vec<TriggerInfo> {
-        let TriggerResponse { reports, missing, .. } = self.peers().report(&rules).await;
+        self.describe_for(rules, &IdSet::all()).await
+    }
+
+    async fn describe_for(&self, rules: Vec<Arc<Rule>>, subjects: &IdSet) -> Vec<TriggerInfo> {
+        let TriggerResponse { reports, missing, .. } = self.peers().report(&rules, subjects).await;
         let is_admin = self.call.authorize(|access| access.check_admin()).is_ok();
         let describe = |(rule, mut report): (Arc<Rule>, TriggerReport)| {
             let mut rule = Rule::clone(&rule);
             rule.spec.webhook.take_if(|_| !is_admin);
-            if let Some(webhook) = &mut rule.spec.webhook {
-                (webhook.secret, webhook.options.previous) = Default::default();
+            rule.spec.webhook.iter_mut().for_each(Webhook::hide_secrets);
+            // The fences may be those of other customers.
+            if !subjects.is_all() {
+                report.invalid.clear();
             }
             report.queue.problems.error.take_if(|_| !is_admin);
             TriggerInfo { rule, report, missing: missing.clone() }
@@ -341,14 +403,15 @@ impl<'a> TriggerCall<'a> {
         ))?;
         let (peers, until) =
             (self.peers(), self.call.scan_end().min(self.now().plus_us(wait_ms * 1_000)));
+        let subjects = self.shared_subjects(name).await?;
         loop {
-            let trigger = self.rule(name).await?.created;
-            let page = peers.take(peers.network(), trigger, limit, lease_ms).await;
+            let trigger = self.find(name).await?.created;
+            let page = peers.take(peers.network(), trigger, &subjects, limit, lease_ms).await;
             let left_ms = until.since(self.now()) / 1_000;
             if !page.events.is_empty() || left_ms == 0 || self.call.service.triggers.is_stopping() {
                 return Ok(page.into());
             }
-            if !peers.wait(peers.network(), trigger, left_ms).await {
+            if !peers.wait(peers.network(), trigger, &subjects, left_ms).await {
                 // Every peer may have failed at once.
                 tokio::time::sleep(
                     POLL_INTERVAL.min(Duration::from_micros(until.since(self.now()))),
@@ -367,25 +430,28 @@ impl<'a> TriggerCall<'a> {
         name: &str,
         since: UnixMs,
     ) -> Result<EventPage, ServiceError> {
-        let (peers, trigger) = (self.peers(), self.rule(name).await?.created);
-        Ok(peers.gather(peers.network(), TriggerRequest::Recent { trigger, since }).await.into())
+        let subjects = self.subjects(name)?;
+        let trigger = self.find(name).await?.created;
+        let peers = self.peers();
+        let mut recent =
+            peers.gather(peers.network(), TriggerRequest::Recent { trigger, since }).await;
+        recent.events.retain(|it| subjects.contains(it.subject.as_str()));
+        Ok(recent.into())
     }
 
     /// Ends the leases of events, so that they are delivered again at once. A node that does not respond
     /// lets its leases expire.
     pub async fn release_events(&self, name: &str, ids: Vec<EventId>) -> Result<(), ServiceError> {
-        let (peers, trigger) = (self.peers(), self.rule(name).await?.created);
-        check_count(&ids)?;
-
+        let trigger = self.rule_of(name, &ids).await?.created;
+        let peers = self.peers();
         peers.gather(peers.network(), TriggerRequest::Release { trigger, ids }).await;
         Ok(())
     }
 
     /// Removes events. Those that are gone already are ignored, so a request can be repeated.
     pub async fn acknowledge(&self, name: &str, ids: Vec<EventId>) -> Result<(), ServiceError> {
-        let rule = self.rule(name).await?;
+        let rule = self.rule_of(name, &ids).await?;
         let trigger = rule.created;
-        check_count(&ids)?;
         let mut by_subject = BTreeMap::<ObjectId, Vec<u64>>::new();
         ids.into_iter()
             .filter(|id| rule.spec.covers(&id.subject))

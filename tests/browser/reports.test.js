@@ -6,7 +6,7 @@ import { after, before, test } from "node:test";
 
 import { csvNumber, toCsv } from "../../src/api/rest/console/reports/csv.js";
 import { Search } from "../../src/api/rest/console/reports/search.js";
-import { addToTotals, rangeOfDay } from "../../src/api/rest/console/reports/totals.js";
+import { rangeOfDay } from "../../src/api/rest/console/reports/totals.js";
 import { call, drawn, launchBrowser, openTab, openView, shows, startBehindProxy, startDev, submit } from "./support.js";
 
 const MINUTE_MS = 60_000;
@@ -152,10 +152,9 @@ test("on a plane the table needs a radius, and requests only the pages that it s
     return call("PUT", `${plane.origin}/nomad/v1/${historyPath(`=bot${1000 + number}`, items)}`, JSON.stringify({ items }));
   }));
   let requests = 0;
-  // With an odd limit, pages end between a vehicle's two items.
-  const prepare = (tab) => tab.route("**/history/trips?*", (route) => {
+  const prepare = (tab) => tab.route("**/history/trips/totals?*", (route) => {
     requests++;
-    return route.continue({ url: route.request().url().replace(/limit=\d+/, "limit=71") });
+    return route.continue({ url: route.request().url().replace(/limit=\d+/, "limit=36") });
   });
   const page = await openTab(t, browser, `${plane.origin}/nomad/world?view=reports&day=${DAY}`, { timezoneId, prepare, isExpected: (problem) => problem.includes("status of 400") });
   await shows(page, "#report-notice", "give the radius of a stop");
@@ -192,7 +191,8 @@ test("the console creates paired triggers and alerts, and shows the fields of ev
 });
 
 test("a search ends at its limit of rows, and goes on after an empty page or a failure", async () => {
-  const trip = (id) => ({ id, kind: "trip", start: 0, end: 1, distance: 1, maxSpeed: 1, straightDistance: 0, cutAtStart: false });
+  const trip = (id) => ({ id, distance: 1 });
+  const add = (rows, item) => rows.at(-1)?.id === item.id ? rows.at(-1).distance += item.distance : rows.push(item);
   const pages = [{ items: [trip("a")], next: "1" }, { items: [], next: "2" }, { items: [trip("a"), trip("b"), trip("c")], next: "3" }];
   let hasFailed = false;
   const request = async (target) => {
@@ -201,7 +201,7 @@ test("a search ends at its limit of rows, and goes on after an empty page or a f
     hasFailed = true;
     throw new Error("busy");
   };
-  const search = new Search({ request }, { path: "trips", query: {}, rowsMax: 2, add: addToTotals });
+  const search = new Search({ request }, { path: "trips", query: {}, rowsMax: 2, add });
   await assert.rejects(search.load(1), /busy/);
   assert.deepEqual(search.rows, []);
   await Promise.all([search.load(Infinity), search.load(1)]);

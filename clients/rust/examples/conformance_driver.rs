@@ -86,6 +86,10 @@ struct Request {
     end_ms: Option<u64>,
     at_ms: u64,
     pair_by: Option<String>,
+    until: Option<String>,
+    hours: Option<String>,
+    time_zone: Option<String>,
+    group_by: Vec<String>,
     stop_ms: Option<u64>,
     stop_radius: Option<f64>,
     gap_ms: Option<u64>,
@@ -325,6 +329,9 @@ impl Request {
                     NewTrigger { subjects, fences, r#where, dwell_ms, ..NewTrigger::default() };
                 let options = TriggerOptions::default()
                     .fields(&self.fields)
+                    .optional(self.until.clone(), TriggerOptions::until)
+                    .optional(self.hours.clone(), TriggerOptions::hours)
+                    .optional(self.time_zone.clone(), TriggerOptions::time_zone)
                     .optional(self.pair_by.clone(), TriggerOptions::pair_by)
                     .optional(self.silent_ms.map(Duration::from_millis), TriggerOptions::silent);
                 let put = client.put_trigger_with(&self.name, trigger, options);
@@ -353,22 +360,44 @@ impl Request {
                 .map(|it| json!(it.fields))
                 .collect(),
             "positionAt" => client.position_at(id, time(self.at_ms)).await?.map(sample).into(),
-            "trips" => {
+            "trips" | "tripTotals" => {
                 let search = self
                     .search(client.trips(self.subjects()))
                     .optional(self.stop_ms.map(Duration::from_millis), HistorySearch::stop)
                     .optional(self.stop_radius, HistorySearch::stop_radius)
                     .optional(self.gap_ms.map(Duration::from_millis), HistorySearch::gap);
-                search.await?.into_iter().map(trip).collect()
+                let fences = Some(self.fences.clone()).filter(|it| !it.is_empty());
+                match self.time_zone.as_ref() {
+                    Some(zone) => search
+                        .totals(&self.group_by.join(","), zone)
+                        .await?
+                        .into_iter()
+                        .map(trip_total)
+                        .collect(),
+                    None => search
+                        .optional(fences, HistorySearch::fences)
+                        .await?
+                        .into_iter()
+                        .map(trip)
+                        .collect(),
+                }
             }
-            "visits" => {
+            "visits" | "visitTotals" => {
                 let search = match self.area {
                     Some(_) => client.visits(self.subjects(), self.area()),
                     None => client.visits_to_fences(self.subjects(), &self.fences),
                 };
                 let search =
                     self.search(search).optional(self.exit_buffer, HistorySearch::exit_buffer);
-                search.await?.into_iter().map(visit).collect()
+                match self.time_zone.as_ref() {
+                    Some(zone) => search
+                        .totals(&self.group_by.join(","), zone)
+                        .await?
+                        .into_iter()
+                        .map(visit_total)
+                        .collect(),
+                    None => search.await?.into_iter().map(visit).collect(),
+                }
             }
             "forget" => client.forget(id, Forget::default().rewrite(false)).await?.into(),
             "eraseHistory" => client
@@ -577,6 +606,8 @@ fn trip(trip: Trip) -> Value {
         "straightDistance": trip.straight_distance,
         "cutAtStart": trip.cut_at_start,
         "cutAtEnd": trip.cut_at_end,
+        "fields": field_summaries(trip.fields),
+        "fences": trip.fences,
     })
 }
 
@@ -588,6 +619,43 @@ fn visit(visit: Visit) -> Value {
         "end": unix_ms(visit.end),
         "cutAtStart": visit.cut_at_start,
         "cutAtEnd": visit.cut_at_end,
+        "distance": visit.distance,
+    })
+}
+
+fn field_summaries(
+    fields: std::collections::BTreeMap<String, nomad_client::FieldSummary>,
+) -> Value {
+    let summary = |it: nomad_client::FieldSummary| {
+        json!([
+            it.first,
+            it.last,
+            it.true_time.as_millis(),
+            it.false_time.as_millis(),
+            it.stop_true_time.as_millis()
+        ])
+    };
+    fields.into_iter().map(|(name, it)| (name, summary(it))).collect()
+}
+
+fn trip_total(total: nomad_client::TripTotal) -> Value {
+    json!({
+        "id": total.id,
+        "period": total.period,
+        "objects": total.objects,
+        "distance": total.distance,
+        "stops": total.stops,
+        "tripMs": total.trip_time.as_millis(),
+        "fields": field_summaries(total.fields),
+    })
+}
+
+fn visit_total(total: nomad_client::VisitTotal) -> Value {
+    json!({
+        "fence": total.fence,
+        "objects": total.objects,
+        "distance": total.distance,
+        "durationMs": total.duration.as_millis(),
     })
 }
 

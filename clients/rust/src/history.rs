@@ -42,7 +42,7 @@ pub struct Sample {
     pub position: Position,
     /// The payload attached to the position.
     pub detail: Option<Bytes>,
-    /// The numbers and truth values that the report's patch had for the rule's fields.
+    /// The values that the report had for the rule's fields.
     pub fields: BTreeMap<String, serde_json::Value>,
 }
 
@@ -86,7 +86,7 @@ impl HistoryRule {
         Self { into: Some(prefix.into()), ..self }
     }
 
-    /// Also records these fields of each move's patch, if they are numbers or truth values; at most eight.
+    /// Also records these fields of each report, if they are numbers, truth values or short texts; at most eight.
     pub fn fields(self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self { fields: names.into_iter().map(Into::into).collect(), ..self }
     }

@@ -7,10 +7,12 @@ use std::{
 
 use futures::{TryStreamExt as _, future::BoxFuture, stream::BoxStream};
 use http::Method;
+use serde::de::DeserializeOwned;
 
 use crate::{
-    Area, Client, Error, Position, Target,
+    Area, Client, Error, FieldSummary, Position, Target, TripTotal, VisitTotal,
     clock::{from_unix_ms, unix_ms},
+    history_totals,
     operator::{self, TripPage, VisitPage},
     query::{Page, paged_items},
     transport::{Failure, Request, Response},
@@ -68,10 +70,16 @@ pub struct Trip {
     pub cut_at_start: bool,
     /// Whether it continues after the range.
     pub cut_at_end: bool,
+    /// The recorded fields that the object has reported, by name.
+    pub fields: BTreeMap<String, FieldSummary>,
+    /// The first 16 of the search's [fences](HistorySearch::fences) that contain a stop.
+    pub fences: Vec<String>,
+    /// Whether further fences contain it.
+    pub fences_truncated: bool,
 }
 
 /// An object's stay in an area.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Visit {
     /// The object's id.
@@ -86,14 +94,20 @@ pub struct Visit {
     pub cut_at_start: bool,
     /// Whether it may have lasted longer: the range, the track's end or a gap cuts it.
     pub cut_at_end: bool,
+    /// How far the object has moved between the start and the end.
+    pub distance: f64,
 }
+
+// A distance is a number.
+impl Eq for Visit {}
 
 fn time(unix_ms: u64) -> SystemTime {
     from_unix_ms(unix_ms).unwrap_or(UNIX_EPOCH)
 }
 
 fn decode_trips(response: Response) -> Result<Page<Trip>, Failure> {
-    let TripPage { items, next } = response.json()?;
+    let TripPage { items, next, warnings } = response.json()?;
+    warnings.iter().flatten().for_each(|warning| tracing::warn!("{warning}"));
     let position = |operator::TripPosition { x, y }| Position { x, y, z: None };
     let trips = items.into_iter().map(|item| Trip {
         id: item.id,
@@ -107,6 +121,9 @@ fn decode_trips(response: Response) -> Result<Page<Trip>, Failure> {
         straight_distance: item.straight_distance,
         cut_at_start: item.cut_at_start,
         cut_at_end: item.cut_at_end,
+        fields: item.fields.and_then(|it| serde_json::from_value(it).ok()).unwrap_or_default(),
+        fences: item.fences.unwrap_or_default(),
+        fences_truncated: item.fences_truncated.unwrap_or_default(),
     });
     Ok((trips.collect(), next))
 }
@@ -121,6 +138,7 @@ fn decode_visits(response: Response) -> Result<Page<Visit>, Failure> {
         end: time(item.end),
         cut_at_start: item.cut_at_start,
         cut_at_end: item.cut_at_end,
+        distance: item.distance,
     });
     Ok((visits.collect(), next))
 }
@@ -219,7 +237,32 @@ impl<T: Send + 'static> HistorySearch<T> {
     }
 }
 
+impl<T: Send + 'static> HistorySearch<T> {
+    /// `group_by` is a list such as `object,day`.
+    fn into_totals<U: DeserializeOwned + Send + 'static>(
+        self,
+        group_by: &str,
+        time_zone: &str,
+    ) -> HistorySearch<U> {
+        let Self { request, parameters, target, .. } = self;
+        let request = request.map(|it| it.below("/totals"));
+        let search = HistorySearch { request, parameters, decode: history_totals::decode, target };
+        search.set("by", group_by.to_owned()).set("timeZone", time_zone.to_owned())
+    }
+}
+
 impl HistorySearch<Trip> {
+    /// Yields the totals of the items instead. `group_by` has some of `object`, and `day` or `month`, as in
+    /// `object,day`. By day or by month, the range may have 367 days.
+    pub fn totals(self, group_by: &str, time_zone: &str) -> HistorySearch<TripTotal> {
+        self.into_totals(group_by, time_zone)
+    }
+
+    /// Makes each stop name the fences with this prefix that contain it.
+    pub fn fences(self, prefix: impl Into<String>) -> Self {
+        self.set("fences", prefix.into())
+    }
+
     /// The shortest stop; by default five minutes.
     pub fn stop(self, duration: Duration) -> Self {
         self.set("stopMs", duration.as_millis().to_string())
@@ -238,6 +281,11 @@ impl HistorySearch<Trip> {
 }
 
 impl HistorySearch<Visit> {
+    /// Like the totals of trips. `group_by` may also have `fence`.
+    pub fn totals(self, group_by: &str, time_zone: &str) -> HistorySearch<VisitTotal> {
+        self.into_totals(group_by, time_zone)
+    }
+
     /// How far an object must be from an area to have left it; by default 30 metres on Earth, and
     /// 0 on a plane.
     pub fn exit_buffer(self, distance: f64) -> Self {

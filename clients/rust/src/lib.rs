@@ -47,6 +47,7 @@ mod forget;
 mod heartbeat;
 mod history;
 mod history_search;
+mod history_totals;
 mod hub;
 mod move_queue;
 mod moves;
@@ -84,6 +85,7 @@ pub use self::{
     heartbeat::Heartbeat,
     history::{HistoryRule, PartialTrack, Sample},
     history_search::{HistorySearch, Subjects, Trip, Visit},
+    history_totals::{FieldSummary, TripTotal, VisitTotal},
     moves::{Move, MoveResult},
     object::{Entry, Object, Position, Value},
     positions::{Positions, RefusedMove},

@@ -1238,6 +1238,9 @@ pub struct TriggerList {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Trip {
+    pub fields: Option<serde_json::Value>,
+    pub fences: Option<Vec<String>>,
+    pub fences_truncated: Option<bool>,
     /// Whether the item continues after the range.
     pub cut_at_end: bool,
     /// Whether the item began before the range.
@@ -1268,6 +1271,7 @@ pub struct Trip {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TripPage {
+    pub warnings: Option<Vec<String>>,
     /// By object, and then by start. There may be none although another page follows.
     pub items: Vec<Trip>,
     /// The `cursor` of the next page; null on the last page.
@@ -1289,6 +1293,7 @@ pub struct TripPosition {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Visit {
+    pub distance: f64,
     /// Whether the visit may have lasted longer: the range, the end of the track or a gap cuts it.
     pub cut_at_end: bool,
     /// Whether the visit may have begun earlier: the range, the start of the track or a gap cuts

@@ -47,9 +47,55 @@ pub struct TriggerOptions {
     pair_by: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     fields: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    until: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hours: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time_zone: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    webhook_headers: Option<Headers>,
+}
+
+#[derive(Clone, Serialize)]
+struct Headers(BTreeMap<String, String>);
+
+// The values are secret.
+impl std::fmt::Debug for Headers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_list().entries(self.0.keys()).finish()
+    }
 }
 
 impl TriggerOptions {
+    /// An alert ends once this condition holds, instead of once `where` ceases to.
+    #[must_use]
+    pub fn until(self, condition: impl Into<String>) -> Self {
+        Self { until: Some(condition.into()), ..self }
+    }
+
+    /// Confines an alert to the reports of some hours, such as `outside Mon-Fri 06:00-19:00`. It needs a [zone](Self::time_zone).
+    #[must_use]
+    pub fn hours(self, hours: impl Into<String>) -> Self {
+        Self { hours: Some(hours.into()), ..self }
+    }
+
+    /// The zone of the hours, such as `Europe/Berlin`.
+    #[must_use]
+    pub fn time_zone(self, zone: impl Into<String>) -> Self {
+        Self { time_zone: Some(zone.into()), ..self }
+    }
+
+    /// Up to eight headers of the webhook's requests; by default the present ones, if the URL stays.
+    #[must_use]
+    pub fn webhook_headers(
+        self,
+        headers: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>,
+    ) -> Self {
+        let headers = headers.into_iter().map(|(name, value)| (name.into(), value.into()));
+        Self { webhook_headers: Some(Headers(headers.collect())), ..self }
+    }
+
     /// Each fence applies only to the subjects that this property of the fence names, as an id or a list of ids.
     #[must_use]
     pub fn pair_by(self, property: impl Into<String>) -> Self {
@@ -101,6 +147,10 @@ pub struct EventWithFields {
     /// Whether some were left out, because the fields may have 512 bytes.
     #[serde(default)]
     pub fields_truncated: bool,
+    /// For `dropped`, the time of the earliest report among those, in Unix milliseconds.
+    pub from: Option<u64>,
+    /// The time of the latest.
+    pub to: Option<u64>,
 }
 
 #[derive(Deserialize)]

@@ -3,7 +3,10 @@
 import { Invalid, NotFound, OutcomeUnknown, PreconditionFailed, Unavailable, warn } from "./errors.js";
 import { type Area, type Position, asArea, queryArea, toPoint } from "./geometry.js";
 import { type HistoryOptions, type HistoryRuleOptions, type PartialTrack, type Sample, encodeHistoryRule, historyPath, historyRulePath, partialTrackOf, samplesOf } from "./history.js";
-import { type Trip, type TripsOptions, type Visit, type VisitsOptions, tripOf, tripsQuery, visitOf, visitsQuery } from "./history-search.js";
+import {
+  type Trip, type TripTotal, type TripTotalsOptions, type TripsOptions, type Visit, type VisitTotal, type VisitTotalsOptions, type VisitsOptions,
+  groupingQuery, tripOf, tripsQuery, visitOf, visitsQuery,
+} from "./history-search.js";
 import { type Hit, type StoredObject, decodeSortKey, hitOf, objectOfResponse, versionOf } from "./objects.js";
 import {
   type BatchOperation, type Condition, type IncrementOptions, type MoveChanges, type MoveOperation, type Operation, type OperationResult, type PutOptions,
@@ -15,7 +18,7 @@ import { PositionStream, type PositionStreamOptions } from "./positions.js";
 import { type Deadline, backoffMs } from "./scope.js";
 import { type CallOptions, type Mode, type ModeOptions, type Settings, checkMode } from "./settings.js";
 import { type Call, type Resend, Transport, parseJson } from "./transport.js";
-import { type AlertOptions, type Events, type EventsOptions, type SilenceOptions, type Trigger, type TriggerOptions, consume, encodeTrigger, triggerPath } from "./triggers.js";
+import { type AlertOptions, type Events, type EventsOptions, type ReportsOptions, type SilenceOptions, type Trigger, type TriggerOptions, consume, encodeTrigger, triggerPath } from "./triggers.js";
 import { type Query, type Value, checkId, checkInteger, encodeValue, objectPath, toBytes, toJson, withQuery } from "./values.js";
 import { View, type ViewOptions } from "./view.js";
 import { Watch, type WatchOptions } from "./watch.js";
@@ -224,7 +227,7 @@ export class BaseClient {
   }
 
   /** Creates or changes a trigger. The result has its webhook's secret. */
-  async putTrigger(name: string, options: TriggerOptions | SilenceOptions | AlertOptions): Promise<Trigger> {
+  async putTrigger(name: string, options: TriggerOptions | SilenceOptions | AlertOptions | ReportsOptions): Promise<Trigger> {
     checkOptions("putTrigger", options);
     return await this.#call({ ...jsonRequest("PUT", triggerPath(name), encodeTrigger(options)), resend: "untilDeadline" }, options, parseJson<Trigger>);
   }
@@ -309,6 +312,22 @@ export class BaseClient {
     const query = visitsQuery(options), path = "/nomad/v1/history/visits";
     const request = options.area === undefined ? { method: "GET", path } : jsonRequest("POST", path, queryArea(options.area));
     for await (const { items } of this.#pages<Schemas["VisitPage"]>(request, query, options)) yield* items.map(visitOf);
+  }
+
+  /** Iterates over the totals of `trips`, by default one for each object. */
+  async *tripTotals(options: TripTotalsOptions): AsyncGenerator<TripTotal, void> {
+    checkOptions("tripTotals", options);
+    const query = { ...tripsQuery(options), ...groupingQuery(options) };
+    for await (const { items } of this.#pages<Schemas["TripTotalPage"]>({ method: "GET", path: "/nomad/v1/history/trips/totals" }, query, options)) yield* items;
+  }
+
+  /** Like `tripTotals`, for `visits`. */
+  async *visitTotals(options: VisitTotalsOptions): AsyncGenerator<VisitTotal, void> {
+    checkOptions("visitTotals", options);
+    const query = { ...visitsQuery(options), ...groupingQuery(options) };
+    const path = "/nomad/v1/history/visits/totals";
+    const request = options.area === undefined ? { method: "GET", path } : jsonRequest("POST", path, queryArea(options.area));
+    for await (const { items } of this.#pages<Schemas["VisitTotalPage"]>(request, query, options)) yield* items;
   }
 
   /** Erases an object's positions between two times, by default all, and returns their number. After any error, a part may be erased. */

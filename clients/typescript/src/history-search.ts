@@ -28,7 +28,24 @@ export interface TripsOptions extends HistorySearchOptions {
   stopRadius?: number;
   /** The time without a sample that is a gap, if the object is far away afterwards; default 90 minutes. */
   gapMs?: number;
+  /** The prefix of some fences. Each stop names those that contain it. */
+  fences?: string;
 }
+
+/** By day or by month, the range may have 367 days. */
+export interface GroupingOptions {
+  /** The keys of the totals; by default `object`. Only visits have `fence`. */
+  groupBy?: ("object" | "fence" | "day" | "month")[];
+  /** The zone of the days and months, such as `Europe/Berlin`; by default UTC. */
+  timeZone?: string;
+}
+
+export interface TripTotalsOptions extends Omit<TripsOptions, "fences">, GroupingOptions {}
+export interface VisitTotalsOptions extends VisitsOptions, GroupingOptions {}
+
+export type FieldSummary = Schemas["FieldSummary"];
+export type TripTotal = Schemas["TripTotal"];
+export type VisitTotal = Schemas["VisitTotal"];
 
 /** Give `area` or `fences`. */
 export interface VisitsOptions extends HistorySearchOptions {
@@ -60,6 +77,11 @@ export interface Trip {
   cutAtStart: boolean;
   /** Whether it continues after the range. */
   cutAtEnd: boolean;
+  /** The recorded fields that the object has reported, by name. */
+  fields: Record<string, FieldSummary>;
+  /** The first 16 of the search's `fences` that contain a stop. */
+  fences: string[];
+  fencesTruncated: boolean;
 }
 
 /** An object's stay in an area. Times are Unix milliseconds. */
@@ -76,6 +98,8 @@ export interface Visit {
   cutAtStart: boolean;
   /** Whether it may have lasted longer: the range, the track's end or a gap cuts it. */
   cutAtEnd: boolean;
+  /** How far the object has moved between the start and the end. */
+  distance: number;
 }
 
 function searchQuery(options: HistorySearchOptions): Query {
@@ -88,8 +112,13 @@ function searchQuery(options: HistorySearchOptions): Query {
 }
 
 export function tripsQuery(options: TripsOptions): Query {
-  const { stopMs, stopRadius, gapMs } = options;
-  return { ...searchQuery(options), stopMs, stopRadius, gapMs };
+  const { stopMs, stopRadius, gapMs, fences } = options;
+  return { ...searchQuery(options), stopMs, stopRadius, gapMs, fences };
+}
+
+export function groupingQuery({ groupBy, timeZone }: GroupingOptions): Query {
+  if (groupBy !== undefined && !Array.isArray(groupBy)) throw new Invalid('groupBy must be an array, such as ["object", "day"]');
+  return { by: groupBy?.join(","), timeZone };
 }
 
 export function visitsQuery(options: VisitsOptions): Query {
@@ -98,10 +127,11 @@ export function visitsQuery(options: VisitsOptions): Query {
   return { ...searchQuery(options), fences, exitBuffer };
 }
 
-export function tripOf({ id, kind, start, end, first, last, distance, maxSpeed, straightDistance, cutAtStart, cutAtEnd }: Schemas["Trip"]): Trip {
-  return { id, kind, start, end, first: decodePoint(first), last: decodePoint(last), distance, maxSpeed, straightDistance, cutAtStart, cutAtEnd };
+export function tripOf({ id, kind, start, end, first, last, distance, maxSpeed, straightDistance, cutAtStart, cutAtEnd, ...more }: Schemas["Trip"]): Trip {
+  const optional = { fields: more.fields ?? {}, fences: more.fences ?? [], fencesTruncated: more.fencesTruncated ?? false };
+  return { id, kind, start, end, first: decodePoint(first), last: decodePoint(last), distance, maxSpeed, straightDistance, cutAtStart, cutAtEnd, ...optional };
 }
 
-export function visitOf({ id, fence, start, end, cutAtStart, cutAtEnd }: Schemas["Visit"]): Visit {
-  return { id, fence: fence ?? undefined, start, end, cutAtStart, cutAtEnd };
+export function visitOf({ id, fence, start, end, cutAtStart, cutAtEnd, distance }: Schemas["Visit"]): Visit {
+  return { id, fence: fence ?? undefined, start, end, cutAtStart, cutAtEnd, distance };
 }

@@ -16,7 +16,7 @@ export interface HistoryRuleOptions extends CallOptions {
   minIntervalMs?: number;
   /** The prefix of the objects that store the history; default `history:`. */
   into?: string;
-  /** Up to eight fields of a move's patch whose numbers or truth values are recorded with its position. */
+  /** Up to eight fields of a report that are recorded with its position: numbers, truth values and short texts. */
   fields?: string[];
 }
 
@@ -32,8 +32,8 @@ export interface Sample {
   time: number;
   position: Point;
   detail?: Uint8Array;
-  /** The values that the report's patch had for the rule's fields; absent if it had none. */
-  fields?: Record<string, number | boolean>;
+  /** The values that the report had for the rule's fields; absent if it had none. */
+  fields?: Record<string, number | boolean | string>;
 }
 
 /** The result of a read that leaves out the hours that cannot be read. */

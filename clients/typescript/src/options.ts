@@ -8,7 +8,7 @@ const TYPES: Record<string, string | undefined> = {
   routeFast: "boolean",
   prefix: "string", where: "string", orderBy: "string", pointer: "string", resume: "string", onChange: "function",
   radius: "number", minZ: "number", maxZ: "number", maxHz: "number", margin: "number", dwellMs: "number", silentMs: "number", recordedAt: "number",
-  start: "number", end: "number", fences: "string", pairBy: "string",
+  start: "number", end: "number", fences: "string", pairBy: "string", until: "string", hours: "string", timeZone: "string",
   stopMs: "number", stopRadius: "number", gapMs: "number", maxAccuracy: "number", spikeSpeed: "number", exitBuffer: "number",
 };
 
@@ -40,7 +40,7 @@ const OPTIONS = {
   view: [...VIEW, "onChange"],
   positions: ["upsert"],
   send: ["detail", "recordedAt"],
-  putTrigger: ["subjects", "fences", "pairBy", "where", "fields", "kinds", "dwellMs", "silentMs", "exitBuffer", "retentionMs", "webhook", "secret", "secretOverlapMs", "webhookTimeoutMs", "webhookConcurrency"],
+  putTrigger: ["subjects", "fences", "pairBy", "where", "until", "hours", "timeZone", "fields", "kinds", "dwellMs", "silentMs", "exitBuffer", "retentionMs", "webhook", "secret", "secretOverlapMs", "webhookTimeoutMs", "webhookConcurrency", "webhookHeaders"],
   deleteTrigger: [],
   putHistoryRule: ["subjects", "retentionMs", "minIntervalMs", "into", "fields"],
   deleteHistoryRule: [],
@@ -48,7 +48,9 @@ const OPTIONS = {
   positionAt: [],
   partialHistory: ["start", "end"],
   partialPositionAt: [],
-  trips: [...SEARCH, "stopMs", "stopRadius", "gapMs"],
+  trips: [...SEARCH, "stopMs", "stopRadius", "gapMs", "fences"],
+  tripTotals: [...SEARCH, "groupBy", "timeZone", "stopMs", "stopRadius", "gapMs"],
+  visitTotals: [...SEARCH, "groupBy", "timeZone", "area", "fences", "exitBuffer"],
   visits: [...SEARCH, "area", "fences", "exitBuffer"],
   eraseHistory: ["start", "end"],
   forget: ["rewrite", "waitMs"],

@@ -24,7 +24,7 @@ export interface TriggerOptions extends CallOptions {
   where?: string;
   /** Up to eight fields of a subject's value that its events carry. */
   fields?: string[];
-  kinds?: ("enter" | "exit" | "dwell")[];
+  kinds?: ("enter" | "exit" | "dwell" | "report")[];
   /** The stay after which a visit has a `dwell` event. */
   dwellMs?: number;
   /** The time without a new position after which a subject has a `silent` event. */
@@ -43,12 +43,14 @@ export interface TriggerOptions extends CallOptions {
   webhookTimeoutMs?: number;
   /** Maximum number of each node's requests in flight to the webhook; default 32. */
   webhookConcurrency?: number;
+  /** Up to eight headers of its requests; default: the present ones if the URL stays. */
+  webhookHeaders?: Record<string, string>;
 }
 
 /** A trigger that reports silent subjects needs no fences, and has two more kinds of events. */
 export interface SilenceOptions extends Omit<TriggerOptions, "fences" | "kinds"> {
   fences?: string;
-  kinds?: ("enter" | "exit" | "dwell" | "silent" | "resumed")[];
+  kinds?: ("enter" | "exit" | "dwell" | "silent" | "resumed" | "report")[];
   silentMs: number;
 }
 
@@ -56,6 +58,17 @@ export interface SilenceOptions extends Omit<TriggerOptions, "fences" | "kinds">
 export interface AlertOptions extends Omit<TriggerOptions, "fences"> {
   fences?: undefined;
   where: string;
+  /** The alert ends once this condition holds, instead of once `where` ceases to. */
+  until?: string;
+  /** Such as `outside Mon-Fri 06:00-19:00`, by the time of each report. It needs `timeZone`. */
+  hours?: string;
+  timeZone?: string;
+}
+
+/** A trigger with an event for each safe report. `where` and `fields` apply to the report's own patch. */
+export interface ReportsOptions extends Omit<AlertOptions, "kinds" | "where" | "until"> {
+  kinds: ["report"];
+  where?: string;
 }
 
 /** An iterator over a trigger's events. An event is handled once the next one is requested. */
@@ -74,7 +87,7 @@ export interface EventsOptions extends CallOptions {
 export interface TriggerEvent {
   /** The same in every delivery of this event. */
   id: string;
-  /** `enter`, `exit`, `dwell`, `silent`, `resumed`, `gap` or `dropped`. */
+  /** `enter`, `exit`, `dwell`, `silent`, `resumed`, `report`, `gap` or `dropped`. */
   kind: string;
   subject: string;
   fence?: string;
@@ -86,6 +99,9 @@ export interface TriggerEvent {
   sequence: number;
   /** For `dropped`, the number of events. */
   count?: number;
+  /** For `dropped`, the first and the last time of the reports among those. */
+  from?: number;
+  to?: number;
   /** The trigger's `fields` that the subject's value had, by name; absent if the trigger has none. */
   fields?: Record<string, unknown>;
   /** True if some were left out, because the fields may have 512 bytes. */
@@ -102,18 +118,19 @@ export function triggerPath(name: string): string {
   return `/nomad/v1/triggers/${name}`;
 }
 
-export function encodeTrigger(options: TriggerOptions | SilenceOptions | AlertOptions): Schemas["NewTrigger"] {
-  const { subjects, fences, pairBy, where, fields, kinds, dwellMs, silentMs, exitBuffer, webhook, secret, webhookConcurrency } = options;
+export function encodeTrigger(options: TriggerOptions | SilenceOptions | AlertOptions | ReportsOptions): Schemas["NewTrigger"] {
+  const { subjects, fences, pairBy, where, fields, kinds, dwellMs, silentMs, exitBuffer, webhook, secret, webhookConcurrency, webhookHeaders } = options;
+  const { until, hours, timeZone } = options as Partial<AlertOptions>;
   const duration = (name: "retentionMs" | "secretOverlapMs" | "webhookTimeoutMs", min: number) =>
     options[name] === undefined ? undefined : `${checkInteger(name, options[name], min)}ms`;
   const durations = { retention: duration("retentionMs", 1), secretOverlap: duration("secretOverlapMs", 0), webhookTimeout: duration("webhookTimeoutMs", 1) };
-  return { subjects, fences, pairBy, where, fields, kinds, dwellMs, silentMs, exitBuffer, webhook, secret, webhookConcurrency, ...durations };
+  return { subjects, fences, pairBy, where, until, hours, timeZone, fields, kinds, dwellMs, silentMs, exitBuffer, webhook, secret, webhookConcurrency, webhookHeaders, ...durations };
 }
 
-function decodeEvent({ id, kind, subject, fence, position, positionDetail, time, cause, sequence, count, fields, fieldsTruncated }: Schemas["TriggerEvent"]): TriggerEvent {
+function decodeEvent({ id, kind, subject, fence, position, positionDetail, time, cause, sequence, count, from, to, fields, fieldsTruncated }: Schemas["TriggerEvent"]): TriggerEvent {
   return {
     id, kind, subject, fence: fence ?? undefined, position: position ? decodePoint(position) : undefined, ...decodeDetail(positionDetail), time, cause, sequence, count: count ?? undefined,
-    ...fields && { fields }, ...fieldsTruncated && { fieldsTruncated },
+    ...from != null && to != null && { from, to }, ...fields && { fields }, ...fieldsTruncated && { fieldsTruncated },
   };
 }
 

@@ -17,6 +17,8 @@ const selector = (request) => ({ ...request, area: request.area && areaOf(reques
 const bytesOf = (text) => text && new TextEncoder().encode(text);
 const moveOf = ({ detail, recordedAtMs, ...others }) => ({ ...others, detail: bytesOf(detail), recordedAt: recordedAtMs });
 const searchOf = ({ startMs, endMs, ...others }) => ({ ...others, start: startMs, end: endMs });
+const showFields = (fields) => Object.fromEntries(Object.entries(fields).map(([name, it]) => [name, [it.first ?? null, it.last ?? null, it.trueMs ?? 0, it.falseMs ?? 0, it.stopTrueMs ?? 0]]));
+const showTotal = ({ day, month, fields, ...total }) => ({ ...total, period: day ?? month, fields: fields && showFields(fields) });
 const operationOf = (request) => request.op === "move" ? moveOf(request) : request;
 const show = (item) => item && { ...item, detail: item.detail && new TextDecoder().decode(item.detail), value: item.value && item.text(), position: item.position && Object.values(item.position) };
 const showSample = (sample) => sample && [sample.time, show(sample).position, show(sample).detail];
@@ -55,8 +57,10 @@ const calls = {
   history: ({ id, startMs, endMs }) => collect(client.history(id, { start: startMs, end: endMs }), showSample),
   historyFields: ({ id }) => collect(client.history(id), (sample) => sample.fields ?? {}),
   positionAt: async ({ id, atMs }) => showSample(await client.positionAt(id, atMs)),
-  trips: (request) => collect(client.trips(searchOf(request)), (trip) => ({ ...trip, first: Object.values(trip.first), last: Object.values(trip.last) })),
+  trips: (request) => collect(client.trips(searchOf(request)), (trip) => ({ ...trip, fields: showFields(trip.fields), first: Object.values(trip.first), last: Object.values(trip.last) })),
   visits: ({ area, ...request }) => collect(client.visits({ ...searchOf(request), area: area && areaOf(area) }), (visit) => visit),
+  tripTotals: (request) => collect(client.tripTotals(searchOf(request)), showTotal),
+  visitTotals: ({ area, ...request }) => collect(client.visitTotals({ ...searchOf(request), area: area && areaOf(area) }), showTotal),
   eraseHistory: ({ id, startMs, endMs }) => client.eraseHistory(id, { start: startMs, end: endMs }),
   forget: ({ id }) => client.forget(id, { rewrite: false }),
   events({ name, ...options }) {

@@ -25,6 +25,7 @@ use crate::{
     shared::store_job::submit,
 };
 use nomad_core::{
+    access::IdSet,
     history::Pending,
     history_jobs::{Subject, Update},
     model::{
@@ -92,6 +93,7 @@ pub struct TriggersArgs {
 
 struct Waiter {
     trigger: Version,
+    subjects: IdSet,
     until: MonotonicUs,
     reply: Reply<Option<TriggerResponse>>,
 }
@@ -213,7 +215,9 @@ impl TriggersActor {
         reply: Reply<Option<TriggerResponse>>,
     ) {
         let (now, mut response) = (cx.system.clock.monotonic(), TriggerResponse::default());
+        let (request, subjects) = request.with_subjects();
         match request {
+            TriggerRequest::Restricted(..) => unreachable!("its subjects are split off"),
             TriggerRequest::Exchange(request) => {
                 let peers = self.args.peers.clone();
                 return cx.reply_later(reply, async move {
@@ -225,12 +229,15 @@ impl TriggersActor {
             }
             TriggerRequest::Wait { trigger, wait_ms } => {
                 let until = now.plus_us(wait_ms.min(WAIT_MS_MAX) * 1_000);
-                return self.waiters.push(Waiter { trigger, until, reply });
+                return self.waiters.push(Waiter { trigger, subjects, until, reply });
             }
             TriggerRequest::Report(retired) => match retired {},
             TriggerRequest::Status { triggers, roster } => {
-                response.reports =
-                    self.reports(&triggers, roster == self.args.peers.client.roster().digest);
+                response.reports = self.reports(
+                    &triggers,
+                    &subjects,
+                    roster == self.args.peers.client.roster().digest,
+                );
             }
             TriggerRequest::Release { trigger, ids } => {
                 self.driver.with_machine(cx, |machine, _| machine.release(now, trigger, &ids));
@@ -238,8 +245,9 @@ impl TriggersActor {
             TriggerRequest::Take { trigger, limit, lease_ms } => {
                 let lease = (lease_ms > 0).then(|| now.plus_us(lease_ms.saturating_mul(1_000)));
                 let limit = PAGE_EVENTS_MAX.min(limit as usize);
-                response.events =
-                    self.driver.with_machine(cx, |machine, _| machine.take(trigger, limit, lease));
+                response.events = self
+                    .driver
+                    .with_machine(cx, |machine, _| machine.take(trigger, &subjects, limit, lease));
             }
             TriggerRequest::Deleted { trigger, after } => {
                 let found = self.driver.machine().deleted_subjects(
@@ -261,9 +269,14 @@ impl TriggersActor {
         reply.send(Some(response));
     }
 
-    fn reports(&self, triggers: &[Version], is_same_roster: bool) -> Vec<TriggerReport> {
+    fn reports(
+        &self,
+        triggers: &[Version],
+        subjects: &IdSet,
+        is_same_roster: bool,
+    ) -> Vec<TriggerReport> {
         let report = |trigger: &Version| {
-            let queue = self.driver.machine().status(*trigger);
+            let queue = self.driver.machine().status(*trigger, subjects);
             self.args
                 .peers
                 .catalog
@@ -278,13 +291,13 @@ impl TriggersActor {
         }
         let (now, machine) = (cx.system.clock.monotonic(), self.driver.machine());
         let is_over = |it: &mut Waiter| {
-            it.until <= now || it.reply.is_closed() || machine.has_ready(it.trigger)
+            it.until <= now || it.reply.is_closed() || machine.has_ready(it.trigger, &it.subjects)
         };
         let client = &self.args.peers.client;
         let own_name = || client.roster().name(&Peer::Member(client.view.load().this.node));
-        for Waiter { trigger, reply, .. } in self.waiters.extract_if(.., is_over) {
+        for Waiter { trigger, subjects, reply, .. } in self.waiters.extract_if(.., is_over) {
             reply.send(Some(TriggerResponse {
-                is_ready: machine.has_ready(trigger),
+                is_ready: machine.has_ready(trigger, &subjects),
                 missing: Vec::from_iter(machine.has_handovers().then(own_name)),
                 ..TriggerResponse::default()
             }));
@@ -307,8 +320,11 @@ impl TriggersActor {
                 .peers
                 .catalog
                 .with(|catalog| Vec::from_iter(catalog.active_rules().cloned()));
-            let reports =
-                self.reports(&Vec::from_iter(rules.iter().map(|rule| rule.created)), true);
+            let reports = self.reports(
+                &Vec::from_iter(rules.iter().map(|rule| rule.created)),
+                &IdSet::all(),
+                true,
+            );
 
             self.args.status_cell.set(rules.into_iter().zip(reports).collect());
             self.status_at = now.plus_us(STATUS_INTERVAL_US);

@@ -13,6 +13,7 @@ use crate::{
     rpc::group_client::{GroupService, LINK},
 };
 use nomad_core::{
+    access::IdSet,
     home::GroupName,
     model::object::Version,
     replicated_set::Peer,
@@ -52,10 +53,9 @@ impl TriggerPeers {
         peer: &Peer,
         request: &TriggerRequest,
     ) -> Result<TriggerResponse, NoResponse> {
-        let wait_ms = if let TriggerRequest::Wait { wait_ms, .. } = request { *wait_ms } else { 0 };
         let hops = if peer.is_member() { 1 } else { 2 };
         let (client, limit) =
-            (&self.client, hops * REQUEST_TIMEOUT + Duration::from_millis(wait_ms));
+            (&self.client, hops * REQUEST_TIMEOUT + Duration::from_millis(request.wait_ms()));
         match peer {
             Peer::Member(node) if *node == client.view.load().this.node => {
                 let make = |reply| TriggersMsg::Request { request: request.clone(), reply };
@@ -124,8 +124,15 @@ impl TriggerPeers {
     }
 
     /// Waits up to a second until a node has events. Returns whether one has.
-    pub async fn wait(&self, coverage: Coverage, trigger: Version, wait_ms: u64) -> bool {
-        let request = TriggerRequest::Wait { trigger, wait_ms: wait_ms.min(WAIT_MS_MAX) };
+    pub async fn wait(
+        &self,
+        coverage: Coverage,
+        trigger: Version,
+        subjects: &IdSet,
+        wait_ms: u64,
+    ) -> bool {
+        let request = TriggerRequest::Wait { trigger, wait_ms: wait_ms.min(WAIT_MS_MAX) }
+            .restricted(subjects);
         self.ask_all(coverage.peers, request)
             .any(|(_, response)| std::future::ready(response.is_ready))
             .await
@@ -136,13 +143,15 @@ impl TriggerPeers {
         &self,
         coverage: Coverage,
         trigger: Version,
+        subjects: &IdSet,
         limit: u32,
         lease_ms: u64,
     ) -> TriggerResponse {
         let Coverage { peers, missing, .. } = self.confirm(coverage).await;
         let (mut whole, mut ready) =
             (TriggerResponse { missing, ..TriggerResponse::default() }, Vec::new());
-        let mut responses = self.ask_all(peers, TriggerRequest::Wait { trigger, wait_ms: 0 });
+        let mut responses =
+            self.ask_all(peers, TriggerRequest::Wait { trigger, wait_ms: 0 }.restricted(subjects));
         while let Some((peer, response)) = responses.next().await {
             ready.extend(response.is_ready.then_some(peer));
             whole.add(response);
@@ -156,9 +165,8 @@ impl TriggerPeers {
             if limit == 0 || !whole.events.is_empty() && until <= system.clock.monotonic() {
                 break;
             }
-            whole.add(
-                self.ask_or_name(&peer, &TriggerRequest::Take { trigger, limit, lease_ms }).await,
-            );
+            let request = TriggerRequest::Take { trigger, limit, lease_ms }.restricted(subjects);
+            whole.add(self.ask_or_name(&peer, &request).await);
         }
         whole.missing.sort_unstable();
         whole.missing.dedup();
@@ -181,22 +189,25 @@ impl GroupService for TriggerPeers {
         let of_report =
             |triggers| self.catalog.with(|it| Coverage::of_report(&roster, it, triggers));
         let members = Coverage::of_events(&roster);
+        let (request, subjects) = request.with_subjects();
         Ok(match request {
             TriggerRequest::Exchange(request) => self.serve_exchange(request, false).await?,
             TriggerRequest::Wait { trigger, wait_ms } if wait_ms > 0 => TriggerResponse {
-                is_ready: self.wait(members, trigger, wait_ms).await,
+                is_ready: self.wait(members, trigger, &subjects, wait_ms).await,
                 ..TriggerResponse::default()
             },
-            TriggerRequest::Wait { .. } => self.gather(self.confirm(members).await, request).await,
+            TriggerRequest::Wait { .. } => {
+                self.gather(self.confirm(members).await, request.restricted(&subjects)).await
+            }
             TriggerRequest::Take { trigger, limit, lease_ms } => {
-                self.take(members, trigger, limit, lease_ms).await
+                self.take(members, trigger, &subjects, limit, lease_ms).await
             }
             TriggerRequest::Status { ref triggers, roster: digest } => {
                 let request = TriggerRequest::Status {
                     triggers: triggers.clone(),
                     roster: digest.within(&roster),
                 };
-                self.gather(of_report(triggers), request).await
+                self.gather(of_report(triggers), request.restricted(&subjects)).await
             }
             request => self.gather(members, request).await,
         })

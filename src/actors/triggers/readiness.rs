@@ -5,22 +5,24 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
 
 use super::TriggerPeers;
-use nomad_core::trigger::{
-    Coverage, READY_REPORTS, Rule, TriggerReport, TriggerRequest, TriggerResponse,
+use nomad_core::{
+    access::IdSet,
+    trigger::{Coverage, READY_REPORTS, Rule, TriggerReport, TriggerRequest, TriggerResponse},
 };
 
 /// How often one node of the network checks the triggers that are not ready.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 impl TriggerPeers {
-    /// Returns a report on each trigger, in which `is_loaded` means that it is ready.
-    pub async fn report(&self, rules: &[Arc<Rule>]) -> TriggerResponse {
+    /// Returns a report on each trigger, in which `is_loaded` means that it is ready. It counts the events of `subjects`.
+    pub async fn report(&self, rules: &[Arc<Rule>], subjects: &IdSet) -> TriggerResponse {
         let roster = self.client.roster();
         let triggers: Vec<_> = rules.iter().map(|rule| rule.created).collect();
         let coverage =
             self.catalog.with(|catalog| Coverage::of_report(&roster, catalog, &triggers));
         let coverage = coverage.with_groups(&roster);
-        let request = TriggerRequest::Status { triggers, roster: roster.digest };
+        let request =
+            TriggerRequest::Status { triggers, roster: roster.digest }.restricted(subjects);
         let (mut response, mut new) = (TriggerResponse::default(), Vec::new());
         let mut is_ready = vec![true; rules.len()];
         for _ in 0..READY_REPORTS {
@@ -57,7 +59,7 @@ impl TriggerPeers {
             let rules = pending();
             let is_due = !rules.is_empty() && self.client.roster().leads_network;
             if is_due {
-                self.report(&rules).await;
+                self.report(&rules, &IdSet::all()).await;
             }
         }
     }

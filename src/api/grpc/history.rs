@@ -39,12 +39,14 @@ pub(super) async fn get(
     })
 }
 
-fn field(name: &str, value: FieldValue) -> HistoryField {
+pub(super) fn field(name: &str, value: FieldValue) -> HistoryField {
     let value = match value {
-        FieldValue::Number(number) => history_field::Value::Number(number),
-        FieldValue::Truth(truth) => history_field::Value::Truth(truth),
+        FieldValue::Number(number) => Some(history_field::Value::Number(number)),
+        FieldValue::Truth(truth) => Some(history_field::Value::Truth(truth)),
+        FieldValue::Text(text) => Some(history_field::Value::Text(text.to_string())),
+        _ => None,
     };
-    HistoryField { name: name.to_owned(), value: Some(value) }
+    HistoryField { name: name.to_owned(), value }
 }
 
 pub(super) async fn erase(

@@ -1,13 +1,17 @@
 //! The calls of `SpatialService` that search the history.
 
-use super::{call::GrpcCall, object};
+use std::sync::Arc;
+
+use super::{call::GrpcCall, history::field, object};
 use crate::{error::ApiError, history_search};
 use nomad_core::{
-    history_jobs::search::{self, HistoryPage, TripOptions},
+    history_jobs::search::{self, HistoryPage, Total, TripOptions, TripSums, VisitSums},
     model::time::UnixMs,
 };
 use nomad_proto::spatial::{
-    GetTripsRequest, GetVisitsRequest, HistoryQuery, Trip, TripPage, Visit, VisitPage,
+    FieldSummary, GetTripTotalsRequest, GetTripsRequest, GetVisitTotalsRequest, GetVisitsRequest,
+    HistoryQuery, Trip, TripPage, TripTotal, TripTotalPage, Visit, VisitPage, VisitTotal,
+    VisitTotalPage,
 };
 
 fn given(text: String) -> Option<String> {
@@ -27,16 +31,35 @@ fn decode(query: Option<HistoryQuery>) -> Result<search::HistoryQuery, ApiError>
     Ok(query)
 }
 
-pub(super) async fn trips(
-    ctx: &mut GrpcCall,
-    request: GetTripsRequest,
-) -> Result<TripPage, ApiError> {
-    let GetTripsRequest { query, stop_ms, stop_radius, gap_ms } = request;
+fn trip_options(
+    &GetTripsRequest { stop_ms, stop_radius, gap_ms, .. }: &GetTripsRequest,
+) -> TripOptions {
     let mut options = TripOptions::default();
     options.stop_ms = stop_ms;
     options.stop_radius = stop_radius;
     options.gap_ms = gap_ms;
-    let HistoryPage { items, next, .. } = ctx.call.history().trips(decode(query)?, options).await?;
+    options
+}
+
+fn text(key: Option<impl ToString>) -> String {
+    key.map(|it| it.to_string()).unwrap_or_default()
+}
+
+pub(super) async fn trips(
+    ctx: &mut GrpcCall,
+    request: GetTripsRequest,
+) -> Result<TripPage, ApiError> {
+    let options = trip_options(&request);
+    let HistoryPage { items, next, warnings, .. } =
+        ctx.call.history().trips(decode(request.query)?, options, given(request.fences)).await?;
+    let summary = |(name, it): (Arc<str>, nomad_core::history::FieldSummary)| FieldSummary {
+        name: name.to_string(),
+        first: Some(field(&name, it.first)),
+        last: Some(field(&name, it.last)),
+        true_ms: it.true_ms,
+        false_ms: it.false_ms,
+        stop_true_ms: 0,
+    };
     let encode = |trip: search::Trip| Trip {
         id: trip.id.to_string(),
         kind: <&str>::from(trip.kind).to_owned(),
@@ -49,8 +72,15 @@ pub(super) async fn trips(
         straight_distance: trip.straight_distance,
         cut_at_start: trip.is_cut_at_start,
         cut_at_end: trip.is_cut_at_end,
+        fields: trip.fields.into_iter().map(summary).collect(),
+        fences: trip.fences.iter().map(ToString::to_string).collect(),
+        fences_truncated: trip.has_more_fences,
     };
-    Ok(TripPage { items: items.into_iter().map(encode).collect(), next: next.unwrap_or_default() })
+    Ok(TripPage {
+        items: items.into_iter().map(encode).collect(),
+        next: next.unwrap_or_default(),
+        warnings,
+    })
 }
 
 pub(super) async fn visits(
@@ -65,15 +95,86 @@ pub(super) async fn visits(
         ctx.call.history().visits(query, areas, exit_buffer).await?;
     let encode = |visit: search::Visit| Visit {
         id: visit.id.to_string(),
-        fence: visit.fence.map(|fence| fence.to_string()).unwrap_or_default(),
+        fence: text(visit.fence),
         start: visit.start.0,
         end: visit.end.0,
         cut_at_start: visit.is_cut_at_start,
         cut_at_end: visit.is_cut_at_end,
+        distance: visit.distance,
     };
     Ok(VisitPage {
         items: items.into_iter().map(encode).collect(),
         next: next.unwrap_or_default(),
+        warnings,
+    })
+}
+
+pub(super) async fn trip_totals(
+    ctx: &mut GrpcCall,
+    GetTripTotalsRequest { trips, by, time_zone }: GetTripTotalsRequest,
+) -> Result<TripTotalPage, ApiError> {
+    let trips = trips.unwrap_or_default();
+    if !trips.fences.is_empty() {
+        return Err(ApiError::invalid(
+            "fences",
+            "the totals of trips take no fences; total the visits instead",
+        ));
+    }
+    let options = trip_options(&trips);
+    let grouping = history_search::grouping(given(by), given(time_zone))?;
+    let HistoryPage { items, next, .. } =
+        ctx.call.history().trip_totals(decode(trips.query)?, options, grouping).await?;
+    let summary = |(name, it): (Arc<str>, search::FieldSums)| FieldSummary {
+        name: name.to_string(),
+        first: it.first.map(|value| field(&name, value)),
+        last: it.last.map(|value| field(&name, value)),
+        true_ms: it.true_ms,
+        false_ms: it.false_ms,
+        stop_true_ms: it.stop_true_ms,
+    };
+    let encode = |Total { id, period, objects, sums, .. }: Total<TripSums>| TripTotal {
+        id: text(id),
+        period: text(period),
+        objects,
+        distance: sums.distance,
+        straight_distance: sums.straight_distance,
+        max_speed: sums.max_speed,
+        trips: sums.trips,
+        trip_ms: sums.trip_ms,
+        stops: sums.stops,
+        stop_ms: sums.stop_ms,
+        gaps: sums.gaps,
+        gap_ms: sums.gap_ms,
+        fields: sums.fields.into_iter().map(summary).collect(),
+    };
+    Ok(TripTotalPage { items: items.into_iter().map(encode).collect(), next: text(next) })
+}
+
+pub(super) async fn visit_totals(
+    ctx: &mut GrpcCall,
+    GetVisitTotalsRequest { visits, by, time_zone }: GetVisitTotalsRequest,
+) -> Result<VisitTotalPage, ApiError> {
+    let GetVisitsRequest { query, fences, area, exit_buffer } = visits.unwrap_or_default();
+    let query = decode(query)?;
+    let grouping = history_search::grouping(given(by), given(time_zone))?;
+    let areas =
+        history_search::areas(&ctx.call, given(fences), area.and_then(|area| area.shape)).await?;
+    let HistoryPage { items, next, warnings, .. } =
+        ctx.call.history().visit_totals(query, areas, exit_buffer, grouping).await?;
+    let encode = |Total { id, fence, period, objects, sums, .. }: Total<VisitSums>| VisitTotal {
+        id: text(id),
+        fence: text(fence),
+        period: text(period),
+        objects,
+        visits: sums.visits,
+        duration_ms: sums.duration_ms,
+        longest_ms: sums.longest_ms,
+        cut: sums.cut,
+        distance: sums.distance,
+    };
+    Ok(VisitTotalPage {
+        items: items.into_iter().map(encode).collect(),
+        next: text(next),
         warnings,
     })
 }

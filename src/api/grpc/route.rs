@@ -100,6 +100,8 @@ pub static STORAGE: &[Route] = routes! {
         GetHistory: History,
         GetTrips: History,
         GetVisits: History,
+        GetTripTotals: History,
+        GetVisitTotals: History,
         EraseHistory: History,
         PutHistoryRule: AdminChange,
         DeleteHistoryRule: AdminChange,

@@ -25,12 +25,13 @@ use nomad_core::{
 };
 use nomad_proto::spatial::{
     Area, Cell, Corner, DeleteHistoryRuleRequest, DeleteHistoryRuleResponse, EraseHistoryRequest,
-    Filter, GetHistoryRequest, GetTripsRequest, GetVisitsRequest, GetWorldRequest, Group,
-    HistoryErasure, HistoryPage, HistoryRule, HistoryRuleList, HistoryRuleStatus, Item,
-    ListHistoryRulesRequest, LostGroup, NearbyRequest, NetworkGroup, Node, PositionAck,
-    PositionBatch, QueryResponse, SetPositionRequest, SetPositionResponse, TriggerEventsRequest,
-    TriggerEventsResponse, TripPage, VisitPage, WatchRequest, WatchResponse, WithinRequest, World,
-    area::Shape, spatial_service_server::SpatialService,
+    Filter, GetHistoryRequest, GetTripTotalsRequest, GetTripsRequest, GetVisitTotalsRequest,
+    GetVisitsRequest, GetWorldRequest, Group, HistoryErasure, HistoryPage, HistoryRule,
+    HistoryRuleList, HistoryRuleStatus, Item, ListHistoryRulesRequest, LostGroup, NearbyRequest,
+    NetworkGroup, Node, PositionAck, PositionBatch, QueryResponse, SetPositionRequest,
+    SetPositionResponse, TriggerEventsRequest, TriggerEventsResponse, TripPage, TripTotalPage,
+    VisitPage, VisitTotalPage, WatchRequest, WatchResponse, WithinRequest, World, area::Shape,
+    spatial_service_server::SpatialService,
 };
 
 unary_service! {
@@ -44,6 +45,8 @@ unary_service! {
         get_history(request: GetHistoryRequest) -> HistoryPage = history::get(ctx, request);
         get_trips(request: GetTripsRequest) -> TripPage = super::history_search::trips(ctx, request);
         get_visits(request: GetVisitsRequest) -> VisitPage = super::history_search::visits(ctx, request);
+        get_trip_totals(request: GetTripTotalsRequest) -> TripTotalPage = super::history_search::trip_totals(ctx, request);
+        get_visit_totals(request: GetVisitTotalsRequest) -> VisitTotalPage = super::history_search::visit_totals(ctx, request);
         erase_history(request: EraseHistoryRequest) -> HistoryErasure = history::erase(ctx, request);
         put_history_rule(request: HistoryRule) -> HistoryRuleStatus = history::put_rule(ctx, request);
         delete_history_rule(request: DeleteHistoryRuleRequest) -> DeleteHistoryRuleResponse = history::delete_rule(ctx, request);

@@ -140,6 +140,8 @@ fn encode(whole: SubjectEvent) -> TriggerEvent {
         cause: <&str>::from(event.cause).to_owned(),
         sequence: event.sequence,
         count: event.count,
+        from_time: event.range.map(|range| range.from.0),
+        to_time: event.range.map(|range| range.to.0),
         fields_truncated: event.fields.as_ref().is_some_and(|it| it.is_truncated),
         fields: event.fields.map(|it| it.json.to_string()).unwrap_or_default(),
     }

@@ -10,7 +10,10 @@ use super::web::{console_files, pages, swagger};
 use super::{
     history::{
         self,
-        search::{BufferQuery, CleaningQuery, FencesQuery, SearchQuery, TripsQuery},
+        search::{
+            BufferQuery, CleaningQuery, FencesQuery, SearchQuery, StopFencesQuery, TripsQuery,
+        },
+        totals::{ColumnsQuery, TotalsQuery},
     },
     network::{adopt, adoption_report, balance, groups, members, recovery, repair, world},
     node::{actors, demo, log_level, nodes, requests, security, settings, status, trace},
@@ -166,7 +169,15 @@ routes! {
         POST: History => history::replacement::add,
         DELETE: History => history::tracks::erase,
     }
-    "/nomad/v1/history/trips".query(&[SearchQuery::NAMES, TripsQuery::NAMES, CleaningQuery::NAMES]) { GET: History => history::search::trips }
+    "/nomad/v1/history/trips".query(&[SearchQuery::NAMES, TripsQuery::NAMES, StopFencesQuery::NAMES, CleaningQuery::NAMES]) { GET: History => history::search::trips }
+    "/nomad/v1/history/trips/totals".query(&[SearchQuery::NAMES, TotalsQuery::NAMES, ColumnsQuery::NAMES, TripsQuery::NAMES, CleaningQuery::NAMES]) {
+        GET: History => history::totals::of_trips,
+    }
+    "/nomad/v1/history/visits/totals".body(Area)
+        .query(&[SearchQuery::NAMES, TotalsQuery::NAMES, FencesQuery::NAMES, nearby::AreaQuery::NAMES, BufferQuery::NAMES, CleaningQuery::NAMES]) {
+        GET: History => history::totals::of_visits,
+        POST: History => history::totals::of_visits_to_area,
+    }
     "/nomad/v1/history/visits".body(Area)
         .query(&[SearchQuery::NAMES, FencesQuery::NAMES, nearby::AreaQuery::NAMES, BufferQuery::NAMES, CleaningQuery::NAMES]) {
         GET: History => history::search::visits,

@@ -1,6 +1,9 @@
 //! Endpoints for triggers and their events.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use http::{Method, StatusCode};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -22,12 +25,13 @@ use nomad_core::{
     filter::Filter,
     model::time::UnixMs,
     trigger::{
-        EventKind, PAGE_EVENTS_MAX, RETENTION_DEFAULT_MS, TriggerSpec, Webhook, WebhookOptions,
+        EventKind, Hours, PAGE_EVENTS_MAX, RETENTION_DEFAULT_MS, TriggerSpec, Webhook,
+        WebhookOptions,
     },
 };
 use nomad_ports::{Entropy as _, OsEntropy};
 use nomad_security::webhook::{SECRET_FORM, format_secret, parse_secret};
-use nomad_service::{EventPage, EventQuery, SecretChange, TriggerInfo};
+use nomad_service::{EventPage, EventQuery, SecretChange, ServiceError, TriggerInfo};
 
 parameters! {
     pub struct NamePath in Path {
@@ -77,8 +81,8 @@ pub struct NewTrigger {
     /// The prefix of the objects that move. It cannot change.
     #[cfg_attr(test, schema(min_length = 1))]
     subjects: String,
-    /// The prefix of the objects whose values are the areas, in GeoJSON. It cannot change. With `silentMs` or `where`, it may be
-    /// omitted or empty.
+    /// The prefix of the objects whose values are the areas, in GeoJSON. It cannot change. With `silentMs`, `where` or the kind
+    /// `report`, it may be omitted or empty.
     #[serde(default)]
     fences: String,
     /// A property of the fences. Each fence then applies only to the subjects that this property names, as an id or a list of ids.
@@ -92,8 +96,18 @@ pub struct NewTrigger {
     /// A condition on a subject's value, as in a query. One that does not meet it is in no fence, and does not become silent.
     /// Without `fences` and `silentMs`, the trigger is an alert: a subject enters when it begins to match, and exits when it ceases to.
     r#where: Option<String>,
+    /// A second condition. An alert then ends once this one holds, instead of once `where` ceases to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    until: Option<String>,
+    /// The hours in which an alert applies, by the time of each report: `Mon-Fri 06:00-19:00; Sat 08:00-12:00`, or the same after
+    /// `outside`. It needs `timeZone`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hours: Option<String>,
+    /// The zone of `hours`: a name such as `Europe/Berlin`, or an offset.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time_zone: Option<String>,
     /// The kinds of events, by default all that apply: `enter` and `exit` with `fences` and in an alert, `dwell` with `dwellMs`, and
-    /// `silent` and `resumed` with `silentMs`.
+    /// `silent` and `resumed` with `silentMs`. Only if it is named, `report` has an event for each safe report whose own fields meet `where`.
     kinds: Option<Vec<String>>,
     /// The stay after which a visit has a `dwell` event; at most 30 days.
     dwell_ms: Option<u64>,
@@ -115,6 +129,10 @@ pub struct NewTrigger {
     webhook_timeout: Option<String>,
     /// Maximum number of each node's requests in flight, 1 to 256; default 32.
     webhook_concurrency: Option<u32>,
+    /// Up to eight headers of the webhook's requests, such as `Authorization`. No response shows their values. Default: the present
+    /// ones if the URL stays.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    webhook_headers: Option<BTreeMap<String, String>>,
 }
 
 pub fn duration_ms(
@@ -144,6 +162,9 @@ impl NewTrigger {
             pair_by: spec.pair_by.clone(),
             fields: (!spec.fields.is_empty()).then(|| spec.fields.iter().cloned().collect()),
             r#where: spec.filter.clone().map(String::from),
+            until: spec.until.clone().map(String::from),
+            hours: spec.hours.as_ref().map(|it| it.as_str().to_owned()),
+            time_zone: spec.hours.as_ref().map(|it| it.zone_name().to_owned()),
             kinds: Some(spec.kinds.iter().map(|kind| <&str>::from(kind).to_owned()).collect()),
             dwell_ms: Some(spec.dwell_ms).filter(|ms| *ms > 0),
             silent_ms: Some(spec.silent_ms).filter(|ms| *ms > 0),
@@ -154,6 +175,7 @@ impl NewTrigger {
             secret_overlap: None,
             webhook_timeout: webhook.map(|it| format!("{}ms", it.options.timeout_ms)),
             webhook_concurrency: webhook.map(|it| it.options.concurrency),
+            webhook_headers: webhook.map(|it| it.headers.clone()).filter(|it| !it.is_empty()),
         }
     }
 
@@ -164,6 +186,7 @@ impl NewTrigger {
                 ("secretOverlap", self.secret_overlap.is_some()),
                 ("webhookTimeout", self.webhook_timeout.is_some()),
                 ("webhookConcurrency", self.webhook_concurrency.is_some()),
+                ("webhookHeaders", self.webhook_headers.is_some()),
             ];
             return given.into_iter().find(|(_, is_given)| *is_given).map_or(
                 Ok(None),
@@ -187,7 +210,26 @@ impl NewTrigger {
             concurrency: self.webhook_concurrency.unwrap_or(default.concurrency),
             ..default
         };
-        Ok(Some(Webhook { url, secret: secret.transpose()?.unwrap_or_default(), options }))
+        let mut webhook =
+            Webhook { options, ..Webhook::new(url, secret.transpose()?.unwrap_or_default()) };
+        webhook.set_headers(self.webhook_headers.clone().unwrap_or_default());
+        Ok(Some(webhook))
+    }
+
+    fn hours(&self) -> Result<Option<Hours>, ApiError> {
+        match (&self.hours, &self.time_zone) {
+            (Some(hours), Some(zone)) => {
+                Ok(Some(Hours::parse(hours, zone).map_err(ServiceError::from)?))
+            }
+            (Some(_), None) => Err(ApiError::invalid(
+                "timeZone",
+                "timeZone is missing; give that of hours, such as Europe/Berlin or UTC",
+            )),
+            (None, Some(_)) => {
+                Err(ApiError::invalid("timeZone", "timeZone goes with hours; give hours too"))
+            }
+            (None, None) => Ok(None),
+        }
     }
 
     fn into_spec(self) -> Result<TriggerSpec, ApiError> {
@@ -195,7 +237,7 @@ impl NewTrigger {
         let kind = |name: &String| {
             name.parse().map_err(|_| {
                 let detail = format!(
-                    "kinds has {:?}; choose from enter, exit, dwell, silent and resumed",
+                    "kinds has {:?}; choose from enter, exit, dwell, silent, resumed and report",
                     shorten(name)
                 );
                 ApiError::invalid("kinds", detail)
@@ -205,7 +247,11 @@ impl NewTrigger {
             self.kinds.iter().flatten().map(kind).collect::<Result<_, _>>()?;
         kinds.sort_unstable();
         kinds.dedup();
+        let until = self.until.as_deref().map(Filter::parse).transpose();
         let spec = TriggerSpec {
+            until: until
+                .map_err(|error| ApiError::invalid("until", format!("until is invalid {error}")))?,
+            hours: self.hours()?,
             subjects: self.subjects,
             fences: self.fences,
             pair_by: self.pair_by,
@@ -248,6 +294,15 @@ pub struct Trigger<'a> {
     /// The condition on a subject's value.
     #[serde(skip_serializing_if = "Option::is_none")]
     r#where: Option<&'a str>,
+    /// The condition that ends an alert.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    until: Option<&'a str>,
+    /// The hours in which an alert applies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hours: Option<&'a str>,
+    /// Their zone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time_zone: Option<&'a str>,
     /// The kinds of events, besides `gap` and `dropped`.
     kinds: Vec<&'static str>,
     /// The stay after which a visit has a `dwell` event; 0 = never.
@@ -271,6 +326,9 @@ pub struct Trigger<'a> {
     /// Maximum number of each node's requests in flight to the webhook.
     #[serde(skip_serializing_if = "Option::is_none")]
     webhook_concurrency: Option<u32>,
+    /// The names of the webhook's headers; absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    webhook_header_names: Option<Vec<&'a str>>,
     /// Whether every node has had the trigger and its fences, and none that responds is loading them.
     ready: bool,
     /// The number of valid fences.
@@ -279,7 +337,7 @@ pub struct Trigger<'a> {
     invalid_fence_count: u64,
     /// The first 20 of them.
     invalid_fences: Vec<InvalidFence<'a>>,
-    /// The number of unacknowledged events.
+    /// The number of unacknowledged events, of the subjects that the caller's grant covers.
     waiting: u64,
     /// The age of the oldest of them.
     lag_ms: u64,
@@ -294,7 +352,7 @@ pub struct Trigger<'a> {
     stuck: Option<Vec<StuckSubject<'a>>>,
     /// The groups, or members as `group/node`, that these numbers lack, or that the trigger needs to become ready.
     missing: &'a [String],
-    /// Why `where` may not mean what was intended. Only the response to a PUT has these.
+    /// Why `where` or `until` may not mean what was intended. Only the response to a PUT has these.
     #[serde(skip_serializing_if = "Option::is_none")]
     warnings: Option<Vec<String>>,
 }
@@ -329,6 +387,7 @@ impl<'a> Trigger<'a> {
         let secret = spec.webhook.as_ref().map(|it| &it.secret).filter(|it| !it.is_empty());
         let (options, problems) =
             (spec.webhook.as_ref().map(|it| &it.options), &report.queue.problems);
+        let headers = spec.webhook.as_ref().map(|it| &it.headers).filter(|it| !it.is_empty());
         let stuck = problems.stuck.iter().map(|it| StuckSubject {
             subject: it.event.subject.as_str(),
             event: it.event.to_string(),
@@ -344,6 +403,9 @@ impl<'a> Trigger<'a> {
             pair_by: spec.pair_by.as_deref(),
             fields: Some(&spec.fields).filter(|names| !names.is_empty()),
             r#where: spec.filter.as_ref().map(|filter| filter.as_str()),
+            until: spec.until.as_ref().map(Filter::as_str),
+            hours: spec.hours.as_ref().map(Hours::as_str),
+            time_zone: spec.hours.as_ref().map(Hours::zone_name),
             kinds: spec.kinds.iter().map(Into::into).collect(),
             dwell_ms: spec.dwell_ms,
             silent_ms: Some(spec.silent_ms).filter(|ms| *ms > 0),
@@ -353,6 +415,7 @@ impl<'a> Trigger<'a> {
             secret: secret.map(|secret| format_secret(secret)),
             webhook_timeout: options.map(|it| format_duration(it.timeout_ms)),
             webhook_concurrency: options.map(|it| it.concurrency),
+            webhook_header_names: headers.map(|it| it.keys().map(String::as_str).collect()),
             ready: report.is_loaded,
             fence_count: report.fences,
             invalid_fence_count: report.invalid_count,
@@ -455,10 +518,13 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
     let omitted = nomad_core::trigger::OmittedOptions {
         exit_buffer: trigger.exit_buffer.is_none(),
         retention: trigger.retention.is_none(),
+        webhook_headers: trigger.webhook_headers.is_none(),
     };
     let (info, is_new) = call.triggers().put(&name, trigger.into_spec()?, omitted, secret).await?;
     let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
-    let warnings = info.rule.spec.filter.as_ref().map(Filter::hints).filter(|it| !it.is_empty());
+    let TriggerSpec { filter, until, .. } = &info.rule.spec;
+    let hints = Vec::from_iter(filter.iter().chain(until).flat_map(Filter::hints));
+    let warnings = Some(hints).filter(|it| !it.is_empty());
     Ok(response::json(status, &Trigger { warnings, ..Trigger::new(call, &info) }))
 }
 

@@ -93,12 +93,17 @@ impl WebhookSender {
             .map_err(|it| it.to_string())?;
         let (id, now) = (event.id().to_string(), self.clock.wall());
         let signatures = webhook.secrets(now).map(|secret| sign(secret, &id, now.secs().0, &body));
-        let request = Request::post(uri)
-            .header(header::CONTENT_TYPE, "application/json")
-            .header(header::USER_AGENT, concat!("nomad/", env!("CARGO_PKG_VERSION")))
-            .header("webhook-signature", Vec::from_iter(signatures).join(" "))
-            .header("webhook-timestamp", now.secs().0)
-            .header("webhook-id", id);
+        let mut request = Request::post(uri);
+        if !webhook.headers.contains_key(header::USER_AGENT.as_str()) {
+            request =
+                request.header(header::USER_AGENT, concat!("nomad/", env!("CARGO_PKG_VERSION")));
+        }
+        let request =
+            (webhook.headers.iter().fold(request, |it, (name, value)| it.header(name, value)))
+                .header(header::CONTENT_TYPE, "application/json")
+                .header("webhook-signature", Vec::from_iter(signatures).join(" "))
+                .header("webhook-timestamp", now.secs().0)
+                .header("webhook-id", id);
         request.body(body.into()).map_err(|error| error.to_string())
     }
 }

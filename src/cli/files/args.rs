@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum, builder::NonEmptyStringValueParser};
 use encoding_rs::Encoding;
 use jiff::tz::TimeZone;
 
-use super::{Format, InputFormat, cell::DecimalMark, times};
+use super::{Format, InputFormat, cell::DecimalMark};
 use crate::args::{ConnectionArgs, area_file::LongSides, storage_mode};
 use nomad_api::readings;
 use nomad_core::group::StorageMode;
@@ -133,7 +133,7 @@ pub(super) struct ReadOptions {
     #[arg(long, value_name = "UNIT", value_parser = speed_unit)]
     pub speed_unit: Option<f64>,
     /// The zone of the times that have none, such as Europe/Berlin, UTC or +02:00
-    #[arg(long, value_name = "ZONE", value_parser = times::zone, allow_hyphen_values = true)]
+    #[arg(long, value_name = "ZONE", value_parser = super::time_zone, allow_hyphen_values = true)]
     pub time_zone: Option<TimeZone>,
     /// Store each point that has a column radius as a circle, which can be a fence
     #[arg(long, conflicts_with = "no_position")]

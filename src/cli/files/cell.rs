@@ -9,11 +9,10 @@ use clap::ValueEnum;
 use serde::de::IgnoredAny;
 
 use super::json_record::{compact, json_string};
+use nomad_api::csv::{enclosed, starts_formula};
 
 /// Longer integers are identifiers, which many readers of JSON would round.
 const INTEGER_DIGITS_MAX: usize = 15;
-/// The characters with which a spreadsheet formula can begin, also in their full-width forms.
-const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum DecimalMark {
@@ -66,7 +65,7 @@ pub(crate) fn of_text(text: &str) -> String {
 
 /// Returns the cell for compact JSON, with quotes unless it is a number. `None` if no cell can represent it,
 /// or with `is_exact` if an import would give other escapes.
-pub(super) fn of_json(json: &str, is_exact: bool) -> Option<String> {
+pub(crate) fn of_json(json: &str, is_exact: bool) -> Option<String> {
     let is_number = |text| number(text, DecimalMark::Point).is_some();
     if is_number(json) {
         return Some(json.to_owned());
@@ -81,10 +80,6 @@ pub(super) fn of_json(json: &str, is_exact: bool) -> Option<String> {
     is_usable.then(|| enclosed(has_apostrophe, &text))
 }
 
-fn enclosed(has_apostrophe: bool, text: &str) -> String {
-    format!("\"{}{}\"", if has_apostrophe { "'" } else { "" }, text.replace('"', "\"\""))
-}
-
 /// Whether the text has no control characters other than tabs and line ends.
 pub(super) fn is_printable(text: &str) -> bool {
     !text.contains(|c: char| c.is_control() && !matches!(c, '\t' | '\n' | '\r'))
@@ -93,8 +88,4 @@ pub(super) fn is_printable(text: &str) -> bool {
 fn needs_apostrophe(text: &str) -> bool {
     let text = text.trim_start_matches('\'');
     text.is_empty() || starts_formula(text) || literal(text, DecimalMark::Point).is_some()
-}
-
-fn starts_formula(text: &str) -> bool {
-    text.starts_with(['\t', '\r', '\n']) || text.trim_start().starts_with(FORMULA_STARTS)
 }

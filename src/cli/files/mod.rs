@@ -47,12 +47,12 @@ use clap::ValueEnum;
 pub(super) use self::{
     args::{EXPORT_HELP, ExportArgs, IMPORT_HELP, ImportArgs},
     bar::Bar,
-    cell::of_text as csv_text,
+    cell::{of_json as csv_json, of_text as csv_text},
     export::export,
     import::import,
-    times::zone as time_zone,
 };
 use crate::output::format::pluralize;
+pub(super) use nomad_core::model::time_zone::parse as time_zone;
 use nomad_core::model::truncate::truncate;
 
 /// Maximum size of a row: the largest object in base64, plus its metadata.

@@ -2,7 +2,6 @@
 
 use jiff::{
     Timestamp,
-    fmt::temporal::DateTimeParser,
     tz::{AmbiguousOffset, TimeZone},
 };
 
@@ -15,21 +14,6 @@ use nomad_core::{
 };
 
 const FORMS: &str = "must be Unix seconds or milliseconds, or a time such as 2026-05-17T09:30:00Z";
-
-/// Parses a name of the IANA database, or an offset such as `+02:00` or `UTC+2`, whose plus is east.
-/// It refuses the rules of POSIX, such as `CET+1`, whose plus is west.
-pub(crate) fn zone(text: &str) -> Result<TimeZone, &'static str> {
-    let upper = text.to_ascii_uppercase();
-    let offset = upper.strip_prefix("UTC").or(upper.strip_prefix("GMT")).unwrap_or(&upper);
-    let zone = match offset.split_at_checked(1) {
-        Some((sign @ ("+" | "-"), rest)) => {
-            let padding = "0".repeat(rest.bytes().take_while(u8::is_ascii_digit).count() % 2);
-            DateTimeParser::new().parse_time_zone(format!("{sign}{padding}{rest}"))
-        }
-        _ => TimeZone::get(text),
-    };
-    zone.map_err(|_| "give a name such as Europe/Berlin or UTC, or an offset such as +02:00")
-}
 
 /// The instants that a time may mean.
 pub(super) struct Instants {
@@ -105,27 +89,7 @@ fn in_zone(local_nanos: i128, zone: &TimeZone) -> Result<Instants, &'static str>
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn plus_in_an_offset_is_east() {
-        for (text, minutes) in [
-            ("UTC+2", 120),
-            ("gmt+2", 120),
-            ("+2", 120),
-            ("UTC+02:00", 120),
-            ("GMT+0530", 330),
-            ("UTC+5:30", 330),
-            ("UTC-11", -660),
-            ("-03:30", -210),
-            ("GMT", 0),
-        ] {
-            let offset = zone(text).unwrap().to_offset(Timestamp::UNIX_EPOCH);
-            assert_eq!(offset.seconds(), minutes * 60, "{text}");
-        }
-        for text in ["", "UTC+", "UTC2", "UTC+99", "UTC+2x", "CET+1", "UT+2", "<+02>-2"] {
-            assert!(zone(text).is_err(), "{text}");
-        }
-    }
+    use nomad_core::model::time_zone::parse as zone;
 
     #[test]
     fn each_form_gives_the_same_time() {

@@ -1,6 +1,5 @@
 //! `nomad history`: manages history rules, and prints, searches, exports and erases tracks.
 
-mod day_totals;
 mod export;
 pub(crate) mod forget;
 mod progress;
@@ -109,7 +108,7 @@ pub(super) struct RecordArgs {
     /// The start of the ids of the objects that store the history [default: history:]
     #[arg(long, value_name = "PREFIX")]
     into: Option<String>,
-    /// Also record up to eight fields of each move's patch, if they are numbers or truth values
+    /// Also record up to eight fields of each report: numbers, truth values and short texts; a dot leads to a nested field
     /// [default on Earth: accuracy]
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     fields: Vec<String>,

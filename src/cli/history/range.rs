@@ -1,11 +1,11 @@
-//! The flags that name a range of times, and the days of a range.
+//! The flags that name a range of times.
 
 use clap::Args;
 use jiff::{civil::Date, tz::TimeZone};
 
 use super::time::{Time, date, date_of, month, short_time, start_of};
 use crate::{error::CliError, files::time_zone, output::format::print_status};
-use nomad_core::model::time::UnixMs;
+use nomad_core::{history_jobs::search::Period, model::time::UnixMs};
 
 pub(super) const DAY_MS: u64 = 86_400_000;
 /// The longest range that a node searches.
@@ -42,20 +42,13 @@ pub(super) struct Range {
     pub to: Option<u64>,
 }
 
-/// The part of a range that lies in one day of a time zone.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Day {
-    pub date: Date,
-    pub range: Range,
-}
-
 /// Lets `--from` of a command say that it has no limit by default.
 pub(super) fn from_the_oldest(arg: clap::Arg) -> clap::Arg {
     arg.help("The start of the range [default: the time of the oldest position]")
 }
 
 impl RangeArgs {
-    pub fn is_absent(&self) -> bool {
+    fn is_absent(&self) -> bool {
         self.from.is_none() && self.to.is_none() && self.day.is_none() && self.month.is_none()
     }
 
@@ -93,6 +86,36 @@ impl RangeArgs {
             }),
             range => Ok(range.or_last_24_hours(now_ms)),
         }
+    }
+
+    /// Like [`of_search`](Self::of_search). Without a flag, totals by a period cover the present one.
+    pub fn of_totals(&self, now_ms: u64, period: Option<Period>) -> Result<Range, CliError> {
+        let zone = &self.time_zone;
+        let today = date_of(now_ms, zone);
+        let range = match period.filter(|_| self.is_absent()) {
+            Some(Period::Month) => {
+                Range::of_days(today.first_of_month(), today.last_of_month(), zone)
+            }
+            Some(_) => Range::of_days(today, today, zone),
+            None => self.of_search(now_ms)?,
+        };
+        match range.from.filter(|from| *from > now_ms + DAY_MS) {
+            Some(from) => {
+                let reason = format!(
+                    "is on {}, which is in the future; give an earlier day",
+                    date_of(from, zone)
+                );
+                Err(CliError::BadFlag { flag: "--from", reason })
+            }
+            None => Ok(range),
+        }
+    }
+
+    /// Returns the zone as a node takes it.
+    pub fn zone_name(&self) -> String {
+        let offset =
+            || self.time_zone.to_fixed_offset().map(|it| it.to_string()).unwrap_or_default();
+        self.time_zone.iana_name().map_or_else(offset, str::to_owned)
     }
 }
 
@@ -136,32 +159,6 @@ impl Range {
         let from = text(self.from, "the oldest position");
         print_status(&format!("the range is from {from} to {}", text(self.to, "now")));
     }
-
-    /// Divides the range at each midnight, up to tomorrow.
-    pub fn days(self, now_ms: u64, zone: &TimeZone) -> Result<Vec<Day>, CliError> {
-        let from = self.from.unwrap_or_default();
-        let first = date_of(from, zone);
-        let last_ms = self.to.map_or(now_ms, |to| to.saturating_sub(1)).min(now_ms + DAY_MS);
-        let last = date_of(last_ms, zone);
-        let refuse = |reason| Err(CliError::BadFlag { flag: "--by-day", reason });
-        if first > last {
-            return refuse(format!(
-                "begins on {first}, which is in the future; give an earlier day"
-            ));
-        }
-        if self.to.unwrap_or(now_ms).min(now_ms).saturating_sub(from) > RANGE_MS_MAX {
-            return refuse(format!(
-                "covers {first} to {last}, which is over 32 days; total each --month with a command of its own"
-            ));
-        }
-        let day = |date| {
-            let whole = Self::of_days(date, date, zone);
-            let to = whole.to.min(self.to.or(whole.to));
-            Day { date, range: Self { from: whole.from.max(self.from), to } }
-        };
-        let dates = std::iter::successors(Some(first), |date| date.tomorrow().ok());
-        Ok(dates.take_while(|date| *date <= last).map(day).collect())
-    }
 }
 
 #[cfg(test)]
@@ -185,47 +182,23 @@ mod tests {
         Command::try_parse_from(line.split_whitespace()).map(|command| command.range)
     }
 
-    fn days(flags: &str, zone: &str) -> Result<Vec<Day>, CliError> {
-        let args = parse(flags, zone).unwrap();
-        args.of_search(NOW_MS)?.days(NOW_MS, &args.time_zone)
-    }
-
     fn ms(time: &str) -> Option<u64> {
         parse_unix_ms(time).map(|time| time.0)
     }
 
     #[test]
-    fn days_follow_the_clocks_of_their_zone_and_end_with_the_range() {
+    fn day_follows_the_clocks_of_its_zone() {
         for (zone, flags, start, hours) in [
-            (
-                "Europe/Berlin",
-                "--from 2026-03-28 --to 2026-03-31",
-                "2026-03-27T23:00:00Z",
-                &[24, 23, 24][..],
-            ),
-            ("Europe/Berlin", "--day 2026-10-25", "2026-10-24T22:00:00Z", &[25]),
-            // Havana skips midnight in March, and repeats it in November.
-            (
-                "America/Havana",
-                "--from 2023-03-11 --to 2023-03-13",
-                "2023-03-11T05:00:00Z",
-                &[24, 23],
-            ),
-            (
-                "America/Havana",
-                "--from 2023-11-04 --to 2023-11-06",
-                "2023-11-04T04:00:00Z",
-                &[24, 25],
-            ),
-            ("UTC+2", "--month 2024-02", "2024-01-31T22:00:00Z", &[24; 29]),
-            ("UTC", "--from 30h", "2026-12-31T06:00:00Z", &[18, 12]),
-            ("-05:00", "--to 2026-12-24T18:00", "2026-12-23T23:00:00Z", &[6, 18]),
-            ("UTC", "--from 2027-01-01 --to 9999-12-31", "2027-01-01T00:00:00Z", &[24, 24]),
+            ("Europe/Berlin", "--day 2026-10-25", "2026-10-24T22:00:00Z", 25),
+            // Havana skips midnight in March.
+            ("America/Havana", "--day 2023-03-12", "2023-03-12T05:00:00Z", 23),
+            ("UTC+2", "--month 2024-02", "2024-01-31T22:00:00Z", 24 * 29),
+            ("UTC", "--from 30h", "2026-12-31T06:00:00Z", 30),
+            ("-05:00", "--to 2026-12-24T18:00", "2026-12-23T23:00:00Z", 24),
         ] {
-            let days = days(flags, zone).unwrap();
-            assert_eq!(days[0].range.from, ms(start), "{zone} {flags}");
-            let length = |day: &Day| (day.range.to.unwrap() - day.range.from.unwrap()) / 3_600_000;
-            assert_eq!(Vec::from_iter(days.iter().map(length)), hours, "{zone} {flags}");
+            let range = parse(flags, zone).unwrap().of_search(NOW_MS).unwrap();
+            let to = ms(start).map(|start| start + hours * 3_600_000);
+            assert_eq!(range, Range { from: ms(start), to }, "{zone} {flags}");
         }
     }
 
@@ -239,16 +212,17 @@ mod tests {
 
     #[test]
     fn unusable_range_is_refused_with_its_value() {
-        assert_eq!(days("--month 2026-10", "Europe/Berlin").unwrap().len(), 31);
         for (flags, reason) in [
-            ("--from 2026-10-01 --to 2026-11-02", "over 32 days"),
-            ("--from 0", "over 32 days"),
             ("--from 2026-10-02 --to 2026-10-01", "swap them"),
             ("--from 2026-10-02 --to 2026-10-02", "give --day"),
             ("--from 1798804800", "is 1798804800,"),
             ("--from 18446744073709551615", "future"),
         ] {
-            let error = days(flags, "Europe/Berlin").unwrap_err().to_string();
+            let error = parse(flags, "Europe/Berlin")
+                .unwrap()
+                .of_totals(NOW_MS, None)
+                .unwrap_err()
+                .to_string();
             assert!(error.contains(reason), "{flags}: {error}");
         }
         for flags in [

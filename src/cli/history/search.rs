@@ -7,7 +7,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 
 use super::{
     range::{Range, RangeArgs},
-    table::{Row, Table, TableFormat},
+    table::{Row, Table, TableFormat, Total},
     time::now_ms,
 };
 use crate::{
@@ -18,7 +18,11 @@ use crate::{
     output::format::{one_line, print_status},
     snapshot::send_with_retry,
 };
-use nomad_core::history_jobs::search::ITEMS_MAX;
+use nomad_api::history_columns::Column;
+use nomad_core::{
+    history_jobs::search::{Grouping, ITEMS_MAX},
+    trigger::TriggerError,
+};
 
 #[derive(Debug, Args)]
 pub(super) struct SearchArgs {
@@ -29,7 +33,7 @@ pub(super) struct SearchArgs {
     #[arg(long, conflicts_with = "id", value_parser = NonEmptyStringValueParser::new())]
     prefix: Option<String>,
     #[command(flatten)]
-    pub range: RangeArgs,
+    range: RangeArgs,
     /// Skip the positions whose field accuracy is above this [default on Earth: 100 metres]
     #[arg(long, value_name = "DISTANCE", allow_negative_numbers = true)]
     max_accuracy: Option<f64>,
@@ -47,10 +51,6 @@ pub(super) struct SearchArgs {
 }
 
 impl SearchArgs {
-    pub fn subjects(&self) -> [(&'static str, Option<String>); 2] {
-        [("id", self.id.clone()), ("prefix", self.prefix.clone())]
-    }
-
     pub fn cleaning(&self) -> [(&'static str, Option<String>); 2] {
         [
             ("maxAccuracy", self.max_accuracy.map(|it| it.to_string())),
@@ -58,26 +58,48 @@ impl SearchArgs {
         ]
     }
 
-    /// Adds the subjects and the range to a request, and prints the range.
-    pub fn select(&self, request: CliRequest) -> Result<CliRequest, CliError> {
-        let range = self.range.of_search(now_ms())?;
-        range.print(&self.range.time_zone);
-        Ok(between(request.query(self.subjects()), range))
-    }
-
-    pub async fn table<R: Row>(&self, client: &ApiClient) -> Result<Table<R>, CliError> {
-        let geometry = WorldJson::fetch(client).await?.to_world().geometry;
-        Ok(Table::new(self.output, geometry, self.range.time_zone.clone()))
-    }
-
-    /// Prints the items of a search, up to `--limit`.
-    pub async fn print<R: Row + DeserializeOwned>(
+    /// Prints the items of a search. `columns` follow their own.
+    pub async fn print_items<R: Row + DeserializeOwned>(
         &self,
         client: &ApiClient,
         request: CliRequest,
+        columns: Vec<Column>,
     ) -> Result<(), CliError> {
-        let mut pages = Pages::<R>::new(client, self.select(request)?);
-        let mut table = self.table(client).await?;
+        self.print::<R>(client, request, self.range.of_search(now_ms())?, columns).await
+    }
+
+    /// Prints the totals with the keys `by`.
+    pub async fn print_totals(
+        &self,
+        client: &ApiClient,
+        request: CliRequest,
+        by: &str,
+        columns: impl FnOnce(&Grouping) -> Vec<Column>,
+    ) -> Result<(), CliError> {
+        let invalid = |error: TriggerError| CliError::InvalidRequest {
+            what: "--by",
+            reason: error.to_string(),
+        };
+        let grouping = Grouping::parse(by).map_err(invalid)?;
+        let range = self.range.of_totals(now_ms(), grouping.period)?;
+        let request = request
+            .query([("by", Some(by.to_owned())), ("timeZone", Some(self.range.zone_name()))]);
+        self.print::<Total>(client, request, range, columns(&grouping)).await
+    }
+
+    /// Prints the range, and the rows up to `--limit`.
+    async fn print<R: Row + DeserializeOwned>(
+        &self,
+        client: &ApiClient,
+        request: CliRequest,
+        range: Range,
+        columns: Vec<Column>,
+    ) -> Result<(), CliError> {
+        range.print(&self.range.time_zone);
+        let subjects = [("id", self.id.clone()), ("prefix", self.prefix.clone())];
+        let mut pages = Pages::<R>::new(client, between(request.query(subjects), range));
+        let geometry = WorldJson::fetch(client).await?.to_world().geometry;
+        let mut table = Table::new(self.output, geometry, self.range.time_zone.clone(), columns);
         let mut left = self.limit.map_or(usize::MAX, |limit| limit as usize);
         // Only one more item proves that there are more.
         pages.limit = left.saturating_add(1).min(ITEMS_MAX);

@@ -4,7 +4,8 @@ use std::marker::PhantomData;
 
 use clap::ValueEnum;
 use jiff::tz::TimeZone;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::time::{local_time, short_time};
 use crate::{
@@ -15,6 +16,7 @@ use crate::{
         format::{columns, one_line, print_status},
     },
 };
+use nomad_api::history_columns::{Column, Unit};
 use nomad_core::world::Geometry;
 
 /// The number of rows that are laid out together. A later block may widen a column.
@@ -42,6 +44,21 @@ pub(super) trait Row: Serialize {
     fn cells(&self) -> Vec<Cell<'_>>;
 }
 
+/// A row whose columns all depend on the command's flags.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Total(Value);
+
+impl Row for Total {
+    const NOUN: &str = "totals";
+    const HEADINGS: &[&str] = &[];
+    const TEXTS: usize = 0;
+    const CSV_HEADER: &str = "";
+
+    fn cells(&self) -> Vec<Cell<'_>> {
+        Vec::new()
+    }
+}
+
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Cell<'a> {
     /// A user's text, if there is one.
@@ -50,7 +67,6 @@ pub(super) enum Cell<'a> {
     Word(&'a str),
     UnixMs(u64),
     DurationMs(u64),
-    Count(u64),
     Length(f64),
     Speed(f64),
     /// Two columns in CSV.
@@ -69,6 +85,8 @@ pub(super) struct Table<R> {
     format: TableFormat,
     geometry: Geometry,
     zone: TimeZone,
+    /// These follow the row's own cells.
+    columns: Vec<Column>,
     count: usize,
     /// What waits to be printed: the lines of JSON or CSV, or the rows of a table.
     lines: String,
@@ -79,21 +97,42 @@ pub(super) struct Table<R> {
 }
 
 impl<R: Row> Table<R> {
-    pub fn new(format: TableFormat, geometry: Geometry, zone: TimeZone) -> Self {
-        let headings = Vec::from_iter(R::HEADINGS.iter().map(|it| (*it).to_owned()));
+    pub fn new(
+        format: TableFormat,
+        geometry: Geometry,
+        zone: TimeZone,
+        columns: Vec<Column>,
+    ) -> Self {
+        let own = R::HEADINGS.iter().map(|it| (*it).to_owned());
+        let headings = Vec::from_iter(own.chain(columns.iter().map(|it| one_line(&it.heading))));
+        let names = R::CSV_HEADER.split_terminator(',').map(str::to_owned);
         let lines = match format {
-            TableFormat::Csv => format!("{}\r\n", R::CSV_HEADER),
+            TableFormat::Csv => {
+                Vec::from_iter(names.chain(columns.iter().map(Column::csv_name))).join(",") + "\r\n"
+            }
             TableFormat::Text | TableFormat::Json => String::new(),
         };
         let rows = vec![headings.clone()];
-        Self { format, geometry, zone, count: 0, lines, rows, widest: headings, row: PhantomData }
+        Self {
+            format,
+            geometry,
+            zone,
+            columns,
+            count: 0,
+            lines,
+            rows,
+            widest: headings,
+            row: PhantomData,
+        }
     }
 
     pub fn add(&mut self, row: &R) -> Result<(), CliError> {
         let cells = row.cells().into_iter();
+        let json = if self.columns.is_empty() { Value::Null } else { serde_json::json!(row) };
         match self.format {
             TableFormat::Text => {
-                let cells = Vec::from_iter(cells.map(|cell| self.text(cell)));
+                let further = self.columns.iter().map(|column| self.column_text(column, &json));
+                let cells = Vec::from_iter(cells.map(|cell| self.text(cell)).chain(further));
                 for (widest, cell) in self.widest.iter_mut().zip(&cells) {
                     if cell.chars().count() > widest.chars().count() {
                         widest.clone_from(cell);
@@ -106,7 +145,10 @@ impl<R: Row> Table<R> {
                 self.lines.push('\n');
             }
             TableFormat::Csv => {
-                self.lines += &Vec::from_iter(cells.map(|cell| self.csv(cell))).join(",");
+                let further = self.columns.iter().map(|column| column.csv_cell(&json));
+                let line =
+                    Vec::from_iter(cells.map(|cell| self.csv(cell)).chain(further)).join(",");
+                self.lines += &line;
                 self.lines.push_str("\r\n");
             }
         }
@@ -124,11 +166,24 @@ impl<R: Row> Table<R> {
     fn flush(&mut self) -> Result<(), CliError> {
         if self.format == TableFormat::Text && self.count > 0 {
             self.rows.push(self.widest.clone());
-            let mut lines = columns(&std::mem::take(&mut self.rows), R::TEXTS);
+            let keys =
+                self.columns.iter().filter(|it| matches!(it.unit, Unit::Text | Unit::Period));
+            let mut lines = columns(&std::mem::take(&mut self.rows), R::TEXTS + keys.count());
             lines.pop();
             self.lines = lines.concat();
         }
         output::write(std::mem::take(&mut self.lines).as_bytes())
+    }
+
+    fn column_text(&self, column: &Column, row: &Value) -> String {
+        let Some(value) = column.of(row) else { return self.text(Cell::Text(None)) };
+        match (column.unit, value.as_f64()) {
+            (Unit::DurationMs, Some(ms)) => self.text(Cell::DurationMs(ms as u64)),
+            (Unit::Length, Some(length)) => self.text(Cell::Length(length)),
+            (Unit::Speed, Some(speed)) => self.text(Cell::Speed(speed)),
+            (_, Some(number)) => number.to_string(),
+            (_, None) => one_line(&value.as_str().map_or_else(|| value.to_string(), str::to_owned)),
+        }
     }
 
     fn text(&self, cell: Cell<'_>) -> String {
@@ -142,7 +197,6 @@ impl<R: Row> Table<R> {
                 let seconds = ms.saturating_add(500) / 1_000;
                 format!("{}:{:02}:{:02}", seconds / 3_600, seconds / 60 % 60, seconds % 60)
             }
-            Cell::Count(count) => count.to_string(),
             Cell::Length(metres) if is_earth => format!("{:.2} km", metres / 1_000.0),
             Cell::Speed(speed) if is_earth => format!("{:.0} km/h", speed * 3.6),
             Cell::Length(length) => rounded(length).to_string(),
@@ -160,7 +214,7 @@ impl<R: Row> Table<R> {
             Cell::Text(text) => text.map(csv_text).unwrap_or_default(),
             Cell::Word(word) => word.to_owned(),
             Cell::UnixMs(ms) => local_time(ms, &self.zone),
-            Cell::DurationMs(number) | Cell::Count(number) => number.to_string(),
+            Cell::DurationMs(number) => number.to_string(),
             Cell::Length(number) | Cell::Speed(number) => number.to_string(),
             Cell::Position { x, y } => format!("{x},{y}"),
             Cell::Cut { start, end } => format!("{start},{end}"),

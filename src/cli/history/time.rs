@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use jiff::{
-    Timestamp,
     civil::{Date, DateTime},
     tz::TimeZone,
 };
 
 use crate::{args::duration, output::format};
-use nomad_core::model::{date_time::parse_unix_ms, time::UnixMs};
+use nomad_core::model::{date_time::parse_unix_ms, time::UnixMs, time_zone};
 use nomad_ports::{Clock as _, SystemClock};
 
 const DATE_LEN: usize = "2026-05-17".len();
@@ -39,7 +38,7 @@ impl Time {
     pub fn resolve(self, now_ms: u64, zone: &TimeZone) -> u64 {
         match self {
             Self::At(time) => time.0,
-            Self::Local(time) => first_instant(time, zone),
+            Self::Local(time) => time_zone::first_instant(time, zone).0,
             Self::Ago(age) => now_ms.saturating_sub(age.as_millis().try_into().unwrap_or(u64::MAX)),
         }
     }
@@ -63,28 +62,18 @@ pub(super) fn month(text: &str) -> Result<Date, &'static str> {
     date(&format!("{text}-01")).map_err(|_| "give a month such as 2026-05")
 }
 
-fn timestamp(ms: u64) -> Timestamp {
-    let time = i64::try_from(ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-    time.unwrap_or(Timestamp::MAX)
-}
-
 pub(super) fn date_of(ms: u64, zone: &TimeZone) -> Date {
-    zone.to_datetime(timestamp(ms)).date()
+    time_zone::local(UnixMs(ms), zone).date()
 }
 
 /// Where the clocks skip or repeat midnight, this is the day's first instant.
 pub(super) fn start_of(date: Date, zone: &TimeZone) -> u64 {
-    first_instant(date.at(0, 0, 0, 0), zone)
-}
-
-fn first_instant(time: DateTime, zone: &TimeZone) -> u64 {
-    let instant = zone.to_ambiguous_timestamp(time).compatible().unwrap_or(Timestamp::MAX);
-    u64::try_from(instant.as_millisecond()).unwrap_or_default()
+    time_zone::first_instant(date.at(0, 0, 0, 0), zone).0
 }
 
 /// Formats a time in RFC 3339, with the zone's offset at that time.
 pub(super) fn local_time(ms: u64, zone: &TimeZone) -> String {
-    let time = timestamp(ms);
+    let time = time_zone::timestamp(UnixMs(ms));
     match zone.to_offset(time) {
         offset if offset.seconds() == 0 => format::time(&time.as_millisecond().into()),
         offset => format!("{:.3}", time.display_with_offset(offset)),

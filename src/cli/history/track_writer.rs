@@ -8,11 +8,15 @@ use jiff::tz::TimeZone;
 use serde_json::json;
 
 use super::time::local_time;
-use crate::{error::CliError, files::csv_text, output::format};
+use crate::{
+    error::CliError,
+    files::{csv_json, csv_text},
+    output::format,
+};
 use nomad_api::track_feature;
 use nomad_client::operator::HistoryPosition;
 use nomad_core::{
-    history::{Sample, SampleFields},
+    history::{FieldValue, Sample, SampleFields},
     model::{
         position::{Position, Spot},
         time::UnixMs,
@@ -122,8 +126,14 @@ impl TrackWriter {
                 let height = z.map(|z| z.to_string()).unwrap_or_default();
                 let detail =
                     detail.as_ref().map(|it| csv_text(&STANDARD.encode(&it.0))).unwrap_or_default();
-                let cell =
-                    |name: &String| fields.get(name).map_or(",".to_owned(), |it| format!(",{it}"));
+                let cell = |name: &String| match fields.get(name) {
+                    Some(text @ FieldValue::Text(_)) => format!(
+                        ",{}",
+                        csv_json(&json!(text).to_string(), false).unwrap_or_default()
+                    ),
+                    Some(value) => format!(",{value}"),
+                    None => ",".to_owned(),
+                };
                 let cells = String::from_iter(self.columns.iter().map(cell));
                 let names = fields.iter().map(|(name, _)| format::one_line(name));
                 self.omitted_fields.extend(names.filter(|name| !self.columns.contains(name)));
@@ -167,12 +177,13 @@ fn gpx_extensions(fields: &SampleFields) -> String {
     if fields.is_empty() {
         return String::new();
     }
-    let elements =
-        fields.iter().map(|(name, value)| format!("<nomad:{name}>{value}</nomad:{name}>"));
+    let elements = fields.iter().map(|(name, value)| {
+        format!("<nomad:{name}>{}</nomad:{name}>", xml_text(&value.to_string()))
+    });
     format!("<extensions>{}</extensions>", String::from_iter(elements))
 }
 
-/// Escapes an id. Of its possible characters, XML forbids two.
+/// Escapes an id or a text. Of its possible characters, XML forbids two.
 fn xml_text(id: &str) -> String {
     id.replace('&', "&amp;")
         .replace('<', "&lt;")

@@ -63,6 +63,14 @@ struct Definition {
     pair_by: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     fields: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    until: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    hours: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    time_zone: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    webhook_headers: Option<BTreeMap<String, String>>,
 }
 
 /// A subject's visits and waiting events for one trigger.
@@ -287,12 +295,12 @@ async fn create(
         Err(CliError::Refused { refused, .. })
             if refused.status == StatusCode::BAD_REQUEST && definition.webhook.is_some() =>
         {
-            let (webhook, secret, webhook_timeout, webhook_concurrency) = Default::default();
             put(&Definition {
-                webhook,
-                secret,
-                webhook_timeout,
-                webhook_concurrency,
+                webhook: None,
+                secret: None,
+                webhook_timeout: None,
+                webhook_concurrency: None,
+                webhook_headers: None,
                 ..definition.clone()
             })
             .await?;

@@ -25,6 +25,8 @@ pub(crate) struct Event<'a> {
     time: u64,
     cause: String,
     count: Option<u64>,
+    from: Option<u64>,
+    to: Option<u64>,
     #[serde(default, borrow)]
     fields: BTreeMap<String, &'a RawValue>,
     #[serde(default)]
@@ -45,6 +47,9 @@ impl<'a> Event<'a> {
         let mut text = format!("{} {kind:<5} {subject}", time(&self.time.into()));
         text.extend(self.fence.iter().map(|fence| format!(" {fence}")));
         text.extend(self.count.map(|count| format!(" {}", pluralize(count, "event"))));
+        text.extend(self.from.zip(self.to).map(|(from, to)| {
+            format!(" with reports from {} to {}", time(&from.into()), time(&to.into()))
+        }));
         text.extend(self.position.iter().map(|at| format!(" at {},{}", at.x, at.y)));
         text.extend(self.fields.iter().map(|(name, value)| format!(" {name}={value}")));
         let omission = if self.fields_truncated { "; some fields were too large" } else { "" };

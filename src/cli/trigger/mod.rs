@@ -2,7 +2,12 @@
 
 pub(super) mod event;
 
-use std::{collections::BTreeSet, fmt::Write as _, path::PathBuf, time::Duration};
+use std::{
+    collections::BTreeSet,
+    fmt::Write as _,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use clap::{Args, Subcommand};
 use http::Method;
@@ -31,7 +36,9 @@ Examples:
   nomad trigger create stops --subjects vehicle: --fences site: --dwell 5m --exit-buffer 30
   nomad trigger create offline --subjects vehicle: --silent 10m
   nomad trigger create arrivals --subjects courier: --fences order: --pair-by courier
-  nomad trigger create speeding --subjects vehicle: --where 'speed > 36' --fields speed,driver
+  nomad trigger create speeding --subjects vehicle: --where 'speed > 36' --until 'speed < 33' --fields speed,driver
+  nomad trigger create after-hours --subjects vehicle: --where 'ignition = true' --hours 'outside Mon-Fri 06:00-19:00' --time-zone Europe/Berlin
+  nomad trigger create warehouse --subjects vehicle: --kinds report --fields speed,attributes.odometer
   nomad trigger create billing --subjects vehicle: --fences site: --webhook https://example.com/visits
   nomad trigger list
   nomad trigger tail visits                  show events, and leave them to their consumers
@@ -78,7 +85,7 @@ pub(super) struct CreateArgs {
     #[arg(long, value_name = "PREFIX")]
     subjects: String,
     /// The start of the ids of the areas
-    #[arg(long, value_name = "PREFIX", required_unless_present_any = ["silent", "where"])]
+    #[arg(long, value_name = "PREFIX", required_unless_present_any = ["silent", "where", "kinds"])]
     fences: Option<String>,
     /// Each fence applies only to the subjects that this property of the fence names: an id or a list of ids
     #[arg(long, value_name = "PROPERTY", requires = "fences")]
@@ -88,8 +95,17 @@ pub(super) struct CreateArgs {
     fields: Vec<String>,
     #[command(flatten)]
     condition: WhereArgs,
-    /// The kinds of events [default: all that the other options provide for]
-    #[arg(long, value_delimiter = ',', value_parser = ["enter", "exit", "dwell", "silent", "resumed"])]
+    /// End an alert once this condition holds, instead of once --where ceases to
+    #[arg(long, value_name = "CONDITION", requires = "where")]
+    until: Option<String>,
+    /// The hours of an alert, such as 'Mon-Fri 06:00-19:00; Sat 08:00-12:00' or 'outside Mon-Fri 06:00-19:00'
+    #[arg(long, requires = "time_zone")]
+    hours: Option<String>,
+    /// The zone of --hours, such as Europe/Berlin or +02:00
+    #[arg(long, value_name = "ZONE", requires = "hours", allow_hyphen_values = true)]
+    time_zone: Option<String>,
+    /// The kinds of events; report has one for each safe report [default: all others that the options provide for]
+    #[arg(long, value_delimiter = ',', value_parser = ["enter", "exit", "dwell", "silent", "resumed", "report"])]
     kinds: Option<Vec<String>>,
     /// Report a visit once it has lasted this long
     #[arg(long, value_parser = duration, value_name = "DURATION")]
@@ -118,6 +134,9 @@ pub(super) struct CreateArgs {
     /// Maximum number of each node's requests in flight to the webhook, 1 to 256 [default: 32]
     #[arg(long, value_name = "COUNT", requires = "webhook")]
     webhook_concurrency: Option<u32>,
+    /// A file with headers for the webhook, one 'Name: value' on each line [default: the present ones if the URL stays]
+    #[arg(long, value_name = "FILE", requires = "webhook")]
+    webhook_headers_file: Option<PathBuf>,
     #[command(flatten)]
     show: ShowArgs,
 }
@@ -163,6 +182,8 @@ struct ListedTrigger {
     pair_by: Option<String>,
     #[serde(default)]
     fields: Vec<String>,
+    until: Option<String>,
+    hours: Option<String>,
     #[serde(flatten)]
     trigger: Trigger,
 }
@@ -236,19 +257,34 @@ pub(super) fn request(method: Method, name: &str, resource: &str, verb: &str) ->
     )
 }
 
-async fn create(client: &ApiClient, args: &CreateArgs) -> Result<Vec<u8>, CliError> {
-    let read = |path: &PathBuf| {
-        let text = || -> Result<String, Box<dyn std::error::Error>> {
-            let bytes = std::fs::read(path)?;
-            Ok(str::from_utf8(nomad_core::model::byte_order_mark::strip(&bytes)?)?
-                .trim()
-                .to_owned())
-        };
-        text().map_err(|error| CliError::InvalidRequest {
-            what: "--secret-file",
-            reason: format!("{} cannot be read as UTF-8 text: {error}", path.display()),
-        })
+fn read_text(flag: &'static str, path: &Path) -> Result<String, CliError> {
+    let text = || -> Result<String, Box<dyn std::error::Error>> {
+        let bytes = std::fs::read(path)?;
+        Ok(str::from_utf8(nomad_core::model::byte_order_mark::strip(&bytes)?)?.trim().to_owned())
     };
+    text().map_err(|error| CliError::InvalidRequest {
+        what: flag,
+        reason: format!("{} cannot be read as UTF-8 text: {error}", path.display()),
+    })
+}
+
+/// No error quotes a line, since the values are secret.
+fn read_headers(path: &Path) -> Result<Map<String, Value>, CliError> {
+    const FLAG: &str = "--webhook-headers-file";
+    let header = |line: &str| {
+        let (name, value) = line.split_once(':').ok_or_else(|| CliError::InvalidRequest {
+            what: FLAG,
+            reason: format!(
+                "{} has a line without a colon; write each as Name: value",
+                path.display()
+            ),
+        })?;
+        Ok((name.trim().to_owned(), value.into()))
+    };
+    read_text(FLAG, path)?.lines().filter(|line| !line.trim().is_empty()).map(header).collect()
+}
+
+async fn create(client: &ApiClient, args: &CreateArgs) -> Result<Vec<u8>, CliError> {
     let millis =
         |span: Option<Duration>| span.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
     let members = [
@@ -257,6 +293,9 @@ async fn create(client: &ApiClient, args: &CreateArgs) -> Result<Vec<u8>, CliErr
         ("pairBy", json!(args.pair_by)),
         ("fields", json!(Some(&args.fields).filter(|names| !names.is_empty()))),
         ("where", json!(args.condition.parameter().1)),
+        ("until", json!(args.until)),
+        ("hours", json!(args.hours)),
+        ("timeZone", json!(args.time_zone)),
         ("kinds", json!(args.kinds)),
         ("secretOverlap", json!(args.secret_overlap)),
         ("webhookTimeout", json!(args.webhook_timeout)),
@@ -266,7 +305,16 @@ async fn create(client: &ApiClient, args: &CreateArgs) -> Result<Vec<u8>, CliErr
         ("exitBuffer", json!(args.exit_buffer)),
         ("retention", json!(args.retention)),
         ("webhook", json!(args.webhook)),
-        ("secret", json!(args.secret_file.as_ref().map(read).transpose()?)),
+        (
+            "secret",
+            json!(
+                args.secret_file.as_deref().map(|it| read_text("--secret-file", it)).transpose()?
+            ),
+        ),
+        (
+            "webhookHeaders",
+            json!(args.webhook_headers_file.as_deref().map(read_headers).transpose()?),
+        ),
     ];
     let given = members.into_iter().filter(|(_, value)| !value.is_null());
     let rule = Map::from_iter(given.map(|(name, value)| (name.to_owned(), value)));
@@ -290,6 +338,9 @@ async fn create(client: &ApiClient, args: &CreateArgs) -> Result<Vec<u8>, CliErr
         Some(_) => {
             format!("the trigger {} has {}\n", args.name, pluralize(trigger.fence_count, "fence"))
         }
+        None if trigger.kinds == ["report"] => {
+            format!("the trigger {} has an event for each report\n", args.name)
+        }
         None if args.silent.is_none() => {
             format!("the trigger {} reports the subjects that meet its condition\n", args.name)
         }
@@ -308,11 +359,14 @@ fn lost_options(before: &Value, given: &Map<String, Value>, after: &Value) -> Ve
         let pairs =
             (usize::from(!it.fences.is_empty()) + usize::from(it.silent_ms.is_some())).max(1);
         it.kinds.len() == 2 * pairs + usize::from(it.dwell_ms > 0)
+            && !it.kinds.iter().any(|kind| kind == "report")
     });
     let options = [
         ("pairBy", "pair-by"),
         ("fields", "fields"),
         ("where", "where"),
+        ("until", "until"),
+        ("hours", "hours"),
         ("kinds", "kinds"),
         ("dwellMs", "dwell"),
         ("silentMs", "silent"),
@@ -321,12 +375,14 @@ fn lost_options(before: &Value, given: &Map<String, Value>, after: &Value) -> Ve
         ("webhook", "webhook"),
         ("webhookTimeout", "webhook-timeout"),
         ("webhookConcurrency", "webhook-concurrency"),
+        ("webhookHeaderNames", "webhook-headers-file"),
     ];
     let lost = |(member, flag): (&str, &str)| {
         let old = before.get(member).filter(|old| Some(*old) != after.get(member))?;
         let is_of_webhook = member != "webhook" && member.starts_with("webhook");
+        let option = member.replace("HeaderNames", "Headers");
         let is_lost =
-            given.get(member).is_none() && (!is_of_webhook || after.get("webhook").is_some());
+            given.get(&option).is_none() && (!is_of_webhook || after.get("webhook").is_some());
         let secret = if member == "webhook" { " and its secret" } else { "" };
         is_lost.then(|| {
             format!(
@@ -376,15 +432,17 @@ fn page(TriggerList { items }: &TriggerList) -> String {
     let headings =
         ["trigger", "subjects", "fences", "kinds", "webhook", "valid fences", "waiting", "lag"];
     let mut rows = vec![headings.map(str::to_owned)];
-    for ListedTrigger { pair_by, fields, trigger: it } in items {
+    for ListedTrigger { pair_by, fields, until, hours, trigger: it } in items {
         let pairing = pair_by.as_ref().map(|name| format!(" paired by {name}")).unwrap_or_default();
         let fields =
             if fields.is_empty() { String::new() } else { format!(" with {}", fields.join(",")) };
+        let mut subjects = it.subjects.clone();
+        subjects.extend(it.r#where.iter().map(|text| format!(" where {text}")));
+        subjects.extend(until.iter().map(|text| format!(" until {text}")));
+        subjects.extend(hours.iter().map(|text| format!(", {text}")));
         let cells = [
             it.name.clone(),
-            it.r#where
-                .as_ref()
-                .map_or(it.subjects.clone(), |text| format!("{} where {text}", it.subjects)),
+            subjects,
             if it.fences.is_empty() { "-".to_owned() } else { it.fences.clone() + &pairing },
             it.kinds.join(",") + &fields,
             it.webhook.clone().unwrap_or_else(|| "-".to_owned()),

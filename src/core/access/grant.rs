@@ -50,6 +50,8 @@ pub enum Grant {
     Metrics,
     /// `events:fleet`: the events of the triggers with this name or prefix.
     Events(Pattern),
+    /// `events:fleet:van:acme:*`: the same, of only these subjects.
+    SubjectEvents { triggers: Pattern, subjects: Pattern },
     /// `within:50:player:{sub}`: positions are visible only this near to that object.
     Within(f64, Pattern),
     /// `rate:100` or `rate:unlimited`.
@@ -144,7 +146,13 @@ impl Grant {
             ("events", "") => {
                 Err("needs a trigger, as in events:fleet, or a prefix, as in events:*".into())
             }
-            ("events", name) => Ok(Self::Events(Pattern::parse(name)?)),
+            ("events", rest) => Ok(match rest.split_once(':') {
+                None => Self::Events(Pattern::parse(rest)?),
+                Some((triggers, subjects)) => Self::SubjectEvents {
+                    triggers: Pattern::parse(triggers)?,
+                    subjects: Pattern::parse(subjects)?,
+                },
+            }),
             ("history", subjects) => Ok(Self::History(Pattern::parse(subjects)?)),
             ("position", objects) => Ok(Self::Position(Pattern::parse(objects)?)),
             ("report", devices) => Ok(Self::Report(Pattern::parse(devices)?)),
@@ -178,6 +186,7 @@ impl fmt::Display for Grant {
             Self::Admin => f.write_str("admin"),
             Self::Metrics => f.write_str("metrics"),
             Self::Events(name) => write!(f, "events:{name}"),
+            Self::SubjectEvents { triggers, subjects } => write!(f, "events:{triggers}:{subjects}"),
             Self::History(subjects) => write!(f, "history:{subjects}"),
             Self::Position(objects) => write!(f, "position:{objects}"),
             Self::Report(devices) => write!(f, "report:{devices}"),

@@ -1,14 +1,16 @@
 //! A set of object ids, given by exact ids and prefixes.
 
+use serde::{Deserialize, Serialize};
+
 /// One exact id, or all ids with a prefix.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdRange {
     pub text: String,
     pub is_prefix: bool,
 }
 
 impl IdRange {
-    fn contains(&self, id: &str) -> bool {
+    pub(crate) fn contains(&self, id: &str) -> bool {
         if self.is_prefix { id.starts_with(&self.text) } else { id == self.text }
     }
 
@@ -18,10 +20,22 @@ impl IdRange {
 }
 
 /// Invariant: the ranges are disjoint and in id order.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdSet(Vec<IdRange>);
 
 impl IdSet {
+    pub fn all() -> Self {
+        Self(vec![IdRange { text: String::new(), is_prefix: true }])
+    }
+
+    pub fn is_all(&self) -> bool {
+        self.contains_prefix("")
+    }
+
+    pub(crate) fn ranges(&self) -> &[IdRange] {
+        &self.0
+    }
+
     pub(super) fn insert(&mut self, range: IdRange) {
         if !self.0.iter().any(|other| other.covers(&range)) {
             self.0.retain(|other| !range.covers(other));

@@ -41,6 +41,12 @@ pub struct ViewBound {
     pub radius: f64,
 }
 
+#[derive(Debug, Clone, PartialEq)]
+struct EventScope {
+    triggers: IdRange,
+    subjects: IdRange,
+}
+
 /// A subject and its grants, with `{sub}` resolved.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Access {
@@ -49,6 +55,8 @@ pub struct Access {
     ids: [IdSet; 4],
     /// The triggers whose events it may have.
     triggers: IdSet,
+    /// Further triggers, of which it may have the events of some subjects.
+    event_scopes: Vec<EventScope>,
     /// The objects whose history it may read.
     histories: IdSet,
     /// The objects whose position it may get and watch, even without `read`.
@@ -85,6 +93,7 @@ impl Access {
             subject: subject.into(),
             ids: Default::default(),
             triggers: IdSet::default(),
+            event_scopes: Vec::new(),
             histories: IdSet::default(),
             positions: IdSet::default(),
             devices: Vec::new(),
@@ -146,6 +155,13 @@ impl Access {
             Grant::Events(pattern) => {
                 let range = IdRange { text: resolve(pattern)?, is_prefix: pattern.is_prefix };
                 self.triggers.insert(range);
+            }
+            Grant::SubjectEvents { triggers, subjects } => {
+                let scope = EventScope {
+                    triggers: IdRange { text: resolve(triggers)?, is_prefix: triggers.is_prefix },
+                    subjects: IdRange { text: resolve(subjects)?, is_prefix: subjects.is_prefix },
+                };
+                self.event_scopes.push(scope);
             }
             Grant::History(pattern) => {
                 let range = IdRange { text: resolve(pattern)?, is_prefix: pattern.is_prefix };
@@ -265,13 +281,37 @@ impl Access {
         !self.positions.is_empty()
     }
 
-    /// Checks that it may take and acknowledge a trigger's events.
+    /// Checks that it may have a trigger's events of all subjects.
     pub fn check_events(&self, name: &str) -> Result<(), Denied> {
         self.require(self.triggers.contains(name), format_args!("events:{name}"))
     }
 
+    /// Returns the subjects whose events of a trigger it may have. Fails if there is none.
+    pub fn event_subjects(&self, name: &str) -> Result<IdSet, Denied> {
+        if self.triggers.contains(name) {
+            return Ok(IdSet::all());
+        }
+        let mut subjects = IdSet::default();
+        let scopes = self.event_scopes.iter().filter(|scope| scope.triggers.contains(name));
+        scopes.for_each(|scope| subjects.insert(scope.subjects.clone()));
+        self.require(!subjects.is_empty(), format_args!("events:{name}")).map(|()| subjects)
+    }
+
+    /// Checks that it may have a trigger's events of each of these subjects.
+    pub fn check_events_of<'a>(
+        &self,
+        name: &str,
+        ids: impl IntoIterator<Item = &'a ObjectId>,
+    ) -> Result<(), Denied> {
+        let subjects = self.event_subjects(name)?;
+        ids.into_iter().try_for_each(|id| {
+            self.require(subjects.contains(id.as_str()), format_args!("events:{name}:{id}"))
+        })
+    }
+
     pub fn check_any_events(&self) -> Result<(), Denied> {
-        self.require(!self.triggers.is_empty(), "events on any trigger")
+        let is_granted = !self.triggers.is_empty() || !self.event_scopes.is_empty();
+        self.require(is_granted, "events on any trigger")
     }
 
     /// Checks that it may send reports of trackers for some object.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use super::{
-    FieldValue, Fix, SampleFields, StoredSample,
+    FieldColumns, FieldValue, Fix, SampleFields, StoredSample,
     fields::{FIELDS_MAX, Field, is_name},
 };
 use crate::model::{
@@ -27,6 +27,12 @@ const TOKEN_TRUE: u64 = 1;
 const TOKEN_EXACT: u64 = 2;
 const TOKEN_FIRST_SCALE: u64 = 3;
 const TOKEN_FIRST_DIFFERENCE: u64 = TOKEN_FIRST_SCALE + SCALES.len() as u64;
+
+/// Added to the number of a layout's fields if each has one of the kinds below.
+const HAS_KINDS: u8 = 0x80;
+const KIND_COLUMN: u8 = 0;
+const KIND_UNRECORDABLE: u8 = 1;
+const KIND_TEXT: u8 = 2;
 
 #[inline]
 pub(super) fn put<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) {
@@ -80,35 +86,54 @@ impl Column {
 
     #[inline]
     pub fn take_number(&mut self, bytes: &mut &[u8]) -> Option<f64> {
-        match self.take_value(bytes)? {
-            FieldValue::Number(number) => Some(number),
-            FieldValue::Truth(_) => None,
-        }
+        self.take_after(take(bytes)?, bytes)
     }
 
-    fn put_value(&mut self, out: &mut Vec<u8>, value: FieldValue) {
+    fn put_value(&mut self, out: &mut Vec<u8>, value: &FieldValue) {
         match value {
-            FieldValue::Number(number) => self.put(out, number),
-            FieldValue::Truth(truth) => put(out, if truth { &TOKEN_TRUE } else { &TOKEN_FALSE }),
+            FieldValue::Number(number) => self.put(out, *number),
+            FieldValue::Truth(truth) => put(out, if *truth { &TOKEN_TRUE } else { &TOKEN_FALSE }),
+            FieldValue::Text(_) | FieldValue::Unrecordable => {}
         }
     }
 
     #[inline]
     fn take_value(&mut self, bytes: &mut &[u8]) -> Option<FieldValue> {
         match take(bytes)? {
-            TOKEN_FALSE => return Some(FieldValue::Truth(false)),
-            TOKEN_TRUE => return Some(FieldValue::Truth(true)),
-            TOKEN_EXACT => {
-                return take(bytes).filter(|it: &f64| it.is_finite()).map(FieldValue::Number);
-            }
-            token @ TOKEN_FIRST_SCALE..TOKEN_FIRST_DIFFERENCE => {
+            TOKEN_FALSE => Some(FieldValue::Truth(false)),
+            TOKEN_TRUE => Some(FieldValue::Truth(true)),
+            token => self.take_after(token, bytes).map(FieldValue::Number),
+        }
+    }
+
+    /// Takes the rest of a number.
+    #[inline]
+    fn take_after(&mut self, token: u64, bytes: &mut &[u8]) -> Option<f64> {
+        match token {
+            TOKEN_FALSE | TOKEN_TRUE => return None,
+            TOKEN_EXACT => return take(bytes).filter(|it: &f64| it.is_finite()),
+            TOKEN_FIRST_SCALE..TOKEN_FIRST_DIFFERENCE => {
                 *self = Self { decimals: (token - TOKEN_FIRST_SCALE) as usize, last: take(bytes)? };
             }
-            token => self.last = self.last.checked_add(unzigzag(token - TOKEN_FIRST_DIFFERENCE))?,
+            _ => self.last = self.last.checked_add(unzigzag(token - TOKEN_FIRST_DIFFERENCE))?,
         }
-        unscaled(self.last, self.decimals)
-            .filter(|_| self.last.unsigned_abs() < INTEGER_MAX as u64)
-            .map(FieldValue::Number)
+        unscaled(self.last, self.decimals).filter(|_| self.last.unsigned_abs() < INTEGER_MAX as u64)
+    }
+}
+
+/// A field of a layout.
+#[derive(Debug)]
+struct Slot {
+    name: Arc<str>,
+    /// The index of its column.
+    index: usize,
+    /// The value, if the layout has it in place of each sample. So a repeated text takes no space.
+    constant: Option<FieldValue>,
+}
+
+impl Field {
+    fn constant(&self) -> Option<&FieldValue> {
+        Some(&self.value).filter(|it| matches!(it, FieldValue::Text(_) | FieldValue::Unrecordable))
     }
 }
 
@@ -118,8 +143,8 @@ struct Layout {
     has_height: bool,
     has_detail: bool,
     generation: u32,
-    /// Each field with the index of its column, in the order of the names.
-    fields: Vec<(Arc<str>, usize)>,
+    /// In the order of the names.
+    fields: Vec<Slot>,
     /// The names of all columns so far, in order of first use.
     names: Vec<Arc<str>>,
 }
@@ -130,7 +155,9 @@ impl Layout {
             && self.has_detail != spot.detail.is_empty()
             && self.generation == *generation
             && self.fields.len() == fields.0.len()
-            && self.fields.iter().zip(&fields.0).all(|((name, _), field)| *name == field.name)
+            && self.fields.iter().zip(&fields.0).all(|(slot, field)| {
+                slot.name == field.name && slot.constant.as_ref() == field.constant()
+            })
     }
 
     /// Appends the layout of a sample, and returns it. The name of a new column follows its index.
@@ -139,16 +166,24 @@ impl Layout {
         let (has_height, has_detail) = (spot.z.is_some(), !spot.detail.is_empty());
         let flags =
             u64::from(*generation) << 2 | u64::from(has_detail) << 1 | u64::from(has_height);
-        put(out, &(flags, fields.0.len()));
+        let has_kinds = fields.0.iter().any(|field| field.constant().is_some());
+        put(out, &(flags, fields.0.len() as u8 | if has_kinds { HAS_KINDS } else { 0 }));
         let mut names = self.names.clone();
-        let put_field = |Field { name, .. }: &Field| {
+        let put_field = |field: &Field| {
+            let name = &field.name;
             let index = names.iter().position(|known| known == name).unwrap_or(names.len());
             put(out, &index);
             if index == names.len() {
                 put(out, &**name);
                 names.push(Arc::clone(name));
             }
-            (Arc::clone(name), index)
+            match field.constant() {
+                Some(FieldValue::Text(text)) => put(out, &(KIND_TEXT, &**text)),
+                Some(_) => put(out, &KIND_UNRECORDABLE),
+                None if has_kinds => put(out, &KIND_COLUMN),
+                None => {}
+            }
+            Slot { name: Arc::clone(name), index, constant: field.constant().cloned() }
         };
         let fields = fields.0.iter().map(put_field).collect();
         Self { has_height, has_detail, generation: *generation, fields, names }
@@ -157,21 +192,31 @@ impl Layout {
     /// Returns `None` unless the fields are in order and within the limits.
     fn take_next(&self, bytes: &mut &[u8]) -> Option<Self> {
         let (flags, count): (u64, u8) = take(bytes)?;
+        let has_kinds = count & HAS_KINDS != 0;
+        let count = count & !HAS_KINDS;
         let (mut names, mut fields) = (self.names.clone(), Vec::with_capacity(count.into()));
         for _ in 0..count {
             let index = take(bytes)?;
             if index == names.len() {
                 names.push(take(bytes).filter(|name: &&str| is_name(name))?.into());
             }
-            fields.push((Arc::clone(names.get(index)?), index));
+            let constant = match if has_kinds { take(bytes)? } else { KIND_COLUMN } {
+                KIND_COLUMN => None,
+                KIND_UNRECORDABLE => Some(FieldValue::Unrecordable),
+                KIND_TEXT => Some(FieldValue::of_text(take(bytes)?)?),
+                _ => return None,
+            };
+            fields.push(Slot { name: Arc::clone(names.get(index)?), index, constant });
         }
-        (fields.len() <= FIELDS_MAX && fields.is_sorted_by(|a, b| a.0 < b.0)).then_some(Self {
-            has_height: flags & 1 != 0,
-            has_detail: flags & 2 != 0,
-            generation: (flags >> 2).try_into().ok()?,
-            fields,
-            names,
-        })
+        (fields.len() <= FIELDS_MAX && fields.is_sorted_by(|a, b| a.name < b.name)).then_some(
+            Self {
+                has_height: flags & 1 != 0,
+                has_detail: flags & 2 != 0,
+                generation: (flags >> 2).try_into().ok()?,
+                fields,
+                names,
+            },
+        )
     }
 }
 
@@ -205,9 +250,9 @@ impl SampleCodec {
         if self.layout.has_detail {
             put(out, &*spot.detail);
         }
-        for ((_, index), field) in self.layout.fields.iter().zip(&fields.0) {
-            if let Some(column) = self.columns.get_mut(*index) {
-                column.put_value(out, field.value);
+        for (slot, field) in self.layout.fields.iter().zip(&fields.0) {
+            if let Some(column) = self.columns.get_mut(slot.index) {
+                column.put_value(out, &field.value);
             }
         }
     }
@@ -215,19 +260,32 @@ impl SampleCodec {
     /// Returns `None` at the end, and for bytes that are no valid sample.
     pub fn take(&mut self, bytes: &mut &[u8]) -> Option<StoredSample> {
         let mut fields = Vec::with_capacity(self.layout.fields.len());
-        let add = |name: &Arc<str>, value| fields.push(Field { name: Arc::clone(name), value });
+        let add = |name: &Arc<str>, value: &FieldValue| {
+            fields.push(Field { name: Arc::clone(name), value: value.clone() })
+        };
         let BorrowedSample { time, at, z, detail } = self.take_parts(bytes, add)?;
         let spot = Spot { at, z, detail: compact_bytes::copy(detail) };
         let generation = self.layout.generation;
         Some(StoredSample { time, spot, fields: SampleFields(fields), generation })
     }
 
-    /// Like [`take`](Self::take), without allocations.
+    /// Like [`take`](Self::take), without allocations. It adds the fields to `columns`.
     #[inline]
-    pub fn take_fix(&mut self, bytes: &mut &[u8]) -> Option<Fix> {
+    pub fn take_fix(
+        &mut self,
+        bytes: &mut &[u8],
+        mut columns: Option<&mut FieldColumns>,
+    ) -> Option<Fix> {
         let mut fix = Fix::new(UnixMs::default(), Position::default());
-        let BorrowedSample { time, at, .. } =
-            self.take_parts(bytes, |name, value| fix.add_field(name, value))?;
+        let BorrowedSample { time, at, .. } = self.take_parts(bytes, |name, value| {
+            fix.add_field(name, value);
+            if let Some(columns) = &mut columns {
+                columns.add_field(name, value);
+            }
+        })?;
+        if let Some(columns) = columns {
+            columns.end_sample(time);
+        }
         Some(Fix { time, at, ..fix })
     }
 
@@ -235,7 +293,7 @@ impl SampleCodec {
     fn take_parts<'a>(
         &mut self,
         bytes: &mut &'a [u8],
-        mut on_field: impl FnMut(&Arc<str>, FieldValue),
+        mut on_field: impl FnMut(&Arc<str>, &FieldValue),
     ) -> Option<BorrowedSample<'a>> {
         let head: u64 = take(bytes)?;
         let time = self.advance(self.step_ms.wrapping_add(unzigzag(head >> 1)));
@@ -245,8 +303,11 @@ impl SampleCodec {
         let at = Position { x: self.x.take_number(bytes)?, y: self.y.take_number(bytes)? };
         let z = if self.layout.has_height { Some(self.z.take_number(bytes)?) } else { None };
         let detail: &[u8] = if self.layout.has_detail { take(bytes)? } else { &[] };
-        for (name, index) in &self.layout.fields {
-            on_field(name, self.columns.get_mut(*index)?.take_value(bytes)?);
+        for Slot { name, index, constant } in &self.layout.fields {
+            match constant {
+                Some(value) => on_field(name, value),
+                None => on_field(name, &self.columns.get_mut(*index)?.take_value(bytes)?),
+            }
         }
         (detail.len() <= DETAIL_BYTES_MAX).then_some(BorrowedSample { time, at, z, detail })
     }

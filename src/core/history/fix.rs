@@ -41,13 +41,13 @@ impl Fix {
     }
 
     /// Takes one of the sample's fields.
-    pub(super) fn add_field(&mut self, name: &str, value: FieldValue) {
+    pub(super) fn add_field(&mut self, name: &str, value: &FieldValue) {
         use FieldValue::{Number, Truth};
         let motion = match (name, value) {
-            ("accuracy", Number(accuracy)) => return self.accuracy = accuracy,
+            ("accuracy", Number(accuracy)) => return self.accuracy = *accuracy,
             ("speed", Number(0.0..STILL_SPEED_MAX)) => Motion::Still,
             ("speed", Number(MOVING_SPEED_MIN..)) => Motion::Moving,
-            ("ignition", Truth(false) | Number(0.0)) => Motion::Off,
+            ("ignition" | "attributes.ignition", Truth(false) | Number(0.0)) => Motion::Off,
             _ => return,
         };
         self.motion = self.motion.max(motion);
@@ -57,7 +57,7 @@ impl Fix {
 impl From<&StoredSample> for Fix {
     fn from(sample: &StoredSample) -> Self {
         let mut fix = Self::new(sample.time, sample.spot.at);
-        sample.fields.iter().for_each(|(name, value)| fix.add_field(name, value));
+        sample.fields.0.iter().for_each(|field| fix.add_field(&field.name, &field.value));
         fix
     }
 }

@@ -4,7 +4,8 @@
 //! |---|---|
 //! | `spec` | a rule's definition |
 //! | `sample` | recorded positions, ranges of time, and thinning |
-//! | `fields` | the numbers and truth values beside a position |
+//! | `fields` | the values beside a position |
+//! | `field_columns` | what those have been during a range of time |
 //! | `fix` | the part of a sample that searches use |
 //! | `codec` | the compact encoding of samples |
 //! | `pending` | the positions that wait in a subject's register |
@@ -16,6 +17,7 @@
 #![doc = include_str!("history.md")]
 
 mod codec;
+mod field_columns;
 mod fields;
 mod fix;
 pub(crate) mod markers;
@@ -28,7 +30,8 @@ mod segment_format;
 pub(crate) mod spec;
 
 pub use self::{
-    fields::{FIELDS_MAX, FieldValue, SampleFields},
+    field_columns::{FieldColumns, FieldSummaries, FieldSummary},
+    fields::{FIELDS_MAX, FieldValue, SampleFields, TEXT_BYTES_MAX},
     fix::{Fix, Motion},
     pending::{PENDING_MAX, Pending},
     prefixes::SegmentPrefixes,

@@ -90,7 +90,7 @@ impl Reader<'_> {
     fn next_fix(&mut self) -> Option<Fix> {
         match self.format {
             SampleFormat::Plain => self.next().as_ref().map(Fix::from),
-            SampleFormat::Compact => self.codec.take_fix(&mut self.rest),
+            SampleFormat::Compact => self.codec.take_fix(&mut self.rest, None),
         }
     }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Fix, Hour, Sample, Segment, StoredSample, TimeRange,
+    FieldColumns, Fix, Hour, Sample, Segment, StoredSample, TimeRange,
     codec::{SampleCodec, put, take},
     fields::NAME_BYTES_MAX,
     markers::{MARKERS_MAX, Marker},
@@ -118,18 +118,34 @@ impl Segment {
         is_valid.then_some(segment)
     }
 
-    /// Like [`decode`](Self::decode), for only the fixes. That takes a fraction of the time.
-    pub fn decode_fixes(value: &[u8], hour: Hour) -> Option<Vec<Fix>> {
+    /// Like [`decode`](Self::decode), for only the fixes and the `columns`. That takes a fraction of the time.
+    pub fn decode_fixes(
+        value: &[u8],
+        hour: Hour,
+        mut columns: Option<&mut FieldColumns>,
+    ) -> Option<Vec<Fix>> {
         if SampleFormat::of(value) == SampleFormat::Plain {
-            return Some(Self::decode(value, hour)?.samples.iter().map(Fix::from).collect());
+            return Some(Self::decode(value, hour)?.fixes(columns));
         }
         let bytes = &mut value.get(1..)?;
         let CompactHead { count, mut codec, .. } = CompactHead::take(bytes)?;
         let mut fixes = Vec::with_capacity(count.min(bytes.len()));
         for _ in 0..count {
-            fixes.push(codec.take_fix(bytes).filter(|fix| hour.range().contains(fix.time))?);
+            fixes.push(
+                codec
+                    .take_fix(bytes, columns.as_deref_mut())
+                    .filter(|fix| hour.range().contains(fix.time))?,
+            );
         }
         (bytes.is_empty() && fixes.is_sorted_by_key(|fix| fix.time)).then_some(fixes)
+    }
+
+    /// Returns the fixes, and replaces the `columns`.
+    pub(crate) fn fixes(&self, columns: Option<&mut FieldColumns>) -> Vec<Fix> {
+        if let Some(columns) = columns {
+            *columns = FieldColumns::of(&self.samples);
+        }
+        self.samples.iter().map(Fix::from).collect()
     }
 
     #[cfg(test)]

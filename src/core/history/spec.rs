@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Hour,
-    fields::check_names,
+    fields::{check_names, is_plain_name},
     segment::{HOUR_MS, HOUR_SUFFIX_BYTES},
     segment_format::size_bytes_max,
 };
@@ -34,6 +34,9 @@ pub struct HistorySpec {
     /// The members of a report's patch that its sample retains. The rule's encoding has them apart.
     #[serde(skip)]
     pub fields: BTreeSet<String>,
+    /// Whether fields may be texts, paths and a device's state (history rule 18). Only tagged options have this.
+    #[serde(skip)]
+    pub has_texts: bool,
 }
 
 impl HistorySpec {
@@ -45,6 +48,7 @@ impl HistorySpec {
             into: "history:".into(),
             longest_retention_ms: retention_ms,
             fields: BTreeSet::new(),
+            has_texts: false,
         }
     }
 
@@ -71,7 +75,11 @@ impl HistorySpec {
         if !INTERVALS_MS.contains(min_interval_ms) {
             return invalid("minInterval", format!("is {min_interval_ms} ms; give 100ms to 1h"));
         }
-        check_names(&self.fields)
+        check_names(&self.fields)?;
+        match self.fields.iter().find(|name| !self.has_texts && !is_plain_name(name)) {
+            Some(name) => Err(TriggerError::before_upgrade(&format!("the field {name}"))),
+            None => Ok(()),
+        }
     }
 
     /// Checks that every segment fits an object.

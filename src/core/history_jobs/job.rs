@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use super::HistoryFaults;
 use crate::{
-    history::{Fix, HistorySpec, Hour, Pending, Segment, TimeRange},
+    history::{FieldColumns, Fix, HistorySpec, Hour, Pending, Segment, TimeRange},
     home::group_message::ObjectOp,
     model::{
         moves::AHEAD_MS_MAX,
@@ -149,16 +149,19 @@ impl Subject {
         hour: Hour,
         stored: Option<&Object>,
         added: &BTreeMap<Hour, Segment>,
+        mut columns: Option<&mut FieldColumns>,
     ) -> Result<Vec<Fix>, JobError> {
         let is_thinned = |fixes: &Vec<Fix>| {
             let starts = fixes.iter().map(|fix| self.spec.interval_of(fix.time));
             starts.is_sorted_by(|earlier, later| earlier < later)
         };
         let whole = stored.filter(|_| !added.contains_key(&hour));
-        match whole.and_then(|object| Segment::decode_fixes(&object.value, hour)).filter(is_thinned)
+        match whole
+            .and_then(|object| Segment::decode_fixes(&object.value, hour, columns.as_deref_mut()))
+            .filter(is_thinned)
         {
             Some(fixes) => Ok(fixes),
-            None => Ok(self.merged(hour, stored, added)?.samples.iter().map(Fix::from).collect()),
+            None => Ok(self.merged(hour, stored, added)?.fixes(columns)),
         }
     }
 

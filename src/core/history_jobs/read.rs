@@ -1,10 +1,16 @@
 //! The jobs that read a subject's history (history rules 3 and 6).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
 
 use super::{Job, JobError, Progress, Subject};
 use crate::{
-    history::{Hour, Sample, SampleFields, Segment, StoredSample, TimeRange, segment::HOUR_MS},
+    history::{
+        Hour, Sample, SampleFields, Segment, StoredSample, TEXT_BYTES_MAX, TimeRange,
+        segment::HOUR_MS,
+    },
     model::{object::ObjectId, time::UnixMs},
     register::RegisterOutcome,
     trigger::{TriggerError, TriggerStep},
@@ -68,14 +74,16 @@ pub struct TrackPage {
     pub next: Option<UnixMs>,
     /// The number of the object's positions, of any time, that could not be recorded.
     pub dropped: u64,
-    /// The times of the request that are probably not in milliseconds.
+    /// The times of the request that are probably not in milliseconds, and the fields that could not be recorded.
     pub warnings: Vec<String>,
     /// The starts of the hours that a partial read has left out, in order. They may have samples.
     pub missing_hours: Vec<UnixMs>,
 }
 
 impl TrackPage {
-    fn push(&mut self, StoredSample { time, spot, fields, generation: _ }: StoredSample) {
+    fn push(&mut self, sample: StoredSample, unrecorded: &mut BTreeMap<Arc<str>, u64>) {
+        let StoredSample { time, spot, mut fields, generation: _ } = sample;
+        fields.remove_unrecordable(|name| *unrecorded.entry(name).or_default() += 1);
         self.samples.push(Sample { time, spot });
         self.fields.push(fields);
     }
@@ -102,6 +110,8 @@ pub struct Read {
     phase: Phase,
     pending: Option<BTreeMap<Hour, Segment>>,
     page: TrackPage,
+    /// For each field, the number of the page's samples whose value could not be recorded.
+    unrecorded: BTreeMap<Arc<str>, u64>,
 }
 
 impl Read {
@@ -143,6 +153,7 @@ impl Read {
             phase: Phase::Start,
             pending: None,
             page,
+            unrecorded: BTreeMap::new(),
         })
     }
 
@@ -160,6 +171,12 @@ impl Read {
     fn read_segments(&mut self, is_first: bool) -> Progress<TrackPage> {
         if self.hours.is_empty() {
             self.page.missing_hours.sort_unstable();
+            self.page.warnings.extend(self.unrecorded.iter().map(|(name, count)| {
+                format!(
+                    "the field {name} could not be recorded for {count} of these positions; send a number, true, false or a \
+                     text on one line. A position's texts and its detail may have {TEXT_BYTES_MAX} bytes together"
+                )
+            }));
             return Progress::Done(std::mem::take(&mut self.page));
         }
         let count = match self.query {
@@ -194,7 +211,10 @@ impl Read {
                 TrackQuery::Range { limit, .. } => {
                     let mut samples = samples.into_iter();
                     let room = limit - self.page.samples.len();
-                    samples.by_ref().take(room).for_each(|sample| self.page.push(sample));
+                    samples
+                        .by_ref()
+                        .take(room)
+                        .for_each(|sample| self.page.push(sample, &mut self.unrecorded));
                     if let Some(beyond) = samples.next() {
                         self.page.next = Some(beyond.time);
                         self.hours.clear();
@@ -202,7 +222,7 @@ impl Read {
                 }
                 TrackQuery::At(_) => {
                     if let Some(last) = samples.pop() {
-                        self.page.push(last);
+                        self.page.push(last, &mut self.unrecorded);
                         self.hours.clear();
                     }
                 }

@@ -152,7 +152,7 @@ impl Update {
             return Err(TriggerError::invalid("to", reason));
         }
         for mut sample in samples.into_iter().filter(|sample| sample.time >= horizon) {
-            sample.fields.retain(&job.subject.spec.fields);
+            sample.retain_fields(&job.subject.spec);
             job.replacement.entry(Hour::of(sample.time)).or_default().push(sample);
         }
         Ok(job)
@@ -167,7 +167,7 @@ impl Update {
         let horizon = subject.spec.horizon(subject.now);
         let mut added = BTreeMap::<Hour, Segment>::new();
         for mut sample in samples.into_iter().filter(|sample| sample.time >= horizon) {
-            sample.fields.retain(&subject.spec.fields);
+            sample.retain_fields(&subject.spec);
             added.entry(Hour::of(sample.time)).or_default().samples.push(sample);
         }
         if added.len() > ERASED_HOURS_MAX {

@@ -78,6 +78,14 @@ pub fn members<'a, const N: usize>(json: &'a str, names: [&str; N]) -> [Option<&
     found
 }
 
+/// Returns a member of an object. A dot in the path leads to a nested member.
+pub fn find_path<'a>(json: &'a str, path: &str) -> Option<&'a str> {
+    path.split('.').try_fold(json, |json, name| {
+        let [member] = members(json, [name]);
+        member
+    })
+}
+
 /// Like [`members`], for any number of names. `found` has an element for each name.
 pub fn find_members<'a>(json: &'a str, names: &[&str], found: &mut [Option<&'a str>]) {
     let visited = visit_members(json, |member| {

@@ -30,6 +30,7 @@ pub mod speed;
 mod table_version;
 #[deny(missing_docs, reason = "part of the library API")]
 pub mod time;
+pub mod time_zone;
 pub mod token_bucket;
 pub mod trace;
 pub mod trigger_error;

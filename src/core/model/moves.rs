@@ -159,6 +159,14 @@ impl Move {
         }
     }
 
+    /// Returns the field with the attributes, if the move is a device's report.
+    pub fn attributes_field(&self) -> Option<&str> {
+        let ValueEdit::DevicePatch { attributes, .. } = &self.edit.as_ref()?.value else {
+            return None;
+        };
+        Some(attributes)
+    }
+
     /// Returns the size of the patch; `None` if there is none.
     pub fn patch_bytes(&self) -> Option<usize> {
         self.patch().map(<[u8]>::len)

@@ -53,4 +53,10 @@ impl TriggerError {
     pub fn invalid(field: &'static str, reason: impl Into<String>) -> Self {
         Self::Invalid { field, reason: reason.into() }
     }
+
+    /// Returns the refusal of what a node of the previous release cannot do.
+    pub fn before_upgrade(what: &str) -> Self {
+        let reason = format!("{what} needs 0.6.0 on all nodes; finish the upgrade first");
+        Self::Conflict { reason }
+    }
 }

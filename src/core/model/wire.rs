@@ -58,6 +58,8 @@ impl CommonVersion {
             | Feature::LivenessWatermark
             | Feature::Forgetting
             | Feature::Calendars
+            | Feature::TaggedOptions
+            | Feature::RestrictedEvents
             | Feature::Inspection => self >= Self(12),
         }
     }
@@ -80,6 +82,10 @@ pub enum Feature {
     Inspection,
     /// A replica names the candidates of a search in the history by its calendars.
     Calendars,
+    /// A rule's options with tags, and what those bring: events of the kind `report`, and texts in the history.
+    TaggedOptions,
+    /// A node serves the events of only some subjects.
+    RestrictedEvents,
 }
 
 impl Default for CommonVersion {

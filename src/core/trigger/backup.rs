@@ -41,9 +41,8 @@ impl TriggerLog {
         events.iter_mut().for_each(|event| event.stored_at = now);
         // The trigger that was saved has gone on since, and may have reported more of this subject.
         if rule.has_identity(std::mem::replace(created, rule.created)) {
-            let (id, cause) = (subject, Cause::Adopted);
-            let seen = Observation { id, object: None, cause, time: now, now, entropy: now.0 };
-            self.push_gap(cause, &seen);
+            let seen = Observation::at(subject, None, Cause::Adopted, now, now.0);
+            self.push_gap(Cause::Adopted, &seen);
         }
         self
     }

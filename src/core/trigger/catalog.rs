@@ -9,7 +9,9 @@ use std::{
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{EventFields, FenceSet, Rule, RuleSet, TriggerFaults, silence::Availability};
+use super::{
+    EventFields, EventKind, FenceSet, Rule, RuleSet, TriggerFaults, silence::Availability,
+};
 use crate::{
     history::SegmentPrefixes,
     model::{
@@ -26,6 +28,8 @@ pub struct Catalog {
     /// The triggers and the history rules that are not deleted.
     triggers: Vec<Arc<Rule>>,
     histories: Vec<Arc<Rule>>,
+    /// The triggers with the kind `report`.
+    feeds: Vec<Arc<Rule>>,
     segment_prefixes: SegmentPrefixes,
     /// By prefix. Each trigger with fences has one.
     fences: BTreeMap<String, FenceSet>,
@@ -84,6 +88,10 @@ impl Catalog {
         &self.triggers
     }
 
+    pub(crate) fn feeds(&self) -> &[Arc<Rule>] {
+        &self.feeds
+    }
+
     pub fn histories(&self) -> &[Arc<Rule>] {
         &self.histories
     }
@@ -135,6 +143,8 @@ impl Catalog {
     pub fn merge(&mut self, rules: Vec<Arc<Rule>>) -> Vec<Arc<Rule>> {
         let changed = self.rules.merge(rules);
         self.triggers = self.rules.triggers().cloned().collect();
+        self.feeds.clone_from(&self.triggers);
+        self.feeds.retain(|rule| rule.spec.kinds.contains(&EventKind::Report));
         self.histories = self.rules.histories().cloned().collect();
         self.segment_prefixes = self.rules.segment_prefixes().collect();
         let (mut unused, is_awaited) = (std::mem::take(&mut self.fences), self.lacks_rules());
@@ -216,7 +226,8 @@ impl Catalog {
                 object.filter(|_| spec.filter.is_some()).map_or(Some(false), |it| spec.admits(it))
             };
             let fields = |object: Option<&Object>| EventFields::of(&object?.value, &spec.fields);
-            matches(a) == matches(b) && fields(a) == fields(b)
+            let ends = |object: Option<&Object>| Some(spec.until.as_ref()?.matches(&object?.value));
+            matches(a) == matches(b) && ends(a) == ends(b) && fields(a) == fields(b)
         })
     }
 }

@@ -10,14 +10,17 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{
     Catalog, Cause, Event, EventFields, EventKind, Fence, FenceSet, Rule, Tracking, TriggerLog,
     TriggerSpec,
-    rule::RETENTION_MAX_MS,
     silence::{Silence, SilenceEvent},
+    spec::RETENTION_MAX_MS,
     tracking::{EVENT_BYTES_MAX, EVENTS_MAX, EXITS_MAX, VISIT_BYTES_MAX, Visit},
 };
-use crate::model::{
-    object::{Object, ObjectId, Version},
-    position::Position,
-    time::UnixMs,
+use crate::{
+    history::TimeRange,
+    model::{
+        object::{Object, ObjectId, Version},
+        position::Position,
+        time::UnixMs,
+    },
 };
 
 /// A subject's state, and how it came about.
@@ -30,9 +33,24 @@ pub struct Observation<'a> {
     pub cause: Cause,
     /// When the change happened.
     pub time: UnixMs,
+    /// The time of the report or the write; `None` if the subject has not changed.
+    pub reported_at: Option<UnixMs>,
     pub now: UnixMs,
     /// The seed of the events' keys.
     pub entropy: u64,
+}
+
+impl<'a> Observation<'a> {
+    /// Returns the observation of a subject that has not changed.
+    pub fn at(
+        id: &'a ObjectId,
+        object: Option<&'a Object>,
+        cause: Cause,
+        now: UnixMs,
+        entropy: u64,
+    ) -> Self {
+        Self { id, object, cause, time: now, reported_at: None, now, entropy }
+    }
 }
 
 /// A fence of which a register shows a newer version than this node knows.
@@ -196,6 +214,7 @@ impl TriggerLog {
             time: seen.now,
             stored_at: seen.now,
             count: 0,
+            range: None,
             fields: None,
         }
     }
@@ -207,7 +226,16 @@ impl TriggerLog {
         let count =
             removed.iter().fold(0, |sum: u64, event| sum.saturating_add(event.count.max(1)));
         let notice = self.new_event(last.sequence, (EventKind::Dropped, cause), seen);
-        self.events.insert(0, Event { count, ..notice });
+        let times = |it: &Event| {
+            it.range
+                .or((it.kind == EventKind::Report)
+                    .then_some(TimeRange { from: it.time, to: it.time }))
+        };
+        let range = removed
+            .iter()
+            .filter_map(times)
+            .reduce(|a, b| TimeRange { from: a.from.min(b.from), to: a.to.max(b.to) });
+        self.events.insert(0, Event { count, range, ..notice });
         removed.iter().filter(|event| event.kind != EventKind::Dropped).count() as u64
     }
 }
@@ -282,10 +310,11 @@ impl Editor<'_> {
         }
     }
 
-    /// Trigger rule 18.
+    /// Trigger rules 18 and 22.
     fn compare_value(&mut self) {
-        let Observation { id, object, cause, time, now, .. } = self.seen;
-        let matches = object.map_or(Some(false), |object| self.rule.spec.admits(object));
+        let Observation { id, object, cause, time, reported_at, now, .. } = self.seen;
+        let matches =
+            object.map_or(Some(false), |it| self.rule.spec.alert_verdict(it, reported_at));
         // The patch of a report has changed the value.
         let cause = if cause == Cause::Moved { Cause::Filter } else { cause };
         self.add_dwells();

@@ -7,7 +7,10 @@ use serde::{Deserialize, Serialize};
 use strum::{EnumString, IntoStaticStr};
 
 use super::{EventFields, TriggerError};
-use crate::model::{hex, object::ObjectId, position::Spot, time::UnixMs, truncate::truncate};
+use crate::{
+    history::TimeRange,
+    model::{hex, object::ObjectId, position::Spot, time::UnixMs, truncate::truncate},
+};
 
 /// The kind of a trigger's event.
 // Variant order is part of the format.
@@ -41,6 +44,8 @@ pub enum EventKind {
     Silent,
     /// A silent subject has a new position.
     Resumed,
+    /// The subject has sent a report. A trigger has this kind only if it names it.
+    Report,
 }
 
 impl EventKind {
@@ -84,13 +89,15 @@ pub enum Cause {
     Overlap,
     /// No report has come in time.
     Timeout,
+    /// A report has come. It may be late, or a heartbeat.
+    Reported,
 }
 
 /// An event as its subject's register stores it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "EncodedEvent", into = "EncodedEvent")]
 pub struct Event {
-    /// Random, so that no id is used again after a purge or an adoption.
+    /// Random, so that no id is used again after a purge or an adoption. That of a report with a time is a hash of the report.
     pub key: u64,
     /// Counts the subject's events from 1. A `dropped` event has that of the last one that it replaces.
     pub sequence: u64,
@@ -106,6 +113,8 @@ pub struct Event {
     pub count: u64,
     /// Set if the trigger has fields, and the subject exists.
     pub fields: Option<EventFields>,
+    /// For a `dropped` event, the times of the reports among those.
+    pub range: Option<TimeRange>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -128,13 +137,15 @@ enum EncodedFence {
     None,
     Some(ObjectId),
     WithFields(Option<ObjectId>, EventFields),
+    Range(TimeRange),
 }
 
 impl From<Event> for EncodedEvent {
     fn from(
-        Event { key, sequence, kind, cause, fence, spot, time, stored_at, count, fields }: Event,
+        Event { key, sequence, kind, cause, fence, spot, time, stored_at, count, fields, range }: Event,
     ) -> Self {
         let fence = match fields {
+            _ if let Some(range) = range => EncodedFence::Range(range),
             Some(fields) => EncodedFence::WithFields(fence, fields),
             None => fence.map_or(EncodedFence::None, EncodedFence::Some),
         };
@@ -157,16 +168,23 @@ impl From<EncodedEvent> for Event {
             stored_at,
             count,
             fields: None,
+            range: None,
         };
         match fence {
             EncodedFence::None => bare,
             EncodedFence::Some(fence) => Self { fence: Some(fence), ..bare },
             EncodedFence::WithFields(fence, fields) => Self { fence, fields: Some(fields), ..bare },
+            EncodedFence::Range(range) => Self { range: Some(range), ..bare },
         }
     }
 }
 
 impl Event {
+    /// Like the key, but it differs between a report's event and that of a resend after its acknowledgement.
+    pub(super) fn mark(&self) -> u64 {
+        if self.kind == EventKind::Report { self.key ^ self.sequence } else { self.key }
+    }
+
     /// Returns an upper bound on the encoded size.
     pub(super) fn size_bytes(&self) -> usize {
         let fence = self.fence.as_ref().map_or(0, |fence| fence.as_str().len());
@@ -194,6 +212,7 @@ impl SubjectEvent {
             time: UnixMs(0),
             stored_at: UnixMs(0),
             count: 0,
+            range: None,
             fields: None,
         };
         Self { subject: subject.clone(), event }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::TriggerError;
 use crate::{
     filter::document,
-    model::{json::members, truncate::truncate},
+    model::{json::find_path, truncate::truncate},
 };
 
 /// Maximum number of a trigger's fields.
@@ -27,11 +27,26 @@ pub struct EventFields {
 impl EventFields {
     /// Takes the named fields of a value. A dot in a name leads to a nested field. Returns `None` without names.
     pub(super) fn of(value: &[u8], names: &BTreeSet<String>) -> Option<Self> {
+        Self::of_members(value, names, |_| true)
+    }
+
+    /// Like [`of`](Self::of). In a patch, null is no value.
+    pub(super) fn of_patch(patch: &[u8], names: &BTreeSet<String>) -> Option<Self> {
+        Self::of_members(patch, names, |member| *member != "null")
+    }
+
+    fn of_members(
+        value: &[u8],
+        names: &BTreeSet<String>,
+        counts: fn(&&str) -> bool,
+    ) -> Option<Self> {
         let document = (!names.is_empty()).then(|| document(value))?;
         let mut json = String::from("{");
         let mut is_truncated = false;
         for name in names {
-            let Some(member) = document.and_then(|it| find(it, name)) else { continue };
+            let Some(member) = document.and_then(|it| find_path(it, name)).filter(counts) else {
+                continue;
+            };
             let separator = if json.len() > 1 { "," } else { "" };
             let key = format!("{separator}{}:", serde_json::Value::from(name.as_str()));
             if json.len() + key.len() + member.len() < EVENT_FIELDS_BYTES_MAX {
@@ -50,13 +65,6 @@ impl EventFields {
             && self.json.starts_with('{')
             && serde_json::from_str::<&serde_json::value::RawValue>(&self.json).is_ok()
     }
-}
-
-fn find<'a>(document: &'a str, path: &str) -> Option<&'a str> {
-    path.split('.').try_fold(document, |json, name| {
-        let [member] = members(json, [name]);
-        member
-    })
 }
 
 /// Checks a trigger's fields.

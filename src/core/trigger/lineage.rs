@@ -172,6 +172,7 @@ impl TriggerSpec {
             own.retention_ms = own.retention_ms.max(other.retention_ms);
             own.longest_retention_ms = own.longest_retention_ms.max(other.longest_retention_ms);
             own.min_interval_ms = own.min_interval_ms.min(other.min_interval_ms);
+            own.has_texts |= other.has_texts;
             own.fields =
                 own.fields.union(&other.fields).take(crate::history::FIELDS_MAX).cloned().collect();
         }

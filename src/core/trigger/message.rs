@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Catalog, EventId, QueueStatus, Rule, SubjectEvent};
 use crate::{
+    access::IdSet,
     model::{
         node_id::NodeId,
         object::{ObjectId, Version},
@@ -58,6 +59,55 @@ pub enum TriggerRequest {
     /// Names members that the asker does not reach. The response has those as missing that the receiver reaches, since it
     /// leaves subjects to them.
     Unreachable(Vec<NodeId>),
+    /// A request about the events of only these subjects.
+    Restricted(IdSet, RestrictedRequest),
+}
+
+/// The requests of the same names.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum RestrictedRequest {
+    Wait { trigger: Version, wait_ms: u64 },
+    Take { trigger: Version, limit: u32, lease_ms: u64 },
+    Status { triggers: Vec<Version>, roster: RosterDigest },
+}
+
+impl TriggerRequest {
+    /// Confines a wait, a take or a request for reports to some subjects.
+    #[must_use]
+    pub fn restricted(self, subjects: &IdSet) -> Self {
+        let request = match self {
+            request if subjects.is_all() => return request,
+            Self::Wait { trigger, wait_ms } => RestrictedRequest::Wait { trigger, wait_ms },
+            Self::Take { trigger, limit, lease_ms } => {
+                RestrictedRequest::Take { trigger, limit, lease_ms }
+            }
+            Self::Status { triggers, roster } => RestrictedRequest::Status { triggers, roster },
+            request => return request,
+        };
+        Self::Restricted(subjects.clone(), request)
+    }
+
+    /// The inverse of [`restricted`](Self::restricted).
+    pub fn with_subjects(self) -> (Self, IdSet) {
+        let Self::Restricted(subjects, request) = self else { return (self, IdSet::all()) };
+        let request = match request {
+            RestrictedRequest::Wait { trigger, wait_ms } => Self::Wait { trigger, wait_ms },
+            RestrictedRequest::Take { trigger, limit, lease_ms } => {
+                Self::Take { trigger, limit, lease_ms }
+            }
+            RestrictedRequest::Status { triggers, roster } => Self::Status { triggers, roster },
+        };
+        (request, subjects)
+    }
+
+    /// Returns how long the receiver may wait before it responds.
+    pub fn wait_ms(&self) -> u64 {
+        match self {
+            Self::Wait { wait_ms, .. }
+            | Self::Restricted(_, RestrictedRequest::Wait { wait_ms, .. }) => *wait_ms,
+            _ => 0,
+        }
+    }
 }
 
 /// Stores these rules. The response has all of the receiver's, unless they have this digest.

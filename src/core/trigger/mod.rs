@@ -2,9 +2,11 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `rule` | a trigger's definition, and the set of them that nodes exchange |
+//! | `spec` | a trigger's definition |
+//! | `hours` | the hours in which an alert applies |
+//! | `rule` | the set of definitions that nodes exchange |
 //! | `lineage` | what two rules of one name amount to |
-//! | `spec_format` | the encoding of a rule |
+//! | `spec_format`, `tagged_options` | the encoding of a rule |
 //! | `webhook` | the options of a trigger's webhook |
 //! | `fences` | the areas under one prefix, with an index |
 //! | `pairing` | the subjects that a fence names |
@@ -14,6 +16,7 @@
 //! | `tracking_delta` | what a round changes in that |
 //! | `event_fields` | the members of a value that an event carries |
 //! | `evaluation` | the events that follow from a subject's state |
+//! | `reports` | the events of the kind `report` |
 //! | `union` | unites the logs that a subject has had in two places |
 //! | `silence` | when a subject is silent |
 //! | `recording` | history rules, and their pending lists |
@@ -33,13 +36,17 @@ mod event;
 mod event_fields;
 mod fences;
 mod follower;
+mod hours;
 mod lineage;
 mod message;
 mod pairing;
 mod recording;
+mod reports;
 mod rule;
 mod silence;
+mod spec;
 mod spec_format;
+mod tagged_options;
 #[cfg(test)]
 mod tests;
 mod tracking;
@@ -59,11 +66,16 @@ pub use self::{
     event_fields::{EVENT_FIELDS_BYTES_MAX, EventFields},
     fences::{Fence, FenceIndex, FenceRecord, FenceSet},
     follower::{FenceChange, FenceRead, Follower, FollowerEffect, FollowerEvent},
+    hours::Hours,
     lineage::RuleLineage,
-    message::{PAGE_EVENTS_MAX, RuleExchange, TriggerReport, TriggerRequest, TriggerResponse},
-    rule::{
-        EXIT_BUFFER_MAX, OmittedOptions, RETENTION_DEFAULT_MS, RULE_OPTIONS, RULES_MAX, Rule,
-        RuleSet, RuleState, TriggerSpec, check_name, default_exit_buffer,
+    message::{
+        PAGE_EVENTS_MAX, RestrictedRequest, RuleExchange, TriggerReport, TriggerRequest,
+        TriggerResponse,
+    },
+    reports::OwnReport,
+    rule::{RULE_OPTIONS, RULES_MAX, Rule, RuleSet, RuleState, check_name},
+    spec::{
+        EXIT_BUFFER_MAX, OmittedOptions, RETENTION_DEFAULT_MS, TriggerSpec, default_exit_buffer,
     },
     tracking::{EVENTS_MAX, Tracking, TriggerLog, TriggerStep},
     tracking_delta::TrackingDelta,

@@ -178,8 +178,7 @@ mod tests {
         fn evaluate(&mut self, cause: Cause, now: u64) {
             let now = UnixMs(now * 1_000);
             let object = (cause != Cause::Deleted).then_some(&self.object);
-            let seen =
-                Observation { id: &self.object.id, object, cause, time: now, now, entropy: now.0 };
+            let seen = Observation::at(&self.object.id, object, cause, now, now.0);
             if let Some(tracking) = self.catalog.advance(&self.tracking, seen).tracking {
                 self.tracking = postcard::from_bytes(&tracking.encode()).unwrap();
             }
@@ -196,14 +195,7 @@ mod tests {
         fn heartbeat(&mut self, now: u64) {
             let now = UnixMs(now * 1_000);
             let Self { catalog, tracking, object } = self;
-            let seen = Observation {
-                id: &object.id,
-                object: Some(object),
-                cause: Cause::Moved,
-                time: now,
-                now,
-                entropy: now.0,
-            };
+            let seen = Observation::at(&object.id, Some(object), Cause::Moved, now, now.0);
             if let Some(changed) = catalog.add_heartbeat(tracking, seen).tracking {
                 *tracking = changed;
             }

@@ -1,10 +1,13 @@
-//! The encoding of a trigger's definition. One without newer options has the bytes of wire version 9.
+//! The encoding of a trigger's definition. One that the previous release can read has positional options, and any other
+//! [tagged](super::tagged_options) ones.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{EventKind, Rule, RuleLineage, RuleState, TriggerSpec, Webhook, WebhookOptions};
+use super::{
+    EventKind, Rule, RuleLineage, RuleState, TriggerSpec, Webhook, WebhookOptions, tagged_options,
+};
 use crate::{filter::Filter, history::HistorySpec, model::object::Version};
 
 #[derive(Serialize, Deserialize)]
@@ -40,10 +43,12 @@ enum EncodedOptions {
         pair_by: Option<String>,
         fields: BTreeSet<String>,
     },
+    Tagged(Vec<u8>),
 }
 
 impl From<TriggerSpec> for EncodedSpec {
     fn from(spec: TriggerSpec) -> Self {
+        let tagged = spec.tagged_option().map(|_| tagged_options::encode(&spec));
         let TriggerSpec {
             subjects,
             fences,
@@ -57,8 +62,11 @@ impl From<TriggerSpec> for EncodedSpec {
             history,
             pair_by,
             fields,
+            until: _,
+            hours: _,
         } = spec;
         let options = match webhook {
+            _ if let Some(tagged) = tagged => EncodedOptions::Tagged(tagged),
             _ if let Some(mut history) = history => match std::mem::take(&mut history.fields) {
                 fields if fields.is_empty() => EncodedOptions::History(history),
                 fields => EncodedOptions::HistoryWithFields(history, fields),
@@ -68,7 +76,7 @@ impl From<TriggerSpec> for EncodedSpec {
             }
             webhook if silent_ms > 0 => EncodedOptions::Silence { silent_ms, webhook },
             None => EncodedOptions::None,
-            Some(Webhook { url, secret, options }) if options == WebhookOptions::default() => {
+            Some(Webhook { url, secret, options, .. }) if options == WebhookOptions::default() => {
                 EncodedOptions::PlainWebhook { url, secret }
             }
             Some(webhook) => EncodedOptions::Webhook(webhook),
@@ -110,6 +118,10 @@ impl From<EncodedSpec> for TriggerSpec {
             }
             EncodedOptions::Fleet { silent_ms, webhook, pair_by, fields } => {
                 Self { silent_ms, webhook, pair_by, fields, ..plain }
+            }
+            // A set of rules takes none without subjects.
+            EncodedOptions::Tagged(bytes) => {
+                tagged_options::decode(&bytes, plain).unwrap_or_else(|| Self::new("", ""))
             }
         }
     }

@@ -61,8 +61,12 @@ impl Subject {
             ..Object::plain(id.clone(), Bytes::from(self.value), version(1), UnixSecs(1))
         };
         let (time, now) = (UnixMs(time), UnixMs(self.now));
-        let seen =
-            Observation { id: &id, object: Some(&object), cause, time, now, entropy: self.now };
+        let reported_at = (cause != Cause::Area).then_some(time);
+        let seen = Observation {
+            time,
+            reported_at,
+            ..Observation::at(&id, Some(&object), cause, now, self.now)
+        };
         let known: Vec<_> = self.events().iter().map(|event| event.key).collect();
         let advance = self.catalog.advance(&self.tracking, seen);
         self.tracking = advance.tracking.unwrap_or(self.tracking.clone());
@@ -445,14 +449,8 @@ fn alert_follows_the_value_of_a_subject_without_a_position() {
     ] {
         let object = value.map(unplaced);
         let time = UnixMs(time);
-        let seen = Observation {
-            id: &id("s1"),
-            object: object.as_ref(),
-            cause,
-            time,
-            now: time,
-            entropy: time.0,
-        };
+        let id = id("s1");
+        let seen = Observation::at(&id, object.as_ref(), cause, time, time.0);
         tracking = catalog.advance(&tracking, seen).tracking.unwrap_or(tracking);
     }
     let events = tracking.events(version(1));
@@ -519,5 +517,68 @@ fn options_for_fleets_are_checked_encoded_and_withheld_from_older_nodes() {
     for spec in [paired, alert(), TriggerSpec { fields: Default::default(), ..alert() }] {
         let rule = RuleSet::default().put("t", spec, version(1)).unwrap();
         assert_eq!(postcard::from_bytes(&postcard::to_vec(&rule).unwrap()), Ok(rule));
+    }
+}
+
+#[test]
+fn alert_with_a_second_condition_ends_only_by_that() {
+    let until = Filter::parse("speed < 22 OR parked = true").ok();
+    let alert = TriggerSpec::of_values("s", Filter::parse("speed > 25").unwrap());
+    let mut subject = Subject::new(TriggerSpec { until, ..alert });
+    for (value, kind) in [
+        (r#"{"speed":24}"#, ""),
+        (r#"{"speed":26}"#, "enter"),
+        (r#"{"speed":24}"#, ""),
+        ("{}", ""),
+        (r#"{"speed":26}"#, ""),
+        (r#"{"speed":21}"#, "exit"),
+        (r#"{"speed":24}"#, ""),
+        (r#"{"speed":26,"parked":true}"#, ""),
+    ] {
+        subject.value = value;
+        assert_eq!(subject.move_to(1.0).concat().split(' ').next(), Some(kind), "{value}");
+        assert_eq!(subject.see(1.0, Cause::Area, subject.now), NONE, "{value}");
+    }
+}
+
+#[test]
+fn hours_are_judged_by_reports_and_never_by_the_clock() {
+    const HOUR_MS: u64 = 3_600_000;
+    let hours = Hours::parse("outside 06:00-19:00", "UTC").ok();
+    let alert = TriggerSpec::of_values("s", Filter::parse("on = true").unwrap());
+    let mut subject = Subject::new(TriggerSpec { hours, ..alert });
+    subject.value = r#"{"on":true}"#;
+    for (cause, hour, kind) in [
+        (Cause::Area, 1, ""),
+        (Cause::Moved, 2, "enter"),
+        (Cause::Area, 7, ""),
+        (Cause::Moved, 8, "exit"),
+        (Cause::Area, 20, ""),
+        (Cause::Filter, 21, "enter"),
+    ] {
+        let events = subject.see(1.0, cause, hour * HOUR_MS).concat();
+        assert_eq!(events.split(' ').next(), Some(kind), "{hour}");
+    }
+}
+
+#[test]
+fn option_that_would_have_no_effect_and_an_unusable_header_are_refused() {
+    let header = |name: &str, value: &str| {
+        let mut webhook = Webhook::new(String::new(), Vec::new());
+        webhook.set_headers([(name.to_owned(), value.to_owned())]);
+        TriggerSpec { webhook: Some(webhook), ..spec() }
+    };
+    assert_eq!(header("Authorization", "Bearer word").check(), Ok(()));
+    for (invalid, field) in [
+        (TriggerSpec { until: Filter::parse("a = 1").ok(), ..spec() }, "until"),
+        (TriggerSpec { hours: Hours::parse("Mon", "UTC").ok(), ..spec() }, "hours"),
+        (TriggerSpec { kinds: vec![EventKind::Report], ..spec() }, "fences"),
+        (header("Content-Length", "1"), "webhookHeaders"),
+        (header("Authorization: word", "a"), "webhookHeaders"),
+        (header("a", "word\r\nb: c"), "webhookHeaders"),
+        (header("a", &"word".repeat(2_048)), "webhookHeaders"),
+    ] {
+        let error = invalid.check().unwrap_err().to_string();
+        assert!(error.starts_with(field) && !error.contains("word"), "{error}");
     }
 }

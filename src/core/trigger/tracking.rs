@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Event, EventFields, Rule, silence::Silence};
+use super::{Event, EventFields, Observation, Rule, evaluation::enforce_limits, silence::Silence};
 use crate::{
     history::{Pending, SampleFormat},
     model::{
@@ -214,6 +214,11 @@ impl Tracking {
         &mut logs[index]
     }
 
+    /// Drops the oldest events of the logs that are too long. Returns their number.
+    pub(super) fn enforce_limits(&mut self, seen: &Observation<'_>) -> u64 {
+        self.0.as_mut().map_or(0, |logs| enforce_limits(Arc::make_mut(logs).as_mut_slice(), seen))
+    }
+
     /// Returns the unacknowledged events for a trigger.
     pub fn events(&self, trigger: Version) -> &[Event] {
         self.log(trigger).map_or(&[], |log| &log.events)
@@ -230,7 +235,7 @@ impl Tracking {
     /// Returns whether the same events wait in both.
     pub(crate) fn has_events_of(&self, other: &Self) -> bool {
         fn keys(tracking: &Tracking) -> impl Iterator<Item = u64> {
-            tracking.logs().iter().flat_map(|log| &log.events).map(|event| event.key)
+            tracking.logs().iter().flat_map(|log| &log.events).map(Event::mark)
         }
         keys(self).eq(keys(other))
     }

@@ -120,6 +120,7 @@ mod tests {
             time: NOW,
             stored_at: NOW,
             count: 0,
+            range: None,
         }
     }
 

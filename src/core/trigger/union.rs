@@ -14,7 +14,7 @@ use crate::model::object::{ObjectId, Version};
 pub struct Arrival<'a> {
     /// Whether the subject's position has come with them.
     pub has_position: bool,
-    /// Tells whether a log that ended with the event of this key has arrived before. Its events may be acknowledged by now.
+    /// Tells whether a log that ended with the event of this mark has arrived before. Its events may be acknowledged by now.
     pub is_known: &'a dyn Fn(u64) -> bool,
 }
 
@@ -90,9 +90,9 @@ impl Tracking {
         union
     }
 
-    /// Returns the key of each log's last event.
+    /// Returns the mark of each log's last event.
     pub fn last_keys(&self) -> impl Iterator<Item = u64> {
-        self.logs().iter().filter_map(|log| Some(log.events.last()?.key))
+        self.logs().iter().filter_map(|log| Some(log.events.last()?.mark()))
     }
 }
 
@@ -103,7 +103,7 @@ impl TriggerLog {
     }
 
     fn events_since_last_arrival(&self, arrival: Arrival<'_>) -> &[Event] {
-        self.events.rsplit(|event| (arrival.is_known)(event.key)).next().unwrap_or_default()
+        self.events.rsplit(|event| (arrival.is_known)(event.mark())).next().unwrap_or_default()
     }
 
     /// Appends the events that this log lacks. They keep their ids. Returns whether one log was the start of the other.

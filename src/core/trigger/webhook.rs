@@ -1,15 +1,35 @@
 //! A trigger's webhook, and the ways in which a request to it fails.
 
-use std::{fmt, ops::RangeInclusive};
+use std::{collections::BTreeMap, fmt, ops::RangeInclusive};
 
 use serde::{Deserialize, Serialize};
 
 use super::TriggerError;
-use crate::model::time::UnixMs;
+use crate::model::{time::UnixMs, truncate::truncate};
 
 const TIMEOUT_MS: RangeInclusive<u64> = 1_000..=60_000;
 const REQUESTS: RangeInclusive<u32> = 1..=256;
 pub const SECRET_OVERLAP_DEFAULT_MS: u64 = 86_400_000;
+/// Maximum number of headers, and size of their names and values.
+const HEADERS_MAX: usize = 8;
+const HEADER_BYTES_MAX: usize = 8 << 10;
+/// The headers that describe the request itself, its signature or its connection.
+const RESERVED_HEADERS: [&str; 14] = [
+    "connection",
+    "content-encoding",
+    "content-length",
+    "content-type",
+    "expect",
+    "host",
+    "keep-alive",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+    "webhook-id",
+    "webhook-signature",
+    "webhook-timestamp",
+];
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Webhook {
@@ -17,6 +37,9 @@ pub struct Webhook {
     /// The key of the signatures.
     pub secret: Vec<u8>,
     pub options: WebhookOptions,
+    /// By name, in lower case. The values are secret. Only tagged options have them.
+    #[serde(skip)]
+    pub headers: BTreeMap<String, String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +65,7 @@ impl Default for WebhookOptions {
 }
 
 impl WebhookOptions {
-    pub(super) fn check(&self) -> Result<(), TriggerError> {
+    fn check(&self) -> Result<(), TriggerError> {
         let Self { timeout_ms, concurrency, .. } = self;
         if !TIMEOUT_MS.contains(timeout_ms) {
             let reason = format!("is {timeout_ms} ms; give 1s to 60s");
@@ -63,6 +86,52 @@ impl fmt::Debug for Webhook {
 }
 
 impl Webhook {
+    /// Checks all but the URL. No error has a header's value.
+    pub(super) fn check(&self) -> Result<(), TriggerError> {
+        self.options.check()?;
+        let invalid = |reason: String| Err(TriggerError::invalid("webhookHeaders", reason));
+        let count = self.headers.len();
+        let size_bytes: usize =
+            self.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
+        if count > HEADERS_MAX || size_bytes > HEADER_BYTES_MAX {
+            return invalid(format!(
+                "has {count} headers with {size_bytes} bytes; give at most {HEADERS_MAX}, with {HEADER_BYTES_MAX} bytes"
+            ));
+        }
+        for (name, value) in &self.headers {
+            let is_of_name = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_');
+            if name.is_empty() || !name.bytes().all(is_of_name) {
+                // A whole line in place of the name would include the value.
+                let start = truncate(name.split([':', ' ', '=']).next().unwrap_or_default(), 20);
+                return invalid(format!(
+                    "has a name that begins with {start:?}; give only ASCII letters, digits, - and _"
+                ));
+            }
+            if RESERVED_HEADERS.contains(&name.as_str()) {
+                return invalid(format!("has {name}, which the node sets itself; leave it out"));
+            }
+            if value.is_empty() || !value.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+                return invalid(format!(
+                    "has an unusable value for {name}; give printable ASCII on one line"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    pub fn set_headers(&mut self, headers: impl IntoIterator<Item = (String, String)>) {
+        let normalized =
+            |(name, value): (String, String)| (name.to_ascii_lowercase(), value.trim().to_owned());
+        self.headers = headers.into_iter().map(normalized).collect();
+    }
+
+    /// Removes the keys, and the values of the headers.
+    pub fn hide_secrets(&mut self) {
+        self.secret.clear();
+        self.options.previous = None;
+        self.headers.values_mut().for_each(String::clear);
+    }
+
     /// Returns whether both post to one host, which may then know the secret of either.
     pub fn has_same_host(&self, other: &Self) -> bool {
         let host = |url: &str| {
@@ -75,7 +144,7 @@ impl Webhook {
     }
 
     pub fn new(url: String, secret: Vec<u8>) -> Self {
-        Self { url, secret, options: WebhookOptions::default() }
+        Self { url, secret, options: WebhookOptions::default(), headers: BTreeMap::new() }
     }
 
     /// Returns the keys that sign a request, the newest first.

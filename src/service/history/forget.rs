@@ -89,7 +89,7 @@ impl HistoryCall<'_> {
     }
 
     fn ensure_upgraded(&self) -> Result<(), ServiceError> {
-        if self.do_all_nodes_support(Feature::Forgetting) {
+        if self.call.do_all_nodes_support(Feature::Forgetting) {
             return Ok(());
         }
         Err(ControlError::Busy { what: "the upgrade of the nodes".to_owned() }.into())

@@ -102,16 +102,6 @@ impl HistoryCall<'_> {
         Ok(self.call.triggers().peers().catalog.with(read))
     }
 
-    fn do_all_nodes_support(&self, feature: Feature) -> bool {
-        let service = &self.call.service;
-        let of_network =
-            service.map.network().table.as_ref().map(|table| table.header.wire_version);
-        let view = service.view.load();
-        let of_group = view.group().map(|table| table.wire_version());
-        (of_network.is_some() || !view.is_federated())
-            && of_network.into_iter().chain(of_group).all(|it| it.supports(feature))
-    }
-
     /// Creates or changes a rule. Returns it, and whether it is new.
     pub async fn put_rule(
         &self,
@@ -125,7 +115,10 @@ impl HistoryCall<'_> {
         {
             spec.fields.insert("accuracy".to_owned());
         }
+        spec.has_texts = true;
         check_name(name).and(spec.check())?;
+        spec.has_texts = self.call.await_support(Feature::TaggedOptions).await?;
+        spec.check()?;
         spec.check_size(self.call.service.limits.object_bytes_max)?;
         let is_reserved =
             self.with_catalog(|it| it.segment_prefixes().contains(&spec.into)).await?;

@@ -12,14 +12,20 @@ use nomad_core::{
     history_jobs::{
         Subject,
         search::{
-            Analyse, Analysis, Areas, Candidate, FENCES_BYTES_MAX, FENCES_MAX, HistoryPage,
-            HistoryQuery, RecordedObject, Scan, Scope, Search, Trip, TripOptions, Trips, Visit,
-            VisitAreas, Visits,
+            Analyse, Analysis, Areas, Candidate, Divisible, FENCES_BYTES_MAX, FENCES_MAX, Grouping,
+            HistoryPage, HistoryQuery, RecordedObject, Scan, Scope, Search, SearchFences,
+            SubjectItems, Sums, Total, Totalling, Trip, TripOptions, TripSums, Trips, Visit,
+            VisitAreas, VisitSums, Visits,
         },
     },
-    model::{object::ObjectId, time::MonotonicUs, wire::Feature},
+    model::{
+        object::ObjectId,
+        time::{MonotonicUs, UnixMs},
+        wire::Feature,
+    },
     register::error::ReplicationError,
     trigger::{FenceRecord, TriggerError},
+    world::Geometry,
 };
 use nomad_runtime::spawn_part;
 
@@ -68,15 +74,25 @@ impl Spans {
 }
 
 impl HistoryCall<'_> {
-    /// Divides tracks into trips, stops and gaps.
+    /// Divides tracks into trips, stops and gaps. With the prefix `fences`, a stop names those that contain it.
     pub async fn trips(
         &mut self,
         query: HistoryQuery,
         options: TripOptions,
+        fences: Option<String>,
     ) -> Result<HistoryPage<Trip>, ServiceError> {
-        let running = self.begin_search(query).await?;
-        let trips = Trips::new(self.call.service.view.load().world.geometry, options)?;
-        self.analyse(&running, Arc::new(trips)).await
+        let (geometry, now) = self.world_and_time().await?;
+        let running = self.begin_search(query.check(geometry, now)?).await?;
+        let mut trips = Trips::new(geometry, options)?;
+        let mut warnings = Vec::new();
+        if let Some(prefix) = fences {
+            trips = trips.with_fences(
+                self.fences(VisitAreas::Fences(prefix), |_| true, &mut warnings).await?,
+            );
+        }
+        let mut page = self.analyse(&running, trips, Search::fill).await?;
+        page.warnings = warnings;
+        Ok(page)
     }
 
     /// Finds the stays of objects in areas.
@@ -86,38 +102,102 @@ impl HistoryCall<'_> {
         areas: VisitAreas,
         exit_buffer: Option<f64>,
     ) -> Result<HistoryPage<Visit>, ServiceError> {
-        exit_buffer.map_or(Ok(()), Visits::check_exit_buffer)?;
-        let running = self.begin_search(query).await?;
-        let geometry = self.call.service.view.load().world.geometry;
-        let exit_buffer = exit_buffer.unwrap_or(nomad_core::trigger::default_exit_buffer(geometry));
+        let (geometry, now) = self.world_and_time().await?;
+        let exit_buffer = Visits::exit_buffer(exit_buffer, geometry)?;
+        let running = self.begin_search(query.check(geometry, now)?).await?;
         let mut warnings = Vec::new();
-        let visits = match areas {
+        let visits = Visits::new(self.fences(areas, |_| true, &mut warnings).await?, exit_buffer);
+        let mut page = self.analyse(&running, visits, Search::fill).await?;
+        page.warnings = warnings;
+        Ok(page)
+    }
+
+    pub async fn trip_totals(
+        &mut self,
+        query: HistoryQuery,
+        options: TripOptions,
+        grouping: Grouping,
+    ) -> Result<HistoryPage<Total<TripSums>>, ServiceError> {
+        let (geometry, now) = self.world_and_time().await?;
+        let (totalling, search) = Totalling::begin(query, grouping, geometry, now)?;
+        let running = self.begin_search(search).await?;
+        self.total(&running, totalling, Trips::new(geometry, options)?).await
+    }
+
+    pub async fn visit_totals(
+        &mut self,
+        query: HistoryQuery,
+        areas: VisitAreas,
+        exit_buffer: Option<f64>,
+        grouping: Grouping,
+    ) -> Result<HistoryPage<Total<VisitSums>>, ServiceError> {
+        let (geometry, now) = self.world_and_time().await?;
+        let exit_buffer = Visits::exit_buffer(exit_buffer, geometry)?;
+        let (totalling, search) = Totalling::begin(query, grouping, geometry, now)?;
+        let running = self.begin_search(search).await?;
+        let mut warnings = Vec::new();
+        let fences = self.fences(areas, totalling.wanted_fences(), &mut warnings).await?;
+        let mut page = self.total(&running, totalling, Visits::new(fences, exit_buffer)).await?;
+        page.warnings = warnings;
+        Ok(page)
+    }
+
+    async fn total<A, S>(
+        &self,
+        running: &Running,
+        mut totalling: Totalling<S>,
+        analysis: A,
+    ) -> Result<HistoryPage<Total<S>>, ServiceError>
+    where
+        A: Divisible<State: Send> + Send + Sync + 'static,
+        S: Sums<Item = A::Item> + Send + Sync + 'static,
+    {
+        let analysis = totalling.analysis(analysis);
+        let mut page = self
+            .analyse(running, analysis, |search, page, totals| totalling.fill(search, page, totals))
+            .await?;
+        totalling.finish(&running.search, &mut page);
+        Ok(page)
+    }
+
+    async fn world_and_time(&self) -> Result<(Geometry, UnixMs), ServiceError> {
+        let service = &self.call.service;
+        service.await_group(self.call.cx).await?;
+        Ok((service.view.load().world.geometry, service.system.clock.wall()))
+    }
+
+    /// Of the fences with a prefix, it takes only those that are wanted.
+    async fn fences(
+        &mut self,
+        areas: VisitAreas,
+        is_wanted: impl Fn(&ObjectId) -> bool,
+        warnings: &mut Vec<String>,
+    ) -> Result<SearchFences, ServiceError> {
+        let geometry = self.call.service.view.load().world.geometry;
+        let fences = match areas {
             VisitAreas::Fences(prefix) => {
-                let records = self.read_fences(&prefix).await?;
-                warnings.extend(
-                    records
-                        .is_empty()
-                        .then(|| format!("there is no fence with the prefix {prefix:?}")),
-                );
+                let mut records = self.read_fences(&prefix).await?;
+                if records.is_empty() {
+                    warnings.push(format!("there is no fence with the prefix {prefix:?}"));
+                }
+                records.retain(|record| is_wanted(&record.id));
                 let parsed = nomad_ports::spawn_blocking(move || {
-                    Visits::of_fences(geometry, records, exit_buffer)
+                    SearchFences::of_records(geometry, records)
                 });
                 parsed.await.map_err(|_| ReplicationError::NotReady)?
             }
             VisitAreas::Fence(id) => {
                 let area = self.call.search().geofence(&id, Some(RetrievalMode::Safe)).await?;
-                Visits::of_area(Some(id), area, exit_buffer)
+                SearchFences::of_area(Some(id), area)
             }
             VisitAreas::Area(area) => {
                 let area = area.in_geometry(geometry)?;
                 area.check_long_sides()?;
-                Visits::of_area(None, area, exit_buffer)
+                SearchFences::of_area(None, area)
             }
         };
-        warnings.extend(visits.warnings());
-        let mut page = self.analyse(&running, Arc::new(visits)).await?;
-        page.warnings = warnings;
-        Ok(page)
+        warnings.extend(fences.warnings());
+        Ok(fences)
     }
 
     /// Lists the objects that may have positions in a range, without reading those.
@@ -125,7 +205,8 @@ impl HistoryCall<'_> {
         &mut self,
         query: HistoryQuery,
     ) -> Result<HistoryPage<RecordedObject>, ServiceError> {
-        let mut running = self.begin_search(query).await?;
+        let (geometry, now) = self.world_and_time().await?;
+        let mut running = self.begin_search(query.check(geometry, now)?).await?;
         running.search.omit_context();
         let mut spans = Spans::new(&running, None);
         let mut page = HistoryPage::default();
@@ -135,11 +216,9 @@ impl HistoryCall<'_> {
         Ok(page)
     }
 
-    async fn begin_search(&mut self, query: HistoryQuery) -> Result<Running, ServiceError> {
-        self.call.service.await_group(self.call.cx).await?;
+    async fn begin_search(&mut self, mut search: Search) -> Result<Running, ServiceError> {
         let clock = &self.call.service.system.clock;
-        let mut search = query.check(self.call.service.view.load().world.geometry, clock.wall())?;
-        search.has_calendars = self.do_all_nodes_support(Feature::Calendars);
+        search.has_calendars = self.call.do_all_nodes_support(Feature::Calendars);
         let until = self.call.scan_end();
         let wait = Duration::from_micros(until.since(clock.monotonic()));
         let IdRange { text, is_prefix } = &search.subjects;
@@ -198,13 +277,15 @@ impl HistoryCall<'_> {
     async fn analyse<A>(
         &self,
         running: &Running,
-        analysis: Arc<A>,
+        analysis: A,
+        mut fill: impl FnMut(&Search, &mut HistoryPage<A::Item>, SubjectItems<A::Item>),
     ) -> Result<HistoryPage<A::Item>, ServiceError>
     where
         A: Analysis<Item: Send, State: Send> + Send + Sync + 'static,
     {
         let Running { search, until, .. } = running;
         let clock = &self.call.service.system.clock;
+        let analysis = Arc::new(analysis);
         let shared_search = Arc::new(search.clone());
         let mut spans = Spans::new(running, analysis.areas().as_ref());
         let mut page = HistoryPage::default();
@@ -235,7 +316,7 @@ impl HistoryCall<'_> {
             {
                 match is_late {
                     true => page.next = Some(search.cursor_before(&items?)),
-                    false => search.fill(&mut page, items?),
+                    false => fill(search, &mut page, items?),
                 }
                 is_late = *until <= clock.monotonic();
             }

@@ -100,7 +100,7 @@ async fn trips_are_listed_and_their_totals_are_divided_at_local_midnight() {
     assert!(table.starts_with("ID ") && table.contains("1  2:40:00         4\n"), "{table}");
 
     for (line, code, reason) in [
-        (by_day("--from 40d"), 2, "over 32 days"),
+        (by_day("--from 400d"), 1, "over 367 days"),
         (trips("van:1 --from 40d"), 1, "over 32 days"),
         ("history trips van:1".to_owned(), 1, "--stop-radius"),
         (trips("--prefix bus:"), 3, "bus:"),
@@ -128,17 +128,17 @@ async fn visits_are_listed_and_totalled_by_fence() {
     };
     assert_eq!(
         csv("--by-fence").await,
-        "fence,objects,visits,durationMs,longestMs,cut\r\n\
-         \"'=depot:a\",1,1,660000,660000,1\r\n\
-         \"'=depot:b\",2,2,21000000,10800000,1\r\n"
+        "fence,objects,visits,durationMs,longestMs,cut,distance\r\n\
+         \"'=depot:a\",1,1,660000,660000,1,0.05\r\n\
+         \"'=depot:b\",2,2,21000000,10800000,1,0\r\n"
     );
     let per_object = csv("--by-fence --per-object").await;
     assert!(
-        per_object.ends_with("\"van:2\",\"'=depot:b\",1,10800000,10800000,1\r\n"),
+        per_object.ends_with("\"van:2\",\"'=depot:b\",1,10800000,10800000,1,0\r\n"),
         "{per_object}"
     );
     assert_eq!(per_object.lines().count(), 4);
-    assert_mentions(&csv("").await, "T21:41:00.000Z,660000,true,false\r\n");
+    assert_mentions(&csv("").await, "T21:41:00.000Z,660000,true,false,0.05");
 
     let dir = tempfile::tempdir().unwrap();
     let polygon = dir.path().join("area.json");

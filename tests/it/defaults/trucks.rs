@@ -3,7 +3,13 @@
 use serde_json::{Value, json};
 
 use super::now_ms;
-use crate::support::{RESPONSE_TIMEOUT, assert_mentions, eventually, http::Http, node::Node};
+use crate::support::{
+    RESPONSE_TIMEOUT, assert_mentions, cli::nomad, eventually, grpc, http::Http, node::Node,
+};
+use nomad_proto::spatial::{
+    GetTripTotalsRequest, GetTripsRequest, HistoryQuery,
+    spatial_service_client::SpatialServiceClient,
+};
 
 const OSMAND: &str = "/nomad/v1/trackers/osmand";
 const ALERT: &str = "/nomad/v1/triggers/alert";
@@ -212,4 +218,60 @@ async fn body_that_is_no_report_gets_an_error() {
         assert_mentions(&response.json()["detail"].to_string(), reason);
     }
     assert_eq!(http.get("/nomad/v1/objects?prefix=van:").await.ok()["items"], json!([]));
+}
+
+#[tokio::test]
+async fn vehicle_data_is_recorded_exported_and_totalled_through_each_interface() {
+    let node = with_alarms().await;
+    let http = node.http();
+    let run = async |line: &str| nomad(line.split(' ')).on(&node).ok().await;
+    run("history record trucks --subjects van: --retention 90d --fields ignition,odometer,driver,attributes.note").await;
+    // It idles for ten minutes at noon, 40 days ago and yesterday.
+    let noons = [40, 1].map(|days| (now_ms() / 86_400_000 - days) * 86_400_000 + 43_200_000);
+    for (day, minute) in (0..2).flat_map(|day| [0, 10, 20].map(|minute| (day, minute))) {
+        let attributes = match minute {
+            0 => json!({ "ignition": true, "odometer": day, "driver": "=<Ada>" }),
+            10 => json!({ "ignition": false }),
+            _ => json!({ "note": "x".repeat(60) }),
+        };
+        http.post(OSMAND, &forwarded([noons[day] + 60_000 * minute; 2], true, attributes))
+            .await
+            .ok();
+    }
+    let show = format!("history show van:{IMEI} --from 41d --output");
+    let csv = run(&format!("{show} csv")).await;
+    assert_mentions(&csv.text(), ",,\"'=<Ada>\",false,0\r\n");
+    assert_mentions(&csv.stderr, "the field driver could not be recorded for 1 of these");
+    assert_mentions(
+        &run(&format!("{show} gpx")).await.text(),
+        "<nomad:driver>=&lt;Ada&gt;</nomad:driver>",
+    );
+
+    let search = format!("prefix=van:&from={}&by=object,day", noons[0]);
+    let rest = http
+        .get(&format!(
+            "/nomad/v1/history/trips/totals?{search}&limit=1&format=csv&columns=ignition"
+        ))
+        .await;
+    assert_eq!(rest.header("content-type"), "text/csv; charset=utf-8");
+    let printed = run(&format!(
+        "history trips --prefix van: --from {} --by-day --columns ignition --output csv",
+        noons[0]
+    ))
+    .await
+    .text();
+    assert_eq!(rest.text(), printed);
+    assert!(printed.ends_with(",false,600000,600000\r\n"), "{printed}");
+
+    let query =
+        HistoryQuery { prefix: "van:".into(), from_time: Some(noons[1]), ..Default::default() };
+    let trips = Some(GetTripsRequest { query: Some(query), ..Default::default() });
+    let request = GetTripTotalsRequest { trips, by: "month".into(), time_zone: "UTC".into() };
+    let mut client = SpatialServiceClient::new(grpc::channel(&node.storage).await);
+    let totals = client.get_trip_totals(request).await.unwrap().into_inner().items;
+    let [field] = &totals[0].fields[..] else { panic!("{totals:?}") };
+    assert_eq!(
+        (&*field.name, field.stop_true_ms, totals[0].stop_ms),
+        ("ignition", 600_000, 1_200_000)
+    );
 }

@@ -3,6 +3,7 @@
 mod backups;
 mod consumers;
 mod failures;
+mod fleets;
 mod load_balancer;
 mod readiness;
 mod receiver;

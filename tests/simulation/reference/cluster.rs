@@ -10,10 +10,11 @@ use super::{
     request::Id,
     search::{READABLE_FENCE, READABLE_TRACKS},
     speed::SPEED,
+    trucks::FEED_GRANT,
 };
 use crate::{Machine, World, base_config, network::Conditions, until};
 use nomad_config::{Config, SecurityMode};
-use nomad_core::world::Position;
+use nomad_core::world::{Geometry, Position};
 use nomad_security::{
     NetworkKey,
     token::{self, TokenSpec},
@@ -49,6 +50,8 @@ pub struct Settings {
     pub has_long_names: bool,
     /// Whether the nodes check tokens. Requests without one may then still do everything.
     pub has_token: bool,
+    /// Whether the world is the Earth, and trackers report as vans.
+    pub has_trackers: bool,
 }
 
 pub struct Cluster {
@@ -63,7 +66,13 @@ pub struct Cluster {
 
 impl Settings {
     pub fn of(topology: Topology) -> Self {
-        Self { topology, delay_ms: 1.0, has_long_names: false, has_token: false }
+        Self {
+            topology,
+            delay_ms: 1.0,
+            has_long_names: false,
+            has_token: false,
+            has_trackers: false,
+        }
     }
 
     /// A long id has characters that a path must escape.
@@ -108,6 +117,11 @@ impl Cluster {
     async fn start(world: World, settings: Settings) -> Result<Self, String> {
         let mut config = base_config();
         config.node.max_peers = 4;
+        if settings.has_trackers {
+            config.node.world.kind = Geometry::Earth;
+            config.trackers.osmand = true;
+            config.trackers.prefix = "van:".into();
+        }
         config.node.group.voronoi_grouping = true;
         let key = settings.has_token.then(|| NetworkKey::generate("reference").unwrap());
         if let Some(key) = &key {
@@ -203,6 +217,7 @@ fn create_token(
         format!("read,move:{RESTRICTED}*"),
         format!("history:{READABLE_TRACKS}*"),
         format!("read:{READABLE_FENCE}"),
+        FEED_GRANT.to_owned(),
     ];
     let spec = TokenSpec {
         subject: settings.pad("writer", TOKEN_SUBJECT_BYTES_MAX),

@@ -22,6 +22,7 @@ mod silence;
 mod speed;
 mod tracks;
 mod trigger;
+mod trucks;
 mod writer;
 
 use self::{
@@ -72,6 +73,17 @@ fn trips_and_visits_of_random_drives_match_the_model_and_the_events() {
     let counts = check_seeds(seed_count() / 2, drives::run_seed);
     if std::env::var_os("NOMAD_SEED").is_none() && std::env::var_os("NOMAD_SOAK").is_none() {
         for kind in ["trip", "stop", "gap", "visit", "cut visit", "event", "noisy sample"] {
+            assert!(counts.get(kind) > Some(&0), "no program has a {kind}");
+        }
+    }
+}
+
+#[test]
+fn random_reports_of_trucks_have_the_model_s_alerts_feed_and_totals() {
+    let counts = check_seeds(seed_count() / 2, trucks::run_seed);
+    if std::env::var_os("NOMAD_SEED").is_none() && std::env::var_os("NOMAD_SOAK").is_none() {
+        for kind in ["feed", "alarms", "speeding", "after-hours", "resend", "late report", "total"]
+        {
             assert!(counts.get(kind) > Some(&0), "no program has a {kind}");
         }
     }

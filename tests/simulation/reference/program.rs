@@ -54,6 +54,7 @@ fn run_program(seed: u64, is_fleet: bool) -> Result<Summary, String> {
         // The longest ids have no history.
         has_long_names: random.chance(0.2) && !is_fleet,
         has_token: random.chance(0.25) || is_fleet,
+        has_trackers: false,
     };
     simulate(seed, settings, async |cluster| {
         let names = ["van:own1", "van:own2", RESTRICTED, "item:1", "item:2"];

@@ -17,7 +17,8 @@ from ._errors import (
 )
 from ._filter import bind
 from ._history import PartialTrack, Sample
-from ._history_search import Trip, Visit
+from ._history_search import FieldSummary, Trip, Visit
+from ._history_totals import TripTotal, VisitTotal
 from ._model import (
     Entry,
     Event,
@@ -67,6 +68,7 @@ __all__ = [
     "Event",
     "Events",
     "Fence",
+    "FieldSummary",
     "GeoJson",
     "Get",
     "Increment",
@@ -97,11 +99,13 @@ __all__ = [
     "Trigger",
     "TriggerEvent",
     "Trip",
+    "TripTotal",
     "Unauthenticated",
     "Unavailable",
     "Value",
     "View",
     "Visit",
+    "VisitTotal",
     "Watch",
     "bind",
 ]

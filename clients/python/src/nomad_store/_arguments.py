@@ -19,6 +19,7 @@ class InvalidCall(Invalid, TypeError):
 _KINDS: list[tuple[str, type | tuple[type, ...], str]] = [
     ("text", str, "id prefix pointer content_type if_version mode resume where order_by"),
     ("text", str, "name trigger subjects fences webhook secret into if_ pair_by"),
+    ("text", str, "until hours time_zone"),
     ("a whole number", numbers.Integral, "by min max ttl limit page_size webhook_concurrency"),
     ("a number", numbers.Real, "timeout attempt_timeout resend_window dwell silent"),
     ("a number", numbers.Real, "radius min_z max_z max_age max_hz margin min_interval"),
@@ -27,7 +28,7 @@ _KINDS: list[tuple[str, type | tuple[type, ...], str]] = [
     ("a number or a datetime", (numbers.Real, datetime), "recorded_at start end at"),
     ("True or False", numbers.Integral, "must_exist must_not_exist upsert values snapshot"),
     ("a function", cast(type, Callable), "fn on_change"),
-    ("a list", Iterable, "operations kinds rings fields"),
+    ("a list", Iterable, "operations kinds rings fields group_by"),
 ]
 _EXPECTED = {name: (what, kind) for what, kind, names in _KINDS for name in names.split()}
 

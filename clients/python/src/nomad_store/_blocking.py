@@ -343,6 +343,8 @@ class Client:
     history = _iterator(AsyncClient.history)
     trips = _iterator(AsyncClient.trips)
     visits = _iterator(AsyncClient.visits)
+    trip_totals = _iterator(AsyncClient.trip_totals)
+    visit_totals = _iterator(AsyncClient.visit_totals)
     events = _stream(AsyncClient.events, Events)
     list = _iterator(AsyncClient.list)
     nearby = _iterator(AsyncClient.nearby)

@@ -18,6 +18,13 @@ from ._credentials import Authority, TokenSource
 from ._errors import LOGGER, Invalid, NotFound, OutcomeUnknown, PreconditionFailed, Unavailable
 from ._history import PartialTrack, Sample, decode_partial_track, decode_samples, rule_path
 from ._history_search import Trip, Visit, decode_trip, decode_visit, search_query
+from ._history_totals import (
+    TripTotal,
+    VisitTotal,
+    decode_trip_total,
+    decode_visit_total,
+    grouping_query,
+)
 from ._hub import Hubs
 from ._model import (
     Entry,
@@ -74,6 +81,12 @@ def _filters(
 
 def _duration(seconds: float | None) -> str | None:
     return None if seconds is None else f"{to_ms(seconds)}ms"
+
+
+def _visited_area(area: Area | None, fences: str | None) -> bytes | None:
+    if (area is None) == (fences is None):
+        raise Invalid("give exactly one of area and fences, the prefix of the fences' ids")
+    return None if area is None else to_json(query_area(area))
 
 
 class AsyncClient:
@@ -636,6 +649,9 @@ class AsyncClient:
         fences: str | None = None,
         pair_by: str | None = None,
         where: str | None = None,
+        until: str | None = None,
+        hours: str | None = None,
+        time_zone: str | None = None,
         fields: Iterable[str] | None = None,
         kinds: Iterable[str] | None = None,
         dwell: float | None = None,
@@ -647,13 +663,16 @@ class AsyncClient:
         secret_overlap: float | None = None,
         webhook_timeout: float | None = None,
         webhook_concurrency: int | None = None,
+        webhook_headers: Mapping[str, str] | None = None,
         timeout: float | None = None,
     ) -> Trigger:
         """Creates or changes a trigger. `subjects` and `fences` are prefixes of ids.
 
         With `silent`, it reports a subject that has had no new position for that many seconds, and
         needs no fences. With only `where`, it is an alert: a subject enters when its value begins
-        to match, and exits when it ceases to.
+        to match, and exits when it ceases to, or else once `until` holds. `hours`, such as
+        `outside Mon-Fri 06:00-19:00` in `time_zone`, confines an alert.
+        The kind `report` has an event for each safe report.
         With `pair_by`, a fence applies only to the subjects that this property of the fence names.
         `fields` names the fields of a subject's value that its events carry.
         """
@@ -661,6 +680,9 @@ class AsyncClient:
             "subjects": subjects,
             "fences": fences,
             "pairBy": pair_by,
+            "until": until,
+            "hours": hours,
+            "timeZone": time_zone,
             "where": where,
             "fields": None if fields is None else [*fields],
             "kinds": None if kinds is None else [*kinds],
@@ -673,6 +695,7 @@ class AsyncClient:
             "secretOverlap": _duration(secret_overlap),
             "webhookTimeout": _duration(webhook_timeout),
             "webhookConcurrency": webhook_concurrency,
+            "webhookHeaders": None if webhook_headers is None else dict(webhook_headers),
         }
         body = to_json(present(rule))
         request = Request("PUT", trigger_path(name), Resend.UNTIL_DEADLINE, JSON, body)
@@ -783,6 +806,7 @@ class AsyncClient:
         stop: float | None = None,
         stop_radius: float | None = None,
         gap: float | None = None,
+        fences: str | None = None,
         max_accuracy: float | None = None,
         spike_speed: float | None = None,
         page_size: int = 1000,
@@ -794,10 +818,12 @@ class AsyncClient:
         hours. A stop lasts at least `stop` seconds within `stop_radius`, which a plane requires.
         `gap` seconds without a sample are a gap, if the object is far away afterwards.
         The items are cut exactly at `start` and `end`, so adjacent ranges add up.
+        With the prefix `fences`, each stop names those that contain it.
         """
         query = search_query(id, prefix, start, end, page_size)
         query |= {"maxAccuracy": max_accuracy, "spikeSpeed": spike_speed}
         query |= {"stopMs": to_ms(stop), "stopRadius": stop_radius, "gapMs": to_ms(gap)}
+        query |= {"fences": fences}
         page: _wire.TripPage
         async for page in self._pages("/history/trips", query, None, "safe", timeout):
             for item in page["items"]:
@@ -823,16 +849,75 @@ class AsyncClient:
 
         Give one `area`, or in `fences` the prefix of the fences' ids. Fences count as they are now.
         """
-        if (area is None) == (fences is None):
-            raise Invalid("give exactly one of area and fences, the prefix of the fences' ids")
+        body = _visited_area(area, fences)
         query = search_query(id, prefix, start, end, page_size)
         query |= {"maxAccuracy": max_accuracy, "spikeSpeed": spike_speed}
         query |= {"fences": fences, "exitBuffer": exit_buffer}
-        body = None if area is None else to_json(query_area(area))
         page: _wire.VisitPage
         async for page in self._pages("/history/visits", query, body, "safe", timeout):
             for item in page["items"]:
                 yield decode_visit(item)
+
+    @checked
+    async def trip_totals(
+        self,
+        id: str | None = None,
+        start: Time | None = None,
+        end: Time | None = None,
+        *,
+        prefix: str | None = None,
+        group_by: Iterable[str] | None = None,
+        time_zone: str | None = None,
+        stop: float | None = None,
+        stop_radius: float | None = None,
+        gap: float | None = None,
+        max_accuracy: float | None = None,
+        spike_speed: float | None = None,
+        page_size: int = 1000,
+        timeout: float | None = None,
+    ) -> AsyncIterator[TripTotal]:
+        """Iterates over the totals of `trips`, by default one for each object.
+
+        `group_by` has some of `object`, and `day` or `month`. With either of those, the range may
+        have 367 days. They are in `time_zone`, by default UTC.
+        """
+        query = search_query(id, prefix, start, end, page_size)
+        query |= grouping_query(group_by, time_zone)
+        query |= {"maxAccuracy": max_accuracy, "spikeSpeed": spike_speed}
+        query |= {"stopMs": to_ms(stop), "stopRadius": stop_radius, "gapMs": to_ms(gap)}
+        page: _wire.TripTotalPage
+        async for page in self._pages("/history/trips/totals", query, None, "safe", timeout):
+            for item in page["items"]:
+                yield decode_trip_total(item)
+
+    @checked
+    async def visit_totals(
+        self,
+        id: str | None = None,
+        start: Time | None = None,
+        end: Time | None = None,
+        *,
+        prefix: str | None = None,
+        group_by: Iterable[str] | None = None,
+        time_zone: str | None = None,
+        area: Area | None = None,
+        fences: str | None = None,
+        exit_buffer: float | None = None,
+        max_accuracy: float | None = None,
+        spike_speed: float | None = None,
+        page_size: int = 1000,
+        timeout: float | None = None,
+    ) -> AsyncIterator[VisitTotal]:
+        """Like `trip_totals`, for `visits`. `group_by` may also have `fence`."""
+        body = _visited_area(area, fences)
+        query = search_query(id, prefix, start, end, page_size)
+        query |= grouping_query(group_by, time_zone)
+        query |= {"maxAccuracy": max_accuracy, "spikeSpeed": spike_speed}
+        query |= {"fences": fences, "exitBuffer": exit_buffer}
+        page: _wire.VisitTotalPage
+        async for page in self._pages("/history/visits/totals", query, body, "safe", timeout):
+            for item in page["items"]:
+                yield decode_visit_total(item)
 
     @checked
     async def erase_history(

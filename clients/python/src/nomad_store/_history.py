@@ -16,8 +16,8 @@ class Sample:
     """In Unix seconds."""
     position: Position
     detail: bytes | None = None
-    fields: dict[str, float | bool] = field(default_factory=dict, hash=False)
-    """The values that the report's patch had for the rule's fields."""
+    fields: dict[str, float | bool | str] = field(default_factory=dict, hash=False)
+    """The values that the report had for the rule's fields."""
 
 
 @dataclass(frozen=True)

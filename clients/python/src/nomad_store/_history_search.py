@@ -1,10 +1,24 @@
 """Searches in the history: trips and visits."""
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 
 from . import _wire
 from ._errors import Invalid
 from ._model import Position, Time, to_unix_ms
+
+
+@dataclass(frozen=True, slots=True)
+class FieldSummary:
+    """What a recorded field has been during a part of a track, or in a total. Times are seconds."""
+
+    first: float | bool | str | None
+    """The value at the start, or else the first one afterwards; None for several objects."""
+    last: float | bool | str | None
+    true_time: float
+    false_time: float
+    stop_true_time: float
+    """In a total, the part of `true_time` in stops. For `ignition`, that is the time of idling."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,6 +44,11 @@ class Trip:
     """Whether it began before the range."""
     cut_at_end: bool
     """Whether it continues after the range."""
+    fields: dict[str, FieldSummary] = field(default_factory=dict, hash=False)
+    """The recorded fields that the object has reported."""
+    fences: tuple[str, ...] = ()
+    """The first 16 of the search's `fences` that contain a stop."""
+    fences_truncated: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +67,8 @@ class Visit:
     """Whether it may have begun earlier: the range, the track's start or a gap cuts it."""
     cut_at_end: bool
     """Whether it may have lasted longer: the range, the track's end or a gap cuts it."""
+    distance: float = 0.0
+    """How far the object has moved between the start and the end."""
 
 
 def search_query(
@@ -57,6 +78,19 @@ def search_query(
         raise Invalid("give exactly one of id and prefix")
     times = {"from": to_unix_ms(start, "start"), "to": to_unix_ms(end, "end")}
     return {"id": id, "prefix": prefix, **times, "limit": page_size}
+
+
+def decode_fields(fields: Mapping[str, _wire.FieldSummary]) -> dict[str, FieldSummary]:
+    return {
+        name: FieldSummary(
+            first=it.get("first"),
+            last=it.get("last"),
+            true_time=(it.get("trueMs") or 0) / 1000,
+            false_time=(it.get("falseMs") or 0) / 1000,
+            stop_true_time=(it.get("stopTrueMs") or 0) / 1000,
+        )
+        for name, it in fields.items()
+    }
 
 
 def decode_trip(item: _wire.Trip) -> Trip:
@@ -72,6 +106,9 @@ def decode_trip(item: _wire.Trip) -> Trip:
         straight_distance=item.get("straightDistance", 0.0),
         cut_at_start=item.get("cutAtStart", False),
         cut_at_end=item.get("cutAtEnd", False),
+        fields=decode_fields(item.get("fields") or {}),
+        fences=tuple(item.get("fences") or ()),
+        fences_truncated=item.get("fencesTruncated") or False,
     )
 
 
@@ -83,4 +120,5 @@ def decode_visit(item: _wire.Visit) -> Visit:
         end=item["end"] / 1000,
         cut_at_start=item["cutAtStart"],
         cut_at_end=item["cutAtEnd"],
+        distance=item.get("distance", 0.0),
     )

@@ -39,7 +39,7 @@ class TriggerEvent:
     id: str
     """The same in every delivery of this event."""
     kind: str
-    """`enter`, `exit`, `dwell`, `silent`, `resumed`, `gap` or `dropped`."""
+    """`enter`, `exit`, `dwell`, `silent`, `resumed`, `report`, `gap` or `dropped`."""
     subject: str
     fence: str | None
     position: Position | None
@@ -54,6 +54,8 @@ class TriggerEvent:
     """The trigger's `fields` that the subject's value had, by name."""
     fields_truncated: bool = False
     """Whether some were left out, because the fields may have 512 bytes."""
+    dropped_times: tuple[float, float] | None = None
+    """For `dropped`, the first and the last time of the reports among those."""
 
 
 def trigger_path(name: str) -> str:
@@ -68,6 +70,7 @@ def decode_trigger(item: _wire.Trigger) -> Trigger:
 
 
 def _decode_event(item: _wire.TriggerEvent) -> TriggerEvent:
+    first, last = item.get("from"), item.get("to")
     return TriggerEvent(
         id=item["id"],
         kind=item["kind"],
@@ -81,6 +84,7 @@ def _decode_event(item: _wire.TriggerEvent) -> TriggerEvent:
         count=item.get("count"),
         fields=item.get("fields") or {},
         fields_truncated=item.get("fieldsTruncated") or False,
+        dropped_times=None if first is None or last is None else (first / 1000, last / 1000),
     )
 
 

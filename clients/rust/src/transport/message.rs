@@ -60,6 +60,12 @@ impl Request {
         }
     }
 
+    /// Appends to the path, which has no query yet.
+    pub(crate) fn below(mut self, suffix: &str) -> Self {
+        self.path += suffix;
+        self
+    }
+
     /// The path with the query string.
     pub fn path(&self) -> &str {
         &self.path

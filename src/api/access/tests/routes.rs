@@ -260,8 +260,8 @@ async fn verbs_admit_no_call_about_the_node() {
         "TriggerEvents",
         "/history",
         "History",
-        "GetTrips",
-        "GetVisits",
+        "GetTrip",
+        "GetVisit",
         "/backup/pending",
         "/backup/segments",
     ];

@@ -144,6 +144,11 @@ interface Trip {
   id: string; kind: "trip" | "stop" | "gap"; start: number; end: number; first: Point; last: Point;
   distance: number; maxSpeed: number; straightDistance: number; cutAtStart: boolean; cutAtEnd: boolean;
 }
+/** `GET /nomad/v1/history/trips/totals`, by object. */
+interface TripTotal {
+  id: string; distance: number; straightDistance: number; maxSpeed: number;
+  trips: number; tripMs: number; stops: number; stopMs: number; gapMs: number;
+}
 interface Visit { id: string; start: number; end: number; cutAtStart: boolean; cutAtEnd: boolean }
 
 /** `GET /nomad/v1/history/rules` and `GET /nomad/v1/triggers`. */
@@ -161,6 +166,10 @@ interface Trigger extends Rule {
   invalidFences: { id: string; reason: string }[];
   kinds: string[];
   where?: string;
+  until?: string;
+  hours?: string;
+  timeZone?: string;
+  webhookHeaderNames?: string[];
   dwellMs: number;
   silentMs?: number;
   webhook?: string;

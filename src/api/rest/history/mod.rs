@@ -6,4 +6,5 @@ pub(super) mod purge;
 pub(super) mod replacement;
 pub(super) mod rules;
 pub(super) mod search;
+pub(super) mod totals;
 pub(crate) mod tracks;

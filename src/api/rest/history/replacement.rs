@@ -25,7 +25,7 @@ use nomad_core::{
     world::Position,
 };
 
-const FIELDS_BYTES_MAX: usize = 1_024;
+const FIELDS_BYTES_MAX: usize = 2_048;
 
 parameters! {
     pub struct SubjectQuery in Query {
@@ -61,7 +61,7 @@ struct NewHistoryPosition<'a> {
     z: Option<f64>,
     /// The payload attached to the position, in standard base64.
     detail: Option<String>,
-    /// Up to eight numbers and truth values. Those that are not among the rule's `fields` are ignored.
+    /// Up to eight numbers, truth values and short texts. Those that are not among the rule's `fields` are ignored.
     #[serde(borrow)]
     #[cfg_attr(test, schema(value_type = Option<Object>))]
     fields: Option<&'a RawValue>,
@@ -84,12 +84,12 @@ impl NewHistoryPosition<'_> {
             .then(|| serde_json::from_str::<BTreeMap<String, &RawValue>>(json));
         let Some(members) = members.and_then(Result::ok).filter(|it| it.len() <= FIELDS_MAX) else {
             let detail = format!(
-                "fields is {}; give an object with at most {FIELDS_MAX} numbers or truth values",
+                "fields is {}; give an object with at most {FIELDS_MAX} numbers, truth values or texts",
                 truncate(json, 60)
             );
             return Err(ApiError::invalid("fields", detail));
         };
-        let fields = SampleFields::of_json(json.as_bytes(), &members.into_keys().collect());
+        let fields = SampleFields::of_report(json.as_bytes(), &members.into_keys().collect(), None);
         Ok(StoredSample {
             time: UnixMs(time),
             spot: Spot { at: Position { x, y }, z, detail },

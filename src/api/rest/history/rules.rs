@@ -39,7 +39,8 @@ pub struct NewHistoryRule {
     min_interval: Option<String>,
     /// The prefix of the objects that store the history; default `history:`. It cannot change.
     into: Option<String>,
-    /// Up to eight fields of a move's patch whose numbers or truth values are recorded with its position. Without any, `accuracy` on Earth.
+    /// Up to eight fields of a report that are recorded with its position: numbers, truth values and short texts. A dot leads to a
+    /// nested field. Without any, `accuracy` on Earth.
     #[serde(skip_serializing_if = "Option::is_none")]
     fields: Option<Vec<String>>,
 }
@@ -59,7 +60,7 @@ pub struct HistoryRule {
     min_interval: String,
     /// The prefix of the objects that store the history.
     into: String,
-    /// The fields of a move's patch that are recorded with its position; absent if there are none.
+    /// The fields of a report that are recorded with its position; absent if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     fields: Vec<String>,
     /// Whether every node has had the rule, so that every later report is recorded.

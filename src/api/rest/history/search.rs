@@ -1,5 +1,7 @@
 //! Endpoints that search the history: trips and visits.
 
+use std::collections::BTreeMap;
+
 use http::Method;
 use serde::Serialize;
 
@@ -17,7 +19,8 @@ use crate::{
     },
 };
 use nomad_core::{
-    history_jobs::search::{self, HistoryPage, HistoryQuery, ITEMS_MAX, TripOptions},
+    history::FieldValue,
+    history_jobs::search::{self, HistoryPage, HistoryQuery, ITEMS_MAX, TripOptions, VisitAreas},
     model::{position::Position, time::UnixMs},
 };
 
@@ -29,7 +32,7 @@ parameters! {
         /// The start of the objects' ids. It covers those whose history the caller may read, deleted ones included.
         #[cfg_attr(test, param(min_length = 1, max_length = 1024, example = "van:"))]
         "prefix" => prefix: Option<String> = query,
-        /// The start of the range, in Unix milliseconds or in RFC 3339; by default 24 hours before its end. A range has at most 32 days.
+        /// The start of the range, in Unix milliseconds or in RFC 3339; by default 24 hours before its end. A range has at most 32 days, except in totals by day or month.
         #[cfg_attr(test, param(value_type = Option<String>))]
         "from" => from: Option<UnixMs> = query_time,
         /// The end of the range; by default now. A day ends at the next midnight.
@@ -74,6 +77,14 @@ parameters! {
 }
 
 parameters! {
+    pub struct StopFencesQuery in Query {
+        /// The start of the ids of up to 10,000 fences. Each stop names those that contain it, and that the caller may read.
+        #[cfg_attr(test, param(min_length = 1, max_length = 1024))]
+        "fences" => fences: Option<String> = query,
+    }
+}
+
+parameters! {
     pub struct BufferQuery in Query {
         /// How far an object must be from an area to have left it. Default: 30 metres on Earth, 0 on a plane.
         #[cfg_attr(test, param(minimum = 0))]
@@ -89,6 +100,50 @@ pub struct TripPosition {
     x: f64,
     /// On Earth, the latitude.
     y: f64,
+}
+
+/// What a recorded field has been during an item, or in a total.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct FieldSummary<'a> {
+    /// The value at the start, or else the first one afterwards: a number, a truth value or a text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(value_type = Option<serde_json::Value>))]
+    first: Option<&'a FieldValue>,
+    /// The last value up to the end.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(value_type = Option<serde_json::Value>))]
+    last: Option<&'a FieldValue>,
+    /// How long a truth value has been true. A value holds until the next position, unless that is `gapMs` or more later.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    true_ms: Option<u64>,
+    /// How long it has been false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    false_ms: Option<u64>,
+    /// In a total, the part of `trueMs` in stops. For `ignition`, that is the time of idling.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stop_true_ms: Option<u64>,
+}
+
+impl<'a> FieldSummary<'a> {
+    pub(super) fn new(
+        [first, last]: [Option<&'a FieldValue>; 2],
+        [true_ms, false_ms]: [u64; 2],
+    ) -> Self {
+        let is_truth = true_ms > 0 || false_ms > 0 || matches!(last, Some(FieldValue::Truth(_)));
+        Self {
+            first,
+            last,
+            true_ms: is_truth.then_some(true_ms),
+            false_ms: is_truth.then_some(false_ms),
+            stop_true_ms: None,
+        }
+    }
+
+    pub(super) fn with_stops(self, stop_true_ms: u64) -> Self {
+        Self { stop_true_ms: self.true_ms.and(Some(stop_true_ms)), ..self }
+    }
 }
 
 /// A trip, a stop or a gap.
@@ -118,6 +173,15 @@ pub struct Trip<'a> {
     cut_at_start: bool,
     /// Whether the item continues after the range.
     cut_at_end: bool,
+    /// The recorded fields that the object has reported, by name; absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fields: Option<BTreeMap<&'a str, FieldSummary<'a>>>,
+    /// The first 16 of the request's `fences` that contain a stop's centre; absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fences: Option<Vec<&'a str>>,
+    /// True if further fences contain it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fences_truncated: Option<bool>,
 }
 
 /// A page of trips, stops and gaps.
@@ -128,6 +192,9 @@ pub struct TripPage<'a> {
     items: Vec<Trip<'a>>,
     /// The `cursor` of the next page; null on the last page.
     next: Option<&'a str>,
+    /// Names the first 20 objects under `fences` that are no areas, or says that there is no object.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warnings: Option<&'a [String]>,
 }
 
 /// An object's stay in an area.
@@ -148,6 +215,8 @@ pub struct Visit<'a> {
     cut_at_start: bool,
     /// Whether the visit may have lasted longer: the range, the end of the track or a gap cuts it.
     cut_at_end: bool,
+    /// How far the object has moved between the start and the end. On Earth, in metres.
+    distance: f64,
 }
 
 /// A page of visits.
@@ -188,6 +257,13 @@ pub struct RecordedObjectPage<'a> {
 impl<'a> Trip<'a> {
     fn of(trip: &'a search::Trip) -> Self {
         let position = |Position { x, y }| TripPosition { x, y };
+        let fields = trip.fields.iter().map(|(name, it)| {
+            (
+                &**name,
+                FieldSummary::new([Some(&it.first), Some(&it.last)], [it.true_ms, it.false_ms]),
+            )
+        });
+        let fences = trip.fences.iter().map(|fence| fence.as_str());
         Self {
             id: trip.id.as_str(),
             kind: trip.kind.into(),
@@ -200,6 +276,9 @@ impl<'a> Trip<'a> {
             straight_distance: trip.straight_distance,
             cut_at_start: trip.is_cut_at_start,
             cut_at_end: trip.is_cut_at_end,
+            fields: (!trip.fields.is_empty()).then(|| fields.collect()),
+            fences: (!trip.fences.is_empty()).then(|| fences.collect()),
+            fences_truncated: trip.has_more_fences.then_some(true),
         }
     }
 }
@@ -213,11 +292,31 @@ impl<'a> Visit<'a> {
             end: visit.end.0,
             cut_at_start: visit.is_cut_at_start,
             cut_at_end: visit.is_cut_at_end,
+            distance: visit.distance,
         }
     }
 }
 
-fn history_query(request: &RestRequest) -> Result<HistoryQuery, ApiError> {
+pub(super) fn trip_options(request: &RestRequest) -> Result<TripOptions, ApiError> {
+    let TripsQuery { stop_ms, stop_radius, gap_ms } = TripsQuery::read(request)?;
+    let mut options = TripOptions::default();
+    options.stop_ms = stop_ms;
+    options.stop_radius = stop_radius;
+    options.gap_ms = gap_ms;
+    Ok(options)
+}
+
+pub(super) async fn visit_areas(
+    call: &Call,
+    request: &RestRequest,
+) -> Result<VisitAreas, ApiError> {
+    let has_area = *request.method() == Method::POST
+        || AreaQuery::NAMES.iter().any(|name| request.has_query(name));
+    let shape = if has_area { Some(nearby::shape(request).await?) } else { None };
+    history_search::areas(call, FencesQuery::read(request)?.fences, shape).await
+}
+
+pub(super) fn history_query(request: &RestRequest) -> Result<HistoryQuery, ApiError> {
     let SearchQuery { id, prefix, from, to, limit, cursor } = SearchQuery::read(request)?;
     let CleaningQuery { max_accuracy, spike_speed } = CleaningQuery::read(request)?;
     let mut query = history_search::subjects(id, prefix)?;
@@ -235,20 +334,18 @@ fn history_query(request: &RestRequest) -> Result<HistoryQuery, ApiError> {
 /// The search reads up to 96 hours before and after the range, and cuts the items exactly at its ends. So adjacent ranges add up.
 /// The result reflects every safe report that was acknowledged before the request.
 #[cfg_attr(test, utoipa::path(
-    get, path = "/nomad/v1/history/trips", operation_id = "getTrips", tag = "history", params(SearchQuery, TripsQuery, CleaningQuery),
+    get, path = "/nomad/v1/history/trips", operation_id = "getTrips", tag = "history", params(SearchQuery, TripsQuery, StopFencesQuery, CleaningQuery),
     responses((status = 200, description = "A page", body = TripPage), (status = 400), (status = 404), (status = 503))
 ))]
 pub async fn trips(call: &mut Call, request: &RestRequest) -> RestResult {
-    let TripsQuery { stop_ms, stop_radius, gap_ms } = TripsQuery::read(request)?;
-    let mut options = TripOptions::default();
-    options.stop_ms = stop_ms;
-    options.stop_radius = stop_radius;
-    options.gap_ms = gap_ms;
-    let HistoryPage { items, next, .. } =
-        call.history().trips(history_query(request)?, options).await?;
+    let options = trip_options(request)?;
+    let fences = StopFencesQuery::read(request)?.fences;
+    let HistoryPage { items, next, warnings, .. } =
+        call.history().trips(history_query(request)?, options, fences).await?;
     Ok(response::ok(&TripPage {
         items: items.iter().map(Trip::of).collect(),
         next: next.as_deref(),
+        warnings: (!warnings.is_empty()).then_some(&warnings),
     }))
 }
 
@@ -263,10 +360,7 @@ pub async fn trips(call: &mut Call, request: &RestRequest) -> RestResult {
 pub async fn visits(call: &mut Call, request: &RestRequest) -> RestResult {
     let query = history_query(request)?;
     let exit_buffer = BufferQuery::read(request)?.exit_buffer;
-    let has_area = *request.method() == Method::POST
-        || AreaQuery::NAMES.iter().any(|name| request.has_query(name));
-    let shape = if has_area { Some(nearby::shape(request).await?) } else { None };
-    let areas = history_search::areas(call, FencesQuery::read(request)?.fences, shape).await?;
+    let areas = visit_areas(call, request).await?;
     let HistoryPage { items, next, warnings, .. } =
         call.history().visits(query, areas, exit_buffer).await?;
     Ok(response::ok(&VisitPage {

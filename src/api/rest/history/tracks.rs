@@ -86,7 +86,7 @@ pub struct HistoryPosition<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<String>, format = Byte))]
     detail: Option<Base64<'a>>,
-    /// The numbers and truth values that the report's patch had for the rule's `fields`, by name.
+    /// The values that the report had for the rule's `fields`, by name.
     #[serde(skip_serializing_if = "SampleFields::is_empty")]
     #[cfg_attr(test, schema(value_type = Option<Object>))]
     fields: &'a SampleFields,
@@ -102,7 +102,7 @@ pub struct HistoryPage<'a> {
     next: Option<u64>,
     /// The number of the object's positions, of any time, that were dropped at a limit.
     dropped: u64,
-    /// The times of the request that are probably not in milliseconds: those before 1973, other than 0.
+    /// The times of the request that are probably not in milliseconds, and the fields that could not be recorded for this page's positions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
     /// The starts of the hours that `partial=allow` has left out of this page, in Unix milliseconds. They may have positions.

@@ -308,7 +308,9 @@ fn lost_fields(row: &TrackRow, rule: &HistorySpec) -> Vec<String> {
         None => false,
     };
     let lost = members.0.iter().filter(|(name, json)| {
-        *json != "null" && recorded.get(name).is_none() && !is_represented(name)
+        let is_on_path =
+            rule.fields.iter().any(|it| it.split_once('.').is_some_and(|(first, _)| name == first));
+        *json != "null" && !is_on_path && recorded.get(name).is_none() && !is_represented(name)
     });
     lost.map(|(name, _)| quoted(name)).collect()
 }

@@ -34,6 +34,7 @@ const GEOMETRY: &str = "geometry";
 struct Seen {
     number: bool,
     truth_value: bool,
+    text: bool,
 }
 
 /// Infers the types of the fields' columns.
@@ -58,6 +59,7 @@ impl FieldTypes {
                 Some(seen) => {
                     seen.number |= value.is_number();
                     seen.truth_value |= value.is_boolean();
+                    seen.text |= value.is_string();
                 }
                 None => drop(self.omitted.insert(name.clone())),
             }
@@ -65,7 +67,10 @@ impl FieldTypes {
     }
 
     pub fn mixed(&self) -> impl Iterator<Item = &String> {
-        self.fields.iter().filter(|(_, seen)| seen.number && seen.truth_value).map(|(name, _)| name)
+        self.fields
+            .iter()
+            .filter(|(_, seen)| seen.number && seen.truth_value && !seen.text)
+            .map(|(name, _)| name)
     }
 }
 
@@ -103,6 +108,8 @@ impl<T: DataType> Column<T> {
 enum FieldColumn {
     Numbers(Column<DoubleType>),
     TruthValues(Column<BoolType>),
+    /// With the JSON of any other values.
+    Texts(Column<ByteArrayType>),
 }
 
 pub(super) struct GeoParquetWriter<W: Write + Send> {
@@ -122,6 +129,7 @@ pub(super) struct GeoParquetWriter<W: Write + Send> {
 impl<W: Write + Send> GeoParquetWriter<W> {
     pub fn new(into: W, geometry: Geometry, types: &FieldTypes) -> Result<Self> {
         let column = |seen: &Seen| match seen.truth_value && !seen.number {
+            _ if seen.text => FieldColumn::Texts(Column::new()),
             true => FieldColumn::TruthValues(Column::new()),
             false => FieldColumn::Numbers(Column::new()),
         };
@@ -169,6 +177,11 @@ impl<W: Write + Send> GeoParquetWriter<W> {
                         column.push(value.and_then(Value::as_f64).or(truth_value.map(f64::from)));
                     }
                     FieldColumn::TruthValues(column) => column.push(truth_value),
+                    FieldColumn::Texts(column) => {
+                        let text = value
+                            .map(|it| it.as_str().map_or_else(|| it.to_string(), str::to_owned));
+                        column.push(text.map(|it| it.into_bytes().into()));
+                    }
                 }
             }
             self.group_bytes += page.id.len() + detail.as_ref().map_or(0, |it| it.0.len());
@@ -190,6 +203,7 @@ impl<W: Write + Send> GeoParquetWriter<W> {
             match column {
                 FieldColumn::Numbers(column) => column.drain(&mut group)?,
                 FieldColumn::TruthValues(column) => column.drain(&mut group)?,
+                FieldColumn::Texts(column) => column.drain(&mut group)?,
             }
         }
         self.group_bytes = 0;
@@ -230,11 +244,12 @@ fn schema(fields: &BTreeMap<String, FieldColumn>) -> Result<Arc<Type>> {
     for (name, field) in fields {
         // A rule refuses the other columns' names, and a colon in a name.
         let name = if name == GEOMETRY { "field:geometry" } else { name };
-        let physical = match field {
-            FieldColumn::Numbers(_) => Physical::DOUBLE,
-            FieldColumn::TruthValues(_) => Physical::BOOLEAN,
+        let (physical, logical) = match field {
+            FieldColumn::Numbers(_) => (Physical::DOUBLE, None),
+            FieldColumn::TruthValues(_) => (Physical::BOOLEAN, None),
+            FieldColumn::Texts(_) => (Physical::BYTE_ARRAY, Some(LogicalType::String)),
         };
-        columns.push(column(name, physical, Repetition::OPTIONAL, None)?);
+        columns.push(column(name, physical, Repetition::OPTIONAL, logical)?);
     }
     Type::group_type_builder("position").with_fields(columns).build().map(Arc::new)
 }

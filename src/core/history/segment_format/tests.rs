@@ -7,7 +7,7 @@ use rand::{SeedableRng as _, rngs::SmallRng};
 
 use super::*;
 use crate::{
-    history::{Pending, SampleFields, fields::FIELDS_MAX},
+    history::{HistorySpec, Pending, SampleFields, fields::FIELDS_MAX},
     model::position::Position,
 };
 
@@ -16,7 +16,7 @@ const START: u64 = 1_800_000_000_000;
 
 fn fields(json: &str) -> SampleFields {
     let object: serde_json::Map<_, _> = serde_json::from_str(json).unwrap();
-    SampleFields::of_json(json.as_bytes(), &BTreeSet::from_iter(object.keys().cloned()))
+    SampleFields::of_report(json.as_bytes(), &BTreeSet::from_iter(object.keys().cloned()), None)
 }
 
 fn sample(time: u64, x: f64, y: f64) -> StoredSample {
@@ -35,7 +35,8 @@ fn number() -> impl Strategy<Value = f64> {
 }
 
 fn any_sample() -> impl Strategy<Value = StoredSample> {
-    let value = prop_oneof![number().prop_map(|it| format!("{it:?}")), "true|false"];
+    let value =
+        prop_oneof![number().prop_map(|it| format!("{it:?}")), "true|false", r#""[xé]{0,2}"|\[\]"#];
     let members = vec(("[a-k]", value), 0..=FIELDS_MAX).prop_map(|members| {
         let members = Vec::from_iter(members.iter().map(|(name, json)| format!("{name:?}:{json}")));
         fields(&format!("{{{}}}", members.join(",")))
@@ -160,9 +161,45 @@ fn fullest_segment_is_within_its_bound() {
 }
 
 #[test]
-fn fields_are_the_named_numbers_and_truth_values_at_the_top_of_a_patch() {
-    let names = BTreeSet::from(["a", "b", "c", "d", "e", "f", "g"].map(String::from));
-    let patch = br#"{"a": 1, "a": -2.5e1, "\u0062":false, "c":null, "d":"3", "e":{"f":4}, "g":1e999, "h":5}"#;
-    assert_eq!(SampleFields::of_json(patch, &names), fields(r#"{"a":-25,"b":false}"#));
-    assert!(SampleFields::of_json(b"[1]", &names).is_empty());
+fn fields_are_members_paths_and_the_attributes_of_a_device() {
+    let names = |names: &str| BTreeSet::from_iter(names.split(' ').map(String::from));
+    let patch = br#"{"a": 1, "a": -2.5e1, "\u0062":false, "c":null, "d":"\u0033", "e":{"f":4,"a":9,"battery":3}, "g":1e999, "h":5}"#;
+    let top = SampleFields::of_json(patch, &names("a b c d e f g"));
+    assert_eq!(top, fields(r#"{"a":-25,"b":false,"d":"3"}"#));
+    let nested = SampleFields::of_report(patch, &names("a battery e e.a e.g f"), Some("e"));
+    assert_eq!(nested, fields(r#"{"a":-25,"e":[],"e.a":9,"f":4}"#));
+    assert!(SampleFields::of_json(b"[1]", &names("a")).is_empty());
+}
+
+#[test]
+fn text_is_in_the_layout_so_that_its_repeats_take_no_space() {
+    let with = |json: &str, time| StoredSample { fields: fields(json), ..sample(time, 0.0, 0.0) };
+    let json = r#"{"a":"Ada","b":[],"c":true}"#;
+    let segment = Segment { erased: Vec::new(), samples: vec![with(json, 1), with(json, 2)] };
+    let layout = b"\x05\x00\x83\x00\x01a\x02\x03Ada\x01\x01b\x01\x02\x01c\x00";
+    let bytes =
+        [&b"\x02\x02\x0b\x0b\x0b\x0b\x00"[..], layout, b"\x0b\x0b\x01\x04\x0b\x0b\x01"].concat();
+    assert_eq!(segment.encode(), bytes);
+    assert_eq!(Segment::decode(&bytes, Hour::of(UnixMs(0))), Some(segment));
+}
+
+#[test]
+fn texts_share_the_room_of_the_detail_and_so_stay_within_the_bound() {
+    let spec = HistorySpec { has_texts: true, ..HistorySpec::new("s", 0) };
+    let limited = |spec: &HistorySpec, detail_len, time: u64| {
+        let text = (time / 1_000 % 10).to_string().repeat(30);
+        let mut sample = sample(time, std::f64::consts::PI, std::f64::consts::E);
+        sample.spot.z = Some(std::f64::consts::PI);
+        sample.spot.detail = vec![7; detail_len].into();
+        sample.fields = fields(&format!(r#"{{"a":"{text}","b":"{text}","c":1}}"#));
+        sample.limit_texts(spec);
+        sample
+    };
+    let text = "0".repeat(30);
+    assert_eq!(limited(&spec, 5, 0).fields, fields(&format!(r#"{{"a":"{text}","b":[],"c":1}}"#)));
+    assert_eq!(limited(&HistorySpec::new("s", 0), 0, 0).fields, fields(r#"{"c":1}"#));
+    let times = (START..START + HOUR_MS).step_by(1_000);
+    let segment =
+        Segment { erased: Vec::new(), samples: times.map(|it| limited(&spec, 4, it)).collect() };
+    assert!((3_600 * 64..=size_bytes_max(1_000, 3)).contains(&(segment.encode().len() as u64)));
 }

@@ -1,6 +1,6 @@
 //! The job that passes one subject's timeline through an analysis, part by part (history rule 15).
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use super::{
     Candidate, Item, Search, SubjectItems,
@@ -8,7 +8,7 @@ use super::{
     timeline::{Scales, Timeline},
 };
 use crate::{
-    history::{Fix, Hour, Segment, TimeRange, segment::HOUR_MS},
+    history::{FieldColumns, Fix, Hour, Segment, TimeRange, segment::HOUR_MS},
     history_jobs::{Job, JobError, Progress, Subject},
     model::{position::Position, time::UnixMs},
     register::RegisterOutcome,
@@ -34,6 +34,8 @@ pub struct Areas {
 pub trait Analysis {
     type Item: Item;
     type State: Default;
+    /// Whether its timeline must have the samples' fields.
+    const HAS_FIELDS: bool = false;
 
     fn scales(&self) -> Scales;
 
@@ -76,6 +78,9 @@ pub trait Analysis {
         items: &mut SubjectItems<Self::Item>,
         steps: &mut StepBudget,
     );
+
+    /// Follows the last waypoint that it takes from a timeline.
+    fn end_pass(&self, _state: &mut Self::State, _timeline: &Timeline) {}
 
     fn finish(&self, state: Self::State, items: &mut SubjectItems<Self::Item>);
 }
@@ -182,7 +187,7 @@ impl<'a, A: Analysis> Analyse<'a, A> {
             let is_selected = is_unknown || candidate.selected.contains(offset);
             let exists = is_unknown || candidate.stored.contains(offset);
             let is_listed = is_unknown || candidate.listed.contains(offset);
-            exists.then_some(TrackHour { hour, is_selected, is_listed, fixes: None })
+            exists.then_some(TrackHour { hour, is_selected, is_listed, fixes: None, fields: None })
         });
         let step_len = self.subject.step_hours().div_ceil(STEP_DIVISOR);
         self.hours = TrackHours { all: hours.collect(), step_len };
@@ -202,7 +207,14 @@ impl<'a, A: Analysis> Analyse<'a, A> {
         };
         for (index, outcome) in read.0.into_iter().zip(outcomes) {
             let Some(entry) = self.hours.all.get_mut(index) else { continue };
-            let mut fixes = self.subject.fixes(entry.hour, outcome.read()?.as_ref(), pending)?;
+            let mut fields = A::HAS_FIELDS.then(FieldColumns::default);
+            let mut fixes = self.subject.fixes(
+                entry.hour,
+                outcome.read()?.as_ref(),
+                pending,
+                fields.as_mut(),
+            )?;
+            entry.fields = fields.filter(|_| !fixes.is_empty()).map(Arc::new);
             fixes.retain(counts);
             entry.fixes = Some(fixes);
         }
@@ -331,6 +343,7 @@ impl<'a, A: Analysis> Analyse<'a, A> {
             self.taken = Some(TimeRange { from: self.taken.map_or(time, |it| it.from), to: time });
             pass.indexes.start += 1;
         }
+        self.analysis.end_pass(&mut self.state, &pass.timeline);
         self.stage = Stage::Finished;
         if let Some(next) = pass.next.filter(|it| *it <= self.range.to) {
             self.stage = Stage::At(next);

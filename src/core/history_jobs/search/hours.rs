@@ -1,10 +1,10 @@
 //! The hours of one subject's track, of which a search reads only those that it needs.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::timeline::{Context, Scales, Timeline, run_len};
 use crate::{
-    history::{Fix, Hour, TimeRange},
+    history::{FieldColumns, Fix, Hour, TimeRange},
     model::time::UnixMs,
 };
 
@@ -25,6 +25,8 @@ pub(super) struct TrackHour {
     pub is_listed: bool,
     /// The accurate ones; `None` while the hour is unread.
     pub fixes: Option<Vec<Fix>>,
+    /// Those of all samples, if there are any and the analysis needs them.
+    pub fields: Option<Arc<FieldColumns>>,
 }
 
 #[derive(Debug, Default)]
@@ -161,7 +163,7 @@ impl TrackHours {
             let before = self.before(edges.from).context(&scales);
             let (before, after) = Unread::join(before, self.after(edges.to).context(&scales))?;
             let fixes = self.fixes(TimeRange { from: before.end, to: after.end });
-            let timeline = Timeline::of(scales, fixes);
+            let mut timeline = Timeline::of(scales, fixes);
             // The waypoints that replace outliers lie further out.
             let times = || timeline.points.iter().map(|it| it.time);
             let mut earlier = times().rev().skip_while(|it| *it >= range.from);
@@ -171,6 +173,9 @@ impl TrackHours {
             let wider_from = before.credible.filter(|limit| from.is_none_or(|it| it < *limit));
             let wider_to = after.credible.filter(|limit| to.is_none_or(|it| it > *limit));
             if wider_from.or(wider_to).is_none() || widenings == WIDENINGS_MAX {
+                let hours =
+                    self.since(before.end).take_while(|(_, it)| it.hour.range().from <= after.end);
+                timeline.fields = hours.filter_map(|(_, it)| it.fields.clone()).collect();
                 return Ok(timeline);
             }
             widenings += 1;
@@ -189,7 +194,12 @@ impl TrackHours {
     pub fn release_before(&mut self, time: UnixMs) {
         let count = self.index_of(time).saturating_sub(RETAINED_HOURS);
         for entry in self.all.iter_mut().take(count) {
-            entry.fixes.take_if(|fixes| fixes.len() > RETAINED_LEN_MAX);
+            let len =
+                entry.fields.as_ref().map(|it| it.len()).or(entry.fixes.as_ref().map(Vec::len));
+            if len > Some(RETAINED_LEN_MAX) {
+                entry.fixes = None;
+                entry.fields = None;
+            }
         }
     }
 }

@@ -12,11 +12,15 @@
 //! | `hours` | the hours that the job must read for that |
 //! | `timeline` | a track's credible positions, stops, gaps and lengths |
 //! | `trips`, `visits` | the functions of a timeline |
+//! | `fences`, `cuts` | the areas and the periods of those |
+//! | `totals` | their sums |
 //! | `point` | distances |
 
 mod analysis;
 mod calendar;
 mod candidates;
+mod cuts;
+mod fences;
 mod hours;
 mod naming;
 mod point;
@@ -28,6 +32,7 @@ mod summary;
 #[cfg(test)]
 mod tests;
 mod timeline;
+mod totals;
 mod trips;
 mod visits;
 
@@ -37,12 +42,18 @@ pub use self::{
     candidates::{
         Candidate, CandidatePage, CandidateQuery, CandidateSource, DEPARTURES_RETAINED_US, HourSet,
     },
+    cuts::Cuts,
+    fences::{FENCES_BYTES_MAX, FENCES_MAX, SearchFences},
     naming::{CandidateBuilder, SegmentIndex},
     query::{
         HistoryPage, HistoryQuery, ITEMS_MAX, Item, ItemKey, RecordedObject, Search, SubjectItems,
     },
     scan::{Scan, Scope},
     summary::SegmentSummary,
+    totals::{
+        Divisible, FieldSums, Grouping, Period, Sums, Total, Totalled, Totalling, TripSums,
+        VisitSums,
+    },
     trips::{Trip, TripKind, TripOptions, Trips},
-    visits::{FENCES_BYTES_MAX, FENCES_MAX, Visit, VisitAreas, Visits},
+    visits::{Visit, VisitAreas, Visits},
 };

@@ -1,9 +1,9 @@
 //! A search as a client gives it, and its pages.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map::Entry};
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{Candidate, candidates::HOURS_MAX};
 use crate::{
@@ -18,7 +18,8 @@ use crate::{
 pub const ITEMS_MAX: usize = 10_000;
 const ITEMS_DEFAULT: usize = 1_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
-pub(super) const RANGE_MS_MAX: u64 = 32 * DAY_MS;
+pub(super) const RANGE_DAYS_MAX: u64 = 32;
+pub(super) const RANGE_MS_MAX: u64 = RANGE_DAYS_MAX * DAY_MS;
 /// How far before and after its range a search may read: a long weekend.
 pub(super) const CONTEXT_MS: u64 = 4 * DAY_MS;
 pub(super) const ACCURACY_DEFAULT_M: f64 = 100.0;
@@ -72,16 +73,48 @@ pub struct ItemKey {
     pub fence: Option<ObjectId>,
 }
 
-pub trait Item {
+pub trait Item: Sized {
     fn key(&self) -> ItemKey;
+
+    /// Takes a later item of the same subject that has the same key.
+    fn unite(&mut self, _later: Self) {
+        debug_assert!(false, "two items have the key {:?}", self.key());
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Cursor {
+pub(super) struct Cursor {
     /// The range of the first page, since a default depends on the time.
-    range: TimeRange,
+    pub range: TimeRange,
     start: String,
     after: Option<ItemKey>,
+}
+
+impl Cursor {
+    pub fn first(range: TimeRange) -> Self {
+        Self { range, start: String::new(), after: None }
+    }
+}
+
+pub(super) fn encode_cursor(cursor: &impl Serialize) -> String {
+    URL_SAFE_NO_PAD.encode(postcard::to_vec(cursor).unwrap_or_default())
+}
+
+pub(super) fn decode_cursor<T: DeserializeOwned>(text: &str) -> Option<T> {
+    postcard::from_bytes(&URL_SAFE_NO_PAD.decode(text).ok()?).ok()
+}
+
+pub(super) fn refused_cursor(text: &str) -> TriggerError {
+    let text = truncate(text, 80);
+    let reason = format!(
+        "is {text:?}, which was not issued for this search; use it with its original parameters, or omit it"
+    );
+    TriggerError::invalid("cursor", reason)
+}
+
+/// A range without a given end reaches beyond the present, since clocks may be ahead.
+pub(super) fn is_within_days(range: TimeRange, days: u64) -> bool {
+    range.to.0.checked_sub(range.from.0).is_some_and(|ms| ms <= days * DAY_MS + 2 * AHEAD_MS_MAX)
 }
 
 /// A valid query.
@@ -143,7 +176,12 @@ impl HistoryQuery {
         Self { from: Some(from), to: Some(to), ..self }
     }
 
-    fn range(&self, now: UnixMs) -> Result<TimeRange, TriggerError> {
+    pub(super) fn range(
+        &self,
+        now: UnixMs,
+        days_max: u64,
+        remedy: &str,
+    ) -> Result<TimeRange, TriggerError> {
         TimeRange::check(self.from, self.to)?;
         TimeRange::check_unit("from", self.from)?;
         TimeRange::check_unit("to", self.to)?;
@@ -151,37 +189,39 @@ impl HistoryQuery {
         let latest = UnixMs(now.0 + 2 * AHEAD_MS_MAX);
         let end = self.to.unwrap_or(now).min(now);
         let from = self.from.unwrap_or(UnixMs(end.0.saturating_sub(DAY_MS))).min(latest);
-        if end.0.saturating_sub(from.0) > RANGE_MS_MAX {
-            let reason = format!(
-                "is {from}, which is over 32 days before {end}; search a longer time in several ranges"
-            );
+        if end.0.saturating_sub(from.0) > days_max * DAY_MS {
+            let reason = format!("is {from}, which is over {days_max} days before {end}; {remedy}");
             return Err(TriggerError::invalid("from", reason));
         }
         Ok(TimeRange { from, to: self.to.unwrap_or(latest).min(latest) })
     }
 
-    fn cursor(&self, text: &str, now: UnixMs) -> Result<Cursor, TriggerError> {
-        let is_own = |Cursor { range, .. }: &Cursor| {
-            self.from.is_none_or(|from| from == range.from)
-                && self.to.is_none_or(|to| to >= range.to)
-                && range
-                    .to
-                    .0
-                    .checked_sub(range.from.0)
-                    .is_some_and(|ms| ms <= RANGE_MS_MAX + 2 * AHEAD_MS_MAX)
-                && range.from.0 <= now.0 + DAY_MS
-        };
-        let cursor =
-            URL_SAFE_NO_PAD.decode(text).ok().and_then(|bytes| postcard::from_bytes(&bytes).ok());
-        cursor.filter(is_own).ok_or_else(|| {
-            let text = truncate(text, 80);
-            let reason = format!("is {text:?}, which was not issued for this search; use it with its original parameters, or omit it");
-            TriggerError::invalid("cursor", reason)
-        })
+    /// Returns whether a cursor's range may be that of this query's first page.
+    pub(super) fn could_have(&self, range: TimeRange, days_max: u64, now: UnixMs) -> bool {
+        self.from.is_none_or(|from| from == range.from)
+            && self.to.is_none_or(|to| to >= range.to)
+            && is_within_days(range, days_max)
+            && range.from.0 <= now.0 + DAY_MS
     }
 
     #[doc(hidden)]
     pub fn check(self, geometry: Geometry, now: UnixMs) -> Result<Search, TriggerError> {
+        self.check_at(geometry, now, |query| match &query.cursor {
+            Some(text) => decode_cursor(text)
+                .filter(|it: &Cursor| query.could_have(it.range, RANGE_DAYS_MAX, now))
+                .ok_or_else(|| refused_cursor(text)),
+            None => query
+                .range(now, RANGE_DAYS_MAX, "search a longer time in several ranges")
+                .map(Cursor::first),
+        })
+    }
+
+    pub(super) fn check_at(
+        self,
+        geometry: Geometry,
+        now: UnixMs,
+        cursor: impl FnOnce(&Self) -> Result<Cursor, TriggerError>,
+    ) -> Result<Search, TriggerError> {
         let IdRange { text, is_prefix } = &self.subjects;
         if let Err(error) = ObjectId::parse(text) {
             let field = if *is_prefix { "prefix" } else { "id" };
@@ -201,10 +241,7 @@ impl HistoryQuery {
         };
         let max_accuracy = bound("maxAccuracy", self.max_accuracy, ACCURACY_DEFAULT_M)?;
         let spike_speed = bound("spikeSpeed", self.spike_speed, SPIKE_SPEED_DEFAULT_M_S)?;
-        let Cursor { range, start, after } = match &self.cursor {
-            Some(text) => self.cursor(text, now)?,
-            None => Cursor { range: self.range(now)?, start: String::new(), after: None },
-        };
+        let Cursor { range, start, after } = cursor(&self)?;
         let mut context = range.widened(CONTEXT_MS);
         context.to = context.to.min(UnixMs(now.0 + 2 * AHEAD_MS_MAX)).max(range.to);
         let subjects = self.subjects;
@@ -296,9 +333,7 @@ impl Search {
     }
 
     fn cursor(&self, start: String, after: Option<ItemKey>) -> String {
-        URL_SAFE_NO_PAD.encode(
-            postcard::to_vec(&Cursor { range: self.range, start, after }).unwrap_or_default(),
-        )
+        encode_cursor(&Cursor { range: self.range, start, after })
     }
 
     /// Adds the next subject's items to a page. If some do not fit, the page gets its cursor.
@@ -328,12 +363,29 @@ impl<T: Item> SubjectItems<T> {
     pub(super) fn add(&mut self, item: T) {
         let key = item.key();
         if self.after.as_ref().is_none_or(|after| *after < key) {
-            let replaced = self.items.insert(key, item);
-            debug_assert!(replaced.is_none(), "two items of {} have one key", self.id);
+            match self.items.entry(key) {
+                Entry::Vacant(entry) => _ = entry.insert(item),
+                Entry::Occupied(entry) => entry.into_mut().unite(item),
+            }
         }
         if self.items.len() > self.len_max {
             self.items.pop_last();
         }
+    }
+
+    /// Returns an empty collection for all items of this subject.
+    pub(super) fn unlimited<U>(&self) -> SubjectItems<U> {
+        SubjectItems {
+            id: self.id.clone(),
+            range: self.range,
+            after: None,
+            len_max: usize::MAX,
+            items: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn into_items(self) -> BTreeMap<ItemKey, T> {
+        self.items
     }
 
     pub(super) fn take(&mut self) -> Self {

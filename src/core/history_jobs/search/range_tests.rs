@@ -5,18 +5,18 @@ use std::{collections::BTreeMap, convert::Infallible};
 use rand::{RngExt as _, SeedableRng, rngs::SmallRng};
 
 use super::{
-    tests::{START, analysed},
+    tests::{START, analysed, sample_of},
     timeline::generated::{Day, FILTERED, shifted},
     *,
 };
 use crate::{
     fixtures::id,
-    history::{Fix, HistorySpec, Hour, Sample, Segment, StoredSample, segment::HOUR_MS},
+    history::{Fix, HistorySpec, Hour, Segment, segment::HOUR_MS},
     history_jobs::{Job, Progress, Subject},
     home::group_message::ObjectOp,
     model::{
         object::{Object, Version},
-        position::{Position, Spot},
+        position::Position,
         time::UnixMs,
     },
     register::RegisterOutcome,
@@ -91,12 +91,7 @@ impl Stored {
         let mut tracking = Tracking::default();
         let mut segments = BTreeMap::<Hour, Segment>::new();
         for fix in fixes {
-            let fields = crate::history::SampleFields::of_json(
-                format!(r#"{{"accuracy":{}}}"#, fix.accuracy).as_bytes(),
-                &["accuracy".into()].into(),
-            );
-            let sample =
-                StoredSample { fields, ..Sample { time: fix.time, spot: Spot::of(fix.at) }.into() };
+            let sample = sample_of(fix);
             match is_pending() {
                 true => {
                     assert!(tracking.record(&rule, &subject.id, sample, NOW))
@@ -280,6 +275,7 @@ fn search_for_visits_reads_only_their_hours() {
         end: fix(1_240).time,
         is_cut_at_start: false,
         is_cut_at_end: false,
+        distance: 410.0,
     };
     assert_eq!(stored.all_pages(&fences(0.0), query()), std::slice::from_ref(&visit));
     assert_eq!(stored.reads, 1);
@@ -288,6 +284,7 @@ fn search_for_visits_reads_only_their_hours() {
         end: fix(1_235).time,
         is_cut_at_start: true,
         is_cut_at_end: true,
+        distance: 0.0,
         ..visit
     };
     assert_eq!(stored.all_pages(&fences(0.0), query().between(cut.start, cut.end)), [cut]);
@@ -304,6 +301,9 @@ struct Totals {
     distance: f64,
     straight_distance: f64,
     max_speed: f64,
+    visit_distance: f64,
+    /// How long the truth values have been true, and false.
+    truth_ms: [u64; 2],
     /// The milliseconds of each kind, and the number of its items that begin in the range.
     kinds: BTreeMap<&'static str, [u64; 2]>,
 }
@@ -323,7 +323,12 @@ impl Totals {
             self.distance += trip.distance;
             self.straight_distance += trip.straight_distance;
             self.max_speed = self.max_speed.max(trip.max_speed);
+            for field in trip.fields.values() {
+                self.truth_ms[0] += field.true_ms;
+                self.truth_ms[1] += field.false_ms;
+            }
         }
+        self.visit_distance += visits.iter().map(|it| it.distance).sum::<f64>();
     }
 }
 
@@ -373,12 +378,47 @@ fn answers_for_adjacent_ranges_add_up_to_the_answer_for_their_union() {
                 totals.kinds == whole.kinds
                     && (totals.distance - whole.distance).abs() < 5.0
                     && (totals.straight_distance - whole.straight_distance).abs() < 1e-3
+                    && (totals.visit_distance - whole.visit_distance).abs() < 5.0
+                    && totals.truth_ms == whole.truth_ms
                     && totals.max_speed == whole.max_speed,
                 "seed {seed}, each {} s: {totals:?} instead of {whole:?}",
                 day.interval_s
             );
         }
     }
+}
+
+#[test]
+fn total_of_a_day_is_the_sum_of_that_day_s_trips() {
+    let mut count = 0;
+    for seed in 0..40 {
+        let day = if seed % 4 == 0 { Day::of_van(seed / 4) } else { Day::of_each_kind(seed) };
+        let mut stored = Stored::new(&day.fixes, || false);
+        let stop_ms = [None, Some(60_000), Some(1_200_000)][seed as usize % 3];
+        let trips =
+            || Trips::new(Geometry::Earth, TripOptions { stop_ms, ..Default::default() }).unwrap();
+        // In this zone, the first midnight is one to twelve hours after the start.
+        let first_h = 1 + seed % 12;
+        let grouping = Grouping::parse("object,day").unwrap().in_zone(format!("+{}", 16 - first_h));
+        let query = hours(0, first_h + 48);
+        let (totalling, search) =
+            Totalling::<TripSums>::begin(query, grouping, Geometry::Earth, NOW).unwrap();
+        let totals = stored.page(&totalling.analysis(trips()), &search).items;
+        let sums = [0, first_h, first_h + 24, first_h + 48]
+            .array_windows()
+            .filter_map(|[from, to]| {
+                let items =
+                    stored.all_pages(&trips(), hours(*from, *to)).into_iter().map(TripSums::of);
+                items.reduce(|mut sums, more| {
+                    sums.add(more);
+                    sums
+                })
+            })
+            .collect::<Vec<_>>();
+        count += sums.len();
+        assert_eq!(Vec::from_iter(totals.into_iter().map(|it| it.sums)), sums, "seed {seed}");
+    }
+    assert!(count > 60, "{count}");
 }
 
 /// Drives to a depot in the first hour, and on after a silence.

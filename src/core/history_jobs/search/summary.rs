@@ -38,7 +38,7 @@ impl SegmentSummary {
     /// Returns `None` unless the object is a segment with samples.
     pub fn of(object: &Object, hour: Hour) -> Option<(Self, Evidence)> {
         object.content_type.as_deref().filter(|it| *it == SEGMENT_MEDIA_TYPE)?;
-        let Some(fixes) = Segment::decode_fixes(&object.value, hour) else {
+        let Some(fixes) = Segment::decode_fixes(&object.value, hour, None) else {
             return Some((Self::EVERYWHERE, Evidence::Nothing));
         };
         Some((Self::of_positions(fixes.iter().map(|fix| fix.at))?, Evidence::of(&fixes)))

@@ -10,11 +10,11 @@ use crate::{
     access::IdRange,
     fixtures::id,
     history::{
-        Fix, HistorySpec, Hour, Motion, Sample, SampleFields, Segment, StoredSample,
+        FieldColumns, Fix, HistorySpec, Hour, Motion, Sample, SampleFields, Segment, StoredSample,
         segment::HOUR_MS,
     },
     model::{
-        object::Version,
+        object::{ObjectId, Version},
         position::{Position, Spot},
         time::UnixMs,
     },
@@ -39,22 +39,44 @@ pub(super) fn whole_search(geometry: Geometry) -> Search {
     search
 }
 
+/// Returns a fix as a sample with its accuracy, and with a truth value and a text that depend on its time.
+pub(super) fn sample_of(fix: &Fix) -> StoredSample {
+    let phase = fix.time.0 / 700_000 % 5;
+    let on = ["null", "true", "true", "false", "false"][phase as usize];
+    let json = format!(r#"{{"accuracy":{},"on":{on},"driver":"{phase}"}}"#, fix.accuracy);
+    let names = ["accuracy", "on", "driver"].map(String::from).into();
+    let fields = SampleFields::of_json(json.as_bytes(), &names);
+    StoredSample { fields, ..Sample { time: fix.time, spot: Spot::of(fix.at) }.into() }
+}
+
 /// Passes the timeline of a whole track through an analysis.
-pub(super) fn analysed<A: Analysis>(analysis: &A, search: &Search, fixes: &[Fix]) -> Vec<A::Item> {
+pub(super) fn items_of<A: Analysis>(
+    analysis: &A,
+    search: &Search,
+    id: &ObjectId,
+    fixes: &[Fix],
+) -> SubjectItems<A::Item> {
     let scales = Scales { spike_speed: search.spike_speed, ..analysis.scales() };
-    let timeline =
+    let mut timeline =
         Timeline::of(scales, fixes.iter().filter(|it| it.accuracy <= search.max_accuracy));
+    if A::HAS_FIELDS {
+        timeline.fields =
+            vec![FieldColumns::of(&Vec::from_iter(fixes.iter().map(sample_of))).into()];
+    }
     let mut state = A::State::default();
-    let mut search = search.clone();
-    search.limit = usize::MAX - 1;
-    let mut items = search.items_of(&id("van:1"));
+    let mut items = search.items_of(id);
     for index in 0..timeline.points.len() {
         analysis.add(&mut state, &timeline, index, &mut items, &mut StepBudget::unlimited());
     }
+    analysis.end_pass(&mut state, &timeline);
     analysis.finish(state, &mut items);
-    let mut page = HistoryPage::default();
-    search.fill(&mut page, items);
-    page.items
+    items
+}
+
+pub(super) fn analysed<A: Analysis>(analysis: &A, search: &Search, fixes: &[Fix]) -> Vec<A::Item> {
+    let mut search = search.clone();
+    search.limit = usize::MAX - 1;
+    items_of(analysis, &search, &id("van:1"), fixes).into_items().into_values().collect()
 }
 
 pub(super) fn trips_of(geometry: Geometry, fixes: &[Fix], options: TripOptions) -> Vec<Trip> {
@@ -167,7 +189,10 @@ fn fix_has_what_its_device_says_about_its_motion() {
         let fix = Fix::from(&sample);
         assert_eq!((fix.accuracy, fix.motion), (accuracy, motion), "{json}");
         let segment = Segment { samples: vec![sample], ..Segment::default() };
-        assert_eq!(Segment::decode_fixes(&segment.encode(), Hour::of(fix.time)), Some(vec![fix]));
+        assert_eq!(
+            Segment::decode_fixes(&segment.encode(), Hour::of(fix.time), None),
+            Some(vec![fix])
+        );
     }
 }
 

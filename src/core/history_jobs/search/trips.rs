@@ -1,19 +1,25 @@
-//! Joins the steps of a timeline into trips, stops and gaps, and cuts those at the range.
+//! Joins the steps of a timeline into trips, stops and gaps, and cuts those at the range and its periods.
 
+use std::{collections::BTreeMap, sync::Arc};
+
+use smallvec::SmallVec;
 use strum::IntoStaticStr;
 
 use super::{
-    Analysis, Item, ItemKey, SubjectItems,
+    Analysis, Cuts, Divisible, Item, ItemKey, SearchFences, SubjectItems,
     point::Point,
     query::{check_duration, check_length},
     timeline::{Noise, Scales, Timeline, Waypoint},
 };
 use crate::{
-    history::TimeRange,
+    history::{FieldColumns, FieldSummaries, FieldSummary, TimeRange},
     model::{object::ObjectId, position::Position, time::UnixMs},
     trigger::TriggerError,
     world::{Geometry, StepBudget},
 };
+
+/// Maximum number of fences that a stop names.
+const STOP_FENCES_MAX: usize = 16;
 
 /// What counts as a stop and as a gap. `None` selects the default.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -66,6 +72,12 @@ pub struct Trip {
     pub is_cut_at_start: bool,
     /// Whether the item continues after the range.
     pub is_cut_at_end: bool,
+    /// The recorded fields that the object has reported, by name.
+    pub fields: BTreeMap<Arc<str>, FieldSummary>,
+    /// In a search with fences, the first 16 that contain a stop's centre.
+    pub fences: Vec<ObjectId>,
+    /// Whether further fences contain it.
+    pub has_more_fences: bool,
 }
 
 impl Item for Trip {
@@ -74,24 +86,36 @@ impl Item for Trip {
     }
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub struct Trips {
     scales: Scales,
     /// May exceed the timeline's. A shorter stop is then part of a trip.
     stop_ms: u64,
+    fences: Option<SearchFences>,
+    cuts: Cuts,
+}
+
+/// What one period has of a part.
+#[derive(Debug)]
+struct Piece {
+    range: TimeRange,
+    distance: f64,
+    straight_distance: f64,
+    max_speed: f64,
+    fields: FieldSummaries,
+    /// `fields` covers the range up to this time.
+    summarized: UnixMs,
 }
 
 /// Successive steps of one kind. The times are uncut, and the other fields describe the part in the range.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct Part {
     kind: TripKind,
     start: UnixMs,
     end: UnixMs,
     /// The first and the last position; `None` while no step is in the range.
     ends: Option<[Position; 2]>,
-    distance: f64,
-    straight_distance: f64,
-    max_speed: f64,
+    pieces: SmallVec<Piece, 1>,
     /// Whether it has a step that is not part of a stop.
     has_travel: bool,
     /// The mean of a stop's positions, and their number.
@@ -114,9 +138,7 @@ impl Part {
             start,
             end: start,
             ends: None,
-            distance: 0.0,
-            straight_distance: 0.0,
-            max_speed: 0.0,
+            pieces: SmallVec::new(),
             has_travel: kind != TripKind::Stop,
             centre: Point::default(),
             count: 0,
@@ -128,37 +150,36 @@ impl Part {
         self.centre = self.centre.towards(point, 1.0 / f64::from(self.count));
     }
 
-    fn append(&mut self, next: &Self) {
+    /// Extends the part by a range in one period, and returns the piece of that period.
+    fn extend(&mut self, range: TimeRange, cuts: &Cuts) -> Option<&mut Piece> {
+        match self.pieces.last_mut() {
+            Some(piece) if cuts.0.binary_search(&range.from).is_err() => piece.range.to = range.to,
+            _ => self.pieces.push(Piece {
+                range,
+                distance: 0.0,
+                straight_distance: 0.0,
+                max_speed: 0.0,
+                fields: FieldSummaries::new(),
+                summarized: range.from,
+            }),
+        }
+        self.pieces.last_mut()
+    }
+
+    fn append(&mut self, next: Self, cuts: &Cuts) {
         self.end = next.end;
         self.ends = match (self.ends, next.ends) {
             (Some([first, _]), Some([_, last])) => Some([first, last]),
             (own, next) => own.or(next),
         };
-        self.distance += next.distance;
-        self.straight_distance += next.straight_distance;
-        self.max_speed = self.max_speed.max(next.max_speed);
         self.has_travel |= next.has_travel;
-    }
-
-    fn add_to(self, items: &mut SubjectItems<Trip>) {
-        let Some([first, last]) = self.ends else { return };
-        if self.kind == TripKind::Trip && !self.has_travel {
-            return;
+        for later in next.pieces {
+            let Some(piece) = self.extend(later.range, cuts) else { continue };
+            piece.distance += later.distance;
+            piece.straight_distance += later.straight_distance;
+            piece.max_speed = piece.max_speed.max(later.max_speed);
+            later.fields.into_iter().for_each(|(name, it)| it.append_to(&mut piece.fields, &name));
         }
-        let TimeRange { from, to } = items.range;
-        items.add(Trip {
-            id: items.id.clone(),
-            kind: self.kind,
-            start: self.start.max(from),
-            end: self.end.min(to),
-            first,
-            last,
-            distance: self.distance.max(self.straight_distance),
-            max_speed: self.max_speed,
-            straight_distance: self.straight_distance,
-            is_cut_at_start: self.start < from,
-            is_cut_at_end: self.end > to,
-        });
     }
 }
 
@@ -180,7 +201,41 @@ impl Trips {
             gap_ms: check_duration("gapMs", gap_ms.unwrap_or(defaults.gap_ms), 32)?,
             ..defaults
         };
-        Ok(Self { scales, stop_ms })
+        Ok(Self { scales, stop_ms, fences: None, cuts: Cuts::default() })
+    }
+
+    /// Makes each stop name the fences that contain it.
+    #[must_use]
+    pub fn with_fences(self, fences: SearchFences) -> Self {
+        Self { fences: Some(fences), ..self }
+    }
+
+    fn add_items(&self, part: Part, items: &mut SubjectItems<Trip>, steps: &mut StepBudget) {
+        let Some([first, last]) = part.ends else { return };
+        if part.kind == TripKind::Trip && !part.has_travel {
+            return;
+        }
+        let fences = self.fences.as_ref().filter(|_| part.kind == TripKind::Stop);
+        let around =
+            fences.map(|it| it.containing(first, Some(&items.id), steps)).unwrap_or_default();
+        for Piece { range, distance, straight_distance, max_speed, fields, .. } in part.pieces {
+            items.add(Trip {
+                id: items.id.clone(),
+                kind: part.kind,
+                start: range.from,
+                end: range.to,
+                first,
+                last,
+                distance: distance.max(straight_distance),
+                max_speed,
+                straight_distance,
+                is_cut_at_start: part.start < range.from,
+                is_cut_at_end: part.end > range.to,
+                fields,
+                fences: around.iter().take(STOP_FENCES_MAX).map(|it| it.id.clone()).collect(),
+                has_more_fences: around.len() > STOP_FENCES_MAX,
+            });
+        }
     }
 
     /// Returns the position at a time of a step.
@@ -196,7 +251,7 @@ impl Trips {
     }
 
     /// Ends the present part.
-    fn close(&self, state: &mut TripState, items: &mut SubjectItems<Trip>) {
+    fn close(&self, state: &mut TripState, items: &mut SubjectItems<Trip>, steps: &mut StepBudget) {
         let Some(mut part) = state.present.take() else { return };
         if part.kind == TripKind::Stop {
             if self.lead_ms() > 0 && part.end.0 - part.start.0 < self.stop_ms {
@@ -207,21 +262,28 @@ impl Trips {
         }
         if let Some(previous) = state.previous.as_mut().filter(|it| it.end == part.start) {
             match (previous.kind, &mut previous.ends, part.kind, &mut part.ends) {
-                (TripKind::Trip, _, TripKind::Trip, _) => return previous.append(&part),
+                (TripKind::Trip, _, TripKind::Trip, _) => return previous.append(part, &self.cuts),
                 (TripKind::Stop, Some([_, centre]), _, Some([first, _])) => *first = *centre,
                 (_, Some([_, last]), TripKind::Stop, Some([centre, _])) => *last = *centre,
                 _ => {}
             }
         }
         if let Some(previous) = state.previous.replace(part) {
-            previous.add_to(items);
+            self.add_items(previous, items, steps);
         }
+    }
+}
+
+impl Divisible for Trips {
+    fn set_cuts(&mut self, cuts: Cuts) {
+        self.cuts = cuts;
     }
 }
 
 impl Analysis for Trips {
     type Item = Trip;
     type State = TripState;
+    const HAS_FIELDS: bool = true;
 
     fn scales(&self) -> Scales {
         self.scales
@@ -237,12 +299,13 @@ impl Analysis for Trips {
         timeline: &Timeline,
         index: usize,
         items: &mut SubjectItems<Trip>,
-        _: &mut StepBudget,
+        steps: &mut StepBudget,
     ) {
         let Some(step @ [from, to]) = timeline.step(index) else { return };
         let continues = |part: &Part| Some(part.kind) == to.kind && part.kind != TripKind::Gap;
         if !state.present.as_ref().is_some_and(continues) {
-            self.close(state, items);
+            self.end_pass(state, timeline);
+            self.close(state, items, steps);
         }
         let Some(kind) = to.kind else { return };
         let part = state.present.get_or_insert_with(|| Part::new(kind, from.time));
@@ -253,27 +316,42 @@ impl Analysis for Trips {
         let [start, end] = [from.time.max(items.range.from), to.time.min(items.range.to)];
         let first = part.ends.map_or_else(|| self.position(step, start), |[first, _]| first);
         part.ends = Some([first, self.position(step, end)]);
+        let mut length = 0.0;
         if kind == TripKind::Stop {
             if part.count == 0 {
                 part.add_position(from.point);
             }
-            return part.add_position(to.point);
+            part.add_position(to.point);
+        } else {
+            length = timeline.length(index, &mut state.noise);
         }
-        let share = (end.0 - start.0) as f64 / (to.time.0 - from.time.0) as f64;
-        let distance = share * timeline.length(index, &mut state.noise);
-        part.distance += distance;
-        if timeline.is_straight(index) {
-            part.straight_distance += distance;
+        for (range, share) in self.cuts.shares(step, items.range) {
+            let Some(piece) = part.extend(range, &self.cuts) else { continue };
+            piece.distance += share * length;
+            if timeline.is_straight(index) {
+                piece.straight_distance += share * length;
+            }
+            if kind == TripKind::Trip {
+                piece.max_speed =
+                    timeline.speed_above(index, piece.max_speed).unwrap_or(piece.max_speed);
+            }
         }
-        if kind == TripKind::Trip {
-            part.max_speed = timeline.speed_above(index, part.max_speed).unwrap_or(part.max_speed);
+    }
+
+    fn end_pass(&self, state: &mut TripState, timeline: &Timeline) {
+        let pieces = state.present.iter_mut().flat_map(|part| part.pieces.iter_mut());
+        for piece in pieces.filter(|it| it.summarized < it.range.to) {
+            let rest = TimeRange { from: piece.summarized, to: piece.range.to };
+            FieldColumns::summarize(&timeline.fields, rest, self.scales.gap_ms, &mut piece.fields);
+            piece.summarized = rest.to;
         }
     }
 
     fn finish(&self, mut state: TripState, items: &mut SubjectItems<Trip>) {
-        self.close(&mut state, items);
+        let steps = &mut StepBudget::unlimited();
+        self.close(&mut state, items, steps);
         if let Some(last) = state.previous {
-            last.add_to(items);
+            self.add_items(last, items, steps);
         }
     }
 }

@@ -6,21 +6,15 @@ use std::{
 };
 
 use super::{
-    Analysis, Areas, Item, ItemKey, SubjectItems, TripKind,
-    timeline::{Scales, Timeline, Waypoint},
+    Analysis, Areas, Cuts, Divisible, Item, ItemKey, SearchFences, SubjectItems, TripKind,
+    timeline::{Noise, Scales, Timeline, Waypoint},
 };
 use crate::{
     history::TimeRange,
     model::{object::ObjectId, position::Position, time::UnixMs},
-    trigger::{EXIT_BUFFER_MAX, Fence, FenceRecord, FenceSet, TriggerError},
+    trigger::{EXIT_BUFFER_MAX, TriggerError, default_exit_buffer},
     world::{Area, Geometry, StepBudget},
 };
-
-/// Maximum number and total size of the fences of a search.
-pub const FENCES_MAX: usize = 10_000;
-pub const FENCES_BYTES_MAX: usize = 32 << 20;
-/// Maximum number of invalid fences that a page names.
-const WARNINGS_MAX: usize = 20;
 
 /// The areas whose visits are searched.
 #[derive(Debug, Clone, PartialEq)]
@@ -34,7 +28,7 @@ pub enum VisitAreas {
 }
 
 /// An object's stay in an area.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Visit {
     /// The object.
@@ -49,25 +43,26 @@ pub struct Visit {
     pub is_cut_at_start: bool,
     /// Whether the visit may have ended later: after the range, after the track, or in a gap.
     pub is_cut_at_end: bool,
+    /// How far the object has moved between the start and the end. On Earth, in metres.
+    pub distance: f64,
 }
 
-impl Visit {
-    /// Adds the part that lies in the range.
-    fn add_to(self, items: &mut SubjectItems<Self>) {
-        let Self { start, end, .. } = self;
-        let TimeRange { from, to } = items.range;
-        // A visit of no length at the end of a range belongs to the next range.
-        if start < to && end > from
-            || start == end && (start == from || (from..to).contains(&start))
-        {
-            items.add(Self {
-                start: start.max(from),
-                end: end.min(to),
-                is_cut_at_start: self.is_cut_at_start || start < from,
-                is_cut_at_end: self.is_cut_at_end || end > to,
-                ..self
-            });
-        }
+// A distance is a number.
+impl Eq for Visit {}
+
+#[derive(Debug)]
+struct OpenVisit {
+    fence: Option<ObjectId>,
+    start: UnixMs,
+    is_cut_at_start: bool,
+    /// By period.
+    distances: Vec<f64>,
+}
+
+impl OpenVisit {
+    fn add_distance(&mut self, period: usize, distance: f64) {
+        self.distances.resize(period + 1, 0.0);
+        self.distances.last_mut().into_iter().for_each(|sum| *sum += distance);
     }
 }
 
@@ -79,45 +74,35 @@ impl Item for Visit {
 
 #[derive(Debug)]
 pub struct Visits {
-    fences: FenceSet,
+    fences: SearchFences,
     exit_buffer: f64,
     scales: Scales,
+    cuts: Cuts,
 }
 
 #[derive(Debug, Default)]
 pub struct VisitState {
     /// By fence.
-    open: BTreeMap<ObjectId, Visit>,
+    open: BTreeMap<ObjectId, OpenVisit>,
     /// The fences that the object is near to, and may have entered before the first waypoint.
     undecided: BTreeSet<ObjectId>,
     last: Option<UnixMs>,
+    noise: Noise,
 }
 
 impl Visits {
-    pub fn check_exit_buffer(exit_buffer: f64) -> Result<(), TriggerError> {
+    /// Returns the given buffer if it is valid, or the default.
+    pub fn exit_buffer(given: Option<f64>, geometry: Geometry) -> Result<f64, TriggerError> {
+        let exit_buffer = given.unwrap_or(default_exit_buffer(geometry));
         let reason = || format!("is {exit_buffer}; give 0 to {EXIT_BUFFER_MAX}");
         (0.0..=EXIT_BUFFER_MAX)
             .contains(&exit_buffer)
-            .then_some(())
+            .then_some(exit_buffer)
             .ok_or_else(|| TriggerError::invalid("exitBuffer", reason()))
     }
 
-    /// Takes time in proportion to the size of the fences.
-    pub fn of_fences(geometry: Geometry, records: Vec<FenceRecord>, exit_buffer: f64) -> Self {
-        Self::new(geometry, records.into_iter().map(|record| record.parse(geometry)), exit_buffer)
-    }
-
-    pub fn of_area(fence: Option<ObjectId>, area: Area, exit_buffer: f64) -> Self {
-        // No fence has a hidden id.
-        let id = fence.unwrap_or_else(ObjectId::network_state_end);
-        Self::new(area.geometry(), [Fence::of_area(id, area)].into_iter(), exit_buffer)
-    }
-
-    fn new(geometry: Geometry, all: impl Iterator<Item = Fence>, exit_buffer: f64) -> Self {
-        let mut fences = FenceSet::default();
-        all.for_each(|fence| drop(fences.insert(fence)));
-        fences.finish_loading(fences.index(geometry));
-        Self { fences, exit_buffer, scales: Scales::of(geometry) }
+    pub fn new(fences: SearchFences, exit_buffer: f64) -> Self {
+        Self { scales: Scales::of(fences.geometry), fences, exit_buffer, cuts: Cuts::default() }
     }
 
     /// Returns how far from its fence a sample of a visit may be.
@@ -125,24 +110,38 @@ impl Visits {
         self.exit_buffer + self.scales.drift_max()
     }
 
-    fn containing(
+    /// Adds the parts of a visit that lie in the range.
+    fn add_items(
         &self,
-        at: Position,
-        except: Option<&ObjectId>,
-        steps: &mut StepBudget,
-    ) -> Vec<&Fence> {
-        self.fences.containing(at, |fence| {
-            steps.spend(fence.steps_max());
-            Some(&fence.id) != except
-        })
+        visit: OpenVisit,
+        end: UnixMs,
+        is_cut_at_end: bool,
+        items: &mut SubjectItems<Visit>,
+    ) {
+        let start = visit.start;
+        let TimeRange { from, to } = items.range;
+        // A visit of no length at the end of a range belongs to the next range.
+        let counts = start < to && end > from
+            || start == end && (start == from || (from..to).contains(&start));
+        let parts = self.cuts.split(TimeRange { from: start.max(from), to: end.min(to) });
+        for part in parts.filter(|_| counts) {
+            let distance = visit.distances.get(self.cuts.period_of(part.from));
+            items.add(Visit {
+                id: items.id.clone(),
+                fence: visit.fence.clone(),
+                start: part.from,
+                end: part.to,
+                is_cut_at_start: visit.is_cut_at_start || start < part.from,
+                is_cut_at_end: is_cut_at_end || end > part.to,
+                distance: distance.map_or(0.0, |it| it.max(0.0)),
+            });
+        }
     }
+}
 
-    /// Describes the objects that are no areas.
-    pub fn warnings(&self) -> Vec<String> {
-        let invalid = self.fences.invalid().take(WARNINGS_MAX);
-        invalid
-            .map(|(id, reason)| format!("{:?} is no valid fence: {reason}", id.as_str()))
-            .collect()
+impl Divisible for Visits {
+    fn set_cuts(&mut self, cuts: Cuts) {
+        self.cuts = cuts;
     }
 }
 
@@ -155,16 +154,16 @@ impl Analysis for Visits {
     }
 
     fn areas(&self) -> Option<Areas> {
-        let [selected, near] = [0.0, self.reach()].map(|it| self.fences.rectangles_within(it));
+        let [selected, near] = [0.0, self.reach()].map(|it| self.fences.set.rectangles_within(it));
         Some(Areas { selected, near })
     }
 
     fn selects(&self, at: Position, steps: &mut StepBudget) -> bool {
-        !self.containing(at, None, steps).is_empty()
+        !self.fences.containing(at, None, steps).is_empty()
     }
 
     fn is_near(&self, at: Position) -> bool {
-        self.fences.around(at, self.reach()).next().is_some()
+        self.fences.set.around(at, self.reach()).next().is_some()
     }
 
     fn is_idle(&self, state: &VisitState) -> bool {
@@ -188,16 +187,16 @@ impl Analysis for Visits {
         if time >= items.range.from {
             state.undecided.clear();
         } else if previous.is_none() && index > 0 {
-            let near = self.fences.around(at, self.reach());
+            let near = self.fences.set.around(at, self.reach());
             state.undecided = near.map(|fence| fence.id.clone()).collect();
         }
-        let inside = self.containing(at, Some(&items.id), steps);
+        let inside = self.fences.containing(at, Some(&items.id), steps);
         let is_inside = |id: &ObjectId| inside.binary_search_by(|it| it.id.cmp(id)).is_ok();
         // During a stop, its place must confirm a fix, so that jitter neither begins nor ends a visit.
         let rest = LazyCell::new(|| timeline.rest_at(index));
         let mut has_left = |id: &ObjectId| {
             !is_inside(id)
-                && self.fences.get(id).is_none_or(|fence| {
+                && self.fences.set.get(id).is_none_or(|fence| {
                     steps.spend(fence.steps_max());
                     !(self.exit_buffer > 0.0 && fence.is_near(at, self.exit_buffer)
                         || rest.is_some_and(|(place, uncertainty)| {
@@ -206,9 +205,22 @@ impl Analysis for Visits {
                 })
         };
         let gap_start = previous.filter(|_| kind == Some(TripKind::Gap));
-        for (_, visit) in state.open.extract_if(.., |id, _| has_left(id)) {
-            let end = gap_start.unwrap_or(time);
-            Visit { end, is_cut_at_end: gap_start.is_some(), ..visit }.add_to(items);
+        let mut left =
+            Vec::from_iter(state.open.extract_if(.., |id, _| has_left(id)).map(|(_, it)| it));
+        if let Some(step) =
+            timeline.step(index).filter(|_| matches!(kind, Some(TripKind::Trip | TripKind::Gap)))
+            && !(state.open.is_empty() && left.is_empty())
+        {
+            let length = timeline.length(index, &mut state.noise);
+            for (range, share) in self.cuts.shares(step, items.range) {
+                let leaving = left.iter_mut().filter(|_| gap_start.is_none());
+                for visit in state.open.values_mut().chain(leaving) {
+                    visit.add_distance(self.cuts.period_of(range.from), share * length);
+                }
+            }
+        }
+        for visit in left {
+            self.add_items(visit, gap_start.unwrap_or(time), gap_start.is_some(), items);
         }
         state.undecided.retain(|id| !has_left(id));
         for fence in &inside {
@@ -218,13 +230,11 @@ impl Analysis for Visits {
                 continue;
             }
             state.undecided.remove(&fence.id);
-            let visit = Visit {
-                id: items.id.clone(),
+            let visit = OpenVisit {
                 fence: Some(fence.id.clone()).filter(|it| !it.is_hidden()),
                 start: time,
-                end: time,
                 is_cut_at_start: index == 0 || kind == Some(TripKind::Gap),
-                is_cut_at_end: false,
+                distances: Vec::new(),
             };
             state.open.insert(fence.id.clone(), visit);
         }
@@ -233,7 +243,22 @@ impl Analysis for Visits {
     fn finish(&self, state: VisitState, items: &mut SubjectItems<Visit>) {
         for visit in state.open.into_values() {
             let end = state.last.unwrap_or(visit.start);
-            Visit { end, is_cut_at_end: true, ..visit }.add_to(items);
+            self.add_items(visit, end, true, items);
         }
+    }
+}
+
+#[cfg(test)]
+impl Visits {
+    pub(super) fn of_fences(
+        geometry: Geometry,
+        records: Vec<crate::trigger::FenceRecord>,
+        exit_buffer: f64,
+    ) -> Self {
+        Self::new(SearchFences::of_records(geometry, records), exit_buffer)
+    }
+
+    pub(super) fn of_area(fence: Option<ObjectId>, area: Area, exit_buffer: f64) -> Self {
+        Self::new(SearchFences::of_area(fence, area), exit_buffer)
     }
 }

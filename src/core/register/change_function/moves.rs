@@ -22,6 +22,7 @@ use crate::{
         IdempotencyRecord, Lineage, OpId, RecordedEffect, RegisterOutcome, Registers, Value,
         WriteLog,
     },
+    trigger::OwnReport,
 };
 
 /// The register that moves are applied to.
@@ -61,7 +62,8 @@ struct Progress {
 
 impl Progress {
     fn push(&mut self, object: Object) {
-        let times = ChangeTimes { position: self.writes.position_time(&object), value: None };
+        let times =
+            ChangeTimes { position: self.writes.position_time(&object), ..ChangeTimes::default() };
         self.states.push(State { value: Value::Live(object), times });
     }
 
@@ -109,6 +111,7 @@ impl Registers {
             ..Progress::default()
         };
         for moved in &moves.list {
+            let earlier_states = progress.states.len();
             let applied = match moved.edit.as_ref().and_then(|edit| edit.alarm()) {
                 Some(alarm) => self.apply_alarm(
                     time,
@@ -123,6 +126,9 @@ impl Registers {
             match applied {
                 Ok(result) => progress.results.push(result),
                 Err(refusal) => return RegisterOutcome::Refused(refusal),
+            }
+            for state in progress.states.iter_mut().skip(earlier_states) {
+                state.times.report = moved.recorded_at();
             }
         }
         let Progress {
@@ -139,7 +145,7 @@ impl Registers {
             if has_missing {
                 return RegisterOutcome::Refused(WriteRefusal::Missing);
             }
-            record_moves(update, &target.value, moves, &results);
+            record_moves(update, &target.value, moves, &results, &states, time.now);
             evaluation.idempotency_records.extend(records);
             let is_logged = writes != *target.lineage.writes();
             evaluation.writes = Some(writes);
@@ -166,7 +172,7 @@ impl Registers {
         evaluation.idempotency_records.extend(records);
         evaluation.writes = Some(writes);
         evaluation.ownership = evaluation.ownership.take().or(ownership);
-        record_moves(update, &target.value, moves, &results);
+        record_moves(update, &target.value, moves, &results, &states, time.now);
         let mut before = target.value;
         for State { value: after, times } in states {
             self.observe_change(update, &before, &after, times);
@@ -189,16 +195,29 @@ impl Registers {
         let earlier_states = progress.states.len();
         let current = Progress::object(&progress.states, target);
         if let Some(clearing) = current.and_then(|object| alarm.clearing(&object.value)) {
-            self.edit_value(time, target, floor, Some(&clearing), progress)?;
+            self.edit_alarm(time, target, floor, &clearing, progress)?;
         }
         let result = self.apply_move(time, target, floor, moved, evaluation, progress)?;
         if result.is_late() && Progress::object(&progress.states, target).is_some() {
-            self.edit_value(time, target, floor, Some(&alarm.raising()), progress)?;
+            self.edit_alarm(time, target, floor, &alarm.raising(), progress)?;
         }
         for state in progress.states.iter_mut().skip(earlier_states) {
             state.times.value = moved.recorded_at().map(|at| at.min(time.now));
         }
         Ok(result)
+    }
+
+    fn edit_alarm(
+        &mut self,
+        time: TaskTime,
+        target: &MoveTarget<'_>,
+        floor: Option<Version>,
+        edit: &Edit,
+        progress: &mut Progress,
+    ) -> Result<(), WriteRefusal> {
+        self.edit_value(time, target, floor, Some(edit), progress)?;
+        progress.states.last_mut().into_iter().for_each(|state| state.times.is_only_alarm = true);
+        Ok(())
     }
 
     fn apply_move(
@@ -435,22 +454,34 @@ fn is_ordered_by_rank(writes: &WriteLog, object: &Object, moved: &Move, accepted
         && (moved.recorded_at().is_none() || precedes_untimed || writes.is_deleted_after(accepted))
 }
 
-/// Adds moves to the history, the late ones too (history rule 1), and their heartbeats to the triggers' logs.
+/// Adds moves to the history, the late ones too (history rule 1), and their heartbeats and reports to the triggers' logs.
 fn record_moves(
     update: &mut TrackingUpdate<'_>,
     before: &Value,
     moves: &Moves,
     results: &[Written],
+    states: &[State],
+    now: UnixMs,
 ) {
     for (moved, result) in moves.list.iter().zip(results) {
         if moved.heartbeat.is_some() && !result.is_late() {
             update.add_heartbeat(before);
         }
         let issued = moved.accepted.or(result.version().filter(|_| !result.is_late()));
-        if let Some((spot, time)) =
-            moved.spot().zip(moved.recorded_at().or(issued.map(hlc::to_wall)))
-        {
-            update.record(spot, time, moved.patch());
+        let recorded_at = moved.recorded_at();
+        let time = recorded_at.or(moved.heartbeat.map(|_| now)).or(issued.map(hlc::to_wall));
+        let Some(time) = time else { continue };
+        update.record_move(moved, time, || {
+            let own = states
+                .iter()
+                .find(|it| issued.is_some() && it.value.position_version() == issued)?;
+            Some(&*own.value.object()?.value)
+        });
+        if moved.accepted.is_none() && (moved.report.is_some() || moved.heartbeat.is_some()) {
+            update.add_report(
+                OwnReport { spot: moved.spot(), recorded_at, fields: moved.patch() },
+                time,
+            );
         }
     }
 }

@@ -105,7 +105,7 @@ impl Registers {
         } else if is_changed || has_news {
             update.evaluate(&value);
         }
-        update.record_change(found, &value);
+        update.record_position(found, &value);
         if has_news && found.is_readable() {
             evaluation.value = Some(value);
         }

@@ -7,7 +7,8 @@ use crate::{
     model::{
         change::Change,
         hlc,
-        object::{ObjectId, Version},
+        moves::Move,
+        object::{Object, ObjectId, Version},
         position::Spot,
         time::UnixMs,
     },
@@ -16,7 +17,8 @@ use crate::{
         state::intent::{Intent, LockedObject},
     },
     trigger::{
-        Advance, Arrival, Catalog, CatalogWait, Cause, Observation, Tracking, TriggerStep, Union,
+        Advance, Arrival, Catalog, CatalogWait, Cause, Observation, OwnReport, Tracking,
+        TriggerStep, Union,
     },
 };
 
@@ -27,6 +29,10 @@ pub(in crate::register) struct ChangeTimes {
     pub position: Option<Version>,
     /// That of a device's alarm.
     pub value: Option<UnixMs>,
+    /// That of the report, by which an alert's hours are judged.
+    pub report: Option<UnixMs>,
+    /// Whether the change only clears or raises an alarm. The other fields are then not those of the report's time.
+    pub is_only_alarm: bool,
 }
 
 /// A subject's tracking while a task is applied.
@@ -65,17 +71,15 @@ impl<'a> TrackingUpdate<'a> {
         self.tracking.united(brought, arrival).map(|union| self.take(union, value)).is_some()
     }
 
+    fn seen<'b>(&self, object: Option<&'b Object>, cause: Cause) -> Observation<'b>
+    where
+        'a: 'b,
+    {
+        Observation::at(self.id, object, cause, self.now, self.entropy)
+    }
+
     fn take(&mut self, union: Union, value: &Value) {
-        let Self { id, now, entropy, .. } = *self;
-        let seen = Observation {
-            id,
-            object: value.object(),
-            cause: Cause::Merged,
-            time: now,
-            now,
-            entropy,
-        };
-        let (tracking, dropped) = union.announced(&seen);
+        let (tracking, dropped) = union.announced(&self.seen(value.object(), Cause::Merged));
         self.tracking = tracking;
         self.dropped += dropped;
     }
@@ -104,31 +108,73 @@ impl<'a> TrackingUpdate<'a> {
             _ => return,
         };
         let time = times.value.filter(|_| cause == Cause::Filter).or(version.map(hlc::to_wall));
-        self.apply(after, (cause, time.unwrap_or(self.now)), Catalog::advance);
+        let time = time.unwrap_or(self.now);
+        let reported_at = times.report.or(Some(time)).filter(|_| !times.is_only_alarm);
+        let seen = Observation { time, reported_at, ..self.seen(after.object(), cause) };
+        self.apply_seen(after, seen, Catalog::advance);
     }
 
-    /// Adds a position to the pending list, if a history rule covers the object. `patch` is that of its report.
-    pub fn record(&mut self, spot: &Spot, time: UnixMs, patch: Option<&[u8]>) {
+    /// Adds the events of the kind `report` (trigger rule 23).
+    pub fn add_report(&mut self, report: OwnReport<'_>, time: UnixMs) {
+        if let Some(catalog) = self.catalog.filter(|it| !it.feeds().is_empty()) {
+            let seen = Observation { time, ..self.seen(None, Cause::Reported) };
+            self.dropped += catalog.add_report(&mut self.tracking, report, &seen);
+        }
+    }
+
+    /// Adds the position of a move to the pending list. `result` returns the value that the move has left, unless it is late.
+    pub fn record_move<'b>(
+        &mut self,
+        moved: &'b Move,
+        time: UnixMs,
+        result: impl FnOnce() -> Option<&'b [u8]>,
+    ) {
+        let Some(spot) = moved.spot() else { return };
+        self.record(spot, time, |spec| {
+            // A device's state stays until it is reported again (history rule 18).
+            let attributes = moved.attributes_field().filter(|_| spec.has_texts);
+            let json = attributes.and_then(|_| result()).or(moved.patch())?;
+            Some(SampleFields::of_report(json, &spec.fields, attributes))
+        });
+    }
+
+    /// Adds a position to the pending list, if a history rule covers the object.
+    fn record(
+        &mut self,
+        spot: &Spot,
+        time: UnixMs,
+        fields: impl FnOnce(&HistorySpec) -> Option<SampleFields>,
+    ) {
         let Some(rule) = self.catalog.and_then(|catalog| catalog.history_of(self.id)) else {
             return;
         };
-        let fields = patch.zip(rule.spec.history.as_ref());
-        let fields = fields.map(|(patch, spec)| SampleFields::of_json(patch, &spec.fields));
-        let sample = StoredSample {
-            time,
-            spot: spot.clone(),
-            fields: fields.unwrap_or_default(),
-            generation: 0,
-        };
+        let Some(spec) = &rule.spec.history else { return };
+        let fields = fields(spec).unwrap_or_default();
+        let mut sample = StoredSample { time, spot: spot.clone(), fields, generation: 0 };
+        sample.limit_texts(spec);
         let is_recorded = self.tracking.record(rule, self.id, sample, self.now);
         self.dropped_samples += u64::from(!is_recorded);
     }
 
-    /// Records the position that a change other than moves has set.
+    /// Records the position that a change other than moves has set. Returns it with its time.
+    pub fn record_position<'b>(
+        &mut self,
+        before: &Value,
+        after: &'b Value,
+    ) -> Option<(&'b Spot, UnixMs)> {
+        let version =
+            after.position_version().filter(|it| Some(*it) != before.position_version())?;
+        let spot = after.object()?.spot()?;
+        self.record(spot, hlc::to_wall(version), |_| None);
+        Some((spot, hlc::to_wall(version)))
+    }
+
+    /// Like [`record_position`](Self::record_position), for a change that is a new report.
     pub fn record_change(&mut self, before: &Value, after: &Value) {
-        let moved = after.position_version().filter(|it| Some(*it) != before.position_version());
-        if let Some((version, spot)) = moved.zip(after.object().and_then(|object| object.spot())) {
-            self.record(spot, hlc::to_wall(version), None);
+        if let Some((spot, time)) = self.record_position(before, after) {
+            let written = after.object().filter(|_| after.version() != before.version());
+            let fields = written.map(|object| &*object.value);
+            self.add_report(OwnReport { spot: Some(spot), recorded_at: None, fields }, time);
         }
     }
 
@@ -166,12 +212,11 @@ impl<'a> TrackingUpdate<'a> {
 
     /// Takes the logs of a restored subject, and adds the events of what differs from them (trigger rule 12).
     pub fn restore(&mut self, encoded: &[u8], value: &Value) {
-        let Self { id, now, entropy, .. } = *self;
         // A delete would have ended the visits.
         let cause = if value.object().is_some() { Cause::Moved } else { Cause::Expired };
-        let seen = Observation { id, object: value.object(), cause, time: now, now, entropy };
+        let seen = self.seen(value.object(), cause);
         self.dropped += self.tracking.restore(encoded, &seen);
-        self.apply(value, (cause, now), Catalog::advance);
+        self.apply(value, (cause, self.now), Catalog::advance);
     }
 
     /// Ends or postpones the subject's silences (trigger rule 16).
@@ -198,10 +243,17 @@ impl<'a> TrackingUpdate<'a> {
         (cause, time): (Cause, UnixMs),
         update: fn(&Catalog, &Tracking, Observation<'_>) -> Advance,
     ) {
+        self.apply_seen(value, Observation { time, ..self.seen(value.object(), cause) }, update);
+    }
+
+    fn apply_seen(
+        &mut self,
+        value: &Value,
+        seen: Observation<'_>,
+        update: fn(&Catalog, &Tracking, Observation<'_>) -> Advance,
+    ) {
         let is_known = matches!(value, Value::Live(_) | Value::Tombstone(_));
         let Some(catalog) = self.catalog.filter(|_| is_known) else { return };
-        let Self { id, now, entropy, .. } = *self;
-        let seen = Observation { id, object: value.object(), cause, time, now, entropy };
         let Advance { tracking, dropped, .. } = update(catalog, &self.tracking, seen);
         self.dropped += dropped;
         if let Some(tracking) = tracking {

@@ -274,7 +274,8 @@ impl World {
     fn poll(&mut self, n: usize) {
         let (limit, lease) = (self.rng.random_range(1..20), MonotonicUs(self.now + 700 * MS));
         let Some(process) = &mut self.nodes[n].process else { return };
-        let taken = process.dispatcher.take(TRIGGER, limit, Some(lease));
+        let taken =
+            process.dispatcher.take(TRIGGER, &crate::access::IdSet::all(), limit, Some(lease));
         for events in taken.chunk_by(|a, b| a.subject == b.subject) {
             let id = &events[0].subject;
             let confirmed = self.consume(id, events.iter().map(|it| it.event.clone()).collect());

@@ -31,6 +31,7 @@ use super::{
     TriggerFaults, TriggerStep, fences::widened,
 };
 use crate::{
+    access::IdSet,
     history::{DueFlush, FlushSchedule, WaitingList},
     model::{
         backoff,
@@ -167,10 +168,14 @@ impl Dispatcher {
     pub fn take(
         &mut self,
         trigger: Version,
+        subjects: &IdSet,
         limit: usize,
         lease: Option<MonotonicUs>,
     ) -> Vec<SubjectEvent> {
-        self.queues.get_mut(&trigger).map(|queue| queue.take(limit, lease)).unwrap_or_default()
+        self.queues
+            .get_mut(&trigger)
+            .map(|queue| queue.take(subjects, limit, lease))
+            .unwrap_or_default()
     }
 
     /// Ends the leases that cover these events.
@@ -182,8 +187,8 @@ impl Dispatcher {
         }
     }
 
-    pub fn has_ready(&self, trigger: Version) -> bool {
-        self.queues.get(&trigger).is_some_and(Queue::has_ready)
+    pub fn has_ready(&self, trigger: Version, subjects: &IdSet) -> bool {
+        self.queues.get(&trigger).is_some_and(|queue| queue.has_ready(subjects))
     }
 
     /// Returns whether this node may have events that no replica hands out yet, after a change of the reachable members.
@@ -229,10 +234,10 @@ impl Dispatcher {
     }
 
     /// Takes time in proportion to the number of subjects with events.
-    pub fn status(&self, trigger: Version) -> QueueStatus {
+    pub fn status(&self, trigger: Version, subjects: &IdSet) -> QueueStatus {
         self.queues
             .get(&trigger)
-            .map_or_else(|| self.flushes.backlog(trigger).into(), Queue::status)
+            .map_or_else(|| self.flushes.backlog(trigger).into(), |queue| queue.status(subjects))
     }
 
     fn update_queues(&mut self, now: MonotonicUs, catalog: &Catalog) {
@@ -465,7 +470,7 @@ impl Dispatcher {
     ) -> (Option<(Task, MonotonicUs)>, Option<MonotonicUs>) {
         let (catalog, time) = (env.catalog(), now.wall);
         let object = object.as_ref().filter(|object| !object.is_expired(time));
-        let seen = Observation { id, object, cause: Cause::Area, time, now: time, entropy: 0 };
+        let seen = Observation::at(id, object, Cause::Area, time, 0);
         let advance = catalog.advance(tracking, seen);
         let wait_us = |at: UnixMs| at.0.saturating_sub(time.0).saturating_mul(1_000);
         let deadline = catalog.next_deadline(tracking, object, time).map(wait_us).map(|wait_us| {
@@ -475,7 +480,7 @@ impl Dispatcher {
         let (is_stale, logs) =
             (advance.tracking.is_some(), self.queues.keys().map(|it| tracking.events(*it)));
         let (count, oldest, newest) = logs.fold((0, 0, 0), |(count, oldest, newest), events| {
-            let key = |event: Option<&super::Event>| event.map_or(0, |event| event.key);
+            let key = |event: Option<&super::Event>| event.map_or(0, super::Event::mark);
             (count + events.len(), oldest ^ key(events.first()), newest ^ key(events.last()))
         });
         if known.is_none() && !is_stale && count == 0 && advance.doubt.is_none() {

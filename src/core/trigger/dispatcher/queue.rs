@@ -4,6 +4,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
+    ops::Bound,
     sync::Arc,
 };
 
@@ -12,6 +13,7 @@ use super::{
     pacing::{self, Pacing},
 };
 use crate::{
+    access::IdSet,
     model::{
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},
@@ -77,8 +79,30 @@ impl Queue {
         self.timers.first().map(|(at, _)| *at).into_iter().chain(self.pacing.next_due()).min()
     }
 
-    pub fn has_ready(&self) -> bool {
-        !self.ready.is_empty()
+    fn pending_of<'a>(
+        &'a self,
+        subjects: &'a IdSet,
+    ) -> impl Iterator<Item = (&'a ObjectId, &'a Pending)> {
+        subjects.ranges().iter().flat_map(move |range| {
+            let later =
+                self.pending.range::<str, _>((Bound::Included(&*range.text), Bound::Unbounded));
+            later.take_while(move |(id, _)| range.contains(id.as_str()))
+        })
+    }
+
+    /// Returns those of the subjects whose events are available, each with the time since when.
+    fn ready_of<'a>(
+        &'a self,
+        subjects: &'a IdSet,
+    ) -> impl Iterator<Item = (MonotonicUs, &'a ObjectId)> {
+        self.pending_of(subjects).filter_map(|(id, pending)| match pending.state {
+            State::Ready(since) => Some((since, id)),
+            _ => None,
+        })
+    }
+
+    pub fn has_ready(&self, subjects: &IdSet) -> bool {
+        !self.ready.is_empty() && (subjects.is_all() || self.ready_of(subjects).next().is_some())
     }
 
     pub fn forget_recent(&mut self, subject: &ObjectId) {
@@ -89,10 +113,11 @@ impl Queue {
         self.recent.iter()
     }
 
-    pub fn status(&self) -> QueueStatus {
-        let logs = || self.pending.values().map(|pending| pending.chosen.events(self.trigger));
+    pub fn status(&self, subjects: &IdSet) -> QueueStatus {
+        let logs =
+            || self.pending_of(subjects).map(|(_, pending)| pending.chosen.events(self.trigger));
         let oldest: Option<UnixMs> = logs().filter_map(|it| Some(it.first()?.stored_at)).min();
-        let stuck = self.pending.iter().filter_map(|(id, pending)| {
+        let stuck = self.pending_of(subjects).filter_map(|(id, pending)| {
             let (status, first) = (pending.refusal?, pending.chosen.events(self.trigger).first()?);
             let event = EventId { subject: id.clone(), key: first.key };
             Some(StuckSubject {
@@ -215,15 +240,25 @@ impl Queue {
                 true
             }
             (Some(chosen), local) => local.is_some_and(|local| {
-                local.events.iter().map(|it| it.key).eq(chosen.events.iter().map(|it| it.key))
+                local.events.iter().map(Event::mark).eq(chosen.events.iter().map(Event::mark))
             }),
         }
     }
 
     /// Hands out up to `limit` events. Without a lease, they stay available.
-    pub fn take(&mut self, limit: usize, until: Option<MonotonicUs>) -> Vec<SubjectEvent> {
+    pub fn take(
+        &mut self,
+        subjects: &IdSet,
+        limit: usize,
+        until: Option<MonotonicUs>,
+    ) -> Vec<SubjectEvent> {
         let (mut taken, mut leased) = (Vec::new(), Vec::new());
-        for (_, id) in &self.ready {
+        let mut ready = match subjects.is_all() {
+            true => Vec::from_iter(self.ready.iter().take(limit).map(|(since, id)| (*since, id))),
+            false => Vec::from_iter(self.ready_of(subjects)),
+        };
+        ready.sort_unstable();
+        for (_, id) in ready {
             let events = self.pending.get(id).map_or(&[][..], |it| it.chosen.events(self.trigger));
             let events = events.get(..limit - taken.len()).unwrap_or(events);
             let Some(last) = events.last() else { break };

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{DispatcherEffect, queue::Queue};
 use crate::{
+    access::IdSet,
     fixtures::id,
     model::{
         object::{ObjectId, Version},
@@ -49,6 +50,7 @@ impl Fixture {
             time: UnixMs(0),
             stored_at: UnixMs(0),
             count: 0,
+            range: None,
         };
         let mut log = TriggerLog::new(&self.rule);
         log.events = keys.iter().map(event).collect();
@@ -88,7 +90,7 @@ fn only_refused_subjects_wait_and_are_named_until_their_event_is_discarded() {
             posts.iter().for_each(|id| it.fail(id, Some(status), None));
         }
         assert_eq!(it.posts_at(0), [subject(100)]);
-        let problems = it.queue.status().problems;
+        let problems = it.queue.status(&IdSet::all()).problems;
         assert_eq!((problems.stuck_count, problems.stuck.len()), (100, 20));
         let first = &problems.stuck[0];
         assert_eq!(
@@ -97,7 +99,7 @@ fn only_refused_subjects_wait_and_are_named_until_their_event_is_discarded() {
         );
         it.set(&subject(0), &[2]);
         assert_eq!(
-            (it.posts_at(0), it.queue.status().problems.stuck_count),
+            (it.posts_at(0), it.queue.status(&IdSet::all()).problems.stuck_count),
             (vec![subject(0)], 99)
         );
     }
@@ -116,7 +118,7 @@ fn receiver_that_is_down_gets_one_request_at_a_time() {
     let mut it = Fixture::new(100, 8);
     it.posts_at(0).iter().for_each(|id| it.fail(id, None, None));
     assert_eq!([it.posts_at(0).len(), it.posts_at(S).len()], [0, 1]);
-    assert_eq!(it.queue.status().problems.stuck_count, 0);
+    assert_eq!(it.queue.status(&IdSet::all()).problems.stuck_count, 0);
 }
 
 #[test]
@@ -136,7 +138,7 @@ fn retry_after_defers_all_subjects_of_an_overloaded_receiver_and_else_only_one()
 fn status_410_stops_the_requests_until_the_rule_is_put_again() {
     let mut it = Fixture::new(2, 1);
     it.posts_at(0).iter().for_each(|id| it.fail(id, Some(410), None));
-    assert_eq!((it.posts_at(86_400 * S), it.queue.status().waiting), (vec![], 4));
+    assert_eq!((it.posts_at(86_400 * S), it.queue.status(&IdSet::all()).waiting), (vec![], 4));
     it.queue.set_version(it.now.monotonic, Version { time: 2, node: 1 });
     assert_eq!(it.posts_at(86_400 * S).len(), 1);
 }
@@ -146,6 +148,6 @@ fn only_an_event_that_was_handed_out_releases_its_subject() {
     let mut it = Fixture::new(1, 1);
     let event = |key| EventId { subject: subject(0), key };
     assert!(!it.queue.release(&event(1)));
-    assert_eq!(it.queue.take(1, Some(MonotonicUs(S))).len(), 1);
+    assert_eq!(it.queue.take(&IdSet::all(), 1, Some(MonotonicUs(S))).len(), 1);
     assert_eq!([2, 3, 1].map(|key| it.queue.release(&event(key))), [false, false, true]);
 }

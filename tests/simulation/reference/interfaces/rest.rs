@@ -35,8 +35,32 @@ impl Client {
         path: &str,
         body: &Value,
     ) -> Result<Bytes, String> {
-        let head = http::Request::builder().header("host", "localhost");
-        let head = head.header("nomad-mode", mode.name());
+        self.call_with(
+            self.authorized_head(false).header("nomad-mode", mode.name()),
+            method,
+            path,
+            body,
+        )
+        .await
+    }
+
+    pub async fn call_as(
+        &self,
+        has_token: bool,
+        method: &str,
+        path: &str,
+        body: &Value,
+    ) -> Result<Value, String> {
+        Ok(parse(&self.call_with(self.authorized_head(has_token), method, path, body).await?))
+    }
+
+    async fn call_with(
+        &self,
+        head: http::request::Builder,
+        method: &str,
+        path: &str,
+        body: &Value,
+    ) -> Result<Bytes, String> {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let response = self.edges.rest(head.method(method).uri(path).body(body.into()).unwrap());
         let response = response.await?;

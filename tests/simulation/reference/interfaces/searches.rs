@@ -92,8 +92,9 @@ impl Client {
                 stop_ms: Some(STOP_MS),
                 stop_radius: Some(STOP_RADIUS),
                 gap_ms: Some(GAP_MS),
+                fences: String::new(),
             };
-            let spatial::TripPage { items, next } =
+            let spatial::TripPage { items, next, .. } =
                 grpc::stream(self, head, format!("{SPATIAL}/GetTrips"), [request]).await?.remove(0);
             return Ok(page(items.into_iter().map(read_trip_message).collect(), next));
         };

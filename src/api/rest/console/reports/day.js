@@ -10,7 +10,7 @@ import { csvNumber, csvTime, saveCsv } from "./csv.js";
 import { partsOf } from "./route.js";
 import { Search } from "./search.js";
 import { SpeedChart } from "./speed-chart.js";
-import { addToTotals, straightRemark } from "./totals.js";
+import { straightRemark } from "./totals.js";
 
 const PARTS_MAX = 1000;
 /** More than a position a second for 25 hours. */
@@ -69,15 +69,18 @@ export class VehicleDay {
     showText("day-note", "Loading…");
     /** @type {Search<Trip, Trip>} */
     const search = new Search(connection, { path: "trips", query: { ...query, id }, rowsMax: PARTS_MAX, add: (rows, item) => rows.push(item) });
-    signal.addEventListener("abort", () => search.cancel());
+    /** @type {Search<TripTotal, TripTotal>} */
+    const totals = new Search(connection, { path: "trips/totals", query: { ...query, id }, rowsMax: 1, add: (rows, total) => rows.push(total) });
+    signal.addEventListener("abort", () => [search, totals].forEach((it) => it.cancel()));
     try {
       await search.load(Infinity);
+      await totals.load(Infinity);
       // Read second, the positions cover all trips.
       const { fixes, isCut } = await this.#readFixes(id, query, signal);
       if (signal.aborted) return;
       const tolerances = { world: space, stopRadius: Number(query.stopRadius) || STOP_RADIUS_M, accuracyMax: isEarth(space) ? ACCURACY_MAX_M : Infinity };
       this.#parts = partsOf(search.rows, fixes, tolerances);
-      showText("day-note", this.#summary(fixes.length));
+      showText("day-note", this.#summary(totals.rows[0], fixes.length));
       showText("day-map-error", [
         search.isCut ? `These are only the first ${formatCount(PARTS_MAX)} trips and stops. Choose a longer time for a stop.` : "",
         isCut ? `After the first ${formatCount(fixes.length)} positions, a trip is a straight line at its mean speed.` : "",
@@ -103,15 +106,12 @@ export class VehicleDay {
     return { fixes: track.items, isCut: track.next !== null };
   }
 
-  /** @param {number} positionCount */
-  #summary(positionCount) {
-    /** @type {import("./totals.js").Totals[]} */
-    const all = [];
-    for (const part of this.#parts) addToTotals(all, part);
-    if (!all[0]) return `No trip and no stop on ${this.#day}, which has ${counted(positionCount, "position")}.`;
-    const { space } = this.#session, { distance, straightDistance, drivingMs, gapMs, trips, stops } = all[0], [first] = this.#parts;
+  /** @param {TripTotal | undefined} total @param {number} positionCount */
+  #summary(total, positionCount) {
+    if (!total) return `No trip and no stop on ${this.#day}, which has ${counted(positionCount, "position")}.`;
+    const { space } = this.#session, { distance, straightDistance, tripMs, gapMs, trips, stops } = total, [first] = this.#parts;
     const length = formatDistance(space, distance) + straightRemark(space, straightDistance);
-    const time = formatSpan(drivingMs) + (gapMs > 0 ? `, and ${formatSpan(gapMs)} without reports` : "");
+    const time = formatSpan(tripMs) + (gapMs > 0 ? `, and ${formatSpan(gapMs)} without reports` : "");
     const continued = first?.cutAtStart && first.kind !== "gap" ? ` The first ${first.kind} began on an earlier day, and counts there.` : "";
     return `${length} in ${time}: ${counted(trips, "trip")} and ${counted(stops, "stop")}.${continued}`;
   }

@@ -7,7 +7,7 @@ const PAGE_ITEMS = 2000;
 /**
  * @template Item, Row
  * @typedef {object} SearchSpec
- * @property {"trips" | "visits"} path
+ * @property {"trips" | "trips/totals" | "visits"} path
  * @property {Record<string, string | number>} query An empty value is left out.
  * @property {object} [body]
  * @property {number} rowsMax

@@ -25,8 +25,8 @@ function stateOf(trigger) {
 }
 
 /** @param {Trigger} trigger */
-function fencesOf({ fences, fenceCount, pairBy, silentMs }) {
-  if (!fences) return silentMs ? "" : "none: an alert on values";
+function fencesOf({ fences, fenceCount, pairBy, silentMs, kinds }) {
+  if (!fences) return silentMs || kinds.join() === "report" ? "" : "none: an alert on values";
   return `${fences} (${formatCount(fenceCount)})${pairBy ? `, paired by ${pairBy}` : ""}`;
 }
 
@@ -54,12 +54,15 @@ export function triggerDetails(trigger, events, missing, session) {
   const facts = definitions({
     "events": trigger.kinds.join(", "),
     "condition": trigger.where,
+    "until": trigger.until,
+    "hours": trigger.hours && `${trigger.hours}, ${trigger.timeZone}`,
     "paired by": trigger.pairBy,
     "fields": trigger.fields?.join(", "),
     "dwell after": trigger.dwellMs ? formatPeriod(trigger.dwellMs) : "",
     "silent after": trigger.silentMs ? formatPeriod(trigger.silentMs) : "",
     "retention": trigger.retention,
     "webhook": trigger.webhook,
+    "its headers": trigger.webhookHeaderNames?.join(", "),
     "no response from": session.topology.namesOf([...new Set([...trigger.missing, ...missing])]),
   });
   const stuck = trigger.stuck?.map(({ subject, status, attempts, event }) => ({
@@ -75,7 +78,7 @@ export function triggerDetails(trigger, events, missing, session) {
     const isGood = kind === "resumed" || (kind === "enter" && trigger.fences !== "");
     return {
       Time: formatTime(time),
-      Event: badge(isGood ? "good" : ["exit", "dwell"].includes(kind) ? "soft" : "warn", count ? `${count} ${kind}` : kind),
+      Event: badge(isGood ? "good" : ["exit", "dwell", "report"].includes(kind) ? "soft" : "warn", count ? `${count} ${kind}` : kind),
       Subject: objectLink(subject),
       ...trigger.fences ? { Fence: fence ?? "" } : {},
       Cause: cause,

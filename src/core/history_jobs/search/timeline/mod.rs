@@ -13,7 +13,7 @@ mod stops;
 #[cfg(test)]
 mod tests;
 
-use std::ops::Range;
+use std::{ops::Range, sync::Arc};
 
 pub(super) use self::{
     lengths::Noise,
@@ -21,7 +21,7 @@ pub(super) use self::{
 };
 use super::{TripKind, point::Point};
 use crate::{
-    history::{Fix, Motion},
+    history::{FieldColumns, Fix, Motion},
     model::{position::Position, time::UnixMs},
     world::Geometry,
 };
@@ -82,6 +82,8 @@ pub struct Timeline {
     pub(super) points: Vec<Waypoint>,
     /// The indexes of each stop's waypoints, in order.
     stops: Vec<Range<usize>>,
+    /// Those of the hours that have the fixes, if the analysis needs them.
+    pub(super) fields: Vec<Arc<FieldColumns>>,
 }
 
 impl Waypoint {
@@ -164,7 +166,7 @@ impl Timeline {
         let mut points = Vec::with_capacity(fixes.clone().count() + COPIES_EXPECTED);
         fixes.for_each(|fix| points.push(scales.waypoint(fix)));
         outliers::remove(&scales, &mut points);
-        let mut timeline = Self { scales, points, stops: Vec::new() };
+        let mut timeline = Self { scales, points, stops: Vec::new(), fields: Vec::new() };
         if scales.stop_radius > 0.0 {
             silences::divide(&scales, &mut timeline.points);
             timeline.stops = stops::find(&scales, &timeline.points);
