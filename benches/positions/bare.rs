@@ -115,6 +115,27 @@ impl SpatialService for Bare {
         Err(Status::unimplemented("not used by any row"))
     }
 
+    async fn put_trigger(
+        &self,
+        _: Request<spatial::Trigger>,
+    ) -> Result<Response<spatial::TriggerStatus>, Status> {
+        Err(Status::unimplemented("not used by any row"))
+    }
+
+    async fn delete_trigger(
+        &self,
+        _: Request<spatial::DeleteTriggerRequest>,
+    ) -> Result<Response<spatial::DeleteTriggerResponse>, Status> {
+        Err(Status::unimplemented("not used by any row"))
+    }
+
+    async fn list_triggers(
+        &self,
+        _: Request<spatial::ListTriggersRequest>,
+    ) -> Result<Response<spatial::TriggerList>, Status> {
+        Err(Status::unimplemented("not used by any row"))
+    }
+
     async fn erase_history(
         &self,
         _: Request<spatial::EraseHistoryRequest>,

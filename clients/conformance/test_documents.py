@@ -226,7 +226,10 @@ def test_trucks_have_the_mileage_hours_and_alerts_of_their_true_routes(empty_ear
         assert sum(int(km) for km, _ in found) == pytest.approx(2 * sum(reach_km), rel=0.002)
         idle = sum(it.idle_reports for it in tours) * step.seconds // 60
         engine = idle + sum(2 * it.outward_reports for it in tours) * step.seconds // 60
-        assert f"{truck} has run its engine for {engine} minutes, and has idled for {idle}\n" in printed
+        assert (
+            f"{truck} has run its engine for {engine} minutes, and has idled for {idle}\n"
+            in printed
+        )
         for tour in tours:
             turn = tour.start + (tour.idle_reports + tour.outward_reports) * step
             alerts["sos"] += [("enter", truck, turn)] * tour.has_sos

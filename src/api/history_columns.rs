@@ -55,7 +55,15 @@ impl Column {
     pub fn csv_cell(&self, row: &Value) -> String {
         match self.of(row) {
             None => String::new(),
-            Some(Value::String(period)) if self.unit == Unit::Period => period.clone(),
+            // A period can come from the client's cursor.
+            Some(Value::String(period))
+                if self.unit == Unit::Period
+                    && period
+                        .split('-')
+                        .all(|part| part.parse::<u16>().is_ok() && !part.starts_with('+')) =>
+            {
+                period.clone()
+            }
             Some(Value::String(text)) => csv::text(text),
             Some(Value::Number(number)) => number.as_f64().unwrap_or_default().to_string(),
             Some(Value::Bool(truth)) => truth.to_string(),

@@ -28,6 +28,7 @@ mod inspection;
 mod listing;
 pub mod metrics;
 mod moves;
+mod new_trigger;
 mod parsers;
 pub mod phone;
 mod pipeline;

@@ -25,6 +25,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .bytes(".grpc.models.GameObjectGrpc.positionDetail")
         .bytes(".nomad.spatial.v1")
         .bytes(".nomad.link.v1.Frame.body")
+        .skip_debug([".nomad.spatial.v1.Trigger"])
         .codec_path("crate::codec::SmallCodec")
         .compile_fds(descriptors)?;
     Ok(())

@@ -62,3 +62,10 @@ pub mod link {
 /// The encoded `FileDescriptorSet` of the whole contract, for gRPC reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] =
     include_bytes!(concat!(env!("OUT_DIR"), "/nomad_descriptors.bin"));
+
+/// The audit line has this form of a request, so it leaves out the webhook with its secrets.
+impl std::fmt::Debug for spatial::Trigger {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Trigger").field("name", &self.name).finish_non_exhaustive()
+    }
+}

@@ -39,6 +39,7 @@ mod storage;
 mod tests;
 mod transaction;
 mod trigger_events;
+mod triggers;
 mod watch;
 
 use std::{convert::Infallible, future::Future, net::TcpListener, sync::Arc, time::Duration};

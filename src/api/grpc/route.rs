@@ -106,6 +106,9 @@ pub static STORAGE: &[Route] = routes! {
         PutHistoryRule: AdminChange,
         DeleteHistoryRule: AdminChange,
         ListHistoryRules: Credential,
+        PutTrigger: AdminChange,
+        DeleteTrigger: AdminChange,
+        ListTriggers: Credential,
     }
     "nomad.spatial.v1.SpatialService" => SpatialSession {
         Watch: READ_OR_MOVE,

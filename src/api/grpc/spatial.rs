@@ -7,7 +7,7 @@ use super::{
     call::{GrpcCall, GrpcResult, MessageStream, unary_service},
     history, object,
     operation::decode_move,
-    trigger_events, watch,
+    trigger_events, triggers, watch,
 };
 use crate::{
     area,
@@ -24,14 +24,15 @@ use nomad_core::{
     write::WriteMode,
 };
 use nomad_proto::spatial::{
-    Area, Cell, Corner, DeleteHistoryRuleRequest, DeleteHistoryRuleResponse, EraseHistoryRequest,
-    Filter, GetHistoryRequest, GetTripTotalsRequest, GetTripsRequest, GetVisitTotalsRequest,
-    GetVisitsRequest, GetWorldRequest, Group, HistoryErasure, HistoryPage, HistoryRule,
-    HistoryRuleList, HistoryRuleStatus, Item, ListHistoryRulesRequest, LostGroup, NearbyRequest,
-    NetworkGroup, Node, PositionAck, PositionBatch, QueryResponse, SetPositionRequest,
-    SetPositionResponse, TriggerEventsRequest, TriggerEventsResponse, TripPage, TripTotalPage,
-    VisitPage, VisitTotalPage, WatchRequest, WatchResponse, WithinRequest, World, area::Shape,
-    spatial_service_server::SpatialService,
+    Area, Cell, Corner, DeleteHistoryRuleRequest, DeleteHistoryRuleResponse, DeleteTriggerRequest,
+    DeleteTriggerResponse, EraseHistoryRequest, Filter, GetHistoryRequest, GetTripTotalsRequest,
+    GetTripsRequest, GetVisitTotalsRequest, GetVisitsRequest, GetWorldRequest, Group,
+    HistoryErasure, HistoryPage, HistoryRule, HistoryRuleList, HistoryRuleStatus, Item,
+    ListHistoryRulesRequest, ListTriggersRequest, LostGroup, NearbyRequest, NetworkGroup, Node,
+    PositionAck, PositionBatch, QueryResponse, SetPositionRequest, SetPositionResponse, Trigger,
+    TriggerEventsRequest, TriggerEventsResponse, TriggerList, TriggerStatus, TripPage,
+    TripTotalPage, VisitPage, VisitTotalPage, WatchRequest, WatchResponse, WithinRequest, World,
+    area::Shape, spatial_service_server::SpatialService,
 };
 
 unary_service! {
@@ -51,6 +52,9 @@ unary_service! {
         put_history_rule(request: HistoryRule) -> HistoryRuleStatus = history::put_rule(ctx, request);
         delete_history_rule(request: DeleteHistoryRuleRequest) -> DeleteHistoryRuleResponse = history::delete_rule(ctx, request);
         list_history_rules(_request: ListHistoryRulesRequest) -> HistoryRuleList = history::rules(ctx);
+        put_trigger(request: Trigger) -> TriggerStatus = triggers::put(ctx, request);
+        delete_trigger(request: DeleteTriggerRequest) -> DeleteTriggerResponse = triggers::delete(ctx, request);
+        list_triggers(_request: ListTriggersRequest) -> TriggerList = triggers::list(ctx);
     } {
         type WatchStream = MessageStream<WatchResponse>;
         type StreamPositionsStream = MessageStream<PositionAck>;

@@ -9,7 +9,7 @@ mod network;
 mod node;
 pub(crate) mod objects;
 mod openapi;
-mod parsing;
+pub(crate) mod parsing;
 mod protocol;
 mod request;
 pub(crate) mod response;

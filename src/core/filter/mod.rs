@@ -70,6 +70,11 @@ impl Filter {
         &self.0.0
     }
 
+    /// Returns whether the filter tests a field of this name, at any depth.
+    pub(crate) fn tests(&self, name: &str) -> bool {
+        self.0.1.members.iter().any(|member| member.path.last().is_some_and(|last| **last == *name))
+    }
+
     /// Returns the top-level fields that the filter tests.
     #[doc(hidden)]
     pub fn fields(&self) -> impl Iterator<Item = &str> {

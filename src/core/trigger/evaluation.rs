@@ -35,6 +35,8 @@ pub struct Observation<'a> {
     pub time: UnixMs,
     /// The time of the report or the write; `None` if the subject has not changed.
     pub reported_at: Option<UnixMs>,
+    /// Whether only the alarm is of that time, and the rest of the value is of another.
+    pub is_only_alarm: bool,
     pub now: UnixMs,
     /// The seed of the events' keys.
     pub entropy: u64,
@@ -49,7 +51,7 @@ impl<'a> Observation<'a> {
         now: UnixMs,
         entropy: u64,
     ) -> Self {
-        Self { id, object, cause, time: now, reported_at: None, now, entropy }
+        Self { id, object, cause, time: now, reported_at: None, is_only_alarm: false, now, entropy }
     }
 }
 
@@ -312,9 +314,11 @@ impl Editor<'_> {
 
     /// Trigger rules 18 and 22.
     fn compare_value(&mut self) {
-        let Observation { id, object, cause, time, reported_at, now, .. } = self.seen;
-        let matches =
-            object.map_or(Some(false), |it| self.rule.spec.alert_verdict(it, reported_at));
+        let Observation { id, object, cause, time, reported_at, is_only_alarm, now, .. } =
+            self.seen;
+        let spec = &self.rule.spec;
+        let reported_at = reported_at.filter(|_| !is_only_alarm || spec.reads_alarm());
+        let matches = object.map_or(Some(false), |it| spec.alert_verdict(it, reported_at));
         // The patch of a report has changed the value.
         let cause = if cause == Cause::Moved { Cause::Filter } else { cause };
         self.add_dwells();

@@ -9,6 +9,7 @@ use crate::{
     filter::Filter,
     history::HistorySpec,
     model::{
+        edit::device::ALARM,
         object::{Object, ObjectId},
         time::UnixMs,
         trigger_error::TriggerError,
@@ -177,6 +178,10 @@ impl TriggerSpec {
             ("fields", self.history.as_ref().is_some_and(|it| it.has_texts)),
         ];
         options.into_iter().find_map(|(name, is_set)| is_set.then_some(name))
+    }
+
+    pub(super) fn reads_alarm(&self) -> bool {
+        self.filter.as_ref().is_some_and(|filter| filter.tests(ALARM))
     }
 
     /// Returns whether an alert holds; `None` leaves it as it is (trigger rule 22).

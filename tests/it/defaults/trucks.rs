@@ -99,6 +99,19 @@ async fn each_alarm_has_one_event_with_the_time_of_its_device() {
 }
 
 #[tokio::test]
+async fn late_alarm_has_its_event_in_an_alert_with_hours() {
+    let node = with_alert(json!({
+        "where": "attributes.alarm IS NOT NULL", "fields": ["attributes.alarm"], "kinds": ["enter"],
+        "hours": "Mon-Sun", "timeZone": "UTC",
+    }))
+    .await;
+    let (http, start) = (node.http(), seconds_ago(100));
+    http.get(&format!("{OSMAND}?id=7&timestamp={}&lat=51.5&lon=0.1", start + 5_000)).await.ok();
+    http.get(&format!("{OSMAND}?id=7&timestamp={start}&lat=51.5&lon=0.1&alarm=sos")).await.ok();
+    assert_alarms(&http, &[("sos", start)]).await;
+}
+
+#[tokio::test]
 async fn batch_has_an_event_for_each_alarm_with_or_without_a_time() {
     let node = with_alarms().await;
     let (http, start) = (node.http(), seconds_ago(100));

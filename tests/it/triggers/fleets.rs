@@ -1,7 +1,8 @@
 //! What a company with several customers needs: the feed, the headers of webhooks, and grants for some subjects.
 
 use super::*;
-use crate::support::{cli::nomad, secure::SecureNetwork};
+use crate::support::{cli::nomad, grpc, secure::SecureNetwork};
+use nomad_proto::spatial::{self, spatial_service_client::SpatialServiceClient};
 
 async fn create_feed(http: &Http, mut rule: Value) -> Value {
     rule["subjects"] = "van:".into();
@@ -88,8 +89,53 @@ async fn headers_reach_only_their_url_and_no_response_or_log() {
     let moved = create(&format!("{}/other", receiver.url), &[]).on(&node).ok().await;
     assert_mentions(&moved.stderr, "--webhook-headers-file sets it again");
     assert!(http.get(TRIGGER).await.ok()["webhookHeaderNames"].is_null());
-    let shown = format!("{created:?} {repeated} {listed} {moved:?} {}", node.output().text());
+    let malformed = json!({ "subjects": "van:", "webhookHeaders": "Authorization: hidden" });
+    let refused = http.put(TRIGGER, &malformed).await.expect(400).text();
+    let shown =
+        format!("{refused} {created:?} {repeated} {listed} {moved:?} {}", node.output().text());
     assert!(!shown.contains("hidden"), "{shown}");
+}
+
+#[tokio::test]
+async fn trigger_that_is_put_over_grpc_has_its_options_and_hides_its_secrets() {
+    let node = Node::builder().env("TRIGGERS_WEBHOOKHOSTS", "127.0.0.1").started().await;
+    let receiver = receiver::Receiver::start(receiver::Behaviour::Accept).await;
+    let mut client = SpatialServiceClient::new(grpc::channel(&node.storage).await);
+    let values = [("Authorization".to_owned(), "Bearer hidden".to_owned())].into();
+    let mut trigger = spatial::Trigger {
+        name: "visits".into(),
+        subjects: "van:".into(),
+        r#where: "speed > 25".into(),
+        until: "speed < 22".into(),
+        hours: "outside Mon-Fri".into(),
+        retention_ms: Some(60_000),
+        webhook: receiver.url.clone(),
+        webhook_headers: Some(spatial::WebhookHeaders { values }),
+        ..Default::default()
+    };
+    let refused = client.put_trigger(trigger.clone()).await.unwrap_err();
+    assert_mentions(refused.message(), "timeZone is missing");
+    trigger.time_zone = "Europe/Berlin".into();
+    let mut created = client.put_trigger(trigger).await.unwrap().into_inner();
+    let secret = std::mem::take(&mut created.trigger.as_mut().unwrap().secret);
+    assert!(created.ready && secret.starts_with("whsec_"));
+    assert_eq!(created.webhook_header_names, ["authorization"]);
+
+    let listed = client.list_triggers(spatial::ListTriggersRequest {}).await.unwrap();
+    assert_eq!(listed.into_inner().items, [created]);
+    let shown = node.http().get(TRIGGER).await.ok();
+    let options = ["until", "hours", "timeZone", "retention", "kinds"].map(|it| &shown[it]);
+    assert_eq!(
+        json!(options),
+        json!(["speed < 22", "outside Mon-Fri", "Europe/Berlin", "1m", ["enter", "exit"]])
+    );
+    client.delete_trigger(spatial::DeleteTriggerRequest { name: "visits".into() }).await.unwrap();
+    node.http().get(TRIGGER).await.expect(404);
+    let log = node.output().text();
+    assert!(
+        log.contains("PutTrigger") && !log.contains("hidden") && !log.contains(&secret),
+        "{log}"
+    );
 }
 
 #[tokio::test]

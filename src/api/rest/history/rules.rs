@@ -6,11 +6,12 @@ use serde::{Deserialize, Serialize};
 use crate::{
     backend::Call,
     error::ApiError,
+    new_trigger::duration_ms,
     rest::{
         parsing::fields::parameters,
         request::{RestRequest, RestResult},
         response,
-        triggers::{duration_ms, read},
+        triggers::read,
     },
 };
 use nomad_core::history::HistorySpec;

@@ -14,12 +14,12 @@ use crate::rest::{parsing::common::IdPath, triggers::NamePath};
 use crate::{
     backend::Call,
     error::ApiError,
+    new_trigger::NewTrigger,
     rest::{
         parsing::fields::parameters,
         protocol::preconditions::precondition_failed,
         request::{RestRequest, RestResult},
-        response,
-        triggers::{self, NewTrigger},
+        response, triggers,
     },
 };
 use nomad_core::{

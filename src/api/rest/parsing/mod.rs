@@ -4,5 +4,5 @@ pub(super) mod area_json;
 pub(super) mod common;
 pub(super) mod coordinates;
 pub(super) mod fields;
-pub(super) mod json;
+pub(crate) mod json;
 pub mod query;

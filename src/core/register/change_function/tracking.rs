@@ -109,8 +109,10 @@ impl<'a> TrackingUpdate<'a> {
         };
         let time = times.value.filter(|_| cause == Cause::Filter).or(version.map(hlc::to_wall));
         let time = time.unwrap_or(self.now);
-        let reported_at = times.report.or(Some(time)).filter(|_| !times.is_only_alarm);
-        let seen = Observation { time, reported_at, ..self.seen(after.object(), cause) };
+        let reported_at = times.report.or(Some(time));
+        let is_only_alarm = times.is_only_alarm;
+        let seen =
+            Observation { time, reported_at, is_only_alarm, ..self.seen(after.object(), cause) };
         self.apply_seen(after, seen, Catalog::advance);
     }
 
