@@ -59,7 +59,7 @@ fn status(ctx: &GrpcCall, TriggerInfo { rule, report, missing }: TriggerInfo) ->
     let webhook = spec.webhook.as_ref();
     let secret = webhook.map(|it| &it.secret).filter(|it| !it.is_empty());
     let trigger = Trigger {
-        name: rule.name.clone(),
+        name: rule.name.to_string(),
         subjects: shown.subjects,
         fences: shown.fences,
         pair_by: shown.pair_by.unwrap_or_default(),
