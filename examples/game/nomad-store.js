@@ -232,19 +232,24 @@ function searchQuery(options) {
   return { ...subjects, from: start, to: end, maxAccuracy, spikeSpeed, limit: pageSize === void 0 ? void 0 : checkInteger("pageSize", pageSize, 1) };
 }
 function tripsQuery(options) {
-  const { stopMs, stopRadius, gapMs } = options;
-  return { ...searchQuery(options), stopMs, stopRadius, gapMs };
+  const { stopMs, stopRadius, gapMs, fences } = options;
+  return { ...searchQuery(options), stopMs, stopRadius, gapMs, fences };
+}
+function groupingQuery({ groupBy, timeZone }) {
+  if (groupBy !== void 0 && !Array.isArray(groupBy)) throw new Invalid('groupBy must be an array, such as ["object", "day"]');
+  return { by: groupBy?.join(","), timeZone };
 }
 function visitsQuery(options) {
   const { area, exitBuffer } = options, fences = options.fences ?? void 0;
   if (area === void 0 === (fences === void 0)) throw new Invalid("give exactly one of area and fences, the prefix of the fences' ids");
   return { ...searchQuery(options), fences, exitBuffer };
 }
-function tripOf({ id, kind, start, end, first, last, distance, maxSpeed, straightDistance, cutAtStart, cutAtEnd }) {
-  return { id, kind, start, end, first: decodePoint(first), last: decodePoint(last), distance, maxSpeed, straightDistance, cutAtStart, cutAtEnd };
+function tripOf({ id, kind, start, end, first, last, distance, maxSpeed, straightDistance, cutAtStart, cutAtEnd, ...more }) {
+  const optional = { fields: more.fields ?? {}, fences: more.fences ?? [], fencesTruncated: more.fencesTruncated ?? false };
+  return { id, kind, start, end, first: decodePoint(first), last: decodePoint(last), distance, maxSpeed, straightDistance, cutAtStart, cutAtEnd, ...optional };
 }
-function visitOf({ id, fence, start, end, cutAtStart, cutAtEnd }) {
-  return { id, fence: fence ?? void 0, start, end, cutAtStart, cutAtEnd };
+function visitOf({ id, fence, start, end, cutAtStart, cutAtEnd, distance }) {
+  return { id, fence: fence ?? void 0, start, end, cutAtStart, cutAtEnd, distance };
 }
 
 // src/objects.ts
@@ -440,6 +445,9 @@ var TYPES = {
   end: "number",
   fences: "string",
   pairBy: "string",
+  until: "string",
+  hours: "string",
+  timeZone: "string",
   stopMs: "number",
   stopRadius: "number",
   gapMs: "number",
@@ -480,7 +488,7 @@ var OPTIONS = {
   view: [...VIEW, "onChange"],
   positions: ["upsert"],
   send: ["detail", "recordedAt"],
-  putTrigger: ["subjects", "fences", "pairBy", "where", "fields", "kinds", "dwellMs", "silentMs", "exitBuffer", "retentionMs", "webhook", "secret", "secretOverlapMs", "webhookTimeoutMs", "webhookConcurrency"],
+  putTrigger: ["subjects", "fences", "pairBy", "where", "until", "hours", "timeZone", "fields", "kinds", "dwellMs", "silentMs", "exitBuffer", "retentionMs", "webhook", "secret", "secretOverlapMs", "webhookTimeoutMs", "webhookConcurrency", "webhookHeaders"],
   deleteTrigger: [],
   putHistoryRule: ["subjects", "retentionMs", "minIntervalMs", "into", "fields"],
   deleteHistoryRule: [],
@@ -488,7 +496,9 @@ var OPTIONS = {
   positionAt: [],
   partialHistory: ["start", "end"],
   partialPositionAt: [],
-  trips: [...SEARCH, "stopMs", "stopRadius", "gapMs"],
+  trips: [...SEARCH, "stopMs", "stopRadius", "gapMs", "fences"],
+  tripTotals: [...SEARCH, "groupBy", "timeZone", "stopMs", "stopRadius", "gapMs"],
+  visitTotals: [...SEARCH, "groupBy", "timeZone", "area", "fences", "exitBuffer"],
   visits: [...SEARCH, "area", "fences", "exitBuffer"],
   eraseHistory: ["start", "end"],
   forget: ["rewrite", "waitMs"],
@@ -1466,12 +1476,13 @@ function triggerPath(name) {
   return `/nomad/v1/triggers/${name}`;
 }
 function encodeTrigger(options) {
-  const { subjects, fences, pairBy, where, fields, kinds, dwellMs, silentMs, exitBuffer, webhook, secret, webhookConcurrency } = options;
+  const { subjects, fences, pairBy, where, fields, kinds, dwellMs, silentMs, exitBuffer, webhook, secret, webhookConcurrency, webhookHeaders } = options;
+  const { until, hours, timeZone } = options;
   const duration = (name, min) => options[name] === void 0 ? void 0 : `${checkInteger(name, options[name], min)}ms`;
   const durations = { retention: duration("retentionMs", 1), secretOverlap: duration("secretOverlapMs", 0), webhookTimeout: duration("webhookTimeoutMs", 1) };
-  return { subjects, fences, pairBy, where, fields, kinds, dwellMs, silentMs, exitBuffer, webhook, secret, webhookConcurrency, ...durations };
+  return { subjects, fences, pairBy, where, until, hours, timeZone, fields, kinds, dwellMs, silentMs, exitBuffer, webhook, secret, webhookConcurrency, webhookHeaders, ...durations };
 }
-function decodeEvent({ id, kind, subject, fence, position, positionDetail, time, cause, sequence, count, fields, fieldsTruncated }) {
+function decodeEvent({ id, kind, subject, fence, position, positionDetail, time, cause, sequence, count, from, to, fields, fieldsTruncated }) {
   return {
     id,
     kind,
@@ -1483,6 +1494,7 @@ function decodeEvent({ id, kind, subject, fence, position, positionDetail, time,
     cause,
     sequence,
     count: count ?? void 0,
+    ...from != null && to != null && { from, to },
     ...fields && { fields },
     ...fieldsTruncated && { fieldsTruncated }
   };
@@ -2113,6 +2125,20 @@ var BaseClient = class {
     const query = visitsQuery(options), path = "/nomad/v1/history/visits";
     const request = options.area === void 0 ? { method: "GET", path } : jsonRequest("POST", path, queryArea(options.area));
     for await (const { items } of this.#pages(request, query, options)) yield* items.map(visitOf);
+  }
+  /** Iterates over the totals of `trips`, by default one for each object. */
+  async *tripTotals(options) {
+    checkOptions("tripTotals", options);
+    const query = { ...tripsQuery(options), ...groupingQuery(options) };
+    for await (const { items } of this.#pages({ method: "GET", path: "/nomad/v1/history/trips/totals" }, query, options)) yield* items;
+  }
+  /** Like `tripTotals`, for `visits`. */
+  async *visitTotals(options) {
+    checkOptions("visitTotals", options);
+    const query = { ...visitsQuery(options), ...groupingQuery(options) };
+    const path = "/nomad/v1/history/visits/totals";
+    const request = options.area === void 0 ? { method: "GET", path } : jsonRequest("POST", path, queryArea(options.area));
+    for await (const { items } of this.#pages(request, query, options)) yield* items;
   }
   /** Erases an object's positions between two times, by default all, and returns their number. After any error, a part may be erased. */
   async eraseHistory(id, options = {}) {

@@ -388,8 +388,8 @@ pub struct HistoryPage {
     /// The `from` of the next page; null on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<u64>,
-    /// The times of the request that are probably not in milliseconds: those before 1973, other
-    /// than 0.
+    /// The times of the request that are probably not in milliseconds, and the fields that could
+    /// not be recorded for this page's positions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -401,7 +401,7 @@ pub struct HistoryPosition {
     /// The payload attached to the position, in standard base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<Base64>,
-    /// The numbers and truth values that the report's patch had for the rule's `fields`, by name.
+    /// The values that the report had for the rule's `fields`, by name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fields: Option<serde_json::Value>,
     /// Its `recordedAt`, or else when a node took it, in Unix milliseconds.
@@ -422,7 +422,7 @@ pub struct HistoryRule {
     /// Why some cannot be stored. Only an admin sees it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// The fields of a move's patch that are recorded with its position; absent if there are none.
+    /// The fields of a report that are recorded with its position; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fields: Vec<String>,
     /// The prefix of the objects that store the history.
@@ -666,14 +666,19 @@ pub struct NewTrigger {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_buffer: Option<f64>,
     /// The prefix of the objects whose values are the areas, in GeoJSON. It cannot change. With
-    /// `silentMs` or `where`, it may be omitted or empty.
+    /// `silentMs`, `where` or the kind `report`, it may be omitted or empty.
     pub fences: String,
     /// Up to eight fields of a subject's value that its events carry. A dot leads to a nested
     /// field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fields: Option<Vec<String>>,
+    /// The hours in which an alert applies, by the time of each report: `Mon-Fri 06:00-19:00; Sat
+    /// 08:00-12:00`, or the same after `outside`. It needs `timeZone`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hours: Option<String>,
     /// The kinds of events, by default all that apply: `enter` and `exit` with `fences` and in an
-    /// alert, `dwell` with `dwellMs`, and `silent` and `resumed` with `silentMs`.
+    /// alert, `dwell` with `dwellMs`, and `silent` and `resumed` with `silentMs`. Only if it is
+    /// named, `report` has an event for each safe report whose own fields meet `where`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kinds: Option<Vec<String>>,
     /// A property of the fences. Each fence then applies only to the subjects that this property
@@ -698,12 +703,23 @@ pub struct NewTrigger {
     pub silent_ms: Option<u64>,
     /// The prefix of the objects that move. It cannot change.
     pub subjects: String,
+    /// The zone of `hours`: a name such as `Europe/Berlin`, or an offset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
+    /// A second condition. An alert then ends once this one holds, instead of once `where` ceases
+    /// to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<String>,
     /// The URL to which each event is posted. Its host must be in `triggers.webhookHosts`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub webhook: Option<String>,
     /// Maximum number of each node's requests in flight, 1 to 256; default 32.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub webhook_concurrency: Option<u32>,
+    /// Up to eight headers of the webhook's requests, such as `Authorization`. Only an admin's
+    /// snapshot has their values. Default: the present ones if the URL stays.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub webhook_headers: Option<serde_json::Value>,
     /// How long the receiver may take for a response, `1s` to `60s`; default `15s`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub webhook_timeout: Option<String>,
@@ -1169,6 +1185,9 @@ pub struct Trigger {
     /// The fields of a subject's value that its events carry; absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fields: Option<Vec<String>>,
+    /// The hours in which an alert applies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hours: Option<String>,
     /// The number of objects with the prefix of the fences that are no areas.
     pub invalid_fence_count: u64,
     /// The first 20 of them.
@@ -1204,9 +1223,15 @@ pub struct Trigger {
     pub stuck_count: Option<u64>,
     /// The prefix of the objects that move.
     pub subjects: String,
-    /// The number of unacknowledged events.
+    /// Their zone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
+    /// The condition that ends an alert.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<String>,
+    /// The number of unacknowledged events, of the subjects that the caller's grant covers.
     pub waiting: u64,
-    /// Why `where` may not mean what was intended. Only the response to a PUT has these.
+    /// Why `where` or `until` may not mean what was intended. Only the response to a PUT has these.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warnings: Option<Vec<String>>,
     /// The URL to which each event is posted. Only an admin sees it.
@@ -1218,6 +1243,9 @@ pub struct Trigger {
     /// Why the last request to the webhook has failed, unless one has succeeded since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub webhook_error: Option<String>,
+    /// The names of the webhook's headers; absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub webhook_header_names: Option<Vec<String>>,
     /// How long the webhook's receiver may take for a response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub webhook_timeout: Option<String>,
@@ -1238,9 +1266,6 @@ pub struct TriggerList {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Trip {
-    pub fields: Option<serde_json::Value>,
-    pub fences: Option<Vec<String>>,
-    pub fences_truncated: Option<bool>,
     /// Whether the item continues after the range.
     pub cut_at_end: bool,
     /// Whether the item began before the range.
@@ -1250,6 +1275,16 @@ pub struct Trip {
     pub distance: f64,
     /// The end, at which the next item starts.
     pub end: u64,
+    /// The first 16 of the request's `fences` that contain a stop's centre; absent if there are
+    /// none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fences: Option<Vec<String>>,
+    /// True if further fences contain it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fences_truncated: Option<bool>,
+    /// The recorded fields that the object has reported, by name; absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fields: Option<serde_json::Value>,
     /// The first position. A stop has its centre as both, which its trips share.
     pub first: TripPosition,
     /// The object's id.
@@ -1271,12 +1306,15 @@ pub struct Trip {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TripPage {
-    pub warnings: Option<Vec<String>>,
     /// By object, and then by start. There may be none although another page follows.
     pub items: Vec<Trip>,
     /// The `cursor` of the next page; null on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
+    /// Names the first 20 objects under `fences` that are no areas, or says that there is no
+    /// object.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warnings: Option<Vec<String>>,
 }
 
 /// The first or last position of a part of a track.
@@ -1293,12 +1331,13 @@ pub struct TripPosition {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Visit {
-    pub distance: f64,
     /// Whether the visit may have lasted longer: the range, the end of the track or a gap cuts it.
     pub cut_at_end: bool,
     /// Whether the visit may have begun earlier: the range, the start of the track or a gap cuts
     /// it.
     pub cut_at_start: bool,
+    /// How far the object has moved between the start and the end. On Earth, in metres.
+    pub distance: f64,
     /// When it left, or where the visit is cut. A gap that ends outside the area ends the visit at
     /// the gap's start.
     pub end: u64,

@@ -308,10 +308,11 @@ pub struct NewTrigger {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_buffer: Option<f64>,
     /// The prefix of the objects whose values are the areas, in GeoJSON. It cannot change. With
-    /// `silentMs` or `where`, it may be omitted or empty.
+    /// `silentMs`, `where` or the kind `report`, it may be omitted or empty.
     pub fences: String,
     /// The kinds of events, by default all that apply: `enter` and `exit` with `fences` and in an
-    /// alert, `dwell` with `dwellMs`, and `silent` and `resumed` with `silentMs`.
+    /// alert, `dwell` with `dwellMs`, and `silent` and `resumed` with `silentMs`. Only if it is
+    /// named, `report` has an event for each safe report whose own fields meet `where`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kinds: Option<Vec<String>>,
     /// How long an event waits for its acknowledgement, `1s` to `30d`. Default: the stored value,
@@ -683,7 +684,7 @@ pub struct Trigger {
     pub secret: Option<String>,
     /// The prefix of the objects that move.
     pub subjects: String,
-    /// The number of unacknowledged events.
+    /// The number of unacknowledged events, of the subjects that the caller's grant covers.
     pub waiting: u64,
     /// The URL to which each event is posted. Only an admin sees it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -700,8 +701,8 @@ pub struct Trigger {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TriggerEvent {
-    /// `moved`, `filter`, `area`, `deleted`, `expired`, `stayed` or `timeout`. For `gap`: `adopted`
-    /// or `merged`. For `dropped`: `limit`, `retention` or `overlap`.
+    /// `moved`, `filter`, `area`, `deleted`, `expired`, `stayed`, `timeout` or `reported`. For
+    /// `gap`: `adopted` or `merged`. For `dropped`: `limit`, `retention` or `overlap`.
     pub cause: String,
     /// For `dropped`, the number of events.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -711,8 +712,8 @@ pub struct TriggerEvent {
     pub fence: Option<String>,
     /// The same in every delivery of this event, and never that of another.
     pub id: String,
-    /// `enter`, `exit`, `dwell`, `silent` or `resumed`; `gap` if events of the subject may be
-    /// missing or repeated here; `dropped` if some were dropped at a limit.
+    /// `enter`, `exit`, `dwell`, `silent`, `resumed` or `report`; `gap` if events of the subject
+    /// may be missing or repeated here; `dropped` if some were dropped at a limit.
     pub kind: String,
     /// The subject's position at that time, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -164,6 +164,28 @@ export interface components {
             /** @description Commit only if the object does not exist; default false. */
             mustNotExist?: boolean | null;
         };
+        /** @description What a recorded field has been during an item, or in a total. */
+        FieldSummary: {
+            /**
+             * Format: int64
+             * @description How long it has been false.
+             */
+            falseMs?: number | null;
+            /** @description The value at the start, or else the first one afterwards: a number, a truth value or a text. */
+            first?: unknown;
+            /** @description The last value up to the end. */
+            last?: unknown;
+            /**
+             * Format: int64
+             * @description In a total, the part of `trueMs` in stops. For `ignition`, that is the time of idling.
+             */
+            stopTrueMs?: number | null;
+            /**
+             * Format: int64
+             * @description How long a truth value has been true. A value holds until the next position, unless that is `gapMs` or more later.
+             */
+            trueMs?: number | null;
+        };
         /** @description The progress in forgetting an object. A node is named as `group/node`. */
         Forgetting: {
             /** @description Whether the object is forgotten. */
@@ -388,7 +410,7 @@ export interface components {
              * @description The `from` of the next page; null on the last page.
              */
             next?: number | null;
-            /** @description The times of the request that are probably not in milliseconds: those before 1973, other than 0. */
+            /** @description The times of the request that are probably not in milliseconds, and the fields that could not be recorded for this page's positions. */
             warnings?: string[];
         };
         /** @description A position in an object's history. */
@@ -398,7 +420,7 @@ export interface components {
              * @description The payload attached to the position, in standard base64.
              */
             detail?: string | null;
-            /** @description The numbers and truth values that the report's patch had for the rule's `fields`, by name. */
+            /** @description The values that the report had for the rule's `fields`, by name. */
             fields?: Record<string, unknown> | null;
             /**
              * Format: int64
@@ -425,7 +447,7 @@ export interface components {
         HistoryRule: {
             /** @description Why some cannot be stored. Only an admin sees it. */
             error?: string | null;
-            /** @description The fields of a move's patch that are recorded with its position; absent if there are none. */
+            /** @description The fields of a report that are recorded with its position; absent if there are none. */
             fields?: string[];
             /** @description The prefix of the objects that store the history. */
             into: string;
@@ -549,7 +571,10 @@ export interface components {
          *     }
          */
         NewHistoryRule: {
-            /** @description Up to eight fields of a move's patch whose numbers or truth values are recorded with its position. Without any, `accuracy` on Earth. */
+            /**
+             * @description Up to eight fields of a report that are recorded with its position: numbers, truth values and short texts. A dot leads to a
+             *     nested field. Without any, `accuracy` on Earth.
+             */
             fields?: string[] | null;
             /** @description The prefix of the objects that store the history; default `history:`. It cannot change. */
             into?: string | null;
@@ -703,15 +728,20 @@ export interface components {
              */
             exitBuffer?: number | null;
             /**
-             * @description The prefix of the objects whose values are the areas, in GeoJSON. It cannot change. With `silentMs` or `where`, it may be
-             *     omitted or empty.
+             * @description The prefix of the objects whose values are the areas, in GeoJSON. It cannot change. With `silentMs`, `where` or the kind
+             *     `report`, it may be omitted or empty.
              */
             fences?: string;
             /** @description Up to eight fields of a subject's value that its events carry. A dot leads to a nested field. */
             fields?: string[] | null;
             /**
+             * @description The hours in which an alert applies, by the time of each report: `Mon-Fri 06:00-19:00; Sat 08:00-12:00`, or the same after
+             *     `outside`. It needs `timeZone`.
+             */
+            hours?: string | null;
+            /**
              * @description The kinds of events, by default all that apply: `enter` and `exit` with `fences` and in an alert, `dwell` with `dwellMs`, and
-             *     `silent` and `resumed` with `silentMs`.
+             *     `silent` and `resumed` with `silentMs`. Only if it is named, `report` has an event for each safe report whose own fields meet `where`.
              */
             kinds?: string[] | null;
             /** @description A property of the fences. Each fence then applies only to the subjects that this property names, as an id or a list of ids. */
@@ -732,6 +762,10 @@ export interface components {
             silentMs?: number | null;
             /** @description The prefix of the objects that move. It cannot change. */
             subjects: string;
+            /** @description The zone of `hours`: a name such as `Europe/Berlin`, or an offset. */
+            timeZone?: string | null;
+            /** @description A second condition. An alert then ends once this one holds, instead of once `where` ceases to. */
+            until?: string | null;
             /** @description The URL to which each event is posted. Its host must be in `triggers.webhookHosts`. */
             webhook?: string | null;
             /**
@@ -739,6 +773,13 @@ export interface components {
              * @description Maximum number of each node's requests in flight, 1 to 256; default 32.
              */
             webhookConcurrency?: number | null;
+            /**
+             * @description Up to eight headers of the webhook's requests, such as `Authorization`. Only an admin's snapshot has their values. Default: the present
+             *     ones if the URL stays.
+             */
+            webhookHeaders?: {
+                [key: string]: string;
+            } | null;
             /** @description How long the receiver may take for a response, `1s` to `60s`; default `15s`. */
             webhookTimeout?: string | null;
             /**
@@ -1056,6 +1097,8 @@ export interface components {
             fences: string;
             /** @description The fields of a subject's value that its events carry; absent if there are none. */
             fields?: string[] | null;
+            /** @description The hours in which an alert applies. */
+            hours?: string | null;
             /**
              * Format: int64
              * @description The number of objects with the prefix of the fences that are no areas.
@@ -1096,12 +1139,16 @@ export interface components {
             stuckCount?: number | null;
             /** @description The prefix of the objects that move. */
             subjects: string;
+            /** @description Their zone. */
+            timeZone?: string | null;
+            /** @description The condition that ends an alert. */
+            until?: string | null;
             /**
              * Format: int64
-             * @description The number of unacknowledged events.
+             * @description The number of unacknowledged events, of the subjects that the caller's grant covers.
              */
             waiting: number;
-            /** @description Why `where` may not mean what was intended. Only the response to a PUT has these. */
+            /** @description Why `where` or `until` may not mean what was intended. Only the response to a PUT has these. */
             warnings?: string[] | null;
             /** @description The URL to which each event is posted. Only an admin sees it. */
             webhook?: string | null;
@@ -1112,6 +1159,8 @@ export interface components {
             webhookConcurrency?: number | null;
             /** @description Why the last request to the webhook has failed, unless one has succeeded since. */
             webhookError?: string | null;
+            /** @description The names of the webhook's headers; absent if there are none. */
+            webhookHeaderNames?: string[] | null;
             /** @description How long the webhook's receiver may take for a response. */
             webhookTimeout?: string | null;
             /** @description The condition on a subject's value. */
@@ -1120,7 +1169,7 @@ export interface components {
         /** @description An event of a trigger. */
         TriggerEvent: {
             /**
-             * @description `moved`, `filter`, `area`, `deleted`, `expired`, `stayed` or `timeout`. For `gap`: `adopted` or `merged`. For
+             * @description `moved`, `filter`, `area`, `deleted`, `expired`, `stayed`, `timeout` or `reported`. For `gap`: `adopted` or `merged`. For
              *     `dropped`: `limit`, `retention` or `overlap`.
              */
             cause: string;
@@ -1131,14 +1180,19 @@ export interface components {
             count?: number | null;
             /** @description The id of the fence; only for `enter`, `exit` and `dwell`, and not in an alert. */
             fence?: string | null;
-            /** @description The trigger's `fields` that the subject's value had, by name. */
+            /** @description The trigger's `fields` that the subject's value had, by name. For `report`, those of the report itself. */
             fields?: Record<string, unknown> | null;
             /** @description True if some were left out, because the fields may have 512 bytes. */
             fieldsTruncated?: boolean | null;
+            /**
+             * Format: int64
+             * @description For `dropped`, the time of the earliest report among those. The history has their positions.
+             */
+            from?: number | null;
             /** @description The same in every delivery of this event, and never that of another. */
             id: string;
             /**
-             * @description `enter`, `exit`, `dwell`, `silent` or `resumed`; `gap` if events of the subject may be missing or repeated here; `dropped` if
+             * @description `enter`, `exit`, `dwell`, `silent`, `resumed` or `report`; `gap` if events of the subject may be missing or repeated here; `dropped` if
              *     some were dropped at a limit.
              */
             kind: string;
@@ -1160,6 +1214,11 @@ export interface components {
              * @description When it happened, in Unix milliseconds; for a move, its `recordedAt`.
              */
             time: number;
+            /**
+             * Format: int64
+             * @description The time of the latest.
+             */
+            to?: number | null;
             /** @description The trigger's name. */
             trigger: string;
         };
@@ -1193,6 +1252,14 @@ export interface components {
              * @description The end, at which the next item starts.
              */
             end: number;
+            /** @description The first 16 of the request's `fences` that contain a stop's centre; absent if there are none. */
+            fences?: string[] | null;
+            /** @description True if further fences contain it. */
+            fencesTruncated?: boolean | null;
+            /** @description The recorded fields that the object has reported, by name; absent if there are none. */
+            fields?: {
+                [key: string]: components["schemas"]["FieldSummary"];
+            } | null;
             /** @description The first position. A stop has its centre as both, which its trips share. */
             first: components["schemas"]["TripPosition"];
             /** @description The object's id. */
@@ -1223,6 +1290,8 @@ export interface components {
             items: components["schemas"]["Trip"][];
             /** @description The `cursor` of the next page; null on the last page. */
             next?: string | null;
+            /** @description Names the first 20 objects under `fences` that are no areas, or says that there is no object. */
+            warnings?: string[] | null;
         };
         /** @description The first or last position of a part of a track. */
         TripPosition: {
@@ -1243,6 +1312,11 @@ export interface components {
             cutAtEnd: boolean;
             /** @description Whether the visit may have begun earlier: the range, the start of the track or a gap cuts it. */
             cutAtStart: boolean;
+            /**
+             * Format: double
+             * @description How far the object has moved between the start and the end. On Earth, in metres.
+             */
+            distance: number;
             /**
              * Format: int64
              * @description When it left, or where the visit is cut. A gap that ends outside the area ends the visit at the gap's start.

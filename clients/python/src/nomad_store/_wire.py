@@ -164,6 +164,14 @@ class FeatureProperties(TypedDict):
     version: str
 
 
+class FieldSummary(TypedDict):
+    falseMs: NotRequired[int | None]
+    first: NotRequired[Any]
+    last: NotRequired[Any]
+    stopTrueMs: NotRequired[int | None]
+    trueMs: NotRequired[int | None]
+
+
 Flow = TypedDict(
     'Flow',
     {
@@ -479,6 +487,7 @@ class NewTrigger(TypedDict):
     exitBuffer: NotRequired[float | None]
     fences: NotRequired[str]
     fields: NotRequired[list[str] | None]
+    hours: NotRequired[str | None]
     kinds: NotRequired[list[str] | None]
     pairBy: NotRequired[str | None]
     retention: NotRequired[str | None]
@@ -486,8 +495,11 @@ class NewTrigger(TypedDict):
     secretOverlap: NotRequired[str | None]
     silentMs: NotRequired[int | None]
     subjects: str
+    timeZone: NotRequired[str | None]
+    until: NotRequired[str | None]
     webhook: NotRequired[str | None]
     webhookConcurrency: NotRequired[int | None]
+    webhookHeaders: NotRequired[dict[str, str]]
     webhookTimeout: NotRequired[str | None]
     where: NotRequired[str | None]
 
@@ -874,6 +886,7 @@ class Trigger(TypedDict):
     fenceCount: int
     fences: str
     fields: NotRequired[list[str] | None]
+    hours: NotRequired[str | None]
     invalidFenceCount: int
     invalidFences: list[InvalidFence]
     kinds: list[str]
@@ -888,29 +901,38 @@ class Trigger(TypedDict):
     stuck: NotRequired[list[StuckSubject] | None]
     stuckCount: NotRequired[int | None]
     subjects: str
+    timeZone: NotRequired[str | None]
+    until: NotRequired[str | None]
     waiting: int
     warnings: NotRequired[list[str] | None]
     webhook: NotRequired[str | None]
     webhookConcurrency: NotRequired[int | None]
     webhookError: NotRequired[str | None]
+    webhookHeaderNames: NotRequired[list[str] | None]
     webhookTimeout: NotRequired[str | None]
     where: NotRequired[str | None]
 
 
-class TriggerEvent(TypedDict):
-    cause: str
-    count: NotRequired[int | None]
-    fence: NotRequired[str | None]
-    fields: NotRequired[dict[str, Any] | None]
-    fieldsTruncated: NotRequired[bool | None]
-    id: str
-    kind: str
-    position: NotRequired[Point | None]
-    positionDetail: NotRequired[str | None]
-    sequence: int
-    subject: str
-    time: int
-    trigger: str
+TriggerEvent = TypedDict(
+    'TriggerEvent',
+    {
+        'cause': str,
+        'count': NotRequired[int | None],
+        'fence': NotRequired[str | None],
+        'fields': NotRequired[dict[str, Any] | None],
+        'fieldsTruncated': NotRequired[bool | None],
+        'from': NotRequired[int | None],
+        'id': str,
+        'kind': str,
+        'position': NotRequired[Point | None],
+        'positionDetail': NotRequired[str | None],
+        'sequence': int,
+        'subject': str,
+        'time': int,
+        'to': NotRequired[int | None],
+        'trigger': str,
+    },
+)
 
 
 class TriggerEvents(TypedDict):
@@ -929,9 +951,32 @@ class TripPosition(TypedDict):
     y: float
 
 
+class TripTotal(TypedDict):
+    day: NotRequired[str | None]
+    distance: float
+    fields: dict[str, FieldSummary]
+    gapMs: int
+    gaps: int
+    id: NotRequired[str | None]
+    maxSpeed: float
+    month: NotRequired[str | None]
+    objects: int
+    stopMs: int
+    stops: int
+    straightDistance: float
+    tripMs: int
+    trips: int
+
+
+class TripTotalPage(TypedDict):
+    items: list[TripTotal]
+    next: NotRequired[str | None]
+
+
 class Visit(TypedDict):
     cutAtEnd: bool
     cutAtStart: bool
+    distance: float
     end: int
     fence: NotRequired[str | None]
     id: str
@@ -940,6 +985,25 @@ class Visit(TypedDict):
 
 class VisitPage(TypedDict):
     items: list[Visit]
+    next: NotRequired[str | None]
+    warnings: NotRequired[list[str] | None]
+
+
+class VisitTotal(TypedDict):
+    cut: int
+    day: NotRequired[str | None]
+    distance: float
+    durationMs: int
+    fence: NotRequired[str | None]
+    id: NotRequired[str | None]
+    longestMs: int
+    month: NotRequired[str | None]
+    objects: int
+    visits: int
+
+
+class VisitTotalPage(TypedDict):
+    items: list[VisitTotal]
     next: NotRequired[str | None]
     warnings: NotRequired[list[str] | None]
 
@@ -1362,6 +1426,9 @@ class Trip(TypedDict):
     cutAtStart: bool
     distance: float
     end: int
+    fences: NotRequired[list[str] | None]
+    fencesTruncated: NotRequired[bool | None]
+    fields: NotRequired[dict[str, FieldSummary]]
     first: TripPosition
     id: str
     kind: str
@@ -1374,6 +1441,7 @@ class Trip(TypedDict):
 class TripPage(TypedDict):
     items: list[Trip]
     next: NotRequired[str | None]
+    warnings: NotRequired[list[str] | None]
 
 
 class WatchEvent(TypedDict):
