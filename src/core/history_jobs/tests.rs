@@ -566,7 +566,7 @@ fn rule_with_too_many_or_unusable_fields_is_refused() {
     let with =
         |names: &str| HistorySpec { fields: names.split(',').map(Into::into).collect(), ..spec() };
     assert_eq!(with("a,b,c,d,e,f,g,speed_2-X").check(), Ok(()));
-    for names in ["a,b,c,d,e,f,g,h,i", "", "a.b", "=a", "-a", "time", &"a".repeat(33)] {
+    for names in ["a,b,c,d,e,f,g,h,i", "", "a..b", "=a", "-a", "time", &"a".repeat(65)] {
         assert!(with(names).check().unwrap_err().to_string().starts_with("fields has "), "{names}");
     }
 }

@@ -276,7 +276,7 @@ async fn fields_of_each_report_are_shown_in_every_format_and_restored() {
     // The second report is late, so its patch is not applied.
     let reports = json!([
         report(time_ms, json!({ "speed": 13.25, "on": true, "driver": 7 })),
-        report(time_ms - 10_000, json!({ "speed": 4, "on": "yes" })),
+        report(time_ms - 10_000, json!({ "speed": 4, "on": ["yes"] })),
     ]);
     let http = node.http();
     let call = http.call("POST", "/nomad/v1/positions?upsert=true").header("nomad-mode", "safe");

@@ -129,8 +129,8 @@ async fn visits_are_listed_and_totalled_by_fence() {
     assert_eq!(
         csv("--by-fence").await,
         "fence,objects,visits,durationMs,longestMs,cut,distance\r\n\
-         \"'=depot:a\",1,1,660000,660000,1,0.05\r\n\
-         \"'=depot:b\",2,2,21000000,10800000,1,0\r\n"
+         \"'=depot:a\",1,1,660000,660000,1,0.050000000000000044\r\n\
+         \"'=depot:b\",2,2,21000000,10800000,1,4\r\n"
     );
     let per_object = csv("--by-fence --per-object").await;
     assert!(

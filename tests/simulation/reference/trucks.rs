@@ -45,8 +45,8 @@ struct Truck {
     position_ms: u64,
     heartbeat_ms: u64,
     attributes: Map<String, Value>,
-    /// The alerts that hold.
-    alerts: BTreeSet<&'static str>,
+    /// The alerts that hold, each with the time of its entry if a position has dated that.
+    alerts: BTreeMap<&'static str, Option<u64>>,
     /// The fields that the sample of each time may have. A resend has its own.
     samples: BTreeMap<u64, Vec<Value>>,
 }
@@ -170,7 +170,7 @@ impl Program {
                 ("alarm", 0.25, json!(random.pick(&["sos", "tow"]))),
             ];
             let given = attributes.into_iter().filter(|(_, chance, _)| random.chance(*chance));
-            let x = random.chance(0.85).then(|| 1.0 + random.below(4) as f64);
+            let x = random.chance(0.85).then(|| 1.0 + random.below(4) as f64 / 1_000.0);
             reports.push(Report {
                 truck: name,
                 time_ms: last_ms + MINUTE_MS * (6 + random.below(100) as u64),
@@ -235,12 +235,18 @@ impl Program {
         for (alert, holds) in
             [("speeding", speeding), ("after-hours", Some(is_running && !is_working))]
         {
-            let kind = match holds {
-                Some(true) if truck.alerts.insert(alert) => "enter",
-                Some(false) if truck.alerts.remove(alert) => "exit",
-                _ => continue,
-            };
-            expect(alert, json!([kind, dated_ms, null]));
+            match (holds, truck.alerts.get(alert).copied()) {
+                (Some(true), None) => {
+                    truck.alerts.insert(alert, dated_ms);
+                    expect(alert, json!(["enter", dated_ms, null]));
+                }
+                (Some(false), Some(entered_ms)) => {
+                    truck.alerts.remove(alert);
+                    // An exit is never dated before its entry, which may have the node's time.
+                    expect(alert, json!(["exit", entered_ms.and(dated_ms), null]));
+                }
+                _ => {}
+            }
         }
     }
 

@@ -257,7 +257,7 @@ async fn verbs_admit_no_call_about_the_node() {
         "GroupLedger",
         "PeerService/",
         "/triggers/",
-        "TriggerEvents",
+        "Trigger",
         "/history",
         "History",
         "GetTrip",
@@ -267,7 +267,7 @@ async fn verbs_admit_no_call_about_the_node() {
     ];
     for (_, call) in rows() {
         // Any caller may list the rules, and sees those of its grants.
-        let lists_rules = ["/history/rules", "/backup/history", "ListHistoryRules"]
+        let lists_rules = ["/history/rules", "/backup/history", "ListHistoryRules", "ListTriggers"]
             .iter()
             .any(|end| call.ends_with(end));
         let is_about_node =
