@@ -6,6 +6,7 @@ use super::now_ms;
 use crate::support::{
     RESPONSE_TIMEOUT, assert_mentions, cli::nomad, eventually, grpc, http::Http, node::Node,
 };
+use nomad_core::model::time::UnixMs;
 use nomad_proto::spatial::{
     GetTripTotalsRequest, GetTripsRequest, HistoryQuery,
     spatial_service_client::SpatialServiceClient,
@@ -259,6 +260,13 @@ async fn vehicle_data_is_recorded_exported_and_totalled_through_each_interface()
         &run(&format!("{show} gpx")).await.text(),
         "<nomad:driver>=&lt;Ada&gt;</nomad:driver>",
     );
+
+    // The first noon in UTC is the next day's midnight in this zone.
+    let date = |days: u64| UnixMs(noons[0] + days * 86_400_000).to_string()[..10].to_owned();
+    let local = format!("prefix=van:&by=day&timeZone=%2B12:00&from={}&to={}", date(1), date(2));
+    let days = http.get(&format!("/nomad/v1/history/trips/totals?{local}")).await.ok();
+    let [day] = &days["items"].as_array().unwrap()[..] else { panic!("{days}") };
+    assert!(day["day"] == date(1) && day["fields"]["ignition"]["trueMs"] == 600_000, "{day}");
 
     let search = format!("prefix=van:&from={}&by=object,day", noons[0]);
     let rest = http

@@ -31,6 +31,7 @@ use nomad_core::{
         FieldSums, Grouping, HistoryPage, HistoryQuery, Period, Total, TripOptions, TripSums,
         VisitAreas, VisitSums,
     },
+    model::time_zone,
 };
 use nomad_service::Frontend;
 
@@ -43,7 +44,7 @@ parameters! {
         /// `month`, the range may have 367 days.
         #[cfg_attr(test, param(example = "object,day"))]
         "by" => by: Option<String> = query,
-        /// The zone of the days and months: a name such as `Europe/Berlin`, or an offset. Default: UTC.
+        /// The zone of the days and months, and of a date in `from` or `to`: a name such as `Europe/Berlin`, or an offset. Default: UTC.
         #[cfg_attr(test, param(example = "UTC"))]
         "timeZone" => time_zone: Option<String> = query,
         /// With `csv`, one response has the rows of all pages. If a later page fails, the response is aborted.
@@ -286,8 +287,17 @@ impl Totals {
 
 async fn respond(call: &mut Call, request: &RestRequest, items: Items) -> RestResult {
     let TotalsQuery { by, time_zone, is_csv } = TotalsQuery::read(request)?;
+    let mut query = search::history_query(request)?;
+    if let Some(Ok(zone)) = time_zone.as_deref().map(time_zone::parse) {
+        for (name, time) in [("from", &mut query.from), ("to", &mut query.to)] {
+            let date = request.query(name)?.filter(|text| text.len() == "2026-05-17".len());
+            if let Some(Ok(midnight)) = date.map(|date| date.parse()) {
+                *time = Some(time_zone::first_instant(midnight, &zone));
+            }
+        }
+    }
     let grouping = history_search::grouping(by, time_zone)?;
-    let mut totals = Totals { query: search::history_query(request)?, grouping, items };
+    let mut totals = Totals { query, grouping, items };
     if is_csv != Some(true) {
         return Ok(response::json_text(http::StatusCode::OK, totals.page(call).await?));
     }
