@@ -11,6 +11,7 @@ const SCHEMAS = [
   "AskedArea", "BatchResults", "Groups", "Identity", "Incremented", "NewIncrement", "NewPosition", "NewTrigger",
   "ObjectPage", "PlacePage", "Problem", "TransactionOperation", "Trigger", "TriggerEvents", "WatchEvent", "World",
   "Forgetting", "HistoryErasure", "HistoryPage", "HistoryRule", "NewHistoryRule", "TripPage", "VisitPage",
+  "TripTotalPage", "VisitTotalPage",
 ];
 
 /** @returns {Promise<string>} the types of the wire format */

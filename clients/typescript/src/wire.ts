@@ -1306,6 +1306,76 @@ export interface components {
              */
             y: number;
         };
+        /** @description The sums of trips, stops and gaps. An item counts in the period in which it begins; its time and distance are divided. */
+        TripTotal: {
+            /** @description The day, such as `2026-05-17`, in totals by day. */
+            day?: string | null;
+            /**
+             * Format: double
+             * @description That of all items, gaps included. On Earth, in metres.
+             */
+            distance: number;
+            /** @description The recorded fields, by name. A total of several objects has only the times of truth values. */
+            fields: {
+                [key: string]: components["schemas"]["FieldSummary"];
+            };
+            /**
+             * Format: int64
+             * @description Their time.
+             */
+            gapMs: number;
+            /**
+             * Format: int64
+             * @description The number of gaps.
+             */
+            gaps: number;
+            /** @description The object's id, in totals by object. */
+            id?: string | null;
+            /**
+             * Format: double
+             * @description The highest speed of a trip, per second.
+             */
+            maxSpeed: number;
+            /** @description The month, such as `2026-05`, in totals by month. */
+            month?: string | null;
+            /**
+             * Format: int64
+             * @description The number of objects with such items.
+             */
+            objects: number;
+            /**
+             * Format: int64
+             * @description Their time.
+             */
+            stopMs: number;
+            /**
+             * Format: int64
+             * @description The number of stops.
+             */
+            stops: number;
+            /**
+             * Format: double
+             * @description The part of `distance` that is a straight line across silences.
+             */
+            straightDistance: number;
+            /**
+             * Format: int64
+             * @description Their time.
+             */
+            tripMs: number;
+            /**
+             * Format: int64
+             * @description The number of trips.
+             */
+            trips: number;
+        };
+        /** @description A page of the totals of trips. */
+        TripTotalPage: {
+            /** @description By object, and then by period; a range of over 32 days goes month by month. There may be none although another page follows. */
+            items: components["schemas"]["TripTotal"][];
+            /** @description The `cursor` of the next page; null on the last page. */
+            next?: string | null;
+        };
         /** @description An object's stay in an area. */
         Visit: {
             /** @description Whether the visit may have lasted longer: the range, the end of the track or a gap cuts it. */
@@ -1336,6 +1406,56 @@ export interface components {
         VisitPage: {
             /** @description By object, then by start, and then by fence. There may be none although another page follows. */
             items: components["schemas"]["Visit"][];
+            /** @description The `cursor` of the next page; null on the last page. */
+            next?: string | null;
+            /** @description Names the first 20 objects under `fences` that are no areas, or says that there is no object. */
+            warnings?: string[] | null;
+        };
+        /** @description The sums of visits. One that spans several periods counts in each, as a visit that is cut. */
+        VisitTotal: {
+            /**
+             * Format: int64
+             * @description The number of those that may have been longer.
+             */
+            cut: number;
+            /** @description The day, such as `2026-05-17`, in totals by day. */
+            day?: string | null;
+            /**
+             * Format: double
+             * @description How far the objects have moved during them. On Earth, in metres.
+             */
+            distance: number;
+            /**
+             * Format: int64
+             * @description Their time.
+             */
+            durationMs: number;
+            /** @description The fence's id, in totals by fence. */
+            fence?: string | null;
+            /** @description The object's id, in totals by object. */
+            id?: string | null;
+            /**
+             * Format: int64
+             * @description The time of the longest.
+             */
+            longestMs: number;
+            /** @description The month, such as `2026-05`, in totals by month. */
+            month?: string | null;
+            /**
+             * Format: int64
+             * @description The number of objects with such visits.
+             */
+            objects: number;
+            /**
+             * Format: int64
+             * @description The number of visits.
+             */
+            visits: number;
+        };
+        /** @description A page of the totals of visits. */
+        VisitTotalPage: {
+            /** @description In the order of the totals of trips, and then by fence. There may be none although another page follows. */
+            items: components["schemas"]["VisitTotal"][];
             /** @description The `cursor` of the next page; null on the last page. */
             next?: string | null;
             /** @description Names the first 20 objects under `fences` that are no areas, or says that there is no object. */

@@ -23,7 +23,7 @@ async fn feed_has_each_safe_report_and_names_the_times_of_those_that_it_drops() 
     send_moves(&http, "safe", json!([report(5)])).await;
     send_moves(&http, "safe", json!([report(3)])).await;
     nomad(["heartbeat", "van:1"]).on(&node).ok().await;
-    nomad(["put", "van:1", r#"{"load":9}"#, "--at", "2,2"]).on(&node).ok().await;
+    nomad(["put", "van:1", r#"{"load":9}"#, "--at", "2,2", "--replace"]).on(&node).ok().await;
     nomad(["patch", "van:1", r#"{"load":0}"#]).on(&node).ok().await;
     let events = consume(&http, 4).await;
     let shown = events.iter().map(|it| json!([it["position"]["x"], it["fields"]["load"]]));
