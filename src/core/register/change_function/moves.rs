@@ -472,9 +472,11 @@ fn record_moves(
         let time = recorded_at.or(moved.heartbeat.map(|_| now)).or(issued.map(hlc::to_wall));
         let Some(time) = time else { continue };
         update.record_move(moved, time, || {
-            let own = states
+            // Before a repeat, the states of other changes have its position too.
+            let mut own = states
                 .iter()
-                .find(|it| issued.is_some() && it.value.position_version() == issued)?;
+                .filter(|it| it.times.report == recorded_at && !it.times.is_only_alarm);
+            let own = own.find(|it| issued.is_some() && it.value.position_version() == issued)?;
             Some(&*own.value.object()?.value)
         });
         if moved.accepted.is_none() && (moved.report.is_some() || moved.heartbeat.is_some()) {
