@@ -277,7 +277,7 @@ def gateway(tmp_path):
 
 
 def test_forwarded_position_fires_the_trigger_of_the_manual(gateway):
-    [script] = blocks("docs/use/hardware.md", "sh")
+    [script, _] = blocks("docs/use/hardware.md", "sh")
     assert run_script(script, gateway) == 3
 
 

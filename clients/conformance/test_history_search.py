@@ -91,7 +91,9 @@ def test_visits_to_fences_and_to_each_kind_of_area_span_pages(client: Driver, va
     for id, shape in sites.items():
         client.put(id=id, value=json.dumps(shape), contentType="application/geo+json")
     first, last = sites
-    assert client.visits(id=van, fences=client.id("site:"), pageSize=1, **RANGE) == [
+    found = client.visits(id=van, fences=client.id("site:"), pageSize=1, **RANGE)
+    assert [it.pop("distance") for it in found] == [2, 0]
+    assert found == [
         dict(id=van, fence=first, start=at(0), end=at(140), cutAtStart=True, cutAtEnd=False),
         dict(id=van, fence=last, start=at(980), end=at(1100), cutAtStart=False, cutAtEnd=True),
     ]
