@@ -325,7 +325,7 @@ def feed(args: argparse.Namespace) -> None:
         rule = {"subjects": "vehicle:", "kinds": ["report"], "fields": ["n"], "webhook": receiver.url}
         send(network, [report(truck, (1, 1), recordedAt=int(time.time() * 1_000)) for truck in range(trucks)])
         response = network.nodes[0].request("PUT", TRIGGER, json.dumps(rule).encode())
-        check(response.status == 201 and response.json()["ready"], str(response))
+        check(response.status == 201 and json.loads(response.body)["ready"], str(response))
         ticks = round(seconds / tick_s)
         count = ticks * per_tick
 
