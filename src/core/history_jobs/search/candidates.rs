@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     naming::BEYOND_MAX,
-    query::{CONTEXT_MS, RANGE_MS_MAX},
+    query::{CONTEXT_MS, RANGE_MS_MAX, TOTALS_DAYS_MAX},
 };
 use crate::{
     history::{Hour, TimeRange, segment::HOUR_MS},
@@ -22,7 +22,8 @@ const SUBJECTS_MAX: usize = 2_000;
 const ENTRIES_MAX: usize = 50_000;
 /// A range may end in the future, and covers parts of two hours.
 pub(super) const HOURS_MAX: usize = (RANGE_MS_MAX / HOUR_MS) as usize + 24;
-const CONTEXT_HOURS: usize = (2 * CONTEXT_MS / HOUR_MS) as usize;
+/// The context of a month's totals is that of their whole range.
+const CONTEXT_HOURS_MAX: usize = ((TOTALS_DAYS_MAX + 1) * 24 + 2 * CONTEXT_MS / HOUR_MS) as usize;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum CandidateSource {
@@ -179,7 +180,7 @@ impl CandidateQuery {
                 range.within(self.range) == Some(*range) && are_valid(near)
             }
         };
-        (1..=HOURS_MAX + CONTEXT_HOURS).contains(&self.hour_count())
+        (1..=CONTEXT_HOURS_MAX).contains(&self.hour_count())
             && is_source_valid
             && (1..=self.limit_max()).contains(&self.limit)
             && ObjectId::parse(&self.prefix).is_ok()

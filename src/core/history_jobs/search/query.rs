@@ -20,6 +20,8 @@ const ITEMS_DEFAULT: usize = 1_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 pub(super) const RANGE_DAYS_MAX: u64 = 32;
 pub(super) const RANGE_MS_MAX: u64 = RANGE_DAYS_MAX * DAY_MS;
+/// The longest range of totals by day or by month, which are searched in several ranges.
+pub(super) const TOTALS_DAYS_MAX: u64 = 367;
 /// How far before and after its range a search may read: a long weekend.
 pub(super) const CONTEXT_MS: u64 = 4 * DAY_MS;
 pub(super) const ACCURACY_DEFAULT_M: f64 = 100.0;
@@ -115,6 +117,12 @@ pub(super) fn refused_cursor(text: &str) -> TriggerError {
 /// A range without a given end reaches beyond the present, since clocks may be ahead.
 pub(super) fn is_within_days(range: TimeRange, days: u64) -> bool {
     range.to.0.checked_sub(range.from.0).is_some_and(|ms| ms <= days * DAY_MS + 2 * AHEAD_MS_MAX)
+}
+
+/// Returns the times whose samples may count in a range.
+pub(super) fn context_of(range: TimeRange, now: UnixMs) -> TimeRange {
+    let TimeRange { from, to } = range.widened(CONTEXT_MS);
+    TimeRange { from, to: to.min(UnixMs(now.0 + 2 * AHEAD_MS_MAX)).max(range.to) }
 }
 
 /// A valid query.
@@ -242,8 +250,7 @@ impl HistoryQuery {
         let max_accuracy = bound("maxAccuracy", self.max_accuracy, ACCURACY_DEFAULT_M)?;
         let spike_speed = bound("spikeSpeed", self.spike_speed, SPIKE_SPEED_DEFAULT_M_S)?;
         let Cursor { range, start, after } = cursor(&self)?;
-        let mut context = range.widened(CONTEXT_MS);
-        context.to = context.to.min(UnixMs(now.0 + 2 * AHEAD_MS_MAX)).max(range.to);
+        let context = context_of(range, now);
         let subjects = self.subjects;
         let has_calendars = true;
         Ok(Search {

@@ -456,6 +456,43 @@ fn search_by_prefix_finds_a_van_that_is_silent_for_the_whole_range_up_to_the_lim
 }
 
 #[test]
+fn totals_of_several_months_have_a_silence_of_any_length_within_their_range() {
+    fn total_ms<S: Sums, A: Divisible<Item = S::Item>>(
+        stored: &mut Stored,
+        mut query: HistoryQuery,
+        analysis: impl Fn() -> A,
+        time_ms: impl Fn(&S) -> u64,
+    ) -> u64 {
+        let now = UnixMs(START + 9_000 * HOUR_MS);
+        let mut total_ms = 0;
+        loop {
+            let grouping = Grouping::parse("object,month").unwrap();
+            let (totalling, mut search) =
+                Totalling::<S>::begin(query.clone(), grouping, Geometry::Earth, now).unwrap();
+            search.has_calendars = stored.has_calendars;
+            let mut page = stored.page(&totalling.analysis(analysis()), &search);
+            totalling.finish(&search, &mut page);
+            total_ms += page.items.iter().map(|it| time_ms(&it.sums)).sum::<u64>();
+            query.cursor = page.next;
+            if query.cursor.is_none() {
+                return total_ms;
+            }
+        }
+    }
+    for (silence_h, days, max_accuracy) in
+        [(900, 40, None), (2_000, 367, None), (2_000, 90, Some(50.0)), (8_700, 367, None)]
+    {
+        let (mut stored, _) = silent_at_depot(silence_h);
+        let query = HistoryQuery { max_accuracy, ..hours(0, 24 * days) };
+        let trips = || Trips::new(Geometry::Earth, TripOptions::default()).unwrap();
+        let stop_ms = total_ms(&mut stored, query.clone(), trips, |it: &TripSums| it.stop_ms);
+        let depot = || silent_at_depot(silence_h).1;
+        let visit_ms = total_ms(&mut stored, query, depot, |it: &VisitSums| it.duration_ms);
+        assert_eq!([stop_ms, visit_ms].map(|it| (it + 60_000) / HOUR_MS), [silence_h; 2]);
+    }
+}
+
+#[test]
 fn search_passes_days_of_outliers_in_parts_and_continues_after_them() {
     let mut day = Day::new(0, 60, FILTERED);
     day.rest(72 * 3_600);

@@ -4,7 +4,8 @@ use std::ops::Range;
 
 use super::{
     Areas, Candidate, CandidatePage, CandidateQuery, CandidateSource, Search,
-    candidates::AREAS_MAX, query::ACCURACY_DEFAULT_M,
+    candidates::AREAS_MAX,
+    query::{ACCURACY_DEFAULT_M, CONTEXT_MS},
 };
 use crate::{
     access::IdRange,
@@ -86,10 +87,9 @@ impl Scan {
         let source = match search.has_calendars {
             true => CandidateSource::Calendars {
                 // A calendar's evidence consists of the fixes that count by default.
-                range: match search.max_accuracy < ACCURACY_DEFAULT_M {
-                    true => search.context,
-                    false => search.range,
-                },
+                range: (search.context.within(search.range.widened(CONTEXT_MS)))
+                    .filter(|_| search.max_accuracy < ACCURACY_DEFAULT_M)
+                    .unwrap_or(search.range),
                 near: areas.map(|it| few(&it.near)).unwrap_or_default(),
             },
             false => CandidateSource::Segments,

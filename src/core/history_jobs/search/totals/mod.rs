@@ -16,7 +16,10 @@ pub use self::{
 };
 use super::{
     Cuts, HistoryPage, HistoryQuery, Item, ItemKey, Search, SubjectItems,
-    query::{Cursor, RANGE_DAYS_MAX, decode_cursor, encode_cursor, is_within_days, refused_cursor},
+    query::{
+        Cursor, RANGE_DAYS_MAX, TOTALS_DAYS_MAX, context_of, decode_cursor, encode_cursor,
+        is_within_days, refused_cursor,
+    },
 };
 use crate::{
     history::TimeRange,
@@ -25,8 +28,6 @@ use crate::{
     world::Geometry,
 };
 
-/// The longest range of totals by day or by month.
-const DAYS_MAX: u64 = 367;
 /// Maximum size of the unfinished totals in a cursor. In base64, it leaves room in a request line of 8 KiB.
 const CURSOR_TOTALS_BYTES_MAX: usize = 3_000;
 
@@ -122,7 +123,7 @@ impl<S: Sums> Totalling<S> {
         }
         let zone = time_zone::of_request(grouping.time_zone.as_deref().unwrap_or("UTC"))?;
         let (days_max, remedy) = match grouping.period {
-            Some(_) => (DAYS_MAX, "total a longer time in several ranges"),
+            Some(_) => (TOTALS_DAYS_MAX, "total a longer time in several ranges"),
             None => (RANGE_DAYS_MAX, "total a longer time by day or by month"),
         };
         let is_own = |cursor: &TotalsCursor<S>| {
@@ -146,7 +147,10 @@ impl<S: Sums> Totalling<S> {
             }
         };
         let totalling = Self { grouping, zone, whole, window: search.range, shared };
-        Ok((totalling, query.check_at(geometry, now, |_| Ok(search))?))
+        let mut search = query.check_at(geometry, now, |_| Ok(search))?;
+        // A silence may reach through any number of windows.
+        search.context = context_of(whole, now);
+        Ok((totalling, search))
     }
 
     fn starts(&self) -> Vec<UnixMs> {
