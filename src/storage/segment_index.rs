@@ -10,10 +10,12 @@
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
+use bytes::Bytes;
+
 use super::{
     departures::Departures,
     reader::parse_id,
-    records::{RegisterRecord, register_keys},
+    records::{RegisterRecord, register_key, register_keys},
     table::RecordTable,
     unindexed::{self, Examined},
 };
@@ -122,6 +124,10 @@ impl<T: RecordTable> StoredIndex<'_, T> {
     ) -> Result<(), StoreError> {
         let CandidateQuery { prefix, start, .. } = self.query;
         let key = |subject| key(tag, hour, self.into, subject);
+        if let Some(subject) = self.query.only_subject() {
+            self.table.get(&key(subject))?.inspect(|record| _ = visit(subject, record));
+            return Ok(());
+        }
         self.table.visit_range(key(start.max(prefix)), end_of(key(prefix)), |key, record| match key
             .get(KEY_HEAD_BYTES + self.into.len()..)
             .map(str::from_utf8)
@@ -167,6 +173,14 @@ fn add_registers(
     query: &CandidateQuery,
     page: &mut CandidateBuilder<'_>,
 ) -> Result<(), StoreError> {
+    let add = |page: &mut CandidateBuilder<'_>, id: &ObjectId, record: &Bytes| {
+        let register = RegisterRecord::decode(id, record).ok();
+        page.add_register(id.as_str(), register.as_ref().map(|it| &it.lineage));
+    };
+    if let Some(id) = query.only_subject().and_then(|it| ObjectId::parse(it).ok()) {
+        table.get(&register_key(&id))?.inspect(|record| add(page, &id, record));
+        return Ok(());
+    }
     let start = query.start.as_str().max(&query.prefix);
     let mut shards = Vec::from_iter((0..SHARDS).map(|shard| {
         let key = |id: &str| [&register_keys(shard).0, id.as_bytes()].concat();
@@ -191,8 +205,7 @@ fn add_registers(
             page.end_before(id.as_str());
             break;
         }
-        let register = RegisterRecord::decode(&id, &record).ok();
-        page.add_register(id.as_str(), register.as_ref().map(|it| &it.lineage));
+        add(page, &id, &record);
         consumed = index..index + 1;
     }
     Ok(())

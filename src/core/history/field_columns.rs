@@ -59,6 +59,11 @@ impl FieldColumns {
         columns
     }
 
+    /// Makes room for this many samples.
+    pub(super) fn reserve(&mut self, len: usize) {
+        self.times.reserve_exact(len);
+    }
+
     /// Takes a field of the next sample.
     #[inline]
     pub(super) fn add_field(&mut self, name: &Arc<str>, value: &FieldValue) {
@@ -74,7 +79,9 @@ impl FieldColumns {
                 column.values.push(entry);
             }
             None => {
-                self.columns.push(Column { name: Arc::clone(name), values: vec![entry], has_truth })
+                let mut values = Vec::with_capacity(self.times.capacity() - self.times.len());
+                values.push(entry);
+                self.columns.push(Column { name: Arc::clone(name), values, has_truth });
             }
         }
     }
@@ -82,6 +89,10 @@ impl FieldColumns {
     #[inline]
     pub(super) fn end_sample(&mut self, time: UnixMs) {
         self.times.push(time);
+    }
+
+    pub(crate) fn has_fields(&self) -> bool {
+        !self.columns.is_empty()
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -55,14 +55,10 @@ impl fmt::Display for Hour {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let start = OffsetDateTime::from_unix_timestamp(self.0 as i64 * 3_600)
             .unwrap_or(OffsetDateTime::UNIX_EPOCH);
-        write!(
-            f,
-            "{:04}{:02}{:02}{:02}",
-            start.year(),
-            u8::from(start.month()),
-            start.day(),
-            start.hour()
-        )
+        let (year, month, day) = start.to_calendar_date();
+        let parts = [u8::from(month), day, start.hour()];
+        let digits = parts.into_iter().fold(i64::from(year), |sum, it| 100 * sum + i64::from(it));
+        write!(f, "{digits:010}")
     }
 }
 

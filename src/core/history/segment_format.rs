@@ -130,6 +130,9 @@ impl Segment {
         let bytes = &mut value.get(1..)?;
         let CompactHead { count, mut codec, .. } = CompactHead::take(bytes)?;
         let mut fixes = Vec::with_capacity(count.min(bytes.len()));
+        if let Some(columns) = &mut columns {
+            columns.reserve(fixes.capacity());
+        }
         for _ in 0..count {
             fixes.push(
                 codec

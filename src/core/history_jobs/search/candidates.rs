@@ -188,6 +188,11 @@ impl CandidateQuery {
             && self.areas.as_ref().is_none_or(are_valid)
     }
 
+    /// Returns the subject, if the query has room for only one.
+    pub fn only_subject(&self) -> Option<&str> {
+        self.end.as_deref()?.strip_suffix('\0').filter(|it| *it == self.start && self.covers(it))
+    }
+
     pub fn covers(&self, subject: &str) -> bool {
         subject.starts_with(&self.prefix)
             && *subject >= *self.start

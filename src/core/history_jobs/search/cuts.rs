@@ -14,18 +14,22 @@ impl Cuts {
     }
 
     /// Returns a range's part in each period.
+    #[inline]
     pub(super) fn split(
         &self,
         TimeRange { from, to }: TimeRange,
     ) -> impl Iterator<Item = TimeRange> {
-        let inner =
-            self.0.iter().copied().skip(self.period_of(from)).take_while(move |cut| *cut < to);
-        inner
-            .chain([to])
-            .scan(from, |from, to| Some(TimeRange { from: std::mem::replace(from, to), to }))
+        let mut cuts = self.0.get(self.period_of(from)..).unwrap_or_default().iter();
+        let mut next = Some(from);
+        std::iter::from_fn(move || {
+            let from = next?;
+            next = cuts.next().copied().filter(|cut| *cut < to);
+            Some(TimeRange { from, to: next.unwrap_or(to) })
+        })
     }
 
     /// Returns the parts of a step that lie in a range, each with its share of the step's time.
+    #[inline]
     pub(super) fn shares(
         &self,
         [from, to]: &[Waypoint; 2],

@@ -175,7 +175,10 @@ impl TrackHours {
             if wider_from.or(wider_to).is_none() || widenings == WIDENINGS_MAX {
                 let hours =
                     self.since(before.end).take_while(|(_, it)| it.hour.range().from <= after.end);
-                timeline.fields = hours.filter_map(|(_, it)| it.fields.clone()).collect();
+                let fields = hours.filter_map(|(_, it)| it.fields.as_ref());
+                if fields.clone().any(|it| it.has_fields()) {
+                    timeline.fields = fields.cloned().collect();
+                }
                 return Ok(timeline);
             }
             widenings += 1;

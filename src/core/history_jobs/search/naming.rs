@@ -135,6 +135,9 @@ impl<'a> CandidateBuilder<'a> {
     fn update(&mut self, subject: &str, update: impl FnOnce(&mut Named)) -> bool {
         let found = match self.subjects.get(self.next) {
             Some(next) if next.id == subject => Ok(self.next),
+            None if self.subjects.last().is_none_or(|last| *last.id < *subject) => {
+                Err(self.subjects.len())
+            }
             _ => self.subjects.binary_search_by(|it| it.id.as_str().cmp(subject)),
         };
         let index = match found {
@@ -199,13 +202,12 @@ impl<'a> CandidateBuilder<'a> {
             [query.range.from, range.from, range.to, query.range.to].map(Hour::of);
         for start in Calendar::starts(first, last) {
             index.scan_calendars(start, |subject, calendar| {
-                let words = || calendar.stored(start).filter_map(|word| within(word, first, last));
-                if words().next().is_none() {
-                    return self.wants(subject);
-                }
+                let mut words = calendar.stored(start).filter_map(|word| within(word, first, last));
+                let Some(word) = words.next() else { return self.wants(subject) };
                 self.update(subject, |it| {
-                    words()
-                        .for_each(|(offset, bits)| it.candidate.stored.insert_bits(offset, bits));
+                    for (offset, bits) in [word].into_iter().chain(words) {
+                        it.candidate.stored.insert_bits(offset, bits);
+                    }
                     match query.areas {
                         Some(_) => it.calendars.push((start, calendar)),
                         None => it.candidate.selected.unite(&it.candidate.stored),

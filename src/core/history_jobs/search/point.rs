@@ -1,6 +1,9 @@
 //! Positions as Cartesian points. A distance then needs no trigonometry, and a mean is right across the antimeridian.
 
-use std::ops::{Add, Mul, Sub};
+use std::{
+    ops::{Add, Mul, Sub},
+    sync::LazyLock,
+};
 
 use crate::{
     model::position::Position,
@@ -11,6 +14,8 @@ use crate::{
 const CHORD_EXACT_M: f64 = 10_000.0;
 /// A mean on Earth is rounded to a centimetre.
 const STEPS_PER_DEGREE: f64 = 1e7;
+/// Up to this length, comparing all pairs is faster than a selection, whose branches noise makes unpredictable.
+const RANKED_LEN_MAX: usize = 16;
 
 /// On Earth, in metres from its centre.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -21,18 +26,40 @@ pub(super) struct Point {
 }
 
 /// Returns the lower median; 0 for no numbers.
+#[inline]
 pub(super) fn median(numbers: &mut [f64]) -> f64 {
-    let middle = numbers.len().checked_sub(1).map(|last| last / 2);
-    middle.map_or(0.0, |middle| *numbers.select_nth_unstable_by(middle, f64::total_cmp).1)
+    let Some(middle) = numbers.len().checked_sub(1).map(|last| last / 2) else { return 0.0 };
+    if numbers.len() > RANKED_LEN_MAX {
+        return *numbers.select_nth_unstable_by(middle, f64::total_cmp).1;
+    }
+    let rank = |number: f64| numbers.iter().filter(|it| **it < number).count();
+    let lower = numbers.iter().map(|&it| if rank(it) <= middle { it } else { f64::MIN });
+    lower.fold(f64::MIN, f64::max)
+}
+
+/// Returns the sine and the cosine of -180 to 180 degrees, from those of the nearest whole degree and a Taylor series for the rest.
+/// That takes less than half the time of `libm::sincos`.
+#[inline]
+fn sin_cos(degrees: f64) -> (f64, f64) {
+    static WHOLE: LazyLock<[(f64, f64); 361]> =
+        LazyLock::new(|| std::array::from_fn(|it| libm::sincos((it as f64 - 180.0).to_radians())));
+    let index = ((degrees + 180.5) as u16).min(360);
+    let (sin, cos) = WHOLE.get(usize::from(index)).copied().unwrap_or_default();
+    let rest = (degrees - (f64::from(index) - 180.0)).to_radians();
+    let square = rest * rest;
+    let sin_rest = rest + rest * square * (-1.0 / 6.0 + square * (1.0 / 120.0));
+    let cos_rest = 1.0 + square * (-0.5 + square * (1.0 / 24.0 - square * (1.0 / 720.0)));
+    (sin * cos_rest + cos * sin_rest, cos * cos_rest - sin * sin_rest)
 }
 
 impl Point {
+    #[inline]
     pub fn of(geometry: Geometry, at: Position) -> Self {
         if geometry == Geometry::Plane {
             return Self { x: at.x, y: at.y, z: 0.0 };
         }
-        let (sin_lon, cos_lon) = libm::sincos(at.x.to_radians());
-        let (sin_lat, cos_lat) = libm::sincos(at.y.to_radians());
+        let (sin_lon, cos_lon) = sin_cos(at.x);
+        let (sin_lat, cos_lat) = sin_cos(at.y);
         let parallel = EARTH_RADIUS_M * cos_lat;
         Self { x: parallel * cos_lon, y: parallel * sin_lon, z: EARTH_RADIUS_M * sin_lat }
     }
@@ -109,5 +136,35 @@ impl Mul<f64> for Point {
 
     fn mul(self, factor: f64) -> Self {
         Self { x: self.x * factor, y: self.y * factor, z: self.z * factor }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
+
+    use super::*;
+
+    #[test]
+    fn sine_and_cosine_are_those_of_the_library() {
+        let mut rng = SmallRng::seed_from_u64(1);
+        let random = (0..10_000).map(|_| rng.random_range(-180.0..=180.0));
+        for degrees in random.chain((-360..=360).map(|halves| f64::from(halves) / 2.0)) {
+            let (sin, cos) = sin_cos(degrees);
+            let expected = libm::sincos(degrees.to_radians());
+            assert!((sin - expected.0).abs().max((cos - expected.1).abs()) < 1e-15, "{degrees}");
+        }
+    }
+
+    #[test]
+    fn median_is_the_lower_middle_of_the_sorted_numbers() {
+        let mut rng = SmallRng::seed_from_u64(1);
+        for len in (0..=2 * RANKED_LEN_MAX).cycle().take(1_000) {
+            let mut numbers = Vec::from_iter((0..len).map(|_| f64::from(rng.random_range(-5..5))));
+            let found = median(&mut numbers.clone());
+            numbers.sort_by(f64::total_cmp);
+            let expected = numbers.get(len.saturating_sub(1) / 2).copied().unwrap_or(0.0);
+            assert_eq!(found, expected, "{numbers:?}");
+        }
     }
 }

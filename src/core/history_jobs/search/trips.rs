@@ -151,6 +151,7 @@ impl Part {
     }
 
     /// Extends the part by a range in one period, and returns the piece of that period.
+    #[inline]
     fn extend(&mut self, range: TimeRange, cuts: &Cuts) -> Option<&mut Piece> {
         match self.pieces.last_mut() {
             Some(piece) if cuts.0.binary_search(&range.from).is_err() => piece.range.to = range.to,
@@ -313,9 +314,8 @@ impl Analysis for Trips {
         if to.time <= items.range.from || from.time >= items.range.to {
             return;
         }
-        let [start, end] = [from.time.max(items.range.from), to.time.min(items.range.to)];
-        let first = part.ends.map_or_else(|| self.position(step, start), |[first, _]| first);
-        part.ends = Some([first, self.position(step, end)]);
+        let [_, last] = part.ends.get_or_insert_with(|| [self.position(step, items.range.from); 2]);
+        *last = self.position(step, to.time.min(items.range.to));
         let mut length = 0.0;
         if kind == TripKind::Stop {
             if part.count == 0 {
@@ -328,7 +328,7 @@ impl Analysis for Trips {
         for (range, share) in self.cuts.shares(step, items.range) {
             let Some(piece) = part.extend(range, &self.cuts) else { continue };
             piece.distance += share * length;
-            if timeline.is_straight(index) {
+            if kind != TripKind::Stop && timeline.is_straight(index) {
                 piece.straight_distance += share * length;
             }
             if kind == TripKind::Trip {
