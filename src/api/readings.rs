@@ -119,7 +119,13 @@ pub struct Readings {
 impl Readings {
     /// Ignores a field that is no measure or cannot be read. Of several fields with one meaning, the last counts.
     pub fn add(&mut self, name: &str, text: &str) {
-        let Some((measure, unit)) = Measure::of(name) else { return };
+        if let Some((measure, unit)) = Measure::of(name) {
+            self.add_measure(measure, unit, text);
+        }
+    }
+
+    /// Like [`add`](Self::add), for a name whose meaning is known.
+    pub fn add_measure(&mut self, measure: Measure, unit: Option<f64>, text: &str) {
         let text = text.trim();
         let number = || text.parse().ok().filter(|number: &f64| number.is_finite());
         match measure {

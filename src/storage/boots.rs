@@ -19,8 +19,9 @@ pub fn add(batch: &mut RecordChanges, boots: &dyn BootChangeSource) -> u64 {
     let BootChanges { known, forgotten, revision } = boots.changes();
     batch.extend(forgotten.into_iter().map(|node| (key(node).into(), None)));
     for known in known {
+        let mut record = Vec::with_capacity(2 * size_of::<BootRecord>());
         // Encoding integers and a 32-byte key cannot fail.
-        let record = postcard::to_vec(&(RECORD_FORMAT, &known)).unwrap_or_default();
+        let _ = postcard::to_extend(&(RECORD_FORMAT, &known), &mut record);
         batch.insert(key(known.node).into(), Some(record.into()));
     }
     revision

@@ -6,7 +6,6 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use smallvec::SmallVec;
 
 use super::{
     format::{KEY_CLOCK, KEY_LIVE, encode_clock},
@@ -26,13 +25,8 @@ pub const SEQUENCE: Field = Field(0..16, KEY_BATCH);
 pub const CLOCK: Field = Field(16..40, KEY_CLOCK);
 pub const LIVE_BYTES: Field = Field(40..RECORD_BYTES, KEY_LIVE);
 
-pub fn encode(
-    sequence: &[u8],
-    (version, latest): (Version, UnixMs),
-    live_bytes: u64,
-) -> SmallVec<u8, RECORD_BYTES> {
-    let fields = [sequence, &encode_clock(version, latest), &live_bytes.to_be_bytes()];
-    fields.into_iter().flatten().copied().collect()
+pub fn encode(sequence: &[u8], (version, latest): (Version, UnixMs), live_bytes: u64) -> Vec<u8> {
+    [sequence, &encode_clock(version, latest), &live_bytes.to_be_bytes()].concat()
 }
 
 pub fn read(

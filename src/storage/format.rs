@@ -35,7 +35,6 @@
 use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use smallvec::SmallVec;
 
 use nomad_core::model::{
     checksum::Checksum,
@@ -116,8 +115,11 @@ pub fn decode_version(bytes: &[u8]) -> Option<Version> {
 }
 
 /// Encodes the greatest version known and the latest time seen.
-pub fn encode_clock(version: Version, latest: UnixMs) -> SmallVec<u8, 24> {
-    encode_version(version).into_iter().chain(latest.0.to_be_bytes()).collect()
+pub fn encode_clock(version: Version, latest: UnixMs) -> [u8; 24] {
+    let mut clock = [0; 24];
+    clock[..16].copy_from_slice(&encode_version(version));
+    clock[16..].copy_from_slice(&latest.0.to_be_bytes());
+    clock
 }
 
 /// Decodes the clock. Format 1 has only the version, which is always this node's own there.

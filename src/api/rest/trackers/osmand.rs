@@ -13,7 +13,7 @@ use super::{
 use crate::{
     error::{ApiError, ErrorCode},
     moves::MOVES_MAX,
-    readings::{KNOT, Readings, speed_unit},
+    readings::{KNOT, Measure, Readings, speed_unit},
     rest::objects::batch::operations,
 };
 use nomad_core::{
@@ -49,7 +49,13 @@ const PARAMETERS: &[&str] = &[
     "notificationToken",
 ];
 /// The protocol's own names of measures. Each overrides the earlier ones and any alias.
-const MEASURES: [&str; 5] = ["valid", "speed", "heading", "bearing", "accuracy"];
+const MEASURES: [(&str, Measure); 5] = [
+    ("valid", Measure::Valid),
+    ("speed", Measure::Speed),
+    ("heading", Measure::Heading),
+    ("bearing", Measure::Heading),
+    ("accuracy", Measure::Accuracy),
+];
 const MEMBERS: &[&str] = &[
     "timestamp",
     "lat",
@@ -112,9 +118,9 @@ fn of_parameters(forms: &[&[u8]]) -> Result<Upload, ApiError> {
         attributes.add_parameter(name, text);
         readings.add(name, text);
     });
-    for name in MEASURES {
+    for (name, measure) in MEASURES {
         if let Some(text) = fields.text(name) {
-            readings.add(name, text);
+            readings.add_measure(measure, None, text);
         }
     }
     let device = fields.text("id").or_else(|| fields.text("deviceid")).map(str::to_owned);

@@ -157,7 +157,8 @@ async fn estimate_offset(
     planner: Planner,
 ) -> Result<Planner, ApiError> {
     let times = reports.iter().flatten().filter_map(|it| it.repeated_at.or(it.recorded_at));
-    let (times, clock) = (Vec::from_iter(times), call.device_clock());
+    let times = Vec::from_iter(times);
+    let clock = planner.clock;
     if times.is_empty() {
         return Ok(planner);
     }

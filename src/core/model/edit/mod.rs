@@ -223,7 +223,8 @@ impl Edit {
     /// Names the first field that is invalid.
     pub fn check(&self) -> Result<(), EditError> {
         match &self.value {
-            ValueEdit::Keep => Ok(()),
+            // A node writes a device's patch itself, within the limits of a report.
+            ValueEdit::Keep | ValueEdit::DevicePatch { .. } => Ok(()),
             ValueEdit::Increment(increment) => match (increment.min, increment.max) {
                 (Some(min), Some(max)) if min > max => Err(EditError {
                     field: "min",
@@ -231,7 +232,7 @@ impl Edit {
                 }),
                 _ => increment.tokens().map(drop),
             },
-            ValueEdit::Patch(patch) | ValueEdit::DevicePatch { patch, .. } => {
+            ValueEdit::Patch(patch) => {
                 let invalid = |reason| EditError { field: "patch", reason };
                 if patch.len() as u64 > EDIT_BYTES_MAX {
                     let len = patch.len();

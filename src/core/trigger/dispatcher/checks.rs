@@ -30,9 +30,18 @@ pub(super) struct Checks {
 }
 
 impl Checks {
-    pub fn add(&mut self, now: MonotonicUs, id: ObjectId, is_responsible: bool) {
-        let (period, length_us) = match is_responsible {
-            true if now < self.short_until => (&mut self.own, SHORT_PERIOD_US),
+    pub fn add(
+        &mut self,
+        now: MonotonicUs,
+        id: ObjectId,
+        is_responsible: impl FnOnce(&ObjectId) -> bool,
+    ) {
+        let is_short = now < self.short_until;
+        if !is_short && [&self.others, &self.own].iter().any(|it| it.subjects.contains(&id)) {
+            return;
+        }
+        let (period, length_us) = match is_responsible(&id) {
+            true if is_short => (&mut self.own, SHORT_PERIOD_US),
             true => (&mut self.own, PERIOD_US),
             false => (&mut self.others, OTHERS_PERIOD_US),
         };
@@ -78,11 +87,11 @@ mod tests {
     #[test]
     fn period_is_short_only_just_after_a_change_of_the_catalog() {
         let mut checks = Checks::default();
-        checks.add(MonotonicUs(0), id("before"), true);
+        checks.add(MonotonicUs(0), id("before"), |_| true);
         checks.on_catalog_changed(MonotonicUs(0));
-        checks.add(MonotonicUs(0), id("after"), true);
+        checks.add(MonotonicUs(0), id("after"), |_| true);
         assert_eq!(checks.take(MonotonicUs(SHORT_PERIOD_US), 10), [id("before"), id("after")]);
-        checks.add(MonotonicUs(PERIOD_US), id("later"), true);
+        checks.add(MonotonicUs(PERIOD_US), id("later"), |_| true);
         assert_eq!(checks.next_due(), Some(MonotonicUs(2 * PERIOD_US)));
     }
 
@@ -92,8 +101,8 @@ mod tests {
         let mut counts = [0, 0];
         for second in 0..=63 {
             let now = MonotonicUs(second * 1_000_000);
-            checks.add(now, id("own"), true);
-            checks.add(now, id("other"), false);
+            checks.add(now, id("own"), |_| true);
+            checks.add(now, id("other"), |_| false);
             checks.take(now, 10).iter().for_each(|it| counts[usize::from(*it == id("other"))] += 1);
         }
         assert_eq!(counts, [21, 3]);

@@ -262,8 +262,7 @@ impl Dispatcher {
                     {
                         self.examine_with(now, &id, NOTICE_DELAY_US, env);
                     } else {
-                        let is_responsible = env.is_responsible(&id);
-                        self.checks.add(now.monotonic, id, is_responsible);
+                        self.checks.add(now.monotonic, id, |id| env.is_responsible(id));
                     }
                 }
             }
