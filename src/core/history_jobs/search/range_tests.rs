@@ -483,7 +483,8 @@ fn totals_of_several_months_have_a_silence_of_any_length_within_their_range() {
         [(900, 40, None), (2_000, 367, None), (2_000, 90, Some(50.0)), (8_700, 367, None)]
     {
         let (mut stored, _) = silent_at_depot(silence_h);
-        let query = HistoryQuery { max_accuracy, ..hours(0, 24 * days) };
+        let mut query = hours(0, 24 * days);
+        query.max_accuracy = max_accuracy;
         let trips = || Trips::new(Geometry::Earth, TripOptions::default()).unwrap();
         let stop_ms = total_ms(&mut stored, query.clone(), trips, |it: &TripSums| it.stop_ms);
         let depot = || silent_at_depot(silence_h).1;
