@@ -14,6 +14,7 @@ use super::{
     },
     segment_index::{TAG_CALENDAR, TAG_SEGMENT},
     table::{RecordResult, RecordTable},
+    unindexed::Initials,
 };
 use nomad_core::{
     model::{
@@ -48,6 +49,8 @@ pub struct StoreMetadata {
     pub live_bytes: u64,
     /// Totals of the location records.
     pub held: LocationUsage,
+    /// Those of the unindexed prefixes, and of any that were removed since the store was opened.
+    pub unindexed: Initials,
 }
 
 impl StoreMetadata {
@@ -63,6 +66,7 @@ impl StoreMetadata {
             live_bytes: counted
                 .map_or_else(|| live_bytes(table), |live| Ok(u64::from_be_bytes(live)))?,
             held: location_records::sum(table)?,
+            unindexed: Initials::load(table),
             ..Self::default()
         };
         for entry in table.range(vec![TAG_OUTBOX], vec![TAG_OUTBOX + 1]) {

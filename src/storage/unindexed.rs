@@ -26,6 +26,28 @@ pub enum Examined {
 
 pub type UnindexedPrefixes = BTreeMap<String, Examined>;
 
+/// A filter of ids by their first byte. It saves most batches the lookup of the record.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Initials(u64);
+
+impl Initials {
+    /// Lets all ids pass if the record cannot be read.
+    pub fn load(table: &impl RecordTable) -> Self {
+        let Ok(record) = table.get(KEY_UNINDEXED) else { return Self(u64::MAX) };
+        decode(record.as_deref()).keys().fold(Self::default(), |all, prefix| all.with(prefix))
+    }
+
+    #[must_use]
+    pub fn with(self, prefix: &str) -> Self {
+        Self(self.0 | prefix.bytes().next().map_or(u64::MAX, |first| 1 << (first % 64)))
+    }
+
+    /// Returns whether an id may have one of the prefixes.
+    pub fn may_cover(self, id: &str) -> bool {
+        self.with(id) == self
+    }
+}
+
 /// A corrupt record has no prefixes.
 pub fn decode(record: Option<&[u8]>) -> UnindexedPrefixes {
     record.and_then(decode_checked).unwrap_or_default()

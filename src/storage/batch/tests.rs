@@ -376,7 +376,7 @@ impl Fixture {
 #[test]
 fn indexes_skip_a_checked_prefix_until_it_gets_a_position_or_a_shape() {
     use nomad_core::model::position::{ObjectPosition, Position, Spot};
-    for is_shape in [false, true] {
+    for (is_shape, restarts) in [(false, false), (true, false), (false, true)] {
         let indexed = |id: &ObjectId| {
             let mut register = live(id, 1);
             let Value::Live(object) = &mut register.value else { panic!() };
@@ -402,6 +402,9 @@ fn indexes_skip_a_checked_prefix_until_it_gets_a_position_or_a_shape() {
         assert!(read < 40, "{read} records");
         assert_eq!(found, [true, true, false]);
 
+        if restarts {
+            fixture.metadata = StoreMetadata::load(&fixture.records).unwrap();
+        }
         fixture.run(vec![indexed(&ids[2])]);
         assert_eq!(fixture.check_prefix(), PrefixCheck::Indexed(ids[2].clone()));
         assert_eq!(fixture.load_indexes(&ids).1, [true; 3]);

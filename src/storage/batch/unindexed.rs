@@ -23,6 +23,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             None => None,
         };
         let check = listing::check_prefix(self.table, &prefix, after, limit)?;
+        self.staged.metadata.unindexed = self.staged.metadata.unindexed.with(&prefix);
         match &check {
             PrefixCheck::Unindexed => all.insert(prefix, Examined::All),
             PrefixCheck::Continues(id) => all.insert(prefix, Examined::UpTo(id.to_string())),
@@ -38,7 +39,8 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             self.staged.position_changes.iter().filter_map(|(id, it)| it.as_ref().and(Some(id)));
         let shapes =
             self.staged.shape_changes.iter().filter_map(|(id, it)| it.as_ref().and(Some(id)));
-        let indexed = positioned.chain(shapes);
+        let initials = self.staged.metadata.unindexed;
+        let indexed = positioned.chain(shapes).filter(move |id| initials.may_cover(id.as_str()));
         if indexed.clone().next().is_none() {
             return;
         }
