@@ -211,25 +211,39 @@ async fn counter_loses_no_increment_during_transfers() {
     const TURNS: usize = 20;
     let cluster = network().await;
     let (clients, id) = (clients(&cluster), unique("counter"));
-    put(&clients[0], &id, "0", "safe", &[]).await.expect(201);
+    put(&clients[0], &id, json!(vec![0; GROUPS]).to_string(), "safe", &[]).await.expect(201);
     let views = cluster.wait_for_groups(CONVERGE_TIMEOUT).await;
     let names: Vec<_> = views.into_iter().map(|view| view.group).collect();
-    let counting = clients.iter().map(async |http| {
-        let mut done = 0;
-        while done < TURNS {
+    // Each client has its own count, since a put that gets 412 after a 504 may have succeeded.
+    let counting = clients.iter().enumerate().map(async |(own, http)| {
+        let mut acknowledged = 0;
+        let mut is_unknown = false;
+        while acknowledged < TURNS {
             let read = get(http, &id, "safe").await;
             if read.status != 200 {
                 assert!([503, 504, 429].contains(&read.status), "{}", read.text());
                 continue;
             }
-            let next = read.text().parse::<usize>().unwrap() + 1;
-            let version = read.header("etag").to_owned();
-            let condition = ("if-match", version.as_str());
-            let response = put_with_retry(http, &id, next.to_string(), "safe", condition).await;
-            match response.status {
-                204 => done += 1,
-                412 => {}
-                _ => panic!("{}", response.text()),
+            let mut counts: [usize; GROUPS] = serde_json::from_slice(&read.body).unwrap();
+            if is_unknown && counts[own] == acknowledged + 1 {
+                acknowledged += 1;
+                is_unknown = false;
+                continue;
+            }
+            assert_eq!(counts[own], acknowledged, "the count of client {own}");
+            counts[own] += 1;
+            let key = format!("{:032x}", rand::random::<u128>() | 1);
+            let headers = [("if-match", read.header("etag")), ("nomad-request-id", &key)];
+            let response = eventually("a definite outcome", RETRY_TIMEOUT, async || {
+                let response = put(http, &id, json!(counts).to_string(), "safe", &headers).await;
+                is_unknown |= response.status == 504;
+                (![429, 503, 504].contains(&response.status)).then_some(response)
+            })
+            .await;
+            assert!([204, 412].contains(&response.status), "{}", response.text());
+            if response.status == 204 {
+                acknowledged += 1;
+                is_unknown = false;
             }
         }
     });
@@ -251,7 +265,7 @@ async fn counter_loses_no_increment_during_transfers() {
     };
     let (_, homes) = tokio::join!(join_all(counting), moving);
     assert_eq!(homes, GROUPS);
-    let counted = (TURNS * GROUPS).to_string();
+    let counted = json!(vec![TURNS; GROUPS]).to_string();
     wait_until_read_everywhere(&clients, &id, Some(&counted)).await;
     for http in &clients {
         let location = http.get(&format!("{}/location", object_path(&id))).await.ok();
