@@ -3,7 +3,7 @@
 use futures::future::join_all;
 use serde_json::{Value, json};
 
-use crate::support::{RESPONSE_TIMEOUT, node::Node, report};
+use crate::support::{RESPONSE_TIMEOUT, eventually, node::Node, report};
 
 const WHOLE_EARTH: &str = "/nomad/v1/tiles/0/0/0.mvt";
 /// Touches the circles around 0, 0, and few others.
@@ -24,13 +24,21 @@ fn circles() -> Value {
     })
 }
 
+/// The store indexes a shape within its round. For the circles, a test build needs half a second of processor time, so a
+/// busy machine can miss the round's deadline. The put is then resent with its key, as a client does.
 async fn put_shapes(node: &Node) {
     let http = node.http();
     let line = json!({ "type": "LineString", "coordinates": [[0, 0], [9, -9]] });
-    for (id, shape) in [("circles:1", circles()), ("circles:2", circles()), ("road", line)] {
-        let put = http.call("PUT", &format!("/nomad/v1/objects/{id}")).header("nomad-mode", "safe");
-        let put = put.header("content-type", "application/geo+json");
-        put.body(shape.to_string()).send().await.expect(201);
+    let shapes = [("circles:1", circles()), ("circles:2", circles()), ("road", line)];
+    for (key, (id, shape)) in (1_u32..).zip(shapes) {
+        let stored = eventually("a known outcome of the put", RESPONSE_TIMEOUT, async || {
+            let put = http.call("PUT", &format!("/nomad/v1/objects/{id}"));
+            let put = put.header("nomad-request-id", format!("{key:032x}"));
+            let put = put.header("content-type", "application/geo+json");
+            Some(put.body(shape.to_string()).send().await)
+                .filter(|it| !matches!(it.status, 503 | 504))
+        });
+        stored.await.expect(201);
     }
 }
 
