@@ -65,7 +65,8 @@ def test_page_prints_what_it_shows(tmp_path):
         stop,
     ]
 
-    exit_code, outputs = run_steps(steps, tmp_path)
+    # With an empty cache, Go compiles its standard library and gRPC.
+    exit_code, outputs = run_steps(steps, tmp_path, 10 * PATIENCE_S)
 
     for step, output in zip(steps, outputs, strict=False):
         assert matches(output, step.output), f"{step.commands}printed {output!r}"

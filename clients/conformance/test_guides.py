@@ -52,7 +52,7 @@ def with_free_ports(page):
     return PORT.sub(lambda match: ports[match[0]], page)
 
 
-def run_steps(steps, directory):
+def run_steps(steps, directory, timeout_s=2 * PATIENCE_S):
     """Returns the shell's exit code, or None if it has not ended, and the output of each step."""
     programs = directory / "bin"
     programs.mkdir()
@@ -72,7 +72,7 @@ def run_steps(steps, directory):
     exit_code = None
     try:
         with suppress(subprocess.TimeoutExpired):
-            exit_code = shell.wait(2 * PATIENCE_S)
+            exit_code = shell.wait(timeout_s)
     finally:
         with suppress(ProcessLookupError):
             os.killpg(shell.pid, signal.SIGKILL)
