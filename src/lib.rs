@@ -89,6 +89,7 @@ pub use nomad_core::{
     model::{
         change::{Condition, ContentError, WriteRefusal},
         edit::Increment,
+        near::{Anchor, Near},
         object::{Object, ObjectId, ObjectIdError, Tier, Version},
         position::{ObjectPosition, Spot},
         time::{Expiry, UnixMs, UnixSecs},

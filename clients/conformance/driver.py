@@ -44,6 +44,8 @@ def arguments(request: Json) -> Json:
             name, value = name.removesuffix("_ms"), value / 1000
         elif name == "if":
             name = "if_"
+        elif name == "near":
+            value = nomad.Near(**value)
         elif name == "area":
             [(shape, parameters)] = value.items()
             value = AREAS[shape](parameters)
@@ -195,6 +197,10 @@ class Driver:
             case "views":
                 views = [self.call(client.view, **given) for _ in range(given.pop("count"))]
                 streams[op] = await asyncio.gather(*views)
+            case "hold":
+                streams[op] = await self.call(client.hold, **given)
+            case "release":
+                await self.call(streams.pop("hold").release)
             case "changes":
                 return [*self.changes]
             case "bookmark":

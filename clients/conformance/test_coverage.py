@@ -37,6 +37,8 @@ CALLS = {
 IMPLIED = {"id", "x", "y", "z", "lon", "lat", "around", "cursor"}
 # An area is one argument.
 IMPLIED |= {"bbox", "circle", "polygon", "geojson", "geofence"}
+# They are parts of the option `near`.
+IMPLIED |= {"nearPoint", "nearDistance"}
 # The clients decode results, never return a part, and have a call of their own for a count.
 NOT_IN_CLIENTS = {"format", "partial", "count", "scope", "group", "versions"}
 # An option of `format=geojson`.

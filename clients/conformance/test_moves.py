@@ -84,10 +84,13 @@ def test_batch_has_a_result_for_each_move(client: Driver) -> None:
     assert state(client, late) == ({}, [1, 1], False)
 
 
-def test_transaction_takes_no_move(client: Driver) -> None:
+def test_transaction_moves_only_if_it_commits(client: Driver) -> None:
     move = {"op": "move", "id": client.id("a"), "position": [1, 1], "upsert": True}
-    error = client.fails("transaction", operations=[move])
-    assert (error["kind"], error.get("code")) == ("Invalid", None)
+    pay = {"op": "increment", "id": client.id("gold"), "by": -1}
+    assert client.fails("transaction", operations=[move, {**pay, "min": 0}])["operation"] == 1
+    assert client.get(id=move["id"]) is None
+    client.transaction(operations=[move, pay])
+    assert client.get(id=move["id"])["position"] == [1, 1]
 
 
 def test_stream_returns_a_late_report_as_refused(client: Driver) -> None:

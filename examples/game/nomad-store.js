@@ -57,6 +57,7 @@ var KIND_OF_CODE = /* @__PURE__ */ new Map([
   ["UNAUTHENTICATED", Unauthenticated],
   ["PERMISSION_DENIED", PermissionDenied],
   ["NOT_FOUND", NotFound],
+  ["FAILED_PRECONDITION", PreconditionFailed],
   ["UNAVAILABLE", Unavailable],
   ["RESOURCE_EXHAUSTED", Unavailable],
   ["DEADLINE_EXCEEDED", Unavailable],
@@ -250,286 +251,6 @@ function tripOf({ id, kind, start, end, first, last, distance, maxSpeed, straigh
 }
 function visitOf({ id, fence, start, end, cutAtStart, cutAtEnd, distance }) {
   return { id, fence: fence ?? void 0, start, end, cutAtStart, cutAtEnd, distance };
-}
-
-// src/objects.ts
-var Item = class {
-  text() {
-    if (this.value) return toText(this.value);
-    throw new Invalid(`the value of ${JSON.stringify(this.id)} was not sent: pass values: true, or get the object if it has more than 16 KiB`);
-  }
-  json() {
-    return JSON.parse(this.text());
-  }
-};
-var withDecoders = (fields) => Object.assign(new Item(), fields);
-function versionOf(response) {
-  const etag = response.header("etag");
-  if (!etag) throw new Error("it has no ETag");
-  return etag.replace(/^W\/|"/g, "");
-}
-function objectOfResponse(id, response) {
-  const [x, y, z] = response.header("nomad-position")?.split(",").map(Number) ?? [];
-  return withDecoders({
-    id,
-    value: response.body,
-    version: versionOf(response),
-    contentType: response.header("content-type"),
-    expiresAt: Number(response.header("nomad-expires")) || void 0,
-    position: x === void 0 || y === void 0 ? void 0 : new Point(x, y, z),
-    ...decodeDetail(response.header("nomad-position-detail")),
-    ...decodePositionTime(response.header("nomad-position-time")),
-    ...decodePositionLive(response.header("nomad-position-live"))
-  });
-}
-function objectOfJson({ id, value, version, contentType, ttl, position, positionDetail, positionTime, positionLive }) {
-  const point = position ? decodePoint(position) : void 0;
-  return withDecoders({ id, value: fromBase64(value), version, contentType: contentType ?? void 0, expiresAt: ttl || void 0, position: point, ...decodeDetail(positionDetail), ...decodePositionTime(positionTime), ...decodePositionLive(positionLive) });
-}
-function hitOf({ id, version, position, positionTime, positionLive, distance, value, sortKey }, hasValues) {
-  const bytes = hasValues ? fromBase64(value ?? "") : void 0;
-  return withDecoders({ id, version, position: decodePoint(position), distance: distance ?? void 0, value: bytes, ...decodeSortKey(sortKey), ...decodePositionTime(positionTime), ...decodePositionLive(positionLive) });
-}
-var decodePositionTime = (time) => time ? { positionTime: Number(time) } : {};
-var decodePositionLive = (isLive) => isLive ? { positionLive: true } : {};
-var decodeSortKey = (sortKey) => typeof sortKey === "number" || typeof sortKey === "string" ? { sortKey } : {};
-
-// src/operations.ts
-var BATCH_CONDITIONS = {
-  get: [],
-  put: ["ifVersion", "mustNotExist"],
-  delete: ["if", "ifVersion"],
-  increment: ["if", "ifVersion", "mustExist"],
-  patch: ["if", "ifVersion"],
-  touch: ["if", "ifVersion"]
-};
-function conditionOf({ ifVersion, mustExist, mustNotExist }) {
-  const given = [];
-  if (ifVersion !== void 0 && checkHeader("ifVersion", ifVersion)) given.push("ifVersion");
-  if (mustExist) given.push("mustExist");
-  if (mustNotExist) given.push("mustNotExist");
-  if (given.length > 1) throw new Invalid(`the call has the conditions ${given.join(" and ")}; give only one`);
-  return given[0];
-}
-function filterOf({ if: filter }) {
-  if (filter === void 0 || typeof filter === "string") return filter;
-  throw new Invalid(`if is ${String(filter)}, but must be text: a condition on the value, such as state = 'free'`);
-}
-function conditionsOf(given) {
-  const names = [conditionOf(given), filterOf(given) === void 0 ? void 0 : "if"];
-  return names.filter((name) => name !== void 0);
-}
-var conditionThatBatchLacks = (operation) => conditionsOf(operation).find((name) => !BATCH_CONDITIONS[operation.op]?.includes(name));
-function conditionHeaders(condition) {
-  switch (conditionOf(condition)) {
-    case "ifVersion":
-      return { "If-Match": `"${condition.ifVersion}"` };
-    case "mustExist":
-      return { "If-Match": "*" };
-    case "mustNotExist":
-      return { "If-None-Match": "*" };
-    case void 0:
-      return {};
-  }
-}
-function integer(name, value) {
-  if (typeof value === "bigint") return String(value);
-  if (value === void 0 || Number.isSafeInteger(value)) return value;
-  throw new Invalid(`${name} is ${value}, but must be a whole number; above 2^53, give a bigint`);
-}
-function incrementBody({ by, pointer, min, max }) {
-  return { by: integer("by", by), pointer, min: integer("min", min), max: integer("max", max) };
-}
-var expiry = (ttl) => Math.ceil(Date.now() / 1e3) + checkInteger("ttl", ttl, 1);
-function moveBody({ position, detail, recordedAt, patch }) {
-  const { x, y, z } = toPoint(position);
-  return { x, y, z, detail: encodeDetail(detail), recordedAt, patch: patch ?? void 0 };
-}
-function moveOperation(operation) {
-  const { id, ttl, upsert } = operation, [condition] = conditionsOf(operation);
-  if (condition) throw new Invalid(`a move cannot have ${condition}; use a put with a position`);
-  return { move: { id: checkId(id), ...moveBody(operation), upsert: upsert || void 0, ttl: ttl === void 0 ? void 0 : expiry(ttl) } };
-}
-var isConditional = (operation) => operation.op !== "move" && conditionsOf(operation).length > 0;
-function transactionOperation(operation) {
-  const condition = conditionOf(operation);
-  const flag = condition && condition !== "ifVersion" ? { [condition]: true } : {};
-  const target = { id: checkId(operation.id), version: operation.ifVersion, if: filterOf(operation), ...flag };
-  const ttlOf = ({ ttl }) => ttl === void 0 ? void 0 : expiry(ttl);
-  switch (operation.op) {
-    case "get":
-      return { get: target };
-    case "check":
-      return { check: target };
-    case "delete":
-      return { delete: target };
-    case "increment":
-      return { increment: { ...target, ...incrementBody(operation), ttl: ttlOf(operation) } };
-    case "patch":
-      return { patch: { ...target, patch: operation.patch, ttl: ttlOf(operation) } };
-    case "touch":
-      return { touch: { ...target, ttl: operation.ttl === 0 ? 0 : expiry(operation.ttl) } };
-    case "put": {
-      const { bytes, contentType } = encodeValue(operation.value, operation.contentType);
-      const position = operation.position && toPoint(operation.position);
-      return { put: { ...target, value: toBase64(bytes), contentType, ttl: ttlOf(operation), position } };
-    }
-    default:
-      throw new Invalid(`op is ${JSON.stringify(operation.op)}, but must be get, put, delete, increment, patch, touch or check, or in a batch move`);
-  }
-}
-function batchOperation(operation) {
-  if (operation.op === "move") return moveOperation(operation);
-  const { op } = operation, encoded = transactionOperation(operation), lacking = conditionThatBatchLacks(operation), allowed = BATCH_CONDITIONS[op];
-  if (!allowed || lacking) throw new Invalid(`a batch cannot have a ${op}${allowed ? ` with ${lacking}` : ""}; use a transaction`);
-  if ("delete" in encoded && operation.if !== void 0) return { deleteIf: encoded.delete };
-  return "put" in encoded && operation.mustNotExist ? { put: { ...encoded.put, mustNotExist: void 0, create: true } } : encoded;
-}
-function pipelinedOperation(operation) {
-  if (operation.op === "move") return operation.ttl === void 0 ? JSON.stringify(moveOperation(operation)) : void 0;
-  const hasTtl = "ttl" in operation && operation.ttl !== void 0;
-  if (hasTtl || conditionThatBatchLacks(operation)) return void 0;
-  if (operation.ifVersion !== void 0 && !/^[0-9a-f]{16}-[0-9a-f]{16}$/.test(operation.ifVersion)) return void 0;
-  return JSON.stringify(batchOperation(operation));
-}
-var isWrite = ({ op }) => op !== "get" && op !== "check";
-function batchResend(operations, isSafe) {
-  const written = operations.filter(isWrite).map(({ id }) => id);
-  if (written.length === 0) return void 0;
-  return isSafe && new Set(written).size === written.length ? "withinWindow" : "never";
-}
-function decodeResults(operations, { results }, wasUncertain, requestId) {
-  return operations.map((operation, index) => {
-    const result = results[index];
-    if (!result) throw new Error("a result is missing");
-    const { status, code, detail, version, numberText, object } = result;
-    if (status === 404 && (operation.op === "get" || operation.op === "delete")) return {};
-    if (status >= 400) {
-      const error = problemError({ status, code: code ?? "", detail: detail ?? `status ${status}`, requestId, position: result.position });
-      return { error: isWrite(operation) && (wasUncertain || isUncertainStatus(status)) ? outcomeUnknown(error) : error };
-    }
-    if (operation.op === "move") return { ignored: result.ignored === true };
-    return {
-      ...version && { version },
-      ...numberText && { number: Number(numberText), bigint: BigInt(numberText) },
-      ...object && { object: objectOfJson(object) }
-    };
-  });
-}
-
-// src/options.ts
-var TYPES = {
-  mustExist: "boolean",
-  mustNotExist: "boolean",
-  upsert: "boolean",
-  values: "boolean",
-  snapshot: "boolean",
-  discover: "boolean",
-  pipeline: "boolean",
-  routeFast: "boolean",
-  prefix: "string",
-  where: "string",
-  orderBy: "string",
-  pointer: "string",
-  resume: "string",
-  onChange: "function",
-  radius: "number",
-  minZ: "number",
-  maxZ: "number",
-  maxHz: "number",
-  margin: "number",
-  dwellMs: "number",
-  silentMs: "number",
-  recordedAt: "number",
-  start: "number",
-  end: "number",
-  fences: "string",
-  pairBy: "string",
-  until: "string",
-  hours: "string",
-  timeZone: "string",
-  stopMs: "number",
-  stopRadius: "number",
-  gapMs: "number",
-  maxAccuracy: "number",
-  spikeSpeed: "number",
-  exitBuffer: "number"
-};
-var CONDITION = ["if", "ifVersion", "mustExist", "mustNotExist"];
-var FILTER = ["prefix", "where", "minZ", "maxZ"];
-var QUERY = [...FILTER, "orderBy", "limit", "values", "pageSize"];
-var VIEW = [...FILTER, "ids", "area", "values", "maxHz", "rings", "margin", "dwellMs"];
-var MOVE = ["patch", "ttl", "upsert", "detail", "recordedAt"];
-var SEARCH = ["id", "prefix", "start", "end", "maxAccuracy", "spikeSpeed", "pageSize"];
-var OPTIONS = {
-  Client: ["attemptTimeoutMs", "resendWindowMs", "discover", "pipeline", "routeFast", "token", "ca"],
-  get: [],
-  check: [],
-  update: [],
-  batch: [],
-  transaction: [],
-  flush: [],
-  world: [],
-  whoami: [],
-  put: [...CONDITION, "contentType", "ttl", "position"],
-  delete: CONDITION,
-  increment: [...CONDITION, "by", "pointer", "min", "max", "ttl"],
-  patch: [...CONDITION, "ttl"],
-  touch: CONDITION,
-  move: MOVE,
-  report: MOVE,
-  heartbeat: ["patch", "ttl", "upsert", "recordedAt"],
-  list: ["prefix", "where", "orderBy", "noHistory", "pageSize"],
-  nearby: [...QUERY, "radius", "maxAgeMs"],
-  within: [...QUERY, "maxAgeMs"],
-  intersects: QUERY,
-  count: [...FILTER, "maxAgeMs"],
-  watch: [...VIEW, "snapshot", "kinds", "resume"],
-  view: [...VIEW, "onChange"],
-  positions: ["upsert"],
-  send: ["detail", "recordedAt"],
-  putTrigger: ["subjects", "fences", "pairBy", "where", "until", "hours", "timeZone", "fields", "kinds", "dwellMs", "silentMs", "exitBuffer", "retentionMs", "webhook", "secret", "secretOverlapMs", "webhookTimeoutMs", "webhookConcurrency", "webhookHeaders"],
-  deleteTrigger: [],
-  putHistoryRule: ["subjects", "retentionMs", "minIntervalMs", "into", "fields"],
-  deleteHistoryRule: [],
-  history: ["start", "end"],
-  positionAt: [],
-  partialHistory: ["start", "end"],
-  partialPositionAt: [],
-  trips: [...SEARCH, "stopMs", "stopRadius", "gapMs", "fences"],
-  tripTotals: [...SEARCH, "groupBy", "timeZone", "stopMs", "stopRadius", "gapMs"],
-  visitTotals: [...SEARCH, "groupBy", "timeZone", "area", "fences", "exitBuffer"],
-  visits: [...SEARCH, "area", "fences", "exitBuffer"],
-  eraseHistory: ["start", "end"],
-  forget: ["rewrite", "waitMs"],
-  events: ["pageSize", "leaseMs"]
-};
-function inheritedOptions(call) {
-  if (call === "view") return OPTIONS.watch;
-  return ["list", "within", "intersects", "count"].includes(call) ? OPTIONS.nearby : [];
-}
-var ARGUMENTS = { put: ["value"], patch: ["patch"], touch: ["ttl"], move: ["position"] };
-function check(call, options, names) {
-  const known = [...new Set(names)];
-  if (Object.prototype.toString.call(options) !== "[object Object]") {
-    throw new Invalid(`the options of ${call} are ${Array.isArray(options) ? "an array" : `a ${typeof options}`}; give an object such as {${known.join(", ")}}`);
-  }
-  for (const [name, value] of Object.entries(options)) {
-    if (value === void 0) continue;
-    if (!known.includes(name)) throw new Invalid(`${call} has no option ${JSON.stringify(name)}; it has ${known.join(", ")}`);
-    const type = TYPES[name];
-    if (type && value !== null && (typeof value !== type || Number.isNaN(value))) throw new Invalid(`${name} of ${call} must be a ${type}`);
-  }
-}
-function checkOptions(call, options) {
-  check(call, options, [...OPTIONS[call], ...inheritedOptions(call), "mode", "timeoutMs"]);
-}
-function checkOperations(operations) {
-  if (!Array.isArray(operations)) throw new Invalid("the operations must be an array of objects such as {op, id}");
-  for (const operation of operations) {
-    const op = operation?.op ?? "", options = Object.hasOwn(OPTIONS, op) ? OPTIONS[op] : [];
-    check(op ? `the operation ${op}` : "an operation", operation, ["op", "id", ...CONDITION, ...options, ...ARGUMENTS[op] ?? []]);
-  }
 }
 
 // src/scope.ts
@@ -726,6 +447,385 @@ var Dialer = class {
     }
   }
 };
+
+// src/options.ts
+var TYPES = {
+  mustExist: "boolean",
+  mustNotExist: "boolean",
+  upsert: "boolean",
+  values: "boolean",
+  snapshot: "boolean",
+  discover: "boolean",
+  pipeline: "boolean",
+  routeFast: "boolean",
+  clamp: "boolean",
+  prefix: "string",
+  where: "string",
+  orderBy: "string",
+  pointer: "string",
+  resume: "string",
+  onChange: "function",
+  radius: "number",
+  minZ: "number",
+  maxZ: "number",
+  maxHz: "number",
+  margin: "number",
+  dwellMs: "number",
+  silentMs: "number",
+  recordedAt: "number",
+  start: "number",
+  end: "number",
+  fences: "string",
+  pairBy: "string",
+  until: "string",
+  hours: "string",
+  timeZone: "string",
+  stopMs: "number",
+  stopRadius: "number",
+  gapMs: "number",
+  maxAccuracy: "number",
+  spikeSpeed: "number",
+  exitBuffer: "number"
+};
+var CONDITION = ["if", "near", "ifVersion", "mustExist", "mustNotExist"];
+var FILTER = ["prefix", "where", "minZ", "maxZ"];
+var QUERY = [...FILTER, "orderBy", "limit", "values", "pageSize"];
+var VIEW = [...FILTER, "ids", "area", "values", "maxHz", "rings", "margin", "dwellMs"];
+var MOVE = ["patch", "ttl", "upsert", "detail", "recordedAt"];
+var SEARCH = ["id", "prefix", "start", "end", "maxAccuracy", "spikeSpeed", "pageSize"];
+var OPTIONS = {
+  Client: ["attemptTimeoutMs", "resendWindowMs", "discover", "pipeline", "routeFast", "token", "ca"],
+  get: [],
+  check: [],
+  update: [],
+  batch: [],
+  transaction: [],
+  flush: [],
+  world: [],
+  whoami: [],
+  put: [...CONDITION, "contentType", "ttl", "position"],
+  delete: CONDITION,
+  increment: [...CONDITION, "by", "pointer", "min", "max", "clamp", "ttl"],
+  patch: [...CONDITION, "ttl"],
+  touch: CONDITION,
+  move: MOVE,
+  report: MOVE,
+  heartbeat: ["patch", "ttl", "upsert", "recordedAt"],
+  list: ["prefix", "where", "orderBy", "noHistory", "pageSize"],
+  nearby: [...QUERY, "radius", "maxAgeMs"],
+  within: [...QUERY, "maxAgeMs"],
+  intersects: QUERY,
+  count: [...FILTER, "maxAgeMs"],
+  watch: [...VIEW, "snapshot", "kinds", "resume"],
+  view: [...VIEW, "onChange"],
+  positions: ["upsert"],
+  hold: ["graceMs"],
+  release: [],
+  send: ["detail", "recordedAt"],
+  putTrigger: ["subjects", "fences", "pairBy", "where", "until", "hours", "timeZone", "fields", "kinds", "dwellMs", "silentMs", "exitBuffer", "retentionMs", "webhook", "secret", "secretOverlapMs", "webhookTimeoutMs", "webhookConcurrency", "webhookHeaders"],
+  deleteTrigger: [],
+  putHistoryRule: ["subjects", "retentionMs", "minIntervalMs", "into", "fields"],
+  deleteHistoryRule: [],
+  history: ["start", "end"],
+  positionAt: [],
+  partialHistory: ["start", "end"],
+  partialPositionAt: [],
+  trips: [...SEARCH, "stopMs", "stopRadius", "gapMs", "fences"],
+  tripTotals: [...SEARCH, "groupBy", "timeZone", "stopMs", "stopRadius", "gapMs"],
+  visitTotals: [...SEARCH, "groupBy", "timeZone", "area", "fences", "exitBuffer"],
+  visits: [...SEARCH, "area", "fences", "exitBuffer"],
+  eraseHistory: ["start", "end"],
+  forget: ["rewrite", "waitMs"],
+  events: ["pageSize", "leaseMs"]
+};
+function inheritedOptions(call) {
+  if (call === "view") return OPTIONS.watch;
+  return ["list", "within", "intersects", "count"].includes(call) ? OPTIONS.nearby : [];
+}
+var ARGUMENTS = { put: ["value"], patch: ["patch"], touch: ["ttl"], move: ["position"] };
+function check(call, options, names) {
+  const known = [...new Set(names)];
+  if (Object.prototype.toString.call(options) !== "[object Object]") {
+    throw new Invalid(`the options of ${call} are ${Array.isArray(options) ? "an array" : `a ${typeof options}`}; give an object such as {${known.join(", ")}}`);
+  }
+  for (const [name, value] of Object.entries(options)) {
+    if (value === void 0) continue;
+    if (!known.includes(name)) throw new Invalid(`${call} has no option ${JSON.stringify(name)}; it has ${known.join(", ")}`);
+    const type = TYPES[name];
+    if (type && value !== null && (typeof value !== type || Number.isNaN(value))) throw new Invalid(`${name} of ${call} must be a ${type}`);
+  }
+}
+function checkOptions(call, options) {
+  check(call, options, [...OPTIONS[call], ...inheritedOptions(call), "mode", "timeoutMs"]);
+}
+function checkOperations(operations) {
+  if (!Array.isArray(operations)) throw new Invalid("the operations must be an array of objects such as {op, id}");
+  for (const operation of operations) {
+    const op = operation?.op ?? "", options = Object.hasOwn(OPTIONS, op) ? OPTIONS[op] : [];
+    check(op ? `the operation ${op}` : "an operation", operation, ["op", "id", ...CONDITION, ...options, ...ARGUMENTS[op] ?? []]);
+  }
+}
+
+// src/hold.ts
+var SILENCE_MAX_MS = 15e3;
+var NUMBER_MAX = 2 ** 32 - 1;
+var Hold = class _Hold {
+  #transport;
+  #dialer;
+  #id;
+  #graceMs;
+  /** Orders the attempts, so that a node which reads one late cannot replace a later one. */
+  #number = Math.floor(Math.random() * NUMBER_MAX);
+  #link;
+  #isReleasing = false;
+  #isReleased = false;
+  #ended = Promise.resolve(void 0);
+  constructor(transport, id, options) {
+    this.#transport = transport;
+    this.#id = checkId(id);
+    this.#graceMs = options.graceMs === void 0 ? void 0 : checkInteger("graceMs", options.graceMs, 0);
+    this.#dialer = new Dialer(transport, transport.scope.child(), transport.deadline(options));
+  }
+  static async open(transport, id, options) {
+    const hold = new _Hold(transport, id, options);
+    try {
+      await hold.#take();
+      transport.checkOpen();
+    } catch (error) {
+      hold.close();
+      throw error;
+    }
+    hold.#dialer.onStarted();
+    hold.#ended = hold.#follow().then(() => void 0, (error) => error).finally(() => hold.close());
+    return hold;
+  }
+  /** Settles when the hold is over. It has an error if the hold was lost: the object is gone, or another client holds it. */
+  get ended() {
+    return this.#ended;
+  }
+  /** Ends the hold, and lets the object expire at once. */
+  async release(options = {}) {
+    checkOptions("release", options);
+    this.#isReleasing = true;
+    this.#link?.send(JSON.stringify({ release: this.#id }));
+    const error = await this.#transport.scope.wait(this.#ended, this.#transport.deadline(options).remainingMs);
+    this.close();
+    if (!this.#isReleased) throw error ?? new OutcomeUnknown("the release was not confirmed; the object expires by itself");
+  }
+  /** Ends the hold, and starts the grace. */
+  close() {
+    this.#dialer.scope.close();
+  }
+  async #take() {
+    this.#link = void 0;
+    while (!this.#link) {
+      const link = await this.#dialer.connect((token) => new Link(this.#transport, this.#dialer.scope, token));
+      if (!link) return;
+      this.#number = this.#number % NUMBER_MAX + 1;
+      link.send(JSON.stringify({ hold: { id: this.#id, graceMs: this.#graceMs, number: this.#number } }));
+      if (await this.#awaitStatus(link, Math.min(this.#transport.attemptTimeoutMs, this.#dialer.startMs))) this.#link = link;
+    }
+    if (this.#isReleasing) this.#link.send(JSON.stringify({ release: this.#id }));
+  }
+  async #follow() {
+    while (this.#link && !this.#isReleased) {
+      if (!await this.#awaitStatus(this.#link, SILENCE_MAX_MS)) await this.#take();
+    }
+  }
+  /** Returns whether the node has confirmed the hold in time. Throws if another node cannot help. */
+  async #awaitStatus(link, timeoutMs) {
+    try {
+      for (const deadline = new Deadline(timeoutMs); ; ) {
+        const { holds = [], events = [] } = await link.receive(deadline.remainingMs);
+        const status = events.find(({ kind }) => kind === "error") ?? holds.at(-1);
+        if (status?.code) throw streamError(status.code, status.message);
+        if (!status) continue;
+        this.#isReleased = holds.some(({ released }) => released);
+        this.#dialer.onProgress();
+        return true;
+      }
+    } catch (error) {
+      this.#dialer.onFailure(link, error);
+      return false;
+    }
+  }
+};
+
+// src/objects.ts
+var Item = class {
+  text() {
+    if (this.value) return toText(this.value);
+    throw new Invalid(`the value of ${JSON.stringify(this.id)} was not sent: pass values: true, or get the object if it has more than 16 KiB`);
+  }
+  json() {
+    return JSON.parse(this.text());
+  }
+};
+var withDecoders = (fields) => Object.assign(new Item(), fields);
+function versionOf(response) {
+  const etag = response.header("etag");
+  if (!etag) throw new Error("it has no ETag");
+  return etag.replace(/^W\/|"/g, "");
+}
+function objectOfResponse(id, response) {
+  const [x, y, z] = response.header("nomad-position")?.split(",").map(Number) ?? [];
+  return withDecoders({
+    id,
+    value: response.body,
+    version: versionOf(response),
+    contentType: response.header("content-type"),
+    expiresAt: Number(response.header("nomad-expires")) || void 0,
+    position: x === void 0 || y === void 0 ? void 0 : new Point(x, y, z),
+    ...decodeDetail(response.header("nomad-position-detail")),
+    ...decodePositionTime(response.header("nomad-position-time")),
+    ...decodePositionLive(response.header("nomad-position-live"))
+  });
+}
+function objectOfJson({ id, value, version, contentType, ttl, position, positionDetail, positionTime, positionLive }) {
+  const point = position ? decodePoint(position) : void 0;
+  return withDecoders({ id, value: fromBase64(value), version, contentType: contentType ?? void 0, expiresAt: ttl || void 0, position: point, ...decodeDetail(positionDetail), ...decodePositionTime(positionTime), ...decodePositionLive(positionLive) });
+}
+function hitOf({ id, version, position, positionTime, positionLive, distance, value, sortKey }, hasValues) {
+  const bytes = hasValues ? fromBase64(value ?? "") : void 0;
+  return withDecoders({ id, version, position: decodePoint(position), distance: distance ?? void 0, value: bytes, ...decodeSortKey(sortKey), ...decodePositionTime(positionTime), ...decodePositionLive(positionLive) });
+}
+var decodePositionTime = (time) => time ? { positionTime: Number(time) } : {};
+var decodePositionLive = (isLive) => isLive ? { positionLive: true } : {};
+var decodeSortKey = (sortKey) => typeof sortKey === "number" || typeof sortKey === "string" ? { sortKey } : {};
+
+// src/operations.ts
+var BATCH_CONDITIONS = {
+  get: [],
+  put: ["ifVersion", "mustNotExist"],
+  delete: ["if", "near", "ifVersion"],
+  increment: ["if", "near", "ifVersion", "mustExist"],
+  patch: ["if", "near", "ifVersion"],
+  touch: ["if", "near", "ifVersion"]
+};
+function conditionOf({ ifVersion, mustExist, mustNotExist }) {
+  const given = [];
+  if (ifVersion !== void 0 && checkHeader("ifVersion", ifVersion)) given.push("ifVersion");
+  if (mustExist) given.push("mustExist");
+  if (mustNotExist) given.push("mustNotExist");
+  if (given.length > 1) throw new Invalid(`the call has the conditions ${given.join(" and ")}; give only one`);
+  return given[0];
+}
+function filterOf({ if: filter }) {
+  if (filter === void 0 || typeof filter === "string") return filter;
+  throw new Invalid(`if is ${String(filter)}, but must be text: a condition on the value, such as state = 'free'`);
+}
+function nearOf({ near }) {
+  if (near === void 0) return void 0;
+  if (!Number.isFinite(near?.distance)) throw new Invalid('near needs a finite distance, as in {to: "player:1", distance: 2}');
+  const { to, distance } = near;
+  return typeof to === "string" ? { id: checkId(to), distance } : { x: toPoint(to).x, y: toPoint(to).y, distance };
+}
+function conditionQuery(condition) {
+  const { id, x, y, distance } = nearOf(condition) ?? {};
+  return { if: filterOf(condition), near: id ?? void 0, nearPoint: x === void 0 ? void 0 : `${x},${y}`, nearDistance: distance };
+}
+function conditionsOf(given) {
+  const names = [conditionOf(given), filterOf(given) === void 0 ? void 0 : "if", nearOf(given) && "near"];
+  return names.filter((name) => name !== void 0);
+}
+var conditionThatBatchLacks = (operation) => conditionsOf(operation).find((name) => !BATCH_CONDITIONS[operation.op]?.includes(name));
+function conditionHeaders(condition) {
+  switch (conditionOf(condition)) {
+    case "ifVersion":
+      return { "If-Match": `"${condition.ifVersion}"` };
+    case "mustExist":
+      return { "If-Match": "*" };
+    case "mustNotExist":
+      return { "If-None-Match": "*" };
+    case void 0:
+      return {};
+  }
+}
+function integer(name, value) {
+  if (typeof value === "bigint") return String(value);
+  if (value === void 0 || Number.isSafeInteger(value)) return value;
+  throw new Invalid(`${name} is ${value}, but must be a whole number; above 2^53, give a bigint`);
+}
+function incrementBody({ by, pointer, min, max, clamp }) {
+  return { by: integer("by", by), pointer, min: integer("min", min), max: integer("max", max), clamp: clamp || void 0 };
+}
+var expiry = (ttl) => Math.ceil(Date.now() / 1e3) + checkInteger("ttl", ttl, 1);
+function moveBody({ position, detail, recordedAt, patch }) {
+  const { x, y, z } = toPoint(position);
+  return { x, y, z, detail: encodeDetail(detail), recordedAt, patch: patch ?? void 0 };
+}
+function moveOperation(operation) {
+  const { id, ttl, upsert } = operation, [condition] = conditionsOf(operation);
+  if (condition) throw new Invalid(`a move cannot have ${condition}; use a put with a position, or a check in a transaction`);
+  return { move: { id: checkId(id), ...moveBody(operation), upsert: upsert || void 0, ttl: ttl === void 0 ? void 0 : expiry(ttl) } };
+}
+var isConditional = (operation) => operation.op !== "move" && conditionsOf(operation).length > 0;
+function transactionOperation(operation) {
+  if (operation.op === "move") return moveOperation(operation);
+  const condition = conditionOf(operation);
+  const flag = condition && condition !== "ifVersion" ? { [condition]: true } : {};
+  const target = { id: checkId(operation.id), version: operation.ifVersion, if: filterOf(operation), near: nearOf(operation), ...flag };
+  const ttlOf = ({ ttl }) => ttl === void 0 ? void 0 : expiry(ttl);
+  switch (operation.op) {
+    case "get":
+      return { get: target };
+    case "check":
+      return { check: target };
+    case "delete":
+      return { delete: target };
+    case "increment":
+      return { increment: { ...target, ...incrementBody(operation), ttl: ttlOf(operation) } };
+    case "patch":
+      return { patch: { ...target, patch: operation.patch, ttl: ttlOf(operation) } };
+    case "touch":
+      return { touch: { ...target, ttl: operation.ttl === 0 ? 0 : expiry(operation.ttl) } };
+    case "put": {
+      const { bytes, contentType } = encodeValue(operation.value, operation.contentType);
+      const position = operation.position && toPoint(operation.position);
+      return { put: { ...target, value: toBase64(bytes), contentType, ttl: ttlOf(operation), position } };
+    }
+    default:
+      throw new Invalid(`op is ${JSON.stringify(operation.op)}, but must be get, put, delete, increment, patch, touch, move or check`);
+  }
+}
+function batchOperation(operation) {
+  if (operation.op === "move") return moveOperation(operation);
+  const { op } = operation, encoded = transactionOperation(operation), lacking = conditionThatBatchLacks(operation), allowed = BATCH_CONDITIONS[op];
+  if (!allowed || lacking) throw new Invalid(`a batch cannot have a ${op}${allowed ? ` with ${lacking}` : ""}; use a transaction`);
+  if ("delete" in encoded && (operation.if !== void 0 || operation.near !== void 0)) return { deleteIf: encoded.delete };
+  return "put" in encoded && operation.mustNotExist ? { put: { ...encoded.put, mustNotExist: void 0, create: true } } : encoded;
+}
+function pipelinedOperation(operation) {
+  if (operation.op === "move") return operation.ttl === void 0 ? JSON.stringify(moveOperation(operation)) : void 0;
+  const hasTtl = "ttl" in operation && operation.ttl !== void 0;
+  if (hasTtl || conditionThatBatchLacks(operation)) return void 0;
+  if (operation.ifVersion !== void 0 && !/^[0-9a-f]{16}-[0-9a-f]{16}$/.test(operation.ifVersion)) return void 0;
+  return JSON.stringify(batchOperation(operation));
+}
+var isWrite = ({ op }) => op !== "get" && op !== "check";
+function batchResend(operations, isSafe) {
+  const written = operations.filter(isWrite).map(({ id }) => id);
+  if (written.length === 0) return void 0;
+  return isSafe && new Set(written).size === written.length ? "withinWindow" : "never";
+}
+function decodeResults(operations, { results }, wasUncertain, requestId) {
+  return operations.map((operation, index) => {
+    const result = results[index];
+    if (!result) throw new Error("a result is missing");
+    const { status, code, detail, version, numberText, object } = result;
+    if (status === 404 && (operation.op === "get" || operation.op === "delete")) return {};
+    if (status >= 400) {
+      const error = problemError({ status, code: code ?? "", detail: detail ?? `status ${status}`, requestId, position: result.position });
+      return { error: isWrite(operation) && (wasUncertain || isUncertainStatus(status)) ? outcomeUnknown(error) : error };
+    }
+    if (operation.op === "move") return { ignored: result.ignored === true };
+    return {
+      ...version && { version },
+      ...numberText && { number: Number(numberText), bigint: BigInt(numberText) },
+      ...object && { object: objectOfJson(object) }
+    };
+  });
+}
 
 // src/move-queue.ts
 var areUntimed = (move, other) => other !== void 0 && move.recordedAt === void 0 && other.recordedAt === void 0;
@@ -1578,7 +1678,7 @@ function consume(transport, name, options) {
 }
 
 // src/hub.ts
-var SILENCE_MAX_MS = 3e4;
+var SILENCE_MAX_MS2 = 3e4;
 var MESSAGE_BYTES_MAX = 4 * 1024 * 1024;
 var Hub = class {
   link;
@@ -1617,7 +1717,7 @@ var Hub = class {
       if (!await this.opening) throw this.link.close();
       for (; ; ) {
         while (this.#isPaused()) await new Promise((resolve) => this.#wake = resolve);
-        const { events = [], chars = 0 } = await this.link.receive(SILENCE_MAX_MS);
+        const { events = [], chars = 0 } = await this.link.receive(SILENCE_MAX_MS2);
         this.received++;
         for (const event of events) {
           if (!event.watch && event.kind === "error") throw streamError(event.code, event.message);
@@ -1944,7 +2044,7 @@ function jsonRequest(method, path, body, headers = {}) {
   return { method, path, headers: { "Content-Type": "application/json", ...headers }, body: toBytes(toJson(body)) };
 }
 var ttlHeader = (ttl) => ttl === void 0 ? {} : { "Nomad-Ttl": String(checkInteger("ttl", ttl, 1)) };
-var withFilter = (path, condition) => withQuery(path, { if: filterOf(condition) });
+var withFilter = (path, condition) => withQuery(path, conditionQuery(condition));
 var resendOf = (mode, { ifVersion } = {}) => mode !== "safe" ? "never" : ifVersion === void 0 ? "withinWindow" : "untilDeadline";
 var ifAbsent = (result) => (error) => {
   if (error instanceof NotFound) return result;
@@ -2226,6 +2326,11 @@ var BaseClient = class {
   async positions(options = {}) {
     checkOptions("positions", options);
     return await PositionStream.open(this.#transport, options);
+  }
+  /** Keeps an existing object from expiring until a grace after this client has gone. That needs the grant `hold`. */
+  async hold(id, options = {}) {
+    checkOptions("hold", options);
+    return await Hold.open(this.#transport, id, options);
   }
   /** Returns the kind and the bounds of the world. */
   async world(options = {}) {

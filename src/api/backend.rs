@@ -11,11 +11,11 @@ use std::{
 };
 
 use http::{HeaderMap, HeaderName, HeaderValue};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use super::{
     access::{Caller, Guard},
-    error::ApiError,
+    error::{ApiError, ErrorCode},
     metrics::{Metrics, StoreStatsFn},
     server::{admission::Admission, connection_limit::ConnectionSlots},
 };
@@ -102,12 +102,22 @@ pub struct Backend {
     pub admission: Arc<Admission>,
     /// Connection limit for clients.
     pub connection_slots: Arc<ConnectionSlots>,
+    pub hold_slots: HoldSlots,
     pub compactions: crate::compaction::Compactions,
     pub metrics: Metrics,
     pub store_stats: StoreStatsFn,
     pub started: MonotonicUs,
     /// Set by `nomad dev --demo`, and by nothing else.
     pub demo: std::sync::OnceLock<Arc<crate::demo::Demo>>,
+}
+
+/// One permit for each further hold that the node takes.
+pub struct HoldSlots(pub(crate) Arc<Semaphore>);
+
+impl Default for HoldSlots {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(crate::watch::NODE_HOLDS_MAX)))
+    }
 }
 
 /// An in-flight request at an edge.
@@ -207,6 +217,15 @@ impl Call {
     /// Ends the request and records it with the HTTP status or gRPC code of its response.
     pub fn finish(mut self, code: u16) {
         self.end(Outcome::Responded(code), code);
+    }
+
+    /// Like [`finish`](Self::finish), for a message of a stream, which has no status of its own.
+    pub(crate) fn finish_message(self, error: Option<ErrorCode>) {
+        let code = match self.0.edge {
+            Frontend::Grpc => error.map_or(0, |code| code.grpc() as u16),
+            _ => error.map_or(200, |code| code.http().as_u16()),
+        };
+        self.finish(code);
     }
 
     fn end(&mut self, outcome: Outcome, code: u16) {

@@ -17,7 +17,7 @@ use nomad_core::{
         change::{Condition, Content, Written},
         object::{Object, ObjectId, Version},
     },
-    write::{Op, Write},
+    write::{Op, Requirements, Write},
 };
 use nomad_service::{BATCH_MAX, DurabilityGuarantee, DurabilityScope, Outcome, Output};
 
@@ -84,9 +84,9 @@ pub fn delete(id: ObjectId, version: Option<Version>) -> Item {
     (id, Write::delete(condition).into())
 }
 
-/// Gives an operation a condition on its object's value.
-pub fn with_filter((id, op): Item, filter: Option<nomad_core::filter::Filter>) -> Item {
-    (id, op.with_filter(filter))
+/// Gives an operation conditions on its object's value and position.
+pub fn requiring((id, op): Item, required: Requirements) -> Item {
+    (id, op.requiring(required))
 }
 
 /// Checks that a batch has 1 to [`BATCH_MAX`] operations.

@@ -22,6 +22,10 @@ use nomad_security::{
 /// The number of members of each of the demo's groups.
 pub const GROUP_SIZE: usize = 3;
 
+/// A player's reach, as the time in which it walks that far. The page takes a coin at less than half of it, since the nodes
+/// have a position a moment after the page.
+const REACH_SECS: f64 = 0.4;
+
 /// The state of a demo.
 pub struct Demo {
     pub nodes: watch::Sender<Vec<DemoNode>>,
@@ -42,9 +46,10 @@ pub struct Game {
 
 impl Game {
     pub(crate) fn token(&self, player: &str) -> Result<String, ApiError> {
+        let (speed, reach) = (self.speed, self.speed * REACH_SECS);
         let grants = format!(
-            "read:* move:player:{{sub}} write:score:{{sub}} delete:coin:* speed:{}",
-            self.speed
+            "read:* move,hold:player:{{sub}} write,hold:score:{{sub}} write:chat:{{sub}}:* delete:coin:* speed:{speed} \
+             reach:{reach}:coin:*@player:{{sub}} reach:{reach}:chat:*@player:{{sub}}"
         );
         let spec = TokenSpec {
             subject: player.to_owned(),

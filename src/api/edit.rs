@@ -2,14 +2,13 @@
 
 use super::{batch::Item, error::ApiError};
 use nomad_core::{
-    filter::Filter,
     group::StorageMode,
     model::{
         change::Condition,
         edit::{Increment, ValueEdit},
         object::{ObjectId, Version},
     },
-    write::{ExpiryChange, Write},
+    write::{ExpiryChange, Requirements, Write},
 };
 
 /// An edit whose condition and expiry are fields of a message.
@@ -22,15 +21,14 @@ pub struct EditRequest {
     pub version: Option<Version>,
     /// Whether an increment may not create the object.
     pub must_exist: bool,
-    /// The condition on the value.
-    pub filter: Option<Filter>,
+    pub required: Requirements,
 }
 
 impl EditRequest {
     /// # Errors
     /// The edit is a touch without an expiry.
     pub fn into_item(self) -> Result<Item, ApiError> {
-        let Self { id, value, ttl, version, must_exist, filter } = self;
+        let Self { id, value, ttl, version, must_exist, required } = self;
         if value == ValueEdit::Keep && ttl.is_none() {
             let detail = "a touch needs ttl: the new expiry in Unix seconds, or 0 for none";
             return Err(ApiError::invalid("ttl", detail));
@@ -42,7 +40,7 @@ impl EditRequest {
         };
         Ok((
             id,
-            Write::edit(value, ExpiryChange::from_secs(ttl), condition).with_filter(filter).into(),
+            Write::edit(value, ExpiryChange::from_secs(ttl), condition).requiring(required).into(),
         ))
     }
 }
@@ -53,9 +51,11 @@ pub fn increment(
     pointer: Option<String>,
     min: Option<i64>,
     max: Option<i64>,
+    clamp: bool,
 ) -> ValueEdit {
     let mut increment = Increment::by(by.unwrap_or(1));
     (increment.pointer, increment.min, increment.max) = (pointer, min, max);
+    increment.clamp = clamp;
     ValueEdit::Increment(increment)
 }
 

@@ -330,6 +330,7 @@ impl TestNode {
             store_stats,
             started: nomad_ports::Clock::monotonic(&*clock),
             demo: Default::default(),
+            hold_slots: Default::default(),
             compactions: Default::default(),
             config,
         });

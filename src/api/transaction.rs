@@ -39,9 +39,12 @@ pub fn with_existence(
     must_exist: bool,
     must_not_exist: bool,
 ) -> Result<Item, ApiError> {
+    if !must_exist && !must_not_exist {
+        return Ok((id, operation));
+    }
     let condition = operation.condition_mut().ok_or_else(|| refusal(TransactionError::Move))?;
     *condition = match (*condition, must_exist, must_not_exist) {
-        (given, false, false) | (given @ Condition::Version(_), true, false) => given,
+        (given @ Condition::Version(_), true, false) => given,
         (Condition::Any | Condition::Present, true, false) => Condition::Present,
         (Condition::Any | Condition::Absent, false, true) => Condition::Absent,
         _ => {
@@ -94,7 +97,7 @@ pub async fn run(
     Ok(TransactionResults { results, is_replayed: committed.is_replayed })
 }
 
-fn refusal(error: TransactionError) -> ApiError {
+pub fn refusal(error: TransactionError) -> ApiError {
     ServiceError::Transaction(error).into()
 }
 

@@ -15,6 +15,7 @@ mod fixtures;
 pub mod group;
 pub mod history;
 pub mod history_jobs;
+pub mod hold;
 pub mod home;
 pub mod ledger;
 pub mod live;

@@ -233,6 +233,8 @@ impl Node {
     ) -> Result<(Written, WriteReceipt), ServiceError> {
         let id = ObjectId::parse(id)?;
         let mut call = self.begin(kind, options.timeout);
+        let near = options.near.clone().filter(|_| !write.is_move());
+        let write = write.requiring(near.map(Into::into).unwrap_or_default());
         let op = write.with_implied_condition(options.condition.is_none()).into();
         let outcome = call.execute(&id, op, options.mode.map(Into::into)).await;
         end(call, WriteReceipt::of(outcome))

@@ -56,7 +56,7 @@ impl Node {
     ) -> Result<WriteReceipt, ServiceError> {
         let condition = options.condition.unwrap_or(Condition::Any);
         let touch = Write::edit(ValueEdit::Keep, ExpiryChange::to(expires_at), condition);
-        Ok(self.write("touch", id, touch.with_filter(Some(filter)), &options).await?.1)
+        Ok(self.write("touch", id, touch.requiring(filter.into()), &options).await?.1)
     }
 
     /// Like [`delete`](Self::delete), with a filter.
@@ -67,6 +67,6 @@ impl Node {
         options: WriteOptions,
     ) -> Result<WriteReceipt, ServiceError> {
         let delete = Write::delete(options.condition.unwrap_or(Condition::Any));
-        Ok(self.write("delete", id, delete.with_filter(Some(filter)), &options).await?.1)
+        Ok(self.write("delete", id, delete.requiring(filter.into()), &options).await?.1)
     }
 }

@@ -10,11 +10,11 @@ use nomad_core::{
         edit::{Increment, ValueEdit},
         time::Expiry,
     },
-    write::{ExpiryChange, Write},
+    write::{ExpiryChange, Requirements, Write},
 };
 use nomad_service::{ServiceError, WriteOptions};
 
-/// Edits are always safe. Of their options, only the condition, the expiry and the timeout apply.
+/// Edits are always safe. Of their options, only the conditions, the expiry and the timeout apply.
 /// Without an expiry there, the object retains its own.
 impl Node {
     /// Adds to an integer, and returns the result. A missing object or member counts as 0.
@@ -69,8 +69,13 @@ impl Node {
     ) -> Result<(Written, WriteReceipt), ServiceError> {
         let condition = options.condition.unwrap_or(Condition::Any);
         let expiry = options.expires_at.map_or(ExpiryChange::Keep, ExpiryChange::Set);
-        self.write(kind, id, Write::edit(value, expiry, condition).with_filter(filter), options)
-            .await
+        self.write(
+            kind,
+            id,
+            Write::edit(value, expiry, condition).requiring(Requirements { filter, near: None }),
+            options,
+        )
+        .await
     }
 }
 

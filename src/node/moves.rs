@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::{Node, WriteReceipt, client_api::end};
+use crate::{Node, Transaction, WriteReceipt, client_api::end};
 use nomad_core::{
     model::{
         change::{WriteRefusal, Written},
@@ -90,6 +90,13 @@ impl Move {
 
     fn into_write(self, expiry: ExpiryChange) -> Write {
         Write::move_to(Some(self.report), self.patch, expiry, self.is_upsert)
+    }
+}
+
+impl Transaction {
+    /// Moves an object. Unlike a single move, this gives the object a new version, and takes no recorded time.
+    pub fn apply_move(self, id: &str, moved: Move) -> Self {
+        self.push(id, moved.into_write(ExpiryChange::Keep).into())
     }
 }
 

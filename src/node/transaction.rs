@@ -9,10 +9,11 @@ use nomad_core::{
     filter::Filter,
     model::{
         change::{Condition, Content, Written},
+        near::Near,
         object::{Object, ObjectId, Version},
     },
     transaction::OperationOutput,
-    write::{Op, Write},
+    write::{Op, Requirements, Write},
 };
 use nomad_service::{DurabilityGuarantee, ServiceError, WriteOptions};
 
@@ -70,13 +71,18 @@ impl Transaction {
         self.put_with(id, value, WriteOptions::default())
     }
 
-    /// Like [`put`](Self::put), with the condition, expiry, content type and position of `options`.
+    /// Like [`put`](Self::put), with the conditions, expiry, content type and position of `options`.
     pub fn put_with(self, id: &str, value: impl Into<Bytes>, options: WriteOptions) -> Self {
-        let WriteOptions { condition, expires_at, content_type, spot, .. } = options;
+        let WriteOptions { condition, near, expires_at, content_type, spot, .. } = options;
         let content =
             Content { value: value.into(), creation_time: None, expires_at, content_type, spot };
         let condition = condition.unwrap_or(Condition::Any);
-        self.push(id, Write::put(content, condition).into())
+        self.push(
+            id,
+            Write::put(content, condition)
+                .requiring(near.map(Into::into).unwrap_or_default())
+                .into(),
+        )
     }
 
     /// Deletes an object, which may be absent.
@@ -87,7 +93,7 @@ impl Transaction {
     /// Sets the condition of the operation that was added last.
     ///
     /// # Panics
-    /// If there is no operation yet.
+    /// If there is no operation yet, or the last is a move.
     pub fn when(mut self, condition: Condition) -> Self {
         let last = self.operations.last_mut().and_then(|(_, operation)| operation.condition_mut());
         *last.expect("`when` follows the operation that it applies to") = condition;
@@ -97,13 +103,23 @@ impl Transaction {
     /// Requires that the object of the operation that was added last exists, and that its value matches.
     ///
     /// # Panics
-    /// If there is no operation yet.
-    pub fn when_matching(mut self, filter: Filter) -> Self {
-        let (id, last) = self
-            .operations
-            .pop()
-            .expect("`when_matching` follows the operation that it applies to");
-        self.push(&id, last.with_filter(Some(filter)))
+    /// As [`when`](Self::when).
+    pub fn when_matching(self, filter: Filter) -> Self {
+        self.requiring(filter.into())
+    }
+
+    /// Requires that the object of the operation that was added last is near another object or a point.
+    ///
+    /// # Panics
+    /// As [`when`](Self::when).
+    pub fn when_near(self, near: Near) -> Self {
+        self.requiring(near.into())
+    }
+
+    fn requiring(mut self, required: Requirements) -> Self {
+        let (id, last) =
+            self.operations.pop().expect("a condition follows the operation that it applies to");
+        self.push(&id, last.requiring(required))
     }
 
     /// Sets the timeout. `limits.requestTimeout` is both the default and the maximum.

@@ -150,6 +150,7 @@ impl BackupCall<'_> {
     ) -> Result<Written, ServiceError> {
         self.call.set_object(id);
         self.call.allow_long_sides();
+        self.call.authorize(|access| access.check_unreached(id, "restore it"))?;
         if content.is_none() || !logs.is_empty() {
             self.call.authorize(|access| access.check_admin())?;
         }

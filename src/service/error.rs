@@ -50,6 +50,9 @@ pub enum ServiceError {
     /// The object's position data is invalid.
     #[error(transparent)]
     Spot(#[from] SpotError),
+    /// The distance of the condition `near` is invalid.
+    #[error("the distance of near is {0}, but must be a finite number from 0 on")]
+    Distance(f64),
     /// The write has a ttl, and this node's clock is not trusted.
     #[error("{0}. Until then this node refuses writes with a ttl; send them to another member")]
     Clock(ClockFault),
@@ -216,6 +219,7 @@ impl ServiceError {
             Self::Id(_)
             | Self::Position(_)
             | Self::Spot(_)
+            | Self::Distance(_)
             | Self::Area(_)
             | Self::Geofence { reason: Some(_), .. }
             | Self::Content(ContentError::ExpiryPassed { .. })
@@ -230,6 +234,8 @@ impl ServiceError {
                 | WriteRefusal::Edit(_)
                 | WriteRefusal::TooFar { .. }
                 | WriteRefusal::Unmatched { .. }
+                | WriteRefusal::NotNear { .. }
+                | WriteRefusal::HeldElsewhere
                 | WriteRefusal::Unplaced => Kind::Unmet,
                 WriteRefusal::IdempotencyKeyReused { .. } => Kind::NameTaken,
                 WriteRefusal::LateResend => Kind::OutcomeUnknown,
@@ -449,6 +455,7 @@ impl ServiceError {
         match self {
             Self::Id(_) => Some("id"),
             Self::Area(_) => Some("area"),
+            Self::Distance(_) => Some("near"),
             Self::Geofence { .. } => Some("geofence"),
             Self::Operation { cause, .. } => cause.field(),
             Self::Transaction(TransactionError::Count { .. }) => Some("operations"),

@@ -10,8 +10,10 @@ use nomad_core::{
     model::{
         change::{Change, Condition, ContentError, WriteRefusal, Written},
         edit::Edit,
+        near::Near,
         object::{Object, ObjectId},
         position::Spot,
+        wire::Feature,
     },
     register::error::ReplicationError,
     world::Geometry,
@@ -166,14 +168,20 @@ impl ServiceCall {
             has_safe_conditions: self.service.limits.has_safe_conditions,
         };
         let catalog = &self.service.writes.catalog;
-        let is_subject = || catalog.read().is_some_and(|catalog| catalog.is_subject(id));
-        let plan = write.plan(requested, defaults, is_subject);
+        let is_covered = || {
+            self.reach(id).is_some() || catalog.read().is_some_and(|catalog| catalog.is_subject(id))
+        };
+        let plan = write.plan(requested, defaults, is_covered);
         plan.grants.iter().try_for_each(|verb| self.check(*verb, id))?;
         if let Some(access) = &self.access {
             write.check_evasion(id, access)?;
         }
         write.recorded_at().map_or(Ok(()), |at| self.device_clock().check(at))?;
         Ok(plan)
+    }
+
+    fn reach(&self, id: &ObjectId) -> Option<Near> {
+        self.access.as_ref()?.reach(id)
     }
 
     /// Returns what a device's time is compared with.
@@ -199,8 +207,15 @@ impl ServiceCall {
         let is_checked =
             !self.allows_long_sides && self.service.view.load().world.geometry == Geometry::Earth;
         let shape = is_checked.then(|| ShapeInput::of(&write)).flatten();
+        let (near, reach, clamps) = (write.near().cloned(), self.reach(id), write.clamps());
         let mut change = write.into_change();
         self.validate(&mut change)?;
+        if clamps {
+            Box::pin(self.require(Feature::Guards, "clamp")).await?;
+        }
+        if near.is_some() || reach.is_some() {
+            change = change.guarded(Box::pin(self.near_guards(id, near, reach)).await?);
+        }
         if let Some(shape) = shape {
             Box::pin(shape.check_long_sides()).await?;
         }

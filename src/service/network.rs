@@ -13,6 +13,7 @@ use nomad_core::{
     network::{status::NetworkError, table::NetworkTable},
     read::group_read::{GroupReadRequest, GroupReadResponse},
     register::error::ReplicationError,
+    trigger::TriggerError,
 };
 use nomad_runtime::RequestContext;
 
@@ -38,18 +39,8 @@ impl ServiceCall {
         now.plus_us(self.cx.deadline.map_or(u64::MAX, |deadline| deadline.since(now)) / 2)
     }
 
-    /// Returns `None` until this node has the network's table.
-    fn support_of(&self, feature: Feature) -> Option<bool> {
-        let of_network = self.service.map.network().table.as_ref().map(|it| it.header.wire_version);
-        let view = self.service.view.load();
-        let of_group = view.group().map(|table| table.wire_version());
-        let mut versions = of_network.into_iter().chain(of_group);
-        (of_network.is_some() || !view.is_federated())
-            .then(|| versions.all(|it| it.supports(feature)))
-    }
-
     pub(crate) fn do_all_nodes_support(&self, feature: Feature) -> bool {
-        self.support_of(feature) == Some(true)
+        self.service.map.support_of(feature) == Some(true)
     }
 
     /// Like [`do_all_nodes_support`](Self::do_all_nodes_support). A node that has just started may need a moment to know.
@@ -57,13 +48,21 @@ impl ServiceCall {
         self.service.await_group(self.cx).await?;
         let until = self.scan_end();
         loop {
-            match self.support_of(feature) {
+            match self.service.map.support_of(feature) {
                 Some(is_supported) => return Ok(is_supported),
                 None if until <= self.service.system.clock.monotonic() => {
                     return Err(NetworkError::NotJoined.into());
                 }
                 None => tokio::time::sleep(TABLE_POLL_INTERVAL).await,
             }
+        }
+    }
+
+    /// Refuses `what` until all nodes have its feature.
+    pub(crate) async fn require(&self, feature: Feature, what: &str) -> Result<(), ServiceError> {
+        match self.await_support(feature).await? {
+            true => Ok(()),
+            false => Err(TriggerError::before_upgrade(what).into()),
         }
     }
 

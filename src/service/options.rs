@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use nomad_core::{
     group::{RetrievalMode, StorageMode},
-    model::{change::Condition, position::Spot, time::Expiry},
+    model::{change::Condition, near::Near, position::Spot, time::Expiry},
 };
 
 /// Options for a write. The default uses the node's mode and the method's own condition, with no
@@ -16,6 +16,8 @@ pub struct WriteOptions {
     pub mode: Option<StorageMode>,
     /// The precondition. `None` uses the method's default.
     pub condition: Option<Condition>,
+    /// A condition on the object's position, for a put, an edit or a delete. It makes the write safe.
+    pub near: Option<Near>,
     /// The time at which the object expires. `None` means never.
     pub expires_at: Option<Expiry>,
     /// The media type of the value.

@@ -8,14 +8,20 @@ use crate::{DurabilityScope, ServiceCall, ServiceError};
 use nomad_actors::messages::transactions::TransactionsMsg;
 use nomad_core::{
     access::Verb,
+    filter::Filter,
     group::StorageMode,
-    model::{change::WriteRefusal, object::ObjectId},
+    model::{
+        change::{Change, WriteRefusal},
+        near::NearCheck,
+        object::ObjectId,
+        wire::Feature,
+    },
     order::Dependency,
     transaction::{
         Committed, OPERATIONS_MAX, Operation, OperationOutput, RefusalCause, StepError,
         TRANSACTION_BYTES_MAX, TransactionError, TransactionFailure,
     },
-    write::{Op, WriteMode},
+    write::{Op, Requirements, Write, WriteMode},
 };
 
 impl ServiceCall {
@@ -108,13 +114,21 @@ impl ServiceCall {
             Op::Check(condition) => {
                 return self.check(Verb::Read, id).map(|()| Operation::Check(condition));
             }
-            Op::GetIf(condition, filter) => {
-                return self.check(Verb::Read, id).map(|()| Operation::GetIf(condition, filter));
+            Op::GetIf(condition, required) => {
+                return Ok(match self.check_read(id, required).await? {
+                    (Some(near), filter) => Operation::GetNear(condition, near, filter),
+                    (None, Some(filter)) => Operation::GetIf(condition, filter),
+                    (None, None) => Operation::Get(condition),
+                });
             }
-            Op::CheckIf(condition, filter) => {
-                return self.check(Verb::Read, id).map(|()| Operation::CheckIf(condition, filter));
+            Op::CheckIf(condition, required) => {
+                return Ok(match self.check_read(id, required).await? {
+                    (Some(near), filter) => Operation::CheckNear(condition, near, filter),
+                    (None, Some(filter)) => Operation::CheckIf(condition, filter),
+                    (None, None) => Operation::Check(condition),
+                });
             }
-            Op::Write(write) if write.is_move() => return Err(TransactionError::Move.into()),
+            Op::Write(write) if write.is_move() => Box::pin(self.check_move(id, write)).await?,
             Op::Write(write) => self.prepare(id, write, Some(WriteMode::Safe)).await?.change,
         };
         *sent_bytes += change.value_bytes() as u64;
@@ -124,6 +138,28 @@ impl ServiceCall {
             }
             _ => Ok(Operation::Change(change)),
         }
+    }
+
+    async fn check_read(
+        &self,
+        id: &ObjectId,
+        Requirements { filter, near }: Requirements,
+    ) -> Result<(Option<Box<NearCheck>>, Option<Filter>), ServiceError> {
+        self.check(Verb::Read, id)?;
+        let Some(near) = near else { return Ok((None, filter)) };
+        Ok((Some(Box::new(Box::pin(self.check_of_condition(id, *near)).await?)), filter))
+    }
+
+    async fn check_move(&self, id: &ObjectId, write: Write) -> Result<Change, ServiceError> {
+        self.authorize(|access| access.check_unlimited("move an object in a transaction"))?;
+        if write.creates() {
+            self.authorize(|access| access.check_upsert(id))?;
+        }
+        let change = self.prepare(id, write, Some(WriteMode::Safe)).await?.change;
+        if !change.fits_transaction() {
+            return Err(TransactionError::Move.into());
+        }
+        self.require(Feature::Guards, "a move in a transaction").await.map(|()| change)
     }
 }
 

@@ -267,10 +267,8 @@ impl<'a> TriggerCall<'a> {
             checked.map_err(|reason| TriggerError::invalid("webhook", reason))?;
         }
         self.call.service.await_group(self.call.cx).await?;
-        if let Some(option) = spec.tagged_option()
-            && !self.call.await_support(Feature::TaggedOptions).await?
-        {
-            return Err(TriggerError::before_upgrade(option).into());
+        if let Some(option) = spec.tagged_option() {
+            self.call.require(Feature::TaggedOptions, option).await?;
         }
         let may_overlap = secret.overlap_ms > 0;
         let until =

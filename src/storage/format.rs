@@ -55,6 +55,9 @@ const OBJECT_FORMAT_BARE: u8 = 1;
 const OBJECT_FORMAT_MS: u8 = 3;
 /// The same, with a position after the content type. The register may have a newer position.
 const OBJECT_FORMAT_POSITIONED: u8 = 4;
+/// The last two, with the number of a hold before the milliseconds.
+const OBJECT_FORMAT_HELD: u8 = 5;
+const OBJECT_FORMAT_HELD_POSITIONED: u8 = 6;
 
 pub const KEY_FORMAT: &[u8] = b"\x01format";
 /// The greatest version known, and the latest time seen.
@@ -73,6 +76,7 @@ pub const TAG_EXPIRY: u8 = 4;
 const HEADER_BYTES: usize = 1 + 5 * 8 + 2;
 const CHECKSUM_BYTES: usize = 8;
 const MS_BYTES: usize = 2;
+const HOLD_BYTES: usize = 4;
 
 pub fn tier_tag(tier: Tier) -> u8 {
     match tier {
@@ -145,10 +149,12 @@ pub fn put_object(out: &mut Vec<u8>, object: &Object, position: Option<&ObjectPo
     // invariant: the APIs reject content types over 255 bytes; a longer one would be truncated, not
     // misread.
     let content_type = content_type.get(..usize::from(u16::MAX)).unwrap_or(content_type);
-    let header_bytes = HEADER_BYTES + CHECKSUM_BYTES + MS_BYTES;
+    let header_bytes = HEADER_BYTES + CHECKSUM_BYTES + HOLD_BYTES + MS_BYTES;
     out.reserve(header_bytes + content_type.len() + object.value.len());
     let expiry = object.expires_at.unwrap_or_default();
     let format = match object.checksum {
+        _ if expiry.hold.is_some() && position.is_some() => OBJECT_FORMAT_HELD_POSITIONED,
+        _ if expiry.hold.is_some() => OBJECT_FORMAT_HELD,
         _ if position.is_some() => OBJECT_FORMAT_POSITIONED,
         _ if expiry.ms > 0 => OBJECT_FORMAT_MS,
         Some(_) => OBJECT_FORMAT,
@@ -164,7 +170,10 @@ pub fn put_object(out: &mut Vec<u8>, object: &Object, position: Option<&ObjectPo
         let checksum = object.checksum.map_or(0, Checksum::number);
         out.extend_from_slice(&checksum.to_be_bytes());
     }
-    if matches!(format, OBJECT_FORMAT_MS | OBJECT_FORMAT_POSITIONED) {
+    if let Some(hold) = expiry.hold {
+        out.extend_from_slice(&hold.0.get().to_be_bytes());
+    }
+    if format >= OBJECT_FORMAT_MS {
         out.extend_from_slice(&expiry.ms.to_be_bytes());
     }
     out.extend_from_slice(content_type);
@@ -198,10 +207,13 @@ pub fn decode_object(id: &ObjectId, record: Bytes) -> Result<Object, StoreError>
 /// Decodes an object without verifying its checksum.
 pub fn decode_unchecked(id: &ObjectId, record: Bytes) -> Result<Object, StoreError> {
     let damaged = |reason: &str| StoreError::Damaged { id: id.to_string(), reason: reason.into() };
-    let (checksum_bytes, ms_bytes) = match record.first() {
+    let (checksum_bytes, tail_bytes) = match record.first() {
         Some(&OBJECT_FORMAT) => (CHECKSUM_BYTES, 0),
         Some(&OBJECT_FORMAT_BARE) => (0, 0),
         Some(&(OBJECT_FORMAT_MS | OBJECT_FORMAT_POSITIONED)) => (CHECKSUM_BYTES, MS_BYTES),
+        Some(&(OBJECT_FORMAT_HELD | OBJECT_FORMAT_HELD_POSITIONED)) => {
+            (CHECKSUM_BYTES, HOLD_BYTES + MS_BYTES)
+        }
         Some(other) => return Err(damaged(&format!("unknown record format {other}"))),
         None => return Err(damaged("empty record")),
     };
@@ -219,8 +231,8 @@ pub fn decode_unchecked(id: &ObjectId, record: Bytes) -> Result<Object, StoreErr
     let (creation_time, expires_secs, last_modified) = (UnixSecs(next()), next(), UnixSecs(next()));
     let type_len =
         header.last_chunk::<2>().map_or(0, |&bytes| usize::from(u16::from_be_bytes(bytes)));
-    let ms_at = HEADER_BYTES + checksum_bytes;
-    let type_at = ms_at + ms_bytes;
+    let tail_at = HEADER_BYTES + checksum_bytes;
+    let type_at = tail_at + tail_bytes;
     let rest_at = type_at + type_len;
     let content_type =
         record.get(type_at..rest_at).ok_or_else(|| damaged("shorter than its content type"))?;
@@ -228,14 +240,14 @@ pub fn decode_unchecked(id: &ObjectId, record: Bytes) -> Result<Object, StoreErr
         let bytes = record.get(at).unwrap_or_default();
         bytes.iter().fold(0u64, |sum, &byte| sum << 8 | u64::from(byte))
     };
-    let checksum = number(HEADER_BYTES..ms_at);
-    let expiry = Expiry { secs: expires_secs, ms: number(ms_at..type_at) as u16 };
+    let checksum = number(HEADER_BYTES..tail_at);
+    let expiry = Expiry::with_tail(expires_secs, number(tail_at..type_at));
     let content_type =
         std::str::from_utf8(content_type).map_err(|_| damaged("content type is not UTF-8"))?;
     let content_type: Option<Arc<str>> =
         (!content_type.is_empty()).then(|| Arc::from(content_type));
     let (position, value_at) = match record.first() {
-        Some(&OBJECT_FORMAT_POSITIONED) => {
+        Some(&(OBJECT_FORMAT_POSITIONED | OBJECT_FORMAT_HELD_POSITIONED)) => {
             let (position, value) = take_position(record.get(rest_at..).unwrap_or_default())
                 .ok_or_else(|| damaged("its position is corrupt"))?;
             (Some(position), record.len() - value.len())
@@ -265,14 +277,14 @@ mod tests {
     proptest! {
         #[test]
         fn object_round_trips(
-            id in "[a-z/ü]{1,20}", value: Vec<u8>, times: (u64, u64, u64), ms in 0..3u16, version: (u64, u64),
+            id in "[a-z/ü]{1,20}", value: Vec<u8>, times: (u64, u64, u64), ms in 0..3u64, hold in 0..2u64, version: (u64, u64),
             content_type in proptest::option::of("[a-z]{1,10}/[a-z]{1,10}"), x in proptest::option::of(0.0..9.0),
         ) {
             let object = Object {
                 id: ObjectId::parse(&id).unwrap(),
                 value: value.into(),
                 creation_time: UnixSecs(times.0),
-                expires_at: (times.1 != 0).then_some(Expiry { secs: times.1, ms }),
+                expires_at: (times.1 != 0).then_some(Expiry::with_tail(times.1, hold << 40 | ms)),
                 last_modified: UnixSecs(times.2),
                 version: Version { time: version.0, node: version.1 },
                 content_type: content_type.map(Arc::from),
@@ -343,10 +355,15 @@ mod tests {
             b"\x02\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\
             \0\0\0\0\0\0\0\x03\0\x03\x01\x02\x03\x04\x05\x06\x07\x08t/pv";
         assert_eq!(encode_object(&object), expected);
-        object.expires_at = Some(Expiry { secs: 2, ms: 259 });
+        object.expires_at = Some(Expiry::with_tail(2, 259));
         let expected =
             b"\x03\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\
             \0\0\0\0\0\0\0\x03\0\x03\x01\x02\x03\x04\x05\x06\x07\x08\x01\x03t/pv";
+        assert_eq!(encode_object(&object), expected);
+        object.expires_at = Some(Expiry::with_tail(2, 0x0a0b_0c0d_0103));
+        let expected =
+            b"\x05\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\
+            \0\0\0\0\0\0\0\x03\0\x03\x01\x02\x03\x04\x05\x06\x07\x08\x0a\x0b\x0c\x0d\x01\x03t/pv";
         assert_eq!(encode_object(&object), expected);
         assert_eq!(expiry_key(UnixSecs(258), Tier::Group, "a"), b"\x04\0\0\0\0\0\0\x01\x02\x02a");
     }

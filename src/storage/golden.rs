@@ -15,7 +15,7 @@ use nomad_core::{
     model::{
         node_id::NodeId,
         object::{Object, ObjectId, Tier, Version},
-        time::{UnixMs, UnixSecs},
+        time::{Expiry, UnixMs, UnixSecs},
     },
     register::{Ballot, CarriedState, GroupVersionVector, Lineage, Register, ShardState, Value},
 };
@@ -31,6 +31,15 @@ fn intact(sample: Object) -> Object {
     let has_checksum = sample.checksum.is_some();
     let object = sample.renamed(id());
     if has_checksum { object.with_checksum() } else { object }
+}
+
+fn held_expiry() -> Expiry {
+    Expiry::with_tail(9, 0x0a0b_0c0d_0103)
+}
+
+#[test]
+fn held_expiry_matches() {
+    check_bytes("expiry-held", FORMAT, [postcard::to_vec(&held_expiry()).unwrap()]);
 }
 
 #[test]
@@ -67,8 +76,12 @@ fn objects_match_and_decode() {
         format::encode_object(&intact(Object { expires_at: Some(UnixSecs(9).into()), ..object }))
     });
     check_bytes("store-object-whole-seconds", FORMAT, whole_seconds);
-    for record in ["store-object", "store-object-whole-seconds"].into_iter().flat_map(all_versions)
-    {
+    let held = samples::<Object>().into_iter().map(|object| {
+        format::encode_object(&intact(Object { expires_at: Some(held_expiry()), ..object }))
+    });
+    check_bytes("store-object-held", FORMAT, held);
+    let names = ["store-object", "store-object-whole-seconds", "store-object-held"];
+    for record in names.into_iter().flat_map(all_versions) {
         format::decode_object(&id(), record.into()).unwrap();
     }
 }

@@ -17,6 +17,9 @@ const REMOVED: &[&str] = &[
     "paths /nomad/storage/update post",
     "paths /nomad/v1/conflicts",
     "paths /nomad/v1/conflicts/{key}",
+    // `if` has become optional, since a delete may have `near` instead.
+    "components schemas ConditionalDelete properties if type",
+    "components schemas ConditionalDelete required",
 ];
 
 fn flatten(path: &str, value: &Value, contract: &mut Contract) {

@@ -45,12 +45,13 @@ const ALLOWED_IMPORTS: [(&str, &[&str]); 15] = [
 ];
 
 /// The modules of `core`. Each imports only those before it.
-const CORE_LAYERS: [&str; 32] = [
+const CORE_LAYERS: [&str; 33] = [
     "model",
     "filter",
     "state_machine",
     "boot",
     "world",
+    "hold",
     "access",
     "group",
     "position",

@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};
 
 use nomad_client::{
-    Area, Client, Entry, Error, EventKind, Events, Forget, HistoryRule, HistorySearch, Mode,
-    Object, OperationResult, Position, Positions, Query, Sample, Selector, Subjects,
+    Anchor, Area, Client, Entry, Error, EventKind, Events, Forget, HistoryRule, HistorySearch,
+    Hold, Mode, Object, OperationResult, Position, Positions, Query, Sample, Selector, Subjects,
     TriggerOptions, Trip, View, Visit, Watch, WatchBuilder,
     op::{self, AnyOperation, Increment, Operation, Put},
     wire::NewTrigger,
@@ -40,6 +40,9 @@ struct Request {
     ttl: Option<u64>,
     position: Option<Coordinates>,
     r#if: Option<String>,
+    near: Option<Near>,
+    grace_ms: u64,
+    clamp: bool,
     if_version: Option<String>,
     must_exist: bool,
     must_not_exist: bool,
@@ -100,6 +103,28 @@ struct Request {
 
 #[derive(Clone, Copy, Deserialize)]
 struct Coordinates(f64, f64, #[serde(default)] Option<f64>);
+
+#[derive(Deserialize)]
+struct Near {
+    to: NearAnchor,
+    distance: f64,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum NearAnchor {
+    Object(String),
+    Point(f64, f64),
+}
+
+impl Near {
+    fn anchor(&self) -> Anchor {
+        match &self.to {
+            NearAnchor::Object(id) => id.as_str().into(),
+            NearAnchor::Point(x, y) => (*x, *y).into(),
+        }
+    }
+}
 
 fn time(unix_ms: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(unix_ms)
@@ -199,6 +224,8 @@ impl Request {
 
     fn condition<V, T>(&self, operation: Operation<V, T>) -> Operation<V, T> {
         let operation = operation.optional(self.r#if.clone(), Operation::if_matching);
+        let operation = operation
+            .optional(self.near.as_ref(), |it, near| it.near(near.anchor(), near.distance));
         match &self.if_version {
             Some(version) => operation.if_version(version),
             None if self.must_exist => operation.must_exist(),
@@ -219,6 +246,7 @@ impl Request {
             .optional(self.pointer.as_ref(), |it, pointer| it.pointer(pointer))
             .optional(self.min, |it, min| it.min(min))
             .optional(self.max, |it, max| it.max(max))
+            .clamp(self.clamp)
             .optional(self.ttl(), |it, ttl| it.ttl(ttl))
     }
 
@@ -450,6 +478,7 @@ struct Driver {
     changes: Arc<Mutex<Vec<(EventKind, String)>>>,
     positions: Option<Positions>,
     events: Option<Events>,
+    hold: Option<Hold>,
 }
 
 impl Driver {
@@ -518,6 +547,11 @@ impl Driver {
                 let view = |_| request.filter(client.view(request.selector())).into_future();
                 self.views = try_join_all((0..request.count).map(view)).await?;
             }
+            "hold" => {
+                self.hold =
+                    Some(client.hold(&request.id, Duration::from_millis(request.grace_ms)).await?)
+            }
+            "release" => required(self.hold.take(), "a hold").release().await?,
             "changes" => return Ok(json!(*self.changes.lock())),
             "bookmark" => return Ok(required(self.watch.as_ref(), "a watch").bookmark().into()),
             "setArea" => required(self.view.as_ref(), "a view").set_area(&request.area()),

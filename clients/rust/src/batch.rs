@@ -10,6 +10,7 @@ use crate::{
     attempts::Resend,
     clock::unix_secs,
     moves::MoveOperation,
+    near::Near,
     object::FinitePosition,
     op::{AnyOperation, Condition, Increment, Operation, Patch, Put, Verb, ttl_secs},
     transport::{Failure, Request, Response},
@@ -50,7 +51,6 @@ struct WireResults {
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum BatchOperation {
-    Move(MoveOperation),
     DeleteIf(Filtered<wire::TransactionDelete>),
     #[serde(untagged)]
     Common(Encoded),
@@ -67,15 +67,26 @@ pub(crate) enum Encoded {
     Increment(Filtered<wire::TransactionIncrement>),
     Patch(Filtered<wire::TransactionPatch>),
     Touch(Filtered<wire::TransactionTouch>),
+    Move(MoveOperation),
 }
 
-/// The members of an operation, with its condition on the value.
+/// The members of an operation, with those that the released types lack.
 #[derive(Serialize)]
 pub(crate) struct Filtered<T> {
     #[serde(flatten)]
     members: T,
+    #[serde(flatten)]
+    extras: Extras,
+}
+
+#[derive(Serialize)]
+struct Extras {
     #[serde(rename = "if", skip_serializing_if = "Option::is_none")]
     filter: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    near: Option<Near>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    clamp: bool,
 }
 
 #[derive(Serialize)]
@@ -157,15 +168,12 @@ fn is_write(operation: &&Operation<Verb>) -> bool {
 
 /// A batch has fewer conditions than a transaction, and would ignore some of the others.
 pub(crate) fn check_for_batch(operation: &Operation<Verb>) -> Result<(), Error> {
-    if matches!(operation.verb, Verb::Move(_)) && operation.is_conditional() {
-        let id = &operation.id;
-        return Err(Error::invalid(format!(
-            "the move of {id:?} cannot have a condition; use a put with a position"
-        )));
-    }
     let is_supported = match (&operation.verb, &operation.condition) {
+        (Verb::Move(_), _) => true,
         (Verb::Check, _) | (Verb::Get, Some(_)) => false,
-        (Verb::Get | Verb::Put(_), _) if operation.filter.is_some() => false,
+        (Verb::Get | Verb::Put(_), _) if operation.filter.is_some() || operation.near.is_some() => {
+            false
+        }
         (_, None | Some(Condition::Version(_))) => true,
         (verb, Some(Condition::Absent)) => matches!(verb, Verb::Put(_)),
         (verb, Some(Condition::Exists)) => matches!(verb, Verb::Increment(_)),
@@ -226,20 +234,26 @@ fn expiry(ttl: Option<Duration>) -> Result<Option<u64>, Error> {
 }
 
 pub(crate) fn encode_for_batch(operation: Operation<Verb>) -> Result<BatchOperation, Error> {
-    match operation {
-        Operation { id, verb: Verb::Move(verb), ttl, .. } => {
-            MoveOperation::new(id, verb, expiry(ttl)?).map(BatchOperation::Move)
+    Ok(match encode(operation)? {
+        Encoded::Delete(delete)
+            if delete.extras.filter.is_some() || delete.extras.near.is_some() =>
+        {
+            BatchOperation::DeleteIf(delete)
         }
-        operation => Ok(match encode(operation)? {
-            Encoded::Delete(delete) if delete.filter.is_some() => BatchOperation::DeleteIf(delete),
-            encoded => BatchOperation::Common(encoded),
-        }),
-    }
+        encoded => BatchOperation::Common(encoded),
+    })
 }
 
 fn encode(operation: Operation<Verb>) -> Result<Encoded, Error> {
-    let Operation { id, verb, condition, filter, ttl, .. } = operation;
+    let is_conditional = operation.is_conditional();
+    let Operation { id, verb, condition, filter, near, ttl, .. } = operation;
     condition.iter().try_for_each(Condition::check)?;
+    near.iter().try_for_each(Near::check)?;
+    let extras = Extras {
+        filter,
+        near,
+        clamp: matches!(verb, Verb::Increment(Increment { clamp: true, .. })),
+    };
     let (version, must_exist, must_not_exist) = match condition {
         None => (None, None, None),
         Some(Condition::Version(version)) => (Some(version), None, None),
@@ -251,15 +265,15 @@ fn encode(operation: Operation<Verb>) -> Result<Encoded, Error> {
     Ok(match verb {
         Verb::Get => {
             let members = wire::TransactionRead { id, version, must_exist, must_not_exist };
-            Encoded::Get(Filtered { members, filter })
+            Encoded::Get(Filtered { members, extras })
         }
         Verb::Check => {
             let members = wire::TransactionRead { id, version, must_exist, must_not_exist };
-            Encoded::Check(Filtered { members, filter })
+            Encoded::Check(Filtered { members, extras })
         }
         Verb::Delete => {
             let members = wire::TransactionDelete { id, version, must_exist, must_not_exist };
-            Encoded::Delete(Filtered { members, filter })
+            Encoded::Delete(Filtered { members, extras })
         }
         Verb::Put(Put { value, position }) => {
             let position = position.map(Position::checked).transpose()?;
@@ -274,9 +288,12 @@ fn encode(operation: Operation<Verb>) -> Result<Encoded, Error> {
                 create: must_not_exist.is_some(),
                 ..Default::default()
             };
-            Encoded::Put(Filtered { members, filter })
+            Encoded::Put(Filtered { members, extras })
         }
-        Verb::Increment(Increment(wire::NewIncrement { by, pointer, min, max })) => {
+        Verb::Increment(Increment {
+            bounded: wire::NewIncrement { by, pointer, min, max },
+            ..
+        }) => {
             let members = wire::TransactionIncrement {
                 id,
                 by,
@@ -288,22 +305,23 @@ fn encode(operation: Operation<Verb>) -> Result<Encoded, Error> {
                 must_exist,
                 must_not_exist,
             };
-            Encoded::Increment(Filtered { members, filter })
+            Encoded::Increment(Filtered { members, extras })
         }
         Verb::Patch(Patch(patch)) => {
             let members =
                 wire::TransactionPatch { id, patch, ttl, version, must_exist, must_not_exist };
-            Encoded::Patch(Filtered { members, filter })
+            Encoded::Patch(Filtered { members, extras })
         }
         Verb::Touch => {
             let ttl = ttl.unwrap_or(0);
             let members = wire::TransactionTouch { id, ttl, version, must_exist, must_not_exist };
-            Encoded::Touch(Filtered { members, filter })
+            Encoded::Touch(Filtered { members, extras })
         }
-        Verb::Move(_) => {
+        Verb::Move(_) if is_conditional => {
             return Err(Error::invalid(format!(
-                "a transaction cannot have the move of {id:?}; use a batch, or a put with a position"
+                "the move of {id:?} cannot have a condition; use a put with a position, or a check in a transaction"
             )));
         }
+        Verb::Move(verb) => Encoded::Move(MoveOperation::new(id, verb, ttl)?),
     })
 }

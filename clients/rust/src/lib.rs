@@ -48,9 +48,11 @@ mod heartbeat;
 mod history;
 mod history_search;
 mod history_totals;
+mod hold;
 mod hub;
 mod move_queue;
 mod moves;
+mod near;
 mod network;
 mod nodes;
 mod object;
@@ -86,7 +88,9 @@ pub use self::{
     history::{HistoryRule, PartialTrack, Sample},
     history_search::{HistorySearch, Subjects, Trip, Visit},
     history_totals::{FieldSummary, TripTotal, VisitTotal},
+    hold::Hold,
     moves::{Move, MoveResult},
+    near::Anchor,
     object::{Entry, Object, Position, Value},
     positions::{Positions, RefusedMove},
     query::{Intersects, List, Nearby, Query, Within},

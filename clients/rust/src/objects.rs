@@ -11,6 +11,7 @@ use crate::{
     attempts::Resend,
     client::header_value,
     clock::{slack, unix_secs},
+    near::Near,
     object::version,
     op::{
         self, AnyOperation, Condition, Delete, Increment, Operation, Patch, Put, Touch, ttl_secs,
@@ -156,7 +157,8 @@ impl<V: Sync> Operation<V, Target> {
         decode: fn(&Response) -> Result<T, Failure>,
     ) -> Result<T, Error> {
         self.condition.iter().try_for_each(Condition::check)?;
-        let request = request.query([("if", self.filter.clone())]);
+        let near = self.near.iter().flat_map(Near::parameters);
+        let request = request.query([("if", self.filter.clone())].into_iter().chain(near));
         let any = HeaderValue::from_static("*");
         let request = match &self.condition {
             None => request,
@@ -225,7 +227,7 @@ impl Operation<Delete, Target> {
 
 impl Operation<Increment, Target> {
     async fn run(self) -> Result<i64, Error> {
-        let request = request(Method::POST, &self.id, "/increment")?.json(&self.verb.0);
+        let request = request(Method::POST, &self.id, "/increment")?.json(&self.verb);
         let decode = |response: &Response| Ok(response.json::<wire::Incremented>()?.number);
         self.send_or_pipeline(request, Mode::Safe, decode).await
     }

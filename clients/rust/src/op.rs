@@ -5,7 +5,8 @@
 use std::time::{Duration, SystemTime};
 
 use crate::{
-    Error, Mode, Position, Target, Value,
+    Anchor, Error, Mode, Position, Target, Value,
+    near::Near,
     wire::{Base64, NewIncrement},
 };
 
@@ -18,6 +19,7 @@ pub struct Operation<V, T = ()> {
     pub(crate) condition: Option<Condition>,
     /// The condition on the object's value.
     pub(crate) filter: Option<String>,
+    pub(crate) near: Option<Near>,
     pub(crate) ttl: Option<Duration>,
     pub(crate) target: T,
 }
@@ -62,8 +64,13 @@ pub struct Put {
 pub struct Delete;
 
 /// The verb of [`increment`].
-#[derive(Debug, Clone)]
-pub struct Increment(pub(crate) NewIncrement);
+#[derive(Debug, Clone, serde::Serialize)]
+pub struct Increment {
+    #[serde(flatten)]
+    pub(crate) bounded: NewIncrement,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) clamp: bool,
+}
 
 /// The verb of [`patch`].
 #[derive(Debug, Clone)]
@@ -84,7 +91,15 @@ pub struct MoveTo {
 }
 
 pub(crate) fn new<V>(id: impl Into<String>, verb: V) -> Operation<V> {
-    Operation { id: id.into(), verb, condition: None, filter: None, ttl: None, target: () }
+    Operation {
+        id: id.into(),
+        verb,
+        condition: None,
+        filter: None,
+        near: None,
+        ttl: None,
+        target: (),
+    }
 }
 
 /// Reads an object.
@@ -109,7 +124,13 @@ pub fn delete(id: impl Into<String>) -> Operation<Delete> {
 
 /// Adds to an integer. A missing object or member starts at 0.
 pub fn increment(id: impl Into<String>, by: i64) -> Operation<Increment> {
-    new(id, Increment(NewIncrement { by: Some(by), ..NewIncrement::default() }))
+    new(
+        id,
+        Increment {
+            bounded: NewIncrement { by: Some(by), ..NewIncrement::default() },
+            clamp: false,
+        },
+    )
 }
 
 /// Applies a JSON merge patch (RFC 7396).
@@ -122,19 +143,25 @@ pub fn touch(id: impl Into<String>, ttl: Duration) -> Operation<Touch> {
     Operation { ttl: Some(ttl), ..new(id, Touch) }
 }
 
-/// Moves an object, in a batch. It takes no condition.
+/// Moves an object. It takes no condition. In a transaction, it gives the object a new version, and takes no recorded time.
 pub fn move_to(id: impl Into<String>, position: impl Into<Position>) -> Operation<MoveTo> {
     let position = position.into();
     new(id, MoveTo { position, detail: None, recorded_at: None, patch: None, upsert: false })
 }
 
 /// An operation has one condition on its object's version or existence: the last one that was set.
-/// It may also have one on the value.
+/// It may also have one on the value, and one on the position.
 impl<V, T> Operation<V, T> {
     /// Only if the object's JSON value matches a filter, such as `state = 'free'`. See
     /// [`bind`](crate::bind). In a batch, a get and a put take none.
     pub fn if_matching(self, filter: impl Into<String>) -> Self {
         Self { filter: Some(filter.into()), ..self }
+    }
+
+    /// Only if the object is within a distance of another object or of a point. A put with a position needs the new
+    /// position to be near too, and may create the object. In a batch, a get and a put take no such condition.
+    pub fn near(self, anchor: impl Into<Anchor>, distance: f64) -> Self {
+        Self { near: Some(Near { anchor: anchor.into(), distance }), ..self }
     }
 
     /// Only if the object has this version.
@@ -153,12 +180,12 @@ impl<V, T> Operation<V, T> {
     }
 
     pub(crate) fn is_conditional(&self) -> bool {
-        self.condition.is_some() || self.filter.is_some()
+        self.condition.is_some() || self.filter.is_some() || self.near.is_some()
     }
 
     pub(crate) fn with_target<U>(self, target: U) -> Operation<V, U> {
-        let Self { id, verb, condition, filter, ttl, .. } = self;
-        Operation { id, verb, condition, filter, ttl, target }
+        let Self { id, verb, condition, filter, near, ttl, .. } = self;
+        Operation { id, verb, condition, filter, near, ttl, target }
     }
 }
 
@@ -208,19 +235,25 @@ impl Operation<Delete, Target> {
 impl<T> Operation<Increment, T> {
     /// Adds to the JSON field at this pointer (RFC 6901), instead of to the whole value.
     pub fn pointer(mut self, pointer: impl Into<String>) -> Self {
-        self.verb.0.pointer = Some(pointer.into());
+        self.verb.bounded.pointer = Some(pointer.into());
         self
     }
 
     /// Refuses a result below this.
     pub fn min(mut self, min: i64) -> Self {
-        self.verb.0.min = Some(min);
+        self.verb.bounded.min = Some(min);
         self
     }
 
     /// Refuses a result above this.
     pub fn max(mut self, max: i64) -> Self {
-        self.verb.0.max = Some(max);
+        self.verb.bounded.max = Some(max);
+        self
+    }
+
+    /// Whether to stop at `min` or `max`, instead of refusing the result.
+    pub fn clamp(mut self, clamp: bool) -> Self {
+        self.verb.clamp = clamp;
         self
     }
 
@@ -296,9 +329,9 @@ pub(crate) enum Verb {
 macro_rules! into_any_operation {
     ($($verb:ty => $convert:expr,)+) => {$(
         impl From<Operation<$verb>> for AnyOperation {
-            fn from(Operation { id, verb, condition, filter, ttl, target }: Operation<$verb>) -> Self {
+            fn from(Operation { id, verb, condition, filter, near, ttl, target }: Operation<$verb>) -> Self {
                 let convert: fn($verb) -> Verb = $convert;
-                Self(Operation { id, verb: convert(verb), condition, filter, ttl, target })
+                Self(Operation { id, verb: convert(verb), condition, filter, near, ttl, target })
             }
         }
     )+};

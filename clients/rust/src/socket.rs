@@ -33,8 +33,18 @@ const READ_BYTES: usize = 16 << 10;
 pub(crate) struct Reply {
     pub events: Vec<WatchEvent>,
     pub acks: Vec<Ack>,
+    pub holds: Vec<HoldStatus>,
     #[serde(skip)]
     pub size_bytes: usize,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct HoldStatus {
+    /// Empty unless the hold is refused or lost.
+    pub code: String,
+    pub message: String,
+    pub released: bool,
 }
 
 #[derive(Debug, Deserialize)]

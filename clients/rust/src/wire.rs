@@ -52,6 +52,37 @@ pub struct AskedGroup {
     pub state: String,
 }
 
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BatchMove {
+    /// A payload attached to the position, as in a single move.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detail: Option<Base64>,
+    /// The object's id.
+    pub id: String,
+    /// A JSON merge patch (RFC 7396) of the value, not in base64. As in a single move.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub patch: Option<serde_json::Value>,
+    /// When the device has recorded the position, as in a single move. In mode live, it makes all
+    /// moves of the request safe writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recorded_at: Option<u64>,
+    /// The new expiry time, in Unix seconds; 0 = never, absent = unchanged. It makes the move a
+    /// safe write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl: Option<u64>,
+    /// Create a missing object, with an empty value; default false. That needs the grant `write`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upsert: Option<bool>,
+    /// On Earth, the longitude. A request may name it `lon` instead.
+    pub x: f64,
+    /// On Earth, the latitude. A request may name it `lat` instead.
+    pub y: f64,
+    /// The height; optional.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub z: Option<f64>,
+}
+
 /// The results, in the order of the operations.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -552,6 +583,9 @@ pub enum TransactionOperation {
     Patch(TransactionPatch),
     /// Sets or removes an object's expiry.
     Touch(TransactionTouch),
+    /// Moves an object, and gives it a new version. It takes no `recordedAt` and no condition: put
+    /// a check before it.
+    Move(BatchMove),
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -299,13 +299,14 @@ async fn move_with_a_patch_is_safe_unless_it_is_live() {
 }
 
 #[tokio::test]
-async fn move_with_a_condition_or_in_a_transaction_is_invalid_before_anything_is_sent() {
+async fn move_with_a_condition_is_invalid_before_anything_is_sent() {
     let (client, requests) = serve(Vec::new()).await;
     let client = client.build().unwrap();
     let plain = || op::move_to("a", (1.0, 1.0));
     for conditional in [plain().if_version("v"), plain().must_exist(), plain().must_not_exist()] {
         assert!(matches!(client.batch([conditional.into()]).await, Err(Error::Invalid(_))));
     }
-    assert!(matches!(client.transaction([plain().into()]).await, Err(Error::Invalid(_))));
+    let conditional = plain().must_exist().into();
+    assert!(matches!(client.transaction([conditional]).await, Err(Error::Invalid(_))));
     assert!(requests.lock().is_empty());
 }

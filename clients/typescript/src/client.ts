@@ -7,10 +7,11 @@ import {
   type Trip, type TripTotal, type TripTotalsOptions, type TripsOptions, type Visit, type VisitTotal, type VisitTotalsOptions, type VisitsOptions,
   groupingQuery, tripOf, tripsQuery, visitOf, visitsQuery,
 } from "./history-search.js";
+import { Hold, type HoldOptions } from "./hold.js";
 import { type Hit, type StoredObject, decodeSortKey, hitOf, objectOfResponse, versionOf } from "./objects.js";
 import {
   type BatchOperation, type Condition, type IncrementOptions, type MoveChanges, type MoveOperation, type Operation, type OperationResult, type PutOptions,
-  batchOperation, batchResend, conditionHeaders, conditionsOf, decodeResults, filterOf, incrementBody, isConditional, isWrite, moveBody, transactionOperation,
+  batchOperation, batchResend, conditionHeaders, conditionQuery, conditionsOf, decodeResults, incrementBody, isConditional, isWrite, moveBody, transactionOperation,
 } from "./operations.js";
 import { checkOperations, checkOptions } from "./options.js";
 import type { HttpResponse, Platform } from "./platform.js";
@@ -26,7 +27,7 @@ import type { components } from "./wire.js";
 
 type Schemas = components["schemas"];
 type Headers = Record<string, string>;
-type IfOptions = Pick<Condition, "if" | "ifVersion">;
+type IfOptions = Pick<Condition, "if" | "near" | "ifVersion">;
 type Request = Omit<Call<unknown>, "decode" | "isApplied">;
 
 export type Identity = Schemas["Identity"];
@@ -97,7 +98,7 @@ function jsonRequest(method: string, path: string, body: unknown, headers: Heade
 
 const ttlHeader = (ttl?: number): Headers => ttl === undefined ? {} : { "Nomad-Ttl": String(checkInteger("ttl", ttl, 1)) };
 
-const withFilter = (path: string, condition: Condition) => withQuery(path, { if: filterOf(condition) });
+const withFilter = (path: string, condition: Condition) => withQuery(path, conditionQuery(condition));
 
 const resendOf = (mode: string, { ifVersion }: IfOptions = {}): Resend => (
   mode !== "safe" ? "never" : ifVersion === undefined ? "withinWindow" : "untilDeadline"
@@ -198,7 +199,7 @@ export class BaseClient {
   }
 
   /** Executes up to 64 operations, all or none. A get has no `object` if the transaction had to be resent. */
-  async transaction(operations: readonly Operation[], options: CallOptions = {}): Promise<OperationResult[]> {
+  async transaction(operations: readonly BatchOperation[], options: CallOptions = {}): Promise<OperationResult[]> {
     checkOptions("transaction", options);
     checkOperations(operations);
     const request = jsonRequest("POST", "/nomad/v1/transaction", { operations: operations.map(transactionOperation) }, { "Nomad-Mode": "safe" });
@@ -427,6 +428,12 @@ export class BaseClient {
   async positions(options: PositionStreamOptions = {}): Promise<PositionStream> {
     checkOptions("positions", options);
     return await PositionStream.open(this.#transport, options);
+  }
+
+  /** Keeps an existing object from expiring until a grace after this client has gone. That needs the grant `hold`. */
+  async hold(id: string, options: HoldOptions = {}): Promise<Hold> {
+    checkOptions("hold", options);
+    return await Hold.open(this.#transport, id, options);
   }
 
   /** Returns the kind and the bounds of the world. */

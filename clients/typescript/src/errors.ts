@@ -88,7 +88,7 @@ const KIND_OF_STATUS = new Map<number, Kind>([
 ]);
 
 const KIND_OF_CODE = new Map<string, Kind>([
-  ["UNAUTHENTICATED", Unauthenticated], ["PERMISSION_DENIED", PermissionDenied], ["NOT_FOUND", NotFound],
+  ["UNAUTHENTICATED", Unauthenticated], ["PERMISSION_DENIED", PermissionDenied], ["NOT_FOUND", NotFound], ["FAILED_PRECONDITION", PreconditionFailed],
   ["UNAVAILABLE", Unavailable], ["RESOURCE_EXHAUSTED", Unavailable], ["DEADLINE_EXCEEDED", Unavailable], ["INTERNAL", Unavailable],
 ]);
 

@@ -11,6 +11,7 @@ export interface Message {
   events?: components["schemas"]["WatchEvent"][];
   /** The length of its text. */
   chars?: number;
+  holds?: { id: string; code?: string; message?: string; released?: boolean }[];
   acks?: { seq: number; refused?: { index: number; id: string; code: string; message?: string; position?: { x: number; y: number; z?: number } }[] }[];
 }
 

@@ -4,15 +4,23 @@ import { Invalid, type NomadError, isUncertainStatus, outcomeUnknown, problemErr
 import { type Position, toPoint } from "./geometry.js";
 import { type StoredObject, objectOfJson } from "./objects.js";
 import type { Resend } from "./transport.js";
-import { type Value, checkHeader, checkId, checkInteger, encodeDetail, encodeValue, toBase64 } from "./values.js";
+import { type Query, type Value, checkHeader, checkId, checkInteger, encodeDetail, encodeValue, toBase64 } from "./values.js";
 import type { components } from "./wire.js";
 
 type Schemas = components["schemas"];
+
+/** A distance from another object, whose newest position counts, or from a point. */
+export interface Near {
+  to: string | Position;
+  distance: number;
+}
 
 /** At most one of `ifVersion`, `mustExist` and `mustNotExist`. */
 export interface Condition {
   /** A filter that the object's value must match, such as `state = 'free'`. See `bind`. */
   if?: string;
+  /** The object must be this near. A put with a position needs the new position to be near too, and may create the object. */
+  near?: Near;
   ifVersion?: string;
   mustExist?: boolean;
   mustNotExist?: boolean;
@@ -33,6 +41,8 @@ export interface IncrementOptions extends Omit<Condition, "mustNotExist"> {
   pointer?: string;
   min?: number | bigint;
   max?: number | bigint;
+  /** Stops at `min` or `max`, instead of refusing the result. */
+  clamp?: boolean;
   /** Whole seconds from now. Without it, the expiry stays. */
   ttl?: number;
 }
@@ -85,13 +95,13 @@ export interface OperationResult {
 const BATCH_CONDITIONS: Record<string, readonly string[] | undefined> = {
   get: [],
   put: ["ifVersion", "mustNotExist"],
-  delete: ["if", "ifVersion"],
-  increment: ["if", "ifVersion", "mustExist"],
-  patch: ["if", "ifVersion"],
-  touch: ["if", "ifVersion"],
+  delete: ["if", "near", "ifVersion"],
+  increment: ["if", "near", "ifVersion", "mustExist"],
+  patch: ["if", "near", "ifVersion"],
+  touch: ["if", "near", "ifVersion"],
 };
 
-type VersionCondition = Exclude<keyof Condition, "if">;
+type VersionCondition = Exclude<keyof Condition, "if" | "near">;
 
 /** Returns the name of the condition on the object's version or existence, if there is one. */
 function conditionOf({ ifVersion, mustExist, mustNotExist }: Condition): VersionCondition | undefined {
@@ -104,14 +114,27 @@ function conditionOf({ ifVersion, mustExist, mustNotExist }: Condition): Version
 }
 
 /** Returns the condition on the object's value. A node would take null for none. */
-export function filterOf({ if: filter }: Condition): string | undefined {
+function filterOf({ if: filter }: Condition): string | undefined {
   if (filter === undefined || typeof filter === "string") return filter;
   throw new Invalid(`if is ${String(filter)}, but must be text: a condition on the value, such as state = 'free'`);
 }
 
+function nearOf({ near }: Condition): Schemas["NearCondition"] | undefined {
+  if (near === undefined) return undefined;
+  if (!Number.isFinite(near?.distance)) throw new Invalid('near needs a finite distance, as in {to: "player:1", distance: 2}');
+  const { to, distance } = near;
+  return typeof to === "string" ? { id: checkId(to), distance } : { x: toPoint(to).x, y: toPoint(to).y, distance };
+}
+
+/** Returns the conditions on the object's value and position, as the query of a single write. */
+export function conditionQuery(condition: Condition): Query {
+  const { id, x, y, distance } = nearOf(condition) ?? {};
+  return { if: filterOf(condition), near: id ?? undefined, nearPoint: x === undefined ? undefined : `${x},${y}`, nearDistance: distance };
+}
+
 /** Returns the names of all conditions that are given. */
 export function conditionsOf(given: Condition): (keyof Condition)[] {
-  const names = [conditionOf(given), filterOf(given) === undefined ? undefined : "if" as const];
+  const names = [conditionOf(given), filterOf(given) === undefined ? undefined : "if" as const, nearOf(given) && "near" as const];
   return names.filter((name) => name !== undefined);
 }
 
@@ -133,8 +156,8 @@ function integer(name: string, value: number | bigint | undefined): number | und
   throw new Invalid(`${name} is ${value}, but must be a whole number; above 2^53, give a bigint`);
 }
 
-export function incrementBody({ by, pointer, min, max }: IncrementOptions): Schemas["NewIncrement"] {
-  return { by: integer("by", by), pointer, min: integer("min", min), max: integer("max", max) };
+export function incrementBody({ by, pointer, min, max, clamp }: IncrementOptions): Schemas["NewIncrement"] {
+  return { by: integer("by", by), pointer, min: integer("min", min), max: integer("max", max), clamp: clamp || undefined };
 }
 
 /** Rounds up, so that an object lives for at least its ttl. */
@@ -146,18 +169,19 @@ export function moveBody({ position, detail, recordedAt, patch }: MoveOperation)
   return { x, y, z, detail: encodeDetail(detail), recordedAt, patch: patch ?? undefined };
 }
 
-function moveOperation(operation: MoveOperation): { move: object } {
+function moveOperation(operation: MoveOperation): { move: Schemas["BatchMove"] } {
   const { id, ttl, upsert } = operation, [condition] = conditionsOf(operation as Condition);
-  if (condition) throw new Invalid(`a move cannot have ${condition}; use a put with a position`);
+  if (condition) throw new Invalid(`a move cannot have ${condition}; use a put with a position, or a check in a transaction`);
   return { move: { id: checkId(id), ...moveBody(operation), upsert: upsert || undefined, ttl: ttl === undefined ? undefined : expiry(ttl) } };
 }
 
 export const isConditional = (operation: BatchOperation): boolean => operation.op !== "move" && conditionsOf(operation).length > 0;
 
-export function transactionOperation(operation: Operation): Schemas["TransactionOperation"] {
+export function transactionOperation(operation: BatchOperation): Schemas["TransactionOperation"] {
+  if (operation.op === "move") return moveOperation(operation);
   const condition = conditionOf(operation);
   const flag = condition && condition !== "ifVersion" ? { [condition]: true } : {};
-  const target = { id: checkId(operation.id), version: operation.ifVersion, if: filterOf(operation), ...flag };
+  const target = { id: checkId(operation.id), version: operation.ifVersion, if: filterOf(operation), near: nearOf(operation), ...flag };
   const ttlOf = ({ ttl }: { ttl?: number }) => ttl === undefined ? undefined : expiry(ttl);
   switch (operation.op) {
     case "get": return { get: target };
@@ -171,15 +195,15 @@ export function transactionOperation(operation: Operation): Schemas["Transaction
       const position = operation.position && toPoint(operation.position);
       return { put: { ...target, value: toBase64(bytes), contentType, ttl: ttlOf(operation), position } };
     }
-    default: throw new Invalid(`op is ${JSON.stringify((operation as Operation).op)}, but must be get, put, delete, increment, patch, touch or check, or in a batch move`);
+    default: throw new Invalid(`op is ${JSON.stringify((operation as Operation).op)}, but must be get, put, delete, increment, patch, touch, move or check`);
   }
 }
 
-export function batchOperation(operation: BatchOperation): Schemas["TransactionOperation"] | { move: object } | { deleteIf: object } {
+export function batchOperation(operation: BatchOperation): Schemas["TransactionOperation"] | { deleteIf: object } {
   if (operation.op === "move") return moveOperation(operation);
   const { op } = operation, encoded = transactionOperation(operation), lacking = conditionThatBatchLacks(operation), allowed = BATCH_CONDITIONS[op];
   if (!allowed || lacking) throw new Invalid(`a batch cannot have a ${op}${allowed ? ` with ${lacking}` : ""}; use a transaction`);
-  if ("delete" in encoded && operation.if !== undefined) return { deleteIf: encoded.delete };
+  if ("delete" in encoded && (operation.if !== undefined || operation.near !== undefined)) return { deleteIf: encoded.delete };
   return "put" in encoded && operation.mustNotExist ? { put: { ...encoded.put, mustNotExist: undefined, create: true } } : encoded;
 }
 

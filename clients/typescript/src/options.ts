@@ -5,14 +5,14 @@ import { Invalid } from "./errors.js";
 /** The options that are not checked where they are used, by their types. */
 const TYPES: Record<string, string | undefined> = {
   mustExist: "boolean", mustNotExist: "boolean", upsert: "boolean", values: "boolean", snapshot: "boolean", discover: "boolean", pipeline: "boolean",
-  routeFast: "boolean",
+  routeFast: "boolean", clamp: "boolean",
   prefix: "string", where: "string", orderBy: "string", pointer: "string", resume: "string", onChange: "function",
   radius: "number", minZ: "number", maxZ: "number", maxHz: "number", margin: "number", dwellMs: "number", silentMs: "number", recordedAt: "number",
   start: "number", end: "number", fences: "string", pairBy: "string", until: "string", hours: "string", timeZone: "string",
   stopMs: "number", stopRadius: "number", gapMs: "number", maxAccuracy: "number", spikeSpeed: "number", exitBuffer: "number",
 };
 
-const CONDITION = ["if", "ifVersion", "mustExist", "mustNotExist"];
+const CONDITION = ["if", "near", "ifVersion", "mustExist", "mustNotExist"];
 const FILTER = ["prefix", "where", "minZ", "maxZ"];
 const QUERY = [...FILTER, "orderBy", "limit", "values", "pageSize"];
 const VIEW = [...FILTER, "ids", "area", "values", "maxHz", "rings", "margin", "dwellMs"];
@@ -25,7 +25,7 @@ const OPTIONS = {
   get: [], check: [], update: [], batch: [], transaction: [], flush: [], world: [], whoami: [],
   put: [...CONDITION, "contentType", "ttl", "position"],
   delete: CONDITION,
-  increment: [...CONDITION, "by", "pointer", "min", "max", "ttl"],
+  increment: [...CONDITION, "by", "pointer", "min", "max", "clamp", "ttl"],
   patch: [...CONDITION, "ttl"],
   touch: CONDITION,
   move: MOVE,
@@ -39,6 +39,8 @@ const OPTIONS = {
   watch: [...VIEW, "snapshot", "kinds", "resume"],
   view: [...VIEW, "onChange"],
   positions: ["upsert"],
+  hold: ["graceMs"],
+  release: [],
   send: ["detail", "recordedAt"],
   putTrigger: ["subjects", "fences", "pairBy", "where", "until", "hours", "timeZone", "fields", "kinds", "dwellMs", "silentMs", "exitBuffer", "retentionMs", "webhook", "secret", "secretOverlapMs", "webhookTimeoutMs", "webhookConcurrency", "webhookHeaders"],
   deleteTrigger: [],

@@ -62,6 +62,8 @@ export interface components {
              * @description The amount to add, which may be negative; default 1.
              */
             by?: number | null;
+            /** @description Stop at `min` or `max`, instead of refusing the result; default false. */
+            clamp?: boolean | null;
             /** @description The object's id. */
             id: string;
             /** @description Change the object only if its value meets this condition, as in `where`. That needs the grant `read`. */
@@ -78,6 +80,7 @@ export interface components {
             min?: number | null;
             /** @description Do not create the object; default false. */
             mustExist?: boolean | null;
+            near?: components["schemas"]["NearCondition"] | null;
             /** @description A JSON Pointer (RFC 6901) to the field to change; absent = the whole value. */
             pointer?: string | null;
             /**
@@ -88,12 +91,14 @@ export interface components {
             /** @description Change only this version. */
             version?: string | null;
         };
+        BatchMove: components["schemas"]["NewMove"] & components["schemas"]["MoveOptions"];
         /** @description A merge patch in a batch. */
         BatchPatch: {
             /** @description The object's id. */
             id: string;
             /** @description Change the object only if its value meets this condition, as in `where`. That needs the grant `read`. */
             if?: string | null;
+            near?: components["schemas"]["NearCondition"] | null;
             /** @description The JSON merge patch (RFC 7396) itself, not in base64. */
             patch: unknown;
             /**
@@ -115,6 +120,7 @@ export interface components {
             id: string;
             /** @description Change the object only if its value meets this condition, as in `where`. That needs the grant `read`. */
             if?: string | null;
+            near?: components["schemas"]["NearCondition"] | null;
             /**
              * Format: int64
              * @description The new expiry time, in Unix seconds; 0 = never.
@@ -155,7 +161,7 @@ export interface components {
             /** @description The id of its super-peer; null during an election, or if it is unknown. */
             superPeer?: string | null;
         };
-        /** @description Conditions on an object's existence and value. */
+        /** @description Conditions on an object's existence, value and position. */
         Existence: {
             /** @description Commit only if the object's value meets this condition, as in `where`. That needs the grant `read`. */
             if?: string | null;
@@ -163,6 +169,7 @@ export interface components {
             mustExist?: boolean | null;
             /** @description Commit only if the object does not exist; default false. */
             mustNotExist?: boolean | null;
+            near?: components["schemas"]["NearCondition"] | null;
         };
         /** @description What a recorded field has been during an item, or in a total. */
         FieldSummary: {
@@ -535,6 +542,39 @@ export interface components {
             /** @description Its zone, `node.zone`. */
             zone?: string | null;
         };
+        /** @description What a move in a batch has in place of headers and query parameters. */
+        MoveOptions: {
+            /**
+             * Format: int64
+             * @description The new expiry time, in Unix seconds; 0 = never, absent = unchanged. It makes the move a safe write.
+             */
+            ttl?: number | null;
+            /** @description Create a missing object, with an empty value; default false. That needs the grant `write`. */
+            upsert?: boolean | null;
+        };
+        /**
+         * @description The condition that an object is within a distance of another object or of a point. A put with a position needs both the
+         *     object's position and the new one to be near, and may create the object.
+         */
+        NearCondition: {
+            /**
+             * Format: double
+             * @description The greatest distance that is allowed; on Earth, in metres.
+             */
+            distance: number;
+            /** @description The other object. Its newest position counts, which may be a live one. */
+            id?: string | null;
+            /**
+             * Format: double
+             * @description The point, in place of `id`; on Earth, its longitude. A request may name it `lon` instead.
+             */
+            x?: number | null;
+            /**
+             * Format: double
+             * @description On Earth, the latitude. A request may name it `lat` instead.
+             */
+            y?: number | null;
+        };
         /** @description A group's state in the network. */
         NetworkGroup: {
             /**
@@ -599,6 +639,8 @@ export interface components {
              * @description The amount to add, which may be negative; default 1.
              */
             by?: number | null;
+            /** @description Stop at `min` or `max`, instead of refusing the result; default false. */
+            clamp?: boolean | null;
             /**
              * Format: int64
              * @description Refuse a result above this.
@@ -614,6 +656,39 @@ export interface components {
              *     integer.
              */
             pointer?: string | null;
+        };
+        /** @description A move of an object. */
+        NewMove: {
+            /**
+             * Format: byte
+             * @description A payload attached to the position, as in a single move.
+             */
+            detail?: string | null;
+            /** @description The object's id. */
+            id: string;
+            /** @description A JSON merge patch (RFC 7396) of the value, not in base64. As in a single move. */
+            patch?: unknown;
+            /**
+             * Format: int64
+             * @description When the device has recorded the position, as in a single move. In mode live, it makes all moves of
+             *     the request safe writes.
+             */
+            recordedAt?: number | null;
+            /**
+             * Format: double
+             * @description On Earth, the longitude. A request may name it `lon` instead.
+             */
+            x: number;
+            /**
+             * Format: double
+             * @description On Earth, the latitude. A request may name it `lat` instead.
+             */
+            y: number;
+            /**
+             * Format: double
+             * @description The height; optional.
+             */
+            z?: number | null;
         };
         /**
          * @description An object to store.
@@ -1071,6 +1146,9 @@ export interface components {
         } | {
             /** @description Sets or removes an object's expiry. */
             touch: components["schemas"]["TransactionTouch"];
+        } | {
+            /** @description Moves an object, and gives it a new version. It takes no `recordedAt` and no condition: put a check before it. */
+            move: components["schemas"]["BatchMove"];
         };
         TransactionPatch: components["schemas"]["BatchPatch"] & components["schemas"]["Existence"];
         TransactionPut: components["schemas"]["NewPut"] & components["schemas"]["Existence"];

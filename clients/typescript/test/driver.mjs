@@ -5,7 +5,7 @@ import { createInterface } from "node:readline";
 
 import { Client, NomadError, bind } from "nomad-store";
 
-let client, watch, firstEvent, view, positions, changes, events;
+let client, watch, firstEvent, view, positions, changes, events, hold;
 
 function areaOf({ box, circle, polygon, geojson, fence, around }) {
   if (circle) return { circle: circle.slice(0, 2), radius: circle[2] };
@@ -46,7 +46,7 @@ const calls = {
   touch: ({ id, ttl, ...options }) => client.touch(id, ttl, options),
   update: ({ id, append }) => client.update(id, (object) => (object?.text() ?? "") + append),
   batch: async ({ operations }) => showResults(await client.batch(operations.map(operationOf))),
-  transaction: async ({ operations }) => showResults(await client.transaction(operations)),
+  transaction: async ({ operations }) => showResults(await client.transaction(operations.map(operationOf))),
   move: ({ id, position, ...options }) => client.move(id, position, moveOf(options)),
   report: ({ id, position, ...options }) => client.report(id, position, moveOf(options)),
   heartbeat: ({ id, ...options }) => client.heartbeat(id, moveOf(options)),
@@ -108,6 +108,10 @@ const calls = {
   async views({ count, ...request }) {
     await Promise.all(Array.from({ length: count }, () => client.view(selector(request))));
   },
+  async hold({ id, ...options }) {
+    hold = await client.hold(id, options);
+  },
+  release: () => hold.release(),
   changes: () => changes,
   bookmark: () => watch.bookmark,
   setArea: ({ area }) => view.setArea(areaOf(area)),

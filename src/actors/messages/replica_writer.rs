@@ -149,9 +149,7 @@ impl Traceable for ReplicaWriterMsg {
         match self {
             Self::Begin { operation, .. } => match operation {
                 RegisterOp::Change(change) if change.is_delete() => "Delete",
-                RegisterOp::Change(change)
-                    if matches!(change.without_filter(), Change::Edit(_)) =>
-                {
+                RegisterOp::Change(change) if matches!(change.unguarded(), Change::Edit(_)) => {
                     "Edit"
                 }
                 RegisterOp::Change(_) => "Write",

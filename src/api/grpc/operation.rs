@@ -8,14 +8,22 @@ use crate::{
     filter, moves, transaction,
 };
 use nomad_core::{
-    model::{change::Condition, edit::ValueEdit, moves::Report},
-    write::{ExpiryChange, Op, Write},
+    model::{
+        change::Condition,
+        edit::ValueEdit,
+        moves::Report,
+        near::{Anchor, Near},
+    },
+    transaction::TransactionError,
+    world::Position,
+    write::{ExpiryChange, Op, Requirements, Write},
 };
 use nomad_proto::{
     groupstorage::{
-        BatchPut, ConditionalOperation, DeleteObjectRequest, HeartbeatRequest, IncrementRequest,
-        PatchRequest, TouchRequest, TransactionOperation, TransactionRead, WriteIfRequest,
-        batch_operation::Operation as InBatch, transaction_operation::Operation as InTransaction,
+        self as proto, BatchPut, ConditionalOperation, DeleteObjectRequest, HeartbeatRequest,
+        IncrementRequest, PatchRequest, TouchRequest, TransactionOperation, TransactionRead,
+        WriteIfRequest, batch_operation::Operation as InBatch,
+        transaction_operation::Operation as InTransaction,
         write_if_request::Operation as InWriteIf,
     },
     spatial::SetPositionRequest,
@@ -59,7 +67,7 @@ pub(super) fn decode_heartbeat(request: HeartbeatRequest) -> Result<Item, ApiErr
 }
 
 pub(super) fn decode_write_if(
-    WriteIfRequest { condition, operation }: WriteIfRequest,
+    WriteIfRequest { condition, operation, near }: WriteIfRequest,
 ) -> Result<Item, ApiError> {
     let item = match operation {
         Some(InWriteIf::Delete(request)) => decode_delete(&request)?,
@@ -71,19 +79,40 @@ pub(super) fn decode_write_if(
             return Err(ApiError::invalid("operation", detail));
         }
     };
-    Ok(batch::with_filter(item, Some(filter::value_condition("condition", &condition)?)))
+    Ok(batch::requiring(item, decode_requirements(&condition, near)?))
+}
+
+fn decode_requirements(
+    condition: &str,
+    near: Option<proto::Near>,
+) -> Result<Requirements, ApiError> {
+    let Some(proto::Near { anchor, distance }) = near else {
+        return Ok(filter::value_condition("condition", condition)?.into());
+    };
+    let anchor = match anchor {
+        Some(proto::near::Anchor::Id(id)) => Anchor::Object(object::id("near.id", &id)?),
+        Some(proto::near::Anchor::Point(at)) => Anchor::Point(Position { x: at.x, y: at.y }),
+        None => return Err(ApiError::invalid("near", "near has no anchor; set id or point")),
+    };
+    Ok(Requirements {
+        filter: filter::parse("condition", condition)?,
+        ..Near { anchor, distance }.into()
+    })
 }
 
 fn decode_conditional(
-    ConditionalOperation { condition, operation }: ConditionalOperation,
+    ConditionalOperation { condition, operation, near }: ConditionalOperation,
 ) -> Result<Item, ApiError> {
     let operation = operation.map(|it| *it).unwrap_or_default();
     if matches!(operation.operation, Some(InTransaction::Conditional(_))) {
         let detail = "a conditional operation has another one; join the conditions with AND";
         return Err(ApiError::invalid("conditional", detail));
     }
-    let filter = filter::value_condition("condition", &condition)?;
-    Ok(batch::with_filter(decode_in_transaction(operation)?, Some(filter)))
+    if matches!(operation.operation, Some(InTransaction::Move(_))) {
+        return Err(transaction::refusal(TransactionError::Move));
+    }
+    let required = decode_requirements(&condition, near)?;
+    Ok(batch::requiring(decode_in_transaction(operation)?, required))
 }
 
 fn decode_ttl(ttl: Option<i64>) -> Result<Option<u64>, ApiError> {
@@ -102,8 +131,10 @@ pub(super) fn decode_in_transaction(operation: TransactionOperation) -> Result<I
         Some(InTransaction::Increment(request)) => decode_increment(request)?.into_item()?,
         Some(InTransaction::Patch(request)) => decode_patch(request)?.into_item()?,
         Some(InTransaction::Touch(request)) => decode_touch(&request)?.into_item()?,
+        Some(InTransaction::Move(request)) => decode_operation(InBatch::Move(request))?,
         None => {
-            let detail = "it is empty; set get, check, put, delete, increment, patch or touch";
+            let detail =
+                "it is empty; set get, check, put, delete, increment, patch, touch or move";
             return Err(ApiError::invalid("operations", detail));
         }
     };
@@ -127,8 +158,8 @@ fn decode_read(read: &TransactionRead, operation: fn(Condition) -> Op) -> Result
 }
 
 pub(super) fn decode_increment(request: IncrementRequest) -> Result<EditRequest, ApiError> {
-    let IncrementRequest { id, by, pointer, min, max, must_exist, version, ttl } = request;
-    let value = edit::increment(by, Some(pointer).filter(|text| !text.is_empty()), min, max);
+    let IncrementRequest { id, by, pointer, min, max, must_exist, version, ttl, clamp } = request;
+    let value = edit::increment(by, Some(pointer).filter(|text| !text.is_empty()), min, max, clamp);
     Ok(EditRequest { must_exist, ..decode_edit(&id, value, &version, ttl)? })
 }
 
@@ -148,5 +179,12 @@ fn decode_edit(
 ) -> Result<EditRequest, ApiError> {
     let ttl = decode_ttl(ttl)?;
     let (id, version) = (object::id("id", id)?, object::version(version)?);
-    Ok(EditRequest { id, value, ttl, version, must_exist: false, filter: None })
+    Ok(EditRequest {
+        id,
+        value,
+        ttl,
+        version,
+        must_exist: false,
+        required: Requirements::default(),
+    })
 }

@@ -5,6 +5,7 @@ mod control;
 mod edits;
 mod health;
 mod malformed;
+mod near;
 mod spatial;
 mod storage;
 mod test_links;

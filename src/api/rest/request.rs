@@ -478,6 +478,7 @@ impl RestRequest {
         }
         if self.has_query("upsert")
             || self.has_query("if")
+            || self.has_query("nearDistance")
             || self.matched_path.uri.path().starts_with(trackers::url::PREFIX)
         {
             parts.push(self.raw_query().as_bytes());

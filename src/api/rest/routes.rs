@@ -21,6 +21,7 @@ use super::{
         self, backup, batch, compat, conflicts, edits, listing, location, pipeline, transaction,
     },
     openapi,
+    parsing::near::NearQuery,
     protocol::preconditions::IfQuery,
     route::{
         BodyKind::{Area, Batch, Object, Raw, Saved, Small, SmallOrRaw},
@@ -107,7 +108,7 @@ macro_rules! handler {
 routes! {
     API describes Operations:
 
-    "/nomad/v1/objects/{id}".body(Raw).query(&[IfQuery::NAMES]).except_suffixes(&["/location", "/home", "/position"]) {
+    "/nomad/v1/objects/{id}".body(Raw).query(&[IfQuery::NAMES, NearQuery::NAMES]).except_suffixes(&["/location", "/home", "/position"]) {
         GET: READ => objects::resource::get,
         HEAD: READ => objects::resource::head,
         PUT: WRITE => objects::resource::put,
@@ -120,8 +121,8 @@ routes! {
     }
     "/nomad/v1/trackers/owntracks".body(Raw).for_devices() { POST: Report => trackers::owntracks_message }
     "/nomad/storage/get/{id}".except_values(&["health", "peer-ledger", "object-ledger"]) { GET: READ => compat::get }
-    "/nomad/v1/objects/{id}/increment".body(Small).query(&[IfQuery::NAMES]) { POST: WRITE => edits::increment }
-    "/nomad/v1/objects/{id}/touch".query(&[IfQuery::NAMES]) { POST: WRITE => edits::touch }
+    "/nomad/v1/objects/{id}/increment".body(Small).query(&[IfQuery::NAMES, NearQuery::NAMES]) { POST: WRITE => edits::increment }
+    "/nomad/v1/objects/{id}/touch".query(&[IfQuery::NAMES, NearQuery::NAMES]) { POST: WRITE => edits::touch }
     "/nomad/v1/objects/{id}/heartbeat".body(Small).query(&[positions::UpsertQuery::NAMES]) { POST: MOVE => heartbeats::post }
     "/nomad/v1/objects/{id}/position".body(SmallOrRaw).query(&[positions::UpsertQuery::NAMES]) {
         GET: READ_POSITION => positions::get as sub_resource,

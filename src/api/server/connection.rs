@@ -21,7 +21,7 @@ use futures::{FutureExt as _, future::OptionFuture};
 use http::{Request, Response};
 use http_body::{Body, Frame, SizeHint};
 use hyper::{body::Incoming, service::service_fn};
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use rustix::io::ioctl_fionread;
 use tokio::{
     io::{AsyncRead, AsyncWrite, Interest, ReadBuf},
@@ -35,7 +35,9 @@ use super::{
     listener::{Edge, HttpProtocol, ListenerLimits},
     parse_error::ParseErrorRewriter,
     session::{SessionContext, UpgradeSlot},
-    timeouts::{CloseMode, ConnectionTimer, InFlightGuard, TimeoutWatcher, UnreadGuard},
+    timeouts::{
+        CloseMode, ConnectionTimer, InFlightGuard, TimeoutWatcher, UnreadGuard, session_timeout,
+    },
     transport::{Stream, Transport},
 };
 use nomad_ports::{SharedTask, TaskSpawner, TaskYield};
@@ -258,6 +260,10 @@ async fn serve_http<E: Edge>(
                     .initial_stream_window_size(windows.stream_bytes)
                     .initial_connection_window_size(windows.connection_bytes)
                     .max_send_buf_size(SEND_BUFFER_BYTES)
+                    // As on a WebSocket. Otherwise the holds of a client that has vanished would never end.
+                    .timer(TokioTimer::new())
+                    .keep_alive_interval(session_timeout(&limits) / 4)
+                    .keep_alive_timeout(session_timeout(&limits))
                     .serve_connection(io, service);
             let served = drive(connection, |connection| connection.graceful_shutdown(), &mut watch);
             task.run(served).await;

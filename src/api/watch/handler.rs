@@ -4,25 +4,23 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use prost::Message as _;
-use tokio::sync::{Semaphore, mpsc};
 
-use super::{EventOptions, QueuedReply, REPLY_BYTES_MAX, Reply, RequestError, State, request};
+use super::{EventOptions, Reply, RequestError, Session, State, holds::HOLD_KIND, request};
 use crate::{
     access::{Caller, lease::Lease},
-    backend::{Backend, Call},
     error::{ApiError, ErrorCode},
     moves::{self, MOVES_MAX, MoveResults},
     server::session::SessionContext,
 };
-use nomad_core::{watch::ResumeToken, world::Geometry, write::WriteMode};
+use nomad_core::{model::object::ObjectId, watch::ResumeToken, world::Geometry, write::WriteMode};
 use nomad_proto::{
     models::Position,
     spatial::{
-        Cancel, Move, PositionAck, PositionBatch, Refusal, Start, Update, WatchRequest,
+        Cancel, Hold, Move, PositionAck, PositionBatch, Refusal, Start, Update, WatchRequest,
         watch_request::Request,
     },
 };
-use nomad_service::{Frontend, ServiceError, WatchControl};
+use nomad_service::{ServiceError, WatchControl};
 
 /// The name of a batch of moves in traces and metrics.
 const BATCH_KIND: &str = "PositionBatch";
@@ -33,30 +31,21 @@ const LATE: &str = "the move was ignored, because the object's position is newer
 
 /// The half of a session that takes the client's requests.
 pub(crate) struct RequestHandler {
-    backend: Arc<Backend>,
-    frontend: Frontend,
+    session: Session,
     context: SessionContext,
     /// Has full access: see [`Self::command`].
     control: WatchControl,
-    /// `None` if the client has no credential, and so has full access.
-    lease: Option<Arc<Lease>>,
-    replies: mpsc::Sender<QueuedReply>,
-    /// One permit per byte that the queue of replies can still take.
-    reply_bytes: Arc<Semaphore>,
     state: Arc<Mutex<State>>,
 }
 
 impl RequestHandler {
     pub(super) fn new(
-        (backend, frontend): (&Arc<Backend>, Frontend),
+        session: Session,
         context: SessionContext,
-        (control, lease): (WatchControl, Option<Arc<Lease>>),
-        replies: mpsc::Sender<QueuedReply>,
+        control: WatchControl,
         state: Arc<Mutex<State>>,
     ) -> Self {
-        let (backend, reply_bytes) =
-            (Arc::clone(backend), Arc::new(Semaphore::new(REPLY_BYTES_MAX)));
-        Self { backend, frontend, context, control, lease, replies, reply_bytes, state }
+        Self { session, context, control, state }
     }
 
     pub(crate) fn context(&self) -> &SessionContext {
@@ -67,19 +56,19 @@ impl RequestHandler {
     pub(crate) async fn closed(&self) {
         tokio::select! {
             biased;
-            () = self.replies.closed() => {}
+            () = self.session.replies.closed() => {}
             _ = self.lease_ended() => {}
         }
     }
 
     /// Completes when the client's credential has expired or is revoked.
     pub(crate) async fn lease_ended(&self) -> ApiError {
-        Lease::ended(self.lease.as_deref()).await
+        Lease::ended(self.session.lease.as_deref()).await
     }
 
     /// Checks the credential, and counts a request towards its rate limit.
     fn admit(&self) -> Result<Option<Caller>, ApiError> {
-        self.lease.as_deref().map(Lease::admit).transpose()
+        self.session.lease.as_deref().map(Lease::admit).transpose()
     }
 
     /// Runs a command with the grants of `caller`.
@@ -101,7 +90,7 @@ impl RequestHandler {
 
     /// Renews the credential. A stream that has none needs none, and ignores the token.
     async fn renew(&self, token: &str) -> Result<(), ApiError> {
-        let Some(lease) = &self.lease else { return Ok(()) };
+        let Some(lease) = &self.session.lease else { return Ok(()) };
         let has_watches = !self.state.lock().watches.is_empty();
         Box::pin(lease.renew(token, has_watches)).await
     }
@@ -117,9 +106,21 @@ impl RequestHandler {
                 (0, self.move_batch(batch, wants_ack).await)
             }
             Some(Request::Token(token)) => (0, self.renew(&token).await),
+            Some(Request::Hold(hold)) => {
+                if let Err(error) = Box::pin(self.hold(&hold)).await {
+                    self.session.report_hold(&hold.id, Some(error)).await;
+                }
+                return;
+            }
+            Some(Request::Release(id)) => {
+                let released = self.state.lock().holds.release(&id);
+                if let Err(error) = released {
+                    self.session.report_hold(&id, Some(error)).await;
+                }
+                return;
+            }
             None => {
-                let detail =
-                    "the request is none of start, update, cancel, positions and token; set one";
+                let detail = "the request is none of start, update, cancel, positions, token, hold and release; set one";
                 (0, Err(ApiError::invalid("request", detail)))
             }
         };
@@ -132,12 +133,15 @@ impl RequestHandler {
     pub(crate) async fn refuse(&self, watch: u32, error: ApiError) {
         let is_ended = !self.state.lock().watches.contains_key(&watch);
         let size_bytes = error.detail.len();
-        self.reply(Reply::Refused(RequestError { watch, error, is_ended }), size_bytes).await;
+        self.session
+            .replies
+            .push(Reply::Refused(RequestError { watch, error, is_ended }), size_bytes)
+            .await;
     }
 
     /// Ends the session with an error, after the replies so far.
     pub(crate) async fn end(self, error: ApiError) {
-        self.reply(Reply::End(error), 0).await;
+        self.session.replies.push(Reply::End(error), 0).await;
     }
 
     /// Starts a watch. Returns a token from which it continues with a gap.
@@ -177,8 +181,22 @@ impl RequestHandler {
         Ok(())
     }
 
+    /// Checks a hold, and starts it.
+    async fn hold(&self, request: &Hold) -> Result<(), ApiError> {
+        let _handling = Handling::new(&self.state);
+        let (id, caller) = (ObjectId::parse(&request.id)?, self.admit()?);
+        caller.iter().try_for_each(Caller::check_watch_count)?;
+        let mut call = self.session.begin(HOLD_KIND);
+        call.set_caller(caller);
+        let checked = call.check_hold(&id).await.map_err(ApiError::from);
+        call.record_denial(checked.as_ref().err());
+        call.finish_message(checked.as_ref().err().map(|error| error.code));
+        checked?;
+        self.state.lock().holds.start(self.session.clone(), id, request)
+    }
+
     fn geometry(&self) -> Geometry {
-        self.backend.service.view.load().world.geometry
+        self.session.backend.service.view.load().world.geometry
     }
 
     fn forget(&self, watch: u32) {
@@ -217,14 +235,14 @@ impl RequestHandler {
         if wants_ack || !refused.is_empty() {
             let ack = PositionAck { seq, refused };
             let size_bytes = ack.encoded_len();
-            self.reply(Reply::Ack(ack), size_bytes).await;
+            self.session.replies.push(Reply::Ack(ack), size_bytes).await;
         }
         Ok(())
     }
 
     /// Admits, executes and records a batch as one request.
     async fn apply(&self, moves: &[Move], is_upsert: bool) -> Result<MoveResults, ApiError> {
-        let mut call = Call::begin(&self.backend, self.frontend, BATCH_KIND, None, None);
+        let mut call = self.session.begin(BATCH_KIND);
         let results = match self.admit().and_then(|caller| Ok((caller, self.context.admit()?))) {
             Ok((caller, _permit)) => {
                 call.set_caller(caller);
@@ -233,20 +251,8 @@ impl RequestHandler {
             }
             Err(error) => Err(error),
         };
-        let code = results.as_ref().err().map(|error| error.code);
-        call.finish(match self.frontend {
-            Frontend::Grpc => code.map_or(0, |code| code.grpc() as u16),
-            _ => code.map_or(200, |code| code.http().as_u16()),
-        });
+        call.finish_message(results.as_ref().err().map(|error| error.code));
         results
-    }
-
-    /// Queues a reply, waiting for space. The reply is dropped if the session has ended.
-    async fn reply(&self, reply: Reply, size_bytes: usize) {
-        let permits = size_bytes.min(REPLY_BYTES_MAX) as u32;
-        if let Ok(share) = Arc::clone(&self.reply_bytes).acquire_many_owned(permits).await {
-            let _ = self.replies.send((reply, share)).await;
-        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Watches and live moves, shared by gRPC, WebSocket and SSE.
+//! Watches, holds and live moves, shared by gRPC, WebSocket and SSE.
 //!
 //! A transport [opens](open) a session, passes its client's requests to the [`RequestHandler`], and
 //! sends what [`Responses`] yields. It runs the two concurrently, so that a client that reads slowly
@@ -12,6 +12,7 @@
 //! - Once the client's credential has expired or is revoked, the session only reports that.
 
 mod handler;
+mod holds;
 mod request;
 mod response;
 mod responses;
@@ -21,20 +22,22 @@ mod tests;
 use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
+use self::holds::Holds;
 pub(crate) use self::{
     handler::RequestHandler,
+    holds::NODE_HOLDS_MAX,
     response::{EventView, ObjectView, Response},
     responses::Responses,
 };
 use crate::{
-    access::Caller,
-    backend::Backend,
+    access::{Caller, lease::Lease},
+    backend::{Backend, Call},
     error::{ApiError, ErrorCode},
     server::session::SessionContext,
 };
-use nomad_proto::spatial::PositionAck;
+use nomad_proto::spatial::{HoldStatus, PositionAck};
 use nomad_service::Frontend;
 
 /// Maximum size of one message from a client: enough for GeoJSON of 100,000 vertices with all their
@@ -60,6 +63,7 @@ type Watches = Arc<BTreeMap<u32, EventOptions>>;
 #[derive(Debug, Default)]
 struct State {
     watches: Watches,
+    holds: Holds,
     is_handling: bool,
     /// Ticks of the idle timer since the last request or watch ended.
     idle_ticks: u32,
@@ -77,6 +81,7 @@ struct RequestError {
 #[derive(Debug)]
 enum Reply {
     Ack(PositionAck),
+    Hold(HoldStatus),
     Refused(RequestError),
     /// Ends the session.
     End(ApiError),
@@ -84,6 +89,52 @@ enum Reply {
 
 /// A reply with its share of [`REPLY_BYTES_MAX`].
 type QueuedReply = (Reply, OwnedSemaphorePermit);
+
+/// What the handler of a session shares with the tasks of its holds.
+#[derive(Clone)]
+struct Session {
+    backend: Arc<Backend>,
+    frontend: Frontend,
+    /// `None` if the client has no credential, and so has full access.
+    lease: Option<Arc<Lease>>,
+    replies: ReplyQueue,
+}
+
+impl Session {
+    fn begin(&self, kind: &'static str) -> Call {
+        Call::begin(&self.backend, self.frontend, kind, None, None)
+    }
+}
+
+/// The sending end of a session's replies.
+#[derive(Clone)]
+struct ReplyQueue {
+    sender: mpsc::Sender<QueuedReply>,
+    /// One permit per byte that the queue can still take.
+    bytes: Arc<Semaphore>,
+}
+
+impl ReplyQueue {
+    /// Queues a reply, waiting for space. The reply is dropped if the session has ended.
+    async fn push(&self, reply: Reply, size_bytes: usize) {
+        let permits = size_bytes.min(REPLY_BYTES_MAX) as u32;
+        if let Ok(share) = Arc::clone(&self.bytes).acquire_many_owned(permits).await {
+            let _ = self.sender.send((reply, share)).await;
+        }
+    }
+
+    /// Completes when the responses have been dropped.
+    async fn closed(&self) {
+        self.sender.closed().await;
+    }
+}
+
+impl State {
+    /// Returns the number of watches and holds, which count towards one limit of their subject.
+    fn running_count(&mut self) -> usize {
+        self.watches.len() + self.holds.count()
+    }
+}
 
 /// Returns the error for a message over [`MESSAGE_BYTES_MAX`].
 pub(crate) fn too_large_error() -> ApiError {
@@ -95,7 +146,7 @@ pub(crate) fn too_large_error() -> ApiError {
 }
 
 /// Opens a session. Dropping the handler means that the client sends no more requests; dropping the
-/// responses ends the watches.
+/// responses ends the watches and the holds.
 ///
 /// # Errors
 /// The caller has too many streams.
@@ -111,7 +162,7 @@ pub(crate) fn open(
     let end_watches = move || drop(unread.upgrade().and_then(|batches| batches.lock().take()));
     let state = Arc::<Mutex<State>>::default();
     let counted = Arc::clone(&state);
-    let watches = move || counted.lock().watches.len();
+    let watches = move || counted.lock().running_count();
     let lease = caller.map(|caller| caller.open_lease(end_watches, watches)).transpose()?.flatten();
     let (sender, receiver) = mpsc::channel(REPLIES_MAX);
     let idle_timeout = backend.config.limits.idle_timeout;
@@ -122,7 +173,7 @@ pub(crate) fn open(
         &context,
         idle_timeout,
     );
-    let handler =
-        RequestHandler::new((backend, frontend), context, (control, lease), sender, state);
-    Ok((handler, responses))
+    let replies = ReplyQueue { sender, bytes: Arc::new(Semaphore::new(REPLY_BYTES_MAX)) };
+    let session = Session { backend: Arc::clone(backend), frontend, lease, replies };
+    Ok((RequestHandler::new(session, context, control, state), responses))
 }

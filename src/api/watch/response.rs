@@ -20,7 +20,7 @@ use nomad_core::{
 use nomad_proto::{
     models::{GameObjectGrpc, Position},
     spatial::{
-        Event, PositionAck, WatchResponse,
+        Event, HoldStatus, PositionAck, WatchResponse,
         event::{Cause, Kind},
     },
 };
@@ -39,6 +39,7 @@ pub(crate) struct Response {
     pub(super) watches: Option<Watches>,
     pub(super) errors: Vec<RequestError>,
     pub(crate) acks: Vec<PositionAck>,
+    pub(crate) holds: Vec<HoldStatus>,
 }
 
 /// The fields of an event, as documented at [`Event`]. Both encodings are made from it.
@@ -95,7 +96,7 @@ struct ViewerFields {
 
 impl Response {
     pub(super) fn is_empty(&self) -> bool {
-        self.event_count() == 0 && self.acks.is_empty()
+        self.event_count() == 0 && self.acks.is_empty() && self.holds.is_empty()
     }
 
     pub(crate) fn event_count(&self) -> usize {
@@ -140,7 +141,8 @@ impl Response {
         self.events().for_each(|event| event.put_protobuf(&mut out));
         let token = self.token().map(ToString::to_string).unwrap_or_default();
         // Encoded messages merge if they are concatenated. A `Vec` always has room.
-        let _ = WatchResponse { events: Vec::new(), token, acks: self.acks }.encode(&mut out);
+        let _ = WatchResponse { events: Vec::new(), token, acks: self.acks, holds: self.holds }
+            .encode(&mut out);
         out
     }
 }

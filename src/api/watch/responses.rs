@@ -75,6 +75,7 @@ impl Responses {
                 Poll::Pending => break,
                 Poll::Ready(None) => return true,
                 Poll::Ready(Some((Reply::Ack(ack), _))) => response.acks.push(ack),
+                Poll::Ready(Some((Reply::Hold(status), _))) => response.holds.push(status),
                 Poll::Ready(Some((Reply::Refused(error), _))) => response.errors.push(error),
                 Poll::Ready(Some((Reply::End(error), _))) => self.error = Some(error),
             }
@@ -108,11 +109,11 @@ impl Responses {
     fn poll_idle(&mut self, cx: &mut Context<'_>) -> Option<ApiError> {
         while self.idle_timer.poll_tick(cx).is_ready() {
             let mut state = self.state.lock();
-            let is_idle = state.watches.is_empty() && !state.is_handling;
+            let is_idle = state.running_count() == 0 && !state.is_handling;
             state.idle_ticks = if is_idle { state.idle_ticks + 1 } else { 0 };
             if state.idle_ticks > IDLE_TICKS {
                 let detail = format!(
-                    "the stream has had no watch and no valid request for {:?} \
+                    "the stream has had no watch, no hold and no valid request for {:?} \
                      (limits.idleTimeout); open it again",
                     self.idle_timeout
                 );

@@ -4,6 +4,7 @@ use std::str::FromStr;
 
 use clap::Args;
 
+use super::point::PointArg;
 use crate::output::format::one_line;
 use nomad_core::filter::{Filter, FilterError, Order};
 
@@ -22,6 +23,12 @@ pub(crate) struct IfArgs {
     /// Only if the object's JSON value meets this condition, such as "state = 'free'"; otherwise the exit code is 3
     #[arg(id = "if", long, value_name = "CONDITION", allow_hyphen_values = true, value_parser = checked::<Filter>)]
     pub text: Option<String>,
+    /// Only if the object is within --distance of this point or other object; otherwise the exit code is 3
+    #[arg(long, value_name = "X,Y|ID", allow_hyphen_values = true, requires = "distance")]
+    near: Option<String>,
+    /// The greatest distance for --near; on Earth, in metres
+    #[arg(long, requires = "near")]
+    distance: Option<f64>,
 }
 
 #[derive(Debug, Args)]
@@ -42,8 +49,13 @@ impl WhereArgs {
 }
 
 impl IfArgs {
-    pub fn parameter(&self) -> (&'static str, Option<String>) {
-        ("if", self.text.clone())
+    pub fn parameters(&self) -> [(&'static str, Option<String>); 3] {
+        let is_point = self.near.as_ref().is_some_and(|text| text.parse::<PointArg>().is_ok());
+        [
+            ("if", self.text.clone()),
+            (if is_point { "nearPoint" } else { "near" }, self.near.clone()),
+            ("nearDistance", self.distance.map(|distance| distance.to_string())),
+        ]
     }
 }
 

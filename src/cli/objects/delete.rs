@@ -17,6 +17,7 @@ pub(crate) const DELETE_HELP: &str = "\
 Examples:
   nomad delete item:99
   nomad delete item:99 --if-version \"$VERSION\"
+  nomad delete item:99 --near player:3 --distance 2
   nomad delete item:1 item:2 item:3
   nomad delete --prefix item: --yes
   nomad delete --prefix order: --if \"state = 'delivered'\"
@@ -64,7 +65,7 @@ pub(crate) async fn delete(
 
 async fn delete_one(client: &ApiClient, args: &DeleteArgs, id: &str) -> Result<Vec<u8>, CliError> {
     let mut request = CliRequest::new(Method::DELETE, path(id), format!("delete {id:?}"))
-        .query([args.condition.parameter()]);
+        .query(args.condition.parameters());
     if let Some(version) = &args.if_version {
         request = request.header(header::IF_MATCH, quoted(version)?);
     }

@@ -22,6 +22,7 @@ pub(crate) const INCREMENT_HELP: &str = "\
 Examples:
   nomad increment visits
   nomad increment player:3 -30 --pointer /gold --min 0
+  nomad increment player:3 -5 --pointer /hp --min 0 --clamp
   nomad increment logins:ada --max 5 --ttl 1m
 
 Prints the new number. A missing object or field starts at 0. The write is safe, and concurrent increments
@@ -83,6 +84,9 @@ pub(crate) struct IncrementArgs {
     /// Refuse a result above this
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     pub max: Option<i64>,
+    /// Stop at --min or --max, instead of refusing the result
+    #[arg(long)]
+    pub clamp: bool,
     #[command(flatten)]
     pub connection: ConnectionArgs,
 }
@@ -116,10 +120,14 @@ pub(crate) async fn increment(
     client: &ApiClient,
     args: &IncrementArgs,
 ) -> Result<Vec<u8>, CliError> {
-    let IncrementArgs { edit, by, pointer, min, max, .. } = args;
-    let body = json!({ "by": by, "pointer": pointer, "min": min, "max": max }).to_string();
+    let IncrementArgs { edit, by, pointer, min, max, clamp, .. } = args;
+    let mut body = json!({ "by": by, "pointer": pointer, "min": min, "max": max });
+    // A node of the previous release refuses the field.
+    if let Some(members) = body.as_object_mut().filter(|_| *clamp) {
+        members.insert("clamp".into(), true.into());
+    }
     let request = request(edit, Method::POST, "/increment", "increment")?;
-    let response = client.send(request.json(body)).await?;
+    let response = client.send(request.json(body.to_string())).await?;
     let Incremented { number, .. } = response.json()?;
     Ok(match edit.output {
         Output::Text => format!("{number}\n").into_bytes(),
@@ -158,7 +166,7 @@ fn request(
     verb: &str,
 ) -> Result<CliRequest, CliError> {
     let request = CliRequest::new(method, path(&edit.id) + suffix, format!("{verb} {:?}", edit.id));
-    let request = with_expiry(request.query([edit.condition.parameter()]), edit.ttl, edit.expires);
+    let request = with_expiry(request.query(edit.condition.parameters()), edit.ttl, edit.expires);
     Ok(match &edit.if_version {
         Some(version) => request.header(header::IF_MATCH, quoted(version)?),
         None => request,
@@ -168,7 +176,7 @@ fn request(
 /// The edits in `nomad txn`.
 pub(super) const SHORT_FORMS: [ShortForm; 3] = [
     ShortForm {
-        usage: "increment ID [BY] [pointer=P] [min=N] [max=N]",
+        usage: "increment ID [BY] [pointer=P] [min=N] [max=N] [clamp]",
         note: "",
         past_tense: "incremented",
         parse: |id, options| Some(short_increment(id, options)),
@@ -193,11 +201,19 @@ pub(super) const SHORT_FORMS: [ShortForm; 3] = [
 fn short_increment(id: &str, options: &str) -> Result<String, String> {
     let mut members = serde_json::Map::from_iter([("id".to_owned(), id.into())]);
     for option in options.split_whitespace() {
-        let (name, value) = option.split_once('=').unwrap_or(("by", option));
+        let (name, value) = option.split_once('=').unwrap_or(match option {
+            "clamp" => (option, ""),
+            _ => ("by", option),
+        });
         let value = match name {
             "by" | "min" | "max" => integer(name, value)?.into(),
             "pointer" => value.into(),
-            _ => return Err(format!("there is no {name:?}; there are pointer, min and max")),
+            "clamp" if value.is_empty() => true.into(),
+            _ => {
+                return Err(format!(
+                    "there is no {name:?}; there are pointer=, min=, max= and clamp"
+                ));
+            }
         };
         if members.insert(name.to_owned(), value).is_some() {
             return Err(format!("{name} is there twice; give it once"));

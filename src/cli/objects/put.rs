@@ -143,7 +143,7 @@ fn write(content: &ContentArgs, verb: &str) -> Result<CliRequest, CliError> {
     let what = format!("{verb} {:?}", content.id);
     let body = value(content.value.as_deref(), content.file.as_deref())?;
     let request = CliRequest::new(Method::PUT, path(&content.id), what)
-        .query([content.condition.parameter()])
+        .query(content.condition.parameters())
         .body(body);
     let mut request = with_expiry(request, content.ttl, content.expires);
     if let Some(at) = content.lon_lat.or_spot(content.at.as_ref()) {

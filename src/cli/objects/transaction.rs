@@ -40,8 +40,8 @@ Examples:
 Up to 64 operations, each of them one argument:";
 
 const RULES: &str = "\
-A put creates or replaces; a check before it is its condition. Ids with spaces, binary values and positions
-need the JSON form, which is the body of POST /nomad/v1/transaction.
+A put creates or replaces; a check before it is its condition. Ids with spaces, binary values and a put with a
+position need the JSON form, which is the body of POST /nomad/v1/transaction.
 
 If an operation is refused, nothing changes and the exit code is 3. Without a response, the command sends
 the transaction twice more with the same idempotency key, so that it commits at most once. If the outcome
@@ -49,7 +49,7 @@ is still unknown, the exit code is 4, and the error names the --request-id with 
 
 pub(crate) fn help() -> String {
     let line =
-        |form: &ShortForm| format!("  {:<51}{}", form.usage, form.note).trim_end().to_owned();
+        |form: &ShortForm| format!("  {:<56}{}", form.usage, form.note).trim_end().to_owned();
     let forms: Vec<_> = transaction_operation::forms().map(line).collect();
     format!("{EXAMPLES}\n{}\n\n{RULES}", forms.join("\n"))
 }

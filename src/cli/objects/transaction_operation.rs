@@ -4,7 +4,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::json;
 
 use super::edits;
-use crate::args::filter::checked;
+use crate::args::{filter::checked, point::PointArg};
 use nomad_core::{filter::Filter, model::object::Version};
 
 /// One kind of operation.
@@ -19,16 +19,17 @@ pub(super) struct ShortForm {
     pub parse: fn(&str, &str) -> Option<Result<String, String>>,
 }
 
-const PLAIN_FORMS: [ShortForm; 4] = [
+const PLAIN_FORMS: [ShortForm; 5] = [
     ShortForm { usage: "get ID", note: "", past_tense: "read", parse: only_id },
     ShortForm {
-        usage: "check ID VERSION|absent|present|if CONDITION",
+        usage: "check ID VERSION|absent|present|if CONDITION|near X,Y|ID DISTANCE",
         note: "",
         past_tense: "checked",
         parse: check,
     },
     ShortForm { usage: "put ID VALUE", note: "", past_tense: "replaced", parse: put },
     ShortForm { usage: "delete ID", note: "", past_tense: "deleted", parse: only_id },
+    ShortForm { usage: "move ID X,Y", note: "", past_tense: "moved", parse: move_to },
 ];
 
 pub(super) fn forms() -> impl Iterator<Item = &'static ShortForm> {
@@ -62,6 +63,15 @@ fn check(id: &str, condition: &str) -> Option<Result<String, String>> {
     if let ("if" | "--if", filter) = first_word(condition) {
         return Some(checked::<Filter>(filter).map(|it| json!({ "id": id, "if": it }).to_string()));
     }
+    if let ("near", rest) = first_word(condition) {
+        let (anchor, distance) = first_word(rest);
+        let distance = distance.trim().parse::<f64>().ok()?;
+        let near = match anchor.parse() {
+            Ok(PointArg(at)) => json!({ "x": at.x, "y": at.y, "distance": distance }),
+            Err(_) => json!({ "id": anchor, "distance": distance }),
+        };
+        return Some(Ok(json!({ "id": id, "near": near }).to_string()));
+    }
     let members = match condition.trim() {
         "absent" => json!({ "id": id, "mustNotExist": true }),
         "present" => json!({ "id": id, "mustExist": true }),
@@ -76,6 +86,10 @@ fn check(id: &str, condition: &str) -> Option<Result<String, String>> {
 
 fn put(id: &str, value: &str) -> Option<Result<String, String>> {
     Some(Ok(json!({ "id": id, "value": STANDARD.encode(value) }).to_string()))
+}
+
+fn move_to(id: &str, point: &str) -> Option<Result<String, String>> {
+    Some(point.parse().map(|PointArg(at)| json!({ "id": id, "x": at.x, "y": at.y }).to_string()))
 }
 
 /// Returns the first word, and what follows the space after it.
@@ -98,6 +112,19 @@ mod tests {
             (&format!("check a {version}"), json!({ "check": { "id": "a", "version": version } })),
             ("check a if b = 'c d'", json!({ "check": { "id": "a", "if": "b = 'c d'" } })),
             ("put a x y ", json!({ "put": { "id": "a", "value": STANDARD.encode("x y ") } })),
+            (
+                "check a near b 2",
+                json!({ "check": { "id": "a", "near": { "id": "b", "distance": 2.0 } } }),
+            ),
+            (
+                "check a near 1,-1 2",
+                json!({ "check": { "id": "a", "near": { "x": 1.0, "y": -1.0, "distance": 2.0 } } }),
+            ),
+            ("move a 1,2", json!({ "move": { "id": "a", "x": 1.0, "y": 2.0 } })),
+            (
+                "increment a min=0 clamp",
+                json!({ "increment": { "id": "a", "min": 0, "clamp": true } }),
+            ),
             ("touch a 0", json!({ "touch": { "id": "a", "ttl": 0 } })),
             (r#"patch a" {"b": 1}"#, json!({ "patch": { "id": "a\"", "patch": { "b": 1 } } })),
             (
@@ -114,7 +141,9 @@ mod tests {
     fn malformed_operation_is_refused_with_reason() {
         for (text, reason) in [
             ("trade.json", "--file"),
-            ("move a 1,1", "get ID"),
+            ("copy a b", "get ID"),
+            ("move a 1", "two numbers"),
+            ("check a near b", "DISTANCE"),
             ("get a b", "get ID"),
             ("check a", "absent|present"),
             ("check a if b =", "^"),

@@ -79,8 +79,8 @@ impl KeyArg {
 /// What a token or a client certificate allows.
 #[derive(Debug, Args)]
 pub(super) struct PermissionArgs {
-    /// What to allow: VERBS:ID, VERBS:PREFIX*, position:ID, within:RADIUS:ID, speed:N, rate:N, metrics
-    /// or admin; repeatable, or several with spaces between them
+    /// What to allow: VERBS:ID, VERBS:PREFIX*, position:ID, report:ID, history:ID, events:TRIGGER, within:RADIUS:ID,
+    /// reach:DISTANCE:IDS@ID, speed:N, rate:N, metrics or admin; repeatable, or several with spaces between them
     #[arg(long = "grant", value_name = "GRANT")]
     grants: Vec<String>,
     /// A role from the nodes' security.roles; repeatable

@@ -36,8 +36,8 @@ Examples:
   nomad token create prometheus --grant metrics --ttl 365d > metrics.token
   export NOMAD_TOKEN=$(nomad token create ops --grant admin)
 
-It needs no node, and prints only the token. The verbs are read, write, move and delete. {sub} stands for the
-subject. Whatever is not granted is denied.";
+It needs no node, and prints only the token. The verbs are read, write, move, delete and hold. {sub} stands for
+the subject. Whatever is not granted is denied.";
 
 const INSPECT: &str = "\
 Examples:

@@ -23,6 +23,8 @@ pub enum Verb {
     /// Change the position.
     Move,
     Delete,
+    /// Have it removed after the end of a stream.
+    Hold,
 }
 
 /// The operations per second that a subject may request of one node.
@@ -54,6 +56,8 @@ pub enum Grant {
     SubjectEvents { triggers: Pattern, subjects: Pattern },
     /// `within:50:player:{sub}`: positions are visible only this near to that object.
     Within(f64, Pattern),
+    /// `reach:2:item:*@player:{sub}`: these objects can be changed only this near to that object.
+    Reach { distance: f64, objects: Pattern, centre: Pattern },
     /// `rate:100` or `rate:unlimited`.
     Rate(Rate),
     /// `speed:10`: objects move at most this far in a second.
@@ -158,22 +162,33 @@ impl Grant {
             ("report", devices) => Ok(Self::Report(Pattern::parse(devices)?)),
             ("within", rest) => {
                 let (radius, id) = rest.split_once(':').unwrap_or((rest, ""));
-                match (radius.parse::<f64>(), Pattern::parse(id)) {
-                    (Ok(radius), Ok(id)) if radius > 0.0 && radius <= 1e9 && !id.is_prefix => {
-                        Ok(Self::Within(radius, id))
-                    }
-                    _ => Err("needs a radius and one id, as in within:50:player:{sub}".into()),
-                }
+                let (radius, id) = circle(radius, id)
+                    .ok_or("needs a radius and one id, as in within:50:player:{sub}")?;
+                Ok(Self::Within(radius, id))
+            }
+            ("reach", rest) => {
+                let (distance, rest) = rest.split_once(':').unwrap_or((rest, ""));
+                let (objects, centre) = rest.split_once('@').unwrap_or((rest, ""));
+                let (distance, centre) = circle(distance, centre).ok_or(
+                    "needs a distance, an id or a prefix, and one id, as in reach:2:item:*@player:{sub}",
+                )?;
+                Ok(Self::Reach { distance, objects: Pattern::parse(objects)?, centre })
             }
             (verbs, pattern) => {
                 let verbs = verbs.split(',').map(str::parse).collect::<Result<_, _>>().map_err(|_| {
-                    "is unknown; give read, write, move or delete with an id or a prefix, as in \
-                     read,write:item:*, or admin, metrics, events:TRIGGER, history:ID, position:ID, report:ID, within:RADIUS:ID, speed:N or rate:N"
+                    "is unknown; give read, write, move, delete or hold with an id or a prefix, as in \
+                     read,write:item:*, or admin, metrics, events:TRIGGER, history:ID, position:ID, report:ID, within:RADIUS:ID, reach:DISTANCE:IDS@ID, speed:N or rate:N"
                 })?;
                 Ok(Self::Objects(verbs, Pattern::parse(pattern)?))
             }
         }
     }
+}
+
+/// Parses a radius, and the one id at its centre.
+fn circle(radius: &str, centre: &str) -> Option<(f64, Pattern)> {
+    let radius = radius.parse().ok().filter(|radius| *radius > 0.0 && *radius <= 1e9)?;
+    Some((radius, Pattern::parse(centre).ok().filter(|centre| !centre.is_prefix)?))
 }
 
 impl fmt::Display for Grant {
@@ -191,6 +206,9 @@ impl fmt::Display for Grant {
             Self::Position(objects) => write!(f, "position:{objects}"),
             Self::Report(devices) => write!(f, "report:{devices}"),
             Self::Within(radius, id) => write!(f, "within:{radius}:{id}"),
+            Self::Reach { distance, objects, centre } => {
+                write!(f, "reach:{distance}:{objects}@{centre}")
+            }
             Self::Rate(Rate::PerSecond(rate)) => write!(f, "rate:{rate}"),
             Self::Speed(speed) => write!(f, "speed:{speed}"),
             Self::Rate(Rate::Unlimited) => f.write_str("rate:unlimited"),

@@ -5,6 +5,7 @@
 
 mod grant;
 mod id_set;
+mod reach;
 #[cfg(test)]
 mod tests;
 
@@ -12,6 +13,7 @@ use std::{fmt::Display, sync::Arc};
 
 use thiserror::Error;
 
+use self::reach::Reach;
 pub use self::{
     grant::{Grant, GrantError, Pattern, Rate, Roles, Verb},
     id_set::{IdRange, IdSet},
@@ -52,7 +54,7 @@ struct EventScope {
 pub struct Access {
     subject: Arc<str>,
     /// The ids of each verb.
-    ids: [IdSet; 4],
+    ids: [IdSet; 5],
     /// The triggers whose events it may have.
     triggers: IdSet,
     /// Further triggers, of which it may have the events of some subjects.
@@ -66,6 +68,7 @@ pub struct Access {
     is_admin: bool,
     has_metrics: bool,
     bound: Option<ViewBound>,
+    reach: Option<Reach>,
     rate: Option<Rate>,
     speed: Option<f64>,
     unknown_roles: Vec<String>,
@@ -100,6 +103,7 @@ impl Access {
             is_admin: false,
             has_metrics: false,
             bound: None,
+            reach: None,
             rate: None,
             speed: None,
             unknown_roles: Vec::new(),
@@ -117,7 +121,7 @@ impl Access {
             access.histories.insert(everything.clone());
             access.triggers.insert(everything);
             (access.has_metrics, access.bound) = (true, None);
-            access.speed = None;
+            (access.speed, access.reach) = (None, None);
         }
         Ok(access)
     }
@@ -144,6 +148,10 @@ impl Access {
                     self.subject
                 ))
             })
+        };
+        let resolve_id = |pattern| {
+            ObjectId::parse(&resolve(pattern)?)
+                .map_err(|error| invalid(&format!("is not usable: {error}")))
         };
         match grant {
             Grant::Objects(verbs, pattern) => {
@@ -178,8 +186,7 @@ impl Access {
             Grant::Admin => self.is_admin = true,
             Grant::Metrics => self.has_metrics = true,
             Grant::Within(radius, centre) => {
-                let centre = ObjectId::parse(&resolve(centre)?)
-                    .map_err(|error| invalid(&format!("is not usable: {error}")))?;
+                let centre = resolve_id(centre)?;
                 let radius = match &self.bound {
                     Some(other) if other.centre != centre => {
                         return Err(invalid("names a second centre; a subject can have one"));
@@ -188,6 +195,14 @@ impl Access {
                     None => *radius,
                 };
                 self.bound = Some(ViewBound { centre, radius });
+            }
+            Grant::Reach { distance, objects, centre } => {
+                let objects = IdRange { text: resolve(objects)?, is_prefix: objects.is_prefix };
+                let centre = resolve_id(centre)?;
+                let reach = self.reach.get_or_insert_with(|| Reach::around(centre.clone()));
+                if !reach.add(&centre, objects, *distance) {
+                    return Err(invalid("names a second centre; a subject can have one"));
+                }
             }
             Grant::Rate(rate) => self.rate = self.rate.max(Some(*rate)),
             Grant::Speed(speed) => self.speed = Some(speed.max(self.speed.unwrap_or_default())),
@@ -218,12 +233,13 @@ impl Access {
 
     /// Returns the ids on which a verb is granted.
     pub fn ids(&self, verb: Verb) -> &IdSet {
-        let [read, write, moves, delete] = &self.ids;
+        let [read, write, moves, delete, hold] = &self.ids;
         match verb {
             Verb::Read => read,
             Verb::Write => write,
             Verb::Move => moves,
             Verb::Delete => delete,
+            Verb::Hold => hold,
         }
     }
 
@@ -328,7 +344,7 @@ impl Access {
         // A report above the limit would block the device's queue for ever.
         self.check_unlimited("report for a device")?;
         let mut access = self.clone();
-        let [_, write, moves, _] = &mut access.ids;
+        let [_, write, moves, ..] = &mut access.ids;
         for range in &self.devices {
             write.insert(range.clone());
             moves.insert(range.clone());

@@ -137,3 +137,48 @@ fn highest_speed_counts_and_an_admin_has_none() {
         assert!(try_access("1", grant).unwrap_err().to_string().contains("speed:7.5"), "{grant}");
     }
 }
+
+#[test]
+fn reach_covers_its_patterns_but_not_its_centre() {
+    let grants =
+        "reach:2:item:*@player:{sub} reach:5:item:bell@player:{sub} reach:1:player:*@player:{sub}";
+    let player = access("a@b", grants);
+    let distances = ["item:1", "item:bell", "player:c", "player:a@b", "score:a"]
+        .map(|it| Some(player.reach(&id(it))?.distance));
+    assert_eq!(distances, [Some(2.0), Some(5.0), Some(1.0), None, None]);
+    assert!(player.check_unreached(&id("item:1"), "move it").is_err());
+    let placeable =
+        ["item:1", "player:c", "player:a@b", "score:a"].map(|it| player.may_place(&id(it)));
+    assert_eq!(placeable, [true, false, false, false]);
+    assert_eq!(access("ops", &format!("admin {grants}")).reach(&id("item:1")), None);
+    grants.split(' ').for_each(|text| assert_eq!(text.parse::<Grant>().unwrap().to_string(), text));
+    for invalid in [
+        "reach:2:item:*",
+        "reach:0:item:*@a",
+        "reach:2:@a",
+        "reach:2:a@b:*",
+        "reach:2:a@b reach:2:c@d",
+    ] {
+        assert!(try_access("a", invalid).is_err(), "{invalid}");
+    }
+}
+
+#[test]
+fn condition_near_reveals_no_position_beyond_the_bound() {
+    use crate::model::near::{Anchor, Near};
+    let player = access("a", "read:item:* read:me within:5:me");
+    let point = Anchor::Point(Default::default());
+    for (target, anchor, distance, is_allowed) in [
+        ("item:1", Anchor::Object(id("me")), 5.0, true),
+        ("me", Anchor::Object(id("item:1")), 5.0, true),
+        ("me", point.clone(), 99.0, true),
+        ("item:1", Anchor::Object(id("me")), 5.1, false),
+        ("item:1", Anchor::Object(id("item:2")), 1.0, false),
+        ("item:1", point, 1.0, false),
+        ("me", Anchor::Object(id("secret")), 1.0, false),
+        ("secret", Anchor::Object(id("me")), 1.0, false),
+    ] {
+        let near = Near { anchor, distance };
+        assert_eq!(player.check_near(&id(target), &near).is_ok(), is_allowed, "{target} {near:?}");
+    }
+}

@@ -23,10 +23,7 @@ pub use self::{
     json::document,
     order::{Order, Ranking, SORT_KEY_BYTES_MAX, SortKey, Top},
 };
-use crate::model::{
-    change::{Change, WriteRefusal},
-    object::Object,
-};
+use crate::model::{change::WriteRefusal, object::Object};
 
 /// Maximum length of a filter or an order.
 pub const FILTER_BYTES_MAX: usize = 4_096;
@@ -102,16 +99,6 @@ impl Filter {
             true => Ok(()),
             false => Err(WriteRefusal::Unmatched { exists: current.is_some() }),
         }
-    }
-}
-
-impl Change {
-    /// Like [`check`](Self::check), with the change's filter.
-    pub(crate) fn check_with_filter(&self, current: Option<&Object>) -> Result<(), WriteRefusal> {
-        self.check(current)?;
-        let Self::If(conditional) = self else { return Ok(()) };
-        let filter = Filter::parse(&conditional.filter);
-        filter.map_err(|_| WriteRefusal::Unmatched { exists: true })?.check(current)
     }
 }
 

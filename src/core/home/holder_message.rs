@@ -22,7 +22,7 @@ use crate::{
     model::{
         node_id::NodeId,
         object::{Object, ObjectId, Version},
-        time::{Expiry, UnixMs},
+        time::UnixMs,
     },
     trigger::Tracking,
 };
@@ -367,8 +367,9 @@ impl Statement for PublishedObject {
                 more.extend(len_bytes.to_be_bytes());
             }
             PublishedValue::Whole(object) => {
-                let Expiry { secs, ms } = object.expires_at.unwrap_or_default();
-                let numbers = [object.creation_time.0, secs, ms.into(), object.last_modified.0];
+                let expiry = object.expires_at.unwrap_or_default();
+                let numbers =
+                    [object.creation_time.0, expiry.secs, expiry.tail(), object.last_modified.0];
                 let content_type = object.content_type.as_deref().unwrap_or_default();
                 more.push(if object.position.is_some() { 3 } else { 2 });
                 more.extend(numbers.map(u64::to_be_bytes).concat());

@@ -78,7 +78,7 @@ pub enum Change {
     Moves(Moves),
     /// Create an absent object as a snapshot has it.
     Restore(Box<Restored>),
-    /// Apply a change if the object's value matches a filter.
+    /// Apply a change if the object's value matches a filter, and the object passes some guards.
     If(Box<ConditionalChange>),
     /// Add samples to a segment of history, or create it. Only a round can do that.
     MergeSegment(Box<SegmentMerge>),
@@ -243,6 +243,17 @@ pub enum WriteRefusal {
         /// Whether there is an object.
         exists: bool,
     },
+    /// The object is not as near as the operation's condition, or its caller's reach, requires.
+    #[error("{reason}")]
+    NotNear {
+        /// Names the distance, and from where it is measured.
+        reason: String,
+    },
+    /// A hold cannot begin or continue.
+    #[error(
+        "a later hold of the object has replaced this one; hold it again with a new random number to take it over"
+    )]
+    HeldElsewhere,
 }
 
 /// Reason why content is invalid.
@@ -322,14 +333,14 @@ impl From<Move> for Change {
 }
 
 impl Change {
-    /// Returns the change without its condition on the value.
-    pub fn without_filter(&self) -> &Self {
+    /// Returns the change without its filter and its guards.
+    pub fn unguarded(&self) -> &Self {
         if let Self::If(conditional) = self { &conditional.change } else { self }
     }
 
     /// Returns whether the change is a delete.
     pub fn is_delete(&self) -> bool {
-        matches!(self.without_filter(), Self::Delete { .. })
+        matches!(self.unguarded(), Self::Delete { .. })
     }
 
     /// Returns the expiry time that the change sets, if any.
@@ -359,15 +370,10 @@ impl Change {
             Self::Move(retired) | Self::CreateAt(retired) => match *retired {},
             Self::Edit(edit) => edit.condition,
             Self::If(conditional) => match conditional.change.condition() {
-                Condition::Any => Condition::Present,
+                Condition::Any if conditional.filter.is_some() => Condition::Present,
                 given => given,
             },
         }
-    }
-
-    /// Returns whether the change has no precondition.
-    pub fn is_unconditional(&self) -> bool {
-        self.condition() == Condition::Any
     }
 
     /// Returns the position that the change sets, if any.
@@ -384,8 +390,8 @@ impl Change {
 
     /// Returns whether the outcome depends on the current value or version.
     pub fn reads_value(&self) -> bool {
-        !self.is_unconditional()
-            || matches!(self, Self::Edit(_) | Self::Moves(_) | Self::MergeSegment(_))
+        self.condition() != Condition::Any
+            || matches!(self, Self::Edit(_) | Self::If(_) | Self::Moves(_) | Self::MergeSegment(_))
     }
 
     /// Returns whether the change consists of moves.
@@ -416,24 +422,27 @@ impl Change {
             Self::Restore(restored) => {
                 restored.content.as_ref().map_or(0, |it| it.value.len()) + restored.tracking.len()
             }
-            Self::If(conditional) => conditional.filter.len() + conditional.change.value_bytes(),
+            Self::If(conditional) => {
+                conditional.filter.as_deref().map_or(0, str::len) + conditional.change.value_bytes()
+            }
             Self::MergeSegment(merge) => merge.samples.len(),
             Self::Delete { .. } => 0,
             Self::Move(retired) | Self::CreateAt(retired) => match *retired {},
         }
     }
 
-    /// Checks the precondition against the `current` object. Of a filter, it checks only that there is an object.
+    /// Checks the precondition against the `current` object. Of a filter, it checks only that there is an object,
+    /// and it ignores guards.
     ///
     /// # Errors
     /// Fails if the precondition does not hold, or if a delete finds no object.
     pub fn check(&self, current: Option<&Object>) -> Result<(), WriteRefusal> {
-        if matches!(self, Self::If(_)) && current.is_none() {
+        if matches!(self, Self::If(it) if it.filter.is_some()) && current.is_none() {
             return Err(WriteRefusal::Unmatched { exists: false });
         }
         self.condition().check(current)?;
         let needs_object =
-            self.is_delete() || matches!(self, Self::Edit(edit) if !edit.may_create());
+            self.is_delete() || matches!(self.unguarded(), Self::Edit(edit) if !edit.may_create());
         if needs_object && current.is_none() { Err(WriteRefusal::Missing) } else { Ok(()) }
     }
 
@@ -443,13 +452,16 @@ impl Change {
     /// # Errors
     /// Fails if the edit does not apply to the `current` object.
     pub fn resolve(&self, current: Option<&Object>) -> Result<(Self, Option<i64>), WriteRefusal> {
-        let change = self.without_filter();
+        let change = self.unguarded();
         if matches!(change, Self::MergeSegment(_)) {
             // Its round resolves it, and it is no part of a transaction or of another change.
             return Err(WriteRefusal::Unmatched { exists: current.is_some() });
         }
         let Self::Edit(edit) = change else { return Ok((change.clone(), None)) };
-        let (content, number) = edit.evaluate(current)?;
+        let (mut content, number) = edit.evaluate(current)?;
+        if matches!(self, Self::If(conditional) if conditional.extends_hold()) {
+            content.expires_at = content.expires_at.map(|expiry| expiry.extending(current));
+        }
         Ok((Self::Write { content, condition: edit.condition }, number))
     }
 
@@ -489,7 +501,7 @@ impl Change {
             id: id.clone(),
             value: content.value,
             creation_time,
-            expires_at: content.expires_at,
+            expires_at: Expiry::after_write(current, content.expires_at),
             last_modified: now,
             version,
             content_type: content.content_type,

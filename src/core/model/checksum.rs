@@ -22,16 +22,16 @@ impl Checksum {
         let content_type = object.content_type.as_deref().unwrap_or_default();
         let expiry = expires_at.unwrap_or_default();
         let numbers = [version.time, version.node, creation_time.0, expiry.secs, last_modified.0];
-        let mut bytes = [0; 42];
+        let mut bytes = [0; 48];
         for (chunk, number) in bytes.as_chunks_mut::<8>().0.iter_mut().zip(numbers) {
             *chunk = number.to_le_bytes();
         }
-        // Whole-second expiries omit the milliseconds, to stay compatible with stored checksums.
-        let numbers = if expiry.ms == 0 {
-            &bytes[..40]
-        } else {
-            bytes[40..].copy_from_slice(&expiry.ms.to_le_bytes());
-            &bytes[..]
+        bytes[40..].copy_from_slice(&expiry.tail().to_le_bytes());
+        // The parts that an expiry lacks are omitted, to stay compatible with stored checksums.
+        let numbers = match (expiry.ms, expiry.hold) {
+            (0, None) => &bytes[..40],
+            (_, None) => &bytes[..42],
+            (_, Some(_)) => &bytes[..],
         };
         Self::over(&[value, id.as_str().as_bytes(), content_type.as_bytes(), numbers])
     }
@@ -88,13 +88,14 @@ mod tests {
     fn checksum_detects_change_in_any_field() {
         let whole = object().with_checksum();
         assert!(whole.is_intact() && object().is_intact());
-        let changes: [fn(&mut Object); 9] = [
+        let changes: [fn(&mut Object); 10] = [
             |object| object.id = ObjectId::parse("städte/Zürich:1 3").unwrap(),
             |object| object.value = Bytes::from_static(b"a swore"),
             |object| object.value = Bytes::new(),
             |object| object.creation_time.0 += 1,
             |object| object.expires_at = None,
-            |object| object.expires_at = Some(Expiry { secs: 2, ms: 1 }),
+            |object| object.expires_at = Some(Expiry::with_tail(2, 1)),
+            |object| object.expires_at = Some(Expiry::with_tail(2, 1 << 16)),
             |object| object.last_modified.0 += 1,
             |object| object.version.node += 1,
             |object| object.content_type = None,

@@ -18,9 +18,12 @@ pub mod edit;
 mod epoch;
 pub(crate) mod hex;
 pub mod hlc;
+pub mod hold;
 pub mod json;
 pub mod log_limiter;
 pub mod moves;
+#[deny(missing_docs, reason = "part of the library API")]
+pub mod near;
 pub mod node_id;
 #[deny(missing_docs, reason = "part of the library API")]
 pub mod object;

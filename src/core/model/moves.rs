@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    change::{Applied, Written},
+    change::{Applied, Change, Condition, Content, WriteRefusal, Written},
     edit::{Edit, ValueEdit},
     hlc,
     object::{Object, ObjectId, Version},
@@ -193,6 +193,16 @@ impl Move {
     }
 }
 
+impl Change {
+    /// Returns whether a transaction can have the change. Of moves, it can have one with a position and without a time.
+    #[doc(hidden)]
+    pub fn fits_transaction(&self) -> bool {
+        let Self::Moves(moves) = self else { return true };
+        let is_plain = |moved: &Move| moved.spot().is_some() && moved.given_version().is_none();
+        moves.is_valid() && matches!(&moves.list[..], [moved] if is_plain(moved))
+    }
+}
+
 impl From<Vec<Move>> for Moves {
     fn from(list: Vec<Move>) -> Self {
         Self { list, passed_lock: None, speed: None, last_delete: None }
@@ -247,6 +257,16 @@ impl Moves {
             _ => last,
         };
         Applied { results: self.list.iter().map(result).collect(), value: None }
+    }
+
+    /// Returns the put that the move of a transaction amounts to. An intent has a whole value with a new version
+    /// (transaction rule 1), so such a move gives the object a new version too.
+    pub(crate) fn as_put(&self, current: Option<&Object>) -> Result<Change, WriteRefusal> {
+        let moved = self.list.last().ok_or(WriteRefusal::Missing)?;
+        let unchanged = Edit::new(ValueEdit::Keep, None, Condition::Any);
+        let (content, _) = moved.edit.as_deref().unwrap_or(&unchanged).evaluate(current)?;
+        let content = Content { spot: moved.spot().cloned(), ..content };
+        Ok(Change::Write { content, condition: Condition::Any })
     }
 
     /// Checks moves from another node.

@@ -744,7 +744,7 @@ mod tests {
     #[test]
     fn object_expires_at_exact_millisecond() {
         let object = Object {
-            expires_at: Some(Expiry { secs: 10, ms: 500 }),
+            expires_at: Some(Expiry::at(UnixMs(10_500))),
             ..Object::plain(
                 ObjectId::parse("a").unwrap(),
                 Bytes::new(),

@@ -3,10 +3,13 @@
 
 use std::{
     fmt,
+    num::NonZeroU32,
     time::{Duration, UNIX_EPOCH},
 };
 
 use serde::{Deserialize, Serialize};
+
+use super::hold::HoldNumber;
 
 /// Seconds since 1970-01-01 UTC, the unit of times in the client API.
 #[derive(
@@ -25,11 +28,34 @@ pub struct UnixMs(pub u64);
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
+#[serde(from = "EncodedExpiry", into = "EncodedExpiry")]
 pub struct Expiry {
     /// Seconds since 1970-01-01 UTC. The older wire format has only this part.
     pub secs: u64,
     /// The fractional part in milliseconds, below 1,000.
     pub ms: u16,
+    /// The hold that renews the expiry, or that has ended last.
+    #[doc(hidden)]
+    pub hold: Option<HoldNumber>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct EncodedExpiry {
+    secs: u64,
+    /// See [`Expiry::tail`].
+    ms: u64,
+}
+
+impl From<Expiry> for EncodedExpiry {
+    fn from(expiry: Expiry) -> Self {
+        Self { secs: expiry.secs, ms: expiry.tail() }
+    }
+}
+
+impl From<EncodedExpiry> for Expiry {
+    fn from(EncodedExpiry { secs, ms }: EncodedExpiry) -> Self {
+        Self::with_tail(secs, ms)
+    }
 }
 
 /// Microseconds since an arbitrary origin. Never decreases, and is meaningless outside the process.
@@ -46,12 +72,30 @@ impl UnixMs {
 impl Expiry {
     /// Returns the expiry `secs` seconds after `now`.
     pub fn after(now: UnixMs, secs: u64) -> Self {
-        Self { secs: now.secs().0.saturating_add(secs), ms: (now.0 % 1000) as u16 }
+        Self { secs: now.secs().0.saturating_add(secs), ms: (now.0 % 1000) as u16, hold: None }
+    }
+
+    /// Returns the expiry at a time.
+    pub fn at(time: UnixMs) -> Self {
+        Self::after(time, 0)
+    }
+
+    /// Returns the milliseconds in the lowest 16 bits, and the hold in the next 32. Without a hold, this encodes as the
+    /// milliseconds alone.
+    #[doc(hidden)]
+    pub fn tail(self) -> u64 {
+        u64::from(self.ms) | self.hold.map_or(0, |hold| u64::from(hold.0.get())) << 16
+    }
+
+    /// The inverse of [`tail`](Self::tail).
+    #[doc(hidden)]
+    pub fn with_tail(secs: u64, tail: u64) -> Self {
+        Self { secs, ms: tail as u16, hold: NonZeroU32::new((tail >> 16) as u32).map(HoldNumber) }
     }
 
     /// Returns whether the expiry has been reached at `now`.
     pub fn is_over(self, now: UnixMs) -> bool {
-        self <= Self::after(now, 0)
+        Self { hold: None, ..self } <= Self::at(now)
     }
 
     /// Rounds up to whole seconds, the resolution of the ledger and the on-disk indexes.
@@ -62,7 +106,7 @@ impl Expiry {
 
 impl From<UnixSecs> for Expiry {
     fn from(at: UnixSecs) -> Self {
-        Self { secs: at.0, ms: 0 }
+        Self { secs: at.0, ..Self::default() }
     }
 }
 

@@ -60,6 +60,8 @@ impl CommonVersion {
             | Feature::Calendars
             | Feature::TaggedOptions
             | Feature::RestrictedEvents
+            | Feature::FeedLinks
+            | Feature::Guards
             | Feature::Inspection => self >= Self(12),
         }
     }
@@ -86,6 +88,10 @@ pub enum Feature {
     TaggedOptions,
     /// A node serves the events of only some subjects.
     RestrictedEvents,
+    /// Holds, the condition `near`, increments that stop at a bound, and moves in transactions.
+    Guards,
+    /// A feed names the members to which its node has no link.
+    FeedLinks,
 }
 
 impl Default for CommonVersion {

@@ -4,6 +4,7 @@
 
 mod balance;
 mod disk;
+mod holds;
 mod homes;
 pub mod kernel;
 mod membership;

@@ -26,6 +26,7 @@ use crate::{
         conditional_change::ConditionalChange,
         edit::{Edit, Increment, ValueEdit},
         moves::{Heartbeat, Move, Report},
+        near::Near,
         time::{Expiry, UnixMs, UnixSecs},
     },
 };
@@ -37,10 +38,39 @@ pub enum Op {
     Get(Condition),
     /// Only checks the condition.
     Check(Condition),
-    /// Like `Get`, if the value also matches. Only a transaction has this and the next.
-    GetIf(Condition, Filter),
-    CheckIf(Condition, Filter),
+    /// Like `Get`, with further conditions. Only a transaction has this and the next.
+    GetIf(Condition, Requirements),
+    CheckIf(Condition, Requirements),
     Write(Write),
+}
+
+/// The conditions of an operation on its object's value and position.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Requirements {
+    pub filter: Option<Filter>,
+    pub near: Option<Box<Near>>,
+}
+
+impl Requirements {
+    pub fn is_empty(&self) -> bool {
+        self.filter.is_none() && self.near.is_none()
+    }
+
+    fn or(self, other: Self) -> Self {
+        Self { filter: self.filter.or(other.filter), near: self.near.or(other.near) }
+    }
+}
+
+impl From<Filter> for Requirements {
+    fn from(filter: Filter) -> Self {
+        Self { filter: Some(filter), near: None }
+    }
+}
+
+impl From<Near> for Requirements {
+    fn from(near: Near) -> Self {
+        Self { filter: None, near: Some(Box::new(near)) }
+    }
 }
 
 /// A write. The constructors admit only the combinations that exist.
@@ -50,8 +80,8 @@ pub struct Write {
     position: PositionChange,
     expiry: ExpiryChange,
     condition: Condition,
-    /// A condition on the value. A move has none.
-    filter: Option<Filter>,
+    /// A move has none.
+    requirements: Requirements,
     /// Whether the condition comes with the call, as for a create, and the client has not asked for it.
     is_condition_implied: bool,
     /// Whether a move creates an absent object.
@@ -106,7 +136,8 @@ impl ExpiryChange {
     fn in_edit(self) -> Option<Option<Expiry>> {
         match self {
             Self::Keep => None,
-            Self::Set(at) => Some(Some(at)),
+            // A program may pass on the expiry of a held object.
+            Self::Set(at) => Some(Some(Expiry { hold: None, ..at })),
             Self::Remove => Some(None),
         }
     }
@@ -125,16 +156,16 @@ impl Op {
         }
     }
 
-    /// Sets the condition on the value, if there is one.
+    /// Adds conditions on the value and the position, to any operation but a move.
     #[must_use]
-    pub fn with_filter(self, filter: Option<Filter>) -> Self {
-        let Some(filter) = filter else { return self };
+    pub fn requiring(self, added: Requirements) -> Self {
         match self {
-            Self::Get(condition) | Self::GetIf(condition, _) => Self::GetIf(condition, filter),
-            Self::Check(condition) | Self::CheckIf(condition, _) => {
-                Self::CheckIf(condition, filter)
-            }
-            Self::Write(write) => write.with_filter(Some(filter)).into(),
+            unchanged if added.is_empty() => unchanged,
+            Self::Get(condition) => Self::GetIf(condition, added),
+            Self::Check(condition) => Self::CheckIf(condition, added),
+            Self::GetIf(condition, given) => Self::GetIf(condition, added.or(given)),
+            Self::CheckIf(condition, given) => Self::CheckIf(condition, added.or(given)),
+            Self::Write(write) => write.requiring(added).into(),
         }
     }
 
@@ -157,7 +188,7 @@ impl Write {
             position,
             expiry,
             condition,
-            filter: None,
+            requirements: Requirements::default(),
             is_condition_implied: false,
             creates: false,
         }
@@ -231,11 +262,21 @@ impl Write {
         Self { is_condition_implied, ..self }
     }
 
-    /// Sets the condition on the value of a put, a delete or an edit.
+    /// Adds conditions on the value and the position to a put, a delete or an edit.
     #[must_use]
-    pub fn with_filter(self, filter: Option<Filter>) -> Self {
-        assert!(filter.is_none() || !self.is_move(), "a move has no condition");
-        Self { filter, ..self }
+    pub fn requiring(self, added: Requirements) -> Self {
+        assert!(added.is_empty() || !self.is_move(), "a move has no condition");
+        Self { requirements: added.or(self.requirements), ..self }
+    }
+
+    /// Returns the condition on the position. [`into_change`](Self::into_change) leaves it out, since it needs reads.
+    pub fn near(&self) -> Option<&Near> {
+        self.requirements.near.as_deref()
+    }
+
+    /// Returns whether the write is an increment that stops at its bounds.
+    pub fn clamps(&self) -> bool {
+        matches!(&self.value, ValueChange::Increment(increment) if increment.clamp)
     }
 
     pub fn condition(&self) -> Condition {
@@ -281,9 +322,9 @@ impl Write {
 
     /// Returns the change that a round or the outbox applies.
     pub fn into_change(mut self) -> Change {
-        if let Some(filter) = self.filter.take() {
-            let filter = filter.as_str().into();
-            return Change::If(Box::new(ConditionalChange { filter, change: self.into_change() }));
+        if let Some(filter) = self.requirements.filter.take() {
+            let (filter, change) = (Some(filter.as_str().into()), self.into_change());
+            return Change::If(Box::new(ConditionalChange { filter, guards: Vec::new(), change }));
         }
         let Self { value, position, expiry, condition, creates, .. } = self;
         let is_move = position != PositionChange::Keep;

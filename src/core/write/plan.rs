@@ -54,12 +54,12 @@ pub struct Plan {
 }
 
 impl Write {
-    /// `is_subject` tells whether a trigger or a history rule covers the object (trigger rule 4).
+    /// `is_covered` tells whether a trigger or a history rule covers the object (trigger rule 4), or the caller's reach does.
     pub fn plan(
         &self,
         requested: Option<WriteMode>,
         defaults: WriteDefaults,
-        is_subject: impl Fn() -> bool,
+        is_covered: impl Fn() -> bool,
     ) -> Plan {
         let is_edit = match self.value {
             ValueChange::Keep => !self.is_move() || self.expiry != ExpiryChange::Keep,
@@ -68,7 +68,7 @@ impl Write {
             }
             ValueChange::Set(_) | ValueChange::Delete => false,
         };
-        let has_filter = self.filter.is_some();
+        let has_filter = self.requirements.filter.is_some();
         let grants: &[Verb] = match self.value {
             // An expiry can delete the object.
             _ if self.is_move() && is_edit => &[Verb::Move, Verb::Write],
@@ -86,17 +86,21 @@ impl Write {
             None if is_conditional && defaults.has_safe_conditions => WriteMode::Safe,
             None => defaults.mode.into(),
         };
-        let needs_round = is_edit || has_filter || self.position != PositionChange::Keep;
+        let needs_round =
+            is_edit || !self.requirements.is_empty() || self.position != PositionChange::Keep;
         let mode = match asked {
             WriteMode::Live if self.can_be_live() => WriteMode::Live,
-            WriteMode::Live | WriteMode::Fast if !needs_round && !is_subject() => WriteMode::Fast,
+            WriteMode::Live | WriteMode::Fast if !needs_round && !is_covered() => WriteMode::Fast,
             _ => WriteMode::Safe,
         };
         Plan { grants, mode, is_promoted: mode == WriteMode::Safe && asked != mode }
     }
 
-    /// Refuses a write with which a caller could evade its speed limit (watch rule 10).
+    /// Refuses a write with which a caller could evade its speed limit (watch rule 10) or its reach (watch rule 11).
     pub fn check_evasion(&self, id: &ObjectId, access: &Access) -> Result<(), Denied> {
+        if self.is_move() {
+            access.check_unreached(id, "move it")?;
+        }
         if access.speed().is_none() {
             return Ok(());
         }
@@ -104,7 +108,9 @@ impl Write {
             self.value == ValueChange::Delete || matches!(self.expiry, ExpiryChange::Set(_));
         let evasion = match &self.position {
             PositionChange::Remove => "remove a position",
-            PositionChange::Report(_) if !self.is_move() => "put an object with a position",
+            PositionChange::Report(_) if !self.is_move() && !access.may_place(id) => {
+                "put an object with a position, unless its grant reach has a pattern for that object and not for its own"
+            }
             PositionChange::Report(report) if !report.is_plain() => "give recordedAt",
             _ if ends_object && access.ids(Verb::Move).contains(id.as_str()) => {
                 "delete an object that it may move, or set its expiry"

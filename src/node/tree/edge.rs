@@ -118,6 +118,7 @@ pub fn backend(
         store_stats,
         started: system.clock.monotonic(),
         demo: Default::default(),
+        hold_slots: Default::default(),
     });
     backend.share_summary();
     backend.share_compaction();

@@ -266,6 +266,7 @@ impl HistoryCall<'_> {
         to: Option<UnixMs>,
     ) -> Result<Updated, ServiceError> {
         self.call.check(Verb::Delete, id)?;
+        self.call.authorize(|access| access.check_unreached(id, "change its track"))?;
         let erasure = Update::erase(self.subject(id).await?, from, to)?;
         self.replicate_moves(id).await?;
         self.record_erasure().await?;
@@ -281,6 +282,7 @@ impl HistoryCall<'_> {
     ) -> Result<Updated, ServiceError> {
         [Verb::Delete, Verb::Move].into_iter().try_for_each(|verb| self.call.check(verb, id))?;
         self.call.authorize(|access| access.check_unlimited("replace a track"))?;
+        self.call.authorize(|access| access.check_unreached(id, "change its track"))?;
         let subject = self.subject(id).await?;
         samples.iter().try_for_each(|sample| self.call.check_spot(&sample.spot))?;
         let replacement = Update::replace(subject, range, samples)?;
@@ -297,6 +299,7 @@ impl HistoryCall<'_> {
     ) -> Result<(), ServiceError> {
         self.call.check(Verb::Move, id)?;
         self.call.authorize(|access| access.check_unlimited("add to a track"))?;
+        self.call.authorize(|access| access.check_unreached(id, "change its track"))?;
         let subject = self.subject(id).await?;
         samples.iter().try_for_each(|sample| self.call.check_spot(&sample.spot))?;
         self.run_update(Update::add(subject, samples)?).await.map(drop)

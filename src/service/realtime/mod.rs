@@ -1,7 +1,9 @@
 //! Watches and live moves: creates and connects their actors, and gives requests access to them.
 
 mod fences;
+mod holds;
 mod live_moves;
+mod near;
 mod sources;
 mod speed;
 mod watches;

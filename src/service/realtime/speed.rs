@@ -5,7 +5,7 @@ use nomad_actors::messages::live_positions::LivePositionsMsg;
 use nomad_core::{
     model::{
         object::ObjectId,
-        speed::{SpeedCheck, SpeedLimit},
+        speed::{SpeedCheck, SpeedLimit, Waypoint},
     },
     register::error::ReplicationError,
 };
@@ -21,8 +21,16 @@ impl ServiceCall {
         id: &ObjectId,
         limit: SpeedLimit,
     ) -> Result<SpeedCheck, ServiceError> {
+        Ok(SpeedCheck { limit, known: self.own_waypoint(id).await? })
+    }
+
+    /// Returns the newest position of an object that this node knows without asking another.
+    pub(super) async fn own_waypoint(
+        &self,
+        id: &ObjectId,
+    ) -> Result<Option<Waypoint>, ServiceError> {
         let make = |reply| LivePositionsMsg::Locate { id: id.clone(), reply };
         let asked = self.service.realtime.live.ask(self.from, self.cx, make).await;
-        Ok(SpeedCheck { limit, known: asked.map_err(|_| ReplicationError::NotReady)? })
+        Ok(asked.map_err(|_| ReplicationError::NotReady)?)
     }
 }

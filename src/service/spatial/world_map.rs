@@ -15,7 +15,7 @@ use nomad_core::{
     balance::HomeSelector,
     group::{advert_cache::ReceivedAdvert, view::View},
     home::GroupName,
-    model::time::MonotonicUs,
+    model::{time::MonotonicUs, wire::Feature},
     network::{status::NetworkStatus, table::NetworkTable},
     world::{Cells, Extent, Site},
 };
@@ -174,6 +174,16 @@ impl WorldMap {
         let view = self.view.load();
         let is_standalone = view.group().is_some() && !view.is_federated();
         if is_standalone { Arc::default() } else { (self.network_source)() }
+    }
+
+    /// Returns whether all nodes have a feature; `None` until this node has the network's table.
+    pub(crate) fn support_of(&self, feature: Feature) -> Option<bool> {
+        let of_network = self.network().table.as_ref().map(|it| it.header.wire_version);
+        let view = self.view.load();
+        let of_group = view.group().map(|table| table.wire_version());
+        let mut versions = of_network.into_iter().chain(of_group);
+        (of_network.is_some() || !view.is_federated())
+            .then(|| versions.all(|it| it.supports(feature)))
     }
 
     /// Returns whether the table may lack groups that have joined while this node was down.

@@ -1,6 +1,6 @@
 //! A serde `Deserializer` that invents its input, so that no sample is written by hand.
 //!
-//! Values come from a counter and variants are chosen by index: no name affects a sample. Any
+//! Values come from a counter and variants are chosen by index: no name but an expiry's affects a sample. Any
 //! change to the values or to the traversal invalidates every golden file.
 
 use std::{
@@ -9,9 +9,9 @@ use std::{
 };
 
 use serde::de::{
-    self, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, MapAccess, SeqAccess,
-    VariantAccess, Visitor,
-    value::{Error, U32Deserializer},
+    self, Deserialize as _, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, MapAccess,
+    SeqAccess, VariantAccess, Visitor,
+    value::{Error, SeqDeserializer, U32Deserializer},
 };
 
 /// The fields of a struct or the variants of an enum, in declaration order.
@@ -45,6 +45,9 @@ impl Generator {
             // filter with a condition.
             let others = [(3, 1.0, ""), (3, 1.0 / 128.0, ""), (3, 1.0 / 128.0, " IS NULL")];
             let first = self.sample(&choices, (2, 1.0, ""));
+            if first.is_err() && self.is_uninhabited {
+                continue;
+            }
             match others
                 .into_iter()
                 .fold(first, |last, form| last.or_else(|_| self.sample(&choices, form)))
@@ -175,6 +178,11 @@ impl<'de> Deserializer<'de> for &mut Generator {
         visitor: V,
     ) -> Result<V::Value, Error> {
         self.names.insert(fields);
+        if fields == ["secs", "ms"] {
+            // The high bits of an expiry's second number are a hold, which would hide the formats without one.
+            let numbers = [u64::deserialize(&mut *self)?, u16::deserialize(&mut *self)?.into()];
+            return SeqDeserializer::new(numbers.into_iter()).deserialize_any(visitor);
+        }
         self.deserialize_tuple(fields.len(), visitor)
     }
 

@@ -94,7 +94,7 @@ async fn bad_request_for_a_credential_is_refused_with_the_way_out() {
     let dir = Workspace::new().await;
     for (line, way_out) in [
         ("token create ada", "--grant"),
-        ("token create ada --grant raed:*", "read, write, move or delete"),
+        ("token create ada --grant raed:*", "read, write, move, delete or hold"),
         ("token create ada --grant read:player:{sub}*", "separator"),
         ("token create ada --role read:*", "--grant"),
         ("token create ada --grant admin --ttl 0s", "above 0"),

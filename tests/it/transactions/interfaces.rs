@@ -147,7 +147,7 @@ async fn bad_input_is_refused_and_changes_nothing() {
     let valid = json!({ "put": { "id": id } });
     let version = "0000000000000001-0000000000000001";
     for (operation, reason) in [
-        (json!({ "move": { "id": "a", "x": 1, "y": 1 } }), "no move"),
+        (json!({ "move": { "id": "a", "x": 1, "y": 1, "mustExist": true } }), "mustExist"),
         (json!({ "get": { "id": "a" }, "put": { "id": "a" } }), "likewise"),
         (json!({ "get": { "id": "" } }), "empty"),
         (json!({ "check": { "id": "a", "absent": true } }), "mustNotExist"),
@@ -282,7 +282,7 @@ async fn command_line_takes_arguments_or_json() {
     assert_mentions(&filed.text(), ": 22\n");
     assert_mentions(&nomad(["txn"]).on(node).stdin("{").fails(1).await, "not a valid transaction");
     assert_mentions(&nomad(["txn"]).on(node).fails(2).await, "no operations");
-    assert_mentions(&nomad(["txn", "move a 1,1"]).on(node).fails(2).await, "get ID");
+    assert_mentions(&nomad(["txn", "copy a b"]).on(node).fails(2).await, "get ID");
 }
 
 #[tokio::test(flavor = "multi_thread")]

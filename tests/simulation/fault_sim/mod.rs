@@ -23,6 +23,7 @@ mod operations;
 mod operator;
 mod phones;
 mod pods;
+mod presence;
 mod refreshes;
 mod registers;
 mod reports;

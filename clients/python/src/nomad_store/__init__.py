@@ -1,7 +1,7 @@
 """Client for nomad, a geo-spatial peer-to-peer object store."""
 
 from ._areas import Area, Around, Box, Circle, Fence, GeoJson, Polygon
-from ._blocking import Client, Events, PositionStream, View, Watch
+from ._blocking import Client, Events, Hold, PositionStream, View, Watch
 from ._client import AsyncClient
 from ._errors import (
     EditRefused,
@@ -19,6 +19,7 @@ from ._filter import bind
 from ._history import PartialTrack, Sample
 from ._history_search import FieldSummary, Trip, Visit
 from ._history_totals import TripTotal, VisitTotal
+from ._hold import AsyncHold
 from ._model import (
     Entry,
     Event,
@@ -38,6 +39,7 @@ from ._operations import (
     Get,
     Increment,
     Move,
+    Near,
     Operation,
     Patch,
     Put,
@@ -54,6 +56,7 @@ __all__ = [
     "Around",
     "AsyncClient",
     "AsyncEvents",
+    "AsyncHold",
     "AsyncPositionStream",
     "AsyncView",
     "AsyncWatch",
@@ -71,11 +74,13 @@ __all__ = [
     "FieldSummary",
     "GeoJson",
     "Get",
+    "Hold",
     "Increment",
     "Invalid",
     "Mode",
     "Move",
     "MoveResult",
+    "Near",
     "NomadError",
     "NotDone",
     "NotFound",

@@ -24,9 +24,9 @@ _KINDS: list[tuple[str, type | tuple[type, ...], str]] = [
     ("a number", numbers.Real, "timeout attempt_timeout resend_window dwell silent"),
     ("a number", numbers.Real, "radius min_z max_z max_age max_hz margin min_interval"),
     ("a number", numbers.Real, "lease exit_buffer retention secret_overlap webhook_timeout"),
-    ("a number", numbers.Real, "stop stop_radius gap max_accuracy spike_speed"),
+    ("a number", numbers.Real, "stop stop_radius gap max_accuracy spike_speed grace distance"),
     ("a number or a datetime", (numbers.Real, datetime), "recorded_at start end at"),
-    ("True or False", numbers.Integral, "must_exist must_not_exist upsert values snapshot"),
+    ("True or False", numbers.Integral, "must_exist must_not_exist upsert values snapshot clamp"),
     ("a function", cast(type, Callable), "fn on_change"),
     ("a list", Iterable, "operations kinds rings fields group_by"),
 ]

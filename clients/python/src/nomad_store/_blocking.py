@@ -14,7 +14,8 @@ from ._areas import Area, Around
 from ._arguments import checked
 from ._client import AsyncClient
 from ._credentials import Authority
-from ._errors import Invalid
+from ._errors import Invalid, NomadError
+from ._hold import AsyncHold
 from ._model import Event, Mode, Object, Point, RefusedMove, Time, Value
 from ._positions import AsyncPositionStream
 from ._stream import Stream, when_collected
@@ -186,6 +187,22 @@ class PositionStream(_BlockingStream[AsyncPositionStream]):
         return self._loop.run(lambda: self._stream.flush(timeout=timeout))
 
 
+class Hold(_BlockingStream[AsyncHold]):
+    """Holds an object in the background, through another node if its own fails.
+
+    `close` starts the grace.
+    """
+
+    @property
+    def error(self) -> NomadError | None:
+        """Why the hold was lost, if it was: the object is gone, or another client holds it."""
+        return self._stream.error
+
+    def release(self, *, timeout: float | None = None) -> None:
+        """Ends the hold, and lets the object expire at once."""
+        self._loop.run(lambda: self._stream.release(timeout=timeout))
+
+
 class Events:
     """An iterator over a trigger's events. An event is handled once the next one is requested."""
 
@@ -353,3 +370,4 @@ class Client:
     watch = _stream(AsyncClient.watch, Watch)
     view = _stream(AsyncClient.view, View)
     positions = _stream(AsyncClient.positions, PositionStream)
+    hold = _stream(AsyncClient.hold, Hold)

@@ -25,6 +25,7 @@ from ._history_totals import (
     decode_visit_total,
     grouping_query,
 )
+from ._hold import AsyncHold
 from ._hub import Hubs
 from ._model import (
     Entry,
@@ -55,6 +56,7 @@ from ._operations import (
     Get,
     Increment,
     Move,
+    Near,
     Operation,
     Patch,
     Put,
@@ -64,7 +66,7 @@ from ._operations import (
     move_body,
 )
 from ._positions import AsyncPositionStream
-from ._requests import JSON, condition, expiry, object_path, with_query, write
+from ._requests import JSON, condition, expiry, object_path, requiring, with_query, write
 from ._router import Subject
 from ._stream import Registry
 from ._transport import Request, Resend, Response, Transport
@@ -182,6 +184,7 @@ class AsyncClient:
         ttl: int | None = None,
         position: Point | None = None,
         if_: str | None = None,
+        near: Near | None = None,
         if_version: str | None = None,
         must_exist: bool = False,
         must_not_exist: bool = False,
@@ -194,8 +197,8 @@ class AsyncClient:
         headers = {"content-type": content_type or default_type, **required, **expiry(ttl)}
         if position is not None:
             headers["nomad-position"] = ",".join(map(str, encode_point(position).values()))
-        mode = mode or ("safe" if required or if_ is not None else self._mode)
-        request = write("PUT", id, with_query("", {"if": if_}), mode, headers, body)
+        mode = mode or ("safe" if required or if_ is not None or near else self._mode)
+        request = write("PUT", id, requiring("", if_, near), mode, headers, body)
         operation = Put(
             id,
             body,
@@ -203,6 +206,7 @@ class AsyncClient:
             ttl=ttl,
             position=position,
             if_=if_,
+            near=near,
             if_version=if_version,
             must_exist=must_exist,
             must_not_exist=must_not_exist,
@@ -215,16 +219,19 @@ class AsyncClient:
         id: str,
         *,
         if_: str | None = None,
+        near: Near | None = None,
         if_version: str | None = None,
         mode: Mode | None = None,
         timeout: float | None = None,
     ) -> bool:
         """Returns whether the object existed. `if_` is as in `patch`."""
         required = condition(if_version)
-        mode = mode or ("safe" if required or if_ is not None else self._mode)
-        request = write("DELETE", id, with_query("", {"if": if_}), mode, required)
+        mode = mode or ("safe" if required or if_ is not None or near else self._mode)
+        request = write("DELETE", id, requiring("", if_, near), mode, required)
         try:
-            await self._send(request, timeout, Delete(id, if_=if_, if_version=if_version))
+            await self._send(
+                request, timeout, Delete(id, if_=if_, near=near, if_version=if_version)
+            )
         except NotFound:
             return False
         return True
@@ -238,16 +245,23 @@ class AsyncClient:
         pointer: str | None = None,
         min: int | None = None,
         max: int | None = None,
+        clamp: bool = False,
         ttl: int | None = None,
         if_: str | None = None,
+        near: Near | None = None,
         if_version: str | None = None,
         must_exist: bool = False,
         timeout: float | None = None,
     ) -> int:
-        """Adds to the value, or to its JSON field at `pointer`, and returns the result."""
+        """Adds to the value, or to its JSON field at `pointer`, and returns the result.
+
+        With `clamp`, the result stops at `min` or `max`, instead of being refused.
+        """
         edit: _wire.NewIncrement = {"by": by, "pointer": pointer, "min": min, "max": max}
+        if clamp:
+            edit["clamp"] = True
         headers = {**JSON, **condition(if_version, must_exist), **expiry(ttl)}
-        suffix = with_query("/increment", {"if": if_})
+        suffix = requiring("/increment", if_, near)
         request = write("POST", id, suffix, "safe", headers, to_json(edit))
         operation = Increment(
             id,
@@ -255,8 +269,10 @@ class AsyncClient:
             pointer=pointer,
             min=min,
             max=max,
+            clamp=clamp,
             ttl=ttl,
             if_=if_,
+            near=near,
             if_version=if_version,
             must_exist=must_exist,
         )
@@ -271,6 +287,7 @@ class AsyncClient:
         *,
         ttl: int | None = None,
         if_: str | None = None,
+        near: Near | None = None,
         if_version: str | None = None,
         timeout: float | None = None,
     ) -> str:
@@ -281,9 +298,9 @@ class AsyncClient:
         """
         media_type = {"content-type": "application/merge-patch+json"}
         headers = {**media_type, **condition(if_version), **expiry(ttl)}
-        suffix = with_query("", {"if": if_})
+        suffix = requiring("", if_, near)
         request = write("PATCH", id, suffix, "safe", headers, to_json(merge_patch))
-        operation = Patch(id, merge_patch, ttl=ttl, if_=if_, if_version=if_version)
+        operation = Patch(id, merge_patch, ttl=ttl, if_=if_, near=near, if_version=if_version)
         return (await self._send(request, timeout, operation)).version
 
     @checked
@@ -293,12 +310,13 @@ class AsyncClient:
         ttl: int,
         *,
         if_: str | None = None,
+        near: Near | None = None,
         if_version: str | None = None,
         timeout: float | None = None,
     ) -> str:
         """Sets the expiry, or with 0 removes it, and returns the new version."""
         headers = {**condition(if_version), **(expiry(ttl) if ttl else {"nomad-expires": "0"})}
-        request = write("POST", id, with_query("/touch", {"if": if_}), "safe", headers)
+        request = write("POST", id, requiring("/touch", if_, near), "safe", headers)
         return (await self._send(request, timeout)).version
 
     @checked
@@ -359,7 +377,7 @@ class AsyncClient:
 
     @checked
     async def transaction(
-        self, operations: Iterable[Operation], *, timeout: float | None = None
+        self, operations: Iterable[BatchOperation], *, timeout: float | None = None
     ) -> builtins.list[Result]:
         """Runs up to 64 operations, all or none. An error has the index in `operation`."""
         operations = [*operations]
@@ -639,6 +657,14 @@ class AsyncClient:
     def positions(self, *, upsert: bool = False) -> AsyncPositionStream:
         """Returns a stream for live moves. With `upsert`, they create missing objects."""
         return AsyncPositionStream(self._transport, self._streams, upsert=upsert)
+
+    @checked
+    def hold(self, id: str, *, grace: float | None = None) -> AsyncHold:
+        """Keeps an existing object from expiring until `grace` after this client has gone.
+
+        The default is 10 s. It needs the grant `hold`.
+        """
+        return AsyncHold(self._transport, self._streams, id, grace)
 
     @checked
     async def put_trigger(

@@ -91,6 +91,7 @@ _BY_CODE: dict[str, type[NomadError]] = {
     "UNAUTHENTICATED": Unauthenticated,
     "PERMISSION_DENIED": PermissionDenied,
     "NOT_FOUND": NotFound,
+    "FAILED_PRECONDITION": PreconditionFailed,
 }
 
 

@@ -26,6 +26,29 @@ from ._model import (
 
 
 @dataclass(frozen=True)
+class Near:
+    """The condition that an object is within a distance of another object, or of a point.
+
+    A put with a position needs the new position to be near too, and may create the object.
+    """
+
+    to: str | Point
+    distance: float
+
+
+def encode_near(near: Near | None) -> dict[str, object] | None:
+    if near is None:
+        return None
+    if not isinstance(near, Near):
+        raise Invalid(f"near is {near!r:.80}, but must be a Near, such as Near('player:1', 2)")
+    check_types("Near", vars(near), ())
+    if isinstance(near.to, str):
+        return {"id": near.to, "distance": near.distance}
+    point = encode_point(near.to)
+    return {"x": point["x"], "y": point["y"], "distance": near.distance}
+
+
+@dataclass(frozen=True)
 class _Conditional:
     id: str
     if_version: str | None = field(default=None, kw_only=True)
@@ -33,6 +56,8 @@ class _Conditional:
     must_not_exist: bool = field(default=False, kw_only=True)
     if_: str | None = field(default=None, kw_only=True)
     """A filter that the object's value must match. In a batch, `Get` and `Put` take none."""
+    near: Near | None = field(default=None, kw_only=True)
+    """A condition on the object's position. In a batch, `Get` and `Put` take none."""
 
 
 @dataclass(frozen=True)
@@ -64,6 +89,7 @@ class Increment(_Conditional):
     pointer: str | None = field(default=None, kw_only=True)
     min: int | None = field(default=None, kw_only=True)
     max: int | None = field(default=None, kw_only=True)
+    clamp: bool = field(default=False, kw_only=True)
     ttl: int | None = field(default=None, kw_only=True)
 
 
@@ -80,7 +106,7 @@ class Touch(_Conditional):
 
 @dataclass(frozen=True)
 class Move:
-    """A move, with the options of `move`. For batches."""
+    """A move, with the options of `move`. In a transaction, it gives the object a new version."""
 
     id: str
     position: Point
@@ -112,8 +138,13 @@ def is_write(operation: BatchOperation) -> bool:
     return not isinstance(operation, Get | Check)
 
 
+def has_requirements(operation: Operation) -> bool:
+    """Returns whether it has a condition on the value or the position."""
+    return operation.if_ is not None or operation.near is not None
+
+
 def has_condition(operation: Operation) -> bool:
-    is_about_state = operation.if_version is not None or operation.if_ is not None
+    is_about_state = operation.if_version is not None or has_requirements(operation)
     return is_about_state or operation.must_exist or operation.must_not_exist
 
 
@@ -162,7 +193,7 @@ def _members(operation: Operation) -> tuple[str, dict[str, object]]:
             return "put", present(members)
         case Increment(by=by, pointer=pointer, min=low, max=high, ttl=ttl):
             edit = {"by": by, "pointer": pointer, "min": low, "max": high, "ttl": _expiry(ttl)}
-            return "increment", present(edit)
+            return "increment", present({**edit, "clamp": bool(operation.clamp) or None})
         case Patch(merge_patch=patch, ttl=ttl):
             return "patch", {"patch": patch, **present({"ttl": _expiry(ttl)})}
         case Touch(ttl=ttl):
@@ -172,17 +203,12 @@ def _members(operation: Operation) -> tuple[str, dict[str, object]]:
 
 def encode_operation(operation: BatchOperation, *, in_batch: bool) -> dict[str, object]:
     if isinstance(operation, Move):
-        if not in_batch:
-            raise Invalid(
-                f"a transaction cannot have the move of {operation.id!r:.80}; "
-                "use a batch, or a Put with a position"
-            )
         return _encode_move(operation)
     name, members = _members(operation)
     # A node ignores the conditions that a batch does not support.
     if in_batch and (
         (operation.if_version is not None and not is_write(operation))
-        or (operation.if_ is not None and name not in ("delete", "increment", "patch", "touch"))
+        or (has_requirements(operation) and name not in ("delete", "increment", "patch", "touch"))
         or (operation.must_exist and name != "increment")
         or (operation.must_not_exist and name != "put")
     ):
@@ -190,10 +216,11 @@ def encode_operation(operation: BatchOperation, *, in_batch: bool) -> dict[str, 
             f"a batch cannot check the condition of the {name} of {operation.id!r:.80}; "
             "use a transaction"
         )
-    if in_batch and name == "delete" and operation.if_ is not None:
+    if in_batch and name == "delete" and has_requirements(operation):
         name = "deleteIf"
     condition: dict[str, object] = {
         "if": operation.if_,
+        "near": encode_near(operation.near),
         "version": operation.if_version,
         "mustExist": operation.must_exist or None,
         "create" if in_batch else "mustNotExist": operation.must_not_exist or None,

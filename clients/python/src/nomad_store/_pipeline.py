@@ -14,7 +14,7 @@ from . import _wire
 from ._errors import OutcomeUnknown, Unavailable
 from ._model import to_json
 from ._network import Network
-from ._operations import BatchOperation, Move, Put, encode_operation
+from ._operations import BatchOperation, Move, Put, encode_operation, has_requirements
 from ._websocket import open_websocket
 
 OTHER_CALLS_MIN = 4
@@ -38,7 +38,9 @@ class Pipelined(NamedTuple):
         if (
             mode not in ("safe", "fast")
             or getattr(operation, "ttl", None) is not None
-            or (isinstance(operation, Put) and (operation.must_exist or operation.if_ is not None))
+            or (
+                isinstance(operation, Put) and (operation.must_exist or has_requirements(operation))
+            )
             or (version is not None and not VERSION.fullmatch(version))
         ):
             return None

@@ -5,7 +5,7 @@ from urllib.parse import quote, urlencode
 
 from ._errors import Invalid
 from ._model import present, to_json, to_utf8
-from ._operations import BatchOperation, encode_operation, is_write
+from ._operations import BatchOperation, Near, encode_near, encode_operation, is_write
 from ._transport import Request, Resend
 
 JSON = {"content-type": "application/json"}
@@ -23,6 +23,14 @@ def with_query(path: str, parameters: Mapping[str, object]) -> str:
         for name, value in present(parameters).items()
     }
     return f"{path}?{urlencode(pairs, quote_via=quote)}" if pairs else path
+
+
+def requiring(path: str, if_: str | None, near: Near | None) -> str:
+    """Adds the conditions on the object's value and position."""
+    members = encode_near(near) or {}
+    point = f"{members['x']},{members['y']}" if "x" in members else None
+    query = {"near": members.get("id"), "nearPoint": point, "nearDistance": members.get("distance")}
+    return with_query(path, {"if": if_, **query})
 
 
 def condition(

@@ -39,11 +39,18 @@ class Ack(TypedDict):
     refused: NotRequired[list[Refusal]]
 
 
+class HoldStatus(TypedDict):
+    code: NotRequired[str]
+    message: NotRequired[str]
+    released: NotRequired[bool]
+
+
 class Message(TypedDict):
     """The envelope on a WebSocket, which the OpenAPI document does not describe."""
 
     events: NotRequired[list[_wire.WatchEvent]]
     acks: NotRequired[list[Ack]]
+    holds: NotRequired[list[HoldStatus]]
 
 
 class Socket:

@@ -49,45 +49,6 @@ class BatchHeartbeat(TypedDict):
     upsert: NotRequired[bool | None]
 
 
-BatchIncrement = TypedDict(
-    'BatchIncrement',
-    {
-        'by': NotRequired[int | None],
-        'id': str,
-        'if': NotRequired[str | None],
-        'max': NotRequired[int | None],
-        'min': NotRequired[int | None],
-        'mustExist': NotRequired[bool | None],
-        'pointer': NotRequired[str | None],
-        'ttl': NotRequired[int | None],
-        'version': NotRequired[str | None],
-    },
-)
-
-
-BatchPatch = TypedDict(
-    'BatchPatch',
-    {
-        'id': str,
-        'if': NotRequired[str | None],
-        'patch': Any,
-        'ttl': NotRequired[int | None],
-        'version': NotRequired[str | None],
-    },
-)
-
-
-BatchTouch = TypedDict(
-    'BatchTouch',
-    {
-        'id': str,
-        'if': NotRequired[str | None],
-        'ttl': int,
-        'version': NotRequired[str | None],
-    },
-)
-
-
 class ChangeProgress(TypedDict):
     copying: int
     joining: int
@@ -110,16 +71,6 @@ class Compaction(TypedDict):
     step: str
 
 
-ConditionalDelete = TypedDict(
-    'ConditionalDelete',
-    {
-        'id': str,
-        'if': str,
-        'version': NotRequired[str | None],
-    },
-)
-
-
 class DeletedSubjects(TypedDict):
     ids: list[str]
     next: NotRequired[str | None]
@@ -140,16 +91,6 @@ class DeviceProblems(TypedDict):
 
 class Done(TypedDict):
     result: bool
-
-
-Existence = TypedDict(
-    'Existence',
-    {
-        'if': NotRequired[str | None],
-        'mustExist': NotRequired[bool | None],
-        'mustNotExist': NotRequired[bool | None],
-    },
-)
 
 
 class FeatureProperties(TypedDict):
@@ -361,6 +302,13 @@ class NamedObject(TypedDict):
     id: str
 
 
+class NearCondition(TypedDict):
+    distance: float
+    id: NotRequired[str | None]
+    x: NotRequired[float | None]
+    y: NotRequired[float | None]
+
+
 class NetworkGroup(TypedDict):
     memberCount: int
     name: str
@@ -411,6 +359,7 @@ class NewHome(TypedDict):
 
 class NewIncrement(TypedDict):
     by: NotRequired[int | None]
+    clamp: NotRequired[bool | None]
     max: NotRequired[int | None]
     min: NotRequired[int | None]
     pointer: NotRequired[str | None]
@@ -430,24 +379,8 @@ class NewOperation2(TypedDict):
     get: NamedObject
 
 
-class NewOperation4(TypedDict):
-    increment: BatchIncrement
-
-
-class NewOperation5(TypedDict):
-    patch: BatchPatch
-
-
-class NewOperation6(TypedDict):
-    touch: BatchTouch
-
-
 class NewOperation8(TypedDict):
     heartbeat: BatchHeartbeat
-
-
-class NewOperation9(TypedDict):
-    deleteIf: ConditionalDelete
 
 
 class NewPoint(TypedDict):
@@ -820,29 +753,23 @@ class TracedNode(TypedDict):
     nodeId: str
 
 
-class TransactionDelete(OldObject, Existence):
-    pass
-
-
 TransactionIncrement = TypedDict(
     'TransactionIncrement',
     {
         'by': NotRequired[int | None],
+        'clamp': NotRequired[bool | None],
         'id': str,
         'if': NotRequired[str | None],
         'max': NotRequired[int | None],
         'min': NotRequired[int | None],
         'mustExist': NotRequired[bool | None],
+        'near': NotRequired[NearCondition | None],
         'pointer': NotRequired[str | None],
         'ttl': NotRequired[int | None],
         'version': NotRequired[str | None],
         'mustNotExist': NotRequired[bool | None],
     },
 )
-
-
-class TransactionOperation4(TypedDict):
-    delete: TransactionDelete
 
 
 class TransactionOperation5(TypedDict):
@@ -854,6 +781,7 @@ TransactionPatch = TypedDict(
     {
         'id': str,
         'if': NotRequired[str | None],
+        'near': NotRequired[NearCondition | None],
         'patch': Any,
         'ttl': NotRequired[int | None],
         'version': NotRequired[str | None],
@@ -863,15 +791,12 @@ TransactionPatch = TypedDict(
 )
 
 
-class TransactionRead(ReadObject, Existence):
-    pass
-
-
 TransactionTouch = TypedDict(
     'TransactionTouch',
     {
         'id': str,
         'if': NotRequired[str | None],
+        'near': NotRequired[NearCondition | None],
         'ttl': int,
         'version': NotRequired[str | None],
         'mustExist': NotRequired[bool | None],
@@ -1073,14 +998,68 @@ class AskedArea(TypedDict):
     polygon: NotRequired[list[list[float]] | None]
 
 
+BatchIncrement = TypedDict(
+    'BatchIncrement',
+    {
+        'by': NotRequired[int | None],
+        'clamp': NotRequired[bool | None],
+        'id': str,
+        'if': NotRequired[str | None],
+        'max': NotRequired[int | None],
+        'min': NotRequired[int | None],
+        'mustExist': NotRequired[bool | None],
+        'near': NotRequired[NearCondition | None],
+        'pointer': NotRequired[str | None],
+        'ttl': NotRequired[int | None],
+        'version': NotRequired[str | None],
+    },
+)
+
+
 class BatchMove(NewMove, MoveOptions):
     pass
+
+
+BatchPatch = TypedDict(
+    'BatchPatch',
+    {
+        'id': str,
+        'if': NotRequired[str | None],
+        'near': NotRequired[NearCondition | None],
+        'patch': Any,
+        'ttl': NotRequired[int | None],
+        'version': NotRequired[str | None],
+    },
+)
+
+
+BatchTouch = TypedDict(
+    'BatchTouch',
+    {
+        'id': str,
+        'if': NotRequired[str | None],
+        'near': NotRequired[NearCondition | None],
+        'ttl': int,
+        'version': NotRequired[str | None],
+    },
+)
 
 
 class Capture(TypedDict):
     kept: int
     limit: int
     steps: list[Step]
+
+
+ConditionalDelete = TypedDict(
+    'ConditionalDelete',
+    {
+        'id': str,
+        'if': NotRequired[str | None],
+        'near': NotRequired[NearCondition | None],
+        'version': NotRequired[str | None],
+    },
+)
 
 
 class ConflictItem(TypedDict):
@@ -1101,6 +1080,17 @@ class DensityStatus(TypedDict):
     cells: int
     groups: list[GroupDensity]
     pageSize: int
+
+
+Existence = TypedDict(
+    'Existence',
+    {
+        'if': NotRequired[str | None],
+        'mustExist': NotRequired[bool | None],
+        'mustNotExist': NotRequired[bool | None],
+        'near': NotRequired[NearCondition | None],
+    },
+)
 
 
 class Feature(TypedDict):
@@ -1253,8 +1243,24 @@ class NewOperation3(TypedDict):
     delete: OldObject
 
 
+class NewOperation4(TypedDict):
+    increment: BatchIncrement
+
+
+class NewOperation5(TypedDict):
+    patch: BatchPatch
+
+
+class NewOperation6(TypedDict):
+    touch: BatchTouch
+
+
 class NewOperation7(TypedDict):
     move: BatchMove
+
+
+class NewOperation9(TypedDict):
+    deleteIf: ConditionalDelete
 
 
 class NewPut(NewObject):
@@ -1401,12 +1407,12 @@ class Status(TypedDict):
     world: WorldSides
 
 
-class TransactionOperation1(TypedDict):
-    get: TransactionRead
+class TransactionDelete(OldObject, Existence):
+    pass
 
 
-class TransactionOperation2(TypedDict):
-    check: TransactionRead
+class TransactionOperation4(TypedDict):
+    delete: TransactionDelete
 
 
 class TransactionOperation6(TypedDict):
@@ -1417,7 +1423,15 @@ class TransactionOperation7(TypedDict):
     touch: TransactionTouch
 
 
+class TransactionOperation8(TypedDict):
+    move: BatchMove
+
+
 class TransactionPut(NewPut, Existence):
+    pass
+
+
+class TransactionRead(ReadObject, Existence):
     pass
 
 
@@ -1506,6 +1520,14 @@ NewOperation: TypeAlias = (
 )
 
 
+class TransactionOperation1(TypedDict):
+    get: TransactionRead
+
+
+class TransactionOperation2(TypedDict):
+    check: TransactionRead
+
+
 class TransactionOperation3(TypedDict):
     put: TransactionPut
 
@@ -1518,6 +1540,7 @@ TransactionOperation: TypeAlias = (
     | TransactionOperation5
     | TransactionOperation6
     | TransactionOperation7
+    | TransactionOperation8
 )
 
 

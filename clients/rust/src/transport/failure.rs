@@ -115,6 +115,7 @@ impl Refusal {
             "UNAUTHENTICATED" => StatusCode::UNAUTHORIZED,
             "PERMISSION_DENIED" => StatusCode::FORBIDDEN,
             "NOT_FOUND" => StatusCode::NOT_FOUND,
+            "FAILED_PRECONDITION" => StatusCode::PRECONDITION_FAILED,
             "RESOURCE_EXHAUSTED" => StatusCode::TOO_MANY_REQUESTS,
             "UNAVAILABLE" | "DEADLINE_EXCEEDED" | "REQUEST_TIMEOUT" | "INTERNAL" => {
                 StatusCode::SERVICE_UNAVAILABLE

@@ -38,6 +38,8 @@ members! {
         "min" => min: Option<i64> = signed,
         /// Refuse a result above this.
         "max" => max: Option<i64> = signed,
+        /// Stop at `min` or `max`, instead of refusing the result; default false.
+        "clamp" => clamp: Option<bool> = flag,
     }
 }
 
@@ -62,7 +64,7 @@ pub struct Incremented {
 /// `read` as well as `write`.
 #[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/objects/{id}/increment", operation_id = "incrementObject", tag = "objects",
-    params(IdPath, KeyHeaders, IfMatch, IfNoneMatch, crate::rest::protocol::preconditions::IfQuery, ExpiryHeaders),
+    params(IdPath, KeyHeaders, IfMatch, IfNoneMatch, crate::rest::protocol::preconditions::IfQuery, crate::rest::parsing::near::NearQuery, ExpiryHeaders),
     request_body(content = Option<NewIncrement>, description = "Without a body, adds 1 to the whole value"),
     responses(
         (status = 200, description = "The number was changed", body = Incremented, headers(("ETag" = String))),
@@ -79,14 +81,14 @@ fn increment_of(request: &RestRequest) -> Result<ValueEdit, ApiError> {
     let body = request.body()?;
     let members = Members::read(if body.is_empty() { &b"{}"[..] } else { &body[..] })?;
     members.refuse_unknown(NewIncrement::NAMES)?;
-    let NewIncrement { by, pointer, min, max } = NewIncrement::read(&members)?;
-    Ok(edit::increment(by, pointer, min, max))
+    let NewIncrement { by, pointer, min, max, clamp } = NewIncrement::read(&members)?;
+    Ok(edit::increment(by, pointer, min, max, clamp == Some(true)))
 }
 
 /// Applies a JSON merge patch (RFC 7396) to an object's value.
 #[cfg_attr(test, utoipa::path(
     patch, path = "/nomad/v1/objects/{id}", operation_id = "patchObject", tag = "objects",
-    params(IdPath, KeyHeaders, IfMatch, IfNoneMatch, crate::rest::protocol::preconditions::IfQuery, ExpiryHeaders),
+    params(IdPath, KeyHeaders, IfMatch, IfNoneMatch, crate::rest::protocol::preconditions::IfQuery, crate::rest::parsing::near::NearQuery, ExpiryHeaders),
     request_body(content = serde_json::Value, content_type = "application/merge-patch+json",
                  description = "The fields to set; null removes one", example = json!({ "hp": 9 })),
     responses(
@@ -104,7 +106,7 @@ pub async fn patch(call: &mut Call, request: &RestRequest) -> RestResult {
 /// Needs `Nomad-Ttl` or `Nomad-Expires`. The object gets a new `ETag`.
 #[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/objects/{id}/touch", operation_id = "touchObject", tag = "objects",
-    params(IdPath, KeyHeaders, IfMatch, IfNoneMatch, crate::rest::protocol::preconditions::IfQuery, ExpiryHeaders),
+    params(IdPath, KeyHeaders, IfMatch, IfNoneMatch, crate::rest::protocol::preconditions::IfQuery, crate::rest::parsing::near::NearQuery, ExpiryHeaders),
     responses(
         (status = 204, description = "The expiry was set", headers(("ETag" = String))),
         (status = 400), (status = 404), (status = 412), (status = 422)

@@ -17,6 +17,8 @@ use utoipa::{
 };
 
 use super::object_json::{NewObject, RestObject};
+#[cfg(test)]
+use crate::rest::parsing::near::NearCondition;
 use crate::{
     batch::{self, Item, WarnedItem},
     edit::{self, EditRequest},
@@ -33,11 +35,12 @@ use nomad_core::{
     model::{
         change::Condition,
         edit::ValueEdit,
+        near::Near,
         object::{ObjectId, Version},
         time::UnixMs,
         truncate::truncate,
     },
-    write::{ExpiryChange, Op, Write},
+    write::{ExpiryChange, Op, Requirements, Write},
 };
 
 pub const WANTED: &str = r#"{"put":{"id":..,"value":..}}, {"get":{"id":..}}, or likewise delete, deleteIf, increment, patch, touch, move or heartbeat"#;
@@ -75,7 +78,7 @@ pub enum NewOperation<'a> {
     /// Reports that an object's device is alive. It counts as a move, and leaves the position alone.
     #[cfg_attr(test, schema(value_type = BatchHeartbeat))]
     Heartbeat(Members<'a>),
-    /// Deletes an object whose value meets the condition in `if`.
+    /// Deletes an object that meets the conditions in `if` and `near`.
     #[serde(rename = "deleteIf")]
     #[cfg_attr(test, schema(value_type = ConditionalDelete))]
     DeleteIf(Members<'a>),
@@ -97,10 +100,12 @@ impl NewOperation<'_> {
     pub fn check_and_read(&self) -> Result<WarnedItem, ApiError> {
         let mut warnings = Vec::new();
         if let Self::Get(members) | Self::Put(members) | Self::Delete(members) = self
-            && !matches!(members.string("if"), Ok(None))
+            && let Some(name) = members.given_condition()
         {
-            let detail = "in a batch, only deleteIf, increment, patch and touch take if; use one of those, or a transaction";
-            return Err(ApiError::invalid("if", detail));
+            let detail = format!(
+                "in a batch, only deleteIf, increment, patch and touch take {name}; use one of those, or a transaction"
+            );
+            return Err(ApiError::invalid(name, detail));
         }
         let write = match self {
             Self::Get(members) => {
@@ -120,8 +125,13 @@ impl NewOperation<'_> {
             }
             Self::DeleteIf(members) => {
                 members.refuse_unknown(ConditionalDelete::NAMES)?;
-                let ConditionalDelete { id, filter, version } = ConditionalDelete::read(members)?;
-                Ok(batch::with_filter(batch::delete(id, version), Some(filter)))
+                let ConditionalDelete { id, filter, near, version } =
+                    ConditionalDelete::read(members)?;
+                let required = match (filter, near) {
+                    (None, None) => filter::value_condition("if", "")?.into(),
+                    (filter, near) => Requirements { filter, near },
+                };
+                Ok(batch::requiring(batch::delete(id, version), required))
             }
             Self::Increment(members) => {
                 members.refuse_unknown(BatchIncrement::NAMES)?;
@@ -184,12 +194,15 @@ pub enum TransactionOperation<'a> {
     /// Sets or removes an object's expiry.
     #[cfg_attr(test, schema(value_type = TransactionTouch))]
     Touch(Members<'a>),
+    /// Moves an object, and gives it a new version. It takes no `recordedAt` and no condition: put a check before it.
+    #[cfg_attr(test, schema(value_type = BatchMove))]
+    Move(Members<'a>),
 }
 
 pub fn read_in_transaction(text: &RawValue) -> Result<Item, ApiError> {
     let operation = serde_json::from_str(text.get()).map_err(|error| {
-        let advice = "Send {\"get\":{\"id\":..}}, or likewise check, put, delete, increment, patch \
-                      or touch. There is no move, but a put may have a position";
+        let advice = "Send {\"get\":{\"id\":..}}, or likewise check, put, delete, increment, patch, \
+                      touch or move";
         malformed(&error, advice)
     })?;
     let read = |object: ReadObject, operation: fn(Condition) -> Op| {
@@ -221,6 +234,10 @@ pub fn read_in_transaction(text: &RawValue) -> Result<Item, ApiError> {
         TransactionOperation::Touch(members) => {
             TransactionTouch::read(&members)?.into_item(|it| it.into_write())
         }
+        TransactionOperation::Move(members) => {
+            members.refuse_unknown(&BATCH_MOVE_MEMBERS)?;
+            BatchMove::read(&members)
+        }
     }
 }
 
@@ -230,12 +247,17 @@ pub fn malformed(error: &serde_json::Error, advice: &str) -> ApiError {
 }
 
 impl Members<'_> {
-    fn value_condition(&self, name: &'static str) -> Result<Option<Filter>, ApiError> {
-        self.string(name)?.map(|text| filter::value_condition(name, &text)).transpose()
+    /// Returns the name of a condition on the value or the position, if there is one, even an invalid one.
+    fn given_condition(&self) -> Option<&'static str> {
+        match (self.string("if"), self.near("near")) {
+            (Ok(None), Ok(None)) => None,
+            (Ok(None), _) => Some("near"),
+            _ => Some("if"),
+        }
     }
 
-    fn required_value_condition(&self, name: &'static str) -> Result<Filter, ApiError> {
-        filter::value_condition(name, &self.string(name)?.unwrap_or_default())
+    fn value_condition(&self, name: &'static str) -> Result<Option<Filter>, ApiError> {
+        self.string(name)?.map(|text| filter::value_condition(name, &text)).transpose()
     }
 
     /// Unlike in an object, 0 differs from absent.
@@ -258,6 +280,8 @@ members! {
         "min" => min: Option<i64> = signed,
         /// Refuse a result above this.
         "max" => max: Option<i64> = signed,
+        /// Stop at `min` or `max`, instead of refusing the result; default false.
+        "clamp" => clamp: Option<bool> = flag,
         /// Do not create the object; default false.
         "mustExist" => must_exist: Option<bool> = flag,
         /// Change only this version.
@@ -268,15 +292,19 @@ members! {
         /// Change the object only if its value meets this condition, as in `where`. That needs the grant `read`.
         #[cfg_attr(test, schema(value_type = Option<String>, min_length = 1, max_length = 4096))]
         "if" => filter: Option<Filter> = value_condition,
+        /// Only if the object is near another object or a point. That needs the grant `read` or `position` on both.
+        #[cfg_attr(test, schema(value_type = Option<NearCondition>))]
+        "near" => near: Option<Box<Near>> = near,
     }
 }
 
 impl BatchIncrement {
     fn into_write(self) -> Result<Item, ApiError> {
-        let Self { id, by, pointer, min, max, must_exist, version, ttl, filter } = self;
-        let (value, must_exist) =
-            (edit::increment(by, pointer, min, max), must_exist == Some(true));
-        EditRequest { id, value, ttl, version, must_exist, filter }.into_item()
+        let Self { id, by, pointer, min, max, clamp, must_exist, version, ttl, filter, near } =
+            self;
+        let value = edit::increment(by, pointer, min, max, clamp == Some(true));
+        let (must_exist, required) = (must_exist == Some(true), Requirements { filter, near });
+        EditRequest { id, value, ttl, version, must_exist, required }.into_item()
     }
 }
 
@@ -297,14 +325,17 @@ members! {
         /// Change the object only if its value meets this condition, as in `where`. That needs the grant `read`.
         #[cfg_attr(test, schema(value_type = Option<String>, min_length = 1, max_length = 4096))]
         "if" => filter: Option<Filter> = value_condition,
+        /// Only if the object is near another object or a point. That needs the grant `read` or `position` on both.
+        #[cfg_attr(test, schema(value_type = Option<NearCondition>))]
+        "near" => near: Option<Box<Near>> = near,
     }
 }
 
 impl BatchPatch {
     fn into_write(self) -> Result<Item, ApiError> {
-        let Self { id, patch, version, ttl, filter } = self;
-        let value = ValueEdit::Patch(patch);
-        EditRequest { id, value, ttl, version, must_exist: false, filter }.into_item()
+        let Self { id, patch, version, ttl, filter, near } = self;
+        let (value, required) = (ValueEdit::Patch(patch), Requirements { filter, near });
+        EditRequest { id, value, ttl, version, must_exist: false, required }.into_item()
     }
 }
 
@@ -323,13 +354,17 @@ members! {
         /// Change the object only if its value meets this condition, as in `where`. That needs the grant `read`.
         #[cfg_attr(test, schema(value_type = Option<String>, min_length = 1, max_length = 4096))]
         "if" => filter: Option<Filter> = value_condition,
+        /// Only if the object is near another object or a point. That needs the grant `read` or `position` on both.
+        #[cfg_attr(test, schema(value_type = Option<NearCondition>))]
+        "near" => near: Option<Box<Near>> = near,
     }
 }
 
 impl BatchTouch {
     fn into_write(self) -> Result<Item, ApiError> {
-        let Self { id, ttl, version, filter } = self;
-        EditRequest { id, value: ValueEdit::Keep, ttl, version, must_exist: false, filter }
+        let Self { id, ttl, version, filter, near } = self;
+        let required = Requirements { filter, near };
+        EditRequest { id, value: ValueEdit::Keep, ttl, version, must_exist: false, required }
             .into_item()
     }
 }
@@ -452,14 +487,17 @@ impl OldObject {
 }
 
 members! {
-    /// An object to delete if its value meets a condition.
+    /// An object to delete if its value or its position meets a condition.
     pub struct ConditionalDelete {
         /// The object's id.
         #[cfg_attr(test, schema(value_type = String, min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$"))]
         "id" => id: ObjectId = id,
-        /// The condition, as in `where`. It needs the grant `read`.
-        #[cfg_attr(test, schema(value_type = String, min_length = 1, max_length = 4096))]
-        "if" => filter: Filter = required_value_condition,
+        /// The condition, as in `where`. It needs the grant `read`, and may be absent if there is `near`.
+        #[cfg_attr(test, schema(value_type = Option<String>, min_length = 1, max_length = 4096))]
+        "if" => filter: Option<Filter> = value_condition,
+        /// Only if the object is near another object or a point. That needs the grant `read` or `position` on both.
+        #[cfg_attr(test, schema(value_type = Option<NearCondition>))]
+        "near" => near: Option<Box<Near>> = near,
         /// Delete only this version.
         #[cfg_attr(test, schema(value_type = Option<String>, nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$"))]
         "version" => version: Option<Version> = version,
@@ -467,11 +505,14 @@ members! {
 }
 
 members! {
-    /// Conditions on an object's existence and value.
+    /// Conditions on an object's existence, value and position.
     pub struct Existence {
         /// Commit only if the object's value meets this condition, as in `where`. That needs the grant `read`.
         #[cfg_attr(test, schema(value_type = Option<String>, min_length = 1, max_length = 4096))]
         "if" => filter: Option<Filter> = value_condition,
+        /// Only if the object is near another object or a point. That needs the grant `read` or `position` on both.
+        #[cfg_attr(test, schema(value_type = Option<NearCondition>))]
+        "near" => near: Option<Box<Near>> = near,
         /// Commit only if the object exists; default false.
         "mustExist" => must_exist: Option<bool> = flag,
         /// Commit only if the object does not exist; default false.
@@ -507,8 +548,8 @@ macro_rules! with_existence {
                 self,
                 convert: impl FnOnce($base) -> Result<Item, ApiError>,
             ) -> Result<Item, ApiError> {
-                let Self(operation, Existence { filter, must_exist, must_not_exist }) = self;
-                let item = batch::with_filter(convert(operation)?, filter);
+                let Self(operation, Existence { filter, near, must_exist, must_not_exist }) = self;
+                let item = batch::requiring(convert(operation)?, Requirements { filter, near });
                 transaction::with_existence(item, must_exist == Some(true), must_not_exist == Some(true))
             }
         }

@@ -332,7 +332,7 @@ fn set(headers: &mut HeaderMap, name: HeaderName, text: String) {
 #[cfg_attr(test, utoipa::path(
     put, path = "/nomad/v1/objects/{id}", operation_id = "putObject", tag = "objects",
     params(
-        IdPath, WriteModeHeader, KeyHeaders, IfMatch, IfNoneMatch, crate::rest::protocol::preconditions::IfQuery, ExpiryHeaders,
+        IdPath, WriteModeHeader, KeyHeaders, IfMatch, IfNoneMatch, crate::rest::protocol::preconditions::IfQuery, crate::rest::parsing::near::NearQuery, ExpiryHeaders,
         ("Nomad-Creation-Time" = Option<u64>, Header, description = "The creation time of a new object, in Unix seconds; 0 = now"),
         ("Nomad-Position" = Option<String>, Header, example = "0.5,0.25",
          pattern = r"^-?[0-9.]+,-?[0-9.]+(,-?[0-9.]+)?$",
@@ -433,7 +433,7 @@ pub fn decode_base64(name: &'static str, text: &str) -> Result<Vec<u8>, ApiError
 /// Deletes an object.
 #[cfg_attr(test, utoipa::path(
     delete, path = "/nomad/v1/objects/{id}", operation_id = "deleteObject", tag = "objects",
-    params(IdPath, WriteModeHeader, KeyHeaders, IfMatch, IfNoneMatch, crate::rest::protocol::preconditions::IfQuery),
+    params(IdPath, WriteModeHeader, KeyHeaders, IfMatch, IfNoneMatch, crate::rest::protocol::preconditions::IfQuery, crate::rest::parsing::near::NearQuery),
     responses(
         (status = 204, description = "The object was deleted"),
         (status = 400), (status = 404), (status = 412), (status = 422)

@@ -14,6 +14,7 @@ use utoipa::{
 use crate::{
     access::need::Need,
     rest::{
+        parsing::near::NearCondition,
         response::Problem,
         routes::{API, Operations},
         spatial::spatial_page::FeatureCollection,
@@ -31,7 +32,7 @@ use crate::{
             `Nomad-Timeout` lowers the time for a request, in milliseconds. Every error is a problem document \
             (RFC 9457)."
     ),
-    components(schemas(Problem, FeatureCollection)),
+    components(schemas(Problem, FeatureCollection, NearCondition)),
     tags(
         (name = "objects", description = "Objects under their own URLs, positions, spatial queries and watches"),
         (name = "triggers", description = "Stored rules that report entries into fences and exits, and their events"),

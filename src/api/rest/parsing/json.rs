@@ -1,7 +1,7 @@
 //! Parser for untrusted JSON request bodies, which are mostly objects of scalars.
 //!
 //! Fields retain their original form, so that an error can name the field and its value. Nested
-//! arrays and objects are skipped, except a position, so that memory stays in proportion to the body.
+//! arrays and objects are skipped, except a position and a condition, so that memory stays in proportion to the body.
 
 use std::{borrow::Cow, fmt};
 
@@ -32,8 +32,8 @@ const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;
 /// The field whose text is retained, so that a merge patch keeps its exact numbers and its arrays.
 const RAW_MEMBER: &str = "patch";
 
-/// The only field whose own fields are retained.
-const OBJECT_MEMBER: &str = "position";
+/// The only fields whose own fields are retained.
+const OBJECT_MEMBERS: [&str; 2] = ["position", "near"];
 
 /// A JSON value in its original form.
 #[derive(Debug, Clone, PartialEq)]
@@ -46,7 +46,7 @@ enum JsonValue<'a> {
     Text(Cow<'a, str>),
     Array,
     SkippedObject,
-    /// A top-level field [`OBJECT_MEMBER`].
+    /// One of the top-level fields [`OBJECT_MEMBERS`].
     Object(Members<'a>),
     /// The text of a top-level field [`RAW_MEMBER`].
     Raw(&'a str),
@@ -196,7 +196,7 @@ impl<'a> Members<'a> {
 
     /// Returns a nested object, if present.
     pub fn object(&self, name: &'static str) -> Result<Option<&Self>, ApiError> {
-        debug_assert_eq!(name, OBJECT_MEMBER, "other objects are skipped");
+        debug_assert!(OBJECT_MEMBERS.contains(&name), "other objects are skipped");
         match self.get(name) {
             None => Ok(None),
             Some(JsonValue::Object(members)) => Ok(Some(members)),
@@ -352,9 +352,9 @@ impl<'de> Visitor<'de> for MembersVisitor {
             }
             let value = match key == RAW_MEMBER {
                 true => JsonValue::Raw(map.next_value::<&RawValue>()?.get()),
-                false => {
-                    map.next_value_seed(JsonValueVisitor { retains_members: key == OBJECT_MEMBER })?
-                }
+                false => map.next_value_seed(JsonValueVisitor {
+                    retains_members: OBJECT_MEMBERS.contains(&&*key),
+                })?,
             };
             members.push((key, value));
         }

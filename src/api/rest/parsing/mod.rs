@@ -5,4 +5,5 @@ pub(super) mod common;
 pub(super) mod coordinates;
 pub(super) mod fields;
 pub(crate) mod json;
+pub mod near;
 pub mod query;

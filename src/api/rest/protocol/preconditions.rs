@@ -1,4 +1,4 @@
-//! `If-Match` and `If-None-Match` on writes (RFC 9110, section 13.2.2), and the parameter `if`.
+//! `If-Match` and `If-None-Match` on writes (RFC 9110, section 13.2.2), and the parameters `if` and `near`.
 //!
 //! A write has one condition: a version, or that the object exists or is absent. So other
 //! preconditions are evaluated on the version that a refusal names, and the write is repeated.
@@ -15,6 +15,7 @@ use crate::{
         parsing::{
             common::{IfMatch, IfNoneMatch},
             fields::parameters,
+            near::NearQuery,
         },
         request::RestRequest,
     },
@@ -26,7 +27,7 @@ use nomad_core::{
         change::{Condition, WriteRefusal, Written},
         object::{ObjectId, Version},
     },
-    write::Write,
+    write::{Requirements, Write},
 };
 
 /// Maximum attempts of a write whose object changes meanwhile.
@@ -47,19 +48,19 @@ impl RestRequest {
 
     /// Fails if a read has the parameter that only the writes of its path take.
     pub fn refuse_value_condition(&self) -> Result<(), ApiError> {
-        match self.has_query("if") {
-            true => Err(ApiError::invalid(
+        let given = IfQuery::NAMES.iter().chain(NearQuery::NAMES).find(|name| self.has_query(name));
+        given.map_or(Ok(()), |name| {
+            Err(ApiError::invalid(
                 "query",
-                "a read takes no query parameter \"if\"; leave it out",
-            )),
-            false => Ok(()),
-        }
+                format!("a read takes no query parameter {name:?}; leave it out"),
+            ))
+        })
     }
 }
 
 #[derive(Debug)]
 pub struct Preconditions {
-    filter: Option<Filter>,
+    required: Requirements,
     if_match: Option<Tags>,
     if_none_match: Option<Tags>,
     /// Whether the write may create the object.
@@ -94,7 +95,10 @@ impl Preconditions {
             (_, Some(_)) => Condition::Version(Version::default()),
         };
         Ok(Self {
-            filter: IfQuery::read(request)?.filter,
+            required: Requirements {
+                filter: IfQuery::read(request)?.filter,
+                near: request.near()?,
+            },
             if_match,
             if_none_match,
             may_create,
@@ -112,7 +116,7 @@ impl Preconditions {
     ) -> Result<Written, ApiError> {
         let mut condition = self.first;
         for _ in 0..ATTEMPTS_MAX {
-            let write = make(condition).with_filter(self.filter.clone());
+            let write = make(condition).requiring(self.required.clone());
             let outcome = call.execute(id, write.into(), mode.map(Into::into)).await;
             condition = match outcome.written_or_refused()? {
                 Ok(written) => return Ok(written),

@@ -16,6 +16,7 @@ mod large_pages;
 mod live;
 mod move_expiry;
 mod move_patch;
+mod near;
 mod network;
 mod node;
 mod objects;

@@ -9,7 +9,7 @@ const TTL: (&str, &str) = ("nomad-ttl", "60");
 const FREE: &str = r#"{"state":"free"}"#;
 
 /// The method, the end of the path and the body of each write.
-const WRITES: [[&str; 3]; 5] = [
+pub(super) const WRITES: [[&str; 3]; 5] = [
     ["PUT", "", "{}"],
     ["PATCH", "", r#"{"p":1}"#],
     ["POST", "/increment", r#"{"pointer":"/n"}"#],

@@ -27,6 +27,17 @@ struct Message {
     cancel: Option<Cancel>,
     positions: Option<Positions>,
     token: Option<String>,
+    hold: Option<Hold>,
+    release: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Hold {
+    id: String,
+    grace_ms: Option<u32>,
+    #[serde(default)]
+    number: u32,
 }
 
 #[derive(Default, Deserialize)]
@@ -151,25 +162,35 @@ fn base64_bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::
 /// Parses a text frame.
 pub fn parse(text: &str) -> Result<WatchRequest, ApiError> {
     let message = serde_json::from_str(text).map_err(|error| explain(text, &error))?;
-    let Message { start, update, cancel, positions, token } = message;
-    let request = match (start, update, cancel, positions, token) {
-        (Some(start), None, None, None, None) => Request::Start(start.into_proto()?),
-        (None, Some(Update { watch, area }), None, None, None) => {
-            Request::Update(proto::Update { watch, area: Some(area.into_proto()) })
-        }
-        (None, None, Some(Cancel { watch }), None, None) => {
-            Request::Cancel(proto::Cancel { watch })
-        }
-        (None, None, None, Some(Positions { seq, moves, upsert }), None) => {
-            let moves = moves.into_iter().map(Move::into_proto).collect();
-            Request::Positions(proto::PositionBatch { seq, moves, token: String::new(), upsert })
-        }
-        (None, None, None, None, Some(token)) => Request::Token(token),
-        _ => {
-            let detail =
-                "the message must have exactly one of start, update, cancel, positions and token";
-            return Err(ApiError::invalid("request", detail));
-        }
+    let Message { start, update, cancel, positions, token, hold, release } = message;
+    let given = [
+        start.is_some(),
+        update.is_some(),
+        cancel.is_some(),
+        positions.is_some(),
+        token.is_some(),
+        hold.is_some(),
+        release.is_some(),
+    ];
+    if given.into_iter().filter(|is_given| *is_given).count() != 1 {
+        let detail = "the message must have exactly one of start, update, cancel, positions, token, hold and release";
+        return Err(ApiError::invalid("request", detail));
+    }
+    let request = if let Some(Positions { seq, moves, upsert }) = positions {
+        let moves = moves.into_iter().map(Move::into_proto).collect();
+        Request::Positions(proto::PositionBatch { seq, moves, token: String::new(), upsert })
+    } else if let Some(start) = start {
+        Request::Start(start.into_proto()?)
+    } else if let Some(Update { watch, area }) = update {
+        Request::Update(proto::Update { watch, area: Some(area.into_proto()) })
+    } else if let Some(Cancel { watch }) = cancel {
+        Request::Cancel(proto::Cancel { watch })
+    } else if let Some(Hold { id, grace_ms, number }) = hold {
+        Request::Hold(proto::Hold { id, grace_ms, number })
+    } else {
+        return Ok(WatchRequest {
+            request: token.map(Request::Token).or(release.map(Request::Release)),
+        });
     };
     Ok(WatchRequest { request: Some(request) })
 }

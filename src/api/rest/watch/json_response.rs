@@ -11,7 +11,7 @@ use crate::{
 };
 use nomad_core::{model::object::Version, watch::ResumeToken};
 use nomad_proto::spatial::{
-    PositionAck, Refusal,
+    HoldStatus, PositionAck, Refusal,
     event::{Cause, Kind},
 };
 
@@ -124,6 +124,19 @@ struct ResponseJson<'a> {
     token: Option<AsText<&'a ResumeToken>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     acks: Vec<AckJson<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    holds: Vec<HoldJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct HoldJson<'a> {
+    id: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    code: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    message: &'a str,
+    #[serde(skip_serializing_if = "is_default")]
+    released: bool,
 }
 
 /// Serializes the events of a response without collecting them.
@@ -159,6 +172,16 @@ pub fn encode(response: &Response) -> String {
         events: (response.event_count() > 0).then_some(Events(response)),
         token: response.token().map(AsText),
         acks: response.acks.iter().map(AckJson::of).collect(),
+        holds: response
+            .holds
+            .iter()
+            .map(|HoldStatus { id, code, message, released }| HoldJson {
+                id,
+                code,
+                message,
+                released: *released,
+            })
+            .collect(),
     };
     let mut text = Vec::with_capacity((response.event_count() + 1) * EVENT_BYTES);
     // Cannot fail: all map keys are strings, the writer is a `Vec`, and JSON is UTF-8.

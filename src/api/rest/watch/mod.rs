@@ -38,7 +38,7 @@ pub fn token_fallback(method: &Method, headers: &HeaderMap) -> Fallback {
 /// `polygon`, `geofence` and `around`, or only `prefix`, which may be empty.
 ///
 /// With `Upgrade: websocket` (subprotocol `nomad.watch.v1`), the connection takes any number of
-/// watches and live moves, as the messages of the gRPC method `Watch` in JSON or protobuf. The
+/// watches, holds and live moves, as the messages of the gRPC method `Watch` in JSON or protobuf. The
 /// selector is then optional, and starts watch 0.
 ///
 /// A browser that cannot set `Authorization` gives its token in a further subprotocol,

@@ -58,6 +58,10 @@ async fn serve(
     writer.close(reader, close).await;
 }
 
+fn parse_json(text: &str) -> Result<WatchRequest, (u32, ApiError)> {
+    json_request::parse(text).map_err(|error| (json_request::watch_number(text), error))
+}
+
 /// Handles the client's messages. Returns the close frame to send, unless the client has closed.
 async fn read(
     reader: &mut Reader,
@@ -67,12 +71,20 @@ async fn read(
     loop {
         let request = match reader.next().await {
             Err(close) => return close,
-            Ok(Message::Text(text)) => json_request::parse(&text)
-                .map_err(|error| (json_request::watch_number(&text), error)),
+            Ok(Message::Text(text)) => parse_json(&text),
+            // Godot 3 sends text in binary frames. In protobuf, this byte would begin a group, which no request has.
+            Ok(Message::Binary(bytes)) if bytes.starts_with(b"{") => match str::from_utf8(&bytes) {
+                Ok(text) => parse_json(text),
+                Err(error) => Err((
+                    0,
+                    ApiError::invalid("request", format!("the JSON is not UTF-8: {error}")),
+                )),
+            },
             Ok(binary) => {
                 is_binary.store(true, Relaxed);
                 WatchRequest::decode(binary.into_data()).map_err(|error| {
-                    let detail = format!("a binary frame must be a protobuf WatchRequest: {error}");
+                    let detail =
+                        format!("a binary frame must be a protobuf WatchRequest, or JSON: {error}");
                     (0, ApiError::invalid("request", detail))
                 })
             }

@@ -2,6 +2,7 @@
 
 mod earth;
 mod grpc;
+mod holds;
 mod limits;
 mod pipeline;
 mod pipeline_websocket;
@@ -167,7 +168,12 @@ impl Fixture {
         }
         let stream = TcpStream::connect(&self.rest).await.unwrap();
         let (socket, _) = within(tokio_tungstenite::client_async(request, stream)).await?;
-        Ok(WebSocket { socket, events: VecDeque::new(), acks: VecDeque::new() })
+        Ok(WebSocket {
+            socket,
+            events: VecDeque::new(),
+            acks: VecDeque::new(),
+            holds: VecDeque::new(),
+        })
     }
 
     async fn websocket(&self, query: &str) -> WebSocket {
@@ -258,6 +264,7 @@ struct WebSocket {
     socket: WebSocketStream<TcpStream>,
     events: VecDeque<Value>,
     acks: VecDeque<Value>,
+    holds: VecDeque<Value>,
 }
 
 impl WebSocket {
@@ -282,6 +289,7 @@ impl WebSocket {
         let list = |name: &str| response[name].as_array().cloned().unwrap_or_default();
         self.events.extend(list("events").into_iter().filter(|event| event["kind"] != "bookmark"));
         self.acks.extend(list("acks"));
+        self.holds.extend(list("holds"));
     }
 
     /// Asserts the kind of the next event other than a bookmark, and returns it.
@@ -299,6 +307,13 @@ impl WebSocket {
             self.read().await;
         }
         self.acks.pop_front().unwrap()
+    }
+
+    async fn hold_status(&mut self) -> Value {
+        while self.holds.is_empty() {
+            self.read().await;
+        }
+        self.holds.pop_front().unwrap()
     }
 
     /// Reads to the close frame, and returns its code and reason.

@@ -50,7 +50,7 @@ impl Secure {
         assert!(response.status().is_success(), "{response:?}");
     }
 
-    async fn put(&self, id: &str, position: &str, value: &str) {
+    pub async fn put(&self, id: &str, position: &str, value: &str) {
         self.as_admin(&format!("PUT /nomad/v1/objects/{id}"), ("nomad-position", position), value)
             .await;
     }
@@ -65,7 +65,7 @@ impl Secure {
         self.fixture.try_websocket(query, &[("sec-websocket-protocol", &protocols)]).await
     }
 
-    async fn websocket(&self, token: &str, query: &str) -> WebSocket {
+    pub async fn websocket(&self, token: &str, query: &str) -> WebSocket {
         self.try_websocket(token, query).await.unwrap()
     }
 

@@ -30,6 +30,7 @@ const SHOWN_MAX: usize = 40;
 
 /// An addition to a signed 64-bit integer. A missing object or field, or an empty value, counts as 0.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "EncodedIncrement", into = "EncodedIncrement")]
 #[non_exhaustive]
 pub struct Increment {
     /// The amount, which may be negative.
@@ -40,6 +41,47 @@ pub struct Increment {
     pub min: Option<i64>,
     /// The highest result that is allowed.
     pub max: Option<i64>,
+    /// Whether the result stops at `min` or `max`, instead of being refused. An integer that is beyond a bound already
+    /// moves no further that way.
+    pub clamp: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+struct EncodedIncrement {
+    by: i64,
+    pointer: Option<String>,
+    min: Option<i64>,
+    max: EncodedMax,
+}
+
+// The first two variants have the bytes of an `Option`.
+#[derive(Serialize, Deserialize)]
+enum EncodedMax {
+    None,
+    Some(i64),
+    Clamped(Option<i64>),
+}
+
+impl From<Increment> for EncodedIncrement {
+    fn from(Increment { by, pointer, min, max, clamp }: Increment) -> Self {
+        let max = if clamp {
+            EncodedMax::Clamped(max)
+        } else {
+            max.map_or(EncodedMax::None, EncodedMax::Some)
+        };
+        Self { by, pointer, min, max }
+    }
+}
+
+impl From<EncodedIncrement> for Increment {
+    fn from(EncodedIncrement { by, pointer, min, max }: EncodedIncrement) -> Self {
+        let (max, clamp) = match max {
+            EncodedMax::None => (None, false),
+            EncodedMax::Some(max) => (Some(max), false),
+            EncodedMax::Clamped(max) => (max, true),
+        };
+        Self { by, pointer, min, max, clamp }
+    }
 }
 
 /// What an edit does to the value.
@@ -125,7 +167,7 @@ fn shown(text: &str) -> String {
 impl Increment {
     /// Creates an increment of the whole value, without limits.
     pub fn by(by: i64) -> Self {
-        Self { by, pointer: None, min: None, max: None }
+        Self { by, pointer: None, min: None, max: None, clamp: false }
     }
 
     /// Returns the pointer's tokens, unescaped.
@@ -150,6 +192,11 @@ impl Increment {
 
     fn add_to(&self, current: i64) -> Result<i64, EditRefusal> {
         let by = self.by;
+        if self.clamp {
+            let lowest = self.min.unwrap_or(i64::MIN).min(current);
+            let highest = self.max.unwrap_or(i64::MAX).max(current);
+            return Ok(current.saturating_add(by).clamp(lowest, highest));
+        }
         match (current.checked_add(by), self.min, self.max) {
             (None, ..) => Err(EditRefusal::Overflow { current, by }),
             (Some(sum), Some(min), _) if sum < min => {
@@ -229,6 +276,10 @@ impl Edit {
                 (Some(min), Some(max)) if min > max => Err(EditError {
                     field: "min",
                     reason: format!("is {min}, which is above max, {max}"),
+                }),
+                (None, None) if increment.clamp => Err(EditError {
+                    field: "clamp",
+                    reason: "needs a bound to stop at; give min or max".into(),
                 }),
                 _ => increment.tokens().map(drop),
             },

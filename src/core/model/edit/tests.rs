@@ -189,3 +189,37 @@ fn random_edits_match_those_of_parsed_values() {
     }
     assert!(incremented > 20, "{incremented}");
 }
+
+#[test]
+fn clamped_increment_stops_at_its_bound_and_moves_no_further_beyond_it() {
+    let clamped = |by| Increment { min: Some(0), max: Some(10), clamp: true, ..Increment::by(by) };
+    for (value, by, expected) in [
+        ("3", -5, "0"),
+        ("3", 4, "7"),
+        ("3", i64::MAX, "10"),
+        ("-5", -1, "-5"),
+        ("-5", 2, "-3"),
+        ("20", 1, "20"),
+    ] {
+        assert_eq!(
+            edit(Some(value), ValueEdit::Increment(clamped(by))).unwrap(),
+            expected,
+            "{value} + {by}"
+        );
+    }
+    let unbounded = Increment { clamp: true, ..Increment::by(1) };
+    assert!(edit(None, ValueEdit::Increment(unbounded)).unwrap_err().contains("give min or max"));
+}
+
+#[test]
+fn increment_retains_its_bytes_unless_it_clamps() {
+    for max in [None, Some(-3)] {
+        let plain = Increment { min: Some(-9), max, ..Increment::by(2) };
+        assert_eq!(
+            postcard::to_vec(&plain),
+            postcard::to_vec(&(plain.by, &plain.pointer, plain.min, max))
+        );
+        let clamped = Increment { clamp: true, ..plain };
+        assert_eq!(postcard::from_bytes(&postcard::to_vec(&clamped).unwrap()), Ok(clamped));
+    }
+}

@@ -338,7 +338,7 @@ impl Registers {
                 evaluation.results.push((*op, ended));
                 continue;
             }
-            if let Err(refusal) = change.check_with_filter(current)
+            if let Err(refusal) = change.check_fully(current)
                 && !is_unrecoverable
             {
                 evaluation.results.push((*op, RegisterOutcome::Refused(refusal)));

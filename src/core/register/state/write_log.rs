@@ -14,6 +14,7 @@ use crate::{
         hlc,
         object::{Object, ObjectId, Version},
         position::{ObjectPosition, Spot},
+        time::Expiry,
     },
     register::{Tombstone, Value},
 };
@@ -361,6 +362,10 @@ impl WriteLog {
         if rank <= held {
             return object;
         }
+        let put = match Expiry::after_fast_put(&object, put.expires_at) {
+            Some(held) => Object { expires_at: Some(held), ..put }.with_checksum(),
+            None => put,
+        };
         let Object { position, version, expires_at, .. } = object;
         if rank > version {
             self.value = None;
@@ -407,4 +412,31 @@ impl WriteLog {
 
 fn removed_position(id: &ObjectId, version: Version) -> Box<ObjectPosition> {
     Box::new(ObjectPosition::new(id, None, version))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::num::NonZeroU32;
+
+    use super::*;
+    use crate::{
+        fixtures::id,
+        model::{hold::HoldNumber, time::UnixSecs},
+    };
+
+    #[test]
+    fn fast_put_retains_the_expiry_of_a_held_object() {
+        let held =
+            |secs, number| Expiry { secs, ms: 0, hold: NonZeroU32::new(number).map(HoldNumber) };
+        let object = |time, expires_at| {
+            let plain =
+                Object::plain(id("a"), Bytes::new(), Version { time, node: 1 }, UnixSecs(0));
+            Value::Live(Object { expires_at, ..plain }.with_checksum())
+        };
+        for (copied, secs) in [(None, 30), (Some(held(20, 1)), 30), (Some(held(60, 0)), 60)] {
+            let (found, put) = (object(1, Some(held(30, 2))), object(2, copied));
+            let merged = WriteLog::default().merge(&found, put, ReplacedWrites::default());
+            assert_eq!(merged, object(2, Some(held(secs, 2))));
+        }
+    }
 }

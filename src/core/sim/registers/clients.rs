@@ -112,7 +112,7 @@ impl World {
         let index = self.oracle.on_invoked(id, n, action, self.now, self.wall_bounds());
         let ttl_s =
             (can_expire(id) && self.rng.random_bool(0.7)).then(|| self.rng.random_range(1..4));
-        let expires_at = ttl_s.map(|ttl_s| Expiry { secs: wall_s + ttl_s, ms: 0 });
+        let expires_at = ttl_s.map(|ttl_s| Expiry::with_tail(wall_s + ttl_s, 0));
         if let (Action::Write { token, .. }, Some(ttl_s)) = (action, ttl_s) {
             // The expiry that the client intends, regardless of this machine's clock (rule 22).
             let now_s = if self.has_wrong_clock(n) { self.wall_bounds().1 } else { wall_s };
@@ -191,7 +191,7 @@ impl World {
             machine.fast_clock.correct_drift(wall, Skew::default());
         }
         let version = machine.fast_version(wall, held.max(seen));
-        let expires_at = can_expire.then(|| Expiry { secs: wall.secs().0 + 1, ms: 0 });
+        let expires_at = can_expire.then(|| Expiry::with_tail(wall.secs().0 + 1, 0));
         let value = if is_delete {
             Value::Tombstone(Tombstone { version })
         } else {

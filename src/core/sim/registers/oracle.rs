@@ -138,6 +138,11 @@ impl Oracle {
             RegisterOutcome::Refused(WriteRefusal::Unmatched { .. }) => {
                 panic!("{id}: no client has a filter")
             }
+            RegisterOutcome::Refused(
+                WriteRefusal::NotNear { .. } | WriteRefusal::HeldElsewhere,
+            ) => {
+                panic!("{id}: no client has a guard")
+            }
             RegisterOutcome::Refused(WriteRefusal::TooFar { .. } | WriteRefusal::Unplaced) => {
                 panic!("{id}: no client has a speed limit")
             }

@@ -71,7 +71,10 @@ fn condition_of(operation: &Operation) -> Condition {
     match operation {
         Operation::Get(condition) | Operation::Check(condition) => *condition,
         Operation::Change(change) => change.condition(),
-        Operation::GetIf(..) | Operation::CheckIf(..) => panic!("no operation has a filter"),
+        Operation::GetIf(..)
+        | Operation::CheckIf(..)
+        | Operation::GetNear(..)
+        | Operation::CheckNear(..) => panic!("no operation has a filter or a distance"),
     }
 }
 

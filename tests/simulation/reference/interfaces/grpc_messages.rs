@@ -106,7 +106,7 @@ pub fn write_if(operation: &Operation) -> Option<storage::WriteIfRequest> {
         InBatch::Touch(touch) => InWriteIf::Touch(touch),
         _ => unreachable!("only a transaction has another operation with a filter"),
     };
-    Some(storage::WriteIfRequest { condition, operation: Some(operation) })
+    Some(storage::WriteIfRequest { condition, operation: Some(operation), near: None })
 }
 
 pub fn batch_operation(operation: &Operation) -> storage::BatchOperation {
@@ -149,8 +149,11 @@ pub fn transaction_operation(operation: &Operation) -> storage::TransactionOpera
         must_not_exist: false,
     };
     let Some(filter) = operation.filter else { return inner };
-    let conditional =
-        storage::ConditionalOperation { condition: filter.text(), operation: Some(inner.into()) };
+    let conditional = storage::ConditionalOperation {
+        condition: filter.text(),
+        operation: Some(inner.into()),
+        near: None,
+    };
     storage::TransactionOperation {
         operation: Some(InTransaction::Conditional(conditional.into())),
         ..Default::default()

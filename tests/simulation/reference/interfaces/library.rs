@@ -227,7 +227,7 @@ fn condition(condition: &Condition) -> change::Condition {
 }
 
 fn expires_at(expiry: Expiry) -> Option<time::Expiry> {
-    (expiry != Expiry::Never).then(|| time::Expiry { secs: expiry.ttl(), ms: 0 })
+    (expiry != Expiry::Never).then(|| time::UnixSecs(expiry.ttl()).into())
 }
 
 fn increment(by: i64) -> Increment {

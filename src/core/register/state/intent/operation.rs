@@ -8,6 +8,7 @@ use crate::{
     model::{
         change::{Change, Condition, WriteDecision, WriteRefusal, Written},
         hlc,
+        near::NearCheck,
         object::{Object, ObjectId, Version},
         time::{UnixMs, UnixSecs},
         trace::IdempotencyKey,
@@ -34,6 +35,10 @@ pub enum Operation {
     GetIf(Condition, Filter),
     /// Like `Check`, with a filter.
     CheckIf(Condition, Filter),
+    /// Like `Get`, if the object is also near an anchor, and its value matches.
+    GetNear(Condition, Box<NearCheck>, Option<Filter>),
+    /// Like `Check`, with the same conditions.
+    CheckNear(Condition, Box<NearCheck>, Option<Filter>),
 }
 
 /// The output of one operation of a committed transaction.
@@ -68,8 +73,10 @@ pub enum TransactionError {
         /// The number of operations.
         count: usize,
     },
-    /// It has a move.
-    #[error("a move cannot be part of a transaction; use a put with a position, or a batch")]
+    /// It has a move that does more than set a position, a patch and an expiry.
+    #[error(
+        "a move in a transaction needs a position, and takes no recordedAt and no condition; put a check before it, or use a batch"
+    )]
     Move,
     /// Its values are too large.
     #[error(
@@ -116,10 +123,7 @@ pub enum RefusalCause {
 impl Operation {
     /// Returns the change, if the operation is one.
     pub fn change(&self) -> Option<&Change> {
-        match self {
-            Self::Change(change) => Some(change),
-            Self::Get(_) | Self::Check(_) | Self::GetIf(..) | Self::CheckIf(..) => None,
-        }
+        if let Self::Change(change) = self { Some(change) } else { None }
     }
 
     /// Returns whether the outcome depends on the current value or version.
@@ -224,16 +228,25 @@ fn evaluate(
     (now, version): (UnixSecs, Version),
 ) -> Result<(OperationOutput, Option<Value>), WriteRefusal> {
     let current = value.object();
-    if let Operation::GetIf(_, filter) | Operation::CheckIf(_, filter) = operation {
-        filter.check(current)?;
+    match operation {
+        Operation::GetIf(_, filter) | Operation::CheckIf(_, filter) => filter.check(current)?,
+        Operation::GetNear(_, near, filter) | Operation::CheckNear(_, near, filter) => {
+            near.check(current, None)?;
+            filter.iter().try_for_each(|filter| filter.check(current))?;
+        }
+        Operation::Get(_) | Operation::Check(_) | Operation::Change(_) => {}
     }
     let change = match operation {
-        Operation::Get(condition) | Operation::GetIf(condition, _) => {
+        Operation::Get(condition)
+        | Operation::GetIf(condition, _)
+        | Operation::GetNear(condition, ..) => {
             return condition
                 .check(current)
                 .map(|()| (OperationOutput::Read(current.cloned()), None));
         }
-        Operation::Check(condition) | Operation::CheckIf(condition, _) => {
+        Operation::Check(condition)
+        | Operation::CheckIf(condition, _)
+        | Operation::CheckNear(condition, ..) => {
             let output = OperationOutput::Checked(current.map(|object| object.version));
             return condition.check(current).map(|()| (output, None));
         }
@@ -243,13 +256,16 @@ fn evaluate(
     // Unlike a single delete, one without a condition needs no object.
     match change {
         Change::Delete { condition } => condition.check(current)?,
-        _ => change.check_with_filter(current)?,
+        _ => change.check_fully(current)?,
     }
     if change.is_delete() {
         let exists = current.is_some() || !value.is_readable();
         return Ok((removed, exists.then_some(Value::Tombstone(Tombstone { version }))));
     }
-    let (resolved, number) = change.resolve(current)?;
+    let (resolved, number) = match change {
+        Change::Moves(moves) => (moves.as_put(current)?, None),
+        _ => change.resolve(current)?,
+    };
     let WriteDecision::Store { object, created } = resolved.apply(id, current, now, version) else {
         return Ok((removed, None));
     };

@@ -132,7 +132,7 @@ impl TransactionStep {
         match self {
             Self::Lock(request) => {
                 request.operations.len() <= OPERATIONS_MAX
-                    && !request.changes().any(Change::is_move)
+                    && request.changes().all(Change::fits_transaction)
             }
             Self::Commit { secondaries, records, .. } => {
                 secondaries.len() < OPERATIONS_MAX && records.len() <= OPERATIONS_MAX
