@@ -76,11 +76,10 @@ def test_streams_catch_up_after_a_lost_connection(driver, proxy):
     assert client.flush() == []
     eventually(lambda: client.shown("value"), {"stays": "old", "changes": "new", "comes": "new"})
     eventually(lambda: (client.shown("position") or {}).get("stays"), [3, 3])
-    # The changes precede snapshotEnd after a gap, and follow it if the watch has resumed.
-    awaited = {"snapshotEnd", client.id("changes"), client.id("comes")}
-    while awaited:
-        event = client.next()
-        awaited -= {event["kind"], event.get("id")}
+    changed = set()
+    while (event := client.next())["kind"] != "snapshotEnd":
+        changed.add(event.get("id"))
+    assert changed >= {client.id("changes"), client.id("comes")}
 
 
 def test_all_watches_share_one_socket_which_closes_with_them(driver, proxy):

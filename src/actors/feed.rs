@@ -12,7 +12,7 @@ use crate::{
     messages::feed::{FeedMsg, Resolved},
 };
 use nomad_core::{
-    feed::{Feed, FeedEffect, FeedEvent, FeedGroup, FeedOptions, FeedResponse},
+    feed::{Feed, FeedEffect, FeedEvent, FeedGroup, FeedOptions, FeedResponse, MemberLinks},
     home::{HomeEpoch, OwnershipChange, remote_groups::Contact},
     model::object::ObjectId,
     register::{OpId, RegisterOp, RegisterOutcome},
@@ -86,10 +86,13 @@ impl FeedActor {
     fn group_event(&self) -> FeedEvent {
         let view = self.args.view.load();
         let members = view.members().map(|it| Contact { node: it.node, peer: it.peer.clone() });
+        let unlinked = view.observations.iter().filter(|(_, seen)| !seen.is_linked);
+        let unlinked = unlinked.map(|(node, _)| *node).collect();
         FeedEvent::Group(view.group().map(|table| FeedGroup {
             name: table.name.as_str().into(),
             epoch: table.epoch(),
             members: members.collect(),
+            links: MemberLinks { unlinked, opened: view.links_opened },
         }))
     }
 

@@ -410,6 +410,7 @@ impl MembershipActor {
             term: self.log.term,
             voters: self.log.stable_voters.clone(),
             observations: observations.collect(),
+            links_opened: machine.links_opened(),
             has_majority: machine.has_majority(),
             has_wrong_clock: cx.system.clock.status() == ClockStatus::Skewed,
             has_voters: machine.has_voters(),

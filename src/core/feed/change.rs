@@ -31,7 +31,7 @@ impl BufferEntry {
     ) -> Option<Self> {
         let is_same_value =
             value.object().is_some() && prior.is_some_and(|it| it.version == value.version());
-        let is_moving = |version| hlc::is_live(version) && hlc::to_wall(version) >= moving_since;
+        let is_moving = |version| hlc::is_live_since(version, moving_since);
         let is_anywhere = prior
             .is_none_or(|prior| !is_same_value && prior.position_version.is_some_and(is_moving));
         let positions = [PriorState::of(&value).at, prior.and_then(|prior| prior.at), None];

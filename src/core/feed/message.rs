@@ -8,6 +8,7 @@ use super::{Scope, ScopeId, WatchedObject};
 use crate::{
     home::remote_groups::Contact,
     model::{
+        node_id::NodeId,
         object::{ObjectId, Version},
         position::Spot,
     },
@@ -43,6 +44,16 @@ pub enum FeedRequest {
     Poll { session: u64, seq: u64, epoch: u64 },
     /// Asks which objects of these scopes have changed since a cursor.
     History { since: FeedCursor, scopes: Vec<Scope> },
+    /// Asks to which members the node has no link. Needs [`Feature::FeedLinks`](crate::model::wire::Feature::FeedLinks).
+    Links,
+}
+
+/// A node's links to the other members of its group (watch rule 17).
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberLinks {
+    pub unlinked: Vec<NodeId>,
+    /// The number of links that the node has ever had. It shows a link that came and went between two requests.
+    pub opened: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -62,6 +73,7 @@ pub enum FeedResponse {
     UnknownSession,
     /// The node has no group, is at its limit of sessions or scopes, or the request is invalid.
     Refused,
+    Links(MemberLinks),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -17,7 +17,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use self::{change::BufferEntry, in_doubt::InDoubt};
 pub use self::{
-    message::{FeedBatch, FeedCursor, FeedItem, FeedRequest, FeedResponse, REQUEST_SCOPES_MAX},
+    message::{
+        FeedBatch, FeedCursor, FeedItem, FeedRequest, FeedResponse, MemberLinks, REQUEST_SCOPES_MAX,
+    },
     object::{WATCH_VALUE_BYTES_MAX, WatchedObject},
     scope::{Rectangle, Scope, ScopeId, ScopeIndex, ScopeMatch, ScopeRange},
 };
@@ -77,6 +79,7 @@ pub struct FeedGroup {
     pub name: GroupName,
     pub epoch: u64,
     pub members: Vec<Contact>,
+    pub links: MemberLinks,
 }
 
 #[derive(Debug)]
@@ -277,13 +280,14 @@ impl Feed {
         op: OpId,
         request: FeedRequest,
     ) -> Option<FeedResponse> {
-        let Some(FeedGroup { epoch, members, .. }) = &self.group else {
+        let Some(FeedGroup { epoch, members, links, .. }) = &self.group else {
             return Some(FeedResponse::Refused);
         };
         Some(match request {
             FeedRequest::Members => {
                 FeedResponse::Members { epoch: *epoch, members: members.clone() }
             }
+            FeedRequest::Links => FeedResponse::Links(links.clone()),
             FeedRequest::Subscribe { session, is_new, added, removed } => {
                 self.subscribe(now, session, is_new, (added, removed))
             }

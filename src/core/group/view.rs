@@ -122,6 +122,8 @@ pub struct View {
     pub voters: BTreeSet<NodeId>,
     /// Liveness of the other members.
     pub observations: BTreeMap<NodeId, LivenessObservation>,
+    /// The number of links to members that this node has ever had.
+    pub links_opened: u64,
     /// Whether a majority of the voters was recently reachable. If not, the group reports itself
     /// degraded.
     pub has_majority: bool,
@@ -200,6 +202,7 @@ impl View {
             term: 0,
             voters: BTreeSet::new(),
             observations: BTreeMap::new(),
+            links_opened: 0,
             has_majority: false,
             has_wrong_clock: false,
             has_voters: false,

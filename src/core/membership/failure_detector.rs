@@ -19,6 +19,7 @@ const REPORT_GAP_US: u64 = 1_000_000;
 #[derive(Debug, Default)]
 pub(super) struct FailureDetector {
     links: BTreeSet<NodeId>,
+    pub(super) links_opened: u64,
     last_contact: BTreeMap<NodeId, (ActiveTime, MonotonicUs)>,
     reports: BTreeMap<NodeId, (ActiveTime, BTreeSet<NodeId>)>,
     /// Per (reporter, missed member): the number of misses and the time of the last counted one.
@@ -28,11 +29,12 @@ pub(super) struct FailureDetector {
 impl FailureDetector {
     /// Resets everything but the link states, for a group switch.
     pub(super) fn links_only(self) -> Self {
-        Self { links: self.links, ..Self::default() }
+        Self { links: self.links, links_opened: self.links_opened, ..Self::default() }
     }
 
     pub(super) fn link_up(&mut self, node: NodeId) {
         self.links.insert(node);
+        self.links_opened += 1;
     }
 
     pub(super) fn link_down(&mut self, node: NodeId) {

@@ -659,6 +659,11 @@ impl Membership {
         self.detector.observations(others, self.clock.now(), dead_after_us)
     }
 
+    /// Returns the number of links to members that this node has ever had.
+    pub fn links_opened(&self) -> u64 {
+        self.detector.links_opened
+    }
+
     /// Returns whether a majority of the voters was reachable within one election timeout.
     pub fn has_majority(&self) -> bool {
         matches!(&self.stage, MembershipStage::Member(member_state) if !member_state.has_lost_majority)

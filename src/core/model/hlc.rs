@@ -15,6 +15,11 @@ pub fn is_live(version: Version) -> bool {
     version.time & LIVE_MARK != 0
 }
 
+/// Returns whether a position's version was issued for a live move at or after a time.
+pub fn is_live_since(version: Version, since: UnixMs) -> bool {
+    is_live(version) && to_wall(version) >= since
+}
+
 const COUNTER_BITS: u32 = 16;
 
 /// A source of versions. Each version is greater than all issued or observed before.

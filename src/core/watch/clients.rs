@@ -306,7 +306,7 @@ impl Watcher {
         let watches = self.scopes.states.get(&scope).into_iter().flat_map(|state| &state.watches);
         let is_waiting = |id: &WatchId| {
             self.watches.get(id).is_some_and(|it| {
-                it.phase == Phase::Synchronising || it.needs_status || it.geofence.is_some()
+                it.phase != Phase::Following || it.needs_status || it.geofence.is_some()
             })
         };
         let waiting: Vec<_> = watches.copied().filter(is_waiting).collect();

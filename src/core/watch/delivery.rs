@@ -131,15 +131,17 @@ impl Watcher {
         let len = batch.events.len();
         match watch.phase {
             Phase::Synchronising | Phase::Resuming => return Ok(true),
+            // A resumed watch has the changed objects instead, some of which are being read.
+            Phase::Snapshot if watch.resumption.is_some() && !self.is_synchronised(watch) => {
+                return Ok(true);
+            }
             Phase::Snapshot => {
-                // A resumed watch has none left, and its deferred objects are the changed ones.
-                let is_resumed = watch.resumption.is_some();
                 let reporting = match watch.view.spec.with_snapshot {
+                    _ if watch.resumption.is_some() => Reporting::Changes,
                     true => Reporting::Snapshot,
                     false => Reporting::Silent,
                 };
-                let objects =
-                    if is_resumed { Vec::new() } else { std::mem::take(&mut watch.deferred) };
+                let objects = std::mem::take(&mut watch.deferred);
                 if self.compare(now, watch, objects, reporting, batch) {
                     batch.events.push((number, WatchEvent::SnapshotEnd));
                     (watch.phase, watch.needs_scan, watch.needs_bookmark) =

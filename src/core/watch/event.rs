@@ -6,7 +6,10 @@ use super::{Selector, WatchError, WatchEvent, WatchSpec};
 use crate::{
     feed::{FeedRequest, FeedResponse, ScopeRange},
     home::{GroupName, remote_groups::Contact},
-    model::object::{Object, ObjectId, Version},
+    model::{
+        object::{Object, ObjectId, Version},
+        position::Spot,
+    },
     state_machine::Ticket,
     world::{Area, Extent, World},
 };
@@ -47,6 +50,8 @@ pub struct WatchFaults {
     pub never_rewinds: bool,
     /// Watch rule 8: a watch resumes without asking for the changes since its token.
     pub resumes_blindly: bool,
+    /// Watch rule 17: a member's isolation causes no resynchronisation.
+    pub ignores_isolation: bool,
 }
 
 /// The groups, as this node knows them.
@@ -116,6 +121,8 @@ pub struct ScopePage {
 #[derive(Debug)]
 pub struct FoundObject {
     pub object: Option<Object>,
+    /// The live position that a replica has, and its version.
+    pub live: Option<(Spot, Version)>,
     /// Its home, if it exists.
     pub home: Option<GroupName>,
 }

@@ -234,12 +234,14 @@ impl Watcher {
         self.is_status_changed |= update.is_status_changed;
         self.scopes.may_be_subscribed |= update.is_status_changed || update.is_confirmed;
         match update.resync {
-            Some(ResyncCause::Members) if !self.faults.ignores_lost_members => {
+            Some(ResyncCause::Members) if self.faults.ignores_lost_members => {}
+            Some(ResyncCause::Isolation) if self.faults.ignores_isolation => {}
+            Some(ResyncCause::Members) => {
                 self.stats.resyncs += 1;
                 self.sources.scopes_of(&group).into_iter().for_each(|id| self.resynchronise(id));
             }
-            Some(ResyncCause::Gap) => self.on_gap(&group),
-            _ => {}
+            Some(ResyncCause::Gap | ResyncCause::Isolation) => self.on_gap(&group),
+            None => {}
         }
         for item in update.items {
             self.on_report(now, item, (&group, update.period));

@@ -73,7 +73,7 @@ pub(super) struct FollowedObject {
 pub(super) struct LivePosition {
     pub spot: Spot,
     pub version: Version,
-    /// The period of the feed that reported it.
+    /// The period of the feed that reported it, or the read that found it.
     pub period: Ticket,
     pub received_at: MonotonicUs,
 }

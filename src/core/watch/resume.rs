@@ -161,11 +161,13 @@ impl Watcher {
         };
         let mut changed = std::mem::take(&mut resumption.changed);
         changed.retain(|id| !self.faults.resumes_blindly && confirmed.insert(id.clone()));
-        if resumption.second_pass_at.is_none() {
+        let waiter = if resumption.second_pass_at.is_none() {
             (watch.resumption, watch.view.confirmed) = (None, None);
+            Waiter::Change
         } else {
             watch.phase = Phase::Snapshot;
-        }
+            Waiter::Sync
+        };
         for id in changed {
             let slot = self.objects.slot_of(&id);
             let Some(object) = self.objects.get_mut(slot) else { continue };
@@ -173,7 +175,7 @@ impl Watcher {
             watch.view.invalidate(slot, object);
             watch.deferred.push(slot);
             if object.chosen.is_none() && object.gone.is_none() {
-                self.read(slot, watch.view.scopes.first().copied().map(Waiter::Change));
+                self.read(slot, watch.view.scopes.first().copied().map(waiter));
             }
         }
     }

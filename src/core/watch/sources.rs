@@ -10,8 +10,8 @@ use xxhash_rust::xxh3::Xxh3;
 use super::event::{Output, WatcherEffect};
 use crate::{
     feed::{
-        FeedBatch, FeedCursor, FeedItem, FeedRequest, FeedResponse, REQUEST_SCOPES_MAX, ScopeId,
-        ScopeIndex,
+        FeedBatch, FeedCursor, FeedItem, FeedRequest, FeedResponse, MemberLinks,
+        REQUEST_SCOPES_MAX, ScopeId, ScopeIndex,
     },
     group::advert::CAPACITY_MAX,
     home::{GroupName, remote_groups::Contact},
@@ -71,6 +71,9 @@ struct Source {
     is_in_doubt: bool,
     /// Identifies the period in which the feed has been followed without interruption.
     period: Option<Ticket>,
+    /// The member's links, which are asked for while another member fails.
+    links: Option<MemberLinks>,
+    asking_links: Option<Ticket>,
 }
 
 /// What a response means for the rest of the watcher.
@@ -90,6 +93,8 @@ pub(super) struct SourceUpdate {
 pub(super) enum ResyncCause {
     /// A member was lost, has restarted, has joined or has left.
     Members,
+    /// No responding member has a link to a failing one (watch rule 17).
+    Isolation,
     Gap,
 }
 
@@ -158,8 +163,9 @@ impl Sources {
                 vec![name.as_ref().to_owned()]
             }
             Some(group) => {
-                let missing =
-                    group.members.iter().filter(|(_, it)| it.failures > 0 || it.is_in_doubt);
+                let missing = group.members.iter().filter(|(node, it)| {
+                    it.is_in_doubt || (it.failures > 0 && !group.is_isolated(node))
+                });
                 missing.map(|(node, _)| format!("{name}/{node}")).collect()
             }
         }
@@ -205,7 +211,14 @@ impl Sources {
             };
             match group.listing.is_none() && group.needs_listing() {
                 true if group.list_at <= time => {
-                    group.listing = Some(ask(None, FeedRequest::Members))
+                    group.listing = Some(ask(None, FeedRequest::Members));
+                    let has_failure = group.members.values().any(|it| it.failures > 0);
+                    for source in group.members.values_mut().filter(|_| has_failure) {
+                        if source.failures == 0 && source.asking_links.is_none() {
+                            source.asking_links =
+                                Some(ask(Some(&source.contact), FeedRequest::Links));
+                        }
+                    }
                 }
                 true => wake_at(group.list_at),
                 false => {}
@@ -240,13 +253,23 @@ impl Sources {
         let (name, node) = self.requests.remove(&ticket)?;
         let group = self.groups.get_mut(&name)?;
         self.due = Some(now);
-        let update = match node {
+        let mut update = match node {
             None => {
                 group.listing.take_if(|listing| *listing == ticket)?;
                 group.on_listed(now, response)
             }
-            Some(node) => group.members.get_mut(&node)?.on_response(now, ticket, response)?,
+            Some(node) => match group.members.get_mut(&node)? {
+                source if source.asking_links == Some(ticket) => group.on_links(node, response)?,
+                source => source.on_response(now, ticket, response)?,
+            },
         };
+        // Earlier answers say nothing about a new failure.
+        if update.resync == Some(ResyncCause::Members) {
+            for source in group.members.values_mut() {
+                update.is_status_changed |= source.links.take().is_some();
+                source.asking_links = None;
+            }
+        }
         Some((name, update))
     }
 }
@@ -260,6 +283,26 @@ impl GroupSources {
     /// Returns whether a member has reported a later epoch than that of the list.
     fn is_outdated(&self) -> bool {
         self.members.values().any(|source| source.failures == 0 && source.epoch > self.epoch)
+    }
+
+    /// Returns whether no responding member has a link to `node`, which therefore cannot complete a round.
+    fn is_isolated(&self, node: &NodeId) -> bool {
+        let mut responding = self.members.values().filter(|source| source.failures == 0);
+        responding.all(|source| source.links.as_ref().is_some_and(|it| it.unlinked.contains(node)))
+    }
+
+    fn on_links(&mut self, node: NodeId, response: Option<FeedResponse>) -> Option<SourceUpdate> {
+        let links = match response {
+            Some(FeedResponse::Links(links)) => Some(links),
+            _ => None,
+        };
+        let source = self.members.get_mut(&node)?;
+        let is_changed = source.links != links;
+        (source.links, source.asking_links) = (links, None);
+        let mut failing = self.members.iter().filter(|(_, source)| source.failures > 0);
+        let resync = (is_changed && failing.any(|(node, _)| self.is_isolated(node)))
+            .then_some(ResyncCause::Isolation);
+        Some(SourceUpdate { resync, is_status_changed: is_changed, ..SourceUpdate::default() })
     }
 
     fn needs_listing(&self) -> bool {
@@ -317,6 +360,8 @@ impl Source {
             retry_at: MonotonicUs(0),
             is_in_doubt: false,
             period: None,
+            links: None,
+            asking_links: None,
         }
     }
 

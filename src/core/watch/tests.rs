@@ -99,6 +99,7 @@ impl Harness {
             name: "g".into(),
             epoch: 1,
             members,
+            links: Default::default(),
         })));
         harness
     }
@@ -152,7 +153,7 @@ impl Harness {
             }
             WatcherEffect::Read { ticket, id } => {
                 let object = self.store.get(&id).and_then(|value| value.live(wall)).cloned();
-                let found = FoundObject { object, home: Some("g".into()) };
+                let found = FoundObject { object, live: None, home: Some("g".into()) };
                 match &mut self.held_reads {
                     Some(held) => held.push((ticket, found)),
                     None => return vec![WatcherEvent::Read { ticket, found: Some(found) }],
@@ -527,6 +528,7 @@ fn resumed_watch_gets_what_it_missed_or_a_gap_once_the_feed_has_forgotten() {
         h.put("c", 3.0);
         let mut events = h.start(WatchSpec { resume: h.token.clone(), ..WatchSpec::prefix("") });
         events.extend(h.wait(5_000));
+        assert_eq!(events.last().unwrap(), "SnapshotEnd");
         events.sort();
         assert_eq!(events, expected);
     }

@@ -458,7 +458,15 @@ impl FollowedObject {
             (None, Some(_)) | (Some(_), None) if self.read.is_overtaken => return false,
             // Without a report in between, the read stands even if it is older: the network has
             // lost writes with a group, or resolved a fork.
-            (Some(new), _) => self.set_chosen(new),
+            (Some(new), old) => {
+                // Later moves are reported. The position has no feed, so it is rewound unless it is persisted in time.
+                let live = found.live.filter(|_| old.is_none());
+                self.set_chosen(new);
+                if let Some((spot, version)) = live {
+                    let (period, received_at) = (started, now.monotonic);
+                    self.set_live(LivePosition { spot, version, period, received_at });
+                }
+            }
             (None, old) => {
                 let expiry = old.as_ref().and_then(|old| old.expires_at);
                 let has_expired = expiry.is_some_and(|at| at.is_over(now.wall));

@@ -43,7 +43,7 @@ pub(crate) struct FenceWatches {
 impl FenceWatches {
     /// Returns the paths, and the spec of their watcher for `supervisor`.
     pub fn new(supervisor: &str, storage: &Storage, map: &Arc<WorldMap>) -> (Self, ChildSpec) {
-        let sources = GroupSources::new(storage, Arc::clone(map), true);
+        let sources = GroupSources::new(storage, Arc::clone(map), None);
         let args = WatcherArgs {
             options: OPTIONS,
             view: Arc::clone(&storage.reads.view),

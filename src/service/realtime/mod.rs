@@ -25,6 +25,7 @@ use nomad_actors::{
     watcher::{WatcherActor, WatcherArgs},
 };
 use nomad_core::{
+    feed::FeedOptions,
     live::{LiveOptions, LiveStats},
     watch::{WatcherOptions, WatcherStats},
 };
@@ -71,11 +72,12 @@ impl Realtime {
             worker::<LivePositionsActor>(system, "live_positions", supervisor, args);
         let watcher_stats: Arc<[Arc<StatusCell<_>>]> =
             (0..watcher_count.max(1)).map(|_| Arc::default()).collect();
+        let moving_ms = FeedOptions::new(live_options.tick_us, live_options.persist_us).moving_ms;
         let watcher = |(number, own)| {
             let args = WatcherArgs {
                 options: watcher_options,
                 view: Arc::clone(view),
-                sources: Arc::new(GroupSources::new(storage, Arc::clone(map), false)),
+                sources: Arc::new(GroupSources::new(storage, Arc::clone(map), Some(moving_ms))),
                 status_cell: Arc::clone(own),
                 others: watcher_stats.iter().filter(|it| !Arc::ptr_eq(it, own)).cloned().collect(),
             };

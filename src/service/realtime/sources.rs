@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::BoxFuture};
 
-use crate::{ReadPath, Storage, WorldMap, WritePath};
+use crate::{Provenance, ReadPath, Storage, WorldMap, WritePath};
 use nomad_actors::{
     handles::change_feed::{ChangeFeed, ask_member},
     messages::feed::FEED_TIMEOUT,
@@ -13,7 +13,13 @@ use nomad_actors::{
 use nomad_core::{
     feed::{FeedRequest, FeedResponse, ScopeRange},
     home::{GroupName, remote_groups::Contact},
-    model::object::ObjectId,
+    model::{
+        hlc,
+        object::{Object, ObjectId, Version},
+        position::Spot,
+        time::UnixMs,
+        wire::Feature,
+    },
     order::Dependency,
     read::{
         group_read::{GroupReadRequest, GroupReadResponse},
@@ -38,12 +44,13 @@ struct Paths {
     feed: ChangeFeed,
     map: Arc<WorldMap>,
     from: Arc<str>,
-    /// Whether only values matter, so that a listing can confirm an object without a read.
-    ignores_positions: bool,
+    /// See [`FeedOptions::moving_ms`](nomad_core::feed::FeedOptions::moving_ms). `None` if only values matter, so that
+    /// a listing can confirm an object without a read.
+    moving_ms: Option<u64>,
 }
 
 impl GroupSources {
-    pub fn new(storage: &Storage, map: Arc<WorldMap>, ignores_positions: bool) -> Self {
+    pub fn new(storage: &Storage, map: Arc<WorldMap>, moving_ms: Option<u64>) -> Self {
         let (reads, writes) = (storage.reads.clone(), storage.writes.clone());
         Self(Arc::new(Paths {
             reads,
@@ -51,7 +58,7 @@ impl GroupSources {
             feed: storage.feed.clone(),
             map,
             from: "watcher".into(),
-            ignores_positions,
+            moving_ms,
         }))
     }
 }
@@ -108,8 +115,9 @@ impl WatchSources for GroupSources {
         let found = async move {
             let read = paths.reads.read_safe(&paths.from, paths.context(READ_TIMEOUT), &id).await;
             let (object, provenance) = read.ok()?;
+            let live = paths.live_position(object.as_ref(), provenance.as_ref()).await;
             let home = provenance.map_or_else(|| paths.own_group(), |provenance| provenance.home);
-            Some(FoundObject { object, home })
+            Some(FoundObject { object, live, home })
         };
         found.boxed()
     }
@@ -153,12 +161,29 @@ impl Paths {
         RequestContext { deadline, ..self.reads.system.new_context() }
     }
 
+    /// Returns the newest position of an object that may be moving. The first of its live moves was persisted at once.
+    async fn live_position(
+        &self,
+        object: Option<&Object>,
+        provenance: Option<&Provenance>,
+    ) -> Option<(Spot, Version)> {
+        let (object, moving_ms) = object.zip(self.moving_ms)?;
+        let since = UnixMs(self.reads.system.clock.wall().0.saturating_sub(moving_ms));
+        object.position.as_ref().filter(|it| hlc::is_live_since(it.version, since))?;
+        let mut copy = object.clone();
+        self.reads.add_live_position(self.context(READ_TIMEOUT), &mut copy, provenance).await;
+        copy.position.and_then(|it| Some((it.spot?, it.version)))
+    }
+
     async fn ask(
         &self,
         group: &GroupName,
         member: Option<Contact>,
         request: FeedRequest,
     ) -> Option<FeedResponse> {
+        if request == FeedRequest::Links && self.map.support_of(Feature::FeedLinks) != Some(true) {
+            return None;
+        }
         let (cx, this) = (self.context(FEED_TIMEOUT), self.reads.view.load().this.node);
         match (self.is_own(group), member) {
             (true, Some(member)) if member.node != this => {
@@ -229,7 +254,7 @@ impl Paths {
             false => self.writes.homes.remote()?.locations.ask(cx, group, &request).await.ok()?,
         };
         let GroupReadResponse::Quorum(page) = response else { return None };
-        let versions = |version| self.ignores_positions.then_some((version, Default::default()));
+        let versions = |version| self.moving_ms.is_none().then_some((version, Default::default()));
         let found = page.found.into_iter().map(|meta| (meta.id, versions(meta.version)));
         let objects = found.chain(page.unresolved.into_iter().map(|id| (id, None))).collect();
         Some(ScopePage { objects, next: page.next })

@@ -119,8 +119,11 @@ async fn interrupted_watch_prints_token_that_resumes_it() {
     command("delete token:a", &node).ok().await;
     let resume = |prefix| command(&format!("watch --prefix {prefix} --resume {token}"), &node);
     let mut watch = Running::start(resume("token:"));
-    assert_eq!(watch.line().await, "snapshotEnd");
-    while watch.line().await != "delete  token:a" {}
+    let mut missed = Vec::new();
+    while missed.last().is_none_or(|line| line != "snapshotEnd") {
+        missed.push(watch.line().await);
+    }
+    assert!(missed.iter().any(|line| line == "delete  token:a"), "{missed:?}");
     assert_mentions(&resume("other:").fails(1).await, "token");
 }
 

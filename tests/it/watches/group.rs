@@ -292,7 +292,25 @@ async fn live_move_of_unknown_or_deleted_object_is_refused_per_item() {
 }
 
 #[tokio::test]
-async fn killed_member_degrades_watch_and_its_live_moves_end_at_persisted_position() {
+async fn initial_state_has_a_live_position_that_is_not_yet_persisted() {
+    let cluster = start_group().await;
+    let http = cluster.node(0).http();
+    create(&http, "walker", (1.0, 1.0)).await;
+    let mut mover = Mover::connect(&cluster.node(0).storage).await.unwrap();
+    eventually("the first move is persisted", CONVERGE_TIMEOUT, async || {
+        mover.move_to("walker", (2.0, 1.0)).await;
+        persisted_position(&http, "walker").await.filter(|at| *at == (2.0, 1.0))
+    })
+    .await;
+    mover.move_to("walker", (8.0, 1.0)).await;
+    let start = on_prefix("");
+    let mut watcher = Watcher::resume(&cluster.node(0).storage, start, Mirror::default()).await;
+    watcher.until("the walker", |mirror| mirror.position("walker").is_some()).await;
+    assert_eq!(watcher.mirror.position("walker"), Some((8.0, 1.0)));
+}
+
+#[tokio::test]
+async fn watch_recovers_without_a_killed_member_whose_live_moves_end_at_persisted_position() {
     let mut cluster = start_group().await;
     let http = cluster.node(0).http();
     for id in ["resting", "moving"] {
@@ -321,10 +339,6 @@ async fn killed_member_degrades_watch_and_its_live_moves_end_at_persisted_positi
     .await;
     cluster.kill_9(2);
 
-    let member = format!("{}/{}", cluster.view(0).await.unwrap().group, cluster.id(2));
-    for watcher in [&mut all, &mut area] {
-        watcher.until("degraded", |mirror| mirror.missing == [member.as_str()]).await;
-    }
     create(&cluster.node(1).http(), "meanwhile", (9.0, 9.0)).await;
     let agree = async |all: &mut Watcher, area: &mut Watcher| {
         let Some(persisted) = persisted_position(&http, "moving").await else { return false };
@@ -339,10 +353,16 @@ async fn killed_member_degrades_watch_and_its_live_moves_end_at_persisted_positi
     let what = "the watchers agree with a safe read";
     eventually(what, CONVERGE_TIMEOUT, async || agree(&mut all, &mut area).await.then_some(()))
         .await;
+    for watcher in [&mut all, &mut area] {
+        watcher.until("current without the member", |mirror| mirror.missing.is_empty()).await;
+    }
 
     cluster.start([2]).await;
+    create(&cluster.node(2).http(), "afterwards", (9.0, 9.0)).await;
     for watcher in [&mut all, &mut area] {
-        watcher.until("recovered", |mirror| mirror.missing.is_empty()).await;
+        let is_followed =
+            |it: &Mirror| it.missing.is_empty() && it.position("afterwards").is_some();
+        watcher.until("a change through the member", is_followed).await;
     }
     eventually(what, CONVERGE_TIMEOUT, async || agree(&mut all, &mut area).await.then_some(()))
         .await;

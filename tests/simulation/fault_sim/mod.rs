@@ -15,6 +15,7 @@ mod heartbeats;
 mod history;
 mod history_searches;
 mod injector;
+mod isolated_member;
 mod join;
 mod leaving_reads;
 mod losses;

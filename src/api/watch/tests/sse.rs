@@ -86,8 +86,8 @@ async fn last_event_id_resumes_and_overrides_token() {
     let (by_query, by_header) = (format!("prefix=p&token={token}"), [("last-event-id", &*token)]);
     for (query, headers) in [(&*by_query, &[][..]), ("prefix=p&token=old", &by_header[..])] {
         let mut resumed = fixture.sse(query, headers).await;
-        resumed.expect("snapshotEnd").await;
         assert_eq!(resumed.expect("delete").await["id"], "p1");
+        resumed.expect("snapshotEnd").await;
     }
 
     let garbled = token.get(..token.len() / 2).unwrap();

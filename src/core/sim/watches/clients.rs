@@ -293,6 +293,10 @@ impl World {
             stored.iter().map(|it| (it.id.clone(), WatchedObject::of(it.clone(), true))).collect();
         let at = |id: &ObjectId| Some(stored.get(id)?.spot.as_ref()?.at);
         for (c, client) in self.clients.iter().enumerate() {
+            let may_be_degraded = client.connection.is_some_and(|(n, _)| self.may_be_degraded(n));
+            if client.is_degraded && may_be_degraded {
+                continue;
+            }
             assert!(client.has_snapshot && !client.is_degraded, "client {c} has not recovered");
             for id in &self.ids {
                 let spec = &client.spec;

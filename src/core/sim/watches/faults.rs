@@ -61,21 +61,27 @@ impl World {
             self.run(250 * MS);
         }
         assert!(self.transferring.is_empty(), "transfers have not ended");
+        // The reads would report what the member has written to only one other replica.
+        if self.faulty_member.is_some() {
+            self.check_clients(&self.chosen_objects());
+        }
         // A safe read may complete a minority's proposal, which the watches must then show.
-        let mut objects = self.read_all();
+        self.read_all();
         self.run(2 * S);
-        objects.retain(|object| !object.is_expired(self.wall()));
-        self.check_clients(&objects);
+        self.check_clients(&self.chosen_objects());
     }
 
-    /// Runs a round for every object at its home, and returns the chosen ones.
-    fn read_all(&mut self) -> Vec<Object> {
+    fn chosen_objects(&self) -> Vec<Object> {
+        self.ids.iter().filter_map(|id| self.chosen_value(id).live(self.wall()).cloned()).collect()
+    }
+
+    /// Runs a round for every object at its home.
+    fn read_all(&mut self) {
         for id in self.ids.clone() {
             let n = self.some_member(self.homes[&id]);
             self.execute(n, n, &id, RegisterOp::Read, Purpose::Client);
         }
         self.run(2 * S);
-        self.ids.iter().filter_map(|id| self.chosen_value(id).object().cloned()).collect()
     }
 
     /// Returns the value of the highest ballot that a majority of the home has accepted.
@@ -91,7 +97,7 @@ impl World {
         self.nodes[n].process.is_some().then_some(n)
     }
 
-    fn change_something(&mut self) {
+    pub(super) fn change_something(&mut self) {
         let (Some(n), id, at) = (self.some_running(), self.some_id(), self.point()) else { return };
         let spot = Some(Spot::of(at));
         let operation = match self.rng.random_range(0..20) {
@@ -109,8 +115,11 @@ impl World {
             }
             6..8 => RegisterOp::Change(Change::Delete { condition: Condition::Any }),
             8 => [RegisterOp::Repair, RegisterOp::Expire][self.rng.random_range(0..2)].clone(),
-            9..11 => return self.transfer(&id),
-            11..17 if self.plan.has_live_moves => return self.move_live(n, &id, &Spot::of(at)),
+            9..11 if self.faulty_member.is_none() => return self.transfer(&id),
+            // A member that cannot persist its live moves still reports them.
+            11..17 if self.plan.has_live_moves && self.faulty_member != Some(n) => {
+                return self.move_live(n, &id, &Spot::of(at));
+            }
             _ => {
                 let spot = spot.filter(|_| self.rng.random_bool(0.9));
                 RegisterOp::Change(fixtures::move_to(spot))
@@ -179,6 +188,7 @@ impl World {
             }
         }
         self.count("partitions");
+        self.update_links();
         self.schedule(duration_us, n, None, SimEvent::Heal);
     }
 

@@ -7,6 +7,7 @@
 
 mod clients;
 mod faults;
+mod links;
 mod node;
 mod requests;
 mod tests;
@@ -50,6 +51,10 @@ pub struct PlantedBugs {
     pub evicts_silently: bool,
     /// Rounds with an unknown outcome are not resolved.
     pub ignores_unknown: bool,
+    /// A feed reports that its node has no link.
+    pub denies_links: bool,
+    /// A feed does not count its node's links.
+    pub forgets_links: bool,
 }
 
 /// The parameters of a run, drawn from its seed.
@@ -62,6 +67,9 @@ struct Plan {
     /// Whether objects move in mode live too.
     has_live_moves: bool,
     fault_interval_us: u64,
+    /// Whether a cut closes a link, feeds name their links, and reads find live positions. Otherwise a message may
+    /// outlast a cut, and no member counts as isolated.
+    has_links: bool,
 }
 
 #[derive(Debug)]
@@ -109,6 +117,8 @@ struct World {
     nodes: Vec<Node>,
     groups: Vec<Group>,
     cuts: Cuts,
+    /// The member whose fault outlasts the run.
+    faulty_member: Option<usize>,
     ids: Vec<ObjectId>,
     /// Each object's home, as the directory has it.
     homes: BTreeMap<ObjectId, usize>,
@@ -140,6 +150,7 @@ impl World {
             batch_bytes: [200, 100_000][rng.random_range(0..2)],
             has_live_moves: rng.random_bool(0.5),
             fault_interval_us: [500 * MS, 2 * S, 10 * S][rng.random_range(0..3)],
+            has_links: seed % 4 == 1,
         };
         let sizes: &[usize] = [&[3][..], &[3, 1], &[3, 3], &[1, 3, 1]][rng.random_range(0..4)];
         let (mut nodes, mut groups) = (Vec::new(), Vec::new());
@@ -173,6 +184,7 @@ impl World {
             nodes,
             groups,
             cuts: BTreeSet::new(),
+            faulty_member: None,
             ids,
             homes,
             transferring: BTreeSet::new(),
@@ -253,6 +265,9 @@ impl World {
             delay_us = self.rng.random_range(0..2_500 * MS);
         }
         if self.cuts.contains(&pair(from, to.0)) {
+            if self.plan.has_links {
+                return;
+            }
             let Some(more_us) = delay_across_cut(&mut self.rng) else { return };
             delay_us += more_us;
         }
@@ -303,7 +318,10 @@ impl World {
             }
             SimEvent::Restart => self.start(n),
             SimEvent::Remove => self.remove(n),
-            SimEvent::Heal => self.cuts.retain(|(a, b)| *a != n && *b != n),
+            SimEvent::Heal => {
+                self.cuts.retain(|(a, b)| *a != n && *b != n);
+                self.update_links();
+            }
             SimEvent::Connect(client) => self.connect(client),
         }
     }

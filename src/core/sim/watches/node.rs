@@ -9,7 +9,7 @@ use super::{
     requests::{Origin, Purpose},
 };
 use crate::{
-    feed::{Feed, FeedEffect, FeedEvent, FeedGroup, FeedOptions},
+    feed::{Feed, FeedEffect, FeedEvent, FeedGroup, FeedOptions, MemberLinks},
     home::{HomeEpoch, OwnershipChange, remote_groups::Contact},
     live::{LiveEffect, LiveEvent, LiveOptions, LivePositions},
     model::moves::Move,
@@ -49,6 +49,7 @@ pub struct Process {
     pub feed: Feed,
     pub watcher: Watcher,
     pub live: LivePositions,
+    pub links: MemberLinks,
     tick_at: u64,
     /// The callers of the operations and of the requests to the feed.
     pub operations: BTreeMap<OpId, (Origin, u64)>,
@@ -134,6 +135,7 @@ impl World {
             feed: Feed::new(feed, self.rng.random()),
             watcher,
             live: LivePositions::new(live, node.id.tag()),
+            links: MemberLinks::default(),
             tick_at: u64::MAX,
             operations: BTreeMap::new(),
             asks: BTreeMap::new(),
@@ -143,6 +145,7 @@ impl World {
         self.trace(n, || "starts".into());
         self.step_registers(n, RegisterEvent::Configured { chain });
         self.report_group(n);
+        self.update_links();
     }
 
     /// Kills a process. Some of its oldest disk jobs complete.
@@ -154,13 +157,21 @@ impl World {
         (self.nodes[n].process, self.nodes[n].crashed_at) = (None, self.now);
         self.count("crashes");
         self.disconnect_all(n);
+        self.update_links();
     }
 
     pub(super) fn report_group(&mut self, n: usize) {
+        let mut links = self.process(n).links.clone();
+        if self.bugs.denies_links {
+            links.unlinked = self.nodes.iter().map(|node| node.id).collect();
+        }
+        if self.bugs.forgets_links {
+            links.opened = 0;
+        }
         let group = &self.groups[self.nodes[n].group];
         let contact = |n: &usize| Contact { node: self.nodes[*n].id, peer: String::new() };
         let members = group.members.iter().map(contact).collect();
-        let group = FeedGroup { name: group.name.clone(), epoch: group.epoch, members };
+        let group = FeedGroup { name: group.name.clone(), epoch: group.epoch, members, links };
         self.step_feed(n, FeedEvent::Group(Some(group)));
     }
 
@@ -223,7 +234,9 @@ impl World {
     pub(super) fn on_register_message(&mut self, n: usize, from: Origin, message: RegisterMessage) {
         // A link does not outlast its process for long.
         let sender = &self.nodes[from.0];
+        let links = self.nodes[n].process.as_ref().map(|process| &process.links);
         if sender.generation == from.1
+            && links.is_some_and(|links| !links.unlinked.contains(&sender.id))
             && (sender.process.is_some() || self.now < sender.crashed_at + 80 * MS)
         {
             let (from, trace) = (sender.id, TraceContext::default());

@@ -1,13 +1,19 @@
 //! Requests between simulated nodes: to feeds, safe queries, and operations at an object's home.
 
-use rand::RngExt as _;
+use rand::{RngExt as _, seq::IteratorRandom as _};
 
 use super::{MS, S, SimEvent, World};
 use crate::{
     feed::{FeedEvent, FeedRequest, ScopeRange},
     home::{GroupName, HomeEpoch, OwnershipChange, OwnershipPhase, remote_groups::Contact},
     live::{LiveEvent, PersistOutcome},
-    model::{change::WriteRefusal, object::ObjectId, time::MonotonicUs, trace::TraceContext},
+    model::{
+        change::WriteRefusal,
+        object::{Object, ObjectId, Version},
+        position::Spot,
+        time::MonotonicUs,
+        trace::TraceContext,
+    },
     register::{RegisterEvent, RegisterOp, RegisterOutcome},
     spatial::PlacedObject,
     state_machine::Ticket,
@@ -49,7 +55,9 @@ impl World {
         let mut members = self.groups[group].members.clone();
         let first = self.rng.random_range(0..members.len());
         members.rotate_left(first);
-        members.iter().copied().find(|n| self.nodes[*n].process.is_some()).unwrap_or(members[0])
+        let is_running =
+            |n: &usize| self.nodes[*n].process.is_some() && self.faulty_member != Some(*n);
+        members.iter().copied().find(is_running).unwrap_or(members[0])
     }
 
     /// Sends a request. A node that is down refuses the connection at once.
@@ -66,6 +74,9 @@ impl World {
         (group, member): (&GroupName, Option<Contact>),
         request: FeedRequest,
     ) {
+        if request == FeedRequest::Links && !self.plan.has_links {
+            return;
+        }
         let to = match member {
             Some(member) => self.nodes.iter().position(|node| node.id == member.node).unwrap(),
             None => self.some_member(self.group_named(group)),
@@ -179,7 +190,8 @@ impl World {
             (Purpose::Read(ticket), outcome) => {
                 let found = match outcome {
                     Some(RegisterOutcome::Read(object)) => {
-                        Some(FoundObject { object, home: Some(home) })
+                        let live = object.as_ref().and_then(|it| self.some_live_position(it));
+                        Some(FoundObject { object, live, home: Some(home) })
                     }
                     _ => None,
                 };
@@ -241,6 +253,15 @@ impl World {
                 drop(self.stalled_transfers.insert(id, purpose))
             }
         }
+    }
+
+    /// Returns a live position that a replica may have of a moving object. It may be outdated, or lost in a crash.
+    fn some_live_position(&mut self, object: &Object) -> Option<(Spot, Version)> {
+        let stored = object.position.as_ref().filter(|it| self.plan.has_links && it.is_live())?;
+        let newer = self.live.iter().filter(|(id, it)| *id == object.id && *it > stored.version);
+        let key = newer.choose(&mut self.rng)?.clone();
+        self.count("live positions in reads");
+        Some((self.positions[&key].clone()?, key.1))
     }
 
     /// Runs the next step of a transfer on a member of the group that it belongs to.

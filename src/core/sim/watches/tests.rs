@@ -16,6 +16,9 @@ fn run(seed: u64, bugs: PlantedBugs) -> Counts {
     let mut world = World::new(seed, bugs);
     world.run_with_faults();
     world.come_to_rest();
+    if world.plan.has_links {
+        world.outlast_fault();
+    }
     if seed.is_multiple_of(4) {
         world.check_release();
     }
@@ -39,6 +42,7 @@ fn assert_seeds_pass(part: u64) {
         "resumptions",
         "stalls",
         "degradations",
+        "live positions in reads",
     ];
     assert_occurred(&sums, &kinds);
 }
@@ -63,5 +67,8 @@ cases! {
     fn detects_eviction_without_gap: assert_detected(202, DIFFERS, |bugs| bugs.evicts_silently = true);
     fn detects_exit_on_change_of_home: assert_detected(7, "is reported as gone", |bugs| bugs.watcher.exits_on_transfer = true);
     fn detects_lost_live_position_that_stays: assert_detected(188, DIFFERS, |bugs| bugs.watcher.never_rewinds = true);
-    fn detects_resumption_without_history: assert_detected(11, DIFFERS, |bugs| bugs.watcher.resumes_blindly = true);
+    fn detects_resumption_without_history: assert_detected(25, DIFFERS, |bugs| bugs.watcher.resumes_blindly = true);
+    fn detects_isolation_without_resynchronisation: assert_detected(69, DIFFERS, |bugs| bugs.watcher.ignores_isolation = true);
+    fn detects_linked_member_that_counts_as_isolated: assert_detected(281, DIFFERS, |bugs| bugs.denies_links = true);
+    fn detects_link_between_two_requests: assert_detected(37, DIFFERS, |bugs| bugs.forgets_links = true);
 }
