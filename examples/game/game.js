@@ -1,10 +1,10 @@
 // A multiplayer game without a game server. `nomad dev --demo` serves it and prints its address.
-// Each player is an object. It sends its position on a stream, and has a view of its surroundings.
+// Each player is an object. It holds that object, sends its position on a stream, and has a view of its surroundings.
 //
-// The nodes enforce two rules: the speed limit of the player's token, and that only one player takes a coin. They do not check
-// that the player is at the coin, or that its score is earned: where that matters, a server must run the transaction.
+// The nodes enforce the speed and the reach of the player's token, and that only one player takes a coin. They do not check
+// that a score is earned: where that matters, a server must run the transaction.
 
-import { TTL_S, join } from "./lobby.js";
+import { join } from "./lobby.js";
 import { NotFound, PreconditionFailed, Unauthenticated } from "./nomad-store.js"; // The npm package, as one file.
 
 /** @typedef {{x: number, y: number}} Point */
@@ -12,7 +12,8 @@ import { NotFound, PreconditionFailed, Unauthenticated } from "./nomad-store.js"
 const canvas = /** @type {HTMLCanvasElement} */ (document.querySelector("canvas"));
 const pen = /** @type {CanvasRenderingContext2D} */ (canvas.getContext("2d"));
 const status = /** @type {HTMLElement} */ (document.querySelector("[role=status]"));
-const [board, notice] = /** @type {[HTMLElement, HTMLElement]} */ (["#scores", "#notice"].map((name) => document.querySelector(name)));
+const [board, notice, chat] = /** @type {[HTMLElement, HTMLElement, HTMLElement]} */ (["#scores", "#notice", "#chat"].map((name) => document.querySelector(name)));
+const input = /** @type {HTMLInputElement} */ (document.querySelector("input"));
 
 /** Shows why the game has stopped. If the node wants another token, asks for it. @param {ErrorEvent} event */
 function onFailure(event) {
@@ -35,9 +36,17 @@ const SIGHT = Math.min(width * UNIT.x / 5, ...limits("within:")), REACH = SIGHT 
 const SPEED = 0.95 * (limits("speed:")[0] ?? width * UNIT.x / 12); // per second
 const CHEAT_FACTOR = 5;
 const SEND_PAUSE_MS = 50;
+const GRACE_MS = 5000;
+const MESSAGE_TTL_S = 10;
 const HALF = canvas.width / 2, SCALE = HALF / SIGHT; // in pixels
 
-const [others, scores, moves] = await Promise.all([store.view({ area: { around: id, radius: SIGHT } }), store.view({ prefix: "score:", values: true }), store.positions()]);
+const area = { around: id, radius: SIGHT };
+const [others, messages, scores, moves, presence] = await Promise.all([
+  store.view({ area }), store.view({ area, prefix: "chat:", values: true }), store.view({ prefix: "score:", values: true }), store.positions(),
+  // The nodes remove the player and its score soon after this page is gone, even if it crashes.
+  store.hold(id, { graceMs: GRACE_MS }), store.hold(`score:${name}`, { graceMs: GRACE_MS }),
+]);
+void presence.ended.then((error) => notice.textContent = `You have left the game; reload the page. ${error?.message ?? ""}`);
 /** The coins that this player has just tried to take. */
 const claimed = new Set();
 let hasMoved = false;
@@ -58,13 +67,19 @@ canvas.onpointerdown = canvas.onpointermove = canvas.onpointerup = canvas.onpoin
 async function take(coin) {
   claimed.add(coin);
   try {
-    await store.transaction([{ op: "delete", id: coin, mustExist: true }, { op: "increment", id: `score:${name}`, ttl: TTL_S }]);
+    await store.transaction([{ op: "delete", id: coin, mustExist: true }, { op: "increment", id: `score:${name}` }]);
     notice.textContent = `You took ${coin}.`;
   } catch (error) {
-    notice.textContent = error instanceof NotFound || error instanceof PreconditionFailed ? `Another player took ${coin} first.` : `${error}`;
+    notice.textContent = error instanceof NotFound || error instanceof PreconditionFailed ? `${coin} is gone, or out of reach.` : `${error}`;
   }
   setTimeout(() => claimed.delete(coin), 3000);
 }
+
+// A message is a short-lived object where its speaker stands, so the players in sight have it in their views.
+input.onchange = () => {
+  store.put(`chat:${name}:${Date.now()}`, input.value, { position: me, ttl: MESSAGE_TTL_S }).catch((error) => notice.textContent = `${error}`);
+  input.value = "";
+};
 
 /** Sends the position. A refusal names the position that the player has, and the player continues from there. */
 async function sendPosition() {
@@ -104,6 +119,7 @@ function showTexts() {
   const rivals = [...scores].map(([score, entry]) => ({ player: score.replace("score:", ""), coins: Number(entry.text()) })).filter(({ player }) => player !== name);
   const best = rivals.sort((a, b) => b.coins - a.coins).slice(0, 3).map(({ player, coins }) => ` · ${player}: ${coins}`);
   show(board, `Your score: ${scores.get(`score:${name}`)?.text() ?? 0}${best.join("")}`);
+  show(chat, [...messages].slice(-3).map(([message, entry]) => `${message.split(":")[1]}: ${entry.text().slice(0, input.maxLength)}`).join(" · "));
 }
 
 /** @param {number} last the time of the previous frame @param {number} now */

@@ -2,12 +2,12 @@
 // of that. The demo gives full access to requests without a token, so here the page plays that part too.
 //
 // Outside the demo, one token does everything, and so cannot have a speed limit. Give it as `#token=…`, or when the page asks:
-//   nomad token create ada --grant 'write,move,delete:player:{sub} write:score:{sub} write,delete:coin:* read:*'
+//   nomad token create ada --grant 'write,move,hold:player:{sub} write,hold:score:{sub} write:chat:{sub}:* write,delete:coin:* read:*'
 
 import { Client } from "./nomad-store.js"; // The npm package, as one file.
 
-/** A browser runs the timers of a hidden tab as rarely as once a minute. */
-export const TTL_S = 90;
+/** The life of a coin, and of a player whose page never holds it. */
+const TTL_S = 90;
 const COINS = 60;
 const SCATTER_MS = 5000;
 
@@ -46,10 +46,8 @@ export async function join() {
   const { token, arena } = isDemo ? await (await fetch(`players/${name}`, { method: "POST" })).json() : { arena: world };
   const id = `player:${name}`, start = somewhere(arena, 0.1);
   await server.put(id, { gold: 0 }, { position: start, ttl: TTL_S, mode: "safe" });
+  await server.increment(`score:${name}`, { by: 0, ttl: TTL_S });
   await scatterCoins(server, arena);
-  // If the tab crashes, the player expires.
-  setInterval(() => server.batch([id, `score:${name}`].map((own) => ({ op: "touch", id: own, ttl: TTL_S }))).catch(console.info), TTL_S * 1000 / 4);
   setInterval(() => scatterCoins(server, arena).catch(console.info), SCATTER_MS);
-  onpagehide = () => void server.delete(id);
   return { store: token ? new Client(location.origin, { token }) : server, name, arena, start, isEarth: world.kind === "earth" };
 }

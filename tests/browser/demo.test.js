@@ -65,6 +65,9 @@ test("two tabs of the game see each other and the walkers", async (t) => {
   };
   const [[first, firstId], [second, secondId]] = [await join(), await join()];
   await drawn(first, secondId);
+  await first.fill("input", "<b>hello</b>");
+  await first.press("input", "Enter");
+  await shows(second, "#chat", `${firstId.replace("player:", "")}: <b>hello</b>`);
   const start = await drawn(second, firstId);
   // A step of five frames, which is too short to leave the other's sight.
   await first.evaluate(async () => {
@@ -157,8 +160,7 @@ test("a click kills the node that serves the map and a game, and another restart
   await shows(page, "#events", "node-0 was killed");
   await shows(page, "#events", /the map continues through node-[1-8]/);
   await shows(page, "#events", /node-[36] is the new super-peer/);
-  await shows(page, "#status", "degraded");
-  await shows(page, "#trouble", "node-0");
+  await shows(page, "#status", "live");
   await assert.rejects(fetch(`${demo.origin}/healthz`));
   assert.deepEqual(errors, [], "only a graceful stop announces the end of a watch");
 
@@ -175,7 +177,6 @@ test("a click kills the node that serves the map and a game, and another restart
   await shows(page, ".node.killed", "node-0");
   await page.mouse.click(x, y - LABEL_OFFSET_PX);
   await shows(page, "#events", "node-0 was restarted");
-  await shows(page, "#events", "the watch has recovered");
   await shows(page, "#status", "live");
   await shows(page, ".node.alive", "node-0");
 });
@@ -187,8 +188,11 @@ test("a group whose nodes are all killed is hatched until they are back", async 
   await page.waitForFunction(() => window.frame.hatchings === 1);
   await page.reload();
   await drawn(page, "does not respond");
+  await shows(page, "#status", "degraded");
+  await shows(page, "#trouble", /Changes from .* may be late/);
   for (const name of names) await page.locator(".node.killed", { hasText: name }).click();
   await page.waitForFunction(() => window.frame.hatchings === 0);
+  await shows(page, "#events", "the watch has recovered");
   await shows(page, "#status", "live");
   await shows(page, "#summary", "300 objects in view");
 });

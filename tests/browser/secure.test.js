@@ -61,7 +61,7 @@ test("a token in the fragment leaves the address, and its bound limits the map",
 });
 
 test("the game asks for a token, and plays as its subject", async (t) => {
-  const token = await node.run("token", "create", "bob", "--grant", "write,move,delete:player:{sub} read:* within:1.5:player:{sub}");
+  const token = await node.run("token", "create", "bob", "--grant", "write,move,hold:player:{sub} write,hold:score:{sub} read:* within:1.5:player:{sub}");
   const prepare = async (tab) => {
     tab.once("dialog", (dialog) => dialog.accept(token));
     // Only the demo serves the game. This stands in for a proxy in front of the node.
