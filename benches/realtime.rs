@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
 use live::{
     bystanders::{IdleWatches, StalledWatchers},
-    crowd::Crowd,
+    crowd::{Crowd, measure_at_rest},
     flood::{BATCH_SIZE, Flood, Protocol},
     node_player::NodePlayer,
     redis_player::RedisPlayer,
@@ -43,9 +43,13 @@ const WARM_UP: Duration = Duration::from_secs(2);
 const COOLDOWN: Duration = Duration::from_secs(2);
 
 /// The rows, and the measurements that each needs.
-const ROWS: [(&str, &[Case]); 5] = [
+const ROWS: [(&str, &[Case]); 6] = [
     ("moves", &[Case::NodeStream, Case::RedisPipeline, Case::RedisBatches]),
     ("players", &[Case::GroupPlayers, Case::RedisPlayers]),
+    (
+        "held",
+        &[Case::GroupPlayers, Case::GroupPlayersHeld, Case::GroupResting, Case::GroupRestingHeld],
+    ),
     ("idle-stream", &[Case::NodeStream, Case::NodeStreamIdle]),
     ("idle-group", &[Case::GroupPlayers, Case::GroupPlayersIdle]),
     ("stalled", &[Case::GroupPlayers, Case::GroupPlayersStalled]),
@@ -187,13 +191,29 @@ impl Bench {
         fill(&first.storage, self.report.players, start_position).await?;
         group.wait_until_drained().await?;
         for round in 0..self.report.rounds {
-            for system in self.turn(round, &[Case::GroupPlayers, Case::RedisPlayers]) {
-                if system == Case::GroupPlayers {
+            let cases = [
+                Case::GroupPlayers,
+                Case::GroupPlayersHeld,
+                Case::GroupResting,
+                Case::GroupRestingHeld,
+                Case::RedisPlayers,
+            ];
+            for case in self.turn(round, &cases) {
+                if case == Case::GroupPlayers {
                     self.measure_group(round, &group).await?;
                     sleep(COOLDOWN).await;
-                } else {
+                } else if case == Case::RedisPlayers {
                     let result = timeout(self.limit(), self.measure_redis(&redis)).await;
-                    self.record(system, result.context("no result in time").flatten());
+                    self.record(case, result.context("no result in time").flatten());
+                } else {
+                    let result = timeout(self.limit(), self.measure_holds(case, &group)).await;
+                    self.record(case, result.context("no result in time").flatten());
+                    sleep(COOLDOWN).await;
+                    if case != Case::GroupResting {
+                        // The players have expired with their streams.
+                        fill(&first.storage, self.report.players, start_position).await?;
+                        group.wait_until_drained().await?;
+                    }
                 }
             }
         }
@@ -210,18 +230,37 @@ impl Bench {
         crowd.measure(self.duration).await
     }
 
+    async fn connect(&self, group: &Nodes) -> Result<Vec<NodePlayer>> {
+        let Report { players: count, transport, .. } = self.report;
+        let (mut players, radius) = (Vec::new(), view_radius(count));
+        for (number, node) in (0..count).zip(group.nodes.iter().cycle()) {
+            players.push(
+                NodePlayer::connect(transport.address(node), transport, number, radius).await?,
+            );
+        }
+        Ok(players)
+    }
+
+    /// By default, it measures for 10 s, in which each hold is renewed once.
+    async fn measure_holds(&self, case: Case, group: &Nodes) -> Result<Sample> {
+        let mut players = self.connect(group).await?;
+        if case != Case::GroupResting {
+            players.iter_mut().for_each(NodePlayer::hold);
+        }
+        if case != Case::GroupPlayersHeld {
+            return measure_at_rest(players, group.pids(), 2 * WARM_UP, 2 * self.duration).await;
+        }
+        let mut crowd = Crowd::start(players, group.pids()).await?;
+        crowd.run_for(WARM_UP).await?;
+        crowd.measure(2 * self.duration).await
+    }
+
     /// Measures one crowd alone, and beside each kind of bystander.
     async fn measure_group(&mut self, round: u32, group: &Nodes) -> Result<()> {
-        let Report { players: count, transport, .. } = self.report;
-        let addresses: Vec<_> = group.nodes.iter().map(|node| transport.address(node)).collect();
-        let connect = async {
-            let (mut players, radius) = (Vec::new(), view_radius(count));
-            for (number, address) in (0..count).zip(addresses.iter().cycle()) {
-                players.push(NodePlayer::connect(address, transport, number, radius).await?);
-            }
-            anyhow::Ok(players)
-        };
-        let players = timeout(self.limit(), connect).await.context("the connections")??;
+        let addresses: Vec<_> =
+            group.nodes.iter().map(|node| self.report.transport.address(node)).collect();
+        let players =
+            timeout(self.limit(), self.connect(group)).await.context("the connections")??;
         let mut crowd = Crowd::start(players, group.pids()).await?;
         // Stalled watchers come before any idle watch, whose freed memory they could reuse.
         let cases = [Case::GroupPlayers, Case::GroupPlayersStalled, Case::GroupPlayersIdle];

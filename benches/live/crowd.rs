@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::{Result, bail, ensure};
+use futures::future::try_join_all;
 use hdrhistogram::Histogram;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use tokio::{
@@ -103,6 +104,34 @@ impl Crowd {
             p99_ms: ms(0.99),
             ..Sample::of_cpu(meter, seconds)?
         })
+    }
+}
+
+/// Measures the CPU time of the servers while the players only receive.
+pub async fn measure_at_rest<P: Player>(
+    players: Vec<P>,
+    pids: Vec<u32>,
+    warm_up: Duration,
+    duration: Duration,
+) -> Result<Sample> {
+    let receiving = try_join_all(players.into_iter().map(receive));
+    let measuring = async {
+        sleep(warm_up).await;
+        let (meter, begin) = (Meter::begin(pids)?, now());
+        sleep(duration).await;
+        Sample::of_cpu(meter, begin.elapsed().as_secs_f64())
+    };
+    tokio::select! {
+        sample = measuring => sample,
+        ended = receiving => ended.and_then(|_| bail!("there are no players")),
+    }
+}
+
+async fn receive(mut player: impl Player) -> Result<()> {
+    loop {
+        player.socket().flush().await?;
+        player.socket().read().await?;
+        player.receive(|_| ())?;
     }
 }
 

@@ -1,6 +1,6 @@
 //! A player at a node: live moves and a watch around its own object, on one stream.
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use prost::Message as _;
 
@@ -14,14 +14,15 @@ use crate::positions::name;
 use nomad::proto::{
     models::Position,
     spatial::{
-        Area, Around, Event, Move, PositionAck, PositionBatch, Start, WatchRequest, area::Shape,
-        event::Kind, watch_request::Request,
+        Area, Around, Event, Hold, HoldStatus, Move, PositionAck, PositionBatch, Start,
+        WatchRequest, area::Shape, event::Kind, watch_request::Request,
     },
 };
 
 /// Field numbers in `WatchResponse`, `Event` and `GameObjectGrpc`.
 const EVENTS: u64 = 1;
 const ACKS: u64 = 3;
+const HOLDS: u64 = 4;
 const KIND: u64 = 1;
 const OBJECT: u64 = 3;
 const POSITION_DETAIL: u64 = 10;
@@ -43,6 +44,12 @@ impl NodePlayer {
         let around = Shape::Around(Around { object_id: name(number), radius });
         stream.queue(&start_request(0, around));
         Ok(Self { stream, id: name(number) })
+    }
+
+    /// Holds the player's object, which then expires with the stream.
+    pub fn hold(&mut self) {
+        let hold = Hold { id: self.id.clone(), grace_ms: Some(0), number: 0 };
+        self.stream.queue(&WatchRequest { request: Some(Request::Hold(hold)) });
     }
 }
 
@@ -72,6 +79,10 @@ impl Player for NodePlayer {
                 match field {
                     (EVENTS, Field::Bytes(event)) => move_time(event)?.map_or((), &mut on_move),
                     (ACKS, Field::Bytes(ack)) => bail!("{:?}", PositionAck::decode(ack)?),
+                    (HOLDS, Field::Bytes(status)) => {
+                        let status = HoldStatus::decode(status)?;
+                        ensure!(status.code.is_empty(), "{status:?}");
+                    }
                     _ => {}
                 }
             }

@@ -45,6 +45,9 @@ pub enum Case {
     RedisPipeline,
     RedisBatches,
     GroupPlayers,
+    GroupPlayersHeld,
+    GroupResting,
+    GroupRestingHeld,
     GroupPlayersStalled,
     GroupPlayersIdle,
     RedisPlayers,
@@ -58,6 +61,9 @@ impl Case {
             Self::RedisPipeline => "redis, one GEOADD per move",
             Self::RedisBatches => "redis, one GEOADD per batch",
             Self::GroupPlayers => "group, players",
+            Self::GroupPlayersHeld => "group, players, held",
+            Self::GroupResting => "group, players at rest",
+            Self::GroupRestingHeld => "group, players at rest, held",
             Self::GroupPlayersStalled => "group, players, stalled watchers",
             Self::GroupPlayersIdle => "group, players, idle watches",
             Self::RedisPlayers => "redis, players",
@@ -119,6 +125,8 @@ impl Report {
         let nominal = self.players as f64 * MOVE_HZ * NEIGHBOURS;
         let delivered = |case| Some(median(case, events)? / nominal);
         let added_mib = self.spread(GroupPlayersStalled, |it| it.added_mib).map(|it| it.max);
+        let at_rest = median(GroupRestingHeld, cpu).zip(median(GroupResting, cpu));
+        let added_cores = at_rest.map(|(held, not_held)| held - not_held);
         let (at_least, at_most) = (|it| Some(Target::AtLeast(it)), |it| Some(Target::AtMost(it)));
         let (stalled, idle, players) = (GroupPlayersStalled, GroupPlayersIdle, GroupPlayers);
         let results = [
@@ -128,6 +136,10 @@ impl Report {
             ("players", "CPU, to redis", ratio(players, RedisPlayers, cpu), at_most(1.0)),
             ("players", "events/s, to nominal", delivered(players), at_least(0.9)),
             ("players", "the same of redis", delivered(RedisPlayers), None),
+            ("held", "cores added at rest", added_cores, None),
+            ("held", "CPU, to not held", ratio(GroupPlayersHeld, players, cpu), None),
+            ("held", "events/s, to not held", ratio(GroupPlayersHeld, players, events), None),
+            ("held", "p99, to not held", ratio(GroupPlayersHeld, players, p99), None),
             (
                 "idle-stream",
                 "moves/s, to none",
