@@ -243,7 +243,7 @@ const KEYS: &[ConfigKey] = &[
     derived("overlay.diskPercent", count(0, 90), "`25`, or `0` if `overlay.maxBytes` is set", "percentage of the disk space, free or used for copies, up to which this node stores for other groups, if that is more than `overlay.maxBytes`; ignored unless that has its default"),
     key("overlay.bandwidth", size(KIB, GIB), "maximum bytes per second that this node sends for publication and handoff"),
     key("clock.maxSkew", ValueType::Duration { min: Duration::from_millis(100), max: Duration::from_secs(HOUR) }, "maximum skew between this node's clock and its group's; above it the node is not ready, accepts no writes with a ttl, and expires no objects"),
-    key("clock.maxDeviceSkew", ValueType::Duration { min: Duration::ZERO, max: Duration::from_secs(300) }, "how far a device's recordedAt may be ahead of this node's clock, if that is more than clock.maxSkew; the position then gets the node's time, and all moves with recordedAt are safe writes"),
+    key("clock.maxDeviceSkew", ValueType::Duration { min: Duration::ZERO, max: Duration::from_secs(300) }, "how far a device's recordedAt may be ahead of this node's clock, if that is more than clock.maxSkew; the position then gets the node's time"),
     key("log.level", ValueType::Text(Syntax::LogFilter), "log filter"),
     key("log.format", ValueType::Choice(&["auto", "json", "text"]), "`auto` = text on a terminal, JSON lines elsewhere"),
     key("rest.cors.origins", ValueType::List(Syntax::Origin), "origins that may call this node from a browser, in addition to its own"),

@@ -1,6 +1,6 @@
 //! Endpoints for phones and GPS trackers. Each turns a report into a safe move or heartbeat with a patch.
 //!
-//! A device resends its oldest report until the response is a success. So a report that can never be stored gets 200,
+//! Many devices resend their oldest report until the response is a success. So a report that can never be stored gets 200,
 //! and only a failure that time or an operator can end gets an error.
 
 mod attributes;
