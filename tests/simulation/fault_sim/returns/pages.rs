@@ -216,8 +216,11 @@ fn returning_member_is_not_ready_during_a_long_wipe() {
     run(
         |_| {},
         async |_, [group]: [Group; 1]| {
-            group.put(&ids("stored", 800), "old", None).await;
-            let absent = &group.members[2];
+            let (stored, absent) = (ids("stored", 800), &group.members[2]);
+            group.put(&stored, "old", None).await;
+            // The other two members are a quorum, so this one may have few of the objects yet.
+            let has_all = || stored.iter().all(|id| absent.has_object(id));
+            wait_until("it lacks objects", has_all).await.unwrap();
             let request = ControlRequest::RemovePeer { name: absent.id().unwrap().to_string() };
             absent.kill();
             group.members[0].operate(|mut call| async move { call.control(request).await }).await;
