@@ -9,7 +9,7 @@ use std::{
 use futures::future::join_all;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng, seq::IteratorRandom as _};
 use serde_json::json;
-use tokio::time::{Interval, MissedTickBehavior};
+use tokio::time::{Instant, sleep};
 
 use super::{
     GROUPS, MEMBERS, NODES,
@@ -29,6 +29,13 @@ const SAFE_WRITERS: usize = 4;
 const PAYERS: usize = 2;
 /// The least time between a client's requests, which leaves the processor to other tests.
 const PERIOD: Duration = Duration::from_millis(100);
+/// A client pauses this many times as long as its request took. Otherwise the clients saturate a slow machine, whose nodes
+/// then postpone the transfers that the test awaits.
+const PAUSE_FACTOR: u32 = 8;
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// The start of a client's last turn.
+pub struct Turns(Instant);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Write {
@@ -125,15 +132,17 @@ impl Load {
     }
 
     /// The times at which a client sends its requests.
-    pub fn turns() -> Interval {
-        let mut turns = tokio::time::interval(PERIOD);
-        turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        turns
+    #[expect(clippy::disallowed_methods, reason = "the nodes are real processes")]
+    pub fn turns() -> Turns {
+        Turns(Instant::now())
     }
 
     /// Waits for a client's next turn. Returns false once the load ends.
-    pub async fn next_turn(&self, turns: &mut Interval) -> bool {
-        turns.tick().await;
+    #[expect(clippy::disallowed_methods, reason = "the nodes are real processes")]
+    pub async fn next_turn(&self, turns: &mut Turns) -> bool {
+        let took = turns.0.elapsed();
+        sleep((PAUSE_FACTOR * took).clamp(PERIOD.saturating_sub(took), PAUSE_MAX)).await;
+        turns.0 = Instant::now();
         !self.is_ending.get()
     }
 
