@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::{
-    ActiveTime, MemberLiveness, Membership, MembershipEffect, MembershipReport, MembershipStage,
+    MemberLiveness, Membership, MembershipEffect, MembershipReport, MembershipStage,
+    timer::ActiveTime,
 };
 use crate::{
     group::{
@@ -45,7 +46,7 @@ impl Membership {
     fn announce_advert(&mut self) {
         let is_advertising = self.leads()
             && self.state().leads()
-            && self.lead.as_ref().is_some_and(|lead| lead.into.is_none());
+            && self.lead.as_ref().is_some_and(|lead| lead.successor().is_none());
         let table = self.table().filter(|table| is_advertising && table.dissolved.is_none());
         let advert = table.map(|table| GroupAdvert {
             seq: self.announced.seq,
@@ -61,12 +62,12 @@ impl Membership {
         self.announced.seq += 1;
         let advert = advert.map(|advert| GroupAdvert { seq: self.announced.seq, ..advert });
         self.announced.advert = advert.clone();
-        self.out.push(MembershipEffect::Announce(advert));
+        self.output.emit(MembershipEffect::Announce(advert));
     }
 
     /// Only a label is needed before there is a network table.
     pub(super) fn advertised_profile(&self, table: &GroupTable) -> GroupProfile {
-        match self.network {
+        match self.known_groups.network() {
             Some(_) => table.profile(),
             None => {
                 GroupProfile { label: table.label().map(Into::into), ..GroupProfile::default() }
@@ -79,17 +80,17 @@ impl Membership {
         let seeker = is_discovering.then(|| self.seeker());
         if seeker != self.announced.seeker {
             self.announced.seeker.clone_from(&seeker);
-            self.out.push(MembershipEffect::Seek(seeker));
+            self.output.emit(MembershipEffect::Seek(seeker));
         }
         // A node that has only asked to join is no evidence that the group is alive.
-        let belongs = self.has_log && !matches!(self.stage, MembershipStage::Stopped);
-        let group = self.hard_state.group.clone().filter(|_| belongs);
-        let (node, peer) = (self.node(), self.this.peer.clone());
+        let belongs = self.binding.has_log() && !matches!(self.stage, MembershipStage::Stopped);
+        let group = self.binding.group().cloned().filter(|_| belongs);
+        let (node, peer) = (self.node(), self.this.member().peer.clone());
         let label = self.table().map_or(self.label(), |table| table.label()).map(Into::into);
         let whereabouts = group.map(|group| Whereabouts { node, peer, group, label });
         if whereabouts != self.announced.whereabouts {
             self.announced.whereabouts = whereabouts.clone();
-            self.out.push(MembershipEffect::AnnounceWhereabouts(whereabouts));
+            self.output.emit(MembershipEffect::AnnounceWhereabouts(whereabouts));
         }
     }
 
@@ -102,14 +103,16 @@ impl Membership {
         if let (MembershipStage::Member(_), Some(table)) = (&self.stage, self.table()) {
             for node in table.entries.keys().filter(|node| **node != this) {
                 // An entry with this node's own address belongs to a lost member.
-                if let Some(address) = self.address_of(*node).filter(|at| *at != self.this.peer) {
+                if let Some(address) =
+                    self.address_of(*node).filter(|at| *at != self.this.member().peer)
+                {
                     links.insert(*node, address);
                 }
             }
         }
         if links != self.announced.links {
             self.announced.links = links.clone();
-            self.out.push(MembershipEffect::MaintainLinks(links));
+            self.output.emit(MembershipEffect::MaintainLinks(links));
         }
     }
 
@@ -141,7 +144,7 @@ impl Membership {
         let forces = reported.map(|epoch| table.forces_since(epoch)).unwrap_or_default();
         self.announced.forced = Some((table.name.clone(), table.epoch()));
         for (epoch, lost, loses_majorities) in forces {
-            self.report(MembershipReport::Forced { epoch, lost, loses_majorities });
+            self.output.report(MembershipReport::Forced { epoch, lost, loses_majorities });
         }
     }
 
@@ -167,7 +170,7 @@ impl Membership {
         let before = std::mem::replace(&mut self.announced.liveness, now.clone());
         for (node, liveness) in now {
             if before.get(&node).is_some_and(|before| *before != liveness) {
-                self.report(MembershipReport::Liveness { node, liveness });
+                self.output.report(MembershipReport::Liveness { node, liveness });
             }
         }
     }

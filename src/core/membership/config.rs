@@ -45,14 +45,6 @@ impl MembershipHardState {
             |cause| matches!(cause, DepartureCause::Dissolved(at) if is_merge_recent(at, now));
         self.departures.iter().any(|departure| is_recent(departure.cause))
     }
-
-    /// Records the end of the current membership. The first step of the group switch persists it.
-    pub(super) fn record_departure(&mut self, cause: DepartureCause) {
-        if self.departures.len() >= Departure::RETAINED_MAX {
-            self.departures.remove(0);
-        }
-        self.departures.push(Departure { incarnation: self.incarnation, cause });
-    }
 }
 
 impl Default for MembershipHardState {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{MemberLiveness, timer::ActiveTime};
 use crate::{
     group::view::Liveness,
-    model::{node_id::NodeId, time::MonotonicUs},
+    model::{node_id::NodeId, time::MonotonicUs, wire::CommonVersion},
 };
 
 /// Consecutive reports that must miss a member before a pair fault is reported; a new member's
@@ -19,7 +19,9 @@ const REPORT_GAP_US: u64 = 1_000_000;
 #[derive(Debug, Default)]
 pub(super) struct FailureDetector {
     links: BTreeSet<NodeId>,
-    pub(super) links_opened: u64,
+    links_opened: u64,
+    /// The wire version of each link that is up.
+    wire_versions: BTreeMap<NodeId, CommonVersion>,
     last_contact: BTreeMap<NodeId, (ActiveTime, MonotonicUs)>,
     reports: BTreeMap<NodeId, (ActiveTime, BTreeSet<NodeId>)>,
     /// Per (reporter, missed member): the number of misses and the time of the last counted one.
@@ -28,8 +30,9 @@ pub(super) struct FailureDetector {
 
 impl FailureDetector {
     /// Resets everything but the link states, for a group switch.
-    pub(super) fn links_only(self) -> Self {
-        Self { links: self.links, links_opened: self.links_opened, ..Self::default() }
+    pub(super) fn forget_group(&mut self) {
+        self.last_contact.clear();
+        self.forget_reports();
     }
 
     pub(super) fn link_up(&mut self, node: NodeId) {
@@ -39,6 +42,19 @@ impl FailureDetector {
 
     pub(super) fn link_down(&mut self, node: NodeId) {
         self.links.remove(&node);
+        self.wire_versions.remove(&node);
+    }
+
+    pub(super) fn links_opened(&self) -> u64 {
+        self.links_opened
+    }
+
+    pub(super) fn on_negotiated(&mut self, node: NodeId, version: CommonVersion) {
+        self.wire_versions.insert(node, version);
+    }
+
+    pub(super) fn wire_version(&self, node: NodeId) -> Option<CommonVersion> {
+        self.wire_versions.get(&node).copied()
     }
 
     pub(super) fn is_linked(&self, node: NodeId) -> bool {

@@ -5,9 +5,10 @@
 //! restart or has no group.
 
 use super::{
-    ActiveTime, Membership, MembershipEffect, MembershipHardState, MembershipResponse,
-    MembershipStage, PendingRequest, RequestId,
+    Membership, MembershipEffect, MembershipHardState, MembershipStage,
     join::{JoinTarget, Joining},
+    output::PendingRequest,
+    timer::ActiveTime,
 };
 use crate::{
     group::{
@@ -80,20 +81,20 @@ impl GroupSwitch {
 impl Membership {
     pub(super) fn on_started(&mut self, log: LogState) {
         let is_member = log.table.as_ref().is_some_and(|table| self.is_member_in(table));
-        let own_group = self.hard_state.group.clone();
+        let own_group = self.binding.group().cloned();
         // A node that has stopped while it founded its first group is still fresh.
         let first_group = group_name(&self.node(), 1);
-        let is_fresh = self.hard_state.incarnation == 1
+        let is_fresh = self.binding.incarnation() == 1
             && log.table.is_none()
             && own_group.as_ref().is_none_or(|group| *group == first_group);
         if !is_fresh {
-            self.founding.on_former_membership();
+            self.joins.founding_mut().on_former_membership();
         }
         if is_member {
-            self.log = log;
+            self.binding.set_log(log);
             self.become_member();
         } else if own_group.is_some_and(|own_group| {
-            own_group != group_name(&self.node(), self.hard_state.incarnation)
+            own_group != group_name(&self.node(), self.binding.incarnation())
         }) && log.table.is_none()
         {
             // The node had asked to join and may have been admitted: retain the incarnation until
@@ -101,20 +102,12 @@ impl Membership {
             self.start_discovery(None);
         } else {
             // The node has stopped before it had recorded what its log shows.
-            let own = log.table.filter(|table| self.hard_state.group.as_ref() == Some(&table.name));
+            let own = log.table.filter(|table| self.binding.is_for(&table.name));
             if own.is_some_and(|table| !table.entries.contains_key(&self.node())) {
-                self.hard_state.record_departure(DepartureCause::Removed);
+                self.binding.record_departure(DepartureCause::Removed);
             }
             self.switch_group(SwitchGoal::Discover(None));
         }
-    }
-
-    /// Returns whether `table` is a live group that lists this node's current incarnation.
-    pub(super) fn is_member_in(&self, table: &GroupTable) -> bool {
-        let entry = table.entries.get(&self.node());
-        self.hard_state.group.as_deref() == Some(table.name.as_str())
-            && entry.is_some_and(|entry| entry.incarnation == self.hard_state.incarnation)
-            && table.dissolved.is_none()
     }
 
     /// Returns whether a newly founded group is only waiting for its table.
@@ -131,7 +124,9 @@ impl Membership {
     /// Abandons the current group or search and switches to `goal`.
     pub(super) fn switch_group(&mut self, goal: SwitchGoal) {
         let goal = match goal {
-            SwitchGoal::Join(target) if self.is_banned_from(&target.group) => {
+            SwitchGoal::Join(target)
+                if self.joins.is_banned_from(self.clock.now(), &target.group) =>
+            {
                 SwitchGoal::Discover(None)
             }
             goal => goal,
@@ -140,7 +135,7 @@ impl Membership {
             // Let the step in flight finish first: the durable state must be known.
             switch.goal = goal;
             switch.waiting.take_if(|(_, step)| matches!(step, SwitchStep::AwaitTable));
-            self.stage_changed = true;
+            self.output.request_rerun();
             return;
         }
         let dissolved = self.table().is_some_and(|table| table.dissolved.is_some());
@@ -158,11 +153,10 @@ impl Membership {
 
     /// Returns the entry with which this node joins or founds a group.
     pub(super) fn own_entry(&self) -> MemberEntry {
-        let Self { this, hard_state, permanent, .. } = self;
         MemberEntry {
-            member: this.clone(),
-            incarnation: hard_state.incarnation,
-            permanent: *permanent,
+            member: self.this.member().clone(),
+            incarnation: self.binding.incarnation(),
+            permanent: self.this.is_permanent(),
         }
     }
 
@@ -173,9 +167,7 @@ impl Membership {
             MembershipStage::Switching(switch) => switch.is_founding(),
             _ => true,
         };
-        stays
-            && self.hard_state.group.as_deref() == Some(group)
-            && self.hard_state.incarnation == incarnation
+        stays && self.binding.is_for(group) && self.binding.incarnation() == incarnation
     }
 
     pub(super) fn run_switch(&mut self) {
@@ -187,26 +179,28 @@ impl Membership {
         if !self.clock.is_due(next_at) {
             return;
         }
-        let own = group_name(&self.node(), self.hard_state.incarnation);
-        match (&self.hard_state.group, goal) {
+        let own = group_name(&self.node(), self.binding.incarnation());
+        match (self.binding.group(), goal) {
             (Some(own_group), SwitchGoal::Join(target))
                 if *own_group == target.group && !is_used =>
             {
                 let joining = Joining::new(target, self.clock.now());
                 self.enter(MembershipStage::Joining(joining));
             }
-            (Some(own_group), SwitchGoal::Found) if *own_group == own && !self.has_log => {
+            (Some(own_group), SwitchGoal::Found)
+                if *own_group == own && !self.binding.has_log() =>
+            {
                 self.found(own)
             }
             (Some(_), _) => {
                 let increment = u64::from(!self.config.faults().incarnation_is_reused);
-                let incarnation = self.hard_state.incarnation.saturating_add(increment);
-                let (since, before) = (self.wall, self.hard_state.clone());
+                let incarnation = self.binding.incarnation().saturating_add(increment);
+                let (since, before) = (self.clock.wall(), self.binding.hard_state().clone());
                 self.persist(MembershipHardState { incarnation, group: None, since, ..before });
             }
-            (None, _) if self.has_log => {
+            (None, _) if self.binding.has_log() => {
                 let ticket = self.wait_for(SwitchStep::LeaveLog);
-                self.out.push(MembershipEffect::LeaveLog { ticket });
+                self.output.emit(MembershipEffect::LeaveLog { ticket });
             }
             (None, SwitchGoal::Join(JoinTarget { group, .. })) => self.bind(group),
             (None, SwitchGoal::Found) => self.bind(own),
@@ -219,14 +213,14 @@ impl Membership {
     }
 
     fn bind(&mut self, group: String) {
-        let (since, before) = (self.wall, self.hard_state.clone());
+        let (since, before) = (self.clock.wall(), self.binding.hard_state().clone());
         let left = before.left.clone().filter(|left| *left != group);
         self.persist(MembershipHardState { group: Some(group), since, left, ..before });
     }
 
     fn persist(&mut self, hard_state: MembershipHardState) {
         let ticket = self.wait_for(SwitchStep::Persist(hard_state.clone()));
-        self.out.push(MembershipEffect::Persist { ticket, hard_state });
+        self.output.emit(MembershipEffect::Persist { ticket, hard_state });
         if self.config.faults().incarnation_is_not_durable {
             self.on_switch_step(ticket, true);
         }
@@ -234,7 +228,7 @@ impl Membership {
 
     fn found(&mut self, name: String) {
         let is_federated = match self.config.forbids_split {
-            true => self.founding.knows_network() && !self.may_split_off(),
+            true => self.joins.founding().knows_network() && !self.may_split_off(),
             false => self.knows_other_groups(),
         };
         let found = if is_federated { GroupTable::found_federated } else { GroupTable::found };
@@ -242,13 +236,13 @@ impl Membership {
         let table = table.with_world(self.config.world).with_wire_version(CommonVersion::NEWEST);
         let table = table.with_founder_profile(&self.config.profile);
         let table = table.with_split_forbidden(self.config.forbids_split);
-        self.has_log = true;
+        self.binding.on_opening_log();
         let ticket = self.wait_for(SwitchStep::FoundLog);
-        self.out.push(MembershipEffect::FoundLog { ticket, table: Box::new(table) });
+        self.output.emit(MembershipEffect::FoundLog { ticket, table: Box::new(table) });
     }
 
     fn wait_for(&mut self, step: SwitchStep) -> Ticket {
-        let ticket = self.ticket(PendingRequest::Switch);
+        let ticket = self.output.ticket(PendingRequest::Switch);
         if let MembershipStage::Switching(switch) = &mut self.stage {
             switch.waiting = Some((ticket, step));
         }
@@ -257,24 +251,23 @@ impl Membership {
 
     /// Handles the completion or failure of a step.
     pub(super) fn on_switch_step(&mut self, ticket: Ticket, done: bool) {
-        self.pending.remove(&ticket);
+        self.output.complete(ticket);
         let MembershipStage::Switching(switch) = &mut self.stage else { return };
         let Some((_, step)) = switch.waiting.take_if(|(waiting, _)| *waiting == ticket) else {
             return;
         };
-        self.stage_changed = true;
+        self.output.request_rerun();
         match step {
             SwitchStep::Persist(hard_state) => {
                 switch.is_used = false;
-                self.hard_state = hard_state;
+                self.binding.on_persisted(hard_state, self.config.faults());
             }
             SwitchStep::LeaveLog if done => {
-                self.has_log = false;
-                self.log = LogState::default();
-                self.detector = std::mem::take(&mut self.detector).links_only();
+                self.binding.on_log_deleted();
+                self.detector.forget_group();
             }
             SwitchStep::FoundLog if done && matches!(switch.goal, SwitchGoal::Found) => {
-                if self.log.table.as_ref().is_some_and(|table| self.is_member_in(table)) {
+                if self.binding.log().table.as_ref().is_some_and(|table| self.is_member_in(table)) {
                     self.become_member();
                 } else if let MembershipStage::Switching(switch) = &mut self.stage {
                     switch.waiting = Some((ticket, SwitchStep::AwaitTable));
@@ -287,29 +280,6 @@ impl Membership {
                     switch.next_at = next_at;
                 }
             }
-        }
-    }
-
-    /// Completes the pending local leave command, if any.
-    pub(super) fn finish_leave_request(&mut self, result: Result<(), super::AdminError>) {
-        if let Some(request_id) = self.leave_request.take() {
-            self.complete_command(request_id, result);
-        }
-    }
-
-    /// Completes an admin command, locally or by responding to the member that forwarded it.
-    pub(super) fn complete_command(
-        &mut self,
-        request_id: RequestId,
-        result: Result<(), super::AdminError>,
-    ) {
-        if request_id == RequestId::OWN {
-            self.on_own_command(result);
-        } else if self.take_forwarded(request_id) {
-            let applied = self.log.applied;
-            self.reply(request_id, MembershipResponse::AdminResult { result, applied });
-        } else {
-            self.out.push(MembershipEffect::Done { request_id, result });
         }
     }
 }

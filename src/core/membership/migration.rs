@@ -5,7 +5,7 @@
 //! migration. A provisional super-peer transfers its leadership before it migrates. A permanent one
 //! never migrates; its group's site follows it instead.
 
-use super::{ActiveTime, AdminCommand, AdminError, Membership, MembershipReport, RequestId};
+use super::{AdminCommand, AdminError, Membership, MembershipReport, RequestId, timer::ActiveTime};
 use crate::{
     group::{
         table::{GroupTable, TableCommand},
@@ -26,7 +26,18 @@ pub(super) struct MigrationState {
     /// The number of consecutive failed migrations.
     failures: u32,
     /// The group that the node has left. It returns there if the target does not admit it.
-    pub previous_group: Option<String>,
+    previous_group: Option<String>,
+}
+
+impl MigrationState {
+    pub fn previous_group(&self) -> Option<&String> {
+        self.previous_group.as_ref()
+    }
+
+    /// Records that the super-peer of `group` has sent this node to another one.
+    pub fn on_redirected(&mut self, group: Option<String>) {
+        self.previous_group = group;
+    }
 }
 
 impl RequestId {
@@ -52,7 +63,7 @@ impl Membership {
         });
         Some(Surroundings {
             geometry: self.world().geometry,
-            position: self.this.position,
+            position: self.this.member().position,
             group: table.name.clone(),
             site: table.site,
             may_migrate: self.may_migrate(),
@@ -62,7 +73,7 @@ impl Membership {
     }
 
     fn may_migrate(&self) -> bool {
-        self.config.settings.migration && !(self.leads() && self.permanent)
+        self.config.settings.migration && !(self.leads() && self.this.is_permanent())
     }
 
     /// The updater stops checking the cell of a node that may not migrate, so its last result ends here.
@@ -85,12 +96,12 @@ impl Membership {
     }
 
     /// Ends a migration, or the attempt at one, and starts the cooldown.
-    pub(super) fn on_joined(&mut self) {
-        let own_group = self.hard_state.group.clone();
+    pub(super) fn end_migration_on_join(&mut self) {
+        let own_group = self.binding.group().cloned();
         let target = self.migration.away.take().map(|away| away.cell);
         let previous_group = self.migration.previous_group.take();
         if let Some(group) = target.filter(|cell| Some(cell) == own_group.as_ref()) {
-            self.report(MembershipReport::Migrated { group });
+            self.output.report(MembershipReport::Migrated { group });
             self.migration.failures = 0;
         } else if previous_group.is_some() && previous_group == own_group {
             self.migration.failures = self.migration.failures.saturating_add(1);
@@ -134,8 +145,9 @@ impl Membership {
         let was_refused = self.away().is_some_and(|away| away.cell == target.name && away.is_full);
         let is_full = target.is_full || is_cooling_down && was_refused;
         self.migration.away = Some(ForeignCell { cell: target.name, is_full });
-        let is_busy =
-            table.configuration().is_joint() || self.is_leaving() || self.leave_request.is_some();
+        let is_busy = table.configuration().is_joint()
+            || self.is_leaving()
+            || self.admin.is_leave_requested();
         // A single member merges its whole group instead: see `leader/group_merge.rs`.
         let is_single_member = table.entries.len() == 1;
         if !is_confirmed
@@ -314,11 +326,13 @@ mod tests {
     #[test]
     fn permanent_leader_forgets_foreign_cell_without_updater() {
         use crate::{
+            membership::local_member::LocalMember,
             model::time::MonotonicUs,
             state_machine::{Now, StateMachine as _},
         };
         let mut harness = migrating_node(2);
-        harness.membership.permanent = true;
+        harness.membership.this = LocalMember::new(harness.membership.this().clone(), true);
+        harness.step(MembershipEvent::Tick);
         set_position(&mut harness, 2, 8.0);
         harness.wait(15 * S);
         assert!(harness.membership.away().is_some());

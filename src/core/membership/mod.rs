@@ -21,40 +21,33 @@
 
 mod admin;
 mod announce;
+mod binding;
 mod config;
 pub mod decide;
 mod effect;
 mod event;
-mod extent;
 mod failure_detector;
-mod founding;
 mod group_choice;
 mod group_switch;
 mod join;
-mod join_status;
+mod known_groups;
 mod leader;
-mod lease;
-mod leave;
+mod local_member;
 mod member;
 mod message;
 mod migration;
-mod recovery_check;
+mod output;
 mod request_handler;
 mod split_prevention;
-mod start_plan;
 #[cfg(test)]
 mod tests;
 mod timer;
 mod voters;
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 pub use config::{MembershipConfig, MembershipFaults, MembershipHardState};
 pub use effect::{MembershipEffect, MembershipReport, RecoveryEntries, SearchGoal};
-use event::AdminResult;
 pub use event::{AdminCommand, AdminError, MembershipEvent, ProposeFailure, RequestId};
 pub use message::{
     AskFailure, AskResult, HealthReport, LogDescription, MajorityState, MembershipRefusal,
@@ -62,34 +55,33 @@ pub use message::{
 };
 pub use voters::voter_count;
 
-use admin::{AdminState, completion::CompletionCondition};
-use announce::Announced;
-use failure_detector::FailureDetector;
-use founding::Founding;
-use group_switch::GroupSwitch;
-use join::{AvoidedGroup, Discovery, Joining};
-use leader::LeaderState;
-use member::MemberState;
-use migration::MigrationState;
-use timer::{ActiveClock, ActiveTime};
-
+use self::{
+    admin::AdminState,
+    announce::Announced,
+    binding::Binding,
+    failure_detector::FailureDetector,
+    group_switch::{GroupSwitch, SwitchGoal},
+    join::{Joining, discovery::Discovery, founding::Founding, history::JoinHistory},
+    known_groups::KnownGroups,
+    leader::LeaderState,
+    local_member::LocalMember,
+    member::MemberState,
+    migration::MigrationState,
+    output::{Output, PendingRequest},
+    timer::ActiveClock,
+};
 use crate::{
     group::{
         Member,
         advert::GroupAdvert,
         log_state::LogState,
-        table::{GroupTable, TableCommand},
+        table::GroupTable,
         view::{Liveness, RoleState},
     },
-    model::{
-        node_id::NodeId,
-        time::{MonotonicUs, UnixSecs},
-        wire::CommonVersion,
-    },
-    network::{FloorChange, table::NetworkTable},
+    model::{node_id::NodeId, time::MonotonicUs},
     salvage::DepartureCause,
     state_machine::{Now, StateMachine, Ticket},
-    world::{Extent, World},
+    world::World,
 };
 
 /// A member's liveness, as seen by this node.
@@ -102,81 +94,23 @@ pub struct MemberLiveness {
     pub is_linked: bool,
 }
 
-/// Number of dissolved groups remembered, to inform members that missed the dissolution.
-const ENDED_MAX: usize = 8;
-
-/// A group that was dissolved.
-#[derive(Debug)]
-struct EndedGroup {
-    name: String,
-    into: Option<String>,
-    may_have_forced: bool,
-}
-/// Maximum number of temporarily avoided groups.
-const AVOID_MAX: usize = 64;
-
-/// One node's membership state machine.
+/// One node's membership state machine. Each part keeps its fields to its module.
 #[derive(Debug)]
 pub struct Membership {
     config: MembershipConfig,
-    this: Member,
-    /// Whether the table has yet to show the addresses and position that the node started with.
-    is_description_pending: bool,
-    permanent: bool,
-    hard_state: MembershipHardState,
+    this: LocalMember,
+    binding: Binding,
     clock: ActiveClock,
-    /// Wall-clock time; only for values shown to users and other groups.
-    wall: UnixSecs,
-    is_clock_right: bool,
-    last_ticket: Ticket,
-    pending: BTreeMap<Ticket, PendingRequest>,
     stage: MembershipStage,
-    log: LogState,
-    /// Whether a log may exist. It must be deleted before the node joins another group.
-    has_log: bool,
-    detector: FailureDetector,
-    /// The wire version of each link that is up.
-    wire_versions: BTreeMap<NodeId, CommonVersion>,
     /// `Some` only on the super-peer.
     lead: Option<LeaderState>,
-    avoid: BTreeMap<String, AvoidedGroup>,
-    founding: Founding,
-    /// Penalty for failed joins since this node was last a member.
-    join_penalty: u32,
-    /// Until this time, a group that this node has founded waits for joiners instead of merging.
-    merges_after: ActiveTime,
-    /// Time since which this node has had no group.
-    groupless_since: ActiveTime,
-    /// Time of the next join progress report.
-    report_wait_at: ActiveTime,
-    ended: VecDeque<EndedGroup>,
-    /// This node's copy of the network table.
-    network: Option<Arc<NetworkTable>>,
-    /// The table floor that the network protocol has asked of a group.
-    wanted_floor: Option<(String, FloorChange)>,
-    /// The draining group that the network no longer needs.
-    released: Option<String>,
-    known_adverts: Vec<GroupAdvert>,
-    /// Super-peer and sequence number of the last adverts of a group that this node abandoned for
-    /// lack of a majority.
-    given_up: Vec<(NodeId, u64)>,
-    /// The group, and the epoch since which this node has published all its objects to their
-    /// holders.
-    published: Option<(String, u64)>,
-    /// The group, and the area that this node's replicas for it occupy.
-    local_extent: Option<(String, Extent)>,
-    /// Known groups with a different world size.
-    other_worlds: BTreeMap<String, World>,
+    detector: FailureDetector,
+    known_groups: KnownGroups,
+    joins: JoinHistory,
     migration: MigrationState,
-    /// The last failed join and its reason.
-    refused: Option<String>,
-    /// The local leave command in progress.
-    leave_request: Option<RequestId>,
     admin: AdminState,
     announced: Announced,
-    out: Vec<MembershipEffect>,
-    /// Set on a stage change, so that the next stage runs within the same step.
-    stage_changed: bool,
+    output: Output,
 }
 
 /// The node's lifecycle stage, with its state.
@@ -193,116 +127,6 @@ enum MembershipStage {
     Member(Box<MemberState>),
 }
 
-/// The operation that a ticket stands for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum PendingRequest {
-    /// Search for a group to join.
-    Search,
-    /// Search for the members' current addresses.
-    Locate,
-    /// Search for members that the table does not list.
-    SearchMembers,
-    /// Search for a group to merge into.
-    SearchToMerge,
-    /// A step of a group switch: persist, or found or delete a log.
-    Switch,
-    /// Open the log of the group that admitted this node.
-    Follow,
-    /// Join request.
-    Join,
-    /// Search for another address of the group being joined.
-    Contact,
-    /// Health report.
-    Health { to: NodeId, at: MonotonicUs },
-    /// Incarnation check on behalf of a super-peer that cannot reach the member.
-    Vouch { node: NodeId, incarnation: u64 },
-    /// Notification to the super-peer, repeated until the table shows it.
-    Notify,
-    /// Request for this node's removal.
-    Leave,
-    /// Incarnation check of a joining node.
-    Confirm { node: NodeId },
-    /// Incarnation check of a silent member.
-    Probe { node: NodeId, incarnation: u64 },
-    /// Capacity reservation for a merge.
-    ReserveCapacity,
-    /// Request to the transfer target.
-    TransferLeader,
-    /// Dissolution notification to a member.
-    Dissolved { node: NodeId },
-    /// Admin command forwarded to the super-peer.
-    Forward {
-        request_id: RequestId,
-        /// The completion condition, if it is known in advance.
-        condition: Option<CompletionCondition>,
-    },
-    /// Invitation for `AddPeer`.
-    Invite { request_id: RequestId },
-    /// Removal notification for `RemovePeer` or `PeerLeaves`.
-    Remove { request_id: RequestId, node: NodeId, incarnation: u64 },
-    /// Search for the target group of `Migrate`.
-    FindGroup { request_id: RequestId, node: NodeId, to: NodeId },
-    /// Slot reservation in that group.
-    ReserveSlot { request_id: RequestId, node: NodeId, to: NodeId },
-    /// Invitation that sends the member there.
-    Redirect { request_id: RequestId, node: NodeId, incarnation: u64 },
-    /// Proposal of the one table change in flight.
-    Change,
-    /// Proposal whose result is ignored.
-    ProposeOnce,
-    /// Proposal of unreachable marks.
-    MarkUnreachable,
-    /// Proposal of a client's table command.
-    Write { request_id: RequestId },
-    /// Raft membership change.
-    ChangeMembership,
-    /// Check whether the group has continued without this node.
-    RecoveryCheck { node: NodeId },
-    /// Description of a member's log, for `Recover`.
-    Survey { node: NodeId },
-    /// Takeover of the log, for `Recover`.
-    RecoverLog { request_id: RequestId },
-}
-
-impl PendingRequest {
-    /// Returns whether a client is waiting for the request. Such requests survive stage changes.
-    fn is_admin(&self) -> bool {
-        match self {
-            Self::Forward { .. }
-            | Self::Invite { .. }
-            | Self::Remove { .. }
-            | Self::FindGroup { .. }
-            | Self::ReserveSlot { .. }
-            | Self::Redirect { .. }
-            | Self::Survey { .. }
-            | Self::RecoverLog { .. }
-            | Self::Write { .. } => true,
-            Self::Search
-            | Self::Locate
-            | Self::SearchMembers
-            | Self::SearchToMerge
-            | Self::Switch
-            | Self::Follow
-            | Self::Join
-            | Self::Contact
-            | Self::Health { .. }
-            | Self::Vouch { .. }
-            | Self::Notify
-            | Self::Leave
-            | Self::Confirm { .. }
-            | Self::Probe { .. }
-            | Self::ReserveCapacity
-            | Self::TransferLeader
-            | Self::Dissolved { .. }
-            | Self::Change
-            | Self::ProposeOnce
-            | Self::MarkUnreachable
-            | Self::RecoveryCheck { .. }
-            | Self::ChangeMembership => false,
-        }
-    }
-}
-
 impl StateMachine for Membership {
     type Event = MembershipEvent;
     type Effect = MembershipEffect;
@@ -311,23 +135,22 @@ impl StateMachine for Membership {
     /// The clock may stall or jump; a jump counts as two seconds. The runtime must complete every
     /// ticket with exactly one event, within a bounded time.
     fn step(&mut self, now: Now, event: MembershipEvent, (): &()) -> Vec<MembershipEffect> {
-        self.clock.advance(now.monotonic);
-        self.wall = now.wall.secs();
-        self.is_clock_right = now.clock.is_confirmed();
+        self.clock.advance(now);
         self.handle_event(event);
         // Bound the stage transitions per step; a cycle continues with the next event.
         for _ in 0..8 {
-            self.stage_changed = false;
+            self.output.take_rerun();
             self.sync_leadership();
             self.run();
-            if !self.stage_changed {
+            if !self.output.take_rerun() {
                 break;
             }
         }
         self.report_wait();
         self.run_expected();
         self.announce();
-        std::mem::take(&mut self.out)
+        self.assert_invariants();
+        self.output.take_effects()
     }
 
     fn next_due(&self) -> Option<MonotonicUs> {
@@ -347,44 +170,19 @@ impl Membership {
         seed: u64,
     ) -> Self {
         Self {
-            founding: Founding::new(this.node, permanent, config.requires_init),
+            joins: JoinHistory::new(Founding::new(this.node, permanent, config.requires_init)),
             config,
-            this,
-            is_description_pending: true,
-            permanent,
-            hard_state,
+            this: LocalMember::new(this, permanent),
+            binding: Binding::new(hard_state),
             clock: ActiveClock::new(seed),
-            wall: UnixSecs(0),
-            is_clock_right: false,
-            last_ticket: Ticket::default(),
-            pending: BTreeMap::new(),
             stage: MembershipStage::Stopped,
-            log: LogState::default(),
-            has_log: true,
-            detector: FailureDetector::default(),
-            wire_versions: BTreeMap::new(),
             lead: None,
-            avoid: BTreeMap::new(),
-            join_penalty: 0,
-            merges_after: ActiveTime::default(),
-            groupless_since: ActiveTime::default(),
-            report_wait_at: ActiveTime::default(),
-            ended: VecDeque::new(),
-            network: None,
-            wanted_floor: None,
-            released: None,
-            known_adverts: Vec::new(),
-            given_up: Vec::new(),
-            published: None,
-            local_extent: None,
-            other_worlds: BTreeMap::new(),
+            detector: FailureDetector::default(),
+            known_groups: KnownGroups::default(),
             migration: MigrationState::default(),
-            refused: None,
-            leave_request: None,
             admin: AdminState::default(),
             announced: Announced::default(),
-            out: Vec::new(),
-            stage_changed: false,
+            output: Output::default(),
         }
     }
 
@@ -397,7 +195,7 @@ impl Membership {
             MembershipEvent::LinkUp(node) => self.on_link(node, true),
             MembershipEvent::LinkDown(node) => self.on_link(node, false),
             MembershipEvent::Negotiated(node, version) => {
-                self.wire_versions.insert(node, version);
+                self.detector.on_negotiated(node, version)
             }
             MembershipEvent::Request { from, request_id, request } => {
                 self.on_request(from, request_id, request)
@@ -413,16 +211,18 @@ impl Membership {
             }
             MembershipEvent::Rescanned { epoch } => self.on_rescanned(epoch),
             MembershipEvent::AdvertsReceived(adverts) => self.on_adverts(&adverts),
-            MembershipEvent::NetworkChanged(table) => self.network = table,
+            MembershipEvent::NetworkChanged(table) => self.known_groups.set_network(table),
             MembershipEvent::TableFloorWanted { group, floor } => {
-                self.wanted_floor = Some((group, floor))
+                self.known_groups.set_wanted_floor(Some((group, floor)))
             }
-            MembershipEvent::Released { group } => self.released = Some(group),
+            MembershipEvent::Released { group } => self.known_groups.on_released(group),
             MembershipEvent::PublishedSince { group, epoch } => {
-                self.published = Some((group, epoch));
+                self.this.on_published(group, epoch)
             }
             MembershipEvent::ExtentReported { group, extent } => {
-                self.on_extent_reported(group, extent)
+                if self.this.set_extent(group, extent) {
+                    self.hasten_health_report();
+                }
             }
             MembershipEvent::Admin { request_id, command } => self.on_admin(request_id, command),
             MembershipEvent::Position(update) => self.on_position_update(update),
@@ -431,6 +231,19 @@ impl Membership {
             MembershipEvent::LeftBehind => {}
             MembershipEvent::Stopping => self.enter(MembershipStage::Stopped),
         }
+    }
+
+    /// Checks the parts and their relations at the end of a step.
+    fn assert_invariants(&self) {
+        if let Some(lead) = &self.lead {
+            debug_assert!(self.is_member(), "only a member leads");
+            lead.assert_invariants(self.node(), self.binding.log(), &self.output);
+        }
+        if let MembershipStage::Member(member_state) = &self.stage {
+            debug_assert!(self.binding.group().is_some() && self.binding.has_log());
+            member_state.assert_invariants();
+        }
+        self.admin.assert_invariants(self.lead.is_some());
     }
 
     fn run(&mut self) {
@@ -444,7 +257,7 @@ impl Membership {
     }
 
     fn on_response(&mut self, ticket: Ticket, by: Option<NodeId>, response: AskResult) {
-        let Some(pending_request) = self.pending.remove(&ticket) else { return };
+        let Some(pending_request) = self.output.complete(ticket) else { return };
         match pending_request {
             PendingRequest::Join => self.on_join_response(response),
             PendingRequest::Health { to, at } => self.on_health_response(to, at, response),
@@ -481,7 +294,7 @@ impl Membership {
     }
 
     fn on_found(&mut self, ticket: Ticket, found: crate::group::advert::FoundGroups) {
-        match self.pending.remove(&ticket) {
+        match self.output.complete(ticket) {
             Some(PendingRequest::Search) => self.on_groups_found(found),
             Some(PendingRequest::Contact) => self.on_contacts_found(&found),
             Some(PendingRequest::Locate) => self.on_located(found),
@@ -494,15 +307,30 @@ impl Membership {
         }
     }
 
-    fn on_log_ready(&mut self, ticket: Ticket, done: bool) {
-        match self.pending.get(&ticket) {
-            Some(PendingRequest::Switch) => self.on_switch_step(ticket, done),
-            Some(PendingRequest::Follow) => {
-                self.pending.remove(&ticket);
-                self.on_followed(done);
+    fn on_log(&mut self, log: LogState) {
+        let is_member = log.table.as_ref().is_some_and(|table| self.is_member_in(table));
+        let is_over = log.table.as_ref().is_some_and(|table| table.dissolved.is_some());
+        if !self.binding.set_log(log) {
+            return;
+        }
+        match &self.stage {
+            MembershipStage::Discovering(_) | MembershipStage::Joining(_) if is_member => {
+                self.become_member()
             }
-            Some(&PendingRequest::RecoverLog { request_id }) => {
-                self.pending.remove(&ticket);
+            MembershipStage::Switching(_) if is_member && self.is_awaiting_table() => {
+                self.become_member()
+            }
+            MembershipStage::Joining(_) if is_over => self.switch_group(SwitchGoal::Discover(None)),
+            MembershipStage::Member(_) => self.on_member_log(),
+            _ => {}
+        }
+    }
+
+    fn on_log_ready(&mut self, ticket: Ticket, done: bool) {
+        match self.output.complete(ticket) {
+            Some(PendingRequest::Switch) => self.on_switch_step(ticket, done),
+            Some(PendingRequest::Follow) => self.on_followed(done),
+            Some(PendingRequest::RecoverLog { request_id }) => {
                 self.complete_command(request_id, done.then_some(()).ok_or(AdminError::Unknown));
             }
             _ => {}
@@ -514,7 +342,6 @@ impl Membership {
             self.detector.link_up(node);
             self.check_recovery_with(node);
         } else {
-            self.wire_versions.remove(&node);
             self.detector.link_down(node);
             self.record_contact(node);
         }
@@ -529,14 +356,44 @@ impl Membership {
         }
     }
 
-    /// Returns the table of the group that the current incarnation is bound to.
     fn table(&self) -> Option<&Arc<GroupTable>> {
-        let own_group = self.hard_state.group.as_ref()?;
-        self.log.table.as_ref().filter(|table| table.name == *own_group)
+        self.binding.table()
+    }
+
+    fn is_member_in(&self, table: &GroupTable) -> bool {
+        self.binding.is_listed_in(table, self.node())
     }
 
     fn node(&self) -> NodeId {
-        self.this.node
+        self.this.member().node
+    }
+
+    /// Returns the group's world, or the configured one if there is none.
+    fn world(&self) -> World {
+        self.table().and_then(|table| table.world()).unwrap_or(self.config.world)
+    }
+
+    fn on_adverts(&mut self, adverts: &[GroupAdvert]) {
+        self.known_groups.set_adverts(adverts, self.world(), &mut self.output);
+    }
+
+    /// Returns the adverts of other groups that have not ended. Those in another kind of world belong
+    /// to another network (network rule 12).
+    fn other_groups(&self) -> impl Iterator<Item = &GroupAdvert> {
+        let geometry = self.world().geometry;
+        self.known_groups.live_adverts().filter(move |advert| {
+            advert.super_peer != self.node()
+                && advert.world.geometry == geometry
+                && !self.binding.is_for(&advert.group)
+        })
+    }
+
+    /// Returns whether a group founded now would have neighbors.
+    fn knows_other_groups(&self) -> bool {
+        let mut listed =
+            self.known_groups.network().into_iter().flat_map(|network| network.live_groups());
+        self.other_groups().next().is_some()
+            || listed.any(|(group, _)| !self.known_groups.has_ended(group))
     }
 
     fn label(&self) -> Option<&str> {
@@ -552,69 +409,28 @@ impl Membership {
     /// Returns whether this node shares its group with no other permanent super-peer. A label overrides
     /// that.
     fn is_dedicated(&self) -> bool {
-        self.permanent && self.label().is_none()
+        self.this.is_permanent() && self.label().is_none()
     }
 
     /// Returns whether this node takes the nearest group instead of the first.
     fn prefers_nearest(&self) -> bool {
-        self.config.voronoi_grouping || self.this.position != self.config.world.centre()
-    }
-
-    fn ticket(&mut self, pending_request: PendingRequest) -> Ticket {
-        let ticket = self.last_ticket.issue();
-        self.pending.insert(ticket, pending_request);
-        ticket
-    }
-
-    fn is_pending(&self, pending_request: impl Fn(&PendingRequest) -> bool) -> bool {
-        self.pending.values().any(pending_request)
+        self.config.voronoi_grouping || self.this.member().position != self.config.world.centre()
     }
 
     /// Starts a search for groups near this node.
     fn find(&mut self, pending_request: PendingRequest, window_us: u64, goal: SearchGoal) {
-        let (ticket, near) = (self.ticket(pending_request), self.this.position);
-        self.out.push(MembershipEffect::Find { ticket, near, window_us, goal });
-    }
-
-    /// Proposes a command to the Raft log.
-    fn propose(&mut self, pending_request: PendingRequest, command: TableCommand) -> Ticket {
-        let ticket = self.ticket(pending_request);
-        self.out.push(MembershipEffect::Propose { ticket, command });
-        ticket
-    }
-
-    fn ask(&mut self, node: NodeId, pending_request: PendingRequest, request: MembershipRequest) {
-        let ticket = self.ticket(pending_request);
-        self.out.push(MembershipEffect::AskNode { ticket, node, request });
-    }
-
-    fn ask_address(
-        &mut self,
-        address: String,
-        pending_request: PendingRequest,
-        request: MembershipRequest,
-    ) {
-        let ticket = self.ticket(pending_request);
-        self.out.push(MembershipEffect::AskAddress { ticket, address, request });
-    }
-
-    fn reply(&mut self, request_id: RequestId, response: MembershipResponse) {
-        self.out.push(MembershipEffect::Reply { request_id, response });
-    }
-
-    fn report(&mut self, report: MembershipReport) {
-        self.out.push(MembershipEffect::Report(report));
+        let (ticket, near) = (self.output.ticket(pending_request), self.this.member().position);
+        self.output.emit(MembershipEffect::Find { ticket, near, window_us, goal });
     }
 
     /// Enters `stage` and drops all pending requests except those of admin commands.
     fn enter(&mut self, stage: MembershipStage) {
         if self.is_member() {
-            self.groupless_since = self.clock.now();
-            self.report_wait_at = self.clock.now();
+            self.joins.on_left(self.clock.now());
         }
-        self.pending.retain(|_, pending_request| pending_request.is_admin());
+        self.output.drop_requests(|request| !request.is_admin());
         self.stage = stage;
-        self.stage_changed = true;
+        self.output.request_rerun();
     }
 
     pub fn state(&self) -> RoleState {
@@ -631,23 +447,23 @@ impl Membership {
             }
             MembershipStage::Member(_) if !self.has_quorum_now() => RoleState::Electing,
             MembershipStage::Member(_) if !self.leads() => RoleState::Peer,
-            MembershipStage::Member(_) if self.permanent => RoleState::PermanentSuperPeer,
+            MembershipStage::Member(_) if self.this.is_permanent() => RoleState::PermanentSuperPeer,
             MembershipStage::Member(_) => RoleState::ProvisionalSuperPeer,
         }
     }
 
     pub fn this(&self) -> &Member {
-        &self.this
+        self.this.member()
     }
 
     /// Returns the last persisted incarnation and its group.
     pub fn hard_state(&self) -> &MembershipHardState {
-        &self.hard_state
+        self.binding.hard_state()
     }
 
     /// Returns the last failed join and its reason, while the node has no group.
     pub fn refused(&self) -> Option<&String> {
-        self.refused.as_ref().filter(|_| !self.is_member())
+        self.joins.refusal().filter(|_| !self.is_member())
     }
 
     /// Returns the liveness of the other members.
@@ -661,36 +477,15 @@ impl Membership {
 
     /// Returns the number of links to members that this node has ever had.
     pub fn links_opened(&self) -> u64 {
-        self.detector.links_opened
-    }
-
-    /// Returns whether a majority of the voters was reachable within one election timeout.
-    pub fn has_majority(&self) -> bool {
-        matches!(&self.stage, MembershipStage::Member(member_state) if !member_state.has_lost_majority)
-    }
-
-    /// Returns whether the voter set has been complete since this node joined; see
-    /// [`View::has_voters`](crate::group::view::View).
-    pub fn has_voters(&self) -> bool {
-        matches!(&self.stage, MembershipStage::Member(member_state) if member_state.has_voters)
-    }
-
-    /// Returns whether the group has a leader with a majority right now.
-    fn has_quorum_now(&self) -> bool {
-        matches!(&self.stage, MembershipStage::Member(member_state) if member_state.has_majority)
+        self.detector.links_opened()
     }
 
     fn is_member(&self) -> bool {
         matches!(self.stage, MembershipStage::Member(_))
     }
 
-    /// Returns whether this node is a member with a leave in progress.
-    fn is_leaving(&self) -> bool {
-        matches!(&self.stage, MembershipStage::Member(member_state) if member_state.is_leaving())
-    }
-
     /// Returns whether this node is a member and the Raft leader.
     fn leads(&self) -> bool {
-        self.is_member() && self.log.leader == Some(self.node())
+        self.is_member() && self.binding.log().leader == Some(self.node())
     }
 }

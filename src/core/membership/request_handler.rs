@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::{
     HealthReport, Membership, MembershipRefusal, MembershipReport, MembershipRequest,
-    MembershipResponse, RequestId, leader::change_batch::RemovalReason, member::MemberState,
+    MembershipResponse, RequestId, leader::change_batch::RemovalReason,
 };
 use crate::{
     group::{Member, advert::GroupAdvert, table::MemberEntry},
@@ -29,10 +29,11 @@ impl Membership {
         );
         let is_too_old = is_joining && self.is_too_old(&from);
         if is_too_old {
-            self.report(MembershipReport::OldRelease { node: from });
+            self.output.report(MembershipReport::OldRelease { node: from });
         }
         if from == self.node() || !request.is_well_formed(from) || is_too_old {
-            self.reply(request_id, MembershipResponse::Refused(MembershipRefusal::Malformed));
+            self.output
+                .reply(request_id, MembershipResponse::Refused(MembershipRefusal::Malformed));
             return;
         }
         let response = match request {
@@ -50,8 +51,12 @@ impl Membership {
             }
             MembershipRequest::Health(health) => {
                 let group = health.group.clone();
-                match self.handle_health(from, health) {
-                    MembershipResponse::Dissolved { into } if self.may_deny_force(&group) => {
+                let response = self.handle_health(from, health);
+                // Rule 28.
+                let may_deny_force =
+                    self.known_groups.dissolved(&group).is_some_and(|it| !it.may_have_forced);
+                match response {
+                    MembershipResponse::Dissolved { into } if may_deny_force => {
                         MembershipResponse::DissolvedUnforced { into }
                     }
                     response => response,
@@ -111,15 +116,14 @@ impl Membership {
                 return self.handle_forwarded(from, request_id, (&group, incarnation), command);
             }
         };
-        self.reply(request_id, response);
+        self.output.reply(request_id, response);
     }
 
     /// Confirms whether `incarnation` is bound to `group`. `Void` is sent only once that is
     /// durable, since the group may then proceed without the node, which must never return with
     /// that incarnation.
     fn handle_confirm(&self, group: &str, incarnation: u64) -> MembershipResponse {
-        let is_on_disk = self.hard_state.incarnation == incarnation
-            && self.hard_state.group.as_deref() == Some(group);
+        let is_on_disk = self.binding.incarnation() == incarnation && self.binding.is_for(group);
         if self.is_bound_to(group, incarnation) {
             let profile = &self.config.profile;
             match !self.is_member() && !profile.is_empty() {
@@ -133,15 +137,9 @@ impl Membership {
         }
     }
 
-    /// Returns whether a dissolved group has never forced a change (rule 28).
-    fn may_deny_force(&self, group: &str) -> bool {
-        self.ended.iter().any(|ended| ended.name == group && !ended.may_have_forced)
-    }
-
     /// Builds the response for a group that this node is not a member of.
     fn other_group_response(&self, group: &str) -> MembershipResponse {
-        let ended = self.ended.iter().find(|ended| ended.name == group);
-        match ended {
+        match self.known_groups.dissolved(group) {
             Some(ended) => MembershipResponse::Dissolved { into: ended.into.clone() },
             None => MembershipResponse::Refused(MembershipRefusal::OtherGroup),
         }
@@ -161,7 +159,7 @@ impl Membership {
             return Some(MembershipResponse::Dissolved { into: end.into.clone() });
         }
         if !self.leads() {
-            let leader = self.log.leader;
+            let leader = self.binding.log().leader;
             let leader = leader.and_then(|leader| Some((leader, self.address_of(leader)?)));
             return Some(MembershipResponse::NotLeader { leader });
         }
@@ -183,16 +181,16 @@ impl Membership {
                 match world.filter(|world| *world != node) {
                     Some(group) => {
                         let refusal = MembershipRefusal::OtherWorld { group, node };
-                        self.reply(request_id, MembershipResponse::Refused(refusal));
+                        self.output.reply(request_id, MembershipResponse::Refused(refusal));
                     }
                     None => self.on_join(from, request_id, entry),
                 }
             }
             Some(MembershipResponse::NotLeader { leader }) => {
                 let response = self.follower_join_response(from, leader);
-                self.reply(request_id, response);
+                self.output.reply(request_id, response);
             }
-            Some(response) => self.reply(request_id, response),
+            Some(response) => self.output.reply(request_id, response),
         }
     }
 
@@ -207,7 +205,7 @@ impl Membership {
         let is_full = self.table().is_some_and(|table| {
             table.count() >= table.capacity && !table.entries.contains_key(&from)
         });
-        let knows_table = self.member_state().is_some_and(MemberState::knows_table);
+        let knows_table = self.knows_table();
         if leader.is_none() && is_full && knows_table {
             return MembershipResponse::Full { next: None };
         }
@@ -256,7 +254,7 @@ impl Membership {
         let others = others.copied().collect();
         let now = self.clock.now();
         for (to, is_active) in self.detector.report(from, reached, &others, now) {
-            self.report(MembershipReport::PairFault { from, to, is_active });
+            self.output.report(MembershipReport::PairFault { from, to, is_active });
         }
         let others = table.entries.keys().filter(|node| **node != this && **node != from);
         let suspects = others.filter(|node| !self.detector.is_linked(**node)).copied().collect();

@@ -1,13 +1,8 @@
 //! `group.quorumLossGrace: never` (rule 31): its record in the table, and the permission to found a group.
 
-use super::{AdminResult, Membership, MembershipRequest, PendingRequest};
+use super::{Membership, event::AdminResult};
 use crate::{
-    group::{
-        advert::FoundGroups,
-        founding::FoundingWait,
-        table::{GroupTable, TableCommand},
-    },
-    model::node_id::NodeId,
+    group::{advert::FoundGroups, founding::FoundingWait},
     salvage::DepartureCause,
 };
 
@@ -19,36 +14,10 @@ impl Membership {
                 && !self.config.faults().ignores_forbidden_split
     }
 
-    /// Has the table record this node's choice.
-    pub(super) fn run_split_choice(&mut self, table: &GroupTable) {
-        let (node, is_forbidden) = (self.node(), self.config.forbids_split);
-        if table.is_split_forbidden_by(&node) == is_forbidden {
-            return;
-        }
-        let (group, incarnation) = (table.name.clone(), self.hard_state.incarnation);
-        if self.leads() {
-            self.record_split_choice(node, incarnation, is_forbidden);
-        } else if let Some(leader) = self.leader_to_notify() {
-            let request = MembershipRequest::ForbidSplit { group, incarnation, is_forbidden };
-            self.ask(leader, PendingRequest::Notify, request);
-        }
-    }
-
-    pub(super) fn record_split_choice(
-        &mut self,
-        node: NodeId,
-        incarnation: u64,
-        is_forbidden: bool,
-    ) {
-        // No epoch is that high, and `SetSite` has the highest key.
-        let command = TableCommand::ForbidSplit { node, incarnation, is_forbidden };
-        self.propose_once((node, u64::MAX - 1), command);
-    }
-
     /// Returns whether this node continues by itself after it has lost the network that it knows. Under
     /// `bootstrap.requireInit`, only the survivors of a group that has ended do.
     pub(super) fn may_split_off(&self) -> bool {
-        let has_group_ended = self.hard_state.departures.last().is_some_and(|last| {
+        let has_group_ended = self.binding.hard_state().departures.last().is_some_and(|last| {
             matches!(
                 last.cause,
                 DepartureCause::Dissolved(_)
@@ -58,21 +27,22 @@ impl Membership {
         });
         let is_allowed =
             !self.config.forbids_split && (!self.config.requires_init || has_group_ended);
-        self.founding.knows_network() && (is_allowed || self.config.faults().founds_without_init)
+        self.joins.founding().knows_network()
+            && (is_allowed || self.config.faults().founds_without_init)
     }
 
     /// Returns why this node founds no group unless it reaches another.
     pub fn founding_wait(&self) -> Option<FoundingWait> {
-        self.founding.wait().filter(|_| !self.is_member() && !self.may_split_off())
+        self.joins.founding().wait().filter(|_| !self.is_member() && !self.may_split_off())
     }
 
     /// Returns whether a search has reached a group whose network a new group could join.
     pub(super) fn has_reached_network(&mut self, found: &FoundGroups) -> bool {
         let has_reached = self.other_groups().any(|advert| found.has_live_member(&advert.group));
         if has_reached || found.whereabouts.len() > self.count_foreign_members(found) {
-            self.founding.on_network_reached();
+            self.joins.founding_mut().on_network_reached();
         } else {
-            self.founding.on_network_missed();
+            self.joins.founding_mut().on_network_missed();
         }
         has_reached
     }
@@ -96,7 +66,7 @@ impl Membership {
     /// Executes the `Init` command. The node founds a group if it finds none in a whole discovery window from now.
     pub(super) fn admin_init(&mut self) -> AdminResult {
         self.give_up_silent_join();
-        if !self.may_split_off() && self.founding.permit() {
+        if !self.may_split_off() && self.joins.founding_mut().permit() {
             self.restart_discovery_window();
         }
         Ok(Some(()))

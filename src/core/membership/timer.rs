@@ -5,7 +5,10 @@
 
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
-use crate::model::time::MonotonicUs;
+use crate::{
+    model::time::{MonotonicUs, UnixSecs},
+    state_machine::Now,
+};
 
 /// An instant in pause-aware time, in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -29,6 +32,9 @@ pub(super) struct ActiveClock {
     wake: ActiveTime,
     /// Time at which the last pause ended; 0 if there was none.
     resumed: ActiveTime,
+    /// For times that are stored or sent. No timer uses it.
+    wall: UnixSecs,
+    is_wall_confirmed: bool,
     random: SmallRng,
 }
 
@@ -40,11 +46,21 @@ const SLEEP_US_MAX: u64 = 1_000_000;
 impl ActiveClock {
     pub(super) fn new(seed: u64) -> Self {
         let (never, random) = (ActiveTime(0), SmallRng::seed_from_u64(seed));
-        Self { last: None, active: never, wake: never, resumed: never, random }
+        Self {
+            last: None,
+            active: never,
+            wake: never,
+            resumed: never,
+            wall: UnixSecs(0),
+            is_wall_confirmed: false,
+            random,
+        }
     }
 
     /// Advances the clock at the beginning of a step.
-    pub(super) fn advance(&mut self, now: MonotonicUs) {
+    pub(super) fn advance(&mut self, Now { monotonic: now, wall, clock, .. }: Now) {
+        self.wall = wall.secs();
+        self.is_wall_confirmed = clock.is_confirmed();
         let passed = self.last.map_or(0, |last| now.since(last));
         self.last = Some(self.last.map_or(now, |last| last.max(now)));
         self.active = self.active.plus(passed.min(STEP_US_MAX));
@@ -61,6 +77,15 @@ impl ActiveClock {
 
     pub(super) fn now(&self) -> ActiveTime {
         self.active
+    }
+
+    pub(super) fn wall(&self) -> UnixSecs {
+        self.wall
+    }
+
+    /// Returns whether the other members' clocks confirm the wall clock (rule 22).
+    pub(super) fn is_wall_confirmed(&self) -> bool {
+        self.is_wall_confirmed
     }
 
     /// Returns the runtime's monotonic time of the current step.
@@ -101,13 +126,13 @@ mod tests {
     #[test]
     fn clock_jump_counts_as_one_step() {
         let mut clock = ActiveClock::new(1);
-        clock.advance(MonotonicUs(5_000_000_000));
+        clock.advance(Now::at(MonotonicUs(5_000_000_000)));
         let grace = clock.now().plus(10_000_000);
-        clock.advance(MonotonicUs(9_000_000_000));
+        clock.advance(Now::at(MonotonicUs(9_000_000_000)));
         assert!(!clock.is_due(grace));
         for second in 1..=8 {
             assert!(!clock.is_due(grace));
-            clock.advance(MonotonicUs(9_000_000_000 + second * 1_000_000));
+            clock.advance(Now::at(MonotonicUs(9_000_000_000 + second * 1_000_000)));
         }
         assert!(clock.is_due(grace));
     }
@@ -115,9 +140,9 @@ mod tests {
     #[test]
     fn backward_clock_is_ignored() {
         let mut clock = ActiveClock::new(1);
-        clock.advance(MonotonicUs(10_000_000));
-        clock.advance(MonotonicUs(1_000_000));
-        clock.advance(MonotonicUs(10_500_000));
+        clock.advance(Now::at(MonotonicUs(10_000_000)));
+        clock.advance(Now::at(MonotonicUs(1_000_000)));
+        clock.advance(Now::at(MonotonicUs(10_500_000)));
         assert_eq!(clock.now(), ActiveTime(500_000));
     }
 }

@@ -4,9 +4,9 @@
 use crate::{
     group::table::{GroupTable, TableRefusal},
     membership::{
-        ActiveTime, AdminError, AdminResult, AskFailure, AskResult, Membership, MembershipRefusal,
-        MembershipRequest, MembershipResponse, MembershipStage, PendingRequest, RequestId,
-        group_switch::SwitchGoal, join::JoinTarget,
+        AdminError, AskFailure, AskResult, Membership, MembershipRefusal, MembershipRequest,
+        MembershipResponse, MembershipStage, RequestId, event::AdminResult,
+        group_switch::SwitchGoal, join::JoinTarget, output::PendingRequest, timer::ActiveTime,
     },
     model::node_id::NodeId,
 };
@@ -33,7 +33,7 @@ impl Membership {
             AdminError::NotAMember(_) => AdminError::NoGroup,
             error => error,
         })?;
-        let is_this = [&self.this.peer, &self.this.storage].contains(&&address);
+        let is_this = [&self.this.member().peer, &self.this.member().storage].contains(&&address);
         let own_entry = table.entries.get(&self.node()).filter(|_| is_this);
         if let Some(entry) = own_entry.or_else(|| table.find_member(&address)) {
             return self.existing_member_result(table, (entry.member.node, entry.incarnation));
@@ -42,9 +42,9 @@ impl Membership {
         if self.is_full_for(table, None) {
             return Err(AdminError::Table(TableRefusal::Full { members, capacity }));
         }
-        let (super_peer, own) = (self.node(), self.this.peer.clone());
+        let (super_peer, own) = (self.node(), self.this.member().peer.clone());
         let request = MembershipRequest::Invite { super_peer, group, address: own };
-        self.ask_address(address, PendingRequest::Invite { request_id }, request);
+        self.output.ask_address(address, PendingRequest::Invite { request_id }, request);
         Ok(None)
     }
 
@@ -57,9 +57,7 @@ impl Membership {
         if !table.configuration().members.contains(&node) {
             return Err(table.change_in_progress().map_or(AdminError::Busy, AdminError::Table));
         }
-        let removal = self.lead.as_ref().and_then(|lead| lead.removals.get(&node));
-        let goes = removal
-            .is_some_and(|removal| removal.incarnation == incarnation && !removal.is_tentative);
+        let goes = self.lead.as_ref().is_some_and(|lead| lead.will_remove(node, incarnation));
         if goes || (node == self.node() && self.is_leaving()) {
             return Err(AdminError::Busy);
         }
@@ -87,7 +85,7 @@ impl Membership {
 
     fn expect_invitee(&mut self, request_id: RequestId, node: NodeId) {
         if !self.leads() {
-            let leader = self.log.leader;
+            let leader = self.binding.log().leader;
             return self.complete_command(request_id, Err(AdminError::NotLeader { leader }));
         }
         let until = self.clock.now().plus(INVITATION_TIMEOUT_US);
@@ -122,35 +120,40 @@ impl Membership {
     ) -> MembershipResponse {
         let later = MembershipResponse::Later { after_ms: LATER_MS };
         let target = JoinTarget::new(group.clone(), address);
-        let is_own_group = self.hard_state.group.as_ref() == Some(&group);
+        let is_own_group = self.binding.is_for(&group);
         let may_go = match &self.stage {
             _ if super_peer == self.node() => return MembershipResponse::Done,
             MembershipStage::Switching(switch)
-                if self.leave_request.is_some() || !switch.accepts_invitation() =>
+                if self.admin.is_leave_requested() || !switch.accepts_invitation() =>
             {
                 return later;
             }
             MembershipStage::Member(member_state) if is_own_group && member_state.is_leaving() => {
                 // The node can rejoin only after its removal completes.
                 let is_known = self.table().is_some_and(|table| table.entries.contains_key(&from));
-                if self.leave_request.is_some() || !is_known || !self.rejoin_after_leave(target) {
+                if self.admin.is_leave_requested() || !is_known || !self.rejoin_after_leave(target)
+                {
                     return later;
                 }
-                self.admin.rejoin_bans.remove(&group);
+                self.joins.lift_ban(&group);
                 return MembershipResponse::Done;
             }
             MembershipStage::Switching(_) | MembershipStage::Idle => true,
             _ if is_own_group => return MembershipResponse::Done,
             // A member switches groups only at the request of its own super-peer.
-            MembershipStage::Member(_) if self.log.leader == Some(from) && !self.leads() => true,
+            MembershipStage::Member(_)
+                if self.binding.log().leader == Some(from) && !self.leads() =>
+            {
+                true
+            }
             _ => self.accepts_invitation(),
         };
-        if self.leave_request.is_some() || !may_go {
+        if self.admin.is_leave_requested() || !may_go {
             return MembershipResponse::Refused(MembershipRefusal::Bound);
         }
-        self.admin.rejoin_bans.remove(&group);
+        self.joins.lift_ban(&group);
         if self.is_member() && !self.leads() {
-            self.migration.previous_group = self.hard_state.group.clone();
+            self.migration.on_redirected(self.binding.group().cloned());
         }
         self.leave(SwitchGoal::Join(target));
         MembershipResponse::Done

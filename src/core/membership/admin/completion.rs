@@ -2,7 +2,7 @@
 //! local table shows the result.
 
 use crate::{
-    membership::{ActiveTime, AdminError, Membership, RequestId},
+    membership::{AdminError, Membership, RequestId, timer::ActiveTime},
     model::node_id::NodeId,
 };
 
@@ -92,13 +92,14 @@ impl Membership {
             return matches!(condition, CompletionCondition::Removed(node, _) if node == self.node());
         };
         match condition {
-            CompletionCondition::Applied(index) => self.log.applied >= index,
+            CompletionCondition::Applied(index) => self.binding.log().applied >= index,
             CompletionCondition::Removed(node, incarnation) => {
                 table.entries.get(&node).is_none_or(|entry| entry.incarnation != incarnation)
             }
             CompletionCondition::LeaderChanged => {
                 let this = self.node();
-                table.super_peer != this && self.log.leader.is_some_and(|leader| leader != this)
+                table.super_peer != this
+                    && self.binding.log().leader.is_some_and(|leader| leader != this)
             }
         }
     }

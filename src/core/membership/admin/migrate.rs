@@ -8,10 +8,10 @@ use crate::{
         table::GroupTable,
     },
     membership::{
-        AdminError, AdminResult, AskFailure, AskResult, Membership, MembershipRefusal,
-        MembershipRequest, MembershipResponse, PendingRequest, RequestId, SearchGoal,
-        group_switch::SwitchGoal, join::JoinTarget, leader::change_batch::RemovalReason,
-        request_handler::is_valid_advert,
+        AdminError, AskFailure, AskResult, Membership, MembershipRefusal, MembershipRequest,
+        MembershipResponse, RequestId, SearchGoal, event::AdminResult, group_switch::SwitchGoal,
+        join::JoinTarget, leader::change_batch::RemovalReason, output::PendingRequest,
+        request_handler::is_valid_advert, timer::ActiveTime,
     },
     model::node_id::NodeId,
 };
@@ -66,7 +66,7 @@ impl Membership {
         request_id: RequestId,
         found: FoundGroups,
     ) {
-        let own_group = self.hard_state.group.clone();
+        let own_group = self.binding.group().cloned();
         let is_meant = |advert: &&GroupAdvert| {
             advert.super_peer == to && Some(&advert.group) != own_group.as_ref()
         };
@@ -74,7 +74,7 @@ impl Membership {
             return self.complete_command(request_id, Err(AdminError::NoSuchGroup(to)));
         };
         let request = MembershipRequest::ReserveSlot { group: advert.group.clone(), node };
-        self.ask_address(
+        self.output.ask_address(
             advert.peer.clone(),
             PendingRequest::ReserveSlot { request_id, node, to },
             request,
@@ -123,15 +123,15 @@ impl Membership {
         let (table, incarnation) = self.admin_target(node)?;
         self.check_can_migrate(node, table)?;
         if node == self.node() {
-            if self.leave_request.is_some() {
+            if self.admin.is_leave_requested() {
                 return Err(AdminError::Busy);
             }
-            self.admin.rejoin_bans.remove(&target.group);
+            self.joins.lift_ban(&target.group);
             return self.leave_for(request_id, SwitchGoal::Join(target)).map(|_| ());
         }
         let JoinTarget { group, address, .. } = target;
         let request = MembershipRequest::Invite { super_peer: to, group, address };
-        self.ask(node, PendingRequest::Redirect { request_id, node, incarnation }, request);
+        self.output.ask(node, PendingRequest::Redirect { request_id, node, incarnation }, request);
         Ok(())
     }
 
@@ -190,7 +190,7 @@ impl Membership {
             return MembershipResponse::Later { after_ms: LATER_MS };
         }
         if self.is_full_for(&table, Some(node)) {
-            return self.full_response(self.this.position);
+            return self.full_response(self.this.member().position);
         }
         let until = self.clock.now().plus(SLOT_RESERVATION_US);
         self.admin.reserved_slots.insert(node, until);
@@ -204,7 +204,7 @@ impl Membership {
         table: &GroupTable,
     ) -> u32 {
         let now = self.clock.now();
-        let is_reserved = |(other, until): &(&NodeId, &crate::membership::ActiveTime)| {
+        let is_reserved = |(other, until): &(&NodeId, &ActiveTime)| {
             Some(**other) != node && now < **until && !table.entries.contains_key(*other)
         };
         self.admin.reserved_slots.iter().filter(is_reserved).count() as u32
@@ -224,7 +224,7 @@ impl Membership {
         if table.draining_into.is_some() {
             return true;
         }
-        let leaving = self.lead.as_ref().map_or(0, |lead| lead.removals.len() as u32);
+        let leaving = self.lead.as_ref().map_or(0, |lead| lead.queued_removals() as u32);
         let staying = table.count().saturating_sub(leaving);
         staying.saturating_add(self.reserved_slots(node, table)) >= table.capacity
     }

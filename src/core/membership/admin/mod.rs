@@ -9,16 +9,15 @@ pub(crate) mod remove_peer;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use self::{
+    add_peer::Invitee,
+    completion::{CompletionCondition, PendingCompletion},
+    recover::Survey,
+};
 use super::{
-    ActiveTime, AdminCommand, AdminError, AdminResult, AskFailure, AskResult, Membership,
-    MembershipRequest, MembershipResponse, MembershipStage, PendingRequest, ProposeFailure,
-    RequestId,
-    admin::{
-        add_peer::Invitee,
-        completion::{CompletionCondition, PendingCompletion},
-        recover::Survey,
-    },
-    group_switch::SwitchGoal,
+    AdminCommand, AdminError, AskFailure, AskResult, Membership, MembershipEffect,
+    MembershipRequest, MembershipResponse, MembershipStage, ProposeFailure, RequestId,
+    event::AdminResult, group_switch::SwitchGoal, output::PendingRequest, timer::ActiveTime,
 };
 use crate::{
     group::{
@@ -38,14 +37,26 @@ pub(super) struct AdminState {
     /// Commands that other members have forwarded to this node.
     forwarded: BTreeSet<RequestId>,
     /// Commands waiting for the table to show their result.
-    pub expected: BTreeMap<RequestId, PendingCompletion>,
+    expected: BTreeMap<RequestId, PendingCompletion>,
     /// Nodes that have accepted an invitation.
-    pub invitees: BTreeMap<RequestId, Invitee>,
+    invitees: BTreeMap<RequestId, Invitee>,
     /// Expiry of each slot reservation.
-    pub reserved_slots: BTreeMap<NodeId, ActiveTime>,
-    /// Expiry of the rejoin ban for each group that removed this node.
-    pub rejoin_bans: BTreeMap<String, ActiveTime>,
+    reserved_slots: BTreeMap<NodeId, ActiveTime>,
+    /// The local leave command in progress.
+    leave_request: Option<RequestId>,
     survey: Option<Survey>,
+}
+
+impl AdminState {
+    pub fn is_leave_requested(&self) -> bool {
+        self.leave_request.is_some()
+    }
+
+    pub fn assert_invariants(&self, leads: bool) {
+        debug_assert!(self.forwarded.len() <= FORWARDED_MAX);
+        debug_assert!(leads || self.invitees.is_empty(), "only a super-peer invites");
+        debug_assert!(leads || self.reserved_slots.is_empty(), "only a super-peer reserves slots");
+    }
 }
 
 impl Membership {
@@ -61,7 +72,7 @@ impl Membership {
         if !self.is_member() {
             return Err(AdminError::NoGroup);
         }
-        let leader = self.log.leader.ok_or(AdminError::NotLeader { leader: None })?;
+        let leader = self.binding.log().leader.ok_or(AdminError::NotLeader { leader: None })?;
         self.forward_to(leader, request_id, command)
     }
 
@@ -71,13 +82,14 @@ impl Membership {
         request_id: RequestId,
         command: AdminCommand,
     ) -> Result<(), AdminError> {
-        let (group, incarnation) = self.group_and_incarnation().ok_or(AdminError::NoGroup)?;
+        let (group, incarnation) =
+            self.binding.group_and_incarnation().ok_or(AdminError::NoGroup)?;
         let is_out = |node: NodeId| {
             Some(CompletionCondition::Removed(node, self.table()?.entries.get(&node)?.incarnation))
         };
         let condition = command.removed_member().and_then(is_out);
         let request = MembershipRequest::Admin { group, incarnation, command };
-        self.ask(to, PendingRequest::Forward { request_id, condition }, request);
+        self.output.ask(to, PendingRequest::Forward { request_id, condition }, request);
         Ok(())
     }
 
@@ -106,7 +118,7 @@ impl Membership {
             }
             Ok(A::Later { .. }) => Err(AdminError::Busy),
             Ok(_) | Err(AskFailure::Refused) => Err(AdminError::Refused),
-            Err(AskFailure::Unreachable) => Err(match self.log.leader {
+            Err(AskFailure::Unreachable) => Err(match self.binding.log().leader {
                 Some(leader) => AdminError::NoResponse(leader),
                 None => AdminError::NotLeader { leader: None },
             }),
@@ -130,9 +142,9 @@ impl Membership {
             self.describe_log(from, group, incarnation).is_some_and(|it| it.lists_requester);
         let refusal = self.check_leader_and_member(from, group, incarnation);
         if let Some(response) = refusal.filter(|_| command.needs_leader() || !is_from_member) {
-            self.reply(request_id, response);
+            self.output.reply(request_id, response);
         } else if self.admin.forwarded.len() >= FORWARDED_MAX {
-            self.reply(request_id, MembershipResponse::Later { after_ms: 1_000 });
+            self.output.reply(request_id, MembershipResponse::Later { after_ms: 1_000 });
         } else {
             self.record_contact(from);
             self.admin.forwarded.insert(request_id);
@@ -140,9 +152,27 @@ impl Membership {
         }
     }
 
-    /// Returns whether the command was forwarded, and forgets it so that it gets only one response.
-    pub(super) fn take_forwarded(&mut self, request_id: RequestId) -> bool {
-        self.admin.forwarded.remove(&request_id)
+    /// Completes the pending local leave command, if any.
+    pub(super) fn finish_leave_request(&mut self, result: Result<(), AdminError>) {
+        if let Some(request_id) = self.admin.leave_request.take() {
+            self.complete_command(request_id, result);
+        }
+    }
+
+    /// Completes an admin command, locally or by responding to the member that forwarded it.
+    pub(super) fn complete_command(
+        &mut self,
+        request_id: RequestId,
+        result: Result<(), AdminError>,
+    ) {
+        if request_id == RequestId::OWN {
+            self.on_own_command(result);
+        } else if self.admin.forwarded.remove(&request_id) {
+            let applied = self.binding.log().applied;
+            self.output.reply(request_id, MembershipResponse::AdminResult { result, applied });
+        } else {
+            self.output.emit(MembershipEffect::Done { request_id, result });
+        }
     }
 
     fn execute(&mut self, request_id: RequestId, command: AdminCommand) {
@@ -190,13 +220,13 @@ impl Membership {
     }
 
     fn admin_leave(&mut self, request_id: RequestId) -> AdminResult {
-        if self.leave_request.is_some() {
+        if self.admin.is_leave_requested() {
             return Err(AdminError::Busy);
         }
         if matches!(self.stage, MembershipStage::Stopped | MembershipStage::Idle) {
             return Ok(Some(()));
         }
-        self.leave_request = Some(request_id);
+        self.admin.leave_request = Some(request_id);
         self.leave(SwitchGoal::Idle);
         Ok(None)
     }
@@ -207,7 +237,7 @@ impl Membership {
         let table = self.table().ok_or(AdminError::NoGroup)?;
         let entry = table.entries.get(&node).ok_or(AdminError::NotAMember(node))?;
         if !self.leads() || self.lead.is_none() {
-            return Err(AdminError::NotLeader { leader: self.log.leader });
+            return Err(AdminError::NotLeader { leader: self.binding.log().leader });
         }
         Ok((table, entry.incarnation))
     }
@@ -235,12 +265,12 @@ impl Membership {
             return Err(AdminError::NoGroup);
         }
         if !self.leads() {
-            return Err(AdminError::NotLeader { leader: self.log.leader });
+            return Err(AdminError::NotLeader { leader: self.binding.log().leader });
         }
         if !matches!(command, TableCommand::Set(_) | TableCommand::UpdateMember { .. }) {
             return Err(AdminError::Refused);
         }
-        self.propose(PendingRequest::Write { request_id }, command);
+        self.output.propose(PendingRequest::Write { request_id }, command);
         Ok(None)
     }
 
@@ -253,7 +283,7 @@ impl Membership {
             Ok(Applied::Done | Applied::Unchanged) => Ok(()),
             Ok(Applied::Refused(refused)) => Err(AdminError::Table(refused)),
             Err(ProposeFailure::NotLeader) => {
-                Err(AdminError::NotLeader { leader: self.log.leader })
+                Err(AdminError::NotLeader { leader: self.binding.log().leader })
             }
             Err(ProposeFailure::NoLog) => Err(AdminError::NoGroup),
             Err(ProposeFailure::Unknown) => Err(AdminError::Unknown),

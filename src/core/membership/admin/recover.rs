@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     group::table::{GroupTable, TableCommand},
     membership::{
-        AdminCommand, AdminError, AdminResult, AskResult, LogDescription, MajorityState,
-        Membership, MembershipEffect, MembershipRequest, MembershipResponse, PendingRequest,
-        RecoveryEntries, RequestId,
+        AdminCommand, AdminError, AskResult, LogDescription, MajorityState, Membership,
+        MembershipEffect, MembershipRequest, MembershipResponse, RecoveryEntries, RequestId,
+        event::AdminResult, output::PendingRequest,
     },
     model::node_id::NodeId,
 };
@@ -32,7 +32,7 @@ impl Membership {
         let table = self.table().filter(|_| self.is_member()).ok_or(AdminError::NoGroup)?;
         let is_away = |node: &NodeId| *node != self.node() && !self.detector.is_linked(*node);
         let away = table.entries.keys().copied().filter(is_away).collect();
-        self.out.push(MembershipEffect::WaiveBootAcks(away));
+        self.output.emit(MembershipEffect::WaiveBootAcks(away));
         Ok(Some(()))
     }
 
@@ -49,15 +49,15 @@ impl Membership {
             return Err(AdminError::NotAMember(*stranger));
         }
         let is_recovering = |it: &PendingRequest| matches!(it, PendingRequest::RecoverLog { .. });
-        if self.admin.survey.is_some() || self.is_pending(is_recovering) {
+        if self.admin.survey.is_some() || self.output.awaits_any(is_recovering) {
             return Err(AdminError::Busy);
         }
         self.admin.survey = Some(Survey { request_id, lost, descriptions: BTreeMap::new() });
         let this = self.node();
         for node in table.entries.keys().copied().filter(|node| *node != this) {
-            let (group, incarnation) = (table.name.clone(), self.hard_state.incarnation);
+            let (group, incarnation) = (table.name.clone(), self.binding.incarnation());
             let request = MembershipRequest::Describe { group, incarnation };
-            self.ask(node, PendingRequest::Survey { node }, request);
+            self.output.ask(node, PendingRequest::Survey { node }, request);
         }
         self.finish_survey();
         Ok(None)
@@ -73,7 +73,7 @@ impl Membership {
     }
 
     fn finish_survey(&mut self) {
-        if self.is_pending(|it| matches!(it, PendingRequest::Survey { .. })) {
+        if self.output.awaits_any(|it| matches!(it, PendingRequest::Survey { .. })) {
             return;
         }
         let Some(survey) = self.admin.survey.take() else { return };
@@ -88,7 +88,7 @@ impl Membership {
         Survey { request_id, lost, mut descriptions }: Survey,
     ) -> Result<(), AdminError> {
         let table = self.table().ok_or(AdminError::NoGroup)?.clone();
-        let (this, incarnation) = (self.node(), self.hard_state.incarnation);
+        let (this, incarnation) = (self.node(), self.binding.incarnation());
         let own = self.describe_log(this, &table.name, incarnation).ok_or(AdminError::NoGroup)?;
         descriptions.insert(this, own);
         check_survivors(&table, &lost, &descriptions)?;
@@ -115,7 +115,7 @@ impl Membership {
         let survivors = descriptions.keys().copied().collect();
         let command = TableCommand::Recover { survivors, by: this, epoch: table.epoch() };
         if is_led {
-            self.propose(PendingRequest::Write { request_id }, command);
+            self.output.propose(PendingRequest::Write { request_id }, command);
             return Ok(());
         }
         let term =
@@ -123,9 +123,9 @@ impl Membership {
         let learners =
             table.entries.iter().filter(|(node, _)| **node != this && !lost.contains(node));
         let learners = learners.map(|(node, entry)| (*node, entry.incarnation)).collect();
-        let ticket = self.ticket(PendingRequest::RecoverLog { request_id });
+        let ticket = self.output.ticket(PendingRequest::RecoverLog { request_id });
         let entries = Box::new(RecoveryEntries { term, learners, command });
-        self.out.push(MembershipEffect::RecoverLog { ticket, entries });
+        self.output.emit(MembershipEffect::RecoverLog { ticket, entries });
         Ok(())
     }
 }

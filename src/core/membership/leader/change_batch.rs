@@ -9,15 +9,16 @@ use crate::{
         table::{Applied, GroupTable, MemberEntry, TableCommand},
     },
     membership::{
-        ActiveTime, AdminError, AskResult, Membership, MembershipRefusal, MembershipRequest,
-        MembershipResponse, PendingRequest, ProposeFailure, RequestId, group_choice,
+        AdminError, AskResult, Membership, MembershipRefusal, MembershipRequest,
+        MembershipResponse, ProposeFailure, RequestId, group_choice, output::PendingRequest,
+        timer::ActiveTime,
     },
     model::node_id::NodeId,
     world::Position,
 };
 
 /// Maximum pending joins.
-const WAITING_MAX: usize = 256;
+pub(super) const WAITING_MAX: usize = 256;
 /// Retry delay suggested to a node that cannot be admitted yet.
 const LATER_MS: u64 = 300;
 /// Delay before a failed change is retried.
@@ -29,7 +30,7 @@ const APPLY_DELAY_US: u64 = 50_000;
 
 /// A node that has asked to join.
 #[derive(Debug)]
-pub(in crate::membership) struct PendingJoin {
+pub(super) struct PendingJoin {
     pub entry: MemberEntry,
     /// The latest request; earlier ones got `Later`.
     pub request_id: RequestId,
@@ -43,7 +44,7 @@ pub(in crate::membership) struct PendingJoin {
 
 /// A member queued for removal.
 #[derive(Debug)]
-pub(in crate::membership) struct PendingRemoval {
+pub(super) struct PendingRemoval {
     pub incarnation: u64,
     /// Whether silence is the only reason. If so, contact before the removal is proposed cancels
     /// it.
@@ -74,14 +75,14 @@ impl Membership {
         entry: MemberEntry,
     ) {
         if let Some(response) = self.refuse_join(from, &entry) {
-            self.reply(request_id, response);
+            self.output.reply(request_id, response);
             return;
         }
         let ready_at = self.clock.now().plus(self.config.gather_us);
         let confirmed = self.config.faults().no_confirm;
         let Some(lead) = &mut self.lead else { return };
         let (incarnation, group) =
-            (entry.incarnation, self.hard_state.group.clone().unwrap_or_default());
+            (entry.incarnation, self.binding.group().cloned().unwrap_or_default());
         let address = entry.member.peer.clone();
         let profile = MemberProfile::default();
         let waiting = PendingJoin { entry, request_id, confirmed, profile, ready_at };
@@ -91,10 +92,11 @@ impl Membership {
                     (waiting.confirmed, waiting.profile) = (earlier.confirmed, earlier.profile);
                     waiting.ready_at = earlier.ready_at;
                 }
-                self.reply(earlier.request_id, MembershipResponse::Later { after_ms: LATER_MS });
+                self.output
+                    .reply(earlier.request_id, MembershipResponse::Later { after_ms: LATER_MS });
             }
             Some(earlier) => {
-                self.reply(
+                self.output.reply(
                     earlier.request_id,
                     MembershipResponse::Refused(MembershipRefusal::StaleIncarnation),
                 );
@@ -111,10 +113,9 @@ impl Membership {
         group: String,
         incarnation: u64,
     ) {
-        self.pending
-            .retain(|_, pending_request| *pending_request != PendingRequest::Confirm { node });
+        self.output.drop_requests(|it| *it == PendingRequest::Confirm { node });
         let request = MembershipRequest::Confirm { group, incarnation };
-        self.ask_address(address, PendingRequest::Confirm { node }, request);
+        self.output.ask_address(address, PendingRequest::Confirm { node }, request);
     }
 
     /// Returns the response to a join that can be decided immediately.
@@ -129,7 +130,7 @@ impl Membership {
             if entry.incarnation > held.incarnation {
                 // Requesting with a newer incarnation proves that the listed one is void.
                 let lead = self.lead.as_mut()?;
-                lead.void.insert((from, held.incarnation));
+                lead.members.record_void(from, held.incarnation);
                 self.queue_removal(from, held.incarnation, RemovalReason::Void);
             }
             return if entry.incarnation == held.incarnation && stays {
@@ -138,7 +139,8 @@ impl Membership {
                 later
             };
         }
-        if self.log.voters.contains(&from) || self.log.learners.contains(&from) {
+        if self.binding.log().voters.contains(&from) || self.binding.log().learners.contains(&from)
+        {
             // The previous incarnation must leave the Raft membership first.
             return later;
         }
@@ -162,7 +164,7 @@ impl Membership {
 
     /// Builds the admission response, with the group credentials if there are any.
     fn admitted(&self) -> MembershipResponse {
-        match &self.log.credentials {
+        match &self.binding.log().credentials {
             Some(credentials) => {
                 MembershipResponse::Admitted(Box::new(GroupCredentials::clone(credentials)))
             }
@@ -210,7 +212,7 @@ impl Membership {
             Ok(_) => MembershipResponse::Refused(MembershipRefusal::Malformed),
             Err(_) => MembershipResponse::Later { after_ms: 2 * LATER_MS },
         };
-        self.reply(waiting.request_id, response);
+        self.output.reply(waiting.request_id, response);
     }
 
     /// Queues a member for removal. Never queues the super-peer itself.
@@ -252,7 +254,7 @@ impl Membership {
         let this = self.node();
         let Some(lead) = &self.lead else { return };
         let change_at = lead.change_at;
-        if lead.is_changing() || !self.clock.is_due(change_at) {
+        if lead.is_changing || !self.clock.is_due(change_at) {
             return;
         }
         if table.super_peer != this {
@@ -313,8 +315,8 @@ impl Membership {
         let is_eligible = |node: &NodeId| {
             !table.entries.contains_key(node)
                 && !self.is_too_old(node)
-                && !self.log.voters.contains(node)
-                && !self.log.learners.contains(node)
+                && !self.binding.log().voters.contains(node)
+                && !self.binding.log().learners.contains(node)
         };
         // A node without a reservation must not take a reserved slot.
         let reserved = self.reserved_slots(None, table) as usize;
@@ -345,8 +347,8 @@ impl Membership {
         let admitted = self.admitted();
         let Some(lead) = &mut self.lead else { return };
         let (mut responses, mut admin_requests) = (Vec::new(), Vec::new());
-        let is_changing = lead.is_changing();
-        let is_idle = lead.change.is_none() && lead.removals.is_empty();
+        let is_changing = lead.is_changing;
+        let is_idle = !lead.is_changing && lead.removals.is_empty();
         lead.waiting.retain(|node, waiting| {
             let held = table.entries.get(node).map(|entry| entry.incarnation);
             if held == Some(waiting.entry.incarnation) {
@@ -377,10 +379,33 @@ impl Membership {
         });
         for (request_id, response) in responses {
             let response = response.unwrap_or_else(|near| self.full_response(near));
-            self.reply(request_id, response);
+            self.output.reply(request_id, response);
         }
         for request_id in admin_requests {
             self.complete_command(request_id, Ok(()));
+        }
+    }
+
+    /// Rejects admin commands that have waited too long for the preceding change. The members that
+    /// they would remove stay. A removal that is itself the change in progress continues, so its outcome is unknown.
+    pub(super) fn reject_blocked_commands(&mut self, table: &GroupTable) {
+        let (Some(error), Some(lead)) = (self.overdue_error(), &mut self.lead) else {
+            return;
+        };
+        let members = &table.configuration().members;
+        let mut late = Vec::new();
+        lead.removals.retain(|node, removal| {
+            // Retain removals that the current change covers. Silent or departed members are
+            // detected again.
+            let is_covered = !members.contains(node);
+            let error = if is_covered { &AdminError::Unknown } else { &error };
+            late.extend(
+                removal.admin_requests.drain(..).map(|request_id| (request_id, error.clone())),
+            );
+            removal.is_tentative || is_covered
+        });
+        for (request_id, error) in late {
+            self.complete_command(request_id, Err(error));
         }
     }
 
@@ -388,7 +413,7 @@ impl Membership {
     pub(in crate::membership) fn on_changed(&mut self, outcome: Result<Applied, ProposeFailure>) {
         let again_at = self.clock.jittered(RETRY_US);
         let Some(lead) = &mut self.lead else { return };
-        lead.change = None;
+        lead.is_changing = false;
         let adding = std::mem::take(&mut lead.adding);
         if matches!(outcome, Ok(Applied::Done | Applied::Unchanged)) {
             // Wait for the next log state, so that no change is based on a stale table.
@@ -401,7 +426,7 @@ impl Membership {
             requests.extend(lead.waiting.remove(&node).map(|waiting| waiting.request_id));
         }
         for request_id in requests {
-            self.reply(request_id, MembershipResponse::Later { after_ms: LATER_MS });
+            self.output.reply(request_id, MembershipResponse::Later { after_ms: LATER_MS });
         }
     }
 }

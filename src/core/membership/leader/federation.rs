@@ -13,7 +13,7 @@ use crate::{
         table::{GroupTable, TableCommand},
     },
     home::HomeEpoch,
-    membership::{ActiveTime, Membership},
+    membership::{Membership, timer::ActiveTime},
     model::{
         hlc,
         node_id::NodeId,
@@ -36,7 +36,7 @@ const FLOOR_BEHIND_S: u64 = 3_600;
 
 /// The super-peer's federation state.
 #[derive(Debug, Default)]
-pub(in crate::membership) struct Federation {
+pub(super) struct Federation {
     /// Time since which another group has been known.
     neighbor_since: Option<ActiveTime>,
     /// Time since which this node has led a federated group.
@@ -72,54 +72,10 @@ fn floor_at(time: UnixSecs) -> HomeEpoch {
 }
 
 impl Membership {
-    /// Updates the known groups.
-    pub(in crate::membership) fn on_adverts(&mut self, adverts: &[GroupAdvert]) {
-        self.watch_worlds(adverts);
-        self.known_adverts = adverts.to_vec();
-    }
-
-    /// Returns the adverts of other groups that have not ended. Those in another kind of world belong
-    /// to another network (network rule 12).
-    pub(in crate::membership) fn other_groups(&self) -> impl Iterator<Item = &GroupAdvert> {
-        let (this, own_group) = (self.node(), self.hard_state.group.as_deref());
-        let geometry = self.world().geometry;
-        self.known_adverts.iter().filter(move |advert| {
-            advert.super_peer != this
-                && advert.world.geometry == geometry
-                && Some(advert.group.as_str()) != own_group
-                && !self.has_ended(&advert.group)
-                && !self.given_up.contains(&(advert.super_peer, advert.seq))
-        })
-    }
-
-    /// Remembers the current adverts of the group that this node abandons, so that they do not
-    /// count as another group. Only a newer advert shows that it is alive.
-    pub(in crate::membership) fn record_given_up(&mut self, group: &str) {
-        let adverts = self.known_adverts.iter().filter(|advert| advert.group == group);
-        self.given_up = adverts.map(|advert| (advert.super_peer, advert.seq)).collect();
-    }
-
-    /// Returns whether a group founded now would have neighbors.
-    pub(in crate::membership) fn knows_other_groups(&self) -> bool {
-        let mut listed = self.network.iter().flat_map(|network| network.live_groups());
-        self.other_groups().next().is_some() || listed.any(|(group, _)| !self.has_ended(group))
-    }
-
-    /// Returns whether the network table says that a group has ended or is lost.
-    pub(in crate::membership) fn is_gone(&self, group: &str) -> bool {
-        self.network.as_ref().is_some_and(|network| network.is_gone(group))
-    }
-
     /// Returns whether this node leads a draining group that has transferred all its objects.
     pub fn is_drained(&self) -> bool {
         self.table().is_some_and(|table| table.draining_into.is_some())
             && self.lead.as_ref().is_some_and(|lead| lead.federation.is_drained)
-    }
-
-    /// Returns the epoch of the current group since which this node has published all its objects.
-    pub(in crate::membership) fn published_since(&self) -> Option<u64> {
-        let (group, epoch) = self.published.as_ref()?;
-        (self.hard_state.group.as_ref() == Some(group)).then_some(*epoch)
     }
 
     /// Records a member's publication progress.
@@ -151,7 +107,7 @@ impl Membership {
             self.forbids_split() || self.other_groups().any(|other| cannot_merge(&mine, other));
         let Some(lead) = &mut self.lead else { return };
         let since = *lead.federation.neighbor_since.get_or_insert(now);
-        let is_busy = lead.is_changing() || lead.is_dissolving() || configuration.is_joint();
+        let is_busy = lead.is_changing || lead.is_dissolving() || configuration.is_joint();
         let change_at = lead.change_at;
         let is_due = stays || self.clock.is_due(since.plus(MERGE_WAIT_US));
         if is_due && !is_busy && self.clock.is_due(change_at) && table.super_peer == self.node() {
@@ -162,13 +118,10 @@ impl Membership {
     /// Raises the table floor to what the network protocol has asked for.
     fn raise_table_floor(&mut self, table: &GroupTable) {
         let configuration = table.configuration();
-        self.wanted_floor.take_if(|(group, change)| {
-            *group != table.name || !change.raises(configuration.table_floor)
-        });
-        let (Some(lead), Some((_, change))) = (&self.lead, self.wanted_floor.clone()) else {
+        let (Some(lead), Some(change)) = (&self.lead, self.known_groups.wanted_floor(table)) else {
             return;
         };
-        let (is_busy, change_at) = (lead.is_changing() || configuration.is_joint(), lead.change_at);
+        let (is_busy, change_at) = (lead.is_changing || configuration.is_joint(), lead.change_at);
         if !is_busy && table.super_peer == self.node() && self.clock.is_due(change_at) {
             self.propose_change(TableCommand::RaiseTableFloor { floor: change.to });
         }
@@ -181,13 +134,14 @@ impl Membership {
         let Some(lead) = &mut self.lead else { return };
         let steady_at = lead.federation.federated_since.get_or_insert(now).plus(STEADY_US);
         let at = steady_at.max(lead.change_at);
-        let is_busy = lead.is_changing() || lead.is_dissolving() || configuration.is_joint();
-        let is_ready = table.is_published && self.is_clock_right && table.super_peer == this;
+        let is_busy = lead.is_changing || lead.is_dissolving() || configuration.is_joint();
+        let is_ready =
+            table.is_published && self.clock.is_wall_confirmed() && table.super_peer == this;
         if is_ready
             && !is_busy
             && !configuration.is_draining()
             && self.clock.is_due(at)
-            && let Some(floor) = next_floor(configuration.home_floor(), self.wall)
+            && let Some(floor) = next_floor(configuration.home_floor(), self.clock.wall())
         {
             self.propose_change(TableCommand::Federate { floor });
         }
@@ -211,7 +165,7 @@ impl Membership {
     /// objects or, in a draining group, transferred them.
     fn all_published(&mut self, table: &GroupTable) -> bool {
         let this = self.node();
-        self.record_published(this, self.published_since());
+        self.record_published(this, self.this.published_since(&self.binding));
         let (Some(lead), configuration) = (&self.lead, table.configuration()) else { return false };
         let all_published =
             |node| lead.federation.published.get(node) >= Some(&configuration.epoch);
@@ -222,10 +176,11 @@ impl Membership {
     /// members salvage the objects; a federated one drains first.
     pub(in crate::membership) fn end_group(&mut self, table: &GroupTable, into: Option<String>) {
         let successor = into.clone().or_else(|| self.successor_group());
-        let successor = successor.or_else(|| self.listed_successor(&table.name));
+        let successor = successor.or_else(|| self.known_groups.listed_successor(&table.name));
         let has_neighbor = self
-            .network
-            .iter()
+            .known_groups
+            .network()
+            .into_iter()
             .flat_map(|it| it.live_groups())
             .any(|(group, _)| **group != *table.name);
         match successor.filter(|_| table.configuration().is_federated()) {
@@ -246,31 +201,18 @@ impl Membership {
         best.map(|advert| advert.group.clone())
     }
 
-    /// Chooses a successor from the network table, for a node that has no adverts yet after its start.
-    fn listed_successor(&self, own: &str) -> Option<String> {
-        let staying =
-            self.network.as_ref()?.live_groups().filter(|(_, entry)| !entry.is_draining());
-        staying
-            .map(|(group, _)| group.to_string())
-            .find(|group| group != own && !self.has_ended(group))
-    }
-
-    /// Returns whether objects of a lost group may still have only the copies at this network's nodes.
-    fn is_adopting(&self) -> bool {
-        self.network.as_ref().is_some_and(|network| network.is_adopting())
-    }
-
     /// Returns whether only this group can adopt a lost group's objects, so that it must not end.
     pub(in crate::membership) fn must_adopt(&self, table: &GroupTable) -> bool {
-        self.is_adopting() && self.listed_successor(&table.name).is_none()
+        self.known_groups.is_adopting() && self.known_groups.listed_successor(&table.name).is_none()
     }
 
     /// Returns whether this group is the root of a network in which all groups are draining. No root has asked to end, so
     /// the root can cancel its drain without being recorded as ended afterwards (home rule 19).
     fn must_cancel_drain(&self, table: &GroupTable) -> bool {
-        self.network.as_ref().is_some_and(|network| **network.root() == *table.name)
-            && self.listed_successor(&table.name).is_none()
-            && (self.is_adopting() || self.forbids_split() && self.successor_group().is_none())
+        self.known_groups.network().is_some_and(|network| **network.root() == *table.name)
+            && self.known_groups.listed_successor(&table.name).is_none()
+            && (self.known_groups.is_adopting()
+                || self.forbids_split() && self.successor_group().is_none())
     }
 
     /// Dissolves a draining group once it is empty and the network has released it. If the
@@ -284,20 +226,20 @@ impl Membership {
             }
             return;
         };
-        if self.released.as_ref() == Some(&table.name) {
+        if self.known_groups.is_released(&table.name) {
             return self.propose_end(TableCommand::Dissolve { into: Some(into) });
         }
         let is_stable = !table.configuration().is_joint();
         if self.must_cancel_drain(table) {
             let is_supported = table.wire_version().supports(Feature::CancelledDrains);
-            if is_stable && is_supported && self.is_clock_right {
-                self.propose_end(TableCommand::CancelDrain { floor: floor_at(self.wall) });
+            if is_stable && is_supported && self.clock.is_wall_confirmed() {
+                self.propose_end(TableCommand::CancelDrain { floor: floor_at(self.clock.wall()) });
             }
             return;
         }
         if is_stable
-            && self.is_gone(&into)
-            && let Some(into) = self.listed_successor(&table.name)
+            && self.known_groups.is_gone(&into)
+            && let Some(into) = self.known_groups.listed_successor(&table.name)
         {
             let advertised = self.successor_group();
             return self.propose_end(TableCommand::Drain { into: advertised.unwrap_or(into) });
@@ -318,7 +260,7 @@ impl Membership {
         let command = match self.successor_group() {
             Some(into) => TableCommand::Drain { into },
             // The other groups may only be cut off.
-            None if self.forbids_split() || self.is_adopting() => return,
+            None if self.forbids_split() || self.known_groups.is_adopting() => return,
             None => TableCommand::Dissolve { into: None },
         };
         self.propose_end(command);
@@ -328,12 +270,14 @@ impl Membership {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::{
-        AdminCommand, AdminError, HealthReport, MembershipEffect, MembershipEvent,
-        MembershipRequest,
-        tests::harness::{GROUP, Harness, OTHER, S, advert, node, proposal},
+    use crate::{
+        membership::{
+            AdminCommand, AdminError, HealthReport, MembershipEffect, MembershipEvent,
+            MembershipRequest,
+            tests::harness::{GROUP, Harness, OTHER, S, advert, node, proposal},
+        },
+        network::{NetworkId, command::TableDraft, table::NetworkTable, tests::info},
     };
-    use crate::network::{NetworkId, command::TableDraft, table::NetworkTable, tests::info};
 
     #[test]
     fn home_floor_advances_once_a_day() {

@@ -19,8 +19,8 @@ use crate::{
         table::GroupTable,
     },
     membership::{
-        ActiveTime, AskResult, Membership, MembershipRefusal, MembershipReport, MembershipRequest,
-        MembershipResponse, PendingRequest, SearchGoal, group_choice,
+        AskResult, Membership, MembershipRefusal, MembershipReport, MembershipRequest,
+        MembershipResponse, SearchGoal, group_choice, output::PendingRequest, timer::ActiveTime,
     },
 };
 
@@ -39,7 +39,7 @@ const SKIP_AFTER_US: u64 = 60_000_000;
 
 /// The super-peer's merge attempts and capacity reservations.
 #[derive(Debug, Default)]
-pub(in crate::membership) struct GroupMerge {
+pub(super) struct GroupMerge {
     next_at: ActiveTime,
     /// Target of the reservation request in flight. Meanwhile this group grants none.
     asking: Option<GroupAdvert>,
@@ -84,12 +84,12 @@ impl Membership {
         GroupAdvert {
             group: table.name.clone(),
             super_peer: self.node(),
-            peer: self.this.peer.clone(),
+            peer: self.this.member().peer.clone(),
             site: table.site,
             members: table.count(),
             capacity: if table.draining_into.is_some() { 0 } else { table.capacity },
-            permanent: self.permanent,
-            since: self.hard_state.since,
+            permanent: self.this.is_permanent(),
+            since: self.binding.hard_state().since,
             is_published: table.is_published,
             epoch: table.epoch(),
             seq: 0,
@@ -111,7 +111,10 @@ impl Membership {
         // Voronoi grouping. A provisional one with a permanent member only leads until that one
         // is back or removed.
         if self.is_dedicated() {
-            is_single_member && is_young && self.log.term <= 1 && !self.config.voronoi_grouping
+            is_single_member
+                && is_young
+                && self.binding.log().term <= 1
+                && !self.config.voronoi_grouping
         } else {
             !awaits_dedicated
         }
@@ -137,7 +140,7 @@ impl Membership {
             return false;
         };
         let candidates = self.other_groups().filter(|advert| {
-            !self.is_banned_from(&advert.group)
+            !self.joins.is_banned_from(self.clock.now(), &advert.group)
                 && !lead.group_merge.is_skipped(self.clock.now(), advert)
         });
         let strict = !self.config.faults().merge_without_ranking;
@@ -171,9 +174,8 @@ impl Membership {
         }
         let next_at = lead.group_merge.next_at;
         let is_busy =
-            lead.group_merge.is_asking() || lead.into.is_some() || lead.transfer.is_some();
-        let is_searching =
-            self.is_pending(|pending_request| *pending_request == PendingRequest::SearchToMerge);
+            lead.group_merge.is_asking() || lead.into.is_some() || lead.transfer.is_running();
+        let is_searching = self.output.awaits(PendingRequest::SearchToMerge);
         if is_busy || is_searching || !self.clock.is_due(next_at) || !self.needs_search(table) {
             return;
         }
@@ -184,8 +186,10 @@ impl Membership {
             if let Some(lead) = &mut self.lead {
                 lead.group_merge.next_at = next_at;
             }
-            let (than, excluded) =
-                (Box::new(self.advert(table)), self.banned_groups().cloned().collect());
+            let (than, excluded) = (
+                Box::new(self.advert(table)),
+                self.joins.banned_groups(self.clock.now()).cloned().collect(),
+            );
             self.find(
                 PendingRequest::SearchToMerge,
                 poll_us,
@@ -204,7 +208,7 @@ impl Membership {
     }
 
     pub(in crate::membership) fn on_merge_candidates(&mut self, found: FoundGroups) {
-        let found = self.without_banned(found);
+        let found = self.joins.without_banned(self.clock.now(), found);
         self.on_adverts(&found.adverts);
         let Some(table) = self.table().cloned() else { return };
         let mine = self.advert(&table);
@@ -213,7 +217,7 @@ impl Membership {
         let is_draining = table.draining_into.is_some();
         // The objects of a standalone group would arrive after its members, so it federates first (rule 31).
         let must_federate = self.forbids_split() && !table.configuration().is_federated();
-        let may_merge = !is_draining && !must_federate && now >= self.merges_after;
+        let may_merge = !is_draining && !must_federate && self.joins.may_merge(now);
         let seeks = may_merge && self.seeks_merge(&table) && !self.is_merge_blocked(&table);
         let (permanent, nearest) = (self.is_dedicated(), self.prefers_nearest());
         let slots = self.slots_needed(&table);
@@ -224,7 +228,7 @@ impl Membership {
             .retain(|advert| advert.group != mine.group && advert.super_peer != mine.super_peer);
         candidates.retain(|advert| !lead.group_merge.is_skipped(now, advert));
         let is_promised = lead.group_merge.promised.is_some_and(|(until, _)| now < until) && strict;
-        if !seeks || is_promised || lead.is_changing() || !lead.waiting.is_empty() {
+        if !seeks || is_promised || lead.is_changing || !lead.waiting.is_empty() {
             return;
         }
         let adverts = &candidates;
@@ -246,11 +250,11 @@ impl Membership {
         lead.group_merge.reported = Some(advert.group.clone());
         if is_new {
             let (group, other) = (mine.group, advert.group.clone());
-            self.report(MembershipReport::MergeCandidate { group, other });
+            self.output.report(MembershipReport::MergeCandidate { group, other });
         }
         let members = mine.members.min(advert.free_slots());
         let request = MembershipRequest::ReserveCapacity { group: advert.group, members };
-        self.ask_address(advert.peer, PendingRequest::ReserveCapacity, request);
+        self.output.ask_address(advert.peer, PendingRequest::ReserveCapacity, request);
     }
 
     /// Returns whether something in progress must finish before a merge.
@@ -270,10 +274,14 @@ impl Membership {
             lead.group_merge.next_at = self.clock.now().plus(UNANSWERED_RETRY_US);
         }
         let Ok(MembershipResponse::Reserved(advert)) = response else {
-            return lead.group_merge.record_failure(self.clock.now(), asked, &self.known_adverts);
+            return lead.group_merge.record_failure(
+                self.clock.now(),
+                asked,
+                self.known_groups.adverts(),
+            );
         };
         let still_fits = advert.group == asked.group && slots <= advert.free_slots();
-        if still_fits && !is_bound && !lead.is_changing() {
+        if still_fits && !is_bound && !lead.is_changing {
             lead.group_merge.reserved_until = self.clock.now().plus(PROMISE_US);
             lead.into = Some(advert);
         }

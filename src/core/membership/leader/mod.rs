@@ -1,30 +1,39 @@
 //! The super-peer's duties: recording itself in the table, choosing voters, removing dead members,
-//! and transferring leadership to a permanent super-peer.
+//! and transferring leadership to a permanent super-peer. Only this module sees the fields of [`LeaderState`].
 
-pub(crate) mod change_batch;
-pub(crate) mod federation;
-pub(crate) mod group_merge;
-pub(crate) mod joint_change;
+pub(super) mod change_batch;
+mod dissolution;
+mod extent;
+mod federation;
+mod forced_change;
+mod group_merge;
+mod member_watch;
+mod transfer;
 mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use self::{
+    change_batch::{PendingJoin, PendingRemoval, WAITING_MAX},
+    dissolution::Dissolution,
+    federation::Federation,
+    forced_change::UnreachableMarks,
+    group_merge::GroupMerge,
+    member_watch::MemberWatch,
+    transfer::LeaderTransfer,
+};
 use super::{
-    ActiveTime, AskResult, Membership, MembershipEffect, MembershipRequest, MembershipResponse,
-    PendingRequest, ProposeFailure,
+    Membership, MembershipEffect, MembershipResponse, ProposeFailure,
     admin::completion::CompletionCondition,
-    leader::{
-        change_batch::{PendingJoin, PendingRemoval, RemovalReason},
-        federation::Federation,
-        group_merge::GroupMerge,
-    },
-    leave::{Dissolution, LeaderTransfer},
+    output::{Output, PendingRequest},
+    timer::ActiveTime,
     voters::VoterSelection,
 };
 use crate::{
     group::{
         Member,
         advert::GroupAdvert,
+        log_state::LogState,
         profile::MemberProfile,
         table::{Applied, GroupTable, TableCommand},
     },
@@ -41,79 +50,80 @@ const APPLY_DELAY_US: u64 = 30_000;
 /// The super-peer's state for one term.
 #[derive(Debug, Default)]
 pub(super) struct LeaderState {
-    pub since: ActiveTime,
+    since: ActiveTime,
     term: u64,
-    /// The one table change in flight: of the members or the super-peer, or the group's end.
-    pub change: Option<Ticket>,
-    pub change_at: ActiveTime,
+    /// Whether the one table change is in flight: of the members or the super-peer, or the group's end.
+    is_changing: bool,
+    change_at: ActiveTime,
     /// Nodes added by the change in flight.
-    pub adding: BTreeSet<NodeId>,
-    pub waiting: BTreeMap<NodeId, PendingJoin>,
-    pub removals: BTreeMap<NodeId, PendingRemoval>,
+    adding: BTreeSet<NodeId>,
+    waiting: BTreeMap<NodeId, PendingJoin>,
+    removals: BTreeMap<NodeId, PendingRemoval>,
+    /// The keys given to `propose_once`, whose proposals are not repeated before `repropose_at`.
     proposed: BTreeSet<(NodeId, u64)>,
     repropose_at: ActiveTime,
-    probe_at: BTreeMap<NodeId, ActiveTime>,
-    /// Time at which this super-peer first saw each member's incarnation.
-    known: BTreeMap<(NodeId, u64), ActiveTime>,
-    /// Members that have reported their incarnation void.
-    pub void: BTreeSet<(NodeId, u64)>,
-    /// Earliest time for the next `MarkUnreachable` proposal.
-    pub mark_at: ActiveTime,
-    /// Whether a `MarkUnreachable` proposal may still be committed.
-    pub is_marking: bool,
     is_changing_voters: bool,
     change_voters_at: ActiveTime,
-    /// The next leader: first made a voter, then given leadership.
-    pub transfer_target: Option<NodeId>,
-    /// Whether an admin command requested a leadership transfer.
-    pub is_transfer_requested: bool,
-    pub transfer: Option<LeaderTransfer>,
-    pub transfer_at: ActiveTime,
-    pub group_merge: GroupMerge,
     /// The group that the members join once this one ends.
-    pub into: Option<GroupAdvert>,
-    pub dissolution: Dissolution,
-    pub federation: Federation,
+    into: Option<GroupAdvert>,
     /// The extent reported by each member.
-    pub extents: BTreeMap<NodeId, Extent>,
+    extents: BTreeMap<NodeId, Extent>,
+    members: MemberWatch,
+    marks: UnreachableMarks,
+    transfer: LeaderTransfer,
+    group_merge: GroupMerge,
+    dissolution: Dissolution,
+    federation: Federation,
 }
 
 impl LeaderState {
-    fn new(now: ActiveTime, term: u64, group_merge: GroupMerge) -> Self {
-        Self {
-            since: now,
-            term,
-            change_at: now,
-            repropose_at: now,
-            mark_at: now,
-            change_voters_at: now,
-            transfer_at: now,
-            group_merge,
-            ..Self::default()
-        }
-    }
-
-    /// Returns whether a table change is in flight.
-    pub(super) fn is_changing(&self) -> bool {
-        self.change.is_some()
+    fn new(now: ActiveTime, term: u64) -> Self {
+        Self { since: now, term, group_merge: GroupMerge::new(now), ..Self::default() }
     }
 
     /// Returns whether the group is about to merge into another.
-    pub(super) fn is_dissolving(&self) -> bool {
+    pub fn is_dissolving(&self) -> bool {
         self.group_merge.is_asking() || self.into.is_some()
+    }
+
+    /// Returns the group that has reserved slots for this one's members.
+    pub fn successor(&self) -> Option<&GroupAdvert> {
+        self.into.as_ref()
+    }
+
+    pub fn queued_removals(&self) -> usize {
+        self.removals.len()
+    }
+
+    /// Returns whether a member's removal is queued, and contact would not cancel it.
+    pub fn will_remove(&self, node: NodeId, incarnation: u64) -> bool {
+        self.removals.get(&node).is_some_and(|it| it.incarnation == incarnation && !it.is_tentative)
+    }
+
+    pub fn assert_invariants(&self, node: NodeId, log: &LogState, output: &Output) {
+        debug_assert_eq!(
+            (log.leader, log.term),
+            (Some(node), self.term),
+            "the state is of this term"
+        );
+        debug_assert_eq!(self.is_changing, output.awaits(PendingRequest::Change));
+        debug_assert_eq!(self.is_changing_voters, output.awaits(PendingRequest::ChangeMembership));
+        debug_assert!(self.is_changing || self.adding.is_empty());
+        debug_assert!(!self.removals.contains_key(&node), "a super-peer does not remove itself");
+        debug_assert!(self.waiting.len() <= WAITING_MAX);
     }
 }
 
 impl Membership {
     /// Creates or drops the leader state to match the Raft log.
     pub(super) fn sync_leadership(&mut self) {
-        let term = self.log.term;
+        let term = self.binding.log().term;
         if self.lead.as_ref().is_some_and(|lead| !self.leads() || lead.term != term) {
             self.step_down();
         }
         if self.leads() && self.lead.is_none() {
             let now = self.clock.now();
-            self.lead = Some(LeaderState::new(now, term, GroupMerge::new(now)));
+            self.lead = Some(LeaderState::new(now, term));
         }
     }
 
@@ -122,13 +132,13 @@ impl Membership {
         let Some(lead) = self.lead.take() else { return };
         self.detector.forget_reports();
         // A later super-peer may move the floor to another network.
-        self.wanted_floor = None;
+        self.known_groups.set_wanted_floor(None);
         let this = self.node();
-        let leader = self.log.leader.filter(|leader| *leader != this);
+        let leader = self.binding.log().leader.filter(|leader| *leader != this);
         let leader = leader.and_then(|leader| Some((leader, self.address_of(leader)?)));
         for waiting in lead.waiting.into_values() {
             let response = MembershipResponse::NotLeader { leader: leader.clone() };
-            self.reply(waiting.request_id, response);
+            self.output.reply(waiting.request_id, response);
         }
         self.abort_admin();
         for (node, PendingRemoval { incarnation, admin_requests, .. }) in lead.removals {
@@ -137,19 +147,15 @@ impl Membership {
                 self.expect_outcome(request_id, CompletionCondition::Removed(node, incarnation));
             }
         }
-        if lead.transfer.is_some() {
-            self.out.push(MembershipEffect::PauseHeartbeats(None));
+        if lead.transfer.is_running() {
+            self.output.emit(MembershipEffect::PauseHeartbeats(None));
         }
-        if lead.group_merge.is_asking() {
-            self.pending
-                .retain(|_, pending_request| *pending_request != PendingRequest::ReserveCapacity);
-        }
-        self.pending.retain(|_, pending_request| {
+        self.output.drop_requests(|pending_request| {
             use PendingRequest::{
                 Change, ChangeMembership, Confirm, Dissolved, MarkUnreachable, Probe, ProposeOnce,
-                SearchToMerge, TransferLeader,
+                ReserveCapacity, SearchToMerge, TransferLeader,
             };
-            !matches!(
+            matches!(
                 pending_request,
                 ChangeMembership
                     | Change
@@ -159,14 +165,10 @@ impl Membership {
                     | MarkUnreachable
                     | ProposeOnce
                     | Probe { .. }
+                    | ReserveCapacity
                     | SearchToMerge
             )
         });
-    }
-
-    pub(in crate::membership) fn is_alive(&self, node: NodeId) -> bool {
-        node == self.node()
-            || self.detector.is_alive(node, self.clock.now(), self.config.suspect_after_us)
     }
 
     pub(super) fn run_lead(&mut self) {
@@ -186,19 +188,6 @@ impl Membership {
         self.run_merge(&table);
     }
 
-    fn track_members(&mut self, table: &GroupTable) {
-        let now = self.clock.now();
-        let is_held = |(node, incarnation): &(NodeId, u64)| {
-            table.entries.get(node).is_some_and(|entry| entry.incarnation == *incarnation)
-        };
-        let Some(lead) = &mut self.lead else { return };
-        lead.known.retain(|key, _| is_held(key));
-        lead.void.retain(is_held);
-        for (node, entry) in &table.entries {
-            lead.known.entry((*node, entry.incarnation)).or_insert(now);
-        }
-    }
-
     /// Proposes a command, deduplicated by `about`, and ignores the result. The caller repeats it
     /// until the table shows it.
     pub(super) fn propose_once(&mut self, about: (NodeId, u64), command: TableCommand) {
@@ -209,7 +198,7 @@ impl Membership {
             lead.repropose_at = self.clock.now().plus(2 * RETRY_US);
         }
         if lead.proposed.insert(about) {
-            self.propose(PendingRequest::ProposeOnce, command);
+            self.output.propose(PendingRequest::ProposeOnce, command);
         }
     }
 
@@ -238,13 +227,24 @@ impl Membership {
     fn can_do_without_leavers(&self, table: &GroupTable) -> bool {
         let stays =
             |node: &&NodeId| table.configuration().members.contains(*node) && self.is_alive(**node);
-        2 * self.log.voters.iter().filter(stays).count() > self.log.voters.len()
+        2 * self.binding.log().voters.iter().filter(stays).count() > self.binding.log().voters.len()
     }
 
     /// Proposes a member's new addresses or position.
     pub(super) fn record_member_update(&mut self, member: Member, incarnation: u64) {
         // Epoch 0 is never joint, so this key cannot collide with a rescan acknowledgement's.
         self.propose_once((member.node, 0), TableCommand::UpdateMember { member, incarnation });
+    }
+
+    pub(super) fn record_split_choice(
+        &mut self,
+        node: NodeId,
+        incarnation: u64,
+        is_forbidden: bool,
+    ) {
+        // No epoch is that high, and `SetSite` has the highest key.
+        let command = TableCommand::ForbidSplit { node, incarnation, is_forbidden };
+        self.propose_once((node, u64::MAX - 1), command);
     }
 
     /// Proposes a member's new profile. The member repeats it while the table cannot take it.
@@ -256,97 +256,10 @@ impl Membership {
     ) {
         let Some((table, lead)) = self.table().zip(self.lead.as_ref()) else { return };
         let is_blocked =
-            table.configuration().is_joint() || lead.is_changing() || lead.is_dissolving();
+            table.configuration().is_joint() || lead.is_changing || lead.is_dissolving();
         let change_at = lead.change_at;
         if !is_blocked && self.clock.is_due(change_at) {
             self.propose_change(TableCommand::SetProfile { node, incarnation, profile });
-        }
-    }
-
-    /// Queues the removal of members that no node has reached for `group.removeAfter`.
-    fn find_dead(&mut self, table: &GroupTable) {
-        let (now, this) = (self.clock.now(), self.node());
-        let is_dead = |node: &NodeId, incarnation: u64| {
-            let known = self.lead.as_ref().and_then(|lead| lead.known.get(&(*node, incarnation)));
-            let since = known.copied().unwrap_or(now);
-            let reached = if self.config.faults().remove_without_reports {
-                self.detector.contact_at(*node, now)
-            } else {
-                self.detector.reached_at(*node, now)
-            };
-            now.since(reached.unwrap_or(since).max(since)) >= self.config.remove_after_us
-        };
-        let others = table.entries.iter().filter(|(node, _)| **node != this);
-        let (dead, alive): (Vec<_>, Vec<_>) =
-            others.partition(|(node, entry)| is_dead(node, entry.incarnation));
-        let linked = alive.iter().filter(|(node, _)| self.detector.is_linked(**node));
-        let may_remove = !dead.is_empty() && self.can_restore_replicas(table, linked.count() + 1);
-        for (node, entry) in dead {
-            match may_remove {
-                true => self.queue_removal(*node, entry.incarnation, RemovalReason::Unreachable),
-                false => self.cancel_tentative_removal(*node),
-            }
-        }
-        alive.into_iter().for_each(|(node, _)| self.cancel_tentative_removal(*node));
-    }
-
-    /// Returns whether `remaining` members and the nodes that wait for a slot are enough for every
-    /// replica. Otherwise a dead member is worth more than its slot, since it may return (rule 31).
-    fn can_restore_replicas(&self, table: &GroupTable, remaining: usize) -> bool {
-        let replicas = table.settings.replication_factor;
-        let is_spare = |advert: &&GroupAdvert| {
-            !advert.permanent && advert.members < replicas && self.has_same_label(advert)
-        };
-        let spares: u32 = self.other_groups().filter(is_spare).map(|it| it.members).sum();
-        let joiners = self.lead.as_ref().map_or(0, |lead| lead.waiting.len());
-        !self.forbids_split() || (remaining + joiners) as u32 + spares >= replicas
-    }
-
-    /// Asks members whose health report is overdue to confirm their incarnation.
-    fn probe_silent(&mut self, table: &GroupTable) {
-        let this = self.node();
-        let every_us = self.config.health_check_us;
-        for (node, entry) in table.entries.iter().filter(|(node, _)| **node != this) {
-            let first_at = self.clock.now().plus(every_us / 4);
-            let Some(lead) = &mut self.lead else { return };
-            let at = *lead.probe_at.entry(*node).or_insert(first_at);
-            if !self.clock.is_due(at) {
-                continue;
-            }
-            self.expect_report(*node);
-            let (group, incarnation) = (table.name.clone(), entry.incarnation);
-            let request = MembershipRequest::Confirm { group, incarnation };
-            self.ask(*node, PendingRequest::Probe { node: *node, incarnation }, request);
-        }
-        if let Some(lead) = &mut self.lead {
-            lead.probe_at.retain(|node, _| table.entries.contains_key(node));
-        }
-    }
-
-    /// Postpones a member's probe until its next health report is overdue.
-    pub(super) fn expect_report(&mut self, node: NodeId) {
-        let next_at = self.clock.jittered(self.config.health_check_us * 5 / 4);
-        if let Some(lead) = &mut self.lead {
-            lead.probe_at.insert(node, next_at);
-        }
-    }
-
-    /// Schedules an immediate probe.
-    pub(super) fn probe_now(&mut self, node: NodeId) {
-        let now = self.clock.now();
-        if let Some(lead) = &mut self.lead {
-            lead.probe_at.insert(node, now);
-        }
-    }
-
-    pub(super) fn on_probed(&mut self, node: NodeId, incarnation: u64, response: AskResult) {
-        if response == Ok(MembershipResponse::Void) {
-            if let Some(lead) = &mut self.lead {
-                lead.void.insert((node, incarnation));
-            }
-            self.queue_removal(node, incarnation, RemovalReason::Void);
-        } else if response.is_ok_and(|response| response.is_bound()) {
-            self.record_contact(node);
         }
     }
 
@@ -362,25 +275,25 @@ impl Membership {
         let electorate = VoterSelection {
             table,
             leader: self.node(),
-            voters: &self.log.voters,
-            caught_up: &self.log.caught_up,
+            voters: &self.binding.log().voters,
+            caught_up: &self.binding.log().caught_up,
             voters_max: self.config.voters,
-            transfer_target: self.lead.as_ref().and_then(|lead| lead.transfer_target),
+            transfer_target: self.lead.as_ref().and_then(|lead| lead.transfer.target()),
             odd: !self.config.faults().even_voters,
         };
         let (voters, learners) = electorate.select(|node| self.is_alive(node));
-        if (&voters, &learners) == (&self.log.voters, &self.log.learners) {
+        if (&voters, &learners) == (&self.binding.log().voters, &self.binding.log().learners) {
             return;
         }
         if let Some(lead) = &mut self.lead {
             lead.is_changing_voters = true;
         }
-        let ticket = self.ticket(PendingRequest::ChangeMembership);
-        self.out.push(MembershipEffect::ChangeMembership { ticket, voters, learners });
+        let ticket = self.output.ticket(PendingRequest::ChangeMembership);
+        self.output.emit(MembershipEffect::ChangeMembership { ticket, voters, learners });
     }
 
     pub(super) fn on_membership_changed(&mut self, ticket: Ticket, done: bool) {
-        if self.pending.remove(&ticket) != Some(PendingRequest::ChangeMembership) {
+        if self.output.complete(ticket) != Some(PendingRequest::ChangeMembership) {
             return;
         }
         let again_at = self.clock.jittered(if done { APPLY_DELAY_US } else { RETRY_US });
@@ -391,14 +304,15 @@ impl Membership {
     }
 
     pub(super) fn propose_change(&mut self, command: TableCommand) {
-        let ticket = self.propose(PendingRequest::Change, command);
+        self.output.propose(PendingRequest::Change, command);
         if let Some(lead) = &mut self.lead {
-            lead.change = Some(ticket);
+            debug_assert!(!lead.is_changing, "one change is in flight at a time");
+            lead.is_changing = true;
         }
     }
 
     pub(super) fn on_proposed(&mut self, ticket: Ticket, outcome: Result<Applied, ProposeFailure>) {
-        match self.pending.remove(&ticket) {
+        match self.output.complete(ticket) {
             Some(PendingRequest::Change) => self.on_changed(outcome),
             Some(PendingRequest::Write { request_id }) => self.on_written(request_id, outcome),
             Some(PendingRequest::MarkUnreachable) => self.on_marked(outcome.is_ok()),
@@ -411,7 +325,7 @@ impl Membership {
 mod tests {
     use super::*;
     use crate::membership::{
-        MembershipEvent,
+        MembershipEvent, MembershipRequest,
         tests::harness::{GROUP, Harness, node, removal},
     };
 

@@ -9,13 +9,13 @@ use crate::{
 impl Membership {
     /// Returns the last known wire version of the link to a node.
     pub fn negotiated(&self, node: NodeId) -> Option<CommonVersion> {
-        self.wire_versions.get(&node).copied()
+        self.detector.wire_version(node)
     }
 
     /// Returns whether a node cannot read the table, because its release is older than the members'.
     pub(in crate::membership) fn is_too_old(&self, node: &NodeId) -> bool {
-        let spoken = self.wire_versions.get(node);
-        self.table().zip(spoken).is_some_and(|(table, spoken)| *spoken < table.wire_version())
+        let spoken = self.negotiated(*node);
+        self.table().zip(spoken).is_some_and(|(table, spoken)| spoken < table.wire_version())
     }
 
     /// Proposes the highest version that the links to all members have negotiated.
@@ -26,7 +26,7 @@ impl Membership {
         let others = table.entries.keys().filter(|node| **node != this);
         let spoken = others.map(|node| self.negotiated(*node).unwrap_or_default());
         let version = spoken.fold(CommonVersion::NEWEST, Ord::min);
-        let is_idle = !lead.is_changing() && !table.configuration().is_joint();
+        let is_idle = !lead.is_changing && !table.configuration().is_joint();
         let change_at = lead.change_at;
         let is_ready = is_idle && version > table.wire_version() && table.super_peer == this;
         if is_ready && self.clock.is_due(change_at) {

@@ -337,7 +337,7 @@ fn removed_member_avoids_group_until_ban_ends_or_invited() {
         searched = harness.wait(S);
     }
     harness.wait(8 * S);
-    assert!(!harness.membership.is_banned_from(GROUP));
+    assert!(!harness.membership.joins.is_banned_from(harness.membership.clock.now(), GROUP));
 }
 
 #[test]

@@ -1,16 +1,11 @@
 //! Join progress of a node without a group, and its periodic reporting.
 
-use super::{Membership, MembershipReport, MembershipStage, join::Joining};
+use super::Joining;
 use crate::{
     group::view::{JoinStatus, JoinWait},
+    membership::{Membership, MembershipReport, MembershipStage},
     network::status::LONG_SILENCE_MS,
 };
-
-/// Report interval for the first `FREQUENT_REPORTS_US` without a group; `SLOW_REPORT_INTERVAL_US`
-/// applies after that.
-const REPORT_INTERVAL_US: u64 = 2_000_000;
-const FREQUENT_REPORTS_US: u64 = 20_000_000;
-const SLOW_REPORT_INTERVAL_US: u64 = 30_000_000;
 
 impl Membership {
     /// Returns the status of the pending join, if any.
@@ -29,22 +24,15 @@ impl Membership {
     }
 
     /// Periodically reports progress while the node has no group.
-    pub(super) fn report_wait(&mut self) {
+    pub(in crate::membership) fn report_wait(&mut self) {
         let is_discovering = matches!(self.stage, MembershipStage::Discovering(_));
         if !is_discovering && !matches!(self.stage, MembershipStage::Joining(_)) {
             return;
         }
-        let waited_us = self.clock.now().since(self.groupless_since);
-        if waited_us >= REPORT_INTERVAL_US && self.clock.is_due(self.report_wait_at) {
-            let every_us = if waited_us < FREQUENT_REPORTS_US {
-                REPORT_INTERVAL_US
-            } else {
-                SLOW_REPORT_INTERVAL_US
-            };
-            self.report_wait_at = self.clock.now().plus(every_us);
+        if self.joins.take_due_report(&mut self.clock) {
             let discovering = MembershipReport::Discovering { wait: self.founding_wait() };
             let report = self.waits_for().map_or(discovering, MembershipReport::WaitingToJoin);
-            self.report(report);
+            self.output.report(report);
         }
     }
 }

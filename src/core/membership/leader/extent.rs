@@ -1,84 +1,44 @@
-//! Aggregates the group's extent, and reports groups with another world.
+//! Aggregates the group's extent.
 //!
 //! Each member reports the area that its replicas occupy, and the super-peer advertises the union,
 //! so that other groups send only spatial queries that may match.
 
 use std::collections::BTreeMap;
 
-use super::{Membership, MembershipReport};
 use crate::{
-    group::{advert::GroupAdvert, table::GroupTable},
-    model::node_id::NodeId,
-    read::listing::covers,
-    world::{Extent, World},
+    group::table::GroupTable, membership::Membership, model::node_id::NodeId,
+    read::listing::covers, world::Extent,
 };
 
 impl Membership {
-    /// Updates the local extent and, if it changed, sends a health report at once.
-    pub(super) fn on_extent_reported(&mut self, group: String, extent: Extent) {
-        let reported = Some((group, extent));
-        if self.local_extent == reported {
-            return;
-        }
-        self.local_extent = reported;
-        let now = self.clock.now();
-        if let Some(member_state) = self.member_state_mut() {
-            member_state.health_at = now;
-        }
-    }
-
-    /// Returns the local extent for the current group, if known.
-    pub(super) fn own_extent(&self) -> Option<Extent> {
-        let (group, extent) = self.local_extent.as_ref()?;
-        (self.hard_state.group.as_ref() == Some(group)).then(|| extent.clone())
-    }
-
     /// Records a member's extent. A restarted member reports `None` at first; its previous extent
     /// stays valid.
-    pub(super) fn record_extent(&mut self, node: NodeId, extent: Option<Extent>) {
+    pub(in crate::membership) fn record_extent(&mut self, node: NodeId, extent: Option<Extent>) {
         if let (Some(lead), Some(extent)) = (&mut self.lead, extent) {
             lead.extents.insert(node, extent);
         }
     }
 
     /// Returns the group's extent, or `None` until the reports cover every replica set.
-    pub(super) fn extent(&self, table: &GroupTable) -> Option<Extent> {
+    pub(in crate::membership) fn extent(&self, table: &GroupTable) -> Option<Extent> {
         let of_others = self.lead.iter().flat_map(|lead| &lead.extents);
         let of_others = of_others.map(|(node, extent)| (*node, extent.clone()));
-        let own = self.own_extent().map(|extent| (self.node(), extent));
+        let own = self.this.extent(&self.binding).map(|extent| (self.node(), extent));
         let reported: BTreeMap<_, _> =
             of_others.chain(own).filter(|(node, _)| table.entries.contains_key(node)).collect();
         let is_all = covers(table.configuration(), &reported.keys().copied().collect());
         is_all.then(|| reported.values().fold(Extent::default(), Extent::union).coarsened())
-    }
-
-    /// Returns the group's world, or the configured one if there is none.
-    pub(super) fn world(&self) -> World {
-        self.table().and_then(|table| table.world()).unwrap_or(self.config.world)
-    }
-
-    /// Reports newly seen groups with a different world.
-    pub(super) fn watch_worlds(&mut self, adverts: &[GroupAdvert]) {
-        let own = self.world();
-        let others = adverts.iter().filter(|advert| advert.world != own);
-        let others: BTreeMap<_, _> =
-            others.map(|advert| (advert.group.clone(), advert.world)).collect();
-        for (group, world) in &others {
-            if !self.other_worlds.contains_key(group) {
-                let (group, theirs) = (group.clone(), *world);
-                self.report(MembershipReport::NeighborWorldMismatch { group, theirs, own });
-            }
-        }
-        self.other_worlds = others;
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{group::advert::GroupAdvert, world::World};
     use crate::{
         membership::{
-            HealthReport, MembershipEffect, MembershipEvent, MembershipRequest, MembershipResponse,
+            HealthReport, MembershipEffect, MembershipEvent, MembershipReport, MembershipRequest,
+            MembershipResponse,
             tests::harness::{GROUP, Harness, OTHER, S, advert, node},
         },
         world::{Bounds, Position},

@@ -6,12 +6,12 @@
 
 use std::collections::BTreeSet;
 
-use super::SearchGoal;
 use crate::{
     group::{
         advert::{FoundGroups, Seeker},
         founding::{Candidacy, Candidate, FounderRank, FoundingWait},
     },
+    membership::SearchGoal,
     model::node_id::NodeId,
 };
 
@@ -32,7 +32,7 @@ enum Standing {
 
 /// The next step of a node that has reached no group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(in crate::membership) enum Verdict {
     Found,
     /// Search again at once, with the claim announced.
     Confirm,
@@ -49,7 +49,7 @@ struct Claim {
 }
 
 #[derive(Debug)]
-pub(super) struct Founding {
+pub(in crate::membership) struct Founding {
     this: Candidate,
     standing: Standing,
     claim: Option<Claim>,

@@ -5,12 +5,13 @@
 
 use std::{cmp::Ordering, collections::BTreeSet};
 
-use super::{
-    ActiveTime, AskFailure, AskResult, LogDescription, MajorityState, Membership, MembershipEffect,
-    MembershipReport, MembershipRequest, MembershipResponse, PendingRequest, SearchGoal,
-};
 use crate::{
     group::{advert::FoundGroups, table::GroupTable},
+    membership::{
+        AskFailure, AskResult, LogDescription, MajorityState, Membership, MembershipEffect,
+        MembershipReport, MembershipRequest, MembershipResponse, SearchGoal,
+        output::PendingRequest, timer::ActiveTime,
+    },
     model::node_id::NodeId,
     salvage::DepartureCause,
 };
@@ -28,7 +29,7 @@ const UNLISTED_MAX: usize = 8;
 
 /// A member's checks.
 #[derive(Debug, Default)]
-pub(super) struct RecoveryChecks {
+pub(in crate::membership) struct RecoveryChecks {
     next_at: ActiveTime,
     /// `None` if one of the first searches is due.
     search_at: Option<ActiveTime>,
@@ -45,7 +46,7 @@ pub(super) struct RecoveryChecks {
 
 impl Membership {
     /// Returns whether this node checks for recoveries, instead of believing a denial of its membership.
-    pub(super) fn checks_recoveries(&self) -> bool {
+    pub(in crate::membership) fn checks_recoveries(&self) -> bool {
         self.is_member() && self.forbids_split()
     }
 
@@ -54,26 +55,26 @@ impl Membership {
     }
 
     /// Returns whether this super-peer has asked all members that it can find. Until then it grants no lease.
-    pub(super) fn has_checked_recoveries(&self) -> bool {
+    pub(in crate::membership) fn has_checked_recoveries(&self) -> bool {
         let is_done = |checks: &RecoveryChecks| {
             checks.has_searched
-                && checks.asked_in_term == Some(self.log.term)
+                && checks.asked_in_term == Some(self.binding.log().term)
                 && checks.unanswered.is_empty()
         };
         !self.checks_recoveries()
             || self.member_state().is_some_and(|it| is_done(&it.recovery_checks))
     }
 
-    pub(super) fn run_recovery_checks(&mut self, table: &GroupTable) {
+    pub(in crate::membership) fn run_recovery_checks(&mut self, table: &GroupTable) {
         if !self.checks_recoveries() {
             return;
         }
         self.run_member_search();
-        let (this, term, leads) = (self.node(), self.log.term, self.leads());
+        let (this, term, leads) = (self.node(), self.binding.log().term, self.leads());
         let others = || table.entries.keys().copied().filter(|node| *node != this);
         let has_majority = self.has_quorum_now();
         // Any other member would be in this node's log.
-        let is_alone = leads && !self.log.lags && others().next().is_none();
+        let is_alone = leads && !self.binding.log().lags && others().next().is_none();
         let Some(checks) = self.recovery_checks() else { return };
         checks.has_searched |= is_alone;
         let next_at = checks.next_at;
@@ -94,7 +95,8 @@ impl Membership {
         }
         // A survivor does not follow this node's log.
         let is_doubted = |node: &NodeId| {
-            self.detector.is_linked(*node) && (!has_majority || !self.log.caught_up.contains(node))
+            self.detector.is_linked(*node)
+                && (!has_majority || !self.binding.log().caught_up.contains(node))
         };
         for node in Vec::from_iter(others().filter(is_doubted)) {
             self.check_recovery_with(node);
@@ -115,7 +117,7 @@ impl Membership {
     }
 
     /// Asks the members that a search has found, but that this node's table does not list.
-    pub(super) fn check_recovery_with_unlisted(&mut self, found: &FoundGroups) {
+    pub(in crate::membership) fn check_recovery_with_unlisted(&mut self, found: &FoundGroups) {
         let Some(table) = self.table().filter(|_| self.checks_recoveries()).cloned() else {
             return;
         };
@@ -132,7 +134,7 @@ impl Membership {
         }
     }
 
-    pub(super) fn on_members_found(&mut self, found: &FoundGroups) {
+    pub(in crate::membership) fn on_members_found(&mut self, found: &FoundGroups) {
         self.check_recovery_with_unlisted(found);
         let Some(checks) = self.recovery_checks().filter(|checks| !checks.has_searched) else {
             return;
@@ -147,7 +149,7 @@ impl Membership {
         }
     }
 
-    pub(super) fn check_recovery_with(&mut self, node: NodeId) {
+    pub(in crate::membership) fn check_recovery_with(&mut self, node: NodeId) {
         if let Some(address) = self.address_of(node) {
             self.check_recovery_at(node, address);
         }
@@ -156,19 +158,23 @@ impl Membership {
     /// Asks by address, since the link of a node that has just started is not up yet.
     fn check_recovery_at(&mut self, node: NodeId, address: String) {
         // This node has replaced that member.
-        if address == self.this.peer {
+        if address == self.this.member().peer {
             return self.on_recovery_checked(node, None, Err(AskFailure::Unreachable));
         }
         let pending = PendingRequest::RecoveryCheck { node };
-        if let Some((group, incarnation)) = self.group_and_incarnation()
+        if let Some((group, incarnation)) = self.binding.group_and_incarnation()
             && self.checks_recoveries()
-            && !self.is_pending(|other| *other == pending)
+            && !self.output.awaits(pending)
         {
-            self.ask_address(address, pending, MembershipRequest::Describe { group, incarnation });
+            self.output.ask_address(
+                address,
+                pending,
+                MembershipRequest::Describe { group, incarnation },
+            );
         }
     }
 
-    pub(super) fn on_recovery_checked(
+    pub(in crate::membership) fn on_recovery_checked(
         &mut self,
         node: NodeId,
         by: Option<NodeId>,
@@ -190,12 +196,14 @@ impl Membership {
         match recovery.cmp(table.recovery()) {
             // This survivor's log may be waiting for the lost members.
             Ordering::Greater if lists_requester => {
-                self.out.push(MembershipEffect::WaiveBootAcks(recovery.lost.into_keys().collect()));
+                self.output
+                    .emit(MembershipEffect::WaiveBootAcks(recovery.lost.into_keys().collect()));
             }
             Ordering::Greater => {
                 let is_next = recovery.number == table.recovery().number + 1;
                 let common_epoch = if is_next { recovery.common_epoch } else { 0 };
-                self.report(MembershipReport::RecoveredWithout { group: table.name.clone() });
+                self.output
+                    .report(MembershipReport::RecoveredWithout { group: table.name.clone() });
                 self.depart(DepartureCause::Recovered { common_epoch });
             }
             Ordering::Equal if epoch > table.epoch() && !lists_requester => self.on_removed(),
@@ -204,11 +212,11 @@ impl Membership {
     }
 
     fn membership_proof(&self, from: NodeId, to: NodeId) -> Option<u128> {
-        self.log.credentials.as_ref().map(|credentials| credentials.proof(from, to))
+        self.binding.log().credentials.as_ref().map(|credentials| credentials.proof(from, to))
     }
 
     /// Describes this node's table and log, if it is a member of `group`.
-    pub(super) fn describe_log(
+    pub(in crate::membership) fn describe_log(
         &self,
         to: NodeId,
         group: &str,
@@ -219,9 +227,9 @@ impl Membership {
             epoch: table.epoch(),
             lists_requester: table.entries.get(&to).is_some_and(|it| it.incarnation == incarnation),
             recovery: table.recovery().clone(),
-            applied: self.log.applied,
-            term: self.log.term,
-            leader: self.log.leader,
+            applied: self.binding.log().applied,
+            term: self.binding.log().term,
+            leader: self.binding.log().leader,
             proof: self.membership_proof(self.node(), to),
             majority: match self.has_majority() {
                 true if self.leads() && self.has_quorum_now() => MajorityState::Led,
