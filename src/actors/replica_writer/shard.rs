@@ -322,7 +322,7 @@ impl Shard {
         });
         let Some(machine) = self.driver.machine() else { return };
         self.last_version_time().fetch_max(machine.last_version().time, Relaxed);
-        self.args.stats.set(self.number, machine.counts());
+        self.args.stats.set(self.number, &machine.counts());
         effects.drain(..).for_each(|effect| self.execute(cx, effect));
         effects.shrink_to(BUFFER_LEN_MAX);
         self.effects = effects;
@@ -460,7 +460,7 @@ impl Shard {
             self.args.feed.report(&self.name, Box::new(change));
         }
         for (op, caller) in self.ops.drain() {
-            let is_proposed = machine.is_none_or(|machine| machine.is_proposed(op));
+            let is_proposed = machine.is_none_or(|machine| machine.may_have_taken_effect(op));
             caller.send(if is_proposed { RegisterOutcome::Unknown } else { not_applied.clone() });
         }
     }

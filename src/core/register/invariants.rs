@@ -1,9 +1,9 @@
-//! The invariants of the acceptor, the proposer and the shard. Debug builds check them, and so does every
+//! The invariants of the proposer, and those between the parts of a shard. Debug builds check them, and so does every
 //! step of a simulation. No message of a peer can violate one. A planted bug turns them off, so that its
 //! test shows what the oracle finds.
 
 use super::{
-    Ballot, Register, RegisterEffect, RegisterFaults, Registers, ShardState, Value,
+    Ballot, RegisterEffect, Registers, ShardState, Value,
     placement::ReplicaMask,
     proposer::round::{Round, RoundTask},
 };
@@ -25,26 +25,7 @@ impl ShardBounds {
 
 impl Registers {
     fn checks_invariants(&self) -> bool {
-        cfg!(debug_assertions) && self.options.faults() == RegisterFaults::default()
-    }
-
-    /// Checks a new promise (rule 4).
-    pub(super) fn assert_promise(&self, id: &ObjectId, ballot: Ballot, register: &Register) {
-        if self.checks_invariants() {
-            assert!(ballot > register.accepted, "{id}: a promise is above the accepted ballot");
-            assert_eq!(Some(ballot.epoch), self.epoch(), "{id}: a promise is of this epoch");
-        }
-    }
-
-    /// Checks an acceptance that replaces the one under `previous` (rules 4 and 13).
-    pub(super) fn assert_acceptance(&self, id: &ObjectId, previous: Ballot, register: &Register) {
-        if self.checks_invariants() {
-            let Register { promised, accepted, value, .. } = register;
-            assert!(*accepted >= previous, "{id}: the accepted ballot never falls");
-            assert!(promised >= accepted, "{id}: an acceptance is also a promise");
-            assert_eq!(Some(accepted.epoch), self.epoch(), "{id}: an acceptance is of this epoch");
-            assert!(!value.is_damaged(), "{id}: a report of corruption is no value");
-        }
+        self.options.planted_bugs().checks_invariants()
     }
 
     /// Checks the ballot of a new phase 1 (rule 1).
@@ -75,7 +56,7 @@ impl Registers {
 
     /// Returns what [`assert_step`](Self::assert_step) compares with.
     pub(super) fn bounds(&self) -> Option<ShardBounds> {
-        self.state.as_ref().filter(|_| self.checks_invariants()).map(ShardBounds::of)
+        self.acceptor.state().filter(|_| self.checks_invariants()).map(ShardBounds::of)
     }
 
     /// Checks the shard at the end of a step (rules 2, 3 and 10).
@@ -84,9 +65,12 @@ impl Registers {
         assert!(after.epoch >= before.epoch, "the epoch never falls");
         assert!(after.floor >= before.floor, "the floor never falls");
         assert!(after.ceiling >= before.ceiling, "the ceiling never falls");
-        assert!(!self.has_staged(), "a step hands all its writes to the store");
-        assert!(self.pending_ops.len() <= self.options.in_flight_max, "operations are limited");
-        for effect in &self.out {
+        assert!(!self.acceptor.has_staged(), "a step hands all its writes to the store");
+        assert!(!self.queues.has_runnable(), "a step starts all the work that can start");
+        assert!(self.timers.count() >= self.operations.count(), "each operation has a deadline");
+        self.reconfiguration.assert_invariants(self.installed());
+        assert!(self.operations.count() <= self.options.in_flight_max, "operations are limited");
+        for effect in self.output.effects() {
             let RegisterEffect::Persist { writes, .. } = effect else { continue };
             for (id, register) in writes {
                 let accepted = register.as_ref().map_or(Ballot::NONE, |it| it.accepted);

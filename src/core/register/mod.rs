@@ -7,14 +7,17 @@
 //! | module | job |
 //! |---|---|
 //! | `state` | what is stored: ballots, values, and the lineage record with its parts |
-//! | `acceptor` | serves the rounds of all members |
+//! | `acceptor` | this node's replicas, and their writes to the store |
+//! | `request_handler` | validates the requests of all members for the acceptor |
 //! | `proposer` | runs this node's rounds and linearizable reads |
 //! | `change_function` | applies an operation to a value |
+//! | `ownership_rules` | whether this group is a register's home |
+//! | `store_refusal`, `refused_values` | what follows when a store or this replica refuses a value |
 //! | `delta` | sends a proposal as its differences from the last value |
 //! | `reconfiguration` | installs the group's configurations in order, and re-replicates objects for them |
 //! | `placement` | replica sets and quorums |
 //! | `eligibility` | boot acknowledgements and the lease |
-//! | `shard` | the step function, which dispatches an event |
+//! | `shard`, `timers`, `step_output` | the step function, which dispatches an event |
 //! | `invariants` | assertions that debug builds check |
 //!
 #![doc = include_str!("protocol.md")]
@@ -29,14 +32,20 @@ pub mod event;
 mod invariants;
 pub mod message;
 mod options;
+mod ownership_rules;
 pub mod placement;
 mod proposer;
 mod reconfiguration;
+mod refused_values;
+mod request_handler;
 mod shard;
 pub mod state;
 pub mod status;
+mod step_output;
+mod store_refusal;
 #[cfg(test)]
 mod test_status;
+mod timers;
 
 pub(crate) use change_function::awaits_resends;
 pub use change_function::salvage::CarriedState;
@@ -53,35 +62,33 @@ pub use placement::{
 };
 pub use proposer::feed::{ChangeKind, PriorState, Publication, RegisterChange};
 pub use reconfiguration::bulk_copy::{BulkEntry, BulkState};
-pub use state::ballot::Ballot;
-pub(crate) use state::lineage::IDEMPOTENCY_RECORDS_MAX;
-pub use state::lineage::{Contents, IdempotencyRecord, Lineage, RecordedEffect};
-pub use state::ownership::{
-    Adopted, Ownership, OwnershipChange, OwnershipPhase, OwnershipState, TransferReceipt,
+pub use state::{
+    Register, ShardState, Tombstone, Value,
+    ballot::Ballot,
+    lineage::{Contents, IdempotencyRecord, Lineage, RecordedEffect},
+    ownership::{
+        Adopted, Ownership, OwnershipChange, OwnershipPhase, OwnershipState, TransferReceipt,
+    },
+    version_vector::{GroupVersionVector, SalvagedValue},
+    write_log::{PutRange, ReplacedWrites, WriteLog},
 };
-pub(crate) use state::version_vector::SalvageOutcome;
-pub use state::version_vector::{GroupVersionVector, SalvagedValue};
-pub use state::write_log::{PutRange, ReplacedWrites, WriteLog};
-pub use state::{Register, ShardState, Tombstone, Value};
+pub(crate) use state::{lineage::IDEMPOTENCY_RECORDS_MAX, version_vector::SalvageOutcome};
 pub use status::ShardStats;
-
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-
-use acceptor::{pending_writes::PendingWrites, promises::Promises};
-use eligibility::{BootAcks, Lease};
-use proposer::{
-    counters::ReservedCounters,
-    last_written::LastWritten,
-    own_record::UnconfirmedProposals,
-    round::{ObjectQueue, PendingOp},
-};
-use reconfiguration::{Reconfiguration, rescan::ShardRescan};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{
-    model::{node_id::NodeId, object::ObjectId, time::MonotonicUs},
-    state_machine::{Now, Ticket},
+use self::{
+    acceptor::Acceptor,
+    eligibility::Eligibility,
+    proposer::{
+        counters::ReservedCounters, operations::PendingOps, queues::ObjectQueues,
+        recent_rounds::RecentRounds,
+    },
+    reconfiguration::Reconfiguration,
+    refused_values::RefusedValues,
+    step_output::StepOutput,
+    timers::Timers,
 };
+use crate::{model::object::ObjectId, state_machine::Now};
 
 /// Number of register shards per node, each with its own worker. Part of the disk format: it must
 /// never change.
@@ -93,67 +100,27 @@ pub fn shard_of(id: &ObjectId) -> u8 {
     (xxh3_64(id.as_str().as_bytes()) % u64::from(SHARDS)) as u8
 }
 
-/// The state machine of one shard on one node: its proposer and its acceptor.
+/// The state machine of one shard on one node. Its own methods are the proposer, which the other parts serve.
 #[derive(Debug)]
 pub struct Registers {
     owner: ShardOwner,
     options: RegisterOptions,
-    /// The latest shard state, durable or not; `None` = no configuration is installed.
-    state: Option<ShardState>,
-    /// Whether `state` must be persisted with this step's writes.
-    is_state_dirty: bool,
-    /// Whether the store refused `state`. It is retried with the next write, or when something
-    /// depends on it.
-    is_state_refused: bool,
-    counters: ReservedCounters,
-    promises: Promises,
-    pending_writes: PendingWrites,
+    acceptor: Acceptor,
+    eligibility: Eligibility,
     reconfiguration: Reconfiguration,
-    boot_acks: BootAcks,
-    lease: Lease,
-    rescan: Option<ShardRescan>,
-    queues: BTreeMap<ObjectId, ObjectQueue>,
-    /// Local operations in flight.
-    pending_ops: BTreeMap<OpId, PendingOp>,
-    timers: BTreeSet<(MonotonicUs, Timer)>,
-    unconfirmed: UnconfirmedProposals,
-    last_written: LastWritten,
-    refused_values: BTreeMap<ObjectId, acceptor::refused_values::RefusedValue>,
-    /// Members whose stores recently refused a write, and when each entry expires.
-    unwritable: BTreeMap<NodeId, MonotonicUs>,
-    /// Until when the last successful round allows combined ones (rule 26).
-    combine_until: MonotonicUs,
-    thrifty_reads: proposer::thrifty::ThriftyQuorum,
-    thrifty_prepares: proposer::thrifty::ThriftyQuorum,
+    refused_values: RefusedValues,
+    counters: ReservedCounters,
+    operations: PendingOps,
+    queues: ObjectQueues,
+    recent_rounds: RecentRounds,
+    timers: Timers,
     counts: ShardStats,
-    /// Random seed of this step.
-    entropy: u64,
-    /// The local acceptor's responses to this node's own rounds, handled within the step.
-    local_responses: VecDeque<PaxosMessage>,
-    /// Objects whose queues may be able to advance in this step.
-    runnable: BTreeSet<ObjectId>,
-    out: Vec<RegisterEffect>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Timer {
-    /// An operation's deadline.
-    Deadline(OpId),
-    /// A round's resend or restart.
-    Round(ObjectId),
-    /// A query's resend or fallback.
-    Query(ObjectId),
-    /// The resend of a bulk copy's requests.
-    BulkCopy,
-    /// The earliest start of its next batch.
-    NextBatch,
-    /// The check whether a newer value has followed a refused one.
-    RefusedValue(ObjectId),
+    output: StepOutput,
 }
 
 /// The inputs shared by all parts of a step.
 #[derive(Clone, Copy)]
 struct StepContext<'a> {
-    now: Now,
+    now: &'a Now,
     env: &'a dyn RegisterEnv,
 }

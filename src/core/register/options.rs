@@ -104,6 +104,35 @@ impl RegisterOptions {
         #[cfg(not(test))]
         return RegisterFaults::default();
     }
+
+    pub(super) fn planted_bugs(&self) -> PlantedBugs {
+        PlantedBugs {
+            #[cfg(test)]
+            flags: self.faults,
+        }
+    }
+}
+
+/// A part's copy of the fault flags. It is empty outside tests.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PlantedBugs {
+    #[cfg(test)]
+    flags: RegisterFaults,
+}
+
+impl PlantedBugs {
+    pub fn get(self) -> RegisterFaults {
+        #[cfg(test)]
+        return self.flags;
+        #[cfg(not(test))]
+        return RegisterFaults::default();
+    }
+
+    /// Returns whether the protocol's invariants are asserted. A planted bug turns that off, so that its test shows what the
+    /// oracle finds.
+    pub fn checks_invariants(self) -> bool {
+        cfg!(debug_assertions) && self.get() == RegisterFaults::default()
+    }
 }
 
 /// Fault flags: planted bugs that the simulation must catch. Each breaks one rule. Only tests can

@@ -1,26 +1,23 @@
 //! The shard's step function: dispatches an event and returns the effects.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
-
 use super::{
-    Ballot, Now, OpId, OwnershipChange, PaxosMessage, RegisterEffect, RegisterEnv, RegisterEvent,
+    OpId, OwnershipChange, PaxosMessage, RegisterEffect, RegisterEnv, RegisterEvent,
     RegisterMessage, RegisterOp, RegisterOptions, RegisterOutcome, Registers, ReplacedWrites,
-    ReplicaMask, ShardOwner, ShardState, ShardStats, StepContext, Ticket, Timer, Value,
-    acceptor::{
-        pending_writes::{OnDurable, PendingWrites},
-        promises::Promises,
-    },
-    eligibility::{BootAcks, Lease},
+    ReplicaMask, ShardOwner, ShardState, ShardStats, StepContext, Value,
+    acceptor::{Acceptor, pending_writes::OnDurable},
+    eligibility::Eligibility,
     placement::is_participant,
     proposer::{
         counters::ReservedCounters,
-        last_written::LastWritten,
-        own_record::UnconfirmedProposals,
-        round::{PendingOp, QueuedTask, RoundTask},
+        operations::{PendingOp, PendingOps},
+        queues::{ObjectQueues, QueuedTask},
+        recent_rounds::RecentRounds,
+        round::RoundTask,
     },
     reconfiguration::Reconfiguration,
+    refused_values::RefusedValues,
+    step_output::StepOutput,
+    timers::{Timer, Timers},
 };
 use crate::{
     model::{
@@ -30,7 +27,7 @@ use crate::{
         time::MonotonicUs,
         trace::TraceContext,
     },
-    state_machine::StateMachine,
+    state_machine::{Now, StateMachine, Ticket},
 };
 
 impl StateMachine for Registers {
@@ -54,7 +51,7 @@ impl StateMachine for Registers {
         if self.reconfiguration.is_resuming() {
             return Some(MonotonicUs(0));
         }
-        self.timers.first().map(|(due, _)| *due)
+        self.timers.next_due()
     }
 }
 
@@ -78,35 +75,20 @@ impl Registers {
             latest_version,
             options.faults(),
         );
-        let promises = Promises::new(state.as_ref(), options.faults());
         Self {
-            unconfirmed: UnconfirmedProposals::up_to(counters.counter()),
+            recent_rounds: RecentRounds::new(counters.counter()),
             counters,
-            promises,
             reconfiguration: Reconfiguration::new(state.as_ref()),
-            boot_acks: BootAcks::default(),
-            lease: Lease::default(),
+            acceptor: Acceptor::new(owner.node, state, options.planted_bugs()),
+            eligibility: Eligibility::new(owner.node, options.planted_bugs()),
             owner,
             options,
-            state,
-            is_state_dirty: false,
-            is_state_refused: false,
-            pending_writes: PendingWrites::default(),
-            rescan: None,
-            queues: BTreeMap::new(),
-            pending_ops: BTreeMap::new(),
-            timers: BTreeSet::new(),
-            last_written: LastWritten::default(),
-            refused_values: BTreeMap::new(),
-            unwritable: BTreeMap::new(),
-            combine_until: MonotonicUs(0),
-            thrifty_reads: Default::default(),
-            thrifty_prepares: Default::default(),
+            operations: PendingOps::default(),
+            queues: ObjectQueues::default(),
+            refused_values: RefusedValues::default(),
+            timers: Timers::default(),
             counts: ShardStats::default(),
-            entropy: 0,
-            local_responses: VecDeque::new(),
-            runnable: BTreeSet::new(),
-            out: Vec::new(),
+            output: StepOutput::default(),
         }
     }
 
@@ -118,11 +100,10 @@ impl Registers {
         env: &dyn RegisterEnv,
         effects: &mut Vec<RegisterEffect>,
     ) {
-        std::mem::swap(&mut self.out, effects);
-        let step = StepContext { now, env };
+        self.output.begin(now.entropy, effects);
+        let step = StepContext { now: &now, env };
         let bounds = self.bounds();
-        self.entropy = now.entropy;
-        self.check_lease(now.monotonic);
+        self.eligibility.check_lease(now.monotonic);
         if now.clock.knows_time() {
             self.counters.correct_clock(now.wall, now.skew);
         }
@@ -146,7 +127,7 @@ impl Registers {
             }
             RegisterEvent::Persisted { ticket } => self.on_persisted(step, ticket),
             RegisterEvent::PersistRefused { ticket, reason } => {
-                self.pending_writes.mark_refused(ticket, &reason);
+                self.acceptor.on_refused(ticket, &reason);
                 self.undo_refused(step);
             }
             RegisterEvent::Configured { chain } => self.on_configured(chain),
@@ -154,19 +135,27 @@ impl Registers {
             RegisterEvent::RescanListed { epoch, ids, next } => {
                 self.on_rescan_listed(epoch, ids, next)
             }
-            RegisterEvent::BootAcknowledged { nodes } => self.on_boot_acknowledged(step, nodes),
+            RegisterEvent::BootAcknowledged { nodes } => {
+                if self.eligibility.set_boot_acks(nodes, self.acceptor.configuration()) {
+                    self.resume_parked(step);
+                }
+            }
             RegisterEvent::ResponsesInvalidated { node } => {
                 self.on_responses_invalidated(step, node)
             }
-            RegisterEvent::Leased { until } => self.on_leased(step, until),
+            RegisterEvent::Leased { until } => {
+                if self.eligibility.extend_lease(now.monotonic, until) {
+                    self.resume_parked(step);
+                }
+            }
             RegisterEvent::Tick => {}
         }
         self.on_due(step);
         self.run_local_work(step);
         self.advance_reconfiguration();
-        self.flush();
+        self.output.emit_all(self.acceptor.flush());
         self.assert_step(bounds);
-        std::mem::swap(&mut self.out, effects);
+        self.output.end(effects);
     }
 
     /// Returns an upper bound of the versions issued by this shard.
@@ -176,12 +165,24 @@ impl Registers {
 
     /// Returns the epoch that is installed, or being installed.
     pub fn epoch(&self) -> Option<u64> {
-        self.state.as_ref().map(|state| state.configuration.epoch)
+        self.acceptor.epoch()
     }
 
     /// Returns the counters since the shard started.
-    pub fn counts(&self) -> &ShardStats {
-        &self.counts
+    pub fn counts(&self) -> ShardStats {
+        let mut counts = self.counts;
+        self.acceptor.add_counts(&mut counts);
+        counts
+    }
+
+    /// Returns the end of the lease; `None` = unlimited.
+    pub fn lease(&self) -> Option<MonotonicUs> {
+        self.eligibility.lease()
+    }
+
+    /// Returns whether this node may take part in an object's rounds.
+    pub(super) fn is_eligible(&self, id: &ObjectId) -> bool {
+        self.eligibility.covers(|| self.acceptor.replica_set(id))
     }
 
     fn on_begin(
@@ -196,13 +197,12 @@ impl Registers {
             return self.emit_end(op, ended);
         }
         let id = waiter.id.clone();
-        self.timers.insert((waiter.deadline, Timer::Deadline(op)));
-        self.pending_ops.insert(op, waiter);
-        let queue = self.queues.entry(id.clone()).or_default();
+        self.operations.insert(&mut self.timers, op, waiter);
+        let queue = self.queues.open(&id);
         let task = match operation {
             RegisterOp::Read => {
                 queue.readers.push(op);
-                self.runnable.insert(id);
+                self.queues.wake(id);
                 return;
             }
             RegisterOp::Change(change) => RoundTask::Changes([(op, change)].into()),
@@ -220,7 +220,7 @@ impl Registers {
             RegisterOp::Create { .. } | RegisterOp::Granted { .. } => RoundTask::Identity,
         };
         queue.tasks.push_back(QueuedTask { op: Some(op), task });
-        self.runnable.insert(id);
+        self.queues.wake(id);
     }
 
     fn count(&mut self, operation: &RegisterOp) {
@@ -273,14 +273,15 @@ impl Registers {
             return Some(RegisterOutcome::Declined { reason });
         }
         if waiter.deadline <= now.monotonic {
-            let (responded, needed) = self.replica_set(&waiter.id).shortage(ReplicaMask::default());
+            let (responded, needed) =
+                self.acceptor.replica_set(&waiter.id).shortage(ReplicaMask::default());
             return Some(RegisterOutcome::NoQuorum { responded, needed });
         }
         let is_full = self.queues.get(&waiter.id).is_some_and(|queue| {
             let waiting = queue.tasks.len() + queue.readers.len() + queue.round_readers.len();
             waiting >= self.options.queue_max
         });
-        (is_full || self.pending_ops.len() >= self.options.in_flight_max)
+        (is_full || self.operations.count() >= self.options.in_flight_max)
             .then_some(RegisterOutcome::Busy)
     }
 
@@ -299,7 +300,7 @@ impl Registers {
         {
             return;
         }
-        self.observe_epoch(from, message.epoch);
+        self.eligibility.observe_epoch(from, message.epoch, self.acceptor.configuration());
         let is_member = self.is_member(from);
         let is_late = message.epoch < epoch && !self.options.faults().no_epoch_check;
         if message.epoch > epoch {
@@ -322,7 +323,7 @@ impl Registers {
         message: RegisterMessage,
         trace: TraceContext,
     ) {
-        if self.is_lease_expired() {
+        if self.eligibility.is_lease_expired() {
             self.counts.dropped += 1;
             return;
         }
@@ -334,7 +335,7 @@ impl Registers {
         if message.body.request_bytes().is_none() {
             return self.on_response(step, from, message.body);
         }
-        let (dirty, bytes) = self.pending_writes.dirty();
+        let (dirty, bytes) = self.acceptor.pending_writes().dirty();
         let is_eligible = self.is_eligible(message.body.object());
         let has_capacity =
             is_eligible && dirty < self.options.dirty_max && bytes < self.options.dirty_bytes_max;
@@ -374,27 +375,18 @@ impl Registers {
     }
 
     fn on_persisted(&mut self, step: StepContext<'_>, ticket: Ticket) {
-        while let Some(mut batch) = self.pending_writes.pop_persisted(ticket) {
-            if let Some(limits) = batch.limits {
-                let (counter, version, ceiling) = limits;
-                self.counters.on_persisted((counter, version));
-                self.promises.on_persisted(ceiling);
-            }
+        while let Some(mut batch) = self.acceptor.pop_persisted(ticket, &mut self.counters) {
             for after in batch.on_durable.drain(..) {
                 self.execute(after);
             }
-            self.pending_writes.recycle(batch);
+            self.acceptor.recycle(batch);
             self.undo_refused(step);
         }
     }
 
     /// Fires the timers that are due.
     fn on_due(&mut self, step: StepContext<'_>) {
-        while let Some((due, _)) = self.timers.first() {
-            if *due > step.now.monotonic {
-                return;
-            }
-            let Some((_, timer)) = self.timers.pop_first() else { return };
+        while let Some(timer) = self.timers.pop_due(step.now.monotonic) {
             match timer {
                 Timer::Deadline(op) => self.on_deadline(op),
                 Timer::Round(id) => self.on_round_due(step, &id),
@@ -402,7 +394,7 @@ impl Registers {
                 Timer::BulkCopy => self.on_bulk_due(step),
                 // The step ends with `begin_bulk_batch`.
                 Timer::NextBatch => {}
-                Timer::RefusedValue(id) => self.on_refused_value_due(id),
+                Timer::RefusedValue(id) => self.output.emit_all(self.refused_values.on_due(id)),
             }
         }
     }
@@ -410,9 +402,9 @@ impl Registers {
     /// Handles local responses and runnable objects until none remain.
     fn run_local_work(&mut self, step: StepContext<'_>) {
         loop {
-            if let Some(body) = self.local_responses.pop_front() {
+            if let Some(body) = self.output.pop_local_response() {
                 self.on_response(step, self.owner.node, body);
-            } else if let Some(id) = self.runnable.pop_first() {
+            } else if let Some(id) = self.queues.pop_runnable() {
                 self.advance(step, &id);
             } else if !self.begin_bulk_batch(step) {
                 return;
@@ -420,54 +412,14 @@ impl Registers {
         }
     }
 
-    fn flush(&mut self) {
-        self.is_state_dirty |= self.is_state_refused && self.pending_writes.has_staged();
-        let dirty_state = self.state.as_ref().filter(|_| self.is_state_dirty);
-        let mut dirty_state = dirty_state.cloned();
-        if let Some(state) = dirty_state.as_mut().filter(|_| self.options.faults().volatile_floor) {
-            state.floor = Ballot::NONE;
-        }
-        self.is_state_refused &= !self.is_state_dirty;
-        self.is_state_dirty = false;
-        let persist = self.pending_writes.flush(dirty_state);
-        self.out.extend(persist);
-    }
-
-    /// Returns whether this step has anything to persist.
-    pub(super) fn has_staged(&self) -> bool {
-        self.is_state_dirty || self.pending_writes.has_staged()
-    }
-
-    /// Reserves the counters and versions in use. Returns the ticket that must be durable before
-    /// they are sent.
-    pub(super) fn reserve(&mut self) -> Option<Ticket> {
-        let state = self.state.as_mut()?;
-        if self.options.faults().volatile_counter {
-            return None;
-        }
-        let (is_changed, is_uncovered) = self.counters.reserve(state);
-        self.is_state_dirty |= is_changed || (is_uncovered && self.is_state_refused);
-        let ticket = if self.is_state_dirty {
-            self.pending_writes.ticket()
-        } else {
-            self.pending_writes.last_with_state()
-        };
-        is_uncovered.then_some(ticket)
-    }
-
     /// Returns whether this node is a member of the installed configuration.
     pub(super) fn is_self_member(&self) -> bool {
         self.is_member(self.owner.node)
     }
 
-    /// Returns whether a membership change is in progress.
-    pub(super) fn is_joint(&self) -> bool {
-        self.state.as_ref().is_some_and(|state| state.configuration.is_joint())
-    }
-
     /// Returns whether a node is a member of the installed configuration.
     pub(super) fn is_member(&self, node: NodeId) -> bool {
-        self.state.as_ref().is_some_and(|state| is_participant(&state.configuration, node))
+        self.acceptor.configuration().is_some_and(|it| is_participant(it, node))
     }
 
     /// Wraps `body` with this group and epoch.
@@ -479,13 +431,12 @@ impl Registers {
     /// Sends a message that depends on no pending write.
     pub(super) fn send(&mut self, to: NodeId, body: PaxosMessage, trace: TraceContext) {
         let message = self.message(body);
-        self.out.push(RegisterEffect::Send { to, message, trace });
+        self.output.emit(RegisterEffect::Send { to, message, trace });
     }
 
     /// Runs `after` once `ticket` is durable.
     pub(super) fn when_durable(&mut self, ticket: Option<Ticket>, after: OnDurable) {
-        let ticket = ticket.filter(|_| !self.options.faults().reply_before_durable);
-        if let Some(after) = self.pending_writes.defer(ticket, after) {
+        if let Some(after) = self.acceptor.defer(ticket, after) {
             self.execute(after);
         }
     }
@@ -493,20 +444,13 @@ impl Registers {
     fn execute(&mut self, after: OnDurable) {
         match after {
             OnDurable::Send { to, message, trace } => {
-                self.out.push(RegisterEffect::Send { to, message, trace });
+                self.output.emit(RegisterEffect::Send { to, message, trace });
             }
-            OnDurable::Reply(body) => self.local_responses.push_back(body),
+            OnDurable::Reply(body) => self.output.respond_locally(body),
             OnDurable::End { op, ended } => self.end(op, ended),
-            OnDurable::Report(change) => self.out.push(RegisterEffect::Changed(change)),
+            OnDurable::Report(change) => self.output.emit(RegisterEffect::Changed(change)),
             OnDurable::Learn(chosen) => self.pass_on(chosen),
         }
-    }
-
-    /// Returns a random number derived from the step's entropy.
-    pub(super) fn next_random(&mut self) -> u64 {
-        // Few steps draw, and then only once or twice, so the generator is created on demand.
-        self.entropy = SmallRng::seed_from_u64(self.entropy).next_u64();
-        self.entropy
     }
 }
 

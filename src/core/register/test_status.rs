@@ -31,18 +31,15 @@ impl Registers {
     pub fn status(&self) -> ShardStatus {
         ShardStatus {
             epoch: self.epoch(),
-            is_joint: self.state.as_ref().is_some_and(|state| state.configuration.is_joint()),
+            is_joint: self.acceptor.is_joint(),
             is_reconfiguring: !self.reconfiguration.is_open(),
-            rounds: self.queues.values().filter(|queue| queue.round.is_some()).count(),
-            queries: self.queues.values().filter(|queue| queue.query.is_some()).count(),
-            in_flight: self.pending_ops.len(),
-            dirty: self.pending_writes.dirty().0,
-            rescan_left: self
-                .rescan
-                .as_ref()
-                .map(super::reconfiguration::rescan::ShardRescan::remaining),
-            is_eligible: self.is_eligible_for_all(),
-            counts: self.counts,
+            rounds: self.queues.iter().filter(|(_, queue)| queue.round.is_some()).count(),
+            queries: self.queues.iter().filter(|(_, queue)| queue.query.is_some()).count(),
+            in_flight: self.operations.count(),
+            dirty: self.acceptor.pending_writes().dirty().0,
+            rescan_left: self.reconfiguration.rescan_left(),
+            is_eligible: self.eligibility.covers_all(),
+            counts: self.counts(),
         }
     }
 }

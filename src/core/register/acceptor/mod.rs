@@ -1,48 +1,153 @@
-//! The acceptor: serves the rounds of all members, including this node's own (rules 2, 4, 10 and
-//! 11).
+//! The acceptor: this node's replicas in one shard. It serves the rounds of all members, including this node's own, and is the only
+//! part of a shard that writes to the store.
 //!
-//! Each response depends on a ticket, and is sent only once that ticket is durable.
+//! Each response depends on a ticket, and is sent only once that ticket is durable (rule 2).
 
+mod bulk;
+mod durability;
 pub(super) mod pending_writes;
-pub(super) mod promises;
-pub(super) mod refused_values;
-pub(super) mod store_refusal;
+mod promises;
+pub(super) mod requests;
 
-use self::pending_writes::OnDurable;
+use self::{pending_writes::PendingWrites, promises::Promises};
 use super::{
-    Ballot, Lineage, PaxosMessage, Register, Registers, StepContext, Ticket, Value,
-    message::{COUNTER_MAX, VERSION_TIME_MAX},
-    placement::is_replica,
-    proposer::round::ReadResponse,
+    Ballot, Lineage, PaxosMessage, Register, ReplicaSet, ShardState, ShardStats, StepContext,
+    Value, is_replica, options::PlantedBugs, ownership_rules::OwnershipRules,
 };
-use crate::model::{
-    hlc::{self, Skew},
-    node_id::NodeId,
-    object::{ObjectId, Version},
-    time::UnixMs,
-    trace::TraceContext,
+use crate::{
+    group::table::Configuration,
+    model::{node_id::NodeId, object::ObjectId},
+    state_machine::Ticket,
 };
 
-/// Maximum lead of a peer's counter over the highest one known here. Real rounds never produce
-/// more, and more could exhaust the counter space.
-const COUNTER_LEAD_MAX: u64 = 1 << 48;
-
-/// Returns whether a value is arriving from another group, which issued its version.
-fn is_transferred_in(held: Option<&Register>, lineage: &Lineage) -> bool {
-    let here = held.and_then(|held| held.lineage.ownership()).map(|ownership| ownership.epoch);
-    lineage.ownership().is_some_and(|ownership| {
-        let has_arrived = ownership.receipts.iter().any(|receipt| receipt.epoch == ownership.epoch);
-        Some(ownership.epoch) != here && (has_arrived || ownership.adopted.is_some())
-    })
+#[derive(Debug)]
+pub(super) struct Acceptor {
+    node: NodeId,
+    faults: PlantedBugs,
+    /// The latest shard state, durable or not; `None` = no configuration is installed.
+    state: Option<ShardState>,
+    /// Whether `state` must be persisted with this step's writes.
+    is_state_dirty: bool,
+    /// Whether the store refused `state`. It is retried with the next write, or when something
+    /// depends on it.
+    is_state_refused: bool,
+    promises: Promises,
+    pending_writes: PendingWrites,
+    counts: AcceptorCounts,
 }
 
-/// A response, and the ticket that must be durable before it is sent.
-pub(super) type ReplicaResponse = (PaxosMessage, Option<Ticket>);
+/// The acceptor's share of the [`ShardStats`].
+#[derive(Debug, Default)]
+struct AcceptorCounts {
+    read_failures: u64,
+    damaged: u64,
+    future_versions: u64,
+    dropped: u64,
+}
 
-impl Registers {
+pub(super) struct ReplicaResponse {
+    pub body: PaxosMessage,
+    /// The write that must be durable before the response is sent.
+    pub ticket: Option<Ticket>,
+    /// Whether the replica has just accepted a value without an object, which may be the first step of a purge.
+    pub may_begin_purge: bool,
+}
+
+impl ReplicaResponse {
+    fn after(ticket: Option<Ticket>, body: PaxosMessage) -> Option<Self> {
+        Some(Self { body, ticket, may_begin_purge: false })
+    }
+
+    fn at_once(body: PaxosMessage) -> Option<Self> {
+        Self::after(None, body)
+    }
+}
+
+impl Acceptor {
+    pub fn new(node: NodeId, state: Option<ShardState>, faults: PlantedBugs) -> Self {
+        Self {
+            node,
+            faults,
+            promises: Promises::new(state.as_ref(), faults.get()),
+            state,
+            is_state_dirty: false,
+            is_state_refused: false,
+            pending_writes: PendingWrites::default(),
+            counts: AcceptorCounts::default(),
+        }
+    }
+
+    pub fn state(&self) -> Option<&ShardState> {
+        self.state.as_ref()
+    }
+
+    /// Returns the configuration that is installed, or is being persisted.
+    pub fn configuration(&self) -> Option<&Configuration> {
+        self.state.as_ref().map(|state| &state.configuration)
+    }
+
+    pub fn epoch(&self) -> Option<u64> {
+        self.configuration().map(|configuration| configuration.epoch)
+    }
+
+    /// Returns whether a membership change is in progress.
+    pub fn is_joint(&self) -> bool {
+        self.configuration().is_some_and(Configuration::is_joint)
+    }
+
+    pub fn rules(&self) -> OwnershipRules<'_> {
+        OwnershipRules::new(self.configuration(), self.faults)
+    }
+
+    /// Returns an object's replica set in the installed configuration.
+    pub fn replica_set(&self, id: &ObjectId) -> ReplicaSet {
+        let configuration = self.configuration().unwrap_or(Configuration::empty());
+        let set = ReplicaSet::of(id, configuration);
+        match self.faults.get() {
+            faults if faults.joint_quorum_of_new => set.new_only(),
+            faults if faults.joint_quorum_of_old => set.old_only(),
+            faults if faults.forced_needs_only_majority && set.is_forced() => set.new_only(),
+            _ => set,
+        }
+    }
+
+    /// Returns whether this node is one of an object's replicas.
+    pub fn is_replica_of(&self, id: &ObjectId) -> bool {
+        match self.configuration() {
+            // Planted bugs change the replicas only of a joint configuration.
+            Some(configuration) if !configuration.is_joint() => {
+                is_replica(self.node, id, configuration)
+            }
+            _ => self.replica_set(id).index_of(self.node).is_some(),
+        }
+    }
+
+    pub fn promises(&self) -> &Promises {
+        &self.promises
+    }
+
+    /// Promises a ballot that is above all earlier promises. Returns `false` if that would need a write.
+    pub fn try_promise(&mut self, id: &ObjectId, ballot: Ballot) -> bool {
+        self.promises.try_promise(id, ballot)
+    }
+
+    /// Accepts a value without a round. Only an object's sole replica may.
+    pub fn accept_alone(&mut self, id: &ObjectId, ballot: Ballot, value: Value, lineage: Lineage) {
+        debug_assert!(self.replica_set(id).is_sole_replica(self.node), "{id} has other replicas");
+        let register = self.accepted_register(ballot, value, lineage);
+        self.pending_writes.write(id, Some(register));
+    }
+
+    pub fn add_counts(&self, stats: &mut ShardStats) {
+        stats.read_failures += self.counts.read_failures;
+        stats.damaged += self.counts.damaged;
+        stats.future_versions += self.counts.future_versions;
+        stats.dropped += self.counts.dropped;
+    }
+
     /// Returns an object's latest register, durable or not; `Err` = the store is currently
     /// unreadable.
-    pub(super) fn register(
+    pub fn register(
         &mut self,
         step: StepContext<'_>,
         id: &ObjectId,
@@ -55,7 +160,7 @@ impl Registers {
             return Ok(stored);
         };
         self.counts.damaged += 1;
-        if self.options.faults().damage_is_absence {
+        if self.faults.get().damage_is_absence {
             return Ok(None);
         }
         if register.accepted == Ballot::NONE {
@@ -67,238 +172,22 @@ impl Registers {
         Ok(stored)
     }
 
-    pub(super) fn floor(&self) -> Ballot {
+    pub fn floor(&self) -> Ballot {
         self.state.as_ref().map_or(Ballot::NONE, |state| state.floor)
     }
 
-    /// Returns the local acceptor's promise for an object.
-    pub(super) fn local_promise(&mut self, step: StepContext<'_>, id: &ObjectId) -> Ballot {
-        match self.register(step, id) {
-            Ok(held) => self.promised(id, held.as_ref()),
-            Err(()) => Ballot::NONE,
-        }
-    }
-
-    pub(super) fn promised(&self, id: &ObjectId, held: Option<&Register>) -> Ballot {
+    pub fn promised(&self, id: &ObjectId, held: Option<&Register>) -> Ballot {
         let stored = held.map_or(self.floor(), |held| held.promised);
         stored.max(self.promises.get(id))
     }
 
-    /// Serves a request from a member of this epoch, or from this node.
-    pub(super) fn serve(
-        &mut self,
-        step: StepContext<'_>,
-        from: NodeId,
-        body: PaxosMessage,
-        trace: TraceContext,
-    ) {
-        let mut known = Ballot::NONE;
-        let proposed_bytes = refused_values::proposed_bytes(&body);
-        let response = match body {
-            PaxosMessage::Prepare { id, ballot, held } => {
-                known = held;
-                self.serve_prepare(step, id, ballot)
-            }
-            PaxosMessage::Accept { id, ballot, value, lineage } => {
-                self.serve_accept(step, id, ballot, (value, lineage))
-            }
-            PaxosMessage::AcceptDelta { id, ballot, base, delta } => {
-                self.serve_delta(step, id, ballot, base, |value, lineage| {
-                    delta.apply(value, lineage, ballot)
-                })
-            }
-            PaxosMessage::PrepareAccept { .. } | PaxosMessage::PrepareAcceptDelta { .. } => {
-                self.serve_combined(step, (from, trace), body)
-            }
-            PaxosMessage::Query { id, query } => self.serve_query(step, id, query),
-            PaxosMessage::Drop { id, ballot } => {
-                self.serve_drop(step, &id, ballot);
-                None
-            }
-            PaxosMessage::Bulk { id, number, entries } => {
-                self.serve_bulk(step, id, number, entries)
-            }
-            _ => None,
-        };
-        let Some((body, ticket)) = response else { return };
-        self.track_response(step, proposed_bytes, &body);
-        if let PaxosMessage::Promise { id, ballot, .. } = &body {
-            self.warn_of_store_refusal(step, from, (id, *ballot), trace);
-        }
-        let after = if from == self.owner.node {
-            OnDurable::Reply(body)
-        } else {
-            OnDurable::Send {
-                to: from,
-                message: self.message(self.elide_known_value(known, body)),
-                trace,
-            }
-        };
-        self.when_durable(ticket, after);
-    }
-
-    fn serve_prepare(
-        &mut self,
-        step: StepContext<'_>,
-        id: ObjectId,
-        ballot: Ballot,
-    ) -> Option<ReplicaResponse> {
-        let held = self.register(step, &id).ok()?;
-        let floor = self.floor();
-        let promised = self.promised(&id, held.as_ref());
-        let is_repeat = held.as_ref().is_some_and(|held| held.promised == ballot)
-            || self.promises.held(&id) == ballot;
-        let register = held.unwrap_or(Register { promised: floor, ..Register::default() });
-        let Register { accepted, value, lineage, .. } = &register;
-        let promise = PaxosMessage::Promise {
-            id: id.clone(),
-            ballot,
-            accepted: *accepted,
-            value: value.clone(),
-            lineage: lineage.clone(),
-            floor,
-            now: step.now.wall,
-        };
-        if ballot > promised {
-            self.assert_promise(&id, ballot, &register);
-            self.raise_ceiling(ballot);
-            if self.promises.try_promise(&id, ballot) {
-                return Some((promise, self.pending_writes.pending(&id)));
-            }
-            let register = Register { promised: ballot, ..register };
-            return Some((promise, Some(self.pending_writes.write(&id, Some(register)))));
-        }
-        // A repeated prepare whose response was lost. Nothing was accepted since, or the promise
-        // would be higher.
-        if is_repeat && ballot == promised && *accepted < ballot {
-            return Some((promise, self.pending_writes.pending(&id)));
-        }
-        Some((PaxosMessage::Conflict { id, ballot, promised }, None))
-    }
-
-    pub(super) fn serve_accept(
-        &mut self,
-        step: StepContext<'_>,
-        id: ObjectId,
-        ballot: Ballot,
-        proposal: (Value, Lineage),
-    ) -> Option<ReplicaResponse> {
-        let held = self.register(step, &id).ok()?;
-        self.accept_over(step, id, held.as_ref(), ballot, proposal)
-    }
-
-    /// Accepts a proposal, given the object's latest register.
-    pub(super) fn accept_over(
-        &mut self,
-        step: StepContext<'_>,
-        id: ObjectId,
-        held: Option<&Register>,
-        ballot: Ballot,
-        (value, lineage): (Value, Lineage),
-    ) -> Option<ReplicaResponse> {
-        let here = held.and_then(|held| held.value.latest_version());
-        let is_future = match value.latest_version() {
-            // A membership change or a transfer must take any existing version along, such as one
-            // from a sole replica with a wrong clock. Only leave headroom for later versions.
-            Some(version) if self.is_joint() || is_transferred_in(held, &lineage) => {
-                version.time >= VERSION_TIME_MAX / 2
-            }
-            version => self.is_future_version(step.now.wall, step.now.skew, version, here),
-        };
-        if is_future {
-            // Treat the message as lost (rule 23).
-            self.counts.future_versions += 1;
-            return None;
-        }
-        let promised = match held {
-            // Only the drops of other objects can have raised the floor above it (rule 10).
-            None if self.promises.held(&id) == ballot => self.promises.get(&id),
-            held => self.promised(&id, held),
-        };
-        let accepted = PaxosMessage::Accepted { id: id.clone(), ballot };
-        let previous = held.map_or(Ballot::NONE, |held| held.accepted);
-        if held.is_some_and(|held| held.accepted == ballot && held.value == value) {
-            return Some((accepted, self.pending_writes.pending(&id)));
-        }
-        if ballot < promised {
-            return Some((PaxosMessage::Conflict { id, ballot, promised }, None));
-        }
-        self.promises.forget(&id);
-        self.observe_accept(&id, (&value, &lineage));
-        let register = self.accepted_register(ballot, value, lineage);
-        self.assert_acceptance(&id, previous, &register);
-        let ticket = self.pending_writes.write(&id, Some(register));
-        Some((accepted, Some(ticket)))
-    }
-
     /// Builds the register for an accepted value, with the piggybacked promise for the same
     /// proposer's next round (rule 11).
-    pub(super) fn accepted_register(
-        &mut self,
-        ballot: Ballot,
-        value: Value,
-        lineage: Lineage,
-    ) -> Register {
+    fn accepted_register(&mut self, ballot: Ballot, value: Value, lineage: Lineage) -> Register {
         self.raise_ceiling(ballot);
-        let without = self.options.faults().piggyback_without_promise;
+        let without = self.faults.get().piggyback_without_promise;
         let promised = if without { ballot } else { ballot.piggyback() };
         Register { promised, accepted: ballot, value, lineage }
-    }
-
-    /// Returns whether `version` is further ahead of `clock` than a right clock could have issued
-    /// (rule 23). If the local version is later than `clock`, as after all clocks were set back,
-    /// the lead is measured from that version.
-    pub(super) fn is_future_version(
-        &self,
-        clock: UnixMs,
-        skew: Skew,
-        version: Option<Version>,
-        local: Option<Version>,
-    ) -> bool {
-        let clock = local.map_or(clock, |local| clock.max(hlc::to_wall(local)));
-        !self.options.faults().versions_of_any_time
-            && version.is_some_and(|version| !skew.allows(version, clock))
-    }
-
-    fn serve_query(
-        &mut self,
-        step: StepContext<'_>,
-        id: ObjectId,
-        query: u64,
-    ) -> Option<ReplicaResponse> {
-        let register = self.register(step, &id).ok()?.unwrap_or_default();
-        let ticket = self.pending_writes.pending(&id);
-        let accepted = register.accepted;
-        let body = match self.read_response(&id, (&register.value, &register.lineage)) {
-            ReadResponse::Here(value) => PaxosMessage::Reading { id, query, accepted, value },
-            ReadResponse::Locked(locked) => PaxosMessage::Locked { id, query, accepted, locked },
-            ReadResponse::NotHome(ownership) => {
-                PaxosMessage::NotHome { id, query, accepted, ownership }
-            }
-        };
-        Some((body, ticket))
-    }
-
-    /// Drops a tombstone that all replicas have accepted, and raises the floor to its promise (rule
-    /// 10). Otherwise a delayed message could be accepted again.
-    pub(super) fn serve_drop(&mut self, step: StepContext<'_>, id: &ObjectId, ballot: Ballot) {
-        let Ok(Some(register)) = self.register(step, id) else { return };
-        let Some(state) = &mut self.state else { return };
-        if register.accepted != ballot || matches!(register.value, Value::Live(_)) {
-            return;
-        }
-        let faults = self.options.faults();
-        let promised = register.promised.max(self.promises.held(id));
-        let floor = if faults.floor_is_accepted { register.accepted } else { promised };
-        if !faults.no_floor && floor > state.floor {
-            state.floor = floor;
-            self.is_state_dirty = true;
-        }
-        // A round that was promised after the tombstone's acceptance needs its promise for phase 2.
-        if promised == register.promised || faults.no_floor || faults.floor_is_accepted {
-            self.promises.forget(id);
-        }
-        self.pending_writes.write(id, None);
     }
 
     /// Raises the promise ceiling when ballots approach it. It is persisted with this step's
@@ -310,72 +199,5 @@ impl Registers {
             state.ceiling = ceiling;
             self.is_state_dirty = true;
         }
-    }
-
-    /// Validates a request from another member.
-    pub(super) fn is_valid_request(
-        &mut self,
-        step: StepContext<'_>,
-        from: NodeId,
-        epoch: u64,
-        body: &PaxosMessage,
-    ) -> bool {
-        let id = match body {
-            PaxosMessage::Prepare { id, .. }
-            | PaxosMessage::Accept { id, .. }
-            | PaxosMessage::PrepareAccept { id, .. }
-            | PaxosMessage::AcceptDelta { id, .. }
-            | PaxosMessage::PrepareAcceptDelta { id, .. }
-            | PaxosMessage::Query { id, .. }
-            | PaxosMessage::Drop { id, .. } => id,
-            _ => return true,
-        };
-        let is_here = match &self.state {
-            // Planted bugs change the replicas only of a joint configuration.
-            Some(state) if !self.is_joint() => {
-                is_replica(self.owner.node, id, &state.configuration)
-            }
-            _ => self.replica_set(id).index_of(self.owner.node).is_some(),
-        };
-        if !is_here {
-            return false;
-        }
-        let ballot = match body {
-            PaxosMessage::Prepare { ballot, .. } | PaxosMessage::Drop { ballot, .. } => *ballot,
-            PaxosMessage::PrepareAccept { ballot, base, .. }
-            | PaxosMessage::PrepareAcceptDelta { ballot, base, .. }
-                if base >= ballot =>
-            {
-                return false;
-            }
-            PaxosMessage::Accept { id, ballot, value, lineage }
-            | PaxosMessage::PrepareAccept { id, ballot, value, lineage, .. }
-                if value.is_valid_for(id) && !value.is_damaged() && lineage.is_valid(epoch) =>
-            {
-                *ballot
-            }
-            PaxosMessage::Accept { .. } | PaxosMessage::PrepareAccept { .. } => return false,
-            // `PaxosMessage::is_intact` has checked these.
-            PaxosMessage::AcceptDelta { ballot, .. }
-            | PaxosMessage::PrepareAcceptDelta { ballot, .. } => *ballot,
-            _ => return true,
-        };
-        let faults = self.options.faults();
-        let is_of_epoch =
-            ballot.epoch == epoch || faults.ballot_without_epoch || faults.piggyback_across_epochs;
-        if !is_of_epoch || ballot.node != from.tag() {
-            return false;
-        }
-        self.is_plausible_counter(ballot.counter) || {
-            let promised = self.local_promise(step, id);
-            promised.epoch == ballot.epoch
-                && ballot.counter <= promised.counter.saturating_add(COUNTER_LEAD_MAX)
-                && ballot.counter < COUNTER_MAX
-        }
-    }
-
-    /// Returns whether real rounds could have reached this counter.
-    pub(super) fn is_plausible_counter(&self, counter: u64) -> bool {
-        counter < COUNTER_MAX && counter <= self.counters.counter().saturating_add(COUNTER_LEAD_MAX)
     }
 }

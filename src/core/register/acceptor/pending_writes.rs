@@ -10,8 +10,9 @@ use crate::{
     model::{node_id::NodeId, object::ObjectId, trace::TraceContext},
     register::{
         Ballot, OpId, PaxosMessage, Register, RegisterChange, RegisterEffect, RegisterMessage,
-        RegisterOutcome, ShardState, Ticket,
+        RegisterOutcome, ShardState,
     },
+    state_machine::Ticket,
     trigger::ChosenTracking,
 };
 
@@ -112,6 +113,11 @@ impl PendingWrites {
         self.dirty.get(id).map(|dirty| (dirty.register.as_ref(), dirty.ticket))
     }
 
+    /// Returns an object's register, if that exists and is not durable yet.
+    pub fn register(&self, id: &ObjectId) -> Option<&Register> {
+        self.dirty.get(id)?.register.as_ref()
+    }
+
     /// Returns the ticket that makes an object's state durable; `None` = it already is.
     pub fn pending(&self, id: &ObjectId) -> Option<Ticket> {
         self.dirty.get(id).map(|dirty| dirty.ticket)
@@ -143,6 +149,7 @@ impl PendingWrites {
         let Some(index) = ticket.and_then(|ticket| ticket.0.checked_sub(self.done + 1)) else {
             return Some(after);
         };
+        debug_assert!(index as usize <= self.outstanding.len(), "the ticket is not issued");
         let batch = self.outstanding.get_mut(index as usize).unwrap_or(&mut self.staged);
         batch.on_durable.push(after);
         None
@@ -163,6 +170,17 @@ impl PendingWrites {
         let writes = batch.ids.iter().map(|id| (id.clone(), register(id))).collect();
         self.outstanding.push_back(batch);
         Some(RegisterEffect::Persist { ticket, state, writes })
+    }
+
+    pub fn assert_flushed(&self) {
+        debug_assert!(self.staged.ids.is_empty(), "a step hands all its writes to the store");
+        debug_assert!(
+            self.staged.on_durable.is_empty(),
+            "an action waits only for an issued write"
+        );
+        debug_assert!(self.dirty.is_empty() || !self.is_idle(), "a dirty register has a write");
+        debug_assert!(self.bytes == 0 || !self.dirty.is_empty(), "only dirty registers count");
+        debug_assert!(self.last_with_state < self.ticket());
     }
 
     /// Pops the oldest outstanding batch as durable, unless `ticket` has already completed.

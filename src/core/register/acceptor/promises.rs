@@ -58,6 +58,7 @@ impl Promises {
             }
         }
         self.held.insert(id.clone(), ballot);
+        debug_assert!(self.held.len() <= HELD_MAX);
         true
     }
 
@@ -99,7 +100,7 @@ pub(super) fn raised_ceiling(ceiling: Ballot, ballot: Ballot) -> Option<Ballot> 
 }
 
 /// Returns a ceiling above `ballot` and no lower than `ceiling`.
-pub(in crate::register) fn ceiling_above(ceiling: Ballot, ballot: Ballot) -> Ballot {
+pub(super) fn ceiling_above(ceiling: Ballot, ballot: Ballot) -> Ballot {
     let next =
         Ballot { counter: ballot.counter.saturating_add(CEILING_LEAD), node: u64::MAX, ..ballot };
     ceiling.max(next)

@@ -13,13 +13,21 @@ use self::{
 };
 use super::{
     GroupVersionVector, IdempotencyRecord, Lineage, OpId, Ownership, RecordedEffect,
-    RegisterOutcome, Registers, StepContext, Tombstone, Value, WriteLog,
-    proposer::round::{Outcomes, PendingOp, RoundTask},
+    RegisterOutcome, Registers, ShardStats, StepContext, Tombstone, Value, WriteLog,
+    options::PlantedBugs,
+    ownership_rules::OwnershipRules,
+    proposer::{
+        counters::ReservedCounters,
+        operations::{PendingOp, PendingOps},
+        round::{Outcomes, RoundTask},
+    },
+    reconfiguration::Reconfiguration,
     state::intent::Intent,
 };
 use crate::{
     history::Segment,
     model::{
+        GroupName, HomeEpoch,
         change::{Change, WriteDecision, WriteRefusal, Written},
         hlc::{self, ClockStatus, Skew},
         object::{ObjectId, Version},
@@ -132,9 +140,52 @@ pub(crate) fn awaits_resends(last_recorded_at: Option<UnixMs>, now: Now) -> bool
     })
 }
 
+/// The parts of a shard that a task reads or changes, besides its register.
+pub(super) struct ChangeFunction<'a> {
+    group: &'a GroupName,
+    rules: OwnershipRules<'a>,
+    reconfiguration: &'a Reconfiguration,
+    operations: &'a PendingOps,
+    counters: &'a mut ReservedCounters,
+    counts: &'a mut ShardStats,
+    faults: PlantedBugs,
+}
+
 impl Registers {
+    pub(super) fn change_function(&mut self) -> ChangeFunction<'_> {
+        ChangeFunction {
+            group: &self.owner.group,
+            rules: self.acceptor.rules(),
+            reconfiguration: &self.reconfiguration,
+            operations: &self.operations,
+            counters: &mut self.counters,
+            counts: &mut self.counts,
+            faults: self.options.planted_bugs(),
+        }
+    }
+
+    /// Returns the tombstone for an object that has expired by `clock`. It has the object's own
+    /// version, so a newer fast write in flight (rule 12) wins over it, but the object itself does
+    /// not. A locked object does not expire: see [`may_expire`](OwnershipRules::may_expire).
+    pub(super) fn expiry_tombstone(
+        &mut self,
+        step: StepContext<'_>,
+        found: &Value,
+        clock: UnixMs,
+    ) -> Option<Value> {
+        let object = found.object().filter(|object| object.is_expired(clock))?;
+        let version = if self.options.faults().expire_as_newest {
+            self.counters.next_version(step.now.wall, Some(object.version), step.now.skew)
+        } else {
+            object.version
+        };
+        Some(Value::Tombstone(Tombstone { version }))
+    }
+}
+
+impl ChangeFunction<'_> {
     /// Applies a task. The caller has already replaced an expired object with its
-    /// [`expiry_tombstone`](Self::expiry_tombstone).
+    /// [`expiry_tombstone`](Registers::expiry_tombstone).
     pub(super) fn evaluate(
         &mut self,
         (step, time): (StepContext<'_>, TaskTime),
@@ -151,7 +202,7 @@ impl Registers {
             evaluation.value = Some(value);
         }
         match (task, &evaluation.value) {
-            (RoundTask::Changes(_), _) if !self.options.faults().triggers.coalesces_visits => {}
+            (RoundTask::Changes(_), _) if !self.faults.get().triggers.coalesces_visits => {}
             (RoundTask::ChangeOwnership(..) | RoundTask::Salvage(..), _) | (_, None) => {}
             (_, Some(value)) => {
                 update.observe(found, value, ChangeTimes::default());
@@ -184,8 +235,12 @@ impl Registers {
         evaluation
     }
 
+    fn create_epoch(&self, op: OpId) -> Option<HomeEpoch> {
+        self.rules.create_epoch(self.operations.get(op))
+    }
+
     /// Returns the version that a round's write must exceed.
-    pub(super) fn last_write(&self, value: &Value, writes: &WriteLog) -> Option<Version> {
+    fn last_write(&self, value: &Value, writes: &WriteLog) -> Option<Version> {
         value.clock_version().max(value.object().and_then(|it| writes.clock_rank(it)))
     }
 
@@ -197,7 +252,7 @@ impl Registers {
         task: &RoundTask,
         (found, lineage): (&Value, &Lineage),
     ) {
-        let group = &self.owner.group;
+        let group = self.group;
         if !self.reconfiguration.has_forced(id) || lineage.version_vector().is_forced(group) {
             return;
         }
@@ -221,7 +276,7 @@ impl Registers {
         | RoundTask::Salvage(op, _)
         | RoundTask::Step(op, _)
         | RoundTask::ChangeOwnership(op, _) = task
-            && !self.pending_ops.contains_key(op)
+            && self.operations.get(*op).is_none()
         {
             return Evaluation::default();
         }
@@ -230,7 +285,7 @@ impl Registers {
         | RoundTask::Step(op, _)
         | RoundTask::Trigger(op, _) = task
             && let Some(ownership) =
-                self.ownership_if_not_home(id, (found, lineage), self.create_epoch(*op))
+                self.rules.ownership_if_not_home(id, (found, lineage), self.create_epoch(*op))
         {
             return Evaluation::no_change(*op, RegisterOutcome::NotHome(Box::new(ownership)));
         }
@@ -256,7 +311,8 @@ impl Registers {
                     value if is_unrecoverable_one => value,
                     value => writes.merge(found, value, *replaced),
                 };
-                let ownership = self.ownership_on_create((found, lineage), self.create_epoch(*op));
+                let ownership =
+                    self.rules.ownership_on_create((found, lineage), self.create_epoch(*op));
                 let value =
                     (merged.differs_from(found) || writes != *lineage.writes()).then_some(merged);
                 Evaluation { value, ownership, writes: Some(writes), ..Evaluation::default() }
@@ -290,12 +346,12 @@ impl Registers {
             let create_epoch = self.create_epoch(*op);
             if evaluation.value.is_none()
                 && let Some(ownership) =
-                    self.ownership_if_not_home(id, (found, lineage), create_epoch)
+                    self.rules.ownership_if_not_home(id, (found, lineage), create_epoch)
             {
                 evaluation.results.push((*op, RegisterOutcome::NotHome(Box::new(ownership))));
                 continue;
             }
-            let key = self.pending_ops.get(op).and_then(PendingOp::idempotency_key);
+            let key = self.operations.get(*op).and_then(PendingOp::idempotency_key);
             if let Some(ended) =
                 key.and_then(|key| evaluation.replayed_outcome(key, change, lineage))
             {
@@ -347,7 +403,7 @@ impl Registers {
             let resolved = match change {
                 Change::MergeSegment(merge) => {
                     let stored =
-                        current.filter(|_| !self.options.faults().triggers.merge_ignores_segment);
+                        current.filter(|_| !self.faults.get().triggers.merge_ignores_segment);
                     Segment::resolve_merge(id, stored, merge).map(|write| (write, None))
                 }
                 _ => change.resolve(current),
@@ -367,7 +423,7 @@ impl Registers {
             }
             // A new home's versions must be above those of the previous home, and above its own
             // home epoch.
-            let new_ownership = self.ownership_on_create((value, lineage), create_epoch);
+            let new_ownership = self.rules.ownership_on_create((value, lineage), create_epoch);
             let writes = evaluation.writes.get_or_insert_with(|| lineage.writes().clone());
             let least = self
                 .last_write(value, writes)
@@ -405,20 +461,20 @@ impl Registers {
     }
 
     /// Adds the events of one change in a batch.
-    pub(super) fn observe_change(
+    fn observe_change(
         &self,
         update: &mut TrackingUpdate<'_>,
         before: &Value,
         after: &Value,
         times: ChangeTimes,
     ) {
-        let faults = self.options.faults().triggers;
+        let faults = self.faults.get().triggers;
         if !faults.events_apart && !faults.coalesces_visits {
             update.observe(before, after, times);
         }
     }
 
-    pub(super) fn recorded_effect(
+    fn recorded_effect(
         &self,
         key: Option<IdempotencyKey>,
         created: bool,
@@ -429,52 +485,5 @@ impl Registers {
             true => RecordedEffect::Resent { created, number },
             false => RecordedEffect::new(created, number),
         }
-    }
-
-    /// Returns the tombstone for an object that has expired by `clock`. It has the object's own
-    /// version, so a newer fast write in flight (rule 12) wins over it, but the object itself does
-    /// not. A locked object does not expire: see [`may_expire`](Self::may_expire).
-    pub(super) fn expiry_tombstone(
-        &mut self,
-        step: StepContext<'_>,
-        found: &Value,
-        clock: UnixMs,
-    ) -> Option<Value> {
-        let object = found.object().filter(|object| object.is_expired(clock))?;
-        let version = if self.options.faults().expire_as_newest {
-            self.counters.next_version(step.now.wall, Some(object.version), step.now.skew)
-        } else {
-            object.version
-        };
-        Some(Value::Tombstone(Tombstone { version }))
-    }
-
-    /// Returns whether this group may let a register's object expire.
-    pub(super) fn may_expire(&self, id: &ObjectId, (value, lineage): (&Value, &Lineage)) -> bool {
-        (lineage.intent().is_none() || self.options.faults().transactions.locked_object_expires)
-            && self.ownership_if_not_home(id, (value, lineage), None).is_none()
-    }
-
-    /// Returns whether a purge task must be skipped: it found another value, or a register that has
-    /// to stay.
-    pub(super) fn is_purge_skipped(
-        &self,
-        step: StepContext<'_>,
-        task: &RoundTask,
-        (found, lineage): (&Value, &Lineage),
-    ) -> bool {
-        let RoundTask::PurgeTombstone(version) = task else { return false };
-        let is_it = match found {
-            Value::Tombstone(tombstone) => {
-                tombstone.version == *version
-                    && !awaits_resends(lineage.last_recorded_at(*version), step.now)
-            }
-            Value::Absent => *version == Version::default(),
-            Value::Live(_) | Value::Unrecoverable(_) | Value::Damaged(_) => false,
-        };
-        !is_it
-            || !self.may_purge(lineage)
-            || lineage.intent().is_some()
-            || self.has_events(step, lineage)
     }
 }

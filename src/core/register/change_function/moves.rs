@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{
-    Evaluation, TaskTime,
+    ChangeFunction, Evaluation, TaskTime,
     tracking::{ChangeTimes, TrackingUpdate},
 };
 use crate::{
@@ -19,8 +19,8 @@ use crate::{
         trace::IdempotencyKey,
     },
     register::{
-        IdempotencyRecord, Lineage, OpId, RecordedEffect, RegisterOutcome, Registers, Value,
-        WriteLog,
+        IdempotencyRecord, Lineage, OpId, RecordedEffect, RegisterOutcome, Value, WriteLog,
+        acceptor::requests::is_future_version,
     },
     trigger::OwnReport,
 };
@@ -77,7 +77,7 @@ impl Progress {
     }
 }
 
-impl Registers {
+impl ChangeFunction<'_> {
     /// Applies moves to `evaluation`, and returns their outcome. Each move is compared with the fences by
     /// itself, together with its edit.
     pub(super) fn evaluate_moves(
@@ -92,14 +92,21 @@ impl Registers {
         let is_future = |moved: &Move| {
             let tolerance_ms = if moved.accepted.is_some() { 0 } else { AHEAD_MS_MAX };
             let (clock, given) = (time.now.0.saturating_add(tolerance_ms), moved.given_version());
-            self.is_future_version(UnixMs(clock), time.skew, given.max(moved.accepted), here)
+            is_future_version(
+                self.faults,
+                UnixMs(clock),
+                time.skew,
+                given.max(moved.accepted),
+                here,
+            )
         };
         if moves.list.iter().any(is_future) {
             self.counts.future_versions += 1;
             return RegisterOutcome::FutureVersion { here };
         }
-        let ownership =
-            self.ownership_on_create((&target.value, target.lineage), self.create_epoch(target.op));
+        let ownership = self
+            .rules
+            .ownership_on_create((&target.value, target.lineage), self.create_epoch(target.op));
         // A new home's versions must be above its home epoch.
         let floor = ownership.as_ref().map(|ownership| ownership.epoch.0);
         // A live position from which a move starts must not replace that move later.

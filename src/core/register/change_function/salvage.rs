@@ -2,13 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Evaluation, TaskTime, tracking::TrackingUpdate};
+use super::{ChangeFunction, Evaluation, TaskTime, tracking::TrackingUpdate};
 use crate::{
     history::Segment,
     model::object::{Object, Version},
     register::{
         GroupVersionVector, IDEMPOTENCY_RECORDS_MAX, IdempotencyRecord, Lineage, OpId,
-        RegisterOutcome, Registers, SalvageOutcome, SalvagedValue, Tombstone, Value,
+        RegisterOutcome, SalvageOutcome, SalvagedValue, Tombstone, Value,
     },
     trigger::{Arrival, Cause, Tracking},
 };
@@ -58,7 +58,7 @@ impl SalvagedValue {
     }
 }
 
-impl Registers {
+impl ChangeFunction<'_> {
     /// Merges a former group's value, and its logs whichever value wins.
     pub(super) fn evaluate_salvage(
         &mut self,
@@ -69,7 +69,7 @@ impl Registers {
         (found, lineage): (&Value, &Lineage),
     ) -> Evaluation {
         let mut evaluation = Evaluation {
-            ownership: self.ownership_on_create((found, lineage), self.create_epoch(op)),
+            ownership: self.rules.ownership_on_create((found, lineage), self.create_epoch(op)),
             ..Evaluation::default()
         };
         match self.reconcile(time, update, salvaged, (found, lineage)) {
@@ -141,7 +141,7 @@ impl Registers {
         }
         let mut here = lineage.version_vector().clone();
         if let Some(version) = found.version() {
-            here.observe(&self.owner.group, version);
+            here.observe(self.group, version);
         }
         let adopted = lineage.ownership().and_then(|ownership| ownership.adopted.as_ref());
         salvaged.reconcile(found, &here, adopted, time.earliest)

@@ -13,7 +13,7 @@ use crate::{
         time::UnixMs,
     },
     register::{
-        Contents, Lineage, OpId, RegisterOp, RegisterOutcome, Registers, StepContext, Value,
+        Contents, Lineage, OpId, RegisterOp, RegisterOutcome, StepContext, Value,
         state::intent::{Intent, LockedObject},
     },
     trigger::{
@@ -329,14 +329,5 @@ impl From<CatalogWait> for RegisterOutcome {
             CatalogWait::Rules => Self::NotReady,
             wait => Self::Declined { reason: wait.to_string() },
         }
-    }
-}
-
-impl Registers {
-    /// Returns whether a tombstone must stay for its events (trigger rule 6).
-    pub(in crate::register) fn has_events(&self, step: StepContext<'_>, lineage: &Lineage) -> bool {
-        let tracking = lineage.tracking();
-        !self.options.faults().triggers.purges_events
-            && step.env.catalog().unwrap_or(&Catalog::default()).has_events(tracking)
     }
 }

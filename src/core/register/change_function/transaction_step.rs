@@ -3,11 +3,11 @@
 //! Invariant: while a register has an intent, only these steps change its value's content, and the
 //! object neither expires nor leaves the group.
 
-use super::{Evaluation, TaskTime};
+use super::{ChangeFunction, Evaluation, TaskTime};
 use crate::{
     model::object::{ObjectId, Version},
     register::{
-        Lineage, OpId, RegisterOutcome, Registers, Tombstone, Value,
+        Lineage, OpId, RegisterOutcome, Tombstone, Value,
         state::intent::{
             Intent, LockRequest, LockRole, Operation, OperationRefusal, RefusalCause, StepOutcome,
             TransactionId, TransactionStep, evaluate_operations, replay,
@@ -29,10 +29,10 @@ impl Evaluation {
     }
 }
 
-impl Registers {
+impl ChangeFunction<'_> {
     /// Returns the intent that keeps other writes out of a register.
     pub(super) fn blocking_intent<'a>(&self, lineage: &'a Lineage) -> Option<&'a Intent> {
-        lineage.intent().filter(|_| !self.options.faults().transactions.writer_ignores_intent)
+        lineage.intent().filter(|_| !self.faults.get().transactions.writer_ignores_intent)
     }
 
     pub(super) fn evaluate_step(
@@ -42,7 +42,7 @@ impl Registers {
         step: &TransactionStep,
         (found, lineage): (&Value, &Lineage),
     ) -> Evaluation {
-        let faults = self.options.faults().transactions;
+        let faults = self.faults.get().transactions;
         let at_primary = |lock: &Version| {
             lineage
                 .intent()
@@ -91,7 +91,7 @@ impl Registers {
     /// Only a register with a value makes this group the home, so a missing object gets a tombstone. That is older than any
     /// write (transaction rule 12).
     fn value_under_lock(&self, found: &Value, request: &LockRequest, lock: Version) -> Value {
-        let version = match self.options.faults().transactions.placeholder_is_newest {
+        let version = match self.faults.get().transactions.placeholder_is_newest {
             true => lock,
             false => request.last_delete.unwrap_or(NEVER_WRITTEN),
         };
@@ -103,7 +103,7 @@ impl Registers {
 
     /// Each lock of the primary begins a transaction with a new name (transaction rule 2).
     fn transaction_name(&self, request: &LockRequest, lock: Version) -> Version {
-        match self.options.faults().transactions.named_by_client {
+        match self.faults.get().transactions.named_by_client {
             true => Version { time: request.priority.tiebreak.into(), node: 0 },
             false => lock,
         }
@@ -116,7 +116,7 @@ impl Registers {
         request: &LockRequest,
         (found, lineage): (&Value, &Lineage),
     ) -> Evaluation {
-        let key = request.key().filter(|_| !self.options.faults().transactions.forgets_keys);
+        let key = request.key().filter(|_| !self.faults.get().transactions.forgets_keys);
         if let Some(recorded) = key.and_then(|key| replay(key, lineage, time.now, time.skew)) {
             let refused = |refusal| {
                 let cause = RefusalCause::Write(refusal);
@@ -136,7 +136,7 @@ impl Registers {
         if !found.is_readable() && request.operations.first().is_some_and(Operation::reads_value) {
             return Evaluation::no_change(op, RegisterOutcome::Unrecoverable);
         }
-        let ownership = self.ownership_on_create((found, lineage), self.create_epoch(op));
+        let ownership = self.rules.ownership_on_create((found, lineage), self.create_epoch(op));
         let least =
             self.last_write(found, lineage.writes()).max(ownership.as_ref().map(|it| it.epoch.0));
         let lock = self.counters.next_version(time.now, least, time.skew);
@@ -163,7 +163,7 @@ impl Registers {
             }
             LockRole::Primary(_) => {
                 let lock = self.transaction_name(request, lock);
-                TransactionId { primary: id.clone(), lock, group: self.owner.group.clone() }
+                TransactionId { primary: id.clone(), lock, group: self.group.clone() }
             }
             LockRole::Secondary(transaction) => transaction.clone(),
         };

@@ -9,7 +9,7 @@ use crate::{
     model::{node_id::NodeId, object::ObjectId},
     register::{
         Ballot, Lineage, PaxosMessage, Register, Registers, StepContext, Value, ValueDelta,
-        acceptor::{ReplicaResponse, pending_writes::OnDurable},
+        acceptor::pending_writes::OnDurable,
         proposer::round::{Round, RoundPhase},
     },
 };
@@ -70,10 +70,12 @@ impl Registers {
         body: PaxosMessage,
     ) {
         let PaxosMessage::PromiseSameValue { id, ballot, floor, now } = body else { return };
-        let round = self.queues.get(&id).and_then(|queue| queue.round.as_ref());
+        let round = self.queues.round(&id);
         let round = round.filter(|round| round.ballot == ballot);
         if round.is_some_and(|round| round.withheld().is_some()) {
-            let Some((mut round, _)) = self.take_matching_round(&id, from, ballot) else { return };
+            let Some((mut round, _)) = self.queues.take_matching_round(&id, from, ballot) else {
+                return;
+            };
             self.on_base_confirmed(step, &id, &mut round);
             return self.put_round(&id, round);
         }
@@ -106,30 +108,6 @@ impl Registers {
         Some(PaxosMessage::AcceptDelta { id: id.clone(), ballot: round.ballot, base, delta })
     }
 
-    /// Accepts the result of `apply` if `base` is the ballot of the last value accepted here.
-    pub(in crate::register) fn serve_delta(
-        &mut self,
-        step: StepContext<'_>,
-        id: ObjectId,
-        ballot: Ballot,
-        base: Ballot,
-        apply: impl FnOnce(&Value, &Lineage) -> Option<(Value, Lineage)>,
-    ) -> Option<ReplicaResponse> {
-        let held = self.register(step, &id).ok()?.unwrap_or_default();
-        let is_base = held.accepted == base || self.options.faults().moves_any_base;
-        if is_base
-            && matches!(held.value, Value::Live(_))
-            && let Some(proposal) = apply(&held.value, &held.lineage)
-        {
-            return self.accept_over(step, id, Some(&held), ballot, proposal);
-        }
-        if held.accepted == ballot && held.value.is_readable() {
-            let pending = self.pending_writes.pending(&id);
-            return Some((PaxosMessage::Accepted { id, ballot }, pending));
-        }
-        Some((PaxosMessage::MissingBase { id, ballot }, None))
-    }
-
     /// Sends the full value to a replica that lacks the base, at most once per transmission.
     pub(in crate::register) fn on_missing_base(
         &mut self,
@@ -138,7 +116,9 @@ impl Registers {
         id: &ObjectId,
         ballot: Ballot,
     ) {
-        let Some((mut round, index)) = self.take_matching_round(id, from, ballot) else { return };
+        let Some((mut round, index)) = self.queues.take_matching_round(id, from, ballot) else {
+            return;
+        };
         if round.withheld().is_some() {
             return self.on_base_refused(step, id, (round, index));
         }
@@ -146,7 +126,7 @@ impl Registers {
             && let Some(body) = round.accept_request(id)
         {
             let message = self.message(body);
-            let ticket = self.reserve();
+            let ticket = self.acceptor.reserve(&self.counters);
             self.when_durable(ticket, OnDurable::Send { to: from, message, trace: round.trace });
             round.sent_full_value = round.sent_full_value.with(index);
             self.counts.missing_base += 1;

@@ -6,12 +6,10 @@
 
 use super::round::{Round, RoundPhase, RoundTask};
 use crate::{
-    model::{node_id::NodeId, object::ObjectId, trace::TraceContext},
+    model::object::ObjectId,
     register::{
-        Ballot, Lineage, PaxosMessage, Register, Registers, ReplicaMask, StepContext, Value,
-        acceptor::{ReplicaResponse, pending_writes::OnDurable},
-        change_function::TaskTime,
-        delta::base::Base,
+        Ballot, Lineage, PaxosMessage, Register, Registers, ReplicaMask, StepContext,
+        change_function::TaskTime, delta::base::Base,
     },
 };
 
@@ -54,7 +52,8 @@ impl Registers {
         };
         let Register { promised, accepted: base, value, mut lineage } = held;
         let time = TaskTime::local(step);
-        let mut evaluation = self.evaluate((step, time), id, &round.task, (&value, &lineage));
+        let mut evaluation =
+            self.change_function().evaluate((step, time), id, &round.task, (&value, &lineage));
         // A refusal needs no write, and a move should not send its value (rule 24).
         let changed = evaluation.value.take().filter(|it| it.version() != value.version());
         let proposal = changed.and_then(|it| Some((it, self.promise_own_ballot(id, promised)?)));
@@ -85,23 +84,23 @@ impl Registers {
         round: &Round,
     ) -> Option<(ReplicaMask, Register)> {
         let local = ReplicaMask::default().with(round.set.index_of(self.owner.node)?);
-        let is_pair_a_quorum = !self.is_joint() && round.set.all().count() <= 3;
+        let is_pair_a_quorum = !self.acceptor.is_joint() && round.set.all().count() <= 3;
         // A proposal that fails has an unknown outcome, so it is made only if it should succeed.
         let is_combinable = matches!(round.task, RoundTask::Changes(_) | RoundTask::Merge(..))
             && (is_pair_a_quorum || self.options.faults().combines_any_size)
-            && step.now.monotonic < self.combine_until
-            && self.pending_writes.pending(id).is_none()
-            && self.promises.held(id) == Ballot::NONE
+            && self.recent_rounds.may_combine(step.now.monotonic)
+            && self.acceptor.pending_writes().pending(id).is_none()
+            && self.acceptor.promises().held(id) == Ballot::NONE
             && round.set.has_all(self.available_replicas(step, &round.set));
         if !is_combinable {
             return None;
         }
-        let held = self.register(step, id).ok()?;
-        let promised = self.promised(id, held.as_ref());
+        let held = self.acceptor.register(step, id).ok()?;
+        let promised = self.acceptor.promised(id, held.as_ref());
         let mut held = Register { promised, ..held.unwrap_or_default() };
         if held.accepted == Ballot::NONE {
             // This replica has taken part in every purge of the epoch, so its floor covers them.
-            held.lineage = Lineage::begin(self.epoch()?, self.floor());
+            held.lineage = Lineage::begin(self.epoch()?, self.acceptor.floor());
         }
         // Objects stored without a register all share one ballot, which identifies no value.
         let is_usable = (held.accepted == Ballot::NONE || held.accepted.epoch > 0)
@@ -114,7 +113,7 @@ impl Registers {
     fn promise_own_ballot(&mut self, id: &ObjectId, promised: Ballot) -> Option<Ballot> {
         let ballot = self.ballot_above(promised).filter(|ballot| *ballot > promised)?;
         let is_skipped = self.options.faults().combines_without_promise;
-        (is_skipped || self.promises.try_promise(id, ballot)).then_some(ballot)
+        (is_skipped || self.acceptor.try_promise(id, ballot)).then_some(ballot)
     }
 
     /// Sends the proposal of a combined round to the other replicas.
@@ -148,57 +147,6 @@ impl Registers {
         if self.options.faults().combined_accepts_first {
             self.send_plain_accept(step, id, round, attempt.local);
         }
-    }
-
-    /// Completes phase 1 with the sender's promise and this replica's, and accepts the proposal if it
-    /// derives from the newer of their values.
-    pub(in crate::register) fn serve_combined(
-        &mut self,
-        step: StepContext<'_>,
-        (from, trace): (NodeId, TraceContext),
-        body: PaxosMessage,
-    ) -> Option<ReplicaResponse> {
-        let (PaxosMessage::PrepareAccept { ballot, base, wants_promise, .. }
-        | PaxosMessage::PrepareAcceptDelta { ballot, base, wants_promise, .. }) = body
-        else {
-            return None;
-        };
-        let id = body.object().clone();
-        let held = self.register(step, &id).ok()?;
-        let promised = self.promised(&id, held.as_ref());
-        if ballot <= promised {
-            return Some((PaxosMessage::Conflict { id, ballot, promised }, None));
-        }
-        let held = held.unwrap_or_default();
-        let accepted = if self.options.faults().combines_any_base { base } else { held.accepted };
-        let proposal = match body {
-            _ if held.value.is_damaged() => None,
-            PaxosMessage::PrepareAccept { value, lineage, .. } if accepted <= base => {
-                Some((value, lineage))
-            }
-            PaxosMessage::PrepareAcceptDelta { delta, .. }
-                if accepted == base
-                    || accepted < base && self.options.faults().combines_delta_on_older_base =>
-            {
-                delta.apply(&held.value, &held.lineage, ballot)
-            }
-            _ => None,
-        };
-        let Some(proposal) = proposal else {
-            return Some((PaxosMessage::MissingBase { id, ballot }, None));
-        };
-        let base_ticket = self.pending_writes.pending(&id);
-        let response = self.serve_accept(step, id.clone(), ballot, proposal)?;
-        if accepted < base {
-            // It has caught up, but the change feed relies on a base that a quorum has.
-            return Some((PaxosMessage::MissingBase { id, ballot }, None));
-        }
-        if wants_promise && self.promises.is_durable(ballot) && step.env.store_refusal().is_none() {
-            let (floor, now) = (self.floor(), step.now.wall);
-            let message = self.message(PaxosMessage::PromiseSameValue { id, ballot, floor, now });
-            self.when_durable(base_ticket, OnDurable::Send { to: from, message, trace });
-        }
-        Some(response)
     }
 
     /// Continues a combined round as an ordinary phase 2, because a receiver has confirmed its base.
@@ -263,19 +211,15 @@ impl Registers {
     /// Returns whether, in the installed configuration, an object's lineage can end only by a purge in
     /// which this node takes part.
     pub(in crate::register) fn sees_purges(&self, id: &ObjectId) -> bool {
-        let set = self.replica_set(id);
+        let set = self.acceptor.replica_set(id);
         set.index_of(self.owner.node).is_some() && !set.is_forced()
     }
 
-    /// Records that the local replica accepts a value, which may be the first step of a purge.
-    pub(in crate::register) fn observe_accept(
-        &mut self,
-        id: &ObjectId,
-        (value, lineage): (&Value, &Lineage),
-    ) {
-        if !matches!(value, Value::Live(_))
-            && !self.options.faults().combined_ignores_purge
+    /// Records that the local replica has just accepted a value without an object.
+    pub(in crate::register) fn observe_possible_purge(&mut self, id: &ObjectId) {
+        if !self.options.faults().combined_ignores_purge
             && let Some(round) = self.queues.get_mut(id).and_then(|queue| queue.round.as_mut())
+            && let Some(Register { lineage, .. }) = self.acceptor.pending_writes().register(id)
         {
             round.is_unpurged &=
                 lineage.is_complete() && !round.proposals.iter().any(|it| lineage.has(it.ballot));

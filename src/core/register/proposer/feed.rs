@@ -251,9 +251,9 @@ impl Registers {
         let kind = round.task.kind_of_change(results, is_effect);
         if self.options.faults().reports_on_accept {
             let change = round.task.change(id, value, round.prior, kind);
-            self.out.push(RegisterEffect::Changed(change));
+            self.output.emit(RegisterEffect::Changed(change));
         }
-        let unreported = &mut self.queues.entry(id.clone()).or_default().unreported;
+        let unreported = &mut self.queues.open(id).unreported;
         *unreported = Some(match *unreported {
             // Other members may have seen the earlier proposal, and rely on its period (home rule 23).
             Some(ChangeKind::Report | ChangeKind::Write) => ChangeKind::Write,
@@ -279,7 +279,7 @@ impl Registers {
         let kind = unreported.map_or(kind, |unreported| unreported.max(kind));
         if (unreported.is_some() || kind > ChangeKind::Move) && !id.is_hidden() {
             let change = round.task.change(id, value, round.prior, kind);
-            self.out.push(RegisterEffect::Changed(change));
+            self.output.emit(RegisterEffect::Changed(change));
         }
     }
 
@@ -288,14 +288,15 @@ impl Registers {
         let idle = self.queues.get_mut(id).filter(|queue| queue.round.is_none());
         if let Some(kind) = idle.and_then(|queue| queue.unreported.take()) {
             let change = RegisterChange::unknown(id.clone(), kind);
-            self.out.push(RegisterEffect::Changed(Box::new(change)));
+            self.output.emit(RegisterEffect::Changed(Box::new(change)));
         }
     }
 
     /// Returns the reports to make if the shard stops now.
     pub fn unreported_changes(&self) -> Vec<RegisterChange> {
         let proposed = self.queues.iter().filter_map(|(id, queue)| Some((id, queue.unreported?)));
-        let pending = self.pending_writes.reports().map(|change| (&change.id, change.kind));
+        let pending =
+            self.acceptor.pending_writes().reports().map(|change| (&change.id, change.kind));
         let all = proposed.chain(pending);
         all.map(|(id, kind)| RegisterChange::unknown(id.clone(), kind)).collect()
     }

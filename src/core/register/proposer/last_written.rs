@@ -60,10 +60,15 @@ impl LastWritten {
             let Some((_, oldest)) = self.ages.first_key_value() else { break };
             self.remove(*oldest);
         }
+        debug_assert_eq!(self.entries.len(), self.ages.len(), "each entry has an age");
     }
 
     /// Removes and returns an object's entry. It is valid for one round.
     pub fn take(&mut self, id: &ObjectId) -> Option<Base> {
+        if self.entries.is_empty() {
+            debug_assert_eq!(self.bytes, 0);
+            return None;
+        }
         let entry = self.remove(id_hash(id)).filter(|entry| entry.id == *id)?;
         Some(Base { ballot: entry.ballot, value: entry.value, lineage: entry.lineage })
     }

@@ -66,7 +66,7 @@ impl Registers {
         ballot: Ballot,
         wants_flush: bool,
     ) {
-        if let Ok(Some(held)) = self.register(step, id)
+        if let Ok(Some(held)) = self.acceptor.register(step, id)
             && held.accepted == ballot
             && held.value.is_readable()
         {
@@ -77,17 +77,18 @@ impl Registers {
     /// The dispatcher compares the tracking with the store's.
     fn learn_when_durable(&mut self, id: &ObjectId, tracking: &Tracking, wants_flush: bool) {
         let chosen = ChosenTracking { id: id.clone(), tracking: tracking.clone(), wants_flush };
-        self.when_durable(self.pending_writes.pending(id), OnDurable::Learn(chosen));
+        self.when_durable(self.acceptor.pending_writes().pending(id), OnDurable::Learn(chosen));
     }
 
     /// Passes a durable tracking to the dispatcher, unless a later write has other events. The disk may have been so
     /// slow that the tracking's events are acknowledged already.
     pub(in crate::register) fn pass_on(&mut self, chosen: ChosenTracking) {
-        let is_current = self.pending_writes.newest(&chosen.id).is_none_or(|(newest, _)| {
-            newest.is_some_and(|it| it.lineage.tracking().has_events_of(&chosen.tracking))
-        });
+        let is_current =
+            self.acceptor.pending_writes().newest(&chosen.id).is_none_or(|(newest, _)| {
+                newest.is_some_and(|it| it.lineage.tracking().has_events_of(&chosen.tracking))
+            });
         if is_current {
-            self.out.push(RegisterEffect::Learned(chosen));
+            self.output.emit(RegisterEffect::Learned(chosen));
         }
     }
 }

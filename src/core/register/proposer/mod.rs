@@ -1,31 +1,34 @@
 //! The proposer: runs this node's rounds, one at a time per object (rules 5 to 7, 10 and 11).
 
 pub(super) mod combined_round;
+mod completion;
 pub(super) mod counters;
 pub(super) mod feed;
-pub(super) mod last_written;
+mod last_written;
 pub(super) mod learner;
-pub(super) mod own_record;
-pub(super) mod pending_ops;
+pub(super) mod operations;
 pub(super) mod proposal_choice;
+pub(super) mod queues;
 pub(super) mod quorum_read;
+pub(super) mod recent_rounds;
+mod restart;
 pub(super) mod round;
 pub(super) mod sole_replica;
-pub(super) mod thrifty;
+mod thrifty;
 
 use self::round::{
     Outcomes, PrepareTally, PromiseReport, Proposal, ReadResponse, Round, RoundPhase, RoundTask,
 };
 use super::{
-    Ballot, Lineage, OpId, PaxosMessage, RegisterOutcome, Registers, StepContext, Timer, Value,
-    acceptor::pending_writes::OnDurable,
+    Ballot, Lineage, OpId, PaxosMessage, RegisterOutcome, Registers, StepContext, Value,
+    acceptor::{pending_writes::OnDurable, requests::is_future_version},
     change_function::TaskTime,
     delta::base::Base,
     message::COUNTER_MAX,
     placement::{ReplicaMask, ReplicaSet},
+    timers::Timer,
 };
 use crate::{
-    group::table::Configuration,
     model::{
         backoff, change::Change, node_id::NodeId, object::ObjectId, time::MonotonicUs,
         trace::TraceContext,
@@ -39,36 +42,18 @@ const RESENDS_MAX: u32 = 8;
 const PROPOSALS_MAX: usize = 64;
 
 impl Registers {
-    /// Returns an object's replica set in the installed configuration.
-    pub(super) fn replica_set(&self, id: &ObjectId) -> ReplicaSet {
-        let configuration =
-            self.state.as_ref().map_or(Configuration::empty(), |state| &state.configuration);
-        let set = ReplicaSet::of(id, configuration);
-        match self.options.faults() {
-            faults if faults.joint_quorum_of_new => set.new_only(),
-            faults if faults.joint_quorum_of_old => set.old_only(),
-            faults if faults.forced_needs_only_majority && set.is_forced() => set.new_only(),
-            _ => set,
-        }
-    }
-
-    /// Takes an object's round out of its queue. The caller must put it back or end it.
-    pub(super) fn take_round(&mut self, id: &ObjectId) -> Option<Box<Round>> {
-        self.queues.get_mut(id)?.round.take()
-    }
-
     pub(super) fn put_round(&mut self, id: &ObjectId, mut round: Box<Round>) {
         if round.timer_at != Some(round.due) {
             self.cancel_timer(id, &round);
             round.timer_at = Some(round.due);
-            self.timers.insert((round.due, Timer::Round(id.clone())));
+            self.timers.set(round.due, Timer::Round(id.clone()));
         }
-        self.queues.entry(id.clone()).or_default().round = Some(round);
+        self.queues.put_round(id, round);
     }
 
     pub(super) fn cancel_timer(&mut self, id: &ObjectId, round: &Round) {
         if let Some(timed) = round.timer_at {
-            self.timers.remove(&(timed, Timer::Round(id.clone())));
+            self.timers.cancel(timed, Timer::Round(id.clone()));
         }
     }
 
@@ -77,7 +62,7 @@ impl Registers {
         self.report_abandoned(id);
         let Some(queue) = self.queues.get(id) else { return };
         if queue.is_idle() {
-            self.queues.remove(id);
+            self.queues.remove_idle(id);
             return;
         }
         if !self.reconfiguration.is_open() || !self.is_eligible(id) {
@@ -90,7 +75,7 @@ impl Registers {
                 self.preempt(step, id);
             }
         } else if is_next || is_asking {
-            let set = self.replica_set(id);
+            let set = self.acceptor.replica_set(id);
             if set.is_sole_replica(self.owner.node) {
                 return self.serve_as_sole_replica(step, id);
             }
@@ -99,7 +84,7 @@ impl Registers {
             }
         }
         if is_asking {
-            let set = self.replica_set(id);
+            let set = self.acceptor.replica_set(id);
             self.begin_query(step, id, set);
         }
     }
@@ -107,11 +92,9 @@ impl Registers {
     /// Makes way for a queued operation. A repair or rescan stops waiting for lagging replicas, and
     /// a tombstone purge is abandoned until later.
     fn preempt(&mut self, step: StepContext<'_>, id: &ObjectId) {
-        let queue = self.queues.get_mut(id);
-        let may_preempt = |round: &mut Box<Round>| {
-            round.needs_all_replicas() || matches!(round.task, RoundTask::Rescan)
-        };
-        let Some(round) = queue.and_then(|queue| queue.round.take_if(may_preempt)) else { return };
+        let may_preempt =
+            |round: &Round| round.needs_all_replicas() || matches!(round.task, RoundTask::Rescan);
+        let Some(round) = self.queues.take_round_if(id, may_preempt) else { return };
         let (responded, _) = round.responses();
         match (&round.task, &round.phase) {
             (RoundTask::PurgeTombstone(_), _) => {
@@ -132,21 +115,20 @@ impl Registers {
         let Some(queue) = self.queues.get_mut(id) else { return };
         let next = queue.next_task(count_max, bytes_max);
         let (task, ops) = next.unwrap_or((RoundTask::Identity, Vec::new()));
-        let is_joint = self.is_joint();
+        let is_joint = self.acceptor.is_joint();
         let is_purge = matches!(task, RoundTask::PurgeTombstone(_));
-        if is_purge && (is_joint || self.has_waiting_ops(id)) {
-            self.runnable.insert(id.clone());
+        if is_purge && (is_joint || self.queues.has_waiting_ops(id)) {
+            self.queues.wake(id.clone());
             return self.end_each(ops, &RegisterOutcome::Busy);
         }
-        let queue = self.queues.entry(id.clone()).or_default();
+        let queue = self.queues.open(id);
         let mut round = Box::new(Round::new(task, ops, set));
         round.readers = std::mem::take(&mut queue.round_readers);
         if matches!(round.task, RoundTask::Identity) {
             round.tries = std::mem::take(&mut queue.read_conflicts);
         }
         let first = round.ops().first().or(round.readers.first()).copied();
-        let waiter = first.and_then(|op| self.pending_ops.get(&op));
-        round.trace = waiter.map(|waiter| waiter.trace).unwrap_or_default();
+        round.trace = self.operations.trace_of(first.as_ref());
         self.begin(step, id, round);
     }
 
@@ -157,7 +139,7 @@ impl Registers {
             // Phase 1 can serve a query without a write.
             RoundTask::ChangeOwnership(_, step) if step.is_query() => (None, None),
             RoundTask::Trigger(_, TriggerStep::Evaluate | TriggerStep::Read) => (None, None),
-            _ => (self.last_written.take(id), self.own_record(step, id, &round)),
+            _ => (self.recent_rounds.take_last_written(id), self.own_record(step, id, &round)),
         };
         // Do not propose if the promise is superseded or no quorum is reachable: without a
         // proposal, a failure has a known outcome. Only a replica sees other proposers' rounds.
@@ -176,11 +158,12 @@ impl Registers {
         round.ballot = ballot.piggyback();
         round.prior = self.prior_state(id, &value);
         round.started_at = step.now.monotonic;
-        if self.is_purge_skipped(step, &round.task, (&value, &lineage)) {
+        if self.acceptor.rules().is_purge_skipped(step, &round.task, (&value, &lineage)) {
             return self.complete(step, id, round, (&value, &lineage), Outcomes::new());
         }
         let time = TaskTime::local(step);
-        let mut evaluation = self.evaluate((step, time), id, &round.task, (&value, &lineage));
+        let mut evaluation =
+            self.change_function().evaluate((step, time), id, &round.task, (&value, &lineage));
         let results = std::mem::take(&mut evaluation.results);
         match evaluation.value.take() {
             None => self.accept(step, id, round, (value, lineage), results, false),
@@ -190,6 +173,20 @@ impl Registers {
                 self.accept(step, id, round, (changed, lineage), results, true);
             }
         }
+    }
+
+    /// Returns the local register if a quorum has promised the ballot after its own, and the local
+    /// replica has promised nothing higher.
+    fn own_record(&mut self, step: StepContext<'_>, id: &ObjectId, round: &Round) -> Option<Base> {
+        round.set.index_of(self.owner.node)?;
+        let held = self.acceptor.register(step, id).ok()??;
+        let ballot = held.accepted;
+        let is_usable = self.recent_rounds.is_confirmed(&self.options, id, ballot)
+            && ballot.node == self.owner.node.tag()
+            && (Some(ballot.epoch) == self.epoch() || self.options.faults().ballot_without_epoch)
+            && self.acceptor.promised(id, Some(&held)) <= ballot.piggyback()
+            && !held.value.is_damaged();
+        is_usable.then_some(Base { ballot, value: held.value, lineage: held.lineage })
     }
 
     /// Returns whether a round needs a quorum's clocks, and therefore phase 1:
@@ -225,7 +222,8 @@ impl Registers {
         value: &Value,
     ) -> bool {
         let RoundTask::Merge(_, merged, _) = task else { return false };
-        self.is_future_version(
+        is_future_version(
+            self.options.planted_bugs(),
             step.now.wall,
             step.now.skew,
             merged.latest_version(),
@@ -260,7 +258,7 @@ impl Registers {
         round.resends = 0;
         round.quorum_since = None;
         round.is_expiry_checked = false;
-        round.set = self.replica_set(id);
+        round.set = self.acceptor.replica_set(id);
         if round.proposals.is_empty()
             && let Some(queue) = self.queues.get_mut(id)
         {
@@ -271,8 +269,8 @@ impl Registers {
                 round.readers.append(&mut queue.round_readers);
             }
         }
-        let held = self.register(step, id).ok();
-        let promised = held.as_ref().map(|held| self.promised(id, held.as_ref()));
+        let held = self.acceptor.register(step, id).ok();
+        let promised = held.as_ref().map(|held| self.acceptor.promised(id, held.as_ref()));
         let Some(ballot) = self.ballot_above(promised.unwrap_or_default()) else {
             return self.fail(id, &round);
         };
@@ -283,7 +281,9 @@ impl Registers {
         // suffices. A non-replica tries that once.
         let is_thrifty = matches!(round.task, RoundTask::Changes(_) | RoundTask::Merge(..))
             && match round.set.index_of(this) {
-                Some(_) => matches!(held, Some(None)) && self.promises.held(id) == Ballot::NONE,
+                Some(_) => {
+                    matches!(held, Some(None)) && self.acceptor.promises().held(id) == Ballot::NONE
+                }
                 None => round.tries == 1,
             };
         // A non-replica uses the value that it last wrote.
@@ -291,7 +291,7 @@ impl Registers {
         round.phase = RoundPhase::Prepare(PrepareTally::default());
         round.due = self.resend_at(step, 0);
         round.skipped = match is_thrifty {
-            true => self.thrifty_prepares.skipped(now, this, &round.set),
+            true => self.recent_rounds.thrifty_prepares().skipped(now, this, &round.set),
             false => ReplicaMask::default(),
         };
         if !round.skipped.is_empty() {
@@ -310,7 +310,7 @@ impl Registers {
     /// Sends the prepare to the skipped replicas, because the thrifty quorum did not promise in
     /// time.
     fn prepare_skipped(&mut self, step: StepContext<'_>, id: &ObjectId, mut round: Box<Round>) {
-        self.thrifty_prepares.clear();
+        self.recent_rounds.thrifty_prepares().clear();
         let asked = round.set.all().without(std::mem::take(&mut round.skipped));
         round.due = self.resend_at(step, 0);
         self.send_to_replicas(step, &round.set, &round.prepare_request(id), asked, round.trace);
@@ -344,7 +344,7 @@ impl Registers {
         except: ReplicaMask,
         trace: TraceContext,
     ) {
-        let ticket = self.reserve();
+        let ticket = self.acceptor.reserve(&self.counters);
         for (index, to) in set.nodes() {
             if except.contains(index) {
                 continue;
@@ -373,13 +373,20 @@ impl Registers {
             self.counts.dropped += 1;
             return;
         }
-        let Some((mut round, index)) = self.take_matching_round(&id, from, ballot) else { return };
+        let Some((mut round, index)) = self.queues.take_matching_round(&id, from, ballot) else {
+            return;
+        };
         if let RoundPhase::Prepare(found) = &mut round.phase
             && !found.has(index)
         {
             let is_local = from == self.owner.node;
-            let is_future =
-                self.is_future_version(step.now.wall, step.now.skew, value.latest_version(), None);
+            let is_future = is_future_version(
+                self.options.planted_bugs(),
+                step.now.wall,
+                step.now.skew,
+                value.latest_version(),
+                None,
+            );
             let accepted = (accepted, value, lineage);
             let promised = PromiseReport { index, is_local, accepted, floor, now };
             if is_future && !found.counts_all {
@@ -394,26 +401,16 @@ impl Registers {
                 && !round.waits_for_writable()
             {
                 if round.skipped.is_empty() && !round.set.has_all(promised) {
-                    self.thrifty_prepares.record_fastest(step.now.monotonic, &round.set, promised);
+                    self.recent_rounds.thrifty_prepares().record_fastest(
+                        step.now.monotonic,
+                        &round.set,
+                        promised,
+                    );
                 }
                 return self.finish_prepare(step, &id, round);
             }
         }
         self.put_round(&id, round);
-    }
-
-    /// Takes out the round that a response belongs to, and returns it with the sender's replica
-    /// index.
-    pub(super) fn take_matching_round(
-        &mut self,
-        id: &ObjectId,
-        from: NodeId,
-        ballot: Ballot,
-    ) -> Option<(Box<Round>, u32)> {
-        let round = self.queues.get(id)?.round.as_ref()?;
-        let is_running = round.ballot == ballot && !matches!(round.phase, RoundPhase::Parked);
-        let index = round.set.index_of(from).filter(|_| is_running)?;
-        Some((self.take_round(id)?, index))
     }
 
     /// Returns whether a round with a quorum still waits for the other replicas, because it targets
@@ -432,7 +429,7 @@ impl Registers {
             return false;
         }
         round.quorum_since.get_or_insert(step.now.monotonic);
-        !(matches!(round.task, RoundTask::Repair { .. }) && self.has_waiting_ops(id))
+        !(matches!(round.task, RoundTask::Repair { .. }) && self.queues.has_waiting_ops(id))
     }
 
     /// Returns whether a rescan with a quorum briefly waits for reachable replicas, so that a new
@@ -443,15 +440,8 @@ impl Registers {
         let received = responded.union(refused).union(round.declined());
         let is_silent = |(index, node)| !received.contains(index) && step.env.is_reachable(node);
         matches!(round.task, RoundTask::Rescan)
-            && !self.has_waiting_ops(id)
+            && !self.queues.has_waiting_ops(id)
             && round.set.nodes().any(is_silent)
-    }
-
-    /// Returns whether operations are queued behind the object's round.
-    fn has_waiting_ops(&self, id: &ObjectId) -> bool {
-        self.queues
-            .get(id)
-            .is_some_and(|queue| !queue.tasks.is_empty() || !queue.round_readers.is_empty())
     }
 
     /// Starts phase 2.
@@ -472,7 +462,7 @@ impl Registers {
         // The accept also promises the next counter, so reserve it.
         self.counters.observe_counter(round.ballot.counter + 1);
         if round.set.index_of(self.owner.node).is_some() {
-            self.mark_unconfirmed(id);
+            self.recent_rounds.mark_unconfirmed(&self.options, id, self.counters.counter());
         }
         self.record_proposal(id, &round, (&value, &results), is_effect);
         if is_effect {
@@ -525,7 +515,9 @@ impl Registers {
         id: &ObjectId,
         ballot: Ballot,
     ) {
-        let Some((mut round, index)) = self.take_matching_round(id, from, ballot) else { return };
+        let Some((mut round, index)) = self.queues.take_matching_round(id, from, ballot) else {
+            return;
+        };
         if from != self.owner.node {
             self.on_base_confirmed(step, id, &mut round);
         }
@@ -557,23 +549,35 @@ impl Registers {
         self.assert_chosen(id, &round, accepted);
         self.report_chosen(id, &round, (&value, &results));
         self.announce_chosen(step, id, &round, lineage.tracking());
-        self.combine_until = step.now.monotonic.plus_us(self.options.combine_window_us);
+        self.recent_rounds.on_chosen(&self.options, step.now.monotonic);
         let here = round.set.index_of(self.owner.node);
-        if let Some(index) = here {
-            self.confirm(id, round.ballot, accepted.contains(index));
+        // If the local replica has missed the value, its register still shows the round before.
+        let is_pending = || {
+            self.acceptor
+                .pending_writes()
+                .register(id)
+                .is_some_and(|it| it.accepted == round.ballot)
+        };
+        if here.is_some_and(|index| accepted.contains(index) || is_pending()) {
+            self.recent_rounds.confirm(id);
         }
         if matches!(round.task, RoundTask::PurgeTombstone(_)) {
             // Each replica raises its floor to a different height, so any of them may reject the
             // next create.
-            self.thrifty_prepares.clear();
+            self.recent_rounds.thrifty_prepares().clear();
             let body = PaxosMessage::Drop { id: id.clone(), ballot: round.ballot };
             self.send_to_replicas(step, &round.set, &body, ReplicaMask::default(), round.trace);
-            let pending = self.pending_writes.pending(id);
+            let pending = self.acceptor.pending_writes().pending(id);
             for op in std::mem::take(&mut round.ops) {
                 self.end_after(pending, op, RegisterOutcome::Done);
             }
         } else if here.is_none() || self.options.faults().piggyback_across_epochs {
-            self.last_written.put(&self.options, id, round.ballot, (&value, &lineage));
+            self.recent_rounds.put_last_written(
+                &self.options,
+                id,
+                round.ballot,
+                (&value, &lineage),
+            );
         }
         if round.has_target_in(accepted) == Some(false) {
             let ended = round.incomplete(accepted);
@@ -603,14 +607,14 @@ impl Registers {
                 step,
                 id,
                 readers,
-                self.read_response(id, (value, lineage)),
+                self.acceptor.rules().read_response(id, (value, lineage)),
                 is_expiry_checked,
             );
         }
         if matches!(task, RoundTask::Rescan) {
             self.on_object_rescanned(id);
         }
-        self.runnable.insert(id.clone());
+        self.queues.wake(id.clone());
     }
 
     /// Completes the reads that waited for a round.
@@ -635,9 +639,7 @@ impl Registers {
             }
             // The object expired after it was written, or this round did not check expiry. The next
             // round consults a quorum's clocks (rule 21).
-            Some(_) => {
-                self.queues.entry(id.clone()).or_default().round_readers.append(&mut readers)
-            }
+            Some(_) => self.queues.defer_reads(id, &mut readers),
         }
     }
 
@@ -656,7 +658,9 @@ impl Registers {
         if promised.epoch == ballot.epoch && self.is_plausible_counter(promised.counter) {
             self.counters.observe_counter(promised.counter);
         }
-        let Some((mut round, index)) = self.take_matching_round(id, from, ballot) else { return };
+        let Some((mut round, index)) = self.queues.take_matching_round(id, from, ballot) else {
+            return;
+        };
         let all = round.set.all();
         let is_defeated = match &mut round.phase {
             RoundPhase::Parked => false,
@@ -699,20 +703,20 @@ impl Registers {
         let took = if waits { took } else { 0 };
         let first = options.backoff_us.max(took);
         let most = backoff::exponential(first, round.tries, options.backoff_max_us.max(4 * took));
-        round.due = step.now.monotonic.plus_us(1 + self.next_random() % most.max(1));
+        round.due = step.now.monotonic.plus_us(1 + self.output.next_random() % most.max(1));
         self.put_round(id, round);
     }
 
     /// Handles a round's timer: resends to the replicas that have not responded, or restarts the
     /// round.
     pub(super) fn on_round_due(&mut self, step: StepContext<'_>, id: &ObjectId) {
-        let Some(mut round) = self.take_round(id) else { return };
+        let Some(mut round) = self.queues.take_round_if(id, |_| true) else { return };
         round.timer_at = None;
         if !round.is_wanted() {
-            self.runnable.insert(id.clone());
+            self.queues.wake(id.clone());
             return;
         }
-        if self.is_lease_expired() {
+        if self.eligibility.is_lease_expired() {
             round.due = self.resend_at(step, 0);
             return self.put_round(id, round);
         }
@@ -735,10 +739,10 @@ impl Registers {
         let body = match &round.phase {
             RoundPhase::Parked if matches!(round.task, RoundTask::Identity) => {
                 // The competing round may have decided the value, so retry the reads as a query.
-                let queue = self.queues.entry(id.clone()).or_default();
+                let queue = self.queues.open(id);
                 queue.read_conflicts = round.tries;
                 queue.readers.append(&mut round.readers);
-                self.runnable.insert(id.clone());
+                self.queues.wake(id.clone());
                 return;
             }
             RoundPhase::Parked => return self.prepare(step, id, round),
@@ -799,16 +803,15 @@ impl Registers {
     ) {
         self.cancel_timer(id, &round);
         self.end_each(std::mem::take(&mut round.ops), ended);
-        let queue = self.queues.entry(id.clone()).or_default();
-        queue.round_readers.append(&mut round.readers);
-        self.runnable.insert(id.clone());
+        self.queues.defer_reads(id, &mut round.readers);
+        self.queues.wake(id.clone());
     }
 
     pub(super) fn resend_at(&mut self, step: StepContext<'_>, resends: u32) -> MonotonicUs {
         let Self { options, .. } = self;
         let wait = backoff::exponential(options.resend_us, resends, options.resend_max_us);
         // Add up to 25% jitter, so that messages lost together are not resent together.
-        let spread = self.next_random() % (wait / 4).max(1);
+        let spread = self.output.next_random() % (wait / 4).max(1);
         step.now.monotonic.plus_us(wait + spread)
     }
 }

@@ -4,7 +4,8 @@ use super::round::{Outcomes, PrepareTally, Round, RoundPhase, RoundTask};
 use crate::{
     model::object::ObjectId,
     register::{
-        Ballot, Lineage, RegisterOutcome, Registers, StepContext, Value,
+        Ballot, Lineage, OpId, RegisterOutcome, Registers, StepContext, Value,
+        acceptor::requests::is_future_version,
         change_function::{Evaluation, TaskTime},
         delta::base::Base,
         placement::{ReplicaMask, ReplicaSet},
@@ -57,7 +58,7 @@ impl Registers {
             EarlierProposals::Unknown if is_rescan => {}
             EarlierProposals::Unknown => return self.give_up(id, round),
         }
-        if self.is_purge_skipped(step, &round.task, (&value, &lineage)) {
+        if self.acceptor.rules().is_purge_skipped(step, &round.task, (&value, &lineage)) {
             return self.complete(step, id, round, (&value, &lineage), Outcomes::new());
         }
         let time = self.quorum_time(step, &found);
@@ -68,9 +69,9 @@ impl Registers {
             round.task,
             RoundTask::Rescan | RoundTask::Repair { .. } | RoundTask::PurgeTombstone(_)
         );
-        let may_expire = may_end && self.may_expire(id, (&value, &lineage));
+        let may_expire = may_end && self.acceptor.rules().may_expire(id, (&value, &lineage));
         let tombstone = self.expiry_tombstone(step, &value, time.earliest).filter(|_| may_expire);
-        let mut evaluation = self.evaluate(
+        let mut evaluation = self.change_function().evaluate(
             (step, time),
             id,
             &round.task,
@@ -197,14 +198,17 @@ impl Registers {
         (value, lineage): (&Value, &Lineage),
     ) -> Option<RegisterOutcome> {
         let RoundTask::Merge(op, merged, _) = &round.task else { return None };
-        let here = value.latest_version();
-        if !self.is_future_version(time.earliest, time.skew, merged.latest_version(), here)
-            || self.ownership_if_not_home(id, (value, lineage), self.create_epoch(*op)).is_some()
-        {
+        let (there, here) = (merged.latest_version(), value.latest_version());
+        if !is_future_version(self.options.planted_bugs(), time.earliest, time.skew, there, here) {
+            return None;
+        }
+        let rules = self.acceptor.rules();
+        let create_epoch = rules.create_epoch(self.operations.get(*op));
+        if rules.ownership_if_not_home(id, (value, lineage), create_epoch).is_some() {
             return None;
         }
         self.counts.future_versions += 1;
-        let was_proposed = |op| self.pending_ops.get(op).is_some_and(|waiter| waiter.is_proposed);
+        let was_proposed = |op: &OpId| self.operations.is_proposed(*op);
         Some(match round.ops.iter().any(was_proposed) {
             // It was proposed before a clock was set back.
             true => RegisterOutcome::Unknown,

@@ -10,9 +10,10 @@ use super::round::{Query, ReadResponse};
 use crate::{
     model::{node_id::NodeId, object::ObjectId},
     register::{
-        Ballot, OpId, PaxosMessage, RegisterOutcome, Registers, StepContext, Ticket, Timer, Value,
+        Ballot, OpId, PaxosMessage, RegisterOutcome, Registers, StepContext, Value,
         placement::{ReplicaMask, ReplicaSet},
     },
+    state_machine::Ticket,
 };
 
 impl Registers {
@@ -23,13 +24,13 @@ impl Registers {
             return;
         }
         let readers = std::mem::take(&mut queue.readers);
-        let first = readers.first().and_then(|op| self.pending_ops.get(op));
-        let trace = first.map(|waiter| waiter.trace).unwrap_or_default();
+        let trace = self.operations.trace_of(readers.first());
         // The number comes from the durable counter, so a response to a query from before a restart
         // never matches.
         let number = self.counters.counter() + 1;
         self.counters.observe_counter(number);
-        let skipped = self.thrifty_reads.skipped(step.now.monotonic, self.owner.node, &set);
+        let skipped =
+            self.recent_rounds.thrifty_reads().skipped(step.now.monotonic, self.owner.node, &set);
         let due = match skipped.is_empty() {
             true => self.resend_at(step, 0),
             false => step.now.monotonic.plus_us(self.options.hedge_delay_us),
@@ -46,19 +47,19 @@ impl Registers {
             trace,
         });
         self.send_query(step, id, &query, skipped);
-        self.put_query(id, query);
+        self.queues.put_query(&mut self.timers, id, query);
     }
 
     /// Queries the skipped replicas, because the thrifty quorum disagrees or is late.
     fn query_skipped(&mut self, step: StepContext<'_>, id: &ObjectId, mut query: Box<Query>) {
-        self.thrifty_reads.clear();
+        self.recent_rounds.thrifty_reads().clear();
         let asked = query.set.all().without(std::mem::take(&mut query.skipped));
         query.due = match query.set.is_read_quorum(query.responded) {
             true => step.now.monotonic.plus_us(self.options.hedge_delay_us),
             false => self.resend_at(step, 0),
         };
         self.send_query(step, id, &query, asked);
-        self.put_query(id, query);
+        self.queues.put_query(&mut self.timers, id, query);
     }
 
     fn send_query(
@@ -70,17 +71,6 @@ impl Registers {
     ) {
         let body = PaxosMessage::Query { id: id.clone(), query: query.number };
         self.send_to_replicas(step, &query.set, &body, except, query.trace);
-    }
-
-    fn put_query(&mut self, id: &ObjectId, query: Box<Query>) {
-        self.timers.insert((query.due, Timer::Query(id.clone())));
-        self.queues.entry(id.clone()).or_default().query = Some(query);
-    }
-
-    fn take_query(&mut self, id: &ObjectId) -> Option<Box<Query>> {
-        let query = self.queues.get_mut(id)?.query.take()?;
-        self.timers.remove(&(query.due, Timer::Query(id.clone())));
-        Some(query)
     }
 
     /// Handles a replica's response to a query.
@@ -103,12 +93,12 @@ impl Registers {
             _ => return,
         };
         let epoch = self.epoch().unwrap_or(0);
-        let running = self.queues.get(&id).and_then(|queue| queue.query.as_ref());
-        let is_it = running.is_some_and(|query| query.number == number);
-        if !is_it || accepted.epoch > epoch || !found.is_valid_for(&id) {
+        let is_it = |query: &Query| {
+            query.number == number && accepted.epoch <= epoch && found.is_valid_for(&id)
+        };
+        let Some(mut query) = self.queues.take_query_if(&mut self.timers, &id, is_it) else {
             return;
-        }
-        let Some(mut query) = self.take_query(&id) else { return };
+        };
         if let Some(index) =
             query.set.index_of(from).filter(|index| !query.responded.contains(*index))
         {
@@ -127,13 +117,17 @@ impl Registers {
             }
             self.counts.agreed += 1;
             if query.skipped.is_empty() {
-                self.thrifty_reads.record_fastest(step.now.monotonic, &query.set, query.responded);
+                self.recent_rounds.thrifty_reads().record_fastest(
+                    step.now.monotonic,
+                    &query.set,
+                    query.responded,
+                );
             }
             if let Some(queue) = self.queues.get_mut(&id) {
                 queue.read_conflicts = 0;
             }
             self.complete_reads(query.readers, &found);
-            self.runnable.insert(id);
+            self.queues.wake(id);
         } else if query.is_split() {
             self.fall_back_to_round(id, query);
         } else if !query.skipped.is_empty() && query.set.is_read_quorum(query.responded) {
@@ -143,15 +137,17 @@ impl Registers {
                 let patience = step.now.monotonic.plus_us(self.options.hedge_delay_us);
                 query.due = query.due.min(patience);
             }
-            self.put_query(&id, query);
+            self.queues.put_query(&mut self.timers, &id, query);
         }
     }
 
     /// Handles a query's timer.
     pub(in crate::register) fn on_query_due(&mut self, step: StepContext<'_>, id: &ObjectId) {
-        let Some(mut query) = self.take_query(id) else { return };
+        let Some(mut query) = self.queues.take_query_if(&mut self.timers, id, |_| true) else {
+            return;
+        };
         if query.readers.is_empty() {
-            self.runnable.insert(id.clone());
+            self.queues.wake(id.clone());
         } else if !query.skipped.is_empty() {
             self.query_skipped(step, id, query);
         } else if query.set.is_read_quorum(query.responded) {
@@ -161,14 +157,14 @@ impl Registers {
             self.counts.resends += 1;
             query.due = self.resend_at(step, query.resends);
             self.send_query(step, id, &query, query.responded);
-            self.put_query(id, query);
+            self.queues.put_query(&mut self.timers, id, query);
         }
     }
 
     /// Passes the reads to the object's next round, which decides the value.
-    fn fall_back_to_round(&mut self, id: ObjectId, query: Box<Query>) {
-        self.queues.entry(id.clone()).or_default().round_readers.extend(query.readers);
-        self.runnable.insert(id);
+    fn fall_back_to_round(&mut self, id: ObjectId, mut query: Box<Query>) {
+        self.queues.defer_reads(&id, &mut query.readers);
+        self.queues.wake(id);
     }
 
     pub(super) fn complete_reads(&mut self, readers: Vec<OpId>, found: &ReadResponse) {

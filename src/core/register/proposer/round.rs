@@ -1,18 +1,15 @@
-//! Rounds, their tallies, and the per-object queue of rounds and reads.
-
-use std::collections::VecDeque;
+//! Rounds and queries, with their tallies.
 
 use smallvec::SmallVec;
 
 use super::combined_round::CombinedAttempt;
 use crate::{
     model::{
-        HomeEpoch, TableVersion,
         change::Change,
         node_id::NodeId,
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},
-        trace::{IdempotencyKey, TraceContext},
+        trace::TraceContext,
     },
     register::{
         Ballot, Lineage, OpId, Ownership, OwnershipChange, PaxosMessage, PriorState,
@@ -27,20 +24,6 @@ use crate::{
 /// The changes of a round, and their outcomes. Most rounds have one.
 pub(in crate::register) type Changes = SmallVec<(OpId, Change), 1>;
 pub(in crate::register) type Outcomes = SmallVec<(OpId, RegisterOutcome), 1>;
-
-/// A local operation in flight.
-#[derive(Debug)]
-pub(in crate::register) struct PendingOp {
-    pub id: ObjectId,
-    pub deadline: MonotonicUs,
-    pub trace: TraceContext,
-    /// Whether it may have taken effect. If so, a timeout has an unknown outcome.
-    pub is_proposed: bool,
-    /// The home epoch under which it may create the object here.
-    pub create_epoch: Option<HomeEpoch>,
-    /// The table by which its claim was granted.
-    pub grant: Option<TableVersion>,
-}
 
 /// The change function of a round.
 #[derive(Debug, Default)]
@@ -86,13 +69,6 @@ impl RoundTask {
             _ => RegisterOutcome::Done,
         }
     }
-}
-
-#[derive(Debug)]
-pub(in crate::register) struct QueuedTask {
-    /// `None` for an internal task.
-    pub op: Option<OpId>,
-    pub task: RoundTask,
 }
 
 #[derive(Debug, Default)]
@@ -232,85 +208,6 @@ pub(in crate::register) struct Query {
     pub trace: TraceContext,
 }
 
-/// All pending work for one object.
-#[derive(Debug, Default)]
-pub(in crate::register) struct ObjectQueue {
-    pub round: Option<Box<Round>>,
-    pub tasks: VecDeque<QueuedTask>,
-    pub query: Option<Box<Query>>,
-    /// Reads that arrived after the current query started. The next query serves them.
-    pub readers: Vec<OpId>,
-    /// Reads for which no quorum agreed. The next round serves them.
-    pub round_readers: Vec<OpId>,
-    /// Number of conflicts that the rounds for these reads have had.
-    pub read_conflicts: u32,
-    /// Set from a proposal until its report to the change feed.
-    pub unreported: Option<crate::register::ChangeKind>,
-}
-
-impl PendingOp {
-    pub fn idempotency_key(&self) -> Option<IdempotencyKey> {
-        self.trace.idempotency_key
-    }
-}
-
-impl ObjectQueue {
-    pub fn is_idle(&self) -> bool {
-        self.round.is_none()
-            && self.tasks.is_empty()
-            && self.query.is_none()
-            && self.readers.is_empty()
-            && self.round_readers.is_empty()
-    }
-
-    /// Pops the next task. Consecutive changes are batched, up to the limits.
-    pub fn next_task(
-        &mut self,
-        count_max: usize,
-        bytes_max: usize,
-    ) -> Option<(RoundTask, Vec<OpId>)> {
-        let QueuedTask { op, mut task } = self.tasks.pop_front()?;
-        if let RoundTask::Changes(changes) = &mut task {
-            self.add_changes(changes, count_max, bytes_max);
-            return Some((task, Vec::new()));
-        }
-        Some((task, op.into_iter().collect()))
-    }
-
-    /// Appends the changes at the head of the queue to a batch.
-    pub fn add_changes(&mut self, changes: &mut Changes, count_max: usize, bytes_max: usize) {
-        let mut bytes: usize = changes.iter().map(|(_, change)| change.value_bytes()).sum();
-        while let Some(QueuedTask { task: RoundTask::Changes(next), .. }) = self.tasks.front_mut() {
-            let more: usize = next.iter().map(|(_, change)| change.value_bytes()).sum();
-            if changes.len() + next.len() > count_max || bytes + more > bytes_max {
-                return;
-            }
-            bytes += more;
-            changes.append(next);
-            self.tasks.pop_front();
-        }
-    }
-
-    /// Removes an operation that has ended.
-    pub fn forget(&mut self, op: OpId) {
-        self.tasks.retain_mut(|waiting| match &mut waiting.task {
-            RoundTask::Changes(changes) => {
-                changes.retain(|(held, _)| *held != op);
-                !changes.is_empty()
-            }
-            _ => waiting.op != Some(op),
-        });
-        self.readers.retain(|held| *held != op);
-        self.round_readers.retain(|held| *held != op);
-        if let Some(query) = &mut self.query {
-            query.readers.retain(|held| *held != op);
-        }
-        if let Some(round) = &mut self.round {
-            round.forget(op);
-        }
-    }
-}
-
 impl Round {
     /// Creates a parked round.
     pub fn new(task: RoundTask, ops: Vec<OpId>, set: ReplicaSet) -> Self {
@@ -376,7 +273,7 @@ impl Round {
         }
     }
 
-    fn forget(&mut self, op: OpId) {
+    pub fn forget(&mut self, op: OpId) {
         if let RoundTask::Changes(changes) = &mut self.task {
             changes.retain(|(held, _)| *held != op);
         }

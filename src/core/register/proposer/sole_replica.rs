@@ -21,31 +21,38 @@ impl Registers {
                 break;
             }
             let (task, ops) = next.unwrap_or((RoundTask::Identity, Vec::new()));
-            let Ok(held) = self.register(step, id) else {
+            let Ok(held) = self.acceptor.register(step, id) else {
                 // The store is unreadable, and there is no other replica.
-                let mut round = Round::new(task, ops, self.replica_set(id));
+                let mut round = Round::new(task, ops, self.acceptor.replica_set(id));
                 round.readers = readers;
                 self.fail(id, &round);
                 continue;
             };
-            let promised = self.promised(id, held.as_ref());
+            let promised = self.acceptor.promised(id, held.as_ref());
             let Register { accepted, mut value, mut lineage, .. } = held.unwrap_or_default();
             if let Value::Damaged(version) = value {
                 value = Value::Unrecoverable(version);
             }
             if accepted == Ballot::NONE {
-                lineage = Lineage::begin(self.epoch().unwrap_or(0), self.floor());
+                lineage = Lineage::begin(self.epoch().unwrap_or(0), self.acceptor.floor());
             }
             if !readers.is_empty() {
                 let tombstone = self.expiry_tombstone(step, &value, step.now.wall);
-                let tombstone = tombstone.filter(|_| self.may_expire(id, (&value, &lineage)));
-                let shown =
-                    self.read_response(id, (tombstone.as_ref().unwrap_or(&value), &lineage));
-                self.complete_reads_after(self.pending_writes.pending(id), readers, &shown);
+                let tombstone =
+                    tombstone.filter(|_| self.acceptor.rules().may_expire(id, (&value, &lineage)));
+                let shown = self
+                    .acceptor
+                    .rules()
+                    .read_response(id, (tombstone.as_ref().unwrap_or(&value), &lineage));
+                self.complete_reads_after(
+                    self.acceptor.pending_writes().pending(id),
+                    readers,
+                    &shown,
+                );
             }
             self.serve_task_as_sole_replica(step, id, (task, ops), (value, lineage, promised));
         }
-        self.runnable.insert(id.clone());
+        self.queues.wake(id.clone());
     }
 
     fn serve_task_as_sole_replica(
@@ -62,10 +69,10 @@ impl Registers {
             return self
                 .end_each(ops, &RegisterOutcome::FutureVersion { here: found.latest_version() });
         }
-        let may_expire = self.may_expire(id, (&found, &lineage));
+        let may_expire = self.acceptor.rules().may_expire(id, (&found, &lineage));
         let tombstone = self.expiry_tombstone(step, &found, step.now.wall).filter(|_| may_expire);
         let time = TaskTime::local(step);
-        let mut evaluation = self.evaluate(
+        let mut evaluation = self.change_function().evaluate(
             (step, time),
             id,
             &task,
@@ -76,42 +83,40 @@ impl Registers {
         let value = evaluation.value.take();
         let value = value.or_else(|| tombstone.filter(|_| matches!(task, RoundTask::Expire)));
         let is_purge = matches!(task, RoundTask::PurgeTombstone(_))
-            && !self.is_purge_skipped(step, &task, (&found, &lineage));
+            && !self.acceptor.rules().is_purge_skipped(step, &task, (&found, &lineage));
         let report = task.sole_replica_report(id, &results, &found, value.as_ref());
         if value.is_some() || is_purge {
             let Some(ballot) = self.ballot_above(promised) else {
-                return self.fail(id, &Round::new(task, ops, self.replica_set(id)));
+                return self.fail(id, &Round::new(task, ops, self.acceptor.replica_set(id)));
             };
             self.counters.observe_counter(ballot.counter + 1);
-            self.reserve();
+            self.acceptor.reserve(&self.counters);
             // There is no other proposer and the round ends here, so the lineage record does not need its
             // ballot.
             let value = value.unwrap_or(found);
             let before = lineage.tracking().clone();
             evaluation.record_in(&mut lineage, &value);
             let written = lineage.tracking().clone();
-            let register = self.accepted_register(ballot, value, lineage);
-            self.pending_writes.write(id, Some(register));
+            self.acceptor.accept_alone(id, ballot, value, lineage);
             self.announce_written(step, id, &before, &written);
             if is_purge {
-                self.serve_drop(step, id, ballot);
+                self.acceptor.serve_drop(step, id, ballot);
             }
         }
-        let pending = self.pending_writes.pending(id);
+        let pending = self.acceptor.pending_writes().pending(id);
         if let Some(report) = report {
             self.when_durable(pending, report);
         }
         let others = ops.into_iter().map(|op| (op, done.clone()));
         for (op, ended) in results.into_iter().chain(others) {
-            if let Some(waiter) = self.pending_ops.get_mut(&op) {
-                waiter.is_proposed = !matches!(
-                    ended,
-                    RegisterOutcome::Refused(_)
-                        | RegisterOutcome::Blocked
-                        | RegisterOutcome::Concurrent(_)
-                        | RegisterOutcome::NotHome(_)
-                );
-            }
+            let is_proposed = !matches!(
+                ended,
+                RegisterOutcome::Refused(_)
+                    | RegisterOutcome::Blocked
+                    | RegisterOutcome::Concurrent(_)
+                    | RegisterOutcome::NotHome(_)
+            );
+            self.operations.set_proposed(op, is_proposed);
             self.end_after(pending, op, ended);
         }
     }

@@ -16,7 +16,7 @@ use crate::{
     model::{node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::TraceContext},
     register::{
         Ballot, Lineage, PaxosMessage, Register, Registers, ReplicaMask, ReplicaSet, StepContext,
-        Timer, Value, acceptor::ReplicaResponse, message::VERSION_TIME_MAX,
+        Value, timers::Timer,
     },
 };
 
@@ -53,7 +53,7 @@ pub enum BulkState {
 
 /// The state of a shard's bulk copy.
 #[derive(Debug)]
-pub(in crate::register) struct BulkCopy {
+pub(super) struct BulkCopy {
     batch: Option<Batch>,
     /// The number of the last request. It starts at random, so that a response to an earlier process
     /// matches none.
@@ -148,33 +148,42 @@ impl Registers {
     /// Starts the next batch, unless one is running or rounds are waiting to start. Returns whether it
     /// has taken any object.
     pub(in crate::register) fn begin_bulk_batch(&mut self, step: StepContext<'_>) -> bool {
-        let is_due =
-            self.rescan.as_ref().is_some_and(|it| it.is_ready_for_batch(step.now.monotonic));
-        if !is_due || !self.reconfiguration.is_open() || !self.is_eligible_for_all() {
+        let is_due = self
+            .reconfiguration
+            .rescan
+            .as_ref()
+            .is_some_and(|it| it.is_ready_for_batch(step.now.monotonic));
+        if !is_due || !self.reconfiguration.is_open() || !self.eligibility.covers_all() {
             return false;
         }
         let mut items = Vec::new();
-        let Some(ShardRescan { bulk, .. }) = &mut self.rescan else { return false };
+        let Some(ShardRescan { bulk, .. }) = &mut self.reconfiguration.rescan else { return false };
         let len = bulk.batch_len.min(self.options.bulk_max);
         bulk.batch_len = 2 * len;
         for _ in 0..len {
-            let Some(id) = self.rescan.as_mut().and_then(|it| it.unstarted.pop()) else { break };
+            let Some(id) = self.reconfiguration.rescan.as_mut().and_then(|it| it.unstarted.pop())
+            else {
+                break;
+            };
             let item = self.bulk_item(step, &id);
-            let Some(rescan) = &mut self.rescan else { break };
+            let Some(rescan) = &mut self.reconfiguration.rescan else { break };
             match item {
                 Some(item) => items.push(item),
                 None => rescan.for_rounds.push(id),
             }
         }
-        if let Some(rescan) =
-            self.rescan.as_mut().filter(|it| !it.unstarted.is_empty() || !it.is_listed())
+        if let Some(rescan) = self
+            .reconfiguration
+            .rescan
+            .as_mut()
+            .filter(|it| !it.unstarted.is_empty() || !it.is_listed())
         {
             let copies =
                 mem::take(&mut rescan.bulk.unpaid).max(items.len().div_ceil(COMPARISONS_PER_COPY));
             // Never at once: a batch reads the store in a step that also serves clients.
             let at = step.now.monotonic.plus_us(step.env.spend_on_bulk_copy(copies).max(1));
             rescan.bulk.next_batch_at = at;
-            self.timers.insert((at, Timer::NextBatch));
+            self.timers.set(at, Timer::NextBatch);
         }
         self.send_batch(step, Batch::new(items, false, |it| it.set.all().without(it.same)));
         true
@@ -182,14 +191,16 @@ impl Registers {
 
     /// Returns `None` if the object needs a round.
     fn bulk_item(&mut self, step: StepContext<'_>, id: &ObjectId) -> Option<Item> {
-        let (set, none) = (self.replica_set(id), ReplicaMask::default());
+        let (set, none) = (self.acceptor.replica_set(id), ReplicaMask::default());
         let same = none.with(set.index_of(self.owner.node)?);
-        if self.pending_writes.pending(id).is_some() || set.is_forced() {
+        if self.acceptor.pending_writes().pending(id).is_some() || set.is_forced() {
             return None;
         }
-        let ballot = match self.unverified_ballot(step, id) {
+        let ballot = match self.acceptor.unverified_ballot(step, id) {
             Some(ballot) => ballot,
-            None => self.register(step, id).ok()?.filter(|it| it.value.is_readable())?.accepted,
+            None => {
+                self.acceptor.register(step, id).ok()?.filter(|it| it.value.is_readable())?.accepted
+            }
         };
         // Objects stored without a register all share one ballot, which identifies no value.
         (ballot.epoch > 0).then(|| Item {
@@ -203,13 +214,6 @@ impl Registers {
         })
     }
 
-    /// Returns the accepted ballot without reading the value. A sole replica must verify its values, since nothing can repair
-    /// them after the change.
-    fn unverified_ballot(&self, step: StepContext<'_>, id: &ObjectId) -> Option<Ballot> {
-        self.installed().filter(|it| it.layout().replica_count() > 1)?;
-        step.env.accepted_ballot(id)
-    }
-
     /// Reads the values of as many decided objects as fit, and sends them to the replicas that are behind. The other objects
     /// are compared again, since another member may send them first.
     fn send_values(&mut self, step: StepContext<'_>, decided: Vec<Item>) {
@@ -218,8 +222,9 @@ impl Registers {
         let mut size_bytes = 0;
         while let Some(item) = decided.next() {
             let is_unchanged = |it: &Register| it.accepted == item.ballot && it.value.is_readable();
-            let register = self.register(step, &item.id).ok().flatten().filter(is_unchanged);
-            let Some(rescan) = &mut self.rescan else { return };
+            let register =
+                self.acceptor.register(step, &item.id).ok().flatten().filter(is_unchanged);
+            let Some(rescan) = &mut self.reconfiguration.rescan else { return };
             let Some(Register { value, lineage, .. }) = register else {
                 rescan.for_rounds.push(item.id);
                 continue;
@@ -240,7 +245,7 @@ impl Registers {
 
     /// Starts one step of a batch.
     fn send_batch(&mut self, step: StepContext<'_>, batch: Batch) {
-        let Some(rescan) = &mut self.rescan else { return };
+        let Some(rescan) = &mut self.reconfiguration.rescan else { return };
         rescan.bulk.number = rescan.bulk.number.wrapping_add(1);
         rescan.bulk.batch = Some(batch).filter(|batch| !batch.items.is_empty());
         self.send_bulk_requests(step);
@@ -250,8 +255,8 @@ impl Registers {
     /// Sends the batch to the replicas that have not responded, and sets the timer.
     fn send_bulk_requests(&mut self, step: StepContext<'_>) {
         let Some(mut batch) = self.take_batch() else { return };
-        let number = self.rescan.as_ref().map_or(0, |rescan| rescan.bulk.number);
-        let is_eligible = self.is_eligible_for_all();
+        let number = self.reconfiguration.rescan.as_ref().map_or(0, |rescan| rescan.bulk.number);
+        let is_eligible = self.eligibility.covers_all();
         for (node, indices) in batch.waiting.iter().filter(|_| is_eligible) {
             if let Some(request) = batch.request(number, indices) {
                 self.send(*node, request, TraceContext::default());
@@ -262,27 +267,30 @@ impl Registers {
     }
 
     fn take_batch(&mut self) -> Option<Batch> {
-        let batch = self.rescan.as_mut()?.bulk.batch.take()?;
-        self.timers.remove(&(batch.due, Timer::BulkCopy));
+        let batch = self.reconfiguration.rescan.as_mut()?.bulk.batch.take()?;
+        self.timers.cancel(batch.due, Timer::BulkCopy);
         Some(batch)
     }
 
     fn put_batch(&mut self, batch: Batch) {
-        if let Some(rescan) = &mut self.rescan {
-            self.timers.insert((batch.due, Timer::BulkCopy));
+        if let Some(rescan) = &mut self.reconfiguration.rescan {
+            self.timers.set(batch.due, Timer::BulkCopy);
             rescan.bulk.batch = Some(batch);
         }
     }
 
     /// Discards the responses to the running batch. Its objects start again.
     pub(in crate::register) fn abandon_bulk_batch(&mut self) {
-        let Some((batch, rescan)) = self.take_batch().zip(self.rescan.as_mut()) else { return };
+        let Some((batch, rescan)) = self.take_batch().zip(self.reconfiguration.rescan.as_mut())
+        else {
+            return;
+        };
         rescan.unstarted.extend(batch.items.into_iter().map(|item| item.id));
     }
 
     pub(in crate::register) fn on_bulk_due(&mut self, step: StepContext<'_>) {
         let Some(BulkCopy { batch: Some(batch), silent, .. }) =
-            self.rescan.as_mut().map(|rescan| &mut rescan.bulk)
+            self.reconfiguration.rescan.as_mut().map(|rescan| &mut rescan.bulk)
         else {
             return;
         };
@@ -303,7 +311,9 @@ impl Registers {
         number: u64,
         states: &[BulkState],
     ) {
-        let Some(bulk) = self.rescan.as_mut().map(|rescan| &mut rescan.bulk) else { return };
+        let Some(bulk) = self.reconfiguration.rescan.as_mut().map(|rescan| &mut rescan.bulk) else {
+            return;
+        };
         bulk.silent.remove(&from);
         let Some(batch) = bulk.batch.as_mut().filter(|_| bulk.number == number) else { return };
         for (at, state) in batch.waiting.remove(&from).into_iter().flatten().zip(states) {
@@ -323,7 +333,7 @@ impl Registers {
     /// it did.
     fn finish_bulk_step(&mut self, step: StepContext<'_>) -> bool {
         let Some(BulkCopy { batch: Some(batch), silent, .. }) =
-            self.rescan.as_ref().map(|rescan| &rescan.bulk)
+            self.reconfiguration.rescan.as_ref().map(|rescan| &rescan.bulk)
         else {
             return false;
         };
@@ -338,7 +348,8 @@ impl Registers {
             return false;
         }
         let (epoch, faults) = (self.epoch().unwrap_or(0), self.options.faults());
-        let Some((batch, rescan)) = self.take_batch().zip(self.rescan.as_mut()) else {
+        let Some((batch, rescan)) = self.take_batch().zip(self.reconfiguration.rescan.as_mut())
+        else {
             return false;
         };
         let mut to_send = Vec::new();
@@ -360,78 +371,5 @@ impl Registers {
         }
         self.send_values(step, to_send);
         true
-    }
-
-    /// Compares a batch with the local registers, and stores its values.
-    pub(in crate::register) fn serve_bulk(
-        &mut self,
-        step: StepContext<'_>,
-        id: ObjectId,
-        number: u64,
-        entries: Vec<BulkEntry>,
-    ) -> Option<ReplicaResponse> {
-        if !self.is_joint() || !entries.iter().all(|entry| self.is_eligible(&entry.id)) {
-            return None;
-        }
-        // Another request has just brought the same values. The sender of this one repeats it.
-        let is_being_stored = |entry: &BulkEntry| {
-            let pending = self.pending_writes.newest(&entry.id).and_then(|(register, _)| register);
-            pending.is_some_and(|register| register.accepted == entry.ballot)
-        };
-        if entries.iter().any(is_being_stored) {
-            return None;
-        }
-        let is_writable = step.env.store_refusal().is_none();
-        // The node's other background work yields to a copy that it receives.
-        step.env.spend_on_bulk_copy(entries.iter().filter(|it| it.value.is_some()).count());
-        let mut states = Vec::with_capacity(entries.len());
-        let has_values = entries.iter().any(|entry| entry.value.is_some());
-        for entry in entries {
-            states.push(self.serve_entry(step, entry, is_writable).unwrap_or(BulkState::Other));
-        }
-        let ticket = (has_values && self.has_staged()).then(|| self.pending_writes.ticket());
-        Some((PaxosMessage::BulkResponse { id, number, states }, ticket))
-    }
-
-    /// Returns `None` for [`BulkState::Other`].
-    fn serve_entry(
-        &mut self,
-        step: StepContext<'_>,
-        BulkEntry { id, ballot, value }: BulkEntry,
-        is_writable: bool,
-    ) -> Option<BulkState> {
-        self.replica_set(&id).index_of(self.owner.node)?;
-        // The response waits only for the writes of this step.
-        if self.pending_writes.pending(&id).is_some() {
-            return None;
-        }
-        if self.unverified_ballot(step, &id) == Some(ballot) {
-            return Some(BulkState::Same);
-        }
-        let (held, epoch) = (self.register(step, &id).ok()?, self.epoch()?);
-        match &held {
-            Some(held) if held.accepted == ballot => {
-                return held.value.is_readable().then_some(BulkState::Same);
-            }
-            Some(held) if held.accepted > ballot && !self.options.faults().bulk_overwrites => {
-                return None;
-            }
-            _ if !is_writable => return None,
-            _ => {}
-        }
-        let Some((value, lineage)) = value else { return Some(BulkState::Behind) };
-        let is_valid = (1..epoch).contains(&ballot.epoch)
-            && value.is_valid_for(&id)
-            && value.is_readable()
-            && value.latest_version().is_none_or(|version| version.time < VERSION_TIME_MAX / 2)
-            && lineage.is_valid(epoch);
-        if !is_valid {
-            self.counts.dropped += 1;
-            return None;
-        }
-        let promised = self.promised(&id, held.as_ref()).max(ballot);
-        self.pending_writes
-            .write(&id, Some(Register { promised, accepted: ballot, value, lineage }));
-        Some(BulkState::Same)
     }
 }

@@ -7,16 +7,14 @@
 //! meanwhile, up to a limit.
 
 pub(super) mod bulk_copy;
-pub(super) mod rescan;
+mod rescan;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use self::rescan::ShardRescan;
 use super::{
-    Ballot, RegisterEffect, RegisterMessage, RegisterOutcome, Registers, ShardState, StepContext,
-    Timer,
-    acceptor::promises,
+    Ballot, RegisterEffect, RegisterMessage, Registers, ShardState, StepContext,
     placement::{is_forced, is_participant},
-    proposer::round::RoundTask,
 };
 use crate::{
     group::table::{CHAIN_MAX, Configuration},
@@ -32,6 +30,8 @@ pub(super) struct Reconfiguration {
     stage: Stage,
     buffered: VecDeque<BufferedMessage>,
     buffered_bytes: usize,
+    /// `Some` only while the installed configuration is joint.
+    rescan: Option<ShardRescan>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -84,6 +84,24 @@ impl Reconfiguration {
         self.forced.iter().any(|change| is_forced(id, change))
     }
 
+    /// Returns the number of objects that the rescan has listed and not finished; `None` without a rescan.
+    #[cfg(test)]
+    pub fn rescan_left(&self) -> Option<usize> {
+        self.rescan.as_ref().map(ShardRescan::remaining)
+    }
+
+    pub fn assert_invariants(&self, installed: Option<&Configuration>) {
+        let is_joint = installed.is_some_and(Configuration::is_joint);
+        debug_assert!(self.rescan.is_none() || is_joint, "only a joint configuration has a rescan");
+        debug_assert!(self.stage == Stage::Open || installed.is_some());
+        debug_assert_ne!(
+            self.stage,
+            Stage::Resuming,
+            "the first step installs the configuration again"
+        );
+        debug_assert!(self.buffered_bytes == 0 || !self.buffered.is_empty());
+    }
+
     fn find_forced(&mut self) {
         let forced = self.known.values().filter(|it| it.is_forced() && !it.is_federated());
         self.forced = forced.cloned().collect();
@@ -102,7 +120,7 @@ impl Reconfiguration {
 impl Registers {
     /// Returns the configuration that is installed, or is being persisted.
     pub fn installed(&self) -> Option<&Configuration> {
-        self.state.as_ref().map(|state| &state.configuration)
+        self.acceptor.configuration()
     }
 
     /// Records configurations from the group table.
@@ -160,7 +178,7 @@ impl Registers {
 
     /// Advances the reconfiguration as far as possible. Runs last in a step, before the flush.
     pub(super) fn advance_reconfiguration(&mut self) {
-        let Some(state) = &self.state else { return };
+        let Some(state) = self.acceptor.state() else { return };
         match self.reconfiguration.stage {
             Stage::Resuming => {
                 let state = state.clone();
@@ -177,7 +195,7 @@ impl Registers {
                     self.park_all();
                 }
                 // This step's writes are flushed first, and must be durable too.
-                if self.pending_writes.is_idle() && !self.has_staged() {
+                if self.acceptor.pending_writes().is_idle() && !self.acceptor.has_staged() {
                     self.install(next);
                 }
             }
@@ -204,35 +222,29 @@ impl Registers {
         let oldest = *oldest;
         self.reconfiguration.stage = Stage::LeftBehind;
         self.reconfiguration.buffered.clear();
+        self.reconfiguration.buffered_bytes = 0;
         self.end_all();
-        self.out.push(RegisterEffect::LeftBehind { epoch, oldest });
+        self.output.emit(RegisterEffect::LeftBehind { epoch, oldest });
     }
 
-    fn install(&mut self, mut state: ShardState) {
+    fn install(&mut self, state: ShardState) {
         self.reconfiguration.stage = Stage::Installing;
-        let epoch = state.configuration.epoch;
+        self.reconfiguration.rescan = None;
         let counter = self.counters.counter();
-        state.ceiling = promises::ceiling_above(state.ceiling, Ballot { epoch, counter, node: 0 });
-        (self.is_state_dirty, self.is_state_refused) = (false, false);
-        self.state = Some(state.clone());
         if !self.options.faults().piggyback_across_epochs {
-            self.forget_piggybacked();
+            self.recent_rounds.forget_piggybacked(counter);
         }
-        self.rescan = None;
-        self.out.push(RegisterEffect::InstallConfiguration { state });
+        self.output.emit(self.acceptor.install(state, counter));
     }
 
     /// Handles a configuration that has become durable.
     pub(super) fn on_installed(&mut self, step: StepContext<'_>, epoch: u64) {
-        let Some(state) = &self.state else { return };
-        if self.reconfiguration.stage != Stage::Installing || state.configuration.epoch != epoch {
+        if self.reconfiguration.stage != Stage::Installing || self.epoch() != Some(epoch) {
             return;
         }
-        self.counters.on_persisted((state.counter_limit, state.version_limit));
-        self.promises.on_persisted(state.ceiling);
-        self.promises.enter_epoch();
+        self.acceptor.on_installed(&mut self.counters);
         self.reconfiguration.stage = Stage::Open;
-        self.check_boot_acks();
+        self.eligibility.check_boot_acks(self.acceptor.configuration());
         let is_last = !self.reconfiguration.known.contains_key(&(epoch + 1));
         if !is_last {
             // The next one follows at once, so start nothing.
@@ -243,51 +255,6 @@ impl Registers {
         self.reconfiguration.buffered_bytes = 0;
         for BufferedMessage { from, message, trace } in buffered {
             self.on_received(step, from, message, trace);
-        }
-    }
-
-    /// Parks every round and query before a reconfiguration.
-    fn park_all(&mut self) {
-        self.abandon_bulk_batch();
-        let ids: Vec<_> = self.queues.keys().cloned().collect();
-        for id in ids {
-            let Some(mut queue) = self.queues.remove(&id) else { continue };
-            if let Some(query) = queue.query.take() {
-                self.timers.remove(&(query.due, Timer::Query(id.clone())));
-                queue.readers.splice(0..0, query.readers);
-            }
-            queue.tasks.retain(|waiting| !matches!(waiting.task, RoundTask::Rescan));
-            if let Some(mut round) = queue.round.take() {
-                self.cancel_timer(&id, &round);
-                match round.task {
-                    RoundTask::Rescan => queue.round_readers.append(&mut round.readers),
-                    RoundTask::PurgeTombstone(_) => {
-                        self.end_each(round.ops, &RegisterOutcome::Busy)
-                    }
-                    _ => {
-                        round.leave_epoch();
-                        round.is_unpurged &= self.sees_purges(&id);
-                        queue.round = Some(round);
-                    }
-                }
-            }
-            if !queue.is_idle() {
-                self.queues.insert(id, queue);
-            }
-        }
-    }
-
-    /// Restarts all parked work in the newly installed configuration.
-    fn restart_all(&mut self, step: StepContext<'_>) {
-        if !self.is_self_member() {
-            return self.end_all();
-        }
-        let ids: Vec<_> = self.queues.keys().cloned().collect();
-        for id in ids {
-            if let Some(round) = self.take_round(&id) {
-                self.prepare(step, &id, round);
-            }
-            self.runnable.insert(id);
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::{
     model::{object::ObjectId, time::MonotonicUs},
     register::{
         RegisterEffect, Registers,
-        proposer::round::{QueuedTask, RoundTask},
+        proposer::{queues::QueuedTask, round::RoundTask},
     },
 };
 
@@ -26,7 +26,7 @@ enum Listing {
 }
 
 #[derive(Debug)]
-pub(in crate::register) struct ShardRescan {
+pub(super) struct ShardRescan {
     epoch: u64,
     listing: Listing,
     /// Objects that wait for the bulk copy, and for a round, in reverse order.
@@ -64,10 +64,14 @@ impl Registers {
         next: Option<ObjectId>,
     ) {
         // A later configuration makes the list obsolete.
-        if self.epoch() != Some(epoch) || !self.is_joint() || !self.reconfiguration.is_open() {
+        if self.epoch() != Some(epoch)
+            || !self.acceptor.is_joint()
+            || !self.reconfiguration.is_open()
+        {
             return;
         }
-        let mut rescan = self.rescan.take().unwrap_or_else(|| self.begin_rescan(epoch));
+        let mut rescan =
+            self.reconfiguration.rescan.take().unwrap_or_else(|| self.begin_rescan(epoch));
         debug_assert_eq!((rescan.epoch, &rescan.listing), (epoch, &Listing::Requested));
         rescan.listing = next.map_or(Listing::Complete, Listing::Paused);
         let queue =
@@ -75,20 +79,20 @@ impl Registers {
         if !self.options.faults().no_rescan {
             queue.splice(0..0, ids.into_iter().rev());
         }
-        self.rescan = Some(rescan);
+        self.reconfiguration.rescan = Some(rescan);
         self.advance_rescan();
     }
 
     fn begin_rescan(&mut self, epoch: u64) -> ShardRescan {
         if self.options.faults().rescanned_at_once {
-            self.out.push(RegisterEffect::Rescanned { epoch });
+            self.output.emit(RegisterEffect::Rescanned { epoch });
         }
         ShardRescan {
             epoch,
             listing: Listing::Requested,
             unstarted: Vec::new(),
             for_rounds: Vec::new(),
-            bulk: BulkCopy::new(self.next_random()),
+            bulk: BulkCopy::new(self.output.next_random()),
             running: BTreeSet::new(),
             is_done: false,
             waits_for_joiners: true,
@@ -96,8 +100,8 @@ impl Registers {
     }
 
     pub(in crate::register) fn advance_rescan(&mut self) {
-        let is_eligible = self.is_eligible_for_all();
-        let Some(rescan) = &mut self.rescan else { return };
+        let is_eligible = self.eligibility.covers_all();
+        let Some(rescan) = &mut self.reconfiguration.rescan else { return };
         while rescan.running.len() < self.options.rescans_max {
             let Some(id) = rescan.for_rounds.pop() else { break };
             if !rescan.running.insert(id.clone()) {
@@ -105,21 +109,22 @@ impl Registers {
             }
             self.counts.rescans += 1;
             // Go ahead of client operations, which may never end on a hot object.
-            let queue = self.queues.entry(id.clone()).or_default();
+            let queue = self.queues.open(&id);
             queue.tasks.push_front(QueuedTask { op: None, task: RoundTask::Rescan });
-            self.runnable.insert(id);
+            self.queues.wake(id);
         }
         if let Listing::Paused(after) = &rescan.listing
             && rescan.unstarted.is_empty()
             && rescan.for_rounds.is_empty()
         {
-            self.out.push(RegisterEffect::ListRescan { epoch: rescan.epoch, after: after.clone() });
+            self.output
+                .emit(RegisterEffect::ListRescan { epoch: rescan.epoch, after: after.clone() });
             rescan.listing = Listing::Requested;
         }
         if is_eligible && rescan.is_listed() && rescan.remaining() == 0 && !rescan.is_done {
             rescan.is_done = true;
             let epoch = rescan.epoch;
-            self.out.push(RegisterEffect::Rescanned { epoch });
+            self.output.emit(RegisterEffect::Rescanned { epoch });
         }
     }
 
@@ -127,13 +132,13 @@ impl Registers {
     /// its first configuration, shortly after the others. If it stays silent, later rounds do not
     /// wait that long.
     pub(in crate::register) fn should_resend_to_joiners(&mut self, resends: u32) -> bool {
-        let Some(rescan) = &mut self.rescan else { return false };
+        let Some(rescan) = &mut self.reconfiguration.rescan else { return false };
         rescan.waits_for_joiners &= resends < JOINER_RESENDS_MAX;
         rescan.waits_for_joiners
     }
 
     pub(in crate::register) fn on_object_rescanned(&mut self, id: &ObjectId) {
-        if let Some(rescan) = &mut self.rescan {
+        if let Some(rescan) = &mut self.reconfiguration.rescan {
             rescan.running.remove(id);
             self.advance_rescan();
         }

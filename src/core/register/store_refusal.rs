@@ -4,34 +4,21 @@
 //! Invariant: an operation is reported as not applied only if no replica has accepted its value and
 //! none ever can.
 
-use super::pending_writes::{OnDurable, RefusedBatch};
+use super::acceptor::pending_writes::{OnDurable, RefusedBatch};
 use crate::{
     model::{node_id::NodeId, object::ObjectId, trace::TraceContext},
     register::{
         Ballot, Declined, PaxosMessage, RegisterOutcome, Registers, ReplicaMask, StepContext,
-        Timer,
         message::REASON_BYTES_MAX,
         proposer::round::{PrepareTally, Query, Round, RoundPhase, RoundTask},
     },
 };
 
-/// How long a member's decline is remembered. Meanwhile it does not count towards the quorum that
-/// lets a round skip phase 1.
-const REFUSAL_MEMORY_US: u64 = 2_000_000;
-
 impl Registers {
     /// Rolls back refused batches whose predecessors have completed. Their objects revert, and the
     /// responses that depended on them are withheld.
-    pub(in crate::register) fn undo_refused(&mut self, step: StepContext<'_>) {
-        while let Some(undone) = self.pending_writes.pop_refused() {
-            let RefusedBatch { on_durable, objects, had_state, reason } = undone;
-            self.is_state_refused |= had_state;
-            for (id, promised) in objects {
-                // Earlier responses may already have promised this much, without a write.
-                if !self.options.faults().undone_promise_is_lost {
-                    self.promises.hold(&id, promised.unwrap_or(self.floor()));
-                }
-            }
+    pub(super) fn undo_refused(&mut self, step: StepContext<'_>) {
+        while let Some(RefusedBatch { on_durable, reason, .. }) = self.acceptor.pop_refused() {
             for on_durable in on_durable {
                 self.undo(step, on_durable, &reason);
             }
@@ -41,19 +28,21 @@ impl Registers {
     fn undo(&mut self, step: StepContext<'_>, after: OnDurable, reason: &str) {
         match after {
             OnDurable::End { op, ended } => {
-                let Some(waiter) = self.pending_ops.get(&op) else { return };
+                let Some(waiter) = self.operations.get(op) else { return };
                 let id = waiter.id.clone();
-                if let Some(later) = self.pending_writes.next_write_ticket(&id) {
+                if let Some(later) = self.acceptor.pending_writes().next_write_ticket(&id) {
                     self.end_after(Some(later), op, ended);
                 } else if matches!(ended, RegisterOutcome::Read(_)) {
-                    self.queues.entry(id.clone()).or_default().readers.push(op);
-                    self.runnable.insert(id);
+                    self.queues.open(&id).readers.push(op);
+                    self.queues.wake(id);
                 } else {
                     self.end(op, RegisterOutcome::Declined { reason: reason.to_owned() });
                 }
             }
             OnDurable::Report(change) => {
-                if let later @ Some(_) = self.pending_writes.next_write_ticket(&change.id) {
+                if let later @ Some(_) =
+                    self.acceptor.pending_writes().next_write_ticket(&change.id)
+                {
                     self.when_durable(later, OnDurable::Report(change));
                 }
             }
@@ -83,7 +72,7 @@ impl Registers {
             return;
         }
         let is_local = to == self.owner.node;
-        let later = self.pending_writes.next_write_ticket(body.object());
+        let later = self.acceptor.pending_writes().next_write_ticket(body.object());
         if later.is_some() {
             // The later write subsumes the refused one.
             let after = if is_local {
@@ -100,7 +89,7 @@ impl Registers {
                 // decline. The promise is only in memory, so it survives a restart only below the
                 // durable ceiling.
                 let is_final = self.options.faults().declined_is_not_final
-                    || self.promises.is_durable(ballot.piggyback());
+                    || self.acceptor.promises().is_durable(ballot.piggyback());
                 if !is_final && !is_local {
                     return;
                 }
@@ -125,7 +114,7 @@ impl Registers {
         let reason = reason.get(..end).unwrap_or_default().to_owned();
         let body = PaxosMessage::Declined { id, ballot, what, reason };
         if to == self.owner.node {
-            self.local_responses.push_back(body);
+            self.output.respond_locally(body);
         } else {
             self.send(to, body, trace);
         }
@@ -156,34 +145,32 @@ impl Registers {
             | PaxosMessage::PrepareAccept { id, ballot, .. }
             | PaxosMessage::AcceptDelta { id, ballot, .. }
             | PaxosMessage::PrepareAcceptDelta { id, ballot, .. } => {
-                let round = self.queues.get(&id).and_then(|queue| queue.round.as_ref());
+                let round = self.queues.round(&id);
                 // After a resend, or once a combined round is confirmed, an earlier copy may have gone out.
                 let is_first = |round: &Round| {
                     round.resends == 0 && round.combined.is_some() == round.withheld().is_some()
                 };
-                if round.is_some_and(|round| is_first(round)) {
+                if round.is_some_and(is_first) {
                     self.on_declined(step, to, &id, (ballot, Declined::Value), reason.to_owned());
                 }
             }
             PaxosMessage::Query { id, query: number } => {
-                let is_it = |query: &mut Box<Query>| query.number == number;
-                let queue = self.queues.get_mut(&id);
-                let Some(query) = queue.and_then(|queue| queue.query.take_if(is_it)) else {
+                let is_it = |query: &Query| query.number == number;
+                let Some(query) = self.queues.take_query_if(&mut self.timers, &id, is_it) else {
                     return;
                 };
-                self.timers.remove(&(query.due, Timer::Query(id.clone())));
                 self.end_each(
                     query.readers,
                     &RegisterOutcome::Declined { reason: reason.to_owned() },
                 );
-                self.runnable.insert(id);
+                self.queues.wake(id);
             }
             _ => {}
         }
     }
 
     /// Handles a decline from a replica.
-    pub(in crate::register) fn on_declined(
+    pub(super) fn on_declined(
         &mut self,
         step: StepContext<'_>,
         from: NodeId,
@@ -195,8 +182,10 @@ impl Registers {
             self.counts.dropped += 1;
             return;
         }
-        self.unwritable.insert(from, step.now.monotonic.plus_us(REFUSAL_MEMORY_US));
-        let Some((mut round, index)) = self.take_matching_round(id, from, ballot) else { return };
+        self.recent_rounds.on_declined(step.now.monotonic, from);
+        let Some((mut round, index)) = self.queues.take_matching_round(id, from, ballot) else {
+            return;
+        };
         round.decline_reason = reason;
         let all = round.set.all();
         let is_over = match &mut round.phase {
@@ -247,25 +236,24 @@ impl Registers {
     }
 
     /// Ends a round as declined: no quorum of stores takes its write, and it had no effect.
-    pub(in crate::register) fn decline(&mut self, id: &ObjectId, mut round: Box<Round>) {
+    pub(super) fn decline(&mut self, id: &ObjectId, mut round: Box<Round>) {
         if matches!(round.task, RoundTask::Changes(_)) {
             // Reads need no write, so they pass to the next round.
-            let queue = self.queues.entry(id.clone()).or_default();
-            queue.round_readers.append(&mut round.readers);
+            self.queues.defer_reads(id, &mut round.readers);
         }
         self.cancel_timer(id, &round);
         let ended = RegisterOutcome::Declined { reason: std::mem::take(&mut round.decline_reason) };
         let readers = std::mem::take(&mut round.readers);
         self.end_each(round.ops().into_iter().chain(readers), &ended);
-        self.runnable.insert(id.clone());
+        self.queues.wake(id.clone());
     }
 
     /// Returns whether a member's store is not known to refuse writes.
-    pub(in crate::register) fn is_writable(&self, step: StepContext<'_>, node: NodeId) -> bool {
+    pub(super) fn is_writable(&self, step: StepContext<'_>, node: NodeId) -> bool {
         if node == self.owner.node {
             return step.env.store_refusal().is_none();
         }
-        self.unwritable.get(&node).is_none_or(|until| *until <= step.now.monotonic)
+        !self.recent_rounds.has_declined(step.now.monotonic, node)
     }
 }
 
@@ -284,7 +272,7 @@ impl Round {
     /// Returns whether phase 1, although it has a quorum, waits for more promises until its next
     /// resend, because too many of the responders' stores refuse writes. If it proposed and the others
     /// declined, the outcome would be unknown.
-    pub(in crate::register) fn waits_for_writable(&self) -> bool {
+    pub(super) fn waits_for_writable(&self) -> bool {
         let RoundPhase::Prepare(found) = &self.phase else { return false };
         let writable = found.promised.without(found.unwritable_any());
         found.has_unwritable()

@@ -2,21 +2,26 @@
 
 use smallvec::SmallVec;
 
-use super::round::{PendingOp, Query, Round, RoundTask};
+use super::{
+    operations::PendingOp,
+    queues::ObjectQueues,
+    round::{Round, RoundTask},
+};
 use crate::{
     model::object::ObjectId,
     register::{
-        OpId, RegisterEffect, RegisterOutcome, Registers, ReplicaMask, Ticket, Timer,
-        acceptor::pending_writes::OnDurable,
+        OpId, RegisterEffect, RegisterOutcome, Registers, ReplicaMask,
+        acceptor::pending_writes::OnDurable, refused_values::RefusedValues, timers::Timers,
     },
+    state_machine::Ticket,
 };
 
 impl Registers {
     /// Completes an operation, if it is still pending.
     pub(in crate::register) fn end(&mut self, op: OpId, ended: RegisterOutcome) {
-        let Some(waiter) = self.pending_ops.remove(&op) else { return };
-        self.timers.remove(&(waiter.deadline, Timer::Deadline(op)));
-        self.emit_end(op, ended);
+        if self.operations.remove(&mut self.timers, op).is_some() {
+            self.emit_end(op, ended);
+        }
     }
 
     /// Counts and emits an outcome.
@@ -30,7 +35,7 @@ impl Registers {
             RegisterOutcome::Busy => self.counts.busy += 1,
             _ => {}
         }
-        self.out.push(RegisterEffect::End { op, ended });
+        self.output.emit(RegisterEffect::End { op, ended });
     }
 
     /// Completes an operation once `ticket` is durable.
@@ -57,21 +62,18 @@ impl Registers {
     /// Marks the round's operations as proposed: from now on they may take effect.
     pub(super) fn mark_proposed(&mut self, round: &Round) {
         for op in round.ops() {
-            if let Some(waiter) = self.pending_ops.get_mut(&op) {
-                waiter.is_proposed = true;
-            }
+            self.operations.set_proposed(op, true);
         }
     }
 
     /// Returns whether an operation may have taken effect.
-    pub fn is_proposed(&self, op: OpId) -> bool {
-        self.pending_ops.get(&op).is_none_or(|waiter| waiter.is_proposed)
+    pub fn may_have_taken_effect(&self, op: OpId) -> bool {
+        self.operations.get(op).is_none_or(|waiter| waiter.is_proposed)
     }
 
     /// Ends a round with an unknown outcome. Its reads pass to the next round.
     pub(super) fn give_up(&mut self, id: &ObjectId, mut round: Box<Round>) {
-        let queue = self.queues.entry(id.clone()).or_default();
-        queue.round_readers.append(&mut round.readers);
+        self.queues.defer_reads(id, &mut round.readers);
         self.fail(id, &round);
     }
 
@@ -80,15 +82,15 @@ impl Registers {
         self.cancel_timer(id, round);
         let no_quorum = no_quorum(round);
         for op in round.ops().into_iter().chain(round.readers.iter().copied()) {
-            let is_proposed = self.pending_ops.get(&op).is_some_and(|waiter| waiter.is_proposed);
+            let is_proposed = self.operations.is_proposed(op);
             self.end(op, if is_proposed { RegisterOutcome::Unknown } else { no_quorum.clone() });
         }
-        self.runnable.insert(id.clone());
+        self.queues.wake(id.clone());
     }
 
     /// Fails an operation whose deadline has passed.
     pub(in crate::register) fn on_deadline(&mut self, op: OpId) {
-        let Some(PendingOp { id, is_proposed, .. }) = self.pending_ops.get(&op) else { return };
+        let Some(PendingOp { id, is_proposed, .. }) = self.operations.get(op) else { return };
         let (id, is_proposed) = (id.clone(), *is_proposed);
         let ended = match is_proposed {
             true => RegisterOutcome::Unknown,
@@ -101,8 +103,7 @@ impl Registers {
 
     /// Drops an operation whose caller no longer waits.
     pub(in crate::register) fn on_abandon(&mut self, op: OpId) {
-        let Some(waiter) = self.pending_ops.remove(&op) else { return };
-        self.timers.remove(&(waiter.deadline, Timer::Deadline(op)));
+        let Some(waiter) = self.operations.remove(&mut self.timers, op) else { return };
         self.forget(op, &waiter.id);
     }
 
@@ -112,12 +113,8 @@ impl Registers {
         if let Some(round) = queue.round.take_if(|round| !round.is_wanted()) {
             self.cancel_timer(id, &round);
         }
-        let queue = self.queues.get_mut(id);
-        let unwanted = |query: &mut Box<Query>| query.readers.is_empty();
-        if let Some(query) = queue.and_then(|queue| queue.query.take_if(unwanted)) {
-            self.timers.remove(&(query.due, Timer::Query(id.clone())));
-        }
-        self.runnable.insert(id.clone());
+        self.queues.take_query_if(&mut self.timers, id, |query| query.readers.is_empty());
+        self.queues.wake(id.clone());
     }
 
     /// Returns `NoQuorum` with the response count of the object's current round or query.
@@ -129,7 +126,7 @@ impl Registers {
             (Some(round), _) => no_quorum(round),
             (None, query) => {
                 let responded = query.map_or(ReplicaMask::default(), |query| query.responded);
-                let (responded, needed) = self.replica_set(id).shortage(responded);
+                let (responded, needed) = self.acceptor.replica_set(id).shortage(responded);
                 RegisterOutcome::NoQuorum { responded, needed }
             }
         }
@@ -137,20 +134,18 @@ impl Registers {
 
     /// Fails all operations, because this node is no longer a member.
     pub(in crate::register) fn end_all(&mut self) {
-        let ops: Vec<_> =
-            self.pending_ops.iter().map(|(op, waiter)| (*op, waiter.is_proposed)).collect();
-        for (op, is_proposed) in ops {
+        while let Some(op) = self.operations.first() {
+            let is_proposed = self.operations.is_proposed(op);
             self.end(
                 op,
                 if is_proposed { RegisterOutcome::Unknown } else { RegisterOutcome::NotReady },
             );
         }
         let unreported = self.unreported_changes().into_iter().map(Box::new);
-        self.out.extend(unreported.map(RegisterEffect::Changed));
-        self.queues.clear();
-        self.timers.clear();
-        self.refused_values.clear();
-        self.runnable.clear();
+        self.output.emit_all(unreported.map(RegisterEffect::Changed));
+        self.queues = ObjectQueues::default();
+        self.timers = Timers::default();
+        self.refused_values = RefusedValues::default();
     }
 }
 
