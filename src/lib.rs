@@ -90,7 +90,7 @@ pub use nomad_core::{
         change::{Condition, ContentError, WriteRefusal},
         edit::Increment,
         near::{Anchor, Near},
-        object::{Object, ObjectId, ObjectIdError, Tier, Version},
+        object::{Object, ObjectId, ObjectIdError, Version},
         position::{ObjectPosition, Spot},
         time::{Expiry, UnixMs, UnixSecs},
     },
@@ -109,6 +109,7 @@ pub use nomad_node::{
     TransactionReceipt, Trigger, TriggerEvent, TriggerEvents, TriggerStatus, Watch, WriteReceipt,
 };
 pub use nomad_ports::object_store::StoreError;
+pub use nomad_ports::object_store::Tier;
 pub use nomad_service::{
     DurabilityGuarantee, DurabilityScope, ErrorKind, ReadOptions, ServiceError, SpatialResult,
     WriteOptions,

@@ -556,9 +556,9 @@ impl HomesRpcHandler {
             GroupRequest::Batch(batch) if batch.kind == BatchKind::Installs => {
                 pacer.spend(Work::Transfer, batch.count());
             }
-            GroupRequest::Install(_)
-            | GroupRequest::InstallWithVector(..)
-            | GroupRequest::InstallWithLog(..) => {
+            GroupRequest::FirstInstall(_)
+            | GroupRequest::SecondInstall(_)
+            | GroupRequest::Install(_) => {
                 pacer.spend(Work::Transfer, 1);
             }
             GroupRequest::Directory(_) if request.directory_entries() > 0 => {

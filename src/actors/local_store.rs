@@ -100,10 +100,11 @@ fn check_health(store: &dyn ObjectStore) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
+    use nomad_ports::object_store::Tier;
+    use nomad_runtime::{AskError, Outcome, trace_recorder::TraceFilter};
+
     use super::Written;
     use crate::test_tree::TestTree;
-    use nomad_core::model::object::Tier;
-    use nomad_runtime::{AskError, Outcome, trace_recorder::TraceFilter};
 
     #[tokio::test(start_paused = true)]
     async fn write_records_message_and_commit_spans() {
@@ -167,7 +168,7 @@ mod tests {
         let now = tree.system.clock.wall();
         for id in acknowledged {
             let id = crate::test_tree::object(&id);
-            let stored = super::ObjectStore::get(&*tree.store, Tier::Group, &id, now).unwrap();
+            let stored = super::ObjectStore::get(&*tree.store, &id, now).unwrap();
             assert!(stored.is_some(), "{id}");
         }
         let actors = tree.system.registry.read();

@@ -25,11 +25,7 @@ use nomad_core::{
             SettlerStats,
         },
     },
-    model::{
-        object::{ObjectId, Tier},
-        time::UnixMs,
-        work_budget::Work,
-    },
+    model::{object::ObjectId, time::UnixMs, work_budget::Work},
     register::{SHARDS, shard_of},
 };
 use nomad_ports::{ObjectStore, object_store::RegisterHead};
@@ -104,7 +100,7 @@ impl SettlerArgs {
         for (id, sampled) in stratum.sample.values_mut() {
             if read_bytes >= SIZED_BYTES_MAX {
                 sampled.size_bytes = read_bytes / read;
-            } else if let Ok(Some(object)) = self.store.get(Tier::Group, id, now) {
+            } else if let Ok(Some(object)) = self.store.get(id, now) {
                 sampled.size_bytes = object.value.len() as u64;
                 (read_bytes, read) = (read_bytes + sampled.size_bytes, read + 1);
             }

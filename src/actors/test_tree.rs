@@ -10,13 +10,16 @@ use super::{
 };
 use nomad_core::model::{
     change::{Change, Condition, Content},
-    object::{ObjectId, Tier},
+    object::ObjectId,
 };
-use nomad_ports::{ObjectStore, object_store::WriteResult};
-use nomad_runtime::testing::{start_tree, test_system, until_restarted};
+use nomad_ports::{
+    ObjectStore,
+    object_store::{Tier, WriteResult},
+};
 use nomad_runtime::{
     ActorSystem, Address, RequestContext,
     supervisor::{ChildSpec, RootSupervisor},
+    testing::{start_tree, test_system, until_restarted},
     worker,
 };
 use nomad_storage::MemoryStore;

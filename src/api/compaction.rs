@@ -115,7 +115,7 @@ impl Backend {
             }
             .boxed()
         };
-        self.service.reads.compaction.get_or_init(|| Box::new(run));
+        self.service.group.edge.compaction.get_or_init(|| Box::new(run));
     }
 
     fn store(&self) -> &Arc<dyn ObjectStore> {

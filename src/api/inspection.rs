@@ -73,7 +73,7 @@ impl Backend {
     pub fn share_inspection(self: &Arc<Self>) {
         let backend = Arc::downgrade(self);
         let inspect = move |inspection: &Inspection| Some(backend.upgrade()?.inspect(inspection));
-        self.service.reads.inspection.get_or_init(|| Box::new(inspect));
+        self.service.group.edge.inspection.get_or_init(|| Box::new(inspect));
     }
 
     fn inspect(&self, inspection: &Inspection) -> Findings {

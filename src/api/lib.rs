@@ -32,7 +32,6 @@ mod new_trigger;
 mod parsers;
 pub mod phone;
 mod pipeline;
-pub mod readings;
 pub mod request_id;
 pub mod rest;
 #[cfg(test)]

@@ -5,7 +5,7 @@ use http::{HeaderMap, HeaderValue};
 use crate::{backend::Call, batch::Item, error::ApiError};
 use nomad_core::{
     model::{change::Written, moves::Report, time::UnixMs},
-    write::{ExpiryChange, Write, WriteMode},
+    write::{ExpiryChange, OpMode, Write},
 };
 use nomad_service::{DurabilityGuarantee, DurabilityScope};
 
@@ -47,9 +47,9 @@ pub fn live_misuse(field: &'static str, what: &str) -> ApiError {
 pub fn check_mode(
     field: &'static str,
     write: &Write,
-    mode: Option<WriteMode>,
+    mode: Option<OpMode>,
 ) -> Result<(), ApiError> {
-    let obstacle = write.live_obstacle().filter(|_| mode == Some(WriteMode::Live));
+    let obstacle = write.live_obstacle().filter(|_| mode == Some(OpMode::Live));
     obstacle.map_or(Ok(()), |what| Err(live_misuse(field, what)))
 }
 
@@ -72,7 +72,7 @@ pub struct MoveResult {
 pub async fn run_all(
     call: &mut Call,
     parsed: impl ExactSizeIterator<Item = Result<Item, ApiError>>,
-    mode: Option<WriteMode>,
+    mode: Option<OpMode>,
 ) -> Result<MoveResults, ApiError> {
     call.count_items(parsed.len())?;
     let durability = call.backend().service.durability(DurabilityScope::Local);
@@ -84,7 +84,7 @@ pub async fn run_all(
     };
     let mut items: Vec<_> = parsed.map(placeholder).collect();
     let outcomes = call.execute_all(valid, mode).await?;
-    let is_live = mode == Some(WriteMode::Live) && outcomes.iter().all(|outcome| outcome.is_live);
+    let is_live = mode == Some(OpMode::Live) && outcomes.iter().all(|outcome| outcome.is_live);
     for (item, outcome) in items.iter_mut().filter(|item| item.written.is_ok()).zip(outcomes) {
         item.durability = outcome.durability;
         item.written = outcome.written().map_err(|error| Box::new(error.into()));

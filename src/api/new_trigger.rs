@@ -8,8 +8,7 @@ use crate::{backend::Call, error::ApiError, filter, rest::parsing::json::shorten
 use nomad_core::{
     filter::Filter,
     trigger::{
-        EventKind, Hours, OmittedOptions, RETENTION_DEFAULT_MS, TriggerSpec, Webhook,
-        WebhookOptions,
+        EventKind, Hours, OmittedOptions, RETENTION_DEFAULT_MS, RuleSpec, Webhook, WebhookOptions,
     },
 };
 use nomad_ports::{Entropy as _, OsEntropy};
@@ -93,7 +92,7 @@ pub fn duration_ms(
 
 impl NewTrigger {
     /// Returns the definition that creates the same trigger again.
-    pub fn of(spec: &TriggerSpec, with_webhook: bool) -> Self {
+    pub fn of(spec: &RuleSpec, with_webhook: bool) -> Self {
         let webhook = spec.webhook.as_ref().filter(|_| with_webhook);
         Self {
             subjects: spec.subjects.clone(),
@@ -186,13 +185,14 @@ impl NewTrigger {
         }
     }
 
-    fn into_spec(self) -> Result<TriggerSpec, ApiError> {
+    fn into_spec(self) -> Result<RuleSpec, ApiError> {
         let (dwell_ms, webhook) = (self.dwell_ms.unwrap_or_default(), self.webhook()?);
         let kind = |name: &String| {
             name.parse().map_err(|_| {
                 let detail = format!(
-                    "kinds has {:?}; choose from enter, exit, dwell, silent, resumed and report",
-                    shorten(name)
+                    "kinds has {:?}; choose from {}",
+                    shorten(name),
+                    EventKind::selectable_text()
                 );
                 ApiError::invalid("kinds", detail)
             })
@@ -202,7 +202,7 @@ impl NewTrigger {
         kinds.sort_unstable();
         kinds.dedup();
         let until = self.until.as_deref().map(Filter::parse).transpose();
-        let spec = TriggerSpec {
+        let spec = RuleSpec {
             until: until
                 .map_err(|error| ApiError::invalid("until", format!("until is invalid {error}")))?,
             hours: self.hours()?,
@@ -228,6 +228,6 @@ impl NewTrigger {
 }
 
 /// Returns why a trigger's conditions may not mean what was intended.
-pub fn hints(TriggerSpec { filter, until, .. }: &TriggerSpec) -> Vec<String> {
+pub fn hints(RuleSpec { filter, until, .. }: &RuleSpec) -> Vec<String> {
     filter.iter().chain(until).flat_map(Filter::hints).collect()
 }

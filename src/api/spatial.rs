@@ -14,7 +14,7 @@ use crate::{
 use nomad_core::{
     filter::{Criteria, Order, SortKey},
     group::RetrievalMode,
-    model::{object::ObjectId, time::UnixMs, truncate::truncate},
+    model::{object::ObjectId, time::UnixMs},
     spatial::{GroupState, PlacedObject, SpatialQuery, SpatialSearch, Target},
     world::{Area, Circle, Position, Shape, World},
 };
@@ -81,6 +81,31 @@ pub struct SpatialHit {
     pub sort_key: Option<SortKey>,
 }
 
+/// The conditions that the replicas test on each position. A search for shapes ignores them.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct PositionConditions {
+    /// The earliest time of the position.
+    pub since: Option<UnixMs>,
+}
+
+impl PositionConditions {
+    pub fn of(call: &Call, filter: &Filter) -> Self {
+        let ago = |ms: u64| {
+            let clock = &call.backend().service.system.clock;
+            (ms > 0).then(|| UnixMs(clock.wall().0.saturating_sub(ms)))
+        };
+        Self { since: ago(filter.max_age_ms) }
+    }
+
+    pub fn apply(self, mut search: SpatialSearch) -> SpatialSearch {
+        let Self { since } = self;
+        if let Some(since) = since {
+            search = search.moved_since(since);
+        }
+        search
+    }
+}
+
 /// The read mode, and whether a partial result is acceptable.
 type Consistency = (Option<RetrievalMode>, Option<bool>);
 
@@ -121,20 +146,6 @@ impl SpatialParams {
     }
 }
 
-/// Parses `maxAge`. Without one, the result is 0.
-pub fn max_age_ms(text: Option<&str>) -> Result<u64, ApiError> {
-    let Some(text) = text else { return Ok(0) };
-    match nomad_config::parse_duration(text).map(|age| age.as_millis()) {
-        Ok(age_ms @ 1..) => Ok(u64::try_from(age_ms).unwrap_or(u64::MAX)),
-        _ => {
-            let text = truncate(text, 80);
-            let detail =
-                format!("maxAge is {text:?}; give at least 1ms, with a unit, as in 90s or 5m");
-            Err(ApiError::invalid("maxAge", detail))
-        }
-    }
-}
-
 /// Validates and executes a query.
 pub async fn find(
     call: &mut Call,
@@ -143,6 +154,7 @@ pub async fn find(
 ) -> Result<SpatialHits, ApiError> {
     let limit = params.check(call.backend().config.limits.page_size)?;
     let SpatialParams { search, filter, .. } = params;
+    let positions = PositionConditions::of(call, &filter);
     let Filter {
         prefix,
         min_z,
@@ -153,7 +165,7 @@ pub async fn find(
         count: is_count,
         r#where,
         order_by,
-        max_age_ms,
+        max_age_ms: _,
     } = filter;
     let (condition, order) =
         (filter::condition(&r#where)?, filter::order(&order_by, ("cursor", !cursor.is_empty()))?);
@@ -178,10 +190,7 @@ pub async fn find(
     let mut search =
         SpatialSearch::from(query.in_geometry(world.geometry).map_err(ServiceError::from)?);
     (search.target, search.criteria) = (target, condition.into());
-    if max_age_ms > 0 {
-        let now = call.backend().service.system.clock.wall();
-        search = search.moved_since(UnixMs(now.0.saturating_sub(max_age_ms)));
-    }
+    let mut search = positions.apply(search);
     let origin_id = around.clone();
     let fingerprint = |search: &SpatialSearch| cursor::fingerprint(search, origin_id.as_ref());
     if resumed.as_ref().is_some_and(|resumed| resumed.fingerprint != fingerprint(&search)) {

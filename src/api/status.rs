@@ -112,7 +112,7 @@ impl Backend {
                 waiting: counts.waiting,
                 disk_bytes: counts.disk_bytes,
                 live_bytes: counts.live_bytes,
-                free_bytes: self.service.reads.free_bytes(),
+                free_bytes: self.service.group.load.free_bytes(),
                 recoveries: counts.recoveries,
                 damaged: counts.damaged_left,
             },

@@ -13,7 +13,8 @@ impl Backend {
     pub fn share_summary(self: &Arc<Self>) {
         let backend = Arc::downgrade(self);
         self.service
-            .reads
+            .group
+            .edge
             .summary
             .get_or_init(|| Box::new(move || Some(backend.upgrade()?.summary())));
     }

@@ -288,13 +288,14 @@ impl TestNode {
         storage.children.push(spec);
         let service = Arc::new(NodeService {
             filtered_scan: Default::default(),
-            history_searches: Default::default(),
+            searches: Default::default(),
             realtime,
             revocations,
             triggers,
             system: system.clone(),
             store: storage.writer,
             reads: storage.reads,
+            group: storage.group,
             writes: storage.writes,
             map: Arc::clone(&map),
             view: view.clone(),

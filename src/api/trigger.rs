@@ -16,7 +16,7 @@ pub struct TriggerEvent<'a> {
     id: AsText<EventId>,
     /// The trigger's name.
     trigger: &'a str,
-    /// `enter`, `exit`, `dwell`, `silent`, `resumed` or `report`; `gap` if events of the subject may be missing or repeated here; `dropped` if
+    /// One of the trigger's `kinds`, such as `enter` or `exit`; `gap` if events of the subject may be missing or repeated here; `dropped` if
     /// some were dropped at a limit.
     kind: &'static str,
     /// The id of the object that the event is about.

@@ -4,16 +4,13 @@ use crate::{
     model::{
         change::{Change, WriteDecision},
         moves::{Move, Report},
-        object::Object,
-        position::{ObjectPosition, Spot},
-    },
-    model::{
         node_id::NodeId,
-        object::{ObjectId, ObjectMeta, Version},
+        object::{Object, ObjectId, ObjectMeta, Version},
+        position::{ObjectPosition, Spot},
         time::UnixSecs,
     },
     read::listing::ListingQuery,
-    trigger::{Catalog, Fence, RuleSet, TriggerSpec},
+    trigger::{Catalog, Fence, RuleSet, RuleSpec},
     world::Geometry,
 };
 
@@ -49,7 +46,7 @@ pub fn square(name: &str, time: u64, size: f64) -> Fence {
 }
 
 /// Returns a catalog with the trigger `t`, whose only fence is the [`square`] `f1` of size 10.
-pub fn catalog(spec: TriggerSpec) -> Catalog {
+pub fn catalog(spec: RuleSpec) -> Catalog {
     let (mut catalog, prefix) = (Catalog::default(), spec.fences.clone());
     let rule = RuleSet::default().put("t", spec, Version { time: 1, node: 1 }).unwrap();
     catalog.merge(vec![rule.into()]);

@@ -33,10 +33,12 @@ pub mod repair;
 pub mod replicated_set;
 pub mod revocation;
 pub mod salvage;
+pub mod session;
 #[cfg(test)]
 mod sim;
 pub mod spatial;
 pub mod state_machine;
+pub mod tracker;
 pub mod transaction;
 pub mod trigger;
 pub mod watch;

@@ -11,7 +11,7 @@ use nomad_core::{
         position::Spot,
         time::UnixMs,
     },
-    write::{ExpiryChange, Write, WriteMode},
+    write::{ExpiryChange, OpMode, Write},
 };
 use nomad_service::{DurabilityGuarantee, Outcome, ServiceError, WriteOptions};
 
@@ -229,7 +229,7 @@ impl Node {
         let mut call = self.begin("move", None);
         let item = |(id, spot)| (id, Move::to(spot).into_write(ExpiryChange::Keep).into());
         let outcomes =
-            call.execute_all(moves.into_iter().map(item).collect(), Some(WriteMode::Live)).await;
+            call.execute_all(moves.into_iter().map(item).collect(), Some(OpMode::Live)).await;
         let version = |it: Outcome| Ok(it.written()?.version().unwrap_or_default());
         let results = outcomes.map(|outcomes| outcomes.into_iter().map(version).collect());
         end(call, results)

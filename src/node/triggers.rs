@@ -6,8 +6,10 @@ use crate::{Node, client_api::end};
 use nomad_core::{
     filter::Filter,
     model::{object::ObjectId, position::Spot, time::UnixMs},
-    trigger::OmittedOptions,
-    trigger::{Cause, Event, EventKind, Hours, SubjectEvent, TriggerError, TriggerSpec, Webhook},
+    trigger::{
+        Cause, Event, EventKind, Hours, OmittedOptions, RuleSpec, SubjectEvent, TriggerError,
+        Webhook,
+    },
 };
 use nomad_security::webhook::{SECRET_FORM, parse_secret};
 use nomad_service::{EventQuery, SecretChange, ServiceError, TriggerInfo};
@@ -15,7 +17,7 @@ use nomad_service::{EventQuery, SecretChange, ServiceError, TriggerInfo};
 /// The definition of a trigger, for [`Node::put_trigger`].
 #[derive(Debug, Clone)]
 #[must_use = "a trigger does nothing until it is passed to Node::put_trigger"]
-pub struct Trigger(Result<TriggerSpec, TriggerError>, OmittedOptions);
+pub struct Trigger(Result<RuleSpec, TriggerError>, OmittedOptions);
 
 /// A trigger, and its state in the whole network.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,23 +106,23 @@ impl Trigger {
     /// Creates a trigger for the entries and exits of the objects with the prefix `subjects`, in the areas with
     /// the prefix `fences`.
     pub fn new(subjects: impl Into<String>, fences: impl Into<String>) -> Self {
-        Self(Ok(TriggerSpec::new(subjects, fences)), OmittedOptions::ALL)
+        Self(Ok(RuleSpec::new(subjects, fences)), OmittedOptions::ALL)
     }
 
     /// Creates a trigger without fences, for the objects that have had no new position for this long.
     pub fn of_silence(subjects: impl Into<String>, after: Duration) -> Self {
-        Self(Ok(TriggerSpec::of_silence(subjects, millis(after))), OmittedOptions::ALL)
+        Self(Ok(RuleSpec::of_silence(subjects, millis(after))), OmittedOptions::ALL)
     }
 
     /// Creates an alert: an object enters when its value begins to match, and exits when it ceases to. It needs no position.
     pub fn of_values(subjects: impl Into<String>, filter: Filter) -> Self {
-        Self(Ok(TriggerSpec::of_values(subjects, filter)), OmittedOptions::ALL)
+        Self(Ok(RuleSpec::of_values(subjects, filter)), OmittedOptions::ALL)
     }
 
     /// Creates a trigger with an event for each safe report, late ones and heartbeats included. A [filter](Self::filter) and
     /// the [fields](Self::fields) apply to the report's own patch.
     pub fn of_reports(subjects: impl Into<String>) -> Self {
-        Self(Ok(TriggerSpec::of_reports(subjects)), OmittedOptions::ALL)
+        Self(Ok(RuleSpec::of_reports(subjects)), OmittedOptions::ALL)
     }
 
     /// Makes an [alert](Self::of_values) last until this condition holds, instead of until its own ceases to.
@@ -231,7 +233,7 @@ impl Trigger {
         )
     }
 
-    fn with(mut self, change: impl FnOnce(&mut TriggerSpec)) -> Self {
+    fn with(mut self, change: impl FnOnce(&mut RuleSpec)) -> Self {
         if let Ok(spec) = &mut self.0 {
             change(spec);
         }

@@ -1,4 +1,4 @@
-//! Port of the local store: objects by tier and id, with batched writes and direct reads.
+//! Port of the local store: objects by id, with batched writes and direct reads.
 //!
 //! Writes are *submitted*: the store evaluates each against the current state, makes the batch
 //! durable, and only then responds. Reads do not wait for writes.
@@ -20,7 +20,7 @@ use nomad_core::{
     model::{
         change::{Change, WriteRefusal, Written},
         checksum::Checksum,
-        object::{Object, ObjectId, Tier, Version},
+        object::{Object, ObjectId, Version},
         position::Spot,
         time::{UnixMs, UnixSecs},
     },
@@ -32,6 +32,7 @@ use nomad_core::{
     spatial::{Density, Effort, Positions, SpatialQuery, SpatialResponse, SpatialSearch},
     world::{Extent, Geometry, Position, World},
 };
+
 pub use nomad_core::{
     read::listing::{ListingPage, ListingQuery},
     repair::Expired,
@@ -60,6 +61,18 @@ pub struct SweepResult {
     pub removed: usize,
     /// Whether more expired objects remain.
     pub more: bool,
+}
+
+/// The service through which a request reaches an object. Both tiers serve the same objects.
+///
+/// A store still distinguishes them, because earlier releases stored separate overlay-tier objects
+/// on the node that accepted them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Tier {
+    /// The group service, which uses the mode that the request specifies.
+    Group,
+    /// The network-wide service, which always uses mode `fast`.
+    Overlay,
 }
 
 /// A client's write to one object.
@@ -453,10 +466,20 @@ pub trait ObjectStore: Send + Sync + 'static {
     fn submit(&self, job: StoreJob);
 
     /// Returns the object, unless it is absent or expired at `now`.
-    fn get(&self, tier: Tier, id: &ObjectId, now: UnixMs) -> Result<Option<Object>, StoreError>;
+    fn get(&self, id: &ObjectId, now: UnixMs) -> Result<Option<Object>, StoreError> {
+        self.get_in(Tier::Group, id, now)
+    }
 
     /// Returns a page of the unexpired objects, sorted by id.
-    fn list(
+    fn list(&self, wanted: &ListingQuery, now: UnixMs) -> Result<ListingPage, StoreError> {
+        self.list_in(Tier::Group, wanted, now)
+    }
+
+    /// Like [`get`](Self::get). Only the migration of the overlay tier names a tier.
+    fn get_in(&self, tier: Tier, id: &ObjectId, now: UnixMs) -> Result<Option<Object>, StoreError>;
+
+    /// Like [`list`](Self::list).
+    fn list_in(
         &self,
         tier: Tier,
         wanted: &ListingQuery,

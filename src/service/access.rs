@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::sync::MutexGuard;
 
-use crate::{DurabilityScope, ListingScope, ServiceCall, ServiceError};
+use crate::{DurabilityScope, ServiceCall, ServiceError, options::ListingScope};
 use nomad_core::{
     access::{Access, Denied, IdRange, Verb},
     group::RetrievalMode,

@@ -19,7 +19,7 @@ use nomad_core::{
         PAGE_EVENTS_MAX, Rule, TRIGGERS_MAX, Tracking, TriggerError, TriggerLog, TriggerRequest,
         TriggerStep,
     },
-    write::{Plan, Write, WriteMode},
+    write::{OpMode, Plan, Write},
 };
 
 /// How often a subject is read whose events change meanwhile.
@@ -45,6 +45,12 @@ pub struct SavedObject {
 /// A request that saves or restores the triggers' state of objects.
 pub struct BackupCall<'a> {
     pub(crate) call: &'a mut ServiceCall,
+}
+
+impl ServiceCall {
+    pub fn backup(&mut self) -> BackupCall<'_> {
+        BackupCall { call: self }
+    }
 }
 
 impl BackupCall<'_> {
@@ -156,13 +162,13 @@ impl BackupCall<'_> {
         }
         if let Some(content) = content.clone() {
             self.call
-                .prepare(id, Write::put(content, Condition::Absent), Some(WriteMode::Safe))
+                .prepare(id, Write::put(content, Condition::Absent), Some(OpMode::Safe))
                 .await?;
         }
         self.call.service.await_group(self.call.cx).await?;
         let tracking = self.mapped(id, logs).await?.encode();
         let change = Change::Restore(Box::new(Restored { content, position_time, tracking }));
-        let plan = Plan { grants: &[], mode: WriteMode::Safe, is_promoted: false };
+        let plan = Plan { grants: &[], mode: OpMode::Safe, is_promoted: false };
         let write = PreparedWrite { change, plan, is_creation_denied: false };
         let outcome = self.call.run_write(self.call.cx, id, write).await.swap_remove(0);
         self.call.record(&outcome);

@@ -5,25 +5,20 @@
 //! Only adjacent reports with a time are sorted by it. After a move has failed transiently, the object's later
 //! moves fail too, so that a client can repeat them in order.
 
-use std::{
-    collections::BTreeMap,
-    sync::atomic::{AtomicI64, Ordering::Relaxed},
-};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-
-use super::{DurabilityScope, Outcome, ServiceCall, ServiceError, execute::PreparedWrite};
 use nomad_core::{
     access::Verb,
     group::RetrievalMode,
-    model::{
-        change::Change,
-        object::{Object, ObjectId},
-    },
-    write::{MoveSequence, Op, Plan, TrackRound, Write, WriteMode, track_rounds},
+    model::{change::Change, object::ObjectId},
+    write::{MoveSequence, Op, OpMode, Plan, TrackRound, Write, track_rounds},
 };
 use nomad_runtime::RequestContext;
+
+use super::{DurabilityScope, Outcome, ServiceCall, ServiceError, execute::PreparedWrite};
+use crate::response_budget::ResponseBudget;
 
 /// The maximum number of operations in a batch.
 pub const BATCH_MAX: usize = 1_000;
@@ -43,29 +38,6 @@ struct TrackItem {
     is_creation_denied: bool,
 }
 
-/// The value bytes that the response may still hold. Negative once a value did not fit.
-pub(crate) struct ResponseBudget {
-    left: AtomicI64,
-    max_bytes: u64,
-}
-
-impl ResponseBudget {
-    pub fn new(max_bytes: u64) -> Self {
-        Self { left: AtomicI64::new(max_bytes as i64), max_bytes }
-    }
-
-    pub fn check(&self) -> Result<(), ServiceError> {
-        let full = ServiceError::BatchFull { max_bytes: self.max_bytes };
-        if self.left.load(Relaxed) < 0 { Err(full) } else { Ok(()) }
-    }
-
-    pub fn take(&self, object: Option<&Object>) -> Result<(), ServiceError> {
-        let bytes = object.map_or(0, |object| object.value.len() as i64);
-        self.left.fetch_sub(bytes, Relaxed);
-        self.check()
-    }
-}
-
 /// Returns the context of an operation. Its idempotency key is the same in a retry of the batch.
 fn part_context(mut cx: RequestContext, index: usize) -> RequestContext {
     cx.trace.idempotency_key = cx.trace.idempotency_key.map(|key| key.part(index));
@@ -81,10 +53,10 @@ impl ServiceCall {
     pub async fn execute_all(
         &mut self,
         items: Vec<(ObjectId, Op)>,
-        mode: Option<WriteMode>,
+        mode: Option<OpMode>,
     ) -> Result<Vec<Outcome>, ServiceError> {
         let mode = mode.map(|mode| mode.of_batch(items.iter().map(|(_, op)| op)));
-        if mode == Some(WriteMode::Live) {
+        if mode == Some(OpMode::Live) {
             if let [(id, _)] = &items[..] {
                 self.set_object(id);
             }
@@ -112,11 +84,7 @@ impl ServiceCall {
         Ok(())
     }
 
-    async fn run_queues(
-        &self,
-        items: Vec<(ObjectId, Op)>,
-        mode: Option<WriteMode>,
-    ) -> Vec<Outcome> {
+    async fn run_queues(&self, items: Vec<(ObjectId, Op)>, mode: Option<OpMode>) -> Vec<Outcome> {
         let budget = ResponseBudget::new(self.service.limits.object_bytes_max);
         let mut queues = BTreeMap::<ObjectId, Vec<(usize, Op)>>::new();
         for (index, (id, op)) in items.into_iter().enumerate() {
@@ -137,7 +105,7 @@ impl ServiceCall {
         &self,
         id: ObjectId,
         queue: Vec<(usize, Op)>,
-        mode: Option<WriteMode>,
+        mode: Option<OpMode>,
         budget: &ResponseBudget,
     ) -> Vec<(usize, Outcome)> {
         let (mut done, mut track) = (Vec::with_capacity(queue.len()), Vec::new());
@@ -173,7 +141,7 @@ impl ServiceCall {
         cx: RequestContext,
         id: &ObjectId,
         track: Vec<(usize, Write)>,
-        mode: Option<WriteMode>,
+        mode: Option<OpMode>,
     ) -> Vec<(usize, Outcome)> {
         let (mut done, mut valid) =
             (Vec::with_capacity(track.len()), Vec::with_capacity(track.len()));

@@ -7,10 +7,6 @@ use std::{
     time::Duration,
 };
 
-use super::{
-    AdminCall, BackupCall, DurabilityGuarantee, DurabilityScope, HistoryCall, NodeService,
-    Provenance, SearchCall, ServiceError, Source, TriggerCall,
-};
 use nomad_actors::messages::{
     ledger::LedgerMsg, membership::MembershipMsg, repair_sweeper::RepairSweeperMsg,
 };
@@ -24,7 +20,7 @@ use nomad_core::{
     ledger::{ENTRIES_MAX, LedgerPage},
     model::{
         change::WriteRefusal,
-        object::{Object, ObjectId, Tier},
+        object::{Object, ObjectId},
         time::{MonotonicUs, UnixMs},
         trace::{IdempotencyKey, Resend, SpanId, TraceContext, TraceId},
     },
@@ -33,6 +29,8 @@ use nomad_core::{
     register::error,
 };
 use nomad_runtime::{Outcome, RequestContext, trace_recorder::TraceRecord};
+
+use super::{DurabilityGuarantee, DurabilityScope, NodeService, Provenance, ServiceError, Source};
 
 /// The time to wait for an object's current position from its home, if a published copy is
 /// available.
@@ -210,26 +208,6 @@ impl ServiceCall {
         self.object = Some(id.clone());
     }
 
-    pub fn triggers(&self) -> TriggerCall<'_> {
-        TriggerCall { call: self }
-    }
-
-    pub fn backup(&mut self) -> BackupCall<'_> {
-        BackupCall { call: self }
-    }
-
-    pub fn history(&mut self) -> HistoryCall<'_> {
-        HistoryCall { call: self }
-    }
-
-    pub fn search(&mut self) -> SearchCall<'_> {
-        SearchCall { call: self }
-    }
-
-    pub fn admin(&mut self) -> AdminCall<'_> {
-        AdminCall { call: self }
-    }
-
     /// Returns the earliest time that an object's history retains; `None` if no rule records the object.
     pub fn history_horizon(&self, id: &ObjectId) -> Option<UnixMs> {
         let catalog = self.service.writes.catalog.read()?;
@@ -385,7 +363,7 @@ impl ServiceCall {
         id: &ObjectId,
         mode: RetrievalMode,
     ) -> Result<(Option<Object>, Option<Provenance>), ServiceError> {
-        self.service.reads.get(self.from, self.cx, Tier::Group, id, mode).await
+        self.service.reads.get(self.from, self.cx, id, mode).await
     }
 
     /// Returns the group in which this node last found an object, as a hint for clients. `None` in a
@@ -424,7 +402,6 @@ impl ServiceCall {
     /// Lists at most `limit` objects of the node's group, including hidden ones.
     pub(super) async fn list_all(
         &self,
-        tier: Tier,
         prefix: &str,
         after: Option<&str>,
         limit: usize,
@@ -433,7 +410,7 @@ impl ServiceCall {
         self.service.await_group(self.cx).await?;
         let (prefix, after) = (prefix.to_owned(), after.map(str::to_owned));
         let query = ListingQuery { prefix, after, limit };
-        self.service.reads.list(self.from, self.cx, tier, query).await
+        self.service.reads.list(self.from, self.cx, query).await
     }
 
     /// Changes a group setting. Returns the settings with the change applied, which the local view

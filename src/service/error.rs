@@ -5,12 +5,11 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use thiserror::Error;
 
-use super::{ListingError, LossRefusal};
+use crate::{ListingError, LossRefusal};
 use nomad_actors::{home_path::HomePathError, messages::outbox::OutboxError};
 use nomad_core::{
     access::Denied,
-    group::view::View,
-    group::{ReplicationFactorError, clock_skew::ClockFault, control::ControlError},
+    group::{ReplicationFactorError, clock_skew::ClockFault, control::ControlError, view::View},
     home::group_message::HomeError,
     model::{
         GroupName,

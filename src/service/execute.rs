@@ -2,7 +2,7 @@
 
 use crate::{
     DurabilityGuarantee, DurabilityScope, ErrorKind, NodeService, Provenance, ServiceCall,
-    ServiceError, batch::ResponseBudget, shape_input::ShapeInput, writes::ChangeEnd,
+    ServiceError, response_budget::ResponseBudget, shape_input::ShapeInput, writes::ChangeEnd,
 };
 use nomad_core::{
     access::Verb,
@@ -17,7 +17,7 @@ use nomad_core::{
     },
     register::error::ReplicationError,
     world::Geometry,
-    write::{DeviceClock, MoveOutcome, Op, Plan, Write, WriteDefaults, WriteMode},
+    write::{DeviceClock, MoveOutcome, Op, OpMode, Plan, Write, WriteDefaults},
 };
 use nomad_runtime::RequestContext;
 
@@ -84,15 +84,13 @@ pub(crate) struct PreparedWrite {
 impl ServiceCall {
     /// Executes an operation in `mode`, or by default in the node's mode. The response gets the outcome's
     /// durability, provenance and number of replicas.
-    pub async fn execute(&mut self, id: &ObjectId, op: Op, mode: Option<WriteMode>) -> Outcome {
+    pub async fn execute(&mut self, id: &ObjectId, op: Op, mode: Option<OpMode>) -> Outcome {
         self.set_object(id);
         let outcome = match mode.map(|mode| mode.of_batch([&op].into_iter())) {
-            Some(WriteMode::Live) => {
-                match Box::pin(self.execute_live(vec![(id.clone(), op)])).await {
-                    Ok(mut outcomes) => outcomes.swap_remove(0),
-                    Err(error) => Outcome { is_live: true, ..self.local_outcome(Err(error)) },
-                }
-            }
+            Some(OpMode::Live) => match Box::pin(self.execute_live(vec![(id.clone(), op)])).await {
+                Ok(mut outcomes) => outcomes.swap_remove(0),
+                Err(error) => Outcome { is_live: true, ..self.local_outcome(Err(error)) },
+            },
             mode => {
                 let budget = ResponseBudget::new(self.service.limits.object_bytes_max);
                 self.run_op(self.cx, id, op, mode, &budget).await
@@ -119,7 +117,7 @@ impl ServiceCall {
         cx: RequestContext,
         id: &ObjectId,
         op: Op,
-        mode: Option<WriteMode>,
+        mode: Option<OpMode>,
         budget: &ResponseBudget,
     ) -> Outcome {
         let ended = match op {
@@ -139,14 +137,14 @@ impl ServiceCall {
         &self,
         id: &ObjectId,
         condition: Condition,
-        mode: Option<WriteMode>,
+        mode: Option<OpMode>,
         budget: &ResponseBudget,
     ) -> Result<Outcome, ServiceError> {
         self.check(Verb::Read, id)?;
         budget.check()?;
         let mode = mode.map(|mode| match mode {
-            WriteMode::Live | WriteMode::Fast => RetrievalMode::Fast,
-            WriteMode::Safe => RetrievalMode::Safe,
+            OpMode::Live | OpMode::Fast => RetrievalMode::Fast,
+            OpMode::Safe => RetrievalMode::Safe,
         });
         let ((mut object, _), scope) = self.fetch_current(id, mode).await?;
         condition.check(object.as_ref())?;
@@ -161,7 +159,7 @@ impl ServiceCall {
         &self,
         id: &ObjectId,
         write: &Write,
-        requested: Option<WriteMode>,
+        requested: Option<OpMode>,
     ) -> Result<Plan, ServiceError> {
         let defaults = WriteDefaults {
             mode: self.service.view.load().settings.storage_mode,
@@ -196,7 +194,7 @@ impl ServiceCall {
         &self,
         id: &ObjectId,
         write: Write,
-        requested: Option<WriteMode>,
+        requested: Option<OpMode>,
     ) -> Result<PreparedWrite, ServiceError> {
         // The group has the default mode.
         let joined = self.service.await_group(self.cx).await;
@@ -246,7 +244,7 @@ impl ServiceCall {
                 Err(error) => return failed(self.local_outcome(Err(error))),
             }
         }
-        let (service, is_safe) = (&self.service, plan.mode == WriteMode::Safe);
+        let (service, is_safe) = (&self.service, plan.mode == OpMode::Safe);
         let (mode, scope) = match is_safe {
             true => (StorageMode::Safe, DurabilityScope::Quorum),
             false => (StorageMode::Fast, DurabilityScope::Local),

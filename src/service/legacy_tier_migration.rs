@@ -15,13 +15,17 @@ use nomad_core::{
     model::{
         backoff,
         change::{Change, Condition, Content},
-        object::{Object, ObjectId, Tier},
+        object::{Object, ObjectId},
+        time::UnixMs,
     },
     read::listing::ListingQuery,
-    write::{Write, WriteMode},
+    write::{OpMode, Write},
 };
-use nomad_ports::object_store::StoreError;
-use nomad_runtime::{ActorContext, HandlerResult, Outcome, RequestContext, Worker, actor_message};
+use nomad_ports::{
+    ObjectStore,
+    object_store::{StoreError, Tier},
+};
+use nomad_runtime::{ActorContext, HandlerResult, Outcome, Worker, actor_message};
 
 /// The number of objects listed at a time.
 const PAGE_SIZE: usize = 256;
@@ -70,11 +74,12 @@ impl NodeService {
 
     /// Makes one pass over the legacy tier. Returns the number of objects to retry.
     async fn migrate_all(self: &Arc<Self>) -> Result<usize, ServiceError> {
-        let (from, mut after, mut left) = ("embedded".into(), None, 0);
+        let (mut after, mut left) = (None, 0);
         loop {
             let query = ListingQuery { prefix: String::new(), after, limit: PAGE_SIZE };
-            let page =
-                self.reads.list(&from, RequestContext::default(), Tier::Overlay, query).await?;
+            let page = self
+                .read_store(move |store, now| store.list_in(Tier::Overlay, &query, now))
+                .await?;
             for id in page.items.into_iter().map(|item| item.id) {
                 if let Err(error) = self.migrate_object(&id).await {
                     tracing::debug!(%id, %error, "cannot migrate an object of the legacy overlay tier; will retry");
@@ -84,6 +89,15 @@ impl NodeService {
             let Some(next) = page.next else { return Ok(left) };
             after = Some(next.to_string());
         }
+    }
+
+    async fn read_store<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&dyn ObjectStore, UnixMs) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let (store, now) = (Arc::clone(&self.reads.store), self.system.clock.wall());
+        let ended = nomad_ports::spawn_blocking(move || read(&*store, now)).await;
+        ended.map_err(|error| StoreError::Engine(error.to_string()))?
     }
 
     async fn migrate_object(self: &Arc<Self>, id: &ObjectId) -> Result<(), ServiceError> {
@@ -103,14 +117,14 @@ impl NodeService {
         id: &ObjectId,
     ) -> Result<(), ServiceError> {
         let (from, cx, tier) = (call.from, call.cx, Tier::Overlay);
-        let found = self.reads.get(from, cx, tier, id, RetrievalMode::Fast).await?.0;
+        let found = self.reads.store.get_in(tier, id, self.system.clock.wall())?;
         let Some(object) = found else { return Ok(()) };
         let Object { value, version, creation_time, expires_at, content_type, .. } = object.clone();
         let creation_time = Some(creation_time);
         let content = Content { value, creation_time, expires_at, content_type, spot: None };
         let create = Write::put(content, Condition::Absent).into();
         call.allow_long_sides();
-        let outcome = call.execute(id, create, Some(WriteMode::Fast)).await;
+        let outcome = call.execute(id, create, Some(OpMode::Fast)).await;
         if let Err(refusal) = outcome.written_or_refused()? {
             let existing = call.get(id, Some(RetrievalMode::Fast)).await?;
             let existing = existing.ok_or(refusal)?;

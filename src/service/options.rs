@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use nomad_core::{
     group::{RetrievalMode, StorageMode},
+    home::GroupName,
     model::{change::Condition, near::Near, position::Spot, time::Expiry},
 };
 
@@ -73,4 +74,15 @@ impl ReadOptions {
     pub fn parallel() -> Self {
         Self { mode: Some(RetrievalMode::Parallel), ..Self::default() }
     }
+}
+
+/// The objects that a listing covers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ListingScope {
+    /// Those whose home is the node's own group.
+    OwnGroup,
+    /// Those whose home is this group.
+    Group(GroupName),
+    /// Those of all groups. Each that exists throughout the listing appears exactly once.
+    Network,
 }

@@ -2,14 +2,17 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{HomePath, ReadPath, ServiceError};
+use test_group::{TestGroup, TestMember, advance, node, persist};
+use test_tree::object;
+
+use super::{GroupRequests, HomePath, LoadEstimator, ReadPath, ServiceError};
 use nomad_actors::{home_path::HomePathError, replica_writer::ReplicaRpcHandler};
 use nomad_core::{
     group::{RetrievalMode, view::Liveness},
     home::group_message::HomeError,
     model::{
         change::Written,
-        object::{Object, ObjectId, Tier, Version},
+        object::{Object, ObjectId, Version},
         time::UnixSecs,
     },
     read::{
@@ -23,8 +26,6 @@ use nomad_ports::{
     object_store::{OutboxChange, OutboxJob, StoreError, StoreJob},
     peer_transport::Service,
 };
-use test_group::{TestGroup, TestMember, advance, node, persist};
-use test_tree::object;
 
 // The two included files import these modules from their parent.
 use nomad_actors::{
@@ -78,7 +79,7 @@ async fn listed(
     loop {
         let query = ListingQuery { prefix: prefix.into(), after, limit };
         let cx = member.context(10_000);
-        let page = reads(member).list(&group.from, cx, Tier::Group, query).await?;
+        let page = reads(member).list(&group.from, cx, query).await?;
         assert!(page.items.len() <= limit, "{} on a page of {limit}", page.items.len());
         ids.extend(page.items.iter().map(|item| item.id.to_string()));
         match page.next {
@@ -130,7 +131,7 @@ async fn large_page_is_assembled_from_parts() {
     let query = ListingQuery { prefix: String::new(), after: None, limit: 2_100 };
     let member = group.member(2);
     let cx = member.context(10_000);
-    let page = reads(member).list(&group.from, cx, Tier::Group, query).await.unwrap();
+    let page = reads(member).list(&group.from, cx, query).await.unwrap();
     assert_eq!((page.items.len(), page.next), (2_100, Some(object("02099"))));
     assert_eq!(listed(&group, 3, "", 2_100).await.unwrap().len(), 2_300);
     group.stop().await;
@@ -161,7 +162,9 @@ async fn quorum_page(
     let member = group.member(1);
     let query = ListingQuery { prefix: String::new(), after: None, limit: 500 };
     let request = GroupReadRequest::Objects { query, until: until.map(object) };
-    let response = reads(member).serve(&group.from, member.context(10_000), request).await?;
+    let load = LoadEstimator::new(reads(member), Arc::default(), Arc::default());
+    let requests = GroupRequests { reads: reads(member), load, edge: Arc::default() };
+    let response = requests.execute(&group.from, member.context(10_000), request).await?;
     let GroupReadResponse::Quorum(page) = response else { panic!("{response:?}") };
     Ok((page.found.iter().map(|meta| meta.id.to_string()).collect(), page.unresolved, page.next))
 }
@@ -267,7 +270,7 @@ async fn read_fails_within_two_seconds_without_replicas() {
     }
     for mode in [RetrievalMode::Fast, RetrievalMode::Parallel] {
         let (cx, start) = (outsider.context(10_000), outsider.system.clock.monotonic());
-        let read = reads(outsider).get(&group.from, cx, Tier::Group, &object("a"), mode).await;
+        let read = reads(outsider).get(&group.from, cx, &object("a"), mode).await;
         assert_eq!(read.unwrap_err(), ReplicationError::NoReplica { asked: 3 }.into(), "{mode:?}");
         let took_us = outsider.system.clock.monotonic().since(start);
         assert!(took_us <= 2_000_000, "{mode:?}: {took_us}");
@@ -293,7 +296,7 @@ async fn corrupt_copy_is_read_from_another_replica() {
     member.store.corrupt(&object("a"));
     for mode in [RetrievalMode::Fast, RetrievalMode::Parallel] {
         let (cx, id) = (member.context(5_000), object("a"));
-        let read = reads(member).get(&group.from, cx, Tier::Group, &id, mode).await.unwrap();
+        let read = reads(member).get(&group.from, cx, &id, mode).await.unwrap();
         assert_eq!(read.0.map(|object| object.version), Some(version), "{mode:?}");
     }
     group.stop().await;
@@ -318,7 +321,7 @@ async fn non_replica_reads_its_own_writes() {
         );
         for mode in [RetrievalMode::Fast, RetrievalMode::Parallel] {
             let cx = outsider.context(5_000);
-            let read = reads.get(&group.from, cx, Tier::Group, &object("a"), mode).await.unwrap();
+            let read = reads.get(&group.from, cx, &object("a"), mode).await.unwrap();
             assert_eq!(read.0.map(|object| object.version), Some(version), "{mode:?}");
         }
     }
@@ -328,7 +331,7 @@ async fn non_replica_reads_its_own_writes() {
     reads.record_own_write(&object("a"), Written::Stored { version: lost, created: false }, None);
     let cx = outsider.context(5_000);
     let fast = RetrievalMode::Fast;
-    let read = reads.get(&group.from, cx, Tier::Group, &object("a"), fast).await.unwrap();
+    let read = reads.get(&group.from, cx, &object("a"), fast).await.unwrap();
     assert_eq!(read.0.map(|object| object.version), Some(other));
     group.stop().await;
 }
@@ -344,7 +347,7 @@ async fn fast_write_sees_version_previously_read() {
         let (reads, cx, id) = (reads(member), member.context(5_000), object(name));
         let seen = async || reads.read_for_write(&group.from, cx, &id, false).await.unwrap();
         assert_eq!(seen().await, Value::Absent, "no other replica is queried");
-        reads.get(&group.from, cx, Tier::Group, &id, mode).await.unwrap();
+        reads.get(&group.from, cx, &id, mode).await.unwrap();
         assert_eq!(seen().await.version(), Some(version), "{mode:?}");
     }
     group.stop().await;

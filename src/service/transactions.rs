@@ -21,7 +21,7 @@ use nomad_core::{
         Committed, OPERATIONS_MAX, Operation, OperationOutput, RefusalCause, StepError,
         TRANSACTION_BYTES_MAX, TransactionError, TransactionFailure,
     },
-    write::{Op, Requirements, Write, WriteMode},
+    write::{Op, OpMode, Requirements, Write},
 };
 
 impl ServiceCall {
@@ -88,7 +88,7 @@ impl ServiceCall {
                 if written.version().is_none() {
                     self.on_deleted(&id);
                 }
-                service.reads.commits.record(id, *written, now);
+                service.reads.session.lock_for_commit(now).on_committed(id, *written, now);
             }
             // The transaction has committed, so a bound that cannot be read hides the position.
             if let OperationOutput::Read(object) = output
@@ -129,7 +129,7 @@ impl ServiceCall {
                 });
             }
             Op::Write(write) if write.is_move() => Box::pin(self.check_move(id, write)).await?,
-            Op::Write(write) => self.prepare(id, write, Some(WriteMode::Safe)).await?.change,
+            Op::Write(write) => self.prepare(id, write, Some(OpMode::Safe)).await?.change,
         };
         *sent_bytes += change.value_bytes() as u64;
         match *sent_bytes {
@@ -155,7 +155,7 @@ impl ServiceCall {
         if write.creates() {
             self.authorize(|access| access.check_upsert(id))?;
         }
-        let change = self.prepare(id, write, Some(WriteMode::Safe)).await?.change;
+        let change = self.prepare(id, write, Some(OpMode::Safe)).await?.change;
         if !change.fits_transaction() {
             return Err(TransactionError::Move.into());
         }

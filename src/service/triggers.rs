@@ -1,22 +1,9 @@
-//! Triggers: creates their actors, and serves the requests about their rules and events.
+//! The requests about triggers and their events.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, future::join_all, stream};
-
-use crate::{ServiceCall, ServiceError, Storage, WorldMap, realtime::FenceWatches};
-use nomad_actors::{
-    handles::peer_client::{PeerClient, RemotePeers},
-    replicated_set::SetActor,
-    triggers::{TriggerPeers, TriggerStatusCell, TriggersActor, TriggersArgs, Webhooks},
-};
+use nomad_actors::triggers::TriggerPeers;
 use nomad_core::{
     access::IdSet,
     home::group_message::ObjectOp,
@@ -27,13 +14,13 @@ use nomad_core::{
     },
     register::{RegisterOutcome, error::ReplicationError},
     trigger::{
-        EventId, PAGE_EVENTS_MAX, Rule, SECRET_OVERLAP_DEFAULT_MS, SubjectEvent, TriggerError,
-        TriggerReport, TriggerRequest, TriggerResponse, TriggerSpec, TriggerStep, Webhook,
+        EventId, PAGE_EVENTS_MAX, Rule, RuleSpec, SECRET_OVERLAP_DEFAULT_MS, SubjectEvent,
+        TriggerError, TriggerReport, TriggerRequest, TriggerResponse, TriggerStep, Webhook,
         check_name,
     },
 };
-use nomad_ports::peer_transport::Service;
-use nomad_runtime::{Address, supervisor::ChildSpec, worker_at};
+
+use crate::{ServiceCall, ServiceError};
 
 const WAIT_MS_MAX: u64 = 60_000;
 const LEASE_MS_MAX: u64 = 600_000;
@@ -42,15 +29,6 @@ const LOAD_WAIT_US: u64 = 3_000_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The number of subjects whose events one request acknowledges concurrently.
 const ACKNOWLEDGEMENTS_MAX: usize = 128;
-
-/// The handles to the `triggers` actor. Cheap to clone.
-#[derive(Clone)]
-pub struct Triggers {
-    pub peers: TriggerPeers,
-    pub status_cell: Arc<TriggerStatusCell>,
-    webhooks: Arc<dyn Webhooks>,
-    is_stopping: Arc<AtomicBool>,
-}
 
 /// A trigger with its state in the whole network.
 #[derive(Debug, Clone)]
@@ -106,67 +84,6 @@ impl From<TriggerResponse> for EventPage {
     }
 }
 
-impl Triggers {
-    /// Creates the actors. Returns their handles, and their specs for `supervisor`.
-    pub fn new(
-        supervisor: &str,
-        storage: &Storage,
-        map: &Arc<WorldMap>,
-        webhooks: Arc<dyn Webhooks>,
-    ) -> (Self, [ChildSpec; 3]) {
-        let Storage { reads, writes, .. } = storage;
-        let remote = writes.homes.remote().map(|it| RemotePeers {
-            groups: it.groups.with_service(Service::RemoteTriggers),
-            network: it.network.clone(),
-        });
-        let client = PeerClient {
-            system: reads.system.clone(),
-            view: Arc::clone(&reads.view),
-            transport: Arc::clone(&reads.transport),
-            remote,
-        };
-        let peers = TriggerPeers {
-            client,
-            actor: storage.triggers.clone(),
-            rules: Address::new(&reads.system, "trigger_rules", supervisor),
-            catalog: writes.catalog.clone(),
-            store: Arc::clone(&reads.store),
-            changes: Default::default(),
-            changing: Arc::default(),
-        };
-        let rules_spec =
-            worker_at::<SetActor<TriggerPeers>>(&reads.system, &peers.rules, peers.clone());
-        let (paths, watcher_spec) = FenceWatches::new(supervisor, storage, map);
-        let handles =
-            Self { peers, status_cell: Arc::default(), webhooks, is_stopping: Arc::default() };
-        let args = TriggersArgs {
-            peers: handles.peers.clone(),
-            router: storage.router.clone(),
-            homes: writes.homes.clone(),
-            paths: Arc::new(paths),
-            webhooks: Arc::clone(&handles.webhooks),
-            status_cell: Arc::clone(&handles.status_cell),
-        };
-        (
-            handles,
-            [
-                rules_spec,
-                watcher_spec,
-                worker_at::<TriggersActor>(&reads.system, &storage.triggers, args),
-            ],
-        )
-    }
-
-    /// Ends the requests that wait for events, because the node is stopping.
-    pub(crate) fn stop_waiting(&self) {
-        self.is_stopping.store(true, Relaxed);
-    }
-
-    pub fn is_stopping(&self) -> bool {
-        self.is_stopping.load(Relaxed)
-    }
-}
-
 fn check_at_most(field: &'static str, value: u64, max: u64) -> Result<(), TriggerError> {
     (value <= max)
         .then_some(())
@@ -183,6 +100,12 @@ fn check_count(ids: &[EventId]) -> Result<(), TriggerError> {
 /// A request about triggers and their events.
 pub struct TriggerCall<'a> {
     pub(crate) call: &'a ServiceCall,
+}
+
+impl ServiceCall {
+    pub fn triggers(&self) -> TriggerCall<'_> {
+        TriggerCall { call: self }
+    }
 }
 
 impl<'a> TriggerCall<'a> {
@@ -255,7 +178,7 @@ impl<'a> TriggerCall<'a> {
     pub async fn put(
         &self,
         name: &str,
-        mut spec: TriggerSpec,
+        mut spec: RuleSpec,
         omitted: nomad_core::trigger::OmittedOptions,
         secret: SecretChange,
     ) -> Result<(TriggerInfo, bool), ServiceError> {
@@ -267,8 +190,8 @@ impl<'a> TriggerCall<'a> {
             checked.map_err(|reason| TriggerError::invalid("webhook", reason))?;
         }
         self.call.service.await_group(self.call.cx).await?;
-        if let Some(option) = spec.tagged_option() {
-            self.call.require(Feature::TaggedOptions, option).await?;
+        for (option, feature) in spec.new_options() {
+            self.call.require(feature, option).await?;
         }
         let may_overlap = secret.overlap_ms > 0;
         let until =

@@ -6,6 +6,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::runtime::Handle;
 
 use super::{HomePath, ReadPath, RemoteGroups, WritePath, idempotency::IdempotencyCache};
+use crate::group_requests::{GroupRequests, load::LoadEstimator};
 use nomad_actors::{
     conflicts::{ConflictCounts, ConflictResolver},
     expiry::{ExpiryActor, ExpiryArgs},
@@ -33,6 +34,7 @@ use nomad_actors::{
     replica_reader::{ListingRpcHandler, ReplicaReader},
     replica_writer::{ReplicaRpcHandler, ReplicaWriter, ReplicaWriterArgs, RoundStats},
     rpc::member_filter::MemberFilter,
+    settler::CensusCell,
     transactions::{TransactionsActor, TransactionsArgs},
     triggers::load_catalog,
     write_order::{EarlierWrites, SharedOrder},
@@ -83,6 +85,9 @@ pub struct Storage {
     pub writer: Address<LocalStoreMsg>,
     pub reads: ReadPath,
     pub writes: WritePath,
+    pub group: GroupRequests,
+    /// The settler's census of the group's objects.
+    pub census: Arc<CensusCell>,
     pub ledger: Address<LedgerMsg>,
     pub sweeper: Address<RepairSweeperMsg>,
     /// Receives all changes, for the publisher and the watchers.
@@ -255,10 +260,7 @@ impl Storage {
             Arc::clone(view),
             local.clone(),
         );
-        let summary = Arc::clone(&listing.summary);
-        let compaction = Arc::clone(&listing.compaction);
-        let inspection = Arc::clone(&listing.inspection);
-        let report_problems = Arc::clone(&listing.report_problems);
+        let edge = Arc::clone(&listing.edge);
         let handlers = [
             (Service::Replica, member_filter.wrap(Service::Replica, replicas)),
             (Service::Listing, member_filter.wrap(Service::Listing, listing)),
@@ -270,12 +272,11 @@ impl Storage {
         children.extend(shard_specs);
         children.extend([transactions_spec, outbox_spec, reader_spec, ledger_spec, sweeper_spec]);
         let of_group = (Arc::clone(view), Arc::clone(transport), homes.clone());
-        let mut reads = ReadPath::new(system.clone(), reader, local, of_group);
-        reads.ledger = Arc::clone(&stats.ledger);
-        reads.summary = summary;
-        reads.compaction = compaction;
-        reads.inspection = inspection;
-        reads.report_problems = report_problems;
+        let reads = ReadPath::new(system.clone(), reader, local, of_group);
+        let census = Arc::<CensusCell>::default();
+        let load =
+            LoadEstimator::new(reads.clone(), Arc::clone(&census), Arc::clone(&stats.ledger));
+        let group = GroupRequests { reads: reads.clone(), load, edge };
         let writes = WritePath {
             publisher: args.publisher.clone(),
             store: Arc::clone(store),
@@ -299,6 +300,8 @@ impl Storage {
             writer,
             reads,
             writes,
+            group,
+            census,
             ledger,
             sweeper,
             feed,

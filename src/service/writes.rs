@@ -3,12 +3,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::time::timeout;
-
-use super::{
-    ErrorKind, HomePath, Provenance, ReadPath, ServiceError, Source,
-    idempotency::{IdempotencyCache, IdempotencyState},
-};
 use nomad_actors::{
     conflicts::ConflictResolver,
     group_view::GroupView,
@@ -21,21 +15,28 @@ use nomad_core::{
     history_jobs::{Subject, Update},
     home::group_message::ObjectOp,
     model::{
-        change::{Applied, Change, Condition, WriteRefusal, Written},
+        change::{Applied, Change, WriteRefusal},
         hlc,
         object::ObjectId,
         position::is_from_clock,
     },
     order::Dependency,
     outbox::{FastWrite, OutboxRefusal},
-    register::{
-        RegisterOutcome, Value,
-        error::{self, ReplicationError},
+    register::{RegisterOutcome, Value, error, error::ReplicationError},
+    session::{Found, Freshness},
+    write::{
+        Confirmation, Fallback, FastCircumstances, FastEnd, LookupFailure, OpMode, Plan,
+        ValueLookup,
     },
-    write::{Fallback, FastCircumstances, FastEnd, Plan, WriteMode},
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
 use nomad_runtime::RequestContext;
+use tokio::time::timeout;
+
+use super::{
+    ErrorKind, HomePath, Provenance, ReadPath, ServiceError, Source,
+    idempotency::{IdempotencyCache, IdempotencyState},
+};
 
 /// The time that a fast write which may create its object waits for other groups.
 const REMOTE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -81,11 +82,11 @@ impl WritePath {
         let is_standalone = circumstances.is_sole_member;
         // The rare ones are boxed, because their futures take kilobytes, which every enclosing future would copy.
         let end = match mode {
-            WriteMode::Safe if is_promoted && !is_standalone => {
+            OpMode::Safe if is_promoted && !is_standalone => {
                 Box::pin(self.fall_back(from, cx, id, change.clone(), Fallback::Promoted)).await?
             }
-            WriteMode::Safe => self.write_safe(from, cx, id, change.clone(), None).await?,
-            WriteMode::Fast | WriteMode::Live => {
+            OpMode::Safe => self.write_safe(from, cx, id, change.clone(), None).await?,
+            OpMode::Fast | OpMode::Live => {
                 Box::pin(self.write_fast(from, cx, id, change.clone(), circumstances)).await?
             }
         };
@@ -101,15 +102,11 @@ impl WritePath {
                 let last = last.filter(is_clock).or(applied.value.and_then(|it| it.version()));
                 last.inspect(|it| self.earlier.order.observe(*it));
                 if let Some(written) = applied.value.filter(|_| !is_standalone) {
-                    let now = self.reads.system.clock.monotonic();
-                    self.reads.own_writes.record(id.clone(), written, now);
-                    // Another member may create the object again, in its outbox.
-                    if written == Written::Removed {
-                        let present = hlc::last_version_at(self.reads.system.clock.wall());
-                        self.reads
-                            .own_writes
-                            .bound_delete(id, self.store.latest_version().max(present));
-                    }
+                    let clock = &self.reads.system.clock;
+                    let latest =
+                        || self.store.latest_version().max(hlc::last_version_at(clock.wall()));
+                    let now = clock.monotonic();
+                    self.reads.session.lock_for_write(now).on_written(id, written, now, latest);
                 }
             }
             // A single node's reads already show a salvaged object, which its register lacks until the
@@ -252,9 +249,8 @@ impl WritePath {
             may_pass = !is_flushed && change.passes_after(&newest().await);
             end = Box::pin(run()).await?;
         }
-        // The replicas that lag lack this write, too.
         if let Ok(Applied { value: Some(written), .. }) = &end.result {
-            self.reads.commits.supersede(id, *written);
+            self.reads.session.lock().on_chosen(id, *written);
         }
         let is_here = end.provenance.as_ref().is_none_or(|it| it.source != Source::Home);
         let last = end.result.as_ref().ok().and_then(|applied| applied.results.last()?.version());
@@ -300,9 +296,7 @@ impl WritePath {
         Ok(Ok(result))
     }
 
-    /// Returns whether a fast write would be evaluated against the value from before this node's transaction, or depends on
-    /// the value from before another of its writes. A quorum has to confirm the latter, because fast writes continue
-    /// without one.
+    /// Returns whether a fast write would be evaluated against the value from before another write of this node.
     pub(crate) async fn is_stale(
         &self,
         from: &Arc<str>,
@@ -311,13 +305,17 @@ impl WritePath {
         change: &Change,
         current: &Value,
     ) -> bool {
-        let (version, is_live) = (current.version(), current.object().is_some());
+        let found = Found { version: current.version(), is_live: current.object().is_some() };
         let now = self.reads.system.clock.monotonic();
-        self.reads.commits.is_missed_by(id, version, is_live, now)
-            // After a delete, a put's response must say that it creates.
-            || (change.depends_on(current) || is_live && self.reads.own_writes.is_deleted(id, now))
-                && self.reads.own_writes.is_missed_by(id, version, is_live, now)
-                && Box::pin(self.reads.read_own_write(from, cx, id, version)).await.is_some()
+        let is_needed = change.depends_on(current);
+        match self.reads.session.ask_about_writes(now, |it| it.freshness(id, found, is_needed, now))
+        {
+            Freshness::Current => false,
+            Freshness::Suspect => {
+                Box::pin(self.reads.read_own_write(from, cx, id, found.version)).await.is_some()
+            }
+            Freshness::Stale => true,
+        }
     }
 
     /// Returns the current value, against which a fast write or a live move is evaluated.
@@ -328,14 +326,6 @@ impl WritePath {
         id: &ObjectId,
         change: &Change,
     ) -> Result<Value, ServiceError> {
-        let must_confirm = match change {
-            Change::Write { condition: Condition::Any, .. } => false,
-            // An up-to-date replica knows by itself whether an object exists.
-            Change::Write { condition: Condition::Absent, .. } => {
-                !self.reads.repair.read().is_current
-            }
-            _ => true,
-        };
         // Repeated live moves of an object skip the lookup.
         if change.is_move()
             && let Some(object) = self.homes.location_cache.recent(id)
@@ -343,35 +333,29 @@ impl WritePath {
         {
             return Ok(Value::Live(object));
         }
-        let requires_existing = change.is_move() || change.check(None).is_err();
         let may_be_remote = self.view.load().is_federated() && !id.is_hidden();
-        let read = self.reads.read_for_write(from, cx, id, must_confirm);
-        let current = match may_be_remote && !requires_existing {
+        let lookup =
+            ValueLookup::new(change, may_be_remote, || self.reads.repair.read().is_current);
+        let read = self.reads.read_for_write(from, cx, id, lookup.needs_value);
+        let current = match lookup.is_time_limited() {
             true => timeout(REMOTE_LOOKUP_TIMEOUT, read).await.unwrap_or(Ok(Value::Absent)),
             false => read.await,
         };
-        match current {
-            // Fast writes stay available when no replica is reachable: a write that may create the
-            // object is accepted as its newest version. One that requires an existing object cannot
-            // be decided.
-            Err(
-                ServiceError::NotDone(ReplicationError::NoReplica { .. }) | ServiceError::Home(_),
-            ) if !requires_existing => Ok(Value::Absent),
-            // The home, or the group of the object's directory slot, has no quorum.
-            Err(error @ ServiceError::NotDone(_))
-                if may_be_remote && !requires_existing && error.kind() != ErrorKind::Defect =>
-            {
-                Ok(Value::Absent)
+        let current = match current {
+            Err(error) if lookup_failure(&error).is_some_and(|it| lookup.is_absent_after(it)) => {
+                return Ok(Value::Absent);
             }
-            // A replica that has been away may lack the object that forbids a create.
-            Ok(Value::Absent) if must_confirm && !requires_existing && !may_be_remote => {
+            current => current?,
+        };
+        match lookup.confirmation(change, &current) {
+            None => Ok(current),
+            Some(Confirmation::Existence) => {
                 let exists = |value: &Value| value.object().is_some();
-                Ok(Box::pin(self.reads.read_members(cx, id, Value::Absent, exists)).await)
+                Ok(Box::pin(self.reads.read_members(cx, id, current, exists)).await)
             }
-            Ok(current) if change.needs_confirmation(&current) => {
+            Some(Confirmation::Refusal) => {
                 Box::pin(self.confirm(from, cx, id, change, current)).await
             }
-            current => current,
         }
     }
 
@@ -431,5 +415,17 @@ impl WritePath {
             Err(_) if current != Value::Absent => Ok(current),
             Err(error) => Err(error.into()),
         }
+    }
+}
+
+fn lookup_failure(error: &ServiceError) -> Option<LookupFailure> {
+    match error {
+        ServiceError::NotDone(ReplicationError::NoReplica { .. }) | ServiceError::Home(_) => {
+            Some(LookupFailure::Unreachable)
+        }
+        ServiceError::NotDone(_) if error.kind() != ErrorKind::Defect => {
+            Some(LookupFailure::NoQuorum)
+        }
+        _ => None,
     }
 }

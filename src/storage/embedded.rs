@@ -10,14 +10,14 @@ use tokio::sync::oneshot;
 use super::{FjallStore, StoreOpenError, StoreOptions};
 use nomad_core::model::{
     change::{Change, Condition, Content, ContentError, WriteRefusal, Written},
-    object::{Object, ObjectId, ObjectIdError, Tier, Version},
+    object::{Object, ObjectId, ObjectIdError, Version},
     time::{Expiry, UnixSecs},
 };
 use nomad_ports::{
     ObjectStore as _,
     object_store::{
         Completion, ListingPage, ListingQuery, Receipt, StoreError, StoreHealth, StoreJob,
-        StoreStats, SweepResult, WriteJob, WriteResult,
+        StoreStats, SweepResult, Tier, WriteJob, WriteResult,
     },
 };
 
@@ -141,7 +141,7 @@ impl Store {
     /// If the id is invalid or the engine cannot read.
     pub fn get(&self, id: &str) -> Result<Option<Object>, StoreWriteError> {
         let now = self.inner.options().clock.wall();
-        Ok(self.inner.get(Tier::Group, &ObjectId::parse(id)?, now)?)
+        Ok(self.inner.get(&ObjectId::parse(id)?, now)?)
     }
 
     /// Returns up to `limit` objects whose ids start with `prefix`, sorted by id, starting after
@@ -157,7 +157,7 @@ impl Store {
     ) -> Result<ListingPage, StoreError> {
         let now = self.inner.options().clock.wall();
         let after = after.map(str::to_owned);
-        self.inner.list(Tier::Group, &ListingQuery { prefix: prefix.to_owned(), after, limit }, now)
+        self.inner.list(&ListingQuery { prefix: prefix.to_owned(), after, limit }, now)
     }
 
     /// Removes up to `limit` expired objects from the disk. They are already invisible; this only

@@ -15,31 +15,35 @@ use std::{
 use parking_lot::{Mutex, RwLock};
 use tracing::error;
 
-use super::{
-    NodeStore, StoreOpenError, StoreOptions,
-    batch::QueuedJob,
-    boots,
-    cache::RegisterCache,
-    compaction::RequestedCompactions,
-    corruption::CorruptionTracker,
-    departures::Departures,
-    dir_check::DirIdentity,
-    engine::Engine,
-    indexer::Indexer,
-    listing, location_records,
-    locks::{LockIndex, LockKind},
-    reader::{self, StoreMetadata},
-    recovery,
-    search::{Searched, Searcher},
-    search_cache::SearchCache,
-    segment_index,
-    shapes::Shapes,
-    shared_writer::{InlineCommit, SharedWriter},
-    spatial_index::SpatialIndex,
-    table::RecordSnapshot,
-    table_check::TableDamage,
-    warming::FilteredPrefixes,
-    writer::{Writer, value_bytes},
+use super::{NodeStore, StoreOpenError, StoreOptions, engine::Engine, table::RecordSnapshot};
+use crate::{
+    engine::{
+        compaction::RequestedCompactions, dir_check::DirIdentity, recovery,
+        table_check::TableDamage,
+    },
+    format::{boots, location_records},
+    index::{
+        departures::Departures,
+        locks::{LockIndex, LockKind},
+        segment_index,
+        shapes::Shapes,
+        spatial_index::SpatialIndex,
+    },
+    read::{
+        cache::RegisterCache,
+        corruption::CorruptionTracker,
+        listing, reader,
+        reader::StoreMetadata,
+        search::{Searched, Searcher},
+        search_cache::SearchCache,
+        warming::FilteredPrefixes,
+    },
+    write::{
+        batch::QueuedJob,
+        indexer::Indexer,
+        shared_writer::{InlineCommit, SharedWriter},
+        writer::{Writer, value_bytes},
+    },
 };
 use nomad_core::{
     boot::BootRecord,
@@ -47,7 +51,7 @@ use nomad_core::{
     home::{holder::LocationRecord, publisher::PublishCheckpoint},
     model::{
         hlc::HybridClock,
-        object::{Object, ObjectId, Tier, Version},
+        object::{Object, ObjectId, Version},
         time::{MonotonicUs, UnixMs, UnixSecs},
     },
     read::compaction::CompactionProgress,
@@ -60,7 +64,7 @@ use nomad_ports::{
     holders::LocationUsage,
     object_store::{
         BootChangeSource, Expired, ListingPage, ListingQuery, LiveIndex, RegisterHead, StoreError,
-        StoreHealth, StoreJob, StoreStats,
+        StoreHealth, StoreJob, StoreStats, Tier,
     },
 };
 
@@ -279,7 +283,7 @@ impl ObjectStore for FjallStore {
         }
     }
 
-    fn get(&self, tier: Tier, id: &ObjectId, now: UnixMs) -> Result<Option<Object>, StoreError> {
+    fn get_in(&self, tier: Tier, id: &ObjectId, now: UnixMs) -> Result<Option<Object>, StoreError> {
         let now = self.shared.latest_ms(now);
         let object = self.shared.with_engine(|engine| {
             match (tier == Tier::Group).then(|| self.shared.intact_register(engine, id)).flatten() {
@@ -291,7 +295,7 @@ impl ObjectStore for FjallStore {
         Ok(object.filter(|object| !object.is_expired(now)))
     }
 
-    fn list(
+    fn list_in(
         &self,
         tier: Tier,
         query: &ListingQuery,
@@ -411,7 +415,7 @@ impl ObjectStore for FjallStore {
         prefix: &str,
         after: Option<&str>,
     ) -> Result<Vec<(String, bytes::Bytes)>, StoreError> {
-        self.shared.with_engine(|engine| crate::local_records::page(engine, prefix, after))
+        self.shared.with_engine(|engine| crate::format::local_records::page(engine, prefix, after))
     }
 
     fn outbox(

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    boots,
-    format::{self, FORMAT},
-    location_records,
-    records::{self, RegisterRecord, SalvagedParts},
+    format,
+    format::{
+        FORMAT, boots, location_records, records,
+        records::{RegisterRecord, SalvagedParts},
+    },
     table::Map,
 };
 use nomad_core::{
@@ -14,13 +15,16 @@ use nomad_core::{
     home::{holder::LocationRecord, publisher::PublishCheckpoint, refresh::RefreshRecord},
     model::{
         node_id::NodeId,
-        object::{Object, ObjectId, Tier, Version},
+        object::{Object, ObjectId, Version},
         time::{Expiry, UnixMs, UnixSecs},
     },
     register::{Ballot, CarriedState, GroupVersionVector, Lineage, Register, ShardState, Value},
 };
 use nomad_doubles::golden::{all_versions, check_bytes, check_type, samples};
-use nomad_ports::{holders::LocationUsage, object_store::BootChangeSource};
+use nomad_ports::{
+    holders::LocationUsage,
+    object_store::{BootChangeSource, Tier},
+};
 
 fn id() -> ObjectId {
     ObjectId::parse("object").unwrap()
@@ -62,7 +66,7 @@ fn keys_match() {
         records::expiring_key(at, &id),
         boots::key(NodeId::from_key([7; 32])),
         location_records::location_key(&id),
-        crate::locks::LockKind::Intent.key(&id),
+        crate::index::locks::LockKind::Intent.key(&id),
         records::outbox_key(&id.of_copy()),
     ];
     check_bytes("store-keys", FORMAT, keys);
@@ -112,7 +116,7 @@ fn inline_objects_match_and_decode() {
     });
     for record in all_versions("store-register-inline") {
         let table = Map::from([(records::register_key(&id()).to_vec(), record.into())]);
-        let register = crate::reader::register(&table, &id(), false).unwrap().unwrap();
+        let register = crate::read::reader::register(&table, &id(), false).unwrap().unwrap();
         assert!(register.value.object().is_some_and(Object::is_intact));
     }
 }
@@ -211,8 +215,8 @@ fn clock_matches_and_decodes() {
 #[test]
 fn commit_record_matches_and_supersedes_older_records() {
     use crate::{
-        commit_record::{KEY_COMMIT, encode},
-        recovery::load_state,
+        engine::recovery::load_state,
+        format::commit_record::{KEY_COMMIT, encode},
         table::Map,
     };
     let clock = (Version { time: 1, node: 2 }, UnixMs(3));

@@ -9,50 +9,21 @@
 //! rarely written keyspace pins old journals on disk, and with one keyspace a batch over objects
 //! and the expiry index is one seqno range.
 //!
-//! Writes (`batch`) and reads (`reader`) are implemented over a table of records. Both fjall and a
+//! Writes (`write`) and reads (`read`) are implemented over a table of records. Both fjall and a
 //! map are such tables, so the test store differs from the real one only in durability.
 
-mod batch;
-mod boots;
-mod cache;
-mod commit_record;
-mod compaction;
-mod corruption;
-mod departures;
-mod dir_check;
-mod dir_files;
-mod disk_space;
 #[deny(missing_docs, reason = "part of the library API")]
 mod embedded;
 mod engine;
+mod files;
 mod fjall_store;
 mod format;
-mod indexer;
-mod journal_check;
-mod levels;
-mod listing;
-mod local_records;
-mod location_records;
-mod locked_file;
-mod locks;
+mod index;
 mod memory;
-mod memory_disk;
 mod node_store;
-mod reader;
-mod records;
-mod recovery;
-mod search;
-mod search_cache;
-mod segment_index;
-mod sequence;
-mod shapes;
-mod shared_writer;
-mod spatial_index;
+mod read;
 mod table;
-mod table_check;
-mod unindexed;
-mod warming;
-mod writer;
+mod write;
 
 use std::{
     fmt, io,
@@ -61,17 +32,17 @@ use std::{
     time::Duration,
 };
 
-pub use compaction::SPACE_OVERHEAD_BYTES;
-pub use dir_files::DirFiles;
 pub use embedded::{Store, StoreWriteError};
-pub use engine::Engine;
+pub use engine::{
+    Engine,
+    compaction::SPACE_OVERHEAD_BYTES,
+    recovery::{EngineOptions, keyspace_options, open_engine, open_tables_max, renew},
+    sequence::{BatchNumber, Sequence},
+};
+pub use files::{dir_files::DirFiles, locked_file::LockedFile, memory_disk::MemoryDisk};
 pub use fjall_store::FjallStore;
-pub use locked_file::LockedFile;
 pub use memory::MemoryStore;
-pub use memory_disk::MemoryDisk;
 pub use node_store::NodeStore;
-pub use recovery::{EngineOptions, keyspace_options, open_engine, open_tables_max, renew};
-pub use sequence::{BatchNumber, Sequence};
 use thiserror::Error;
 
 use nomad_core::model::durability::Durability;

@@ -9,23 +9,31 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::{
     MemoryDisk, NodeStore, Sequence, StoreOptions,
-    batch::{BatchBuilder, QueuedJob, StagedBatch},
-    boots,
-    corruption::CorruptionTracker,
-    departures::Departures,
     format::{KEY_CLOCK, encode_clock, object_key},
-    listing, location_records,
-    locks::{LockIndex, LockKind},
-    memory_disk,
-    reader::{self, StoreMetadata},
-    records::{inline_object, register_key},
-    recovery,
-    search::{Searched, Searcher},
-    search_cache::SearchCache,
-    segment_index,
-    shapes::Shapes,
-    spatial_index::SpatialIndex,
     table::Map,
+};
+use crate::{
+    engine::recovery,
+    files::memory_disk,
+    format::{
+        boots, location_records,
+        records::{inline_object, register_key},
+    },
+    index::{
+        departures::Departures,
+        locks::{LockIndex, LockKind},
+        segment_index,
+        shapes::Shapes,
+        spatial_index::SpatialIndex,
+    },
+    read::{
+        corruption::CorruptionTracker,
+        listing, reader,
+        reader::StoreMetadata,
+        search::{Searched, Searcher},
+        search_cache::SearchCache,
+    },
+    write::batch::{BatchBuilder, QueuedJob, StagedBatch},
 };
 use nomad_core::{
     boot::BootRecord,
@@ -33,7 +41,7 @@ use nomad_core::{
     home::{holder::LocationRecord, publisher::PublishCheckpoint},
     model::{
         hlc::HybridClock,
-        object::{Object, ObjectId, Tier, Version},
+        object::{Object, ObjectId, Version},
         time::{UnixMs, UnixSecs},
     },
     read::compaction::CompactionProgress,
@@ -46,7 +54,7 @@ use nomad_ports::{
     holders::LocationUsage,
     object_store::{
         BootChangeSource, Expired, ListingPage, ListingQuery, LiveIndex, RegisterHead, StoreError,
-        StoreHealth, StoreJob, StoreStats,
+        StoreHealth, StoreJob, StoreStats, Tier,
     },
     spawn_blocking,
 };
@@ -279,14 +287,14 @@ impl ObjectStore for MemoryStore {
         }
     }
 
-    fn get(&self, tier: Tier, id: &ObjectId, now: UnixMs) -> Result<Option<Object>, StoreError> {
+    fn get_in(&self, tier: Tier, id: &ObjectId, now: UnixMs) -> Result<Option<Object>, StoreError> {
         let mut state = self.state();
         let now = state.latest(now);
         let object = self.corrupt.object(&state.records, tier, id)?;
         Ok(object.filter(|object| !object.is_expired(now)))
     }
 
-    fn list(
+    fn list_in(
         &self,
         tier: Tier,
         query: &ListingQuery,
@@ -379,7 +387,7 @@ impl ObjectStore for MemoryStore {
         prefix: &str,
         after: Option<&str>,
     ) -> Result<Vec<(String, bytes::Bytes)>, StoreError> {
-        crate::local_records::page(&self.state().records, prefix, after)
+        crate::format::local_records::page(&self.state().records, prefix, after)
     }
 
     fn outbox(

@@ -3,12 +3,12 @@
 use crate::stores::*;
 use nomad_core::{
     model::{
-        object::{ObjectId, Tier, Version},
+        object::{ObjectId, Version},
         time::UnixMs,
     },
     register::{GroupVersionVector, Tombstone, Value},
 };
-use nomad_ports::object_store::{OutboxChange, StoreError};
+use nomad_ports::object_store::{OutboxChange, StoreError, Tier};
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use std::collections::BTreeMap;
 
@@ -99,7 +99,7 @@ fn watermark_only_change_is_persisted() {
         assert!(test_store.store.latest_version().time >= watermark.time, "{}", test_store.name);
         let overlay = id("a");
         test_store.write(Tier::Overlay, &overlay, content("x", None)).unwrap().unwrap();
-        let written = test_store.store.get(Tier::Overlay, &overlay, START).unwrap().unwrap();
+        let written = test_store.store.get_in(Tier::Overlay, &overlay, START).unwrap().unwrap();
         assert!(written.version > watermark);
         // An entry's version is persisted too.
         test_store.outbox(put(&overlay, 1 << 40)).unwrap();

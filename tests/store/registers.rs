@@ -11,7 +11,7 @@ use nomad_core::{
     home::HomeEpoch,
     model::{
         change::{Change, Condition},
-        object::{Object, ObjectId, Tier, Version},
+        object::{Object, ObjectId, Version},
         time::{Expiry, UnixMs, UnixSecs},
     },
     register::{Ballot, Register, SHARDS, ShardState, Value, shard_of},
@@ -19,7 +19,7 @@ use nomad_core::{
 };
 use nomad_ports::{
     Clock as _, SystemClock,
-    object_store::{Expired, ListingQuery, RegisterHead, StoreError, StoreJob},
+    object_store::{Expired, ListingQuery, RegisterHead, StoreError, StoreJob, Tier},
 };
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
 
@@ -297,7 +297,7 @@ fn wipe_clears_one_shard_then_applies_writes() {
         assert_eq!(test_store.store.register(&mine[1]).unwrap(), Some(live(&mine[1], 40, later)));
         assert!(mine.iter().filter(|id| **id != mine[1]).all(|id| test_store.get(id).is_none()));
         assert_eq!(test_store.heads(4, 100), before);
-        assert!(test_store.store.get(Tier::Overlay, &mine[0], START).unwrap().is_some());
+        assert!(test_store.store.get_in(Tier::Overlay, &mine[0], START).unwrap().is_some());
         test_store.clock.advance_ms(10_000);
         let expired = test_store.store.expired(test_store.now(), None, 100).unwrap();
         assert_eq!(expired.iter().filter(|e| shard_of(&e.id) == 3).count(), 1);
@@ -329,7 +329,7 @@ fn future_versions_advance_hlc_but_expire_nothing() {
             test_store.name
         );
         test_store.write(Tier::Overlay, &b, content("x", None)).unwrap().unwrap();
-        let written = test_store.store.get(Tier::Overlay, &b, START).unwrap().unwrap();
+        let written = test_store.store.get_in(Tier::Overlay, &b, START).unwrap().unwrap();
         assert!(written.version > ahead);
         let further = Version { time: ahead.time + (1 << 40), node: 9 };
         let mut deleted = tombstone(2);
@@ -407,7 +407,7 @@ fn long_one_job_deletes_or_wipes_many_registers() {
     let is_empty = |test_store: &TestStore| {
         assert_eq!(test_store.heads(6, 9).len(), 0);
         let first = ListingQuery { prefix: String::new(), after: None, limit: 1 };
-        assert!(test_store.store.list(Tier::Group, &first, START).unwrap().items.is_empty());
+        assert!(test_store.store.list(&first, START).unwrap().items.is_empty());
         assert_eq!(test_store.store.expired(UnixSecs(NOW.0 + 10), None, 1).unwrap(), []);
     };
     let clock = SystemClock::new();

@@ -16,14 +16,14 @@ use std::{
 use crate::stores::*;
 use nomad_core::{
     model::{
-        object::{ObjectId, Tier, Version},
+        object::{ObjectId, Version},
         time::UnixSecs,
     },
     register::{Ballot, Register, Value, shard_of},
 };
 use nomad_ports::{
     ObjectStore as _,
-    object_store::{OutboxChange, OutboxJob, StoreError, StoreHealth, StoreJob},
+    object_store::{OutboxChange, OutboxJob, StoreError, StoreHealth, StoreJob, Tier},
 };
 use nomad_storage::{FaultPoint, FjallStore, StoreOpenError, StoreOptions};
 
@@ -255,7 +255,7 @@ fn corrupt_register_is_reported_and_isolated() {
         assert_eq!((register.accepted, register.value), (accepted, Value::Damaged(held)), "{id}");
     }
     for id in [&ids[3], &ids[6]] {
-        let damaged = test_store.store.get(Tier::Group, id, START).unwrap_err();
+        let damaged = test_store.store.get(id, START).unwrap_err();
         assert!(matches!(&damaged, StoreError::Damaged { id: named, .. } if named == id.as_str()));
         assert!(damaged.to_string().contains(id.as_str()), "{damaged}");
     }

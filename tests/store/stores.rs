@@ -14,7 +14,7 @@ use nomad_core::{
     group::table::Configuration,
     model::{
         change::{Change, Condition, Content},
-        object::{Object, ObjectId, Tier, Version},
+        object::{Object, ObjectId, Version},
         time::{Expiry, UnixMs, UnixSecs},
     },
     register::{Ballot, Register, ShardState, Tombstone, Value, shard_of},
@@ -24,7 +24,7 @@ use nomad_ports::{
     LocationStore,
     object_store::{
         Completion, OutboxChange, OutboxJob, Receipt, RegisterHead, RegisterJob, ShardWrites,
-        StoreError, StoreJob, SweepResult, WriteJob, WriteResult,
+        StoreError, StoreJob, SweepResult, Tier, WriteJob, WriteResult,
     },
 };
 use nomad_storage::{FjallStore, MemoryStore, StoreOptions};
@@ -153,7 +153,7 @@ impl TestStore {
     }
 
     pub fn get(&self, id: &ObjectId) -> Option<Object> {
-        self.store.get(Tier::Group, id, self.wall()).unwrap()
+        self.store.get(id, self.wall()).unwrap()
     }
 
     pub fn now(&self) -> UnixSecs {

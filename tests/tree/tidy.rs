@@ -1,7 +1,7 @@
 //! Rules of the source tree: which crate may import which, a pure core, supervised tasks, and no
 //! placeholders.
 
-use std::{fs, path::Path};
+use std::{collections::BTreeMap, fs, path::Path};
 
 use crate::{root, sources};
 
@@ -45,7 +45,7 @@ const ALLOWED_IMPORTS: [(&str, &[&str]); 15] = [
 ];
 
 /// The modules of `core`. Each imports only those before it.
-const CORE_LAYERS: [&str; 33] = [
+const CORE_LAYERS: [&str; 35] = [
     "model",
     "filter",
     "state_machine",
@@ -68,6 +68,8 @@ const CORE_LAYERS: [&str; 33] = [
     "overlay",
     "repair",
     "write",
+    "session",
+    "tracker",
     "order",
     "outbox",
     "transaction",
@@ -120,6 +122,44 @@ const ACTOR_LAYERS: [&str; 36] = [
     "transactions",
     "triggers",
     "watcher",
+];
+
+/// The modules of `service`. Each imports only those before it.
+const SERVICE_LAYERS: [&str; 32] = [
+    "durability",
+    "latency",
+    "options",
+    "refusals",
+    "error",
+    "idempotency",
+    "response_budget",
+    "shape_input",
+    "geofence_cache",
+    // What the requests of a node share.
+    "reads",
+    "writes",
+    "group_requests",
+    "world_map",
+    "wiring",
+    "handles",
+    "node_service",
+    "group_switch",
+    // One request.
+    "call",
+    "access",
+    "network",
+    "execute",
+    "batch",
+    "realtime",
+    "transactions",
+    "leave",
+    "listing",
+    "spatial",
+    "triggers",
+    "history",
+    "backup",
+    "admin",
+    "legacy_tier_migration",
 ];
 
 /// The part of a file before its tests: tests may use anything.
@@ -179,10 +219,32 @@ fn first_segments(tree: &str) -> Vec<&str> {
     starts.into_iter().filter_map(|at| tree[at..].trim_start().split(is_end).next()).collect()
 }
 
+/// Returns the module of each type and constant that a crate's `lib.rs` exports from one.
+fn exports(folder: &Path) -> BTreeMap<String, String> {
+    let text = fs::read_to_string(folder.join("lib.rs")).unwrap();
+    let tree = text.split("pub use self::{\n").nth(1).and_then(|it| it.split("\n};").next());
+    let mut exports = BTreeMap::new();
+    let mut module = "";
+    for line in tree.unwrap_or_default().lines() {
+        let mut words =
+            line.split(|it: char| !it.is_alphanumeric() && it != '_').filter(|it| !it.is_empty());
+        if !line.starts_with("     ") {
+            module = words.next().unwrap_or(module);
+        }
+        let names = words.filter(|word| word.starts_with(char::is_uppercase));
+        exports.extend(names.map(|name| (name.to_owned(), module.to_owned())));
+    }
+    exports
+}
+
 /// Returns the imports with which a crate's module reaches a later one of `layers`.
 fn upward_imports(crate_name: &str, layers: &[&str]) -> Vec<String> {
     let folder = root().join("src").join(crate_name);
-    let layer = |module: &str| layers.iter().position(|it| *it == module);
+    let exports = exports(&folder);
+    let layer = |name: &str| {
+        let module = exports.get(name).map_or(name, String::as_str);
+        layers.iter().position(|it| *it == module)
+    };
     let mut wrong = Vec::new();
     for path in sources(&folder) {
         let name = path.strip_prefix(&folder).unwrap().to_str().unwrap().trim_end_matches(".rs");
@@ -221,10 +283,19 @@ fn actor_modules_have_no_import_cycle() {
 }
 
 #[test]
+fn service_modules_have_no_import_cycle() {
+    let wrong = upward_imports("service", &SERVICE_LAYERS);
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+
+    let mut reversed = SERVICE_LAYERS;
+    reversed.reverse();
+    assert!(upward_imports("service", &reversed).contains(&"leave imports ServiceCall".to_owned()));
+}
+
+#[test]
 fn core_is_pure() {
     let banned = [
         "async ",
-        ".await",
         "std::fs",
         "std::net",
         "SystemTime",
@@ -247,7 +318,8 @@ fn core_is_pure() {
         let text = fs::read_to_string(&path).unwrap();
         for (number, line) in without_tests(&text).lines().enumerate() {
             let code = line.split("//").next().unwrap_or("");
-            if banned.iter().any(|word| code.contains(word)) {
+            let mut words = code.split(|c: char| !c.is_alphanumeric() && c != '_');
+            if banned.iter().any(|word| code.contains(word)) || words.any(|word| word == "await") {
                 wrong.push(format!("{}:{}: {line}", path.display(), number + 1));
             }
         }

@@ -2,7 +2,7 @@
 //! Queued writes are committed as one batch with one fsync, then acknowledged. Reads go straight to
 //! fjall.
 //!
-//! The fjall options and batch limits match the node's (`src/storage/recovery.rs`,
+//! The fjall options and batch limits match the node's (`src/storage/engine/recovery.rs`,
 //! `fjall_store.rs`), so that a ratio compares the code around the store and not its tuning.
 
 use std::{

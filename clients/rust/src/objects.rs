@@ -46,7 +46,7 @@ impl Client {
         op::delete(id).with_target(Target::new(self))
     }
 
-    /// Adds to an integer, and yields the result. A missing object or member starts at 0.
+    /// Adds to an integer, and yields the result. A missing object or field starts at 0.
     pub fn increment(&self, id: impl Into<String>, by: i64) -> Operation<Increment, Target> {
         op::increment(id, by).with_target(Target::new(self))
     }

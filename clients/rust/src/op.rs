@@ -122,7 +122,7 @@ pub fn delete(id: impl Into<String>) -> Operation<Delete> {
     new(id, Delete)
 }
 
-/// Adds to an integer. A missing object or member starts at 0.
+/// Adds to an integer. A missing object or field starts at 0.
 pub fn increment(id: impl Into<String>, by: i64) -> Operation<Increment> {
     new(
         id,

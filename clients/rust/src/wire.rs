@@ -746,8 +746,8 @@ pub struct TriggerEvent {
     pub fence: Option<String>,
     /// The same in every delivery of this event, and never that of another.
     pub id: String,
-    /// `enter`, `exit`, `dwell`, `silent`, `resumed` or `report`; `gap` if events of the subject
-    /// may be missing or repeated here; `dropped` if some were dropped at a limit.
+    /// One of the trigger's `kinds`, such as `enter` or `exit`; `gap` if events of the subject may
+    /// be missing or repeated here; `dropped` if some were dropped at a limit.
     pub kind: String,
     /// The subject's position at that time, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]

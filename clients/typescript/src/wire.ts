@@ -1270,7 +1270,7 @@ export interface components {
             /** @description The same in every delivery of this event, and never that of another. */
             id: string;
             /**
-             * @description `enter`, `exit`, `dwell`, `silent`, `resumed` or `report`; `gap` if events of the subject may be missing or repeated here; `dropped` if
+             * @description One of the trigger's `kinds`, such as `enter` or `exit`; `gap` if events of the subject may be missing or repeated here; `dropped` if
              *     some were dropped at a limit.
              */
             kind: string;

@@ -11,7 +11,7 @@ use nomad_core::{
     home::group_message::ObjectOp,
     model::{
         change::{Change, Condition},
-        object::{ObjectId, Tier},
+        object::ObjectId,
         time::UnixMs,
     },
     read::{
@@ -63,7 +63,7 @@ fn find_entries(
 ) -> Result<(Vec<ConflictKey>, Option<ObjectId>), StoreError> {
     let after = after.map(|id| id.to_string());
     let query = ListingQuery { prefix: ConflictKey::prefix(), after, limit: PAGE_SIZE };
-    let page = store.list(Tier::Group, &query, now)?;
+    let page = store.list(&query, now)?;
     let mut keys = Vec::new();
     for item in page.items {
         if let Fetched::Live(report) = local_read::find(store, &item.id, now)?

@@ -30,7 +30,7 @@ use nomad_core::{
     history::Segment,
     home::GroupName,
     model::{
-        object::{Object, ObjectId, Tier},
+        object::{Object, ObjectId},
         time::{MonotonicUs, UnixMs},
     },
     read::{
@@ -89,7 +89,7 @@ impl ConflictCounts {
     /// Counts those entries, up to [`COUNTED_MAX`]. May block.
     pub fn count_waiting(&self, store: &dyn ObjectStore, now: UnixMs) {
         let query = ListingQuery { prefix: ConflictKey::prefix(), after: None, limit: COUNTED_MAX };
-        if let Ok(page) = store.list(Tier::Group, &query, now) {
+        if let Ok(page) = store.list(&query, now) {
             self.waiting.store(page.items.len() as u64, Relaxed);
         }
     }

@@ -1,11 +1,8 @@
 //! The messages of the `local_store` actor.
 
 use super::expiry::ExpiryMsg;
-use nomad_core::model::{
-    change::Change,
-    object::{ObjectId, Tier},
-};
-use nomad_ports::object_store::WriteResult;
+use nomad_core::model::{change::Change, object::ObjectId};
+use nomad_ports::object_store::{Tier, WriteResult};
 use nomad_runtime::{Address, Reply, Traceable, actor_message};
 
 #[derive(Debug)]

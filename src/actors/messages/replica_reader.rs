@@ -6,7 +6,7 @@ use crate::shared::local_read::Fetched;
 use nomad_core::{
     group::RetrievalMode,
     history_jobs::search::{CandidatePage, CandidateQuery},
-    model::object::{ObjectId, Tier},
+    model::object::ObjectId,
     read::listing::{
         Evaluation, ListingEntry, ListingPage, ListingQuery, MemberSpatialPage, QueuedWrites,
     },
@@ -22,10 +22,9 @@ pub type LocalPage = (QueuedWrites, ListingPage, Vec<ObjectId>);
 #[derive(Debug, IntoStaticStr)]
 pub enum ReplicaReaderMsg {
     /// Ask: reads one object.
-    Get { tier: Tier, id: ObjectId, mode: RetrievalMode, reply: Reply<Result<Fetched, StoreError>> },
+    Get { id: ObjectId, mode: RetrievalMode, reply: Reply<Result<Fetched, StoreError>> },
     /// Ask: lists one page of the local replicas.
     List {
-        tier: Tier,
         listing_query: ListingQuery,
         /// Whether to include the fast writes in the outbox.
         with_queued: bool,
@@ -76,9 +75,9 @@ impl Traceable for ReplicaReaderMsg {
 
     fn detail(&self) -> String {
         match self {
-            Self::Get { tier, mode, .. } => format!("{tier:?} tier, mode {}", mode.as_str()),
-            Self::List { tier, listing_query: ListingQuery { prefix, after, limit }, .. } => {
-                format!("{tier:?} tier, prefix {prefix:?}, after {after:?}, at most {limit}")
+            Self::Get { mode, .. } => format!("mode {}", mode.as_str()),
+            Self::List { listing_query: ListingQuery { prefix, after, limit }, .. } => {
+                format!("prefix {prefix:?}, after {after:?}, at most {limit}")
             }
             Self::Lookup { ids, .. } => format!("{} objects", ids.len()),
             Self::Evaluate { evaluation, .. } => format!("{} objects", evaluation.objects.len()),

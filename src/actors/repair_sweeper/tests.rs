@@ -8,10 +8,7 @@ use crate::{
 };
 use nomad_core::{
     group::view::Liveness,
-    model::{
-        object::Tier,
-        time::{UnixMs, UnixSecs},
-    },
+    model::time::{UnixMs, UnixSecs},
     register::Value,
     repair::RepairStatus,
 };
@@ -96,7 +93,7 @@ async fn corrupt_replica_is_rewritten() {
     }
     let store = &group.member(2).store;
     store.corrupt(&object("a"));
-    let get = || store.get(Tier::Group, &object("a"), UnixMs(1));
+    let get = || store.get(&object("a"), UnixMs(1));
     assert!(get().is_err(), "a corrupt replica is not served");
     assert_eq!((store.stats().damaged, store.stats().damaged_left), (1, 1));
     advance(10 * SECOND).await;

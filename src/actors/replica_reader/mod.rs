@@ -11,9 +11,7 @@ mod tests;
 
 use std::{sync::Arc, time::Duration};
 
-pub use self::rpc::{
-    CURRENT_QUERY_ENCODING, CompactionSource, InspectionSource, ListingRpcHandler, SummarySource,
-};
+pub use self::rpc::{CURRENT_QUERY_ENCODING, EdgeHooks, ListingRpcHandler};
 use super::shared::{
     blocking_reads::BlockingReads,
     local_read::{self, Fetched},
@@ -21,10 +19,7 @@ use super::shared::{
 use crate::messages::replica_reader::ReplicaReaderMsg;
 use nomad_core::{
     group::RetrievalMode,
-    model::{
-        object::{ObjectId, Tier},
-        time::UnixMs,
-    },
+    model::{object::ObjectId, time::UnixMs},
     read::listing::QueuedWrites,
     spatial::Effort,
 };
@@ -43,20 +38,18 @@ const REOPEN_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 fn fetch(
     store: &dyn ObjectStore,
-    (tier, mode): (Tier, RetrievalMode),
+    mode: RetrievalMode,
     id: &ObjectId,
     now: UnixMs,
 ) -> Result<Fetched, StoreError> {
-    match tier {
-        Tier::Group if mode == RetrievalMode::Safe => local_read::find(store, id, now),
-        Tier::Group => local_read::find_live(store, id, now),
-        Tier::Overlay => Ok(store.get(tier, id, now)?.map_or(Fetched::Nothing, Fetched::Live)),
+    match mode {
+        RetrievalMode::Safe => local_read::find(store, id, now),
+        RetrievalMode::Fast | RetrievalMode::Parallel => local_read::find_live(store, id, now),
     }
 }
 
 /// A read on the caller's task, traced like the equivalent `Get` message.
 pub struct LocalRead<'a> {
-    pub tier: Tier,
     pub id: &'a ObjectId,
     pub mode: RetrievalMode,
 }
@@ -71,7 +64,7 @@ impl Traceable for LocalRead<'_> {
     }
 
     fn detail(&self) -> String {
-        format!("{:?} tier, mode {}", self.tier, self.mode.as_str())
+        format!("mode {}", self.mode.as_str())
     }
 }
 
@@ -87,7 +80,7 @@ impl LocalRead<'_> {
         let (now, from) = (system.clock.monotonic(), Arc::clone(from));
         let mut step = StepGuard::begin(system, actor.stats(), cx, from, (now, None), self);
         let span = step.enter(cx.trace, self.kind());
-        let response = fetch(store, (self.tier, self.mode), self.id, system.clock.wall());
+        let response = fetch(store, self.mode, self.id, system.clock.wall());
         drop(span);
         step.end(match &response {
             Ok(Fetched::Live(_)) => Outcome::Done("found"),
@@ -118,11 +111,11 @@ impl Worker for ReplicaReader {
     fn handle(&mut self, cx: &ActorContext<'_, Self::Msg>, message: Self::Msg) -> HandlerResult {
         let now = cx.system.clock.wall();
         match message {
-            ReplicaReaderMsg::Get { tier, id, mode, reply } => {
-                match fetch(&*self.store, (tier, mode), &id, now) {
+            ReplicaReaderMsg::Get { id, mode, reply } => {
+                match fetch(&*self.store, mode, &id, now) {
                     // The deadline travels with the message and bounds the retries.
                     Err(StoreError::Reopening) if cx.request.deadline.is_some() => {
-                        let again = ReplicaReaderMsg::Get { tier, id, mode, reply };
+                        let again = ReplicaReaderMsg::Get { id, mode, reply };
                         cx.tell_self_after(REOPEN_RETRY_DELAY, again);
                         Ok(Outcome::Done("waiting for the store"))
                     }
@@ -133,7 +126,7 @@ impl Worker for ReplicaReader {
                     }
                 }
             }
-            ReplicaReaderMsg::List { tier, listing_query, with_queued, reply } => {
+            ReplicaReaderMsg::List { listing_query, with_queued, reply } => {
                 Ok(self.read(reply, move |store| {
                     // Read the outbox first: an entry that is merged in between then appears in the
                     // listing.
@@ -141,10 +134,7 @@ impl Worker for ReplicaReader {
                         true => local_read::queued(store, &listing_query, now)?,
                         false => QueuedWrites::default(),
                     };
-                    let (page, locked) = match tier {
-                        Tier::Group => local_read::list(store, &listing_query, now)?,
-                        Tier::Overlay => (store.list(tier, &listing_query, now)?, Vec::new()),
-                    };
+                    let (page, locked) = local_read::list(store, &listing_query, now)?;
                     Ok((queued, page, locked))
                 }))
             }

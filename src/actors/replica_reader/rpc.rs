@@ -19,17 +19,14 @@ use crate::{
 };
 use nomad_core::{
     filter::FILTER_BYTES_MAX,
-    model::{
-        node_id::NodeId,
-        object::{ObjectId, Tier},
-        trace::TraceContext,
-    },
-    read::listing::{
-        CurrentQuery, LISTED_MAX, ListingQuery, ListingRequest, ListingResponse, MemberSpatialPage,
-    },
+    model::{node_id::NodeId, object::ObjectId, trace::TraceContext},
     read::{
         compaction::{CompactionProgress, CompactionRequest},
         inspection::{Findings, Inspection},
+        listing::{
+            CurrentQuery, LISTED_MAX, ListingQuery, ListingRequest, ListingResponse,
+            MemberSpatialPage,
+        },
         node_summary::NodeSummary,
         report_problems::ReportProblems,
     },
@@ -50,19 +47,20 @@ const _: () =
 /// The first byte of a [`CurrentQuery`].
 pub const CURRENT_QUERY_ENCODING: u8 = 9;
 
-/// Builds this node's summary. The edge sets the function, because only the edge sees all parts of the node.
-pub type SummarySource = Arc<OnceLock<Box<dyn Fn() -> Option<NodeSummary> + Send + Sync>>>;
+type Summarize = dyn Fn() -> Option<NodeSummary> + Send + Sync;
+type Compact = dyn Fn(CompactionRequest) -> BoxFuture<'static, CompactionProgress> + Send + Sync;
+type Inspect = dyn Fn(&Inspection) -> Option<Findings> + Send + Sync;
 
-/// Runs a step of a requested compaction at this node. The edge sets it too.
-pub type CompactionSource = Arc<
-    OnceLock<
-        Box<dyn Fn(CompactionRequest) -> BoxFuture<'static, CompactionProgress> + Send + Sync>,
-    >,
->;
-
-/// Inspects this node's actors or traces. The edge sets it too.
-pub type InspectionSource =
-    Arc<OnceLock<Box<dyn Fn(&Inspection) -> Option<Findings> + Send + Sync>>>;
+/// What other nodes may ask about this one. The edge provides it, because only the edge sees all parts of the node.
+#[derive(Default)]
+pub struct EdgeHooks {
+    pub summary: OnceLock<Box<Summarize>>,
+    /// Runs a step of a requested compaction.
+    pub compaction: OnceLock<Box<Compact>>,
+    /// Inspects the actors or the traces.
+    pub inspection: OnceLock<Box<Inspect>>,
+    pub report_problems: Mutex<ReportProblems>,
+}
 
 /// A query that is served on the link's task, as a step of the actor.
 struct ShortQuery;
@@ -84,11 +82,7 @@ pub struct ListingRpcHandler {
     from: Arc<str>,
     /// Limits the time that queries take on a link's task, which also reads the frames of replication.
     inline_pause: InlinePause,
-    pub summary: SummarySource,
-    pub compaction: CompactionSource,
-    pub inspection: InspectionSource,
-    /// The edge records them.
-    pub report_problems: Arc<Mutex<ReportProblems>>,
+    pub edge: Arc<EdgeHooks>,
 }
 
 impl ListingRpcHandler {
@@ -107,10 +101,7 @@ impl ListingRpcHandler {
             repair,
             from: "link".into(),
             inline_pause: InlinePause::default(),
-            summary: SummarySource::default(),
-            compaction: CompactionSource::default(),
-            inspection: InspectionSource::default(),
-            report_problems: Arc::default(),
+            edge: Arc::default(),
         }
     }
 
@@ -223,10 +214,7 @@ impl PeerHandler for ListingRpcHandler {
         let (actor, name) = (self.actor.clone(), Arc::clone(&self.from));
         let (view, world) = (self.view.clone(), self.view.load().world);
         let outbox = self.outbox.clone();
-        let summary = Arc::clone(&self.summary);
-        let compaction = Arc::clone(&self.compaction);
-        let inspect = Arc::clone(&self.inspection);
-        let report_problems = Arc::clone(&self.report_problems);
+        let edge = Arc::clone(&self.edge);
         Box::pin(async move {
             let cx = RequestContext { trace, deadline: Some(deadline) };
             let request = request?;
@@ -237,9 +225,9 @@ impl PeerHandler for ListingRpcHandler {
                         limit: listing_query.limit.min(LISTED_MAX),
                         ..listing_query
                     };
-                    let (tier, with_queued) = (Tier::Group, false);
+
                     let make =
-                        |reply| ReplicaReaderMsg::List { tier, listing_query, with_queued, reply };
+                        |reply| ReplicaReaderMsg::List { listing_query, with_queued: false, reply };
                     let listed = actor.ask(&name, cx, make).await;
                     listed.map(|listed| {
                         listed.map(|(_, page, locked)| ListingResponse::Page(page, locked))
@@ -279,18 +267,18 @@ impl PeerHandler for ListingRpcHandler {
                     found.map(|found| found.map(ListingResponse::Spatial))
                 }
                 ListingRequest::Summary { .. } => Ok(Ok(ListingResponse::Summary(
-                    summary.get().and_then(|build| build()).map(Box::new),
+                    edge.summary.get().and_then(|build| build()).map(Box::new),
                 ))),
                 ListingRequest::Inspect { inspection, .. } => Ok(Ok(ListingResponse::Findings(
-                    inspect.get().and_then(|inspect| inspect(&inspection)).map(Box::new),
+                    edge.inspection.get().and_then(|inspect| inspect(&inspection)).map(Box::new),
                 ))),
                 ListingRequest::Compaction { request, .. } => {
-                    let run = compaction.get().ok_or("this node is starting")?;
+                    let run = edge.compaction.get().ok_or("this node is starting")?;
                     Ok(Ok(ListingResponse::Compaction(run(request).await)))
                 }
-                ListingRequest::ReportProblems { prefix, .. } => {
-                    Ok(Ok(ListingResponse::ReportProblems(report_problems.lock().page(&prefix))))
-                }
+                ListingRequest::ReportProblems { prefix, .. } => Ok(Ok(
+                    ListingResponse::ReportProblems(edge.report_problems.lock().page(&prefix)),
+                )),
                 ListingRequest::Candidates { query, .. } => {
                     let make = |reply| ReplicaReaderMsg::Candidates { query: query.into(), reply };
                     let named = actor.ask(&name, cx, make).await;

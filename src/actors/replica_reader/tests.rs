@@ -14,12 +14,7 @@ use nomad_ports::PeerHandler as _;
 use nomad_runtime::AskError;
 
 async fn get(tree: &TestTree, id: &str) -> Result<Option<Object>, AskError> {
-    let make = |reply| ReplicaReaderMsg::Get {
-        tier: Tier::Group,
-        id: object(id),
-        mode: RetrievalMode::Fast,
-        reply,
-    };
+    let make = |reply| ReplicaReaderMsg::Get { id: object(id), mode: RetrievalMode::Fast, reply };
     Ok(match tree.reader.ask(&tree.from, tree.context(1_000), make).await?.unwrap() {
         Fetched::Live(object) => Some(object),
         Fetched::Gone(_) | Fetched::Away(_) | Fetched::Nothing => None,

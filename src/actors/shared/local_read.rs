@@ -9,7 +9,7 @@ use crate::rpc::codec;
 use nomad_core::{
     home::{GroupName, OwnershipPhase},
     model::{
-        object::{Object, ObjectId, Tier, Version},
+        object::{Object, ObjectId, Version},
         position::ObjectPosition,
         time::UnixMs,
     },
@@ -18,6 +18,7 @@ use nomad_core::{
         QueuedWrites,
     },
     register::{Tombstone, Value},
+    session::Found,
     spatial::{Effort, Positions, SpatialSearch},
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
@@ -55,6 +56,10 @@ impl Fetched {
             Self::Gone(version) => Some(*version),
             Self::Away(_) | Self::Nothing => None,
         }
+    }
+
+    pub fn found(&self) -> Found {
+        Found { version: self.version(), is_live: matches!(self, Self::Live(_)) }
     }
 
     /// Returns the newer of the two.
@@ -101,7 +106,7 @@ impl Fetched {
 pub fn find(store: &dyn ObjectStore, id: &ObjectId, now: UnixMs) -> Result<Fetched, StoreError> {
     let queued = store.outbox_entry(id)?;
     if queued.is_none()
-        && let Some(object) = store.get(Tier::Group, id, now)?
+        && let Some(object) = store.get(id, now)?
     {
         return Ok(Fetched::Live(object));
     }
@@ -170,7 +175,7 @@ pub fn list(
     now: UnixMs,
 ) -> Result<(ListingPage, Vec<ObjectId>), StoreError> {
     let locked: Vec<_> = locks(store, query).into_iter().map(|(id, _)| id).collect();
-    let mut page = store.list(Tier::Group, query, now)?;
+    let mut page = store.list(query, now)?;
     if let Some(last) = locked.last().filter(|_| locked.len() == query.limit) {
         page.items.retain(|item| item.id <= *last);
         page.next = page.next.into_iter().chain([last.clone()]).min();
@@ -289,12 +294,12 @@ fn longest_id(text: &str) -> Option<ObjectId> {
 mod tests {
     use std::sync::Arc;
 
-    use super::*;
-    use crate::test_group::persist_transaction;
-    use nomad_core::spatial::SpatialQuery;
-    use nomad_core::world::Position;
+    use nomad_core::{spatial::SpatialQuery, world::Position};
     use nomad_doubles::ManualClock;
     use nomad_storage::MemoryStore;
+
+    use super::*;
+    use crate::test_group::persist_transaction;
 
     #[test]
     fn pages_name_the_locked_objects_that_they_may_lack() {

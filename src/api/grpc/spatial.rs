@@ -21,7 +21,7 @@ use nomad_core::{
     group::StorageMode,
     model::{change::WriteRefusal, object::ObjectId},
     world::Position,
-    write::WriteMode,
+    write::OpMode,
 };
 use nomad_proto::spatial::{
     Area, Cell, Corner, DeleteHistoryRuleRequest, DeleteHistoryRuleResponse, DeleteTriggerRequest,
@@ -164,7 +164,7 @@ async fn set_position(
 ) -> Result<(bool, String, bool, bool), ApiError> {
     let (id, write) = (ObjectId::parse(&request.id)?, decode_move(request)?);
     let mode = match ctx.has_live_mode() {
-        true => Some(WriteMode::Live),
+        true => Some(OpMode::Live),
         false => ctx.mode::<StorageMode>()?.map(Into::into),
     };
     moves::check_mode("position", &write, mode)?;

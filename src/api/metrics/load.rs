@@ -18,7 +18,8 @@ pub struct LoadCollector(pub Arc<NodeService>);
 
 impl MetricSource for LoadCollector {
     fn encode(&self, scrape: &mut Scrape<'_>) -> fmt::Result {
-        let (view, load) = (self.0.view.load(), self.0.reads.estimate_load(0).unwrap_or_default());
+        let (view, load) =
+            (self.0.view.load(), self.0.group.load.estimate_load(0).unwrap_or_default());
         let plan = view.group().and_then(|own| PlanStatus::of(&own.name, &self.0.map.network()));
         let critical_zones = view.critical_zones().unwrap_or_default();
         scrape.gauges([

@@ -10,17 +10,10 @@ use prometheus_client::metrics::MetricType;
 
 use super::{MetricSource, Scrape};
 use crate::error::ApiError;
-use nomad_core::model::{log_limiter::LogLimiter, time::MonotonicUs};
-
-/// In the order of [`HEARTBEAT_LABELS`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum HeartbeatReason {
-    NoPosition,
-    ZeroPosition,
-    Invalid,
-    Inaccurate,
-    Ping,
-}
+use nomad_core::{
+    model::{log_limiter::LogLimiter, time::MonotonicUs},
+    tracker::{HeartbeatReason, Remark},
+};
 
 /// In the order of [`WARNING_LABELS`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +25,21 @@ pub(crate) enum WarningReason {
     DroppedAttributes,
 }
 
+impl WarningReason {
+    /// Returns `None` for a position that is not usable, which counts as a heartbeat.
+    pub fn of(remark: Remark) -> Option<Self> {
+        Some(match remark {
+            Remark::Unusable(_) | Remark::RaisedAlarm => return None,
+            Remark::Future { .. } | Remark::Shifted { .. } => Self::FutureTime,
+            Remark::RolledOver { .. } => Self::WeekRollover,
+            Remark::Superseded | Remark::Late { .. } => Self::Late,
+            Remark::BeyondRetention { .. } => Self::BeyondRetention,
+            Remark::DroppedAlarm | Remark::DroppedAttributes => Self::DroppedAttributes,
+        })
+    }
+}
+
+/// In the order of [`HeartbeatReason`].
 const HEARTBEAT_LABELS: [&str; 5] =
     ["no_position", "zero_position", "invalid", "inaccurate", "ping"];
 const WARNING_LABELS: [&str; 5] =

@@ -8,8 +8,8 @@ use futures::FutureExt as _;
 #[cfg(feature = "web")]
 use super::web::{console_files, pages, swagger};
 use super::{
+    history,
     history::{
-        self,
         search::{
             BufferQuery, CleaningQuery, FencesQuery, SearchQuery, StopFencesQuery, TripsQuery,
         },
@@ -17,9 +17,8 @@ use super::{
     },
     network::{adopt, adoption_report, balance, groups, members, recovery, repair, world},
     node::{actors, demo, log_level, nodes, requests, security, settings, status, trace},
-    objects::{
-        self, backup, batch, compat, conflicts, edits, listing, location, pipeline, transaction,
-    },
+    objects,
+    objects::{backup, batch, compat, conflicts, edits, listing, location, pipeline, transaction},
     openapi,
     parsing::near::NearQuery,
     protocol::preconditions::IfQuery,
@@ -29,12 +28,15 @@ use super::{
     },
     spatial::{
         antimeridian::AntimeridianQuery,
-        heartbeats,
-        nearby::{self, FilterQuery},
-        ogc::{self, collections, items},
+        heartbeats, nearby, ogc,
+        ogc::{collections, items},
+        parameters::{
+            self, AreaQuery, FilterQuery, FormatQuery, PageQuery, PointQuery, PositionQuery,
+        },
         positions, tiles,
     },
-    trackers::{self, problems},
+    trackers,
+    trackers::problems,
     triggers, watch,
 };
 use crate::access::{
@@ -130,16 +132,16 @@ routes! {
         DELETE: MOVE => positions::delete as sub_resource,
     }
     "/nomad/v1/positions".body(Batch).query(&[positions::UpsertQuery::NAMES]) { POST: MOVE => positions::positions }
-    "/nomad/v1/nearby".query(&[nearby::NearQuery::NAMES, FilterQuery::NAMES, nearby::AgeQuery::NAMES, nearby::PageQuery::NAMES]) {
+    "/nomad/v1/nearby".query(&[parameters::NearQuery::NAMES, FilterQuery::NAMES, PositionQuery::NAMES, PageQuery::NAMES, FormatQuery::NAMES]) {
         GET: READ => nearby::nearby,
     }
     "/nomad/v1/within".body(Area)
-        .query(&[nearby::AreaQuery::NAMES, FilterQuery::NAMES, nearby::AgeQuery::NAMES, nearby::PageQuery::NAMES]) {
+        .query(&[AreaQuery::NAMES, FilterQuery::NAMES, PositionQuery::NAMES, PageQuery::NAMES, FormatQuery::NAMES]) {
         GET: READ => nearby::within_box,
         POST: READ => nearby::within,
     }
     "/nomad/v1/intersects".body(Area)
-        .query(&[nearby::PointQuery::NAMES, nearby::AreaQuery::NAMES, FilterQuery::NAMES, nearby::PageQuery::NAMES, AntimeridianQuery::NAMES]) {
+        .query(&[PointQuery::NAMES, AreaQuery::NAMES, FilterQuery::NAMES, PageQuery::NAMES, FormatQuery::NAMES, AntimeridianQuery::NAMES]) {
         GET: READ => nearby::intersects_point,
         POST: READ => nearby::intersects,
     }
@@ -175,12 +177,12 @@ routes! {
         GET: History => history::totals::of_trips,
     }
     "/nomad/v1/history/visits/totals".body(Area)
-        .query(&[SearchQuery::NAMES, TotalsQuery::NAMES, FencesQuery::NAMES, nearby::AreaQuery::NAMES, BufferQuery::NAMES, CleaningQuery::NAMES]) {
+        .query(&[SearchQuery::NAMES, TotalsQuery::NAMES, FencesQuery::NAMES, AreaQuery::NAMES, BufferQuery::NAMES, CleaningQuery::NAMES]) {
         GET: History => history::totals::of_visits,
         POST: History => history::totals::of_visits_to_area,
     }
     "/nomad/v1/history/visits".body(Area)
-        .query(&[SearchQuery::NAMES, FencesQuery::NAMES, nearby::AreaQuery::NAMES, BufferQuery::NAMES, CleaningQuery::NAMES]) {
+        .query(&[SearchQuery::NAMES, FencesQuery::NAMES, AreaQuery::NAMES, BufferQuery::NAMES, CleaningQuery::NAMES]) {
         GET: History => history::search::visits,
         POST: History => history::search::visits_to_area,
     }
@@ -193,8 +195,8 @@ routes! {
     "/nomad/v1/history/purge".query(&[history::purge::PurgeQuery::NAMES]) { POST: AdminChange => history::purge::purge }
     "/nomad/v1/history/rules" { GET: Credential => history::rules::list }
     "/nomad/v1/trackers/problems".query(&[problems::ProblemQuery::NAMES]) { GET: Admin => problems::list }
-    "/nomad/v1/tiles/{z}/{x}/{y}.mvt".query(&[tiles::TileQuery::NAMES]) { GET: READ => tiles::tile }
-    "/nomad/v1/tiles.json".query(&[tiles::TileQuery::NAMES]) { GET: READ => tiles::tile_json }
+    "/nomad/v1/tiles/{z}/{x}/{y}.mvt".query(&[tiles::TileQuery::NAMES, PositionQuery::NAMES]) { GET: READ => tiles::tile }
+    "/nomad/v1/tiles.json".query(&[tiles::TileQuery::NAMES, PositionQuery::NAMES]) { GET: READ => tiles::tile_json }
     "/nomad/v1/ogc/collections/{collection}/items/{id}".query(&[ogc::FormatQuery::NAMES, AntimeridianQuery::NAMES]) { GET: READ => items::item }
     "/nomad/v1/ogc/collections/{collection}/items".query(&[ogc::FormatQuery::NAMES, items::ItemsQuery::NAMES, AntimeridianQuery::NAMES]) {
         GET: READ => items::items,

@@ -12,7 +12,7 @@ use crate::{
     moves::{self, MOVES_MAX, MoveResults},
     server::session::SessionContext,
 };
-use nomad_core::{model::object::ObjectId, watch::ResumeToken, world::Geometry, write::WriteMode};
+use nomad_core::{model::object::ObjectId, watch::ResumeToken, world::Geometry, write::OpMode};
 use nomad_proto::{
     models::Position,
     spatial::{
@@ -247,7 +247,7 @@ impl RequestHandler {
             Ok((caller, _permit)) => {
                 call.set_caller(caller);
                 let parsed = moves.iter().map(|it| request::decode_move(it, is_upsert));
-                moves::run_all(&mut call, parsed, Some(WriteMode::Live)).await
+                moves::run_all(&mut call, parsed, Some(OpMode::Live)).await
             }
             Err(error) => Err(error),
         };

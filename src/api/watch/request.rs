@@ -1,7 +1,7 @@
 //! Conversion of protobuf requests to the core model. JSON and URLs are parsed into the same
 //! messages first.
 
-use std::time::Duration;
+use std::{mem::take, time::Duration};
 
 use bytes::Bytes;
 
@@ -24,32 +24,23 @@ pub(super) async fn spec(geometry: Geometry, start: Start) -> Result<WatchSpec, 
     let Start {
         ids, filter, area, token, snapshot, max_hz, margin, dwell_ms, kinds, rings, ..
     } = start;
-    let Filter {
-        prefix,
-        min_z,
-        max_z,
-        value,
-        cursor,
-        refuse_partial,
-        count,
-        r#where,
-        order_by,
-        max_age_ms,
-    } = filter.unwrap_or_default();
-    if max_age_ms > 0 {
+    let mut rest = filter.unwrap_or_default();
+    let (prefix, condition) = (take(&mut rest.prefix), take(&mut rest.r#where));
+    let (heights, with_values) = ((rest.min_z.take(), rest.max_z.take()), take(&mut rest.value));
+    if rest.max_age_ms > 0 {
         let detail =
             "filter.maxAgeMs applies to queries only; compare the events' positionTime instead";
         return Err(ApiError::invalid("filter", detail));
     }
-    if !cursor.is_empty() || refuse_partial.is_some() || count || !order_by.is_empty() {
-        let detail = "filter.cursor, filter.refusePartial, filter.count and filter.orderBy apply to queries only; omit them";
+    if rest != Filter::default() {
+        let detail = "a watch's filter takes prefix, where, minZ, maxZ and value; omit the others, such as filter.cursor, which apply to queries only";
         return Err(ApiError::invalid("filter", detail));
     }
     let mut spec = WatchSpec::new(selector(geometry, &ids, area).await?);
     spec.prefix = prefix;
-    spec.heights = (min_z, max_z);
-    spec.filter = crate::filter::condition(&r#where)?;
-    spec.with_values = value;
+    spec.heights = heights;
+    spec.filter = crate::filter::condition(&condition)?;
+    spec.with_values = with_values;
     spec.with_snapshot = snapshot.unwrap_or(true);
     let resume = (!token.is_empty()).then(|| token.parse::<ResumeToken>());
     spec.resume = resume.transpose().map_err(ServiceError::Watch)?;

@@ -8,8 +8,7 @@ use jiff::tz::TimeZone;
 
 use super::{Format, InputFormat, cell::DecimalMark};
 use crate::args::{ConnectionArgs, area_file::LongSides, storage_mode};
-use nomad_api::readings;
-use nomad_core::group::StorageMode;
+use nomad_core::{group::StorageMode, tracker::readings};
 
 pub(crate) const IMPORT_HELP: &str = "\
 Examples:

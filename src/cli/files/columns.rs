@@ -5,7 +5,7 @@ use super::{
     record::Findings,
     roles::{TIME_NAMES, X_NAMES, is_named, usual_rank},
 };
-use nomad_api::readings::KNOT;
+use nomad_core::tracker::readings::KNOT;
 
 /// In lower case and without punctuation.
 const DEVICE_NAMES: [&str; 9] = [

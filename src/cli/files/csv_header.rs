@@ -216,7 +216,7 @@ impl Sample {
         let recurs = |(index, name): (usize, &String)| {
             !name.is_empty() && column(index).any(|cell| cell == name)
         };
-        if roles.iter().any(|role| !matches!(role, Role::Member | Role::Id)) {
+        if roles.iter().any(|role| !matches!(role, Role::JsonField | Role::Id)) {
             return None;
         }
         let Some((index, name)) = self
@@ -272,8 +272,8 @@ impl Sample {
         let is_comma = !has(&coordinates, DecimalMark::Point, true)
             && (has(&coordinates, DecimalMark::Comma, may_be_comma)
                 || (may_be_comma
-                    && has(&[Role::Member, Role::Z], DecimalMark::Comma, false)
-                    && !has(&[Role::Member, Role::Z], DecimalMark::Point, false)));
+                    && has(&[Role::JsonField, Role::Z], DecimalMark::Comma, false)
+                    && !has(&[Role::JsonField, Role::Z], DecimalMark::Point, false)));
         if is_comma { DecimalMark::Comma } else { DecimalMark::Point }
     }
 }
@@ -310,5 +310,5 @@ fn header_rank(
 
 fn column_name(cell: &str) -> String {
     let name = cell::to_text(cell);
-    if name.starts_with(roles::MEMBER_PREFIX) { name } else { name.trim() }.to_owned()
+    if name.starts_with(roles::FIELD_PREFIX) { name } else { name.trim() }.to_owned()
 }

@@ -145,14 +145,14 @@ impl CsvReader {
                 && cell::number(cell, mark).is_some();
             let field =
                 Field { is_text: column.is_text || is_quoted_number, mark, ..Field::plain(cell) };
-            if column.role == Role::Member && !field.is_text {
+            if column.role == Role::JsonField && !field.is_text {
                 kinds.observe(line, cell, mark);
             }
             fields.extend((!cell.is_empty()).then_some((column.name.as_str(), column.role, field)));
         }
         let other = match options.no_position || self.columns.iter().any(|it| it.role == Role::X) {
             true => OtherPosition::Given(None),
-            false => OtherPosition::Members(options, findings),
+            false => OtherPosition::JsonFields(options, findings),
         };
         Record::of(fields.into_iter(), other, options)
     }

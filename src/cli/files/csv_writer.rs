@@ -10,7 +10,7 @@ use super::{
     FileError,
     args::WriteOptions,
     cell, json_record,
-    json_writer::{self, MEMBERS_MAX},
+    json_writer::{self, JSON_FIELDS_MAX},
     record::Record,
     roles::{self, BASE64, CONTENT_TYPE, EXPIRES, RESERVED, VALUE, WKT},
     shape,
@@ -28,7 +28,7 @@ pub(super) struct CsvWriter {
     /// The optional columns other than fields that a record needs.
     needed: HashSet<&'static str>,
     /// The fields' names, numbered in the order of their first appearance.
-    members: HashMap<String, usize>,
+    json_fields: HashMap<String, usize>,
     /// By these numbers, the fields that directly precede each in some value.
     predecessors: Vec<BTreeSet<usize>>,
 }
@@ -40,23 +40,23 @@ impl CsvWriter {
     ) -> Result<Self, FileError> {
         let spool = BufWriter::new(tempfile::tempfile().map_err(FileError::Spool)?);
         let needed = HashSet::from_iter(wkt.then_some(WKT));
-        let (members, predecessors) = Default::default();
-        Ok(Self { spool, separator, reformat, needed, members, predecessors })
+        let (json_fields, predecessors) = Default::default();
+        Ok(Self { spool, separator, reformat, needed, json_fields, predecessors })
     }
 
     pub fn add(&mut self, record: &Record) -> Result<(), FileError> {
-        let cells = member_cells(record, self.reformat).filter(|cells| {
-            let new = cells.iter().filter(|(name, _)| !self.members.contains_key(name));
-            self.members.len() + new.count() <= MEMBERS_MAX
+        let cells = field_cells(record, self.reformat).filter(|cells| {
+            let new = cells.iter().filter(|(name, _)| !self.json_fields.contains_key(name));
+            self.json_fields.len() + new.count() <= JSON_FIELDS_MAX
         });
         let reserved = json_writer::reserved(record, cells.is_some());
         self.needed.extend(reserved.into_iter().map(|(name, _)| name));
         self.needed.extend(record.spot.as_ref().and_then(|spot| spot.z).map(|_| "z"));
         let mut previous = None;
         for (name, _) in cells.into_iter().flatten() {
-            let count = self.members.len();
-            let number = *self.members.entry(name).or_insert(count);
-            self.predecessors.resize_with(self.members.len(), BTreeSet::new);
+            let count = self.json_fields.len();
+            let number = *self.json_fields.entry(name).or_insert(count);
+            self.predecessors.resize_with(self.json_fields.len(), BTreeSet::new);
             if let Some(predecessors) = self.predecessors.get_mut(number) {
                 predecessors.extend(previous.replace(number));
             }
@@ -83,7 +83,8 @@ impl CsvWriter {
     /// Orders the fields as the values do. Values that contradict each other may have to be
     /// written whole.
     fn header(&mut self) -> Vec<String> {
-        let mut left: Vec<_> = self.members.drain().map(|(name, number)| (number, name)).collect();
+        let mut left: Vec<_> =
+            self.json_fields.drain().map(|(name, number)| (number, name)).collect();
         left.sort_unstable();
         let mut header = Vec::from(["id", "x", "y"].map(str::to_owned));
         header.extend(self.needed.contains("z").then(|| "z".to_owned()));
@@ -98,7 +99,7 @@ impl CsvWriter {
             for predecessors in &mut self.predecessors {
                 predecessors.remove(&number);
             }
-            header.push(roles::member_column(&name, true).into_owned());
+            header.push(roles::field_column(&name, true).into_owned());
         }
         let reserved = RESERVED.iter().filter(|(name, _)| self.needed.contains(name));
         header.extend(reserved.map(|(name, _)| (*name).to_owned()));
@@ -108,9 +109,9 @@ impl CsvWriter {
 }
 
 /// Returns the name and cell of each of a value's fields, if cells can represent them all.
-fn member_cells(record: &Record, reformat: bool) -> Option<Vec<(String, String)>> {
-    let members = json_writer::spread(&record.value, reformat)?.into_iter();
-    let cells = members.map(|(name, json)| {
+fn field_cells(record: &Record, reformat: bool) -> Option<Vec<(String, String)>> {
+    let json_fields = json_writer::spread(&record.value, reformat)?.into_iter();
+    let cells = json_fields.map(|(name, json)| {
         let cell = cell::of_json(&json, !reformat)?;
         (name.len() <= NAME_BYTES_MAX).then_some((name, cell))
     });
@@ -120,14 +121,15 @@ fn member_cells(record: &Record, reformat: bool) -> Option<Vec<(String, String)>
 /// Returns the cells of a record. Text has quotes, and numbers and absent cells have none.
 fn row(record: &Record, indexes: &HashMap<&str, usize>, reformat: bool) -> Vec<String> {
     let index = |name: &str| indexes.get(name).copied();
-    let members = member_cells(record, reformat).and_then(|cells| {
+    let json_fields = field_cells(record, reformat).and_then(|cells| {
         let indexed = |(name, cell): (String, String)| {
-            Some((index(&roles::member_column(&name, true))?, cell))
+            Some((index(&roles::field_column(&name, true))?, cell))
         };
         cells.into_iter().map(indexed).collect::<Option<Vec<_>>>()
     });
-    let members = members.filter(|cells| reformat || cells.is_sorted_by_key(|(index, _)| *index));
-    let reserved = json_writer::reserved(record, members.is_some()).into_iter();
+    let json_fields =
+        json_fields.filter(|cells| reformat || cells.is_sorted_by_key(|(index, _)| *index));
+    let reserved = json_writer::reserved(record, json_fields.is_some()).into_iter();
     let named = reserved.map(|(name, text)| {
         (name, if name == EXPIRES { text.into() } else { cell::of_text(&text) })
     });
@@ -136,7 +138,7 @@ fn row(record: &Record, indexes: &HashMap<&str, usize>, reformat: bool) -> Vec<S
     let named = named.filter_map(|(name, cell)| Some((index(name)?, cell)));
     let mut cells = vec![cell::of_text(&record.id)];
     cells.resize(indexes.len(), String::new());
-    for (index, cell) in named.chain(members.into_iter().flatten()) {
+    for (index, cell) in named.chain(json_fields.into_iter().flatten()) {
         if let Some(slot) = cells.get_mut(index) {
             *slot = cell;
         }

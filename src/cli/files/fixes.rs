@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 
 use super::{
     args::ReadOptions,
-    json_record::{Members, json_string},
+    json_record::{JsonFields, json_string},
     record::Record,
     rows::Problems,
 };
 use crate::output::format::pluralize;
-use nomad_api::readings::{Defect, FixCheck, Measure, Readings, known};
 use nomad_config::TrackersConfig;
 use nomad_core::{
     model::hlc::Skew,
+    tracker::readings::{Defect, FixCheck, Measure, Readings, known},
     world::Geometry,
     write::{DeviceClock, DeviceTime},
 };
@@ -52,16 +52,16 @@ impl Fixes {
             return Some(record);
         };
         let value = str::from_utf8(&record.value).unwrap_or_default();
-        let members = Members::parse(value, "").unwrap_or_default();
-        let readings = readings_of(&members);
+        let json_fields = JsonFields::parse(value, "").unwrap_or_default();
+        let readings = readings_of(&json_fields);
         if let Some(defect) = self.check.defect(spot.at, readings.is_invalid, readings.accuracy_m) {
             self.count(line, defect);
             return None;
         }
         let speed_mps = readings.speed_mps(options.speed_unit.unwrap_or(1.0));
-        let changes = self.changes(&members, &readings, speed_mps);
+        let changes = self.changes(&json_fields, &readings, speed_mps);
         if !changes.is_empty() {
-            record.value = changed(&members, &changes).into();
+            record.value = changed(&json_fields, &changes).into();
         }
         // The node refuses a time in the future, since a file's row has no time of arrival.
         if let DeviceTime::RolledOver(corrected) = self.clock.assess(time) {
@@ -87,7 +87,7 @@ impl Fixes {
     /// Returns the JSON of each measure that the row lacks under its stored name, or in its stored form.
     fn changes(
         &self,
-        members: &Members<'_>,
+        json_fields: &JsonFields<'_>,
         readings: &Readings,
         speed_mps: Option<f64>,
     ) -> BTreeMap<&'static str, String> {
@@ -97,7 +97,7 @@ impl Fixes {
             (Measure::Heading, readings.heading_degrees),
             (Measure::Speed, speed_mps),
         ] {
-            let given = members.get(measure.name()).and_then(|json| json.parse::<f64>().ok());
+            let given = json_fields.get(measure.name()).and_then(|json| json.parse::<f64>().ok());
             let json = match known(number) {
                 Some(_) if given == number => continue,
                 Some(number) => number.to_string(),
@@ -110,7 +110,7 @@ impl Fixes {
         let name = Measure::Ignition.name();
         let ignition = readings.ignition.map(|is_on| is_on.to_string());
         changes.extend(
-            ignition.filter(|it| members.get(name) != Some(it.as_str())).map(|it| (name, it)),
+            ignition.filter(|it| json_fields.get(name) != Some(it.as_str())).map(|it| (name, it)),
         );
         changes
     }
@@ -138,8 +138,8 @@ impl Fixes {
 }
 
 /// A field with a measure's stored name overrides the aliases.
-fn readings_of(members: &Members<'_>) -> Readings {
-    let mut measures = Vec::from_iter(members.0.iter().filter_map(|(name, json)| {
+fn readings_of(json_fields: &JsonFields<'_>) -> Readings {
+    let mut measures = Vec::from_iter(json_fields.0.iter().filter_map(|(name, json)| {
         let (measure, _) = Measure::of(name)?;
         Some((measure.name() == name, name, json))
     }));
@@ -152,8 +152,8 @@ fn readings_of(members: &Members<'_>) -> Readings {
 }
 
 /// Returns the JSON object with these fields replaced or added.
-fn changed(members: &Members<'_>, changes: &BTreeMap<&'static str, String>) -> String {
-    let retained = members.0.iter().map(|(name, json)| (name.as_str(), *json));
+fn changed(json_fields: &JsonFields<'_>, changes: &BTreeMap<&'static str, String>) -> String {
+    let retained = json_fields.0.iter().map(|(name, json)| (name.as_str(), *json));
     let retained = retained.filter(|(name, _)| !changes.keys().any(|changed| changed == name));
     let all = retained.chain(changes.iter().map(|(name, json)| (*name, json.as_str())));
     let fields = Vec::from_iter(all.map(|(name, json)| format!("{}:{json}", json_string(name))));

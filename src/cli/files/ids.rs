@@ -7,7 +7,7 @@ use std::{
 
 use super::{FileError, args::ReadOptions, columns, quoted, record::Record};
 use crate::output::format::pluralize;
-use nomad_core::model::json::visit_members;
+use nomad_core::model::json::visit_fields;
 
 /// The number of ids that are remembered to find repetitions. Their hashes take 36 MiB.
 const SEEN_IDS_MAX: usize = 3_500_000;
@@ -95,14 +95,14 @@ impl Ids {
         if options.id.is_some() || options.number_rows || options.one_track {
             return Ok(());
         }
-        visit_members(str::from_utf8(&record.value).unwrap_or_default(), |member| {
-            let name = member.name();
+        visit_fields(str::from_utf8(&record.value).unwrap_or_default(), |json_field| {
+            let name = json_field.name();
             if columns::is_device(&name)
-                && member.value != "null"
-                && !member.value.starts_with(['{', '['])
+                && json_field.value != "null"
+                && !json_field.value.starts_with(['{', '['])
                 && *self.device_column.get_or_insert_with(|| name.to_string()) == *name
             {
-                self.devices.add(line, member.value.trim_matches('"'), SEEN_DEVICES_MAX);
+                self.devices.add(line, json_field.value.trim_matches('"'), SEEN_DEVICES_MAX);
             }
         });
         if options.object.is_none() {

@@ -7,7 +7,7 @@ use super::{
     FileError,
     args::ReadOptions,
     columns,
-    json_record::{self, Members, StringTracker},
+    json_record::{self, JsonFields, StringTracker},
     quoted,
     record::{Findings, Parsed},
     text::{Text, is_line_end},
@@ -40,8 +40,8 @@ impl JsonReader {
         let line = std::str::from_utf8(line).unwrap_or_default();
         let is_collection =
             |(name, json): &(String, &str)| name == "type" && json.as_bytes() == COLLECTION;
-        match Members::parse(&json_record::without_nan(line), "") {
-            Ok(members) if !members.0.iter().any(is_collection) => Self::Lines,
+        match JsonFields::parse(&json_record::without_nan(line), "") {
+            Ok(json_fields) if !json_fields.0.iter().any(is_collection) => Self::Lines,
             _ => Self::Values,
         }
     }
@@ -69,7 +69,7 @@ impl JsonReader {
                 (Self::Values, _) => {
                     expect(text, b'{', "an object or an array")?;
                     row.push(b'{');
-                    match members(text, &mut row, true)? {
+                    match json_fields(text, &mut row, true)? {
                         (End::Features, is_typed) => {
                             *self = Self::Features { is_first: true, is_typed }
                         }
@@ -82,7 +82,7 @@ impl JsonReader {
                 }
                 (Self::Features { is_typed, .. }, Some(b']')) => {
                     text.consume(1);
-                    if !(members(text, &mut row, false)?.1 || is_typed) {
+                    if !(json_fields(text, &mut row, false)?.1 || is_typed) {
                         let reason = "an object with features lacks \"type\":\"FeatureCollection\"";
                         return Err(FileError::at(line, reason));
                     }
@@ -102,8 +102,8 @@ impl JsonReader {
         let is_feature = matches!(self, Self::Features { .. });
         let row = String::from_utf8_lossy(&row);
         if !std::mem::replace(&mut findings.has_first_row, true) {
-            let members = Members::parse(&row, "").unwrap_or_default();
-            let names = Vec::from_iter(members.0.iter().map(|(name, _)| name.as_str()));
+            let json_fields = JsonFields::parse(&row, "").unwrap_or_default();
+            let names = Vec::from_iter(json_fields.0.iter().map(|(name, _)| name.as_str()));
             columns::recognize_traccar(&names, options, findings);
         }
         Ok(Some((line, json_record::parse(&row, (&*options, findings), is_feature))))
@@ -123,7 +123,7 @@ enum End {
 
 /// Copies an object's fields to `row`, from its start or from after its features. Also returns
 /// whether they include the type of a collection.
-fn members(
+fn json_fields(
     text: &mut Text<impl Read>,
     row: &mut Vec<u8>,
     is_start: bool,

@@ -27,15 +27,15 @@ pub(super) const FEATURE_START: &str = r#"{"type":"Feature","#;
 
 /// The names and the JSON of an object's fields, in order.
 #[derive(Default)]
-pub(super) struct Members<'a>(pub Vec<(String, &'a str)>);
+pub(super) struct JsonFields<'a>(pub Vec<(String, &'a str)>);
 
-impl<'de> Deserialize<'de> for Members<'de> {
+impl<'de> Deserialize<'de> for JsonFields<'de> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_map(Members::default())
+        from.deserialize_map(JsonFields::default())
     }
 }
 
-impl<'de> Visitor<'de> for Members<'de> {
+impl<'de> Visitor<'de> for JsonFields<'de> {
     type Value = Self;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -53,7 +53,7 @@ impl<'de> Visitor<'de> for Members<'de> {
     }
 }
 
-impl<'a> Members<'a> {
+impl<'a> JsonFields<'a> {
     pub fn parse(json: &'a str, what: &str) -> Result<Self, String> {
         if !json.starts_with('{') {
             return Err(format!("{what} is {}, but must be a JSON object", quoted(json)));
@@ -91,9 +91,9 @@ impl<'a> Members<'a> {
         columns::find_time(&names, findings);
         let roles = roles::assign(&names, options, wanted)?;
         let other = match point {
-            _ if options.position.is_some() => OtherPosition::Members(options, findings),
+            _ if options.position.is_some() => OtherPosition::JsonFields(options, findings),
             None if wanted.position && !roles.contains(&Role::X) && options.x.is_none() => {
-                OtherPosition::Members(options, findings)
+                OtherPosition::JsonFields(options, findings)
             }
             point => OtherPosition::Given(point.flatten()),
         };
@@ -118,15 +118,15 @@ pub(super) fn parse(
     is_feature: bool,
 ) -> Parsed {
     let json = without_nan(json);
-    let members = Members::parse(&json, "the row")?;
-    let has_geometry = members.0.iter().any(|(name, _)| name == "geometry");
-    match members.kind().as_str() {
-        "Feature" if is_feature || has_geometry => feature(&members, (options, findings)),
-        "FeatureCollection" if members.get("features").is_some() => {
+    let json_fields = JsonFields::parse(&json, "the row")?;
+    let has_geometry = json_fields.0.iter().any(|(name, _)| name == "geometry");
+    match json_fields.kind().as_str() {
+        "Feature" if is_feature || has_geometry => feature(&json_fields, (options, findings)),
+        "FeatureCollection" if json_fields.get("features").is_some() => {
             Err("the row is a FeatureCollection; give --format geojson".to_owned())
         }
         kind if is_feature => Err(format!("the type is {}, but must be \"Feature\"", quoted(kind))),
-        _ => members.record((options, findings), Wanted::of(options), None),
+        _ => json_fields.record((options, findings), Wanted::of(options), None),
     }
 }
 
@@ -146,11 +146,11 @@ pub(super) fn without_nan(json: &str) -> Cow<'_, str> {
     text.into()
 }
 
-fn feature(feature: &Members<'_>, (options, findings): (&ReadOptions, &mut Findings)) -> Parsed {
+fn feature(feature: &JsonFields<'_>, (options, findings): (&ReadOptions, &mut Findings)) -> Parsed {
     let properties = feature.get("properties").unwrap_or("{}");
     if properties.contains('[')
         && let Some(points) =
-            line_string::points(feature, &Members::parse(properties, "properties")?, options)
+            line_string::points(feature, &JsonFields::parse(properties, "properties")?, options)
     {
         if points.is_empty() {
             findings.skip("track", " without points");
@@ -162,7 +162,7 @@ fn feature(feature: &Members<'_>, (options, findings): (&ReadOptions, &mut Findi
     let geometry = feature.get("geometry");
     let (mut point, mut shape) = (None, None);
     if let Some(json) = geometry {
-        let geometry = Members::parse(json, "the geometry")?;
+        let geometry = JsonFields::parse(json, "the geometry")?;
         match geometry.kind().as_str() {
             "Point" if options.no_position => shape = Some(json),
             "Point" => point = coordinates(geometry.get("coordinates").unwrap_or("null"))?,
@@ -177,15 +177,15 @@ fn feature(feature: &Members<'_>, (options, findings): (&ReadOptions, &mut Findi
         position,
         height: (position && !options.no_height) || options.has_separate_height(),
     };
-    let members = Members::parse(properties, "properties")?;
-    let mut record = members.record((options, findings), wanted, Some(point))?;
+    let json_fields = JsonFields::parse(properties, "properties")?;
+    let mut record = json_fields.record((options, findings), wanted, Some(point))?;
     if let Some(id) = own_id.or(feature.get("id").filter(|_| options.id.as_deref() == Some("id")))
         && record.id.is_empty()
     {
         record.id = Field::json(id).text("the id")?.into_owned();
     }
     // An export repeats the shape of a whole value as the geometry, which an editor may then change.
-    let is_whole = [VALUE, BASE64].iter().any(|name| members.get(name).is_some());
+    let is_whole = [VALUE, BASE64].iter().any(|name| json_fields.get(name).is_some());
     let is_repeated =
         |json| is_whole && shape::of_value(&record.value) == serde_json::from_str(json).ok();
     if let Some(shape) = shape.filter(|json| !is_repeated(*json)) {

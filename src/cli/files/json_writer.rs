@@ -11,10 +11,10 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use super::{
     args::ReadOptions,
     cell,
-    json_record::{self, FEATURE_START, Members, compact, json_string},
+    json_record::{self, FEATURE_START, JsonFields, compact, json_string},
     point,
     record::{Field, GEOJSON, JSON, Record},
-    roles::{self, BASE64, CONTENT_TYPE, DETAIL, EXPIRES, MEMBER_PREFIX, POSITION_TIME, VALUE},
+    roles::{self, BASE64, CONTENT_TYPE, DETAIL, EXPIRES, FIELD_PREFIX, POSITION_TIME, VALUE},
     shape,
 };
 use nomad_core::model::time::UnixMs;
@@ -22,7 +22,7 @@ use nomad_core::model::time::UnixMs;
 /// A larger value is written in base64, because escapes could make it exceed the size of a row.
 const TEXT_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// A value with more fields is written whole.
-pub(super) const MEMBERS_MAX: usize = 1_000;
+pub(super) const JSON_FIELDS_MAX: usize = 1_000;
 
 /// The names and compact JSON of a value's fields.
 pub(super) type Spread<'a> = Vec<(String, Cow<'a, str>)>;
@@ -31,16 +31,17 @@ pub(super) type Spread<'a> = Vec<(String, Cow<'a, str>)>;
 /// bytes, or with `reformat` to the same JSON.
 pub(super) fn spread(value: &[u8], reformat: bool) -> Option<Spread<'_>> {
     let text = as_text(value)?;
-    let Members(members) = Members::parse(text.trim_ascii_start(), "").ok()?;
+    let JsonFields(json_fields) = JsonFields::parse(text.trim_ascii_start(), "").ok()?;
     let mut names = HashSet::new();
     let is_distinct =
-        members.iter().all(|(name, _)| cell::is_printable(name) && names.insert(name));
-    if !is_distinct || members.len() > MEMBERS_MAX {
+        json_fields.iter().all(|(name, _)| cell::is_printable(name) && names.insert(name));
+    if !is_distinct || json_fields.len() > JSON_FIELDS_MAX {
         return None;
     }
-    let members: Spread<'_> =
-        members.into_iter().map(|(name, json)| (name, compact(json))).collect();
-    (reformat || object(members.iter().map(|(name, json)| (name, json))) == text).then_some(members)
+    let json_fields: Spread<'_> =
+        json_fields.into_iter().map(|(name, json)| (name, compact(json))).collect();
+    (reformat || object(json_fields.iter().map(|(name, json)| (name, json))) == text)
+        .then_some(json_fields)
 }
 
 /// Returns the reserved columns of a record, with their text. `is_spread` if the value has columns
@@ -77,9 +78,9 @@ pub(super) fn line(record: &Record, reformat: bool) -> String {
     let mut fields: Spread<'_> = own.map(|(name, json)| (name.to_owned(), json.into())).collect();
     let properties = properties(record, reformat, true);
     let is_point_free = || {
-        let members: Vec<_> =
+        let json_fields: Vec<_> =
             properties.iter().map(|(name, json)| (&**name, Field::json(json))).collect();
-        point::find(&members, &ReadOptions::default()) == Ok(None)
+        point::find(&json_fields, &ReadOptions::default()) == Ok(None)
     };
     // Otherwise an import would take a position from the fields.
     if record.spot.is_none() && !is_point_free() {
@@ -122,23 +123,23 @@ fn reserved_properties(
 }
 
 fn properties(record: &Record, reformat: bool, is_flat: bool) -> Spread<'_> {
-    let members = spread(&record.value, reformat);
-    let reserved = reserved_properties(record, members.is_some());
-    let members = members.into_iter().flatten().map(|(name, json)| {
+    let json_fields = spread(&record.value, reformat);
+    let reserved = reserved_properties(record, json_fields.is_some());
+    let json_fields = json_fields.into_iter().flatten().map(|(name, json)| {
         // The line must not look like GeoJSON.
         let is_geojson =
             || serde_json::from_str::<String>(&json).is_ok_and(|kind| kind.starts_with("Feature"));
         match is_flat && name == "type" && is_geojson() {
-            true => (format!("{MEMBER_PREFIX}{name}"), json),
-            false => (roles::member_column(&name, is_flat).into_owned(), json),
+            true => (format!("{FIELD_PREFIX}{name}"), json),
+            false => (roles::field_column(&name, is_flat).into_owned(), json),
         }
     });
-    members.chain(reserved).collect()
+    json_fields.chain(reserved).collect()
 }
 
-fn object(members: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>) -> String {
+fn object(json_fields: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>) -> String {
     let mut text = "{".to_owned();
-    for (name, json) in members {
+    for (name, json) in json_fields {
         let comma = if text.len() > 1 { "," } else { "" };
         text.extend([comma, &json_string(name.as_ref()), ":", json.as_ref()]);
     }

@@ -3,7 +3,7 @@
 
 use super::{
     args::ReadOptions,
-    json_record::{self, Members},
+    json_record::{self, JsonFields},
     quoted,
     record::{Field, spot},
     roles::{self, X_NAMES, Y_NAMES, Z_NAMES},
@@ -22,12 +22,12 @@ pub(super) type Found = (Spot, String);
 
 /// Returns the position in the column that `--position` names, or else in the only one that has any.
 pub(super) fn find(
-    members: &[(&str, Field<'_>)],
+    json_fields: &[(&str, Field<'_>)],
     options: &ReadOptions,
 ) -> Result<Option<Found>, String> {
     if let Some(given) = &options.position {
-        let member = members.iter().find(|(name, _)| roles::is_named(name, given));
-        let Some((name, field)) = member.filter(|(_, field)| !field.is_missing()) else {
+        let json_field = json_fields.iter().find(|(name, _)| roles::is_named(name, given));
+        let Some((name, field)) = json_field.filter(|(_, field)| !field.is_missing()) else {
             return Ok(None);
         };
         let spot = parse(*field, true).unwrap_or_else(|| {
@@ -39,8 +39,8 @@ pub(super) fn find(
         })?;
         return Ok(spot.map(|spot| (spot, quoted(name))));
     }
-    let mut found = Vec::from_iter(pair(members)?);
-    for (name, field) in members {
+    let mut found = Vec::from_iter(pair(json_fields)?);
+    for (name, field) in json_fields {
         let may_be_bare = field.raw.starts_with(['{', '['])
             && words(name).last().is_some_and(|word| POINT_WORDS.contains(&word.as_str()));
         if let Some(Ok(Some(spot))) = parse(*field, may_be_bare) {
@@ -73,13 +73,15 @@ fn words(name: &str) -> Vec<String> {
 }
 
 /// Returns the position in two columns whose names have the words for longitude and latitude.
-fn pair(members: &[(&str, Field<'_>)]) -> Result<Option<Found>, String> {
+fn pair(json_fields: &[(&str, Field<'_>)]) -> Result<Option<Found>, String> {
     let named = |usual: &[&str]| {
         let has_word = |name: &str| {
             name.contains(['l', 'L']) && words(name).iter().any(|it| usual.contains(&it.as_str()))
         };
         let is_number = |field: Field<'_>| matches!(field.coordinate(""), Ok(Some(_)));
-        Vec::from_iter(members.iter().filter(|(name, field)| has_word(name) && is_number(*field)))
+        Vec::from_iter(
+            json_fields.iter().filter(|(name, field)| has_word(name) && is_number(*field)),
+        )
     };
     match (named(&X_WORDS).as_slice(), named(&Y_WORDS).as_slice()) {
         ([(x_name, x)], [(y_name, y)]) if x_name != y_name => {
@@ -102,17 +104,19 @@ fn parse(field: Field<'_>, may_be_bare: bool) -> Option<Result<Option<Spot>, Str
     if !raw.starts_with('{') {
         return wkt(raw.trim_matches('"'));
     }
-    let members = Members::parse(raw, "").ok()?;
-    if members.kind() == "Point" {
-        return members.get("coordinates").map(json_record::coordinates);
+    let json_fields = JsonFields::parse(raw, "").ok()?;
+    if json_fields.kind() == "Point" {
+        return json_fields.get("coordinates").map(json_record::coordinates);
     }
-    let member = |usual: &[&str]| {
+    let json_field = |usual: &[&str]| {
         let is_usual = |name: &str| roles::usual_rank(name, usual).is_some();
-        let found =
-            members.0.iter().find(|(name, _)| is_usual(name) && (may_be_bare || name.len() > 1));
+        let found = json_fields
+            .0
+            .iter()
+            .find(|(name, _)| is_usual(name) && (may_be_bare || name.len() > 1));
         found.map(|(_, json)| Field::json(json))
     };
-    Some(spot(member(X_NAMES)?, member(Y_NAMES)?, member(Z_NAMES)))
+    Some(spot(json_field(X_NAMES)?, json_field(Y_NAMES)?, json_field(Z_NAMES)))
 }
 
 /// Parses a point in well-known text, such as `POINT Z (1 2 3)` or `SRID=4326;POINT(1 2)`.

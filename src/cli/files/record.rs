@@ -7,7 +7,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use super::{
     args::ReadOptions,
     cell::{self, DecimalMark},
-    json_record::{Members, compact, json_string},
+    json_record::{JsonFields, compact, json_string},
     point, quoted,
     roles::{Role, is_named, usual_rank},
     times::{self, Instants},
@@ -102,7 +102,7 @@ impl<'a> Field<'a> {
         Self { is_json: true, ..Self::plain(raw) }
     }
 
-    fn member(self) -> Cow<'a, str> {
+    fn json_field(self) -> Cow<'a, str> {
         let Self { raw, is_json, is_text, mark } = self;
         match (is_json, is_text) {
             (false, false) => cell::to_json(raw, mark),
@@ -120,8 +120,9 @@ impl<'a> Field<'a> {
         if !is_json || raw.starts_with(|c: char| c == '-' || c.is_ascii_digit()) {
             return Ok(cell::to_text(raw).into());
         }
-        let members = raw.starts_with('{').then(|| Members::parse(raw, "").unwrap_or_default());
-        let json = match members.as_ref().map(|members| members.0.as_slice()) {
+        let json_fields =
+            raw.starts_with('{').then(|| JsonFields::parse(raw, "").unwrap_or_default());
+        let json = match json_fields.as_ref().map(|json_fields| json_fields.0.as_slice()) {
             Some([(wrapper, json)]) if WRAPPERS.contains(&wrapper.as_str()) => json,
             _ => raw,
         };
@@ -199,7 +200,7 @@ pub(super) enum OtherPosition<'a> {
     /// In the geometry of a Feature, or nowhere.
     Given(Option<Spot>),
     /// Perhaps in the fields.
-    Members(&'a ReadOptions, &'a mut Findings),
+    JsonFields(&'a ReadOptions, &'a mut Findings),
 }
 
 /// Returns a row's position, without a height if that is in a column of its own.
@@ -213,11 +214,11 @@ fn position(fields: &[NamedField<'_>], other: OtherPosition<'_>) -> Result<Optio
             Err(format!("{missing} is missing; give both coordinates or neither"))
         }
         (.., OtherPosition::Given(spot)) => Ok(spot),
-        (.., OtherPosition::Members(options, _)) if options.no_guess => Ok(None),
-        (.., OtherPosition::Members(options, findings)) => {
-            let members = fields.iter().filter(|(_, role, _)| *role == Role::Member);
-            let members: Vec<_> = members.map(|(name, _, field)| (*name, *field)).collect();
-            let (spot, columns) = match point::find(&members, options) {
+        (.., OtherPosition::JsonFields(options, _)) if options.no_guess => Ok(None),
+        (.., OtherPosition::JsonFields(options, findings)) => {
+            let json_fields = fields.iter().filter(|(_, role, _)| *role == Role::JsonField);
+            let json_fields: Vec<_> = json_fields.map(|(name, _, field)| (*name, *field)).collect();
+            let (spot, columns) = match point::find(&json_fields, options) {
                 // The row is valid without a position, and nobody has asked for one.
                 Err(doubt) if options.position.is_none() => {
                     findings.doubt.get_or_insert(doubt);
@@ -241,7 +242,7 @@ fn take_split_time(fields: &mut Vec<NamedField<'_>>) -> Option<String> {
     let counterpart = name.replace(own_word, other_word);
     let (index, text) = fields.iter().enumerate().find_map(|(index, (other, role, field))| {
         let is_other = is_named(other, &counterpart) || usual_rank(other, &[other_word]).is_some();
-        let other = (*role == Role::Member && is_other).then(|| field.text(other))?.ok()?;
+        let other = (*role == Role::JsonField && is_other).then(|| field.text(other))?.ok()?;
         let text = if is_date { times::joined(&own, &other) } else { times::joined(&other, &own) };
         Some((index, text?))
     })?;
@@ -257,14 +258,14 @@ impl Record {
         options: &ReadOptions,
     ) -> Parsed {
         let is_set = |(_, role, field): &NamedField<'_>| {
-            *role == Role::Member || !(field.is_json && field.raw == "null")
+            *role == Role::JsonField || !(field.is_json && field.raw == "null")
         };
         let mut fields: Vec<_> = fields.filter(is_set).collect();
         let split_time = take_split_time(&mut fields);
         let mut record = Self { spot: position(&fields, other)?, ..Self::default() };
         let has_height =
             options.has_separate_height() || fields.iter().any(|(_, role, _)| *role == Role::X);
-        let (mut members, mut detail, mut value, mut content_type) =
+        let (mut json_fields, mut detail, mut value, mut content_type) =
             (String::new(), None, None, None);
         for (name, role, field) in fields {
             match role {
@@ -296,12 +297,14 @@ impl Record {
                     record.position_time = field.time(name, options).ok().map(|it| it.first)
                 }
                 Role::Detail => detail = Some(field.base64(name)?),
-                Role::Member | Role::Z => add_member(&mut members, Role::member_name(name), field),
+                Role::JsonField | Role::Z => {
+                    add_field(&mut json_fields, Role::field_name(name), field)
+                }
                 Role::Fields => {
-                    let Members(fields) = Members::parse(field.raw, name)?;
-                    fields
-                        .iter()
-                        .for_each(|(name, json)| add_member(&mut members, name, Field::json(json)));
+                    let JsonFields(fields) = JsonFields::parse(field.raw, name)?;
+                    fields.iter().for_each(|(name, json)| {
+                        add_field(&mut json_fields, name, Field::json(json))
+                    });
                 }
             }
         }
@@ -317,7 +320,7 @@ impl Record {
             Some(given) => given.as_deref().map(str::to_owned),
             None => value.is_none().then(|| JSON.to_owned()),
         };
-        record.value = match (value, members.is_empty()) {
+        record.value = match (value, json_fields.is_empty()) {
             (Some(value), true) => value,
             (Some(_), false) => {
                 let reason = "the row has both a whole value (nomad:value or nomad:base64) and \
@@ -325,18 +328,18 @@ impl Record {
                 return Err(reason.to_owned());
             }
             (None, true) => b"{}".to_vec(),
-            (None, false) => (members + "}").into_bytes(),
+            (None, false) => (json_fields + "}").into_bytes(),
         };
         Ok(record)
     }
 }
 
 /// Appends to the text of an object, which lacks its closing brace.
-fn add_member(members: &mut String, name: &str, field: Field<'_>) {
-    members.push(if members.is_empty() { '{' } else { ',' });
-    members.push_str(&json_string(name));
-    members.push(':');
-    members.push_str(&field.member());
+fn add_field(json_fields: &mut String, name: &str, field: Field<'_>) {
+    json_fields.push(if json_fields.is_empty() { '{' } else { ',' });
+    json_fields.push_str(&json_string(name));
+    json_fields.push(':');
+    json_fields.push_str(&field.json_field());
 }
 
 #[expect(clippy::disallowed_methods, reason = "a client has no node's clock")]

@@ -19,7 +19,7 @@ const EXPORTED_POINT: [&str; 6] = ["time", "x", "y", "z", "detail", "fields"];
 
 const RESERVED_PREFIX: &str = "nomad:";
 /// Precedes the name of a value's field that would otherwise have another meaning.
-pub(super) const MEMBER_PREFIX: &str = "nomad:value.";
+pub(super) const FIELD_PREFIX: &str = "nomad:value.";
 
 pub(super) const VALUE: &str = "nomad:value";
 pub(super) const BASE64: &str = "nomad:base64";
@@ -55,13 +55,13 @@ pub(super) enum Role {
     Fields,
     Ignored,
     /// A field of the JSON value.
-    Member,
+    JsonField,
 }
 
 impl Role {
     /// The name in the value of a column that is a field.
-    pub fn member_name(column: &str) -> &str {
-        column.strip_prefix(MEMBER_PREFIX).unwrap_or(column)
+    pub fn field_name(column: &str) -> &str {
+        column.strip_prefix(FIELD_PREFIX).unwrap_or(column)
     }
 }
 
@@ -118,7 +118,7 @@ pub(super) fn assign(
             None => usual_rank(name, usual),
         };
         let is_free = |held: Role| {
-            held == Role::Member || held == Role::PositionTime && role == Role::RecordedAt
+            held == Role::JsonField || held == Role::PositionTime && role == Role::RecordedAt
         };
         let free = names.iter().zip(&mut roles).filter(|(_, held)| is_free(**held));
         let mut found: Vec<_> =
@@ -155,8 +155,8 @@ fn reserved(name: &str) -> Result<Role, String> {
     if name == WKT {
         return Ok(Role::Ignored);
     }
-    if !name.starts_with(RESERVED_PREFIX) || name.starts_with(MEMBER_PREFIX) {
-        return Ok(Role::Member);
+    if !name.starts_with(RESERVED_PREFIX) || name.starts_with(FIELD_PREFIX) {
+        return Ok(Role::JsonField);
     }
     let found = RESERVED.iter().find(|(reserved, _)| *reserved == name);
     found.map(|(_, role)| *role).ok_or_else(|| {
@@ -166,14 +166,14 @@ fn reserved(name: &str) -> Result<Role, String> {
 
 /// Returns the column for a value's field. `is_flat` if the row also has the id and coordinates as
 /// columns.
-pub(super) fn member_column(name: &str, is_flat: bool) -> Cow<'_, str> {
+pub(super) fn field_column(name: &str, is_flat: bool) -> Cow<'_, str> {
     let is_taken = |names: &&[&str]| usual_rank(name, names).is_some();
     // The column `id` is preferred to the other usual names of an id.
     let is_ambiguous = name.is_empty()
         || name.trim() != name
         || [&["id"], X_NAMES, Y_NAMES, Z_NAMES].iter().any(is_taken);
     match name.starts_with(RESERVED_PREFIX) || name == WKT || (is_flat && is_ambiguous) {
-        true => format!("{MEMBER_PREFIX}{name}").into(),
+        true => format!("{FIELD_PREFIX}{name}").into(),
         false => name.into(),
     }
 }

@@ -10,16 +10,16 @@ use super::{
     csv_header::ID_ADVICE,
     fixes::Fixes,
     ids::Ids,
-    json_record::{FEATURE_START, Members},
+    json_record::{FEATURE_START, JsonFields},
     local_times::LocalTimes,
     quoted,
     reader::Reader,
     record::{Findings, GEOJSON, JSON, Parsed, Record},
 };
 use crate::output::format::{one_line, pluralize};
-use nomad_api::readings::length_unit;
 use nomad_core::{
-    model::{json::visit_members, object::ObjectId},
+    model::{json::visit_fields, object::ObjectId},
+    tracker::readings::length_unit,
     world::{Area, Geometry},
 };
 
@@ -190,7 +190,7 @@ impl<R: Read> Rows<R> {
             str::from_utf8(&record.value).ok().filter(|_| is_json && record.recorded_at.is_none());
         let Some((spot, value)) = record.spot.as_ref().zip(value) else { return Ok(()) };
         let has_time = value.contains("recordedAt")
-            && Members::parse(value, "").is_ok_and(|it| it.get("recordedAt").is_some());
+            && JsonFields::parse(value, "").is_ok_and(|it| it.get("recordedAt").is_some());
         self.with_time += u64::from(has_time);
         let radius = radius_of(value);
         if !self.options.circles {
@@ -314,11 +314,11 @@ struct Radius {
 fn radius_of(value: &str) -> Option<Radius> {
     let mut found = None::<Radius>;
     let mut has_property = false;
-    visit_members(value, |member| {
-        let name = member.name();
+    visit_fields(value, |json_field| {
+        let name = json_field.name();
         let Some(unit) = length_unit(&name, "radius").filter(|_| !has_property) else { return };
         has_property = name == "radius";
-        let metres = member.value.parse::<f64>().ok().map(|radius| radius * unit);
+        let metres = json_field.value.parse::<f64>().ok().map(|radius| radius * unit);
         let metres = metres.filter(|metres| *metres > 0.0 && metres.is_finite());
         found = metres.map(|metres| Radius { metres, is_property: has_property });
     });

@@ -253,7 +253,7 @@ fn other_geometries_are_stored_whole_and_exported_as_features() {
 }
 
 #[test]
-fn csv_export_gives_members_their_columns() {
+fn csv_export_gives_fields_their_columns() {
     let records = import("id,x,y,a,b,c\n1,,,=1,,true\n2,,,-1,'2,\n3,1,2,007,x,y\n");
     let expected = r#""id","x","y","a","b","c"
 "1",,,"'=1",,"true"
@@ -328,7 +328,7 @@ fn random_record(random: &mut SmallRng) -> Record {
         "[ ]",
         r#""\u00e9""#,
     ];
-    let member = |random: &mut SmallRng| {
+    let json_field = |random: &mut SmallRng| {
         let name = [string(random), "\"a\"".into(), "\"b\"".into()].choose(random).unwrap().clone();
         let json = [string(random), literals.choose(random).unwrap().to_string()];
         format!("{name}:{}", json.choose(random).unwrap())
@@ -337,7 +337,7 @@ fn random_record(random: &mut SmallRng) -> Record {
         0 => random_text(random).into_bytes(),
         1 => random.random::<[u8; 3]>().into(),
         count => {
-            format!("{{{}}}", (2..count).map(|_| member(random)).collect::<Vec<_>>().join(","))
+            format!("{{{}}}", (2..count).map(|_| json_field(random)).collect::<Vec<_>>().join(","))
                 .into()
         }
     };

@@ -105,7 +105,7 @@ pub(super) struct CreateArgs {
     #[arg(long, value_name = "ZONE", requires = "hours", allow_hyphen_values = true)]
     time_zone: Option<String>,
     /// The kinds of events; report has one for each safe report [default: all others that the options provide for]
-    #[arg(long, value_delimiter = ',', value_parser = ["enter", "exit", "dwell", "silent", "resumed", "report"])]
+    #[arg(long, value_delimiter = ',', value_parser = clap::builder::PossibleValuesParser::new(nomad_core::trigger::EventKind::selectable_names()))]
     kinds: Option<Vec<String>>,
     /// Report a visit once it has lasted this long
     #[arg(long, value_parser = duration, value_name = "DURATION")]

@@ -13,7 +13,7 @@ use super::{
 #[derive(Debug)]
 pub(super) struct Expression {
     /// The distinct fields that it names.
-    pub members: Vec<Member>,
+    pub json_fields: Vec<JsonField>,
     pub root: Condition,
     pub predicate_count: usize,
     /// Why it may not mean what its author has intended.
@@ -21,7 +21,7 @@ pub(super) struct Expression {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Member {
+pub(super) struct JsonField {
     pub path: Path,
     /// Whether it stands in `CASEI`.
     pub is_folded: bool,
@@ -43,26 +43,27 @@ pub(super) enum Condition {
 
 #[derive(Debug, Clone)]
 pub(super) enum Operand {
-    /// An index into [`Expression::members`].
-    Member(usize),
+    /// An index into [`Expression::json_fields`].
+    JsonField(usize),
     Literal(Scalar<'static>),
 }
 
 /// A document, in which each field is looked up at most once.
 struct Evaluation<'a> {
     document: &'a str,
-    members: SmallVec<(&'a Member, OnceCell<Scalar<'a>>), 4>,
+    json_fields: SmallVec<(&'a JsonField, OnceCell<Scalar<'a>>), 4>,
 }
 
 impl Expression {
     /// Returns `None` if the truth is unknown, and the expression's fields that the document lacks are some of the `awaited`.
     pub fn verdict(&self, document: &str, awaited: &[&str]) -> Option<bool> {
-        let members = self.members.iter().map(|member| (member, OnceCell::new())).collect();
-        let truth = Evaluation { document, members }.truth(&self.root);
+        let json_fields =
+            self.json_fields.iter().map(|json_field| (json_field, OnceCell::new())).collect();
+        let truth = Evaluation { document, json_fields }.truth(&self.root);
         if truth.is_some() || awaited.is_empty() {
             return truth.or(Some(false));
         }
-        let paths = self.members.iter().map(|member| &member.path);
+        let paths = self.json_fields.iter().map(|json_field| &json_field.path);
         let mut missing = paths
             .filter(|path| json::find(document, path).is_none_or(|it| it == "null"))
             .peekable();
@@ -75,7 +76,11 @@ impl Expression {
     }
 
     pub fn passes(&self) -> usize {
-        self.members.iter().map(|member| member.path.len()).sum::<usize>().max(self.predicate_count)
+        self.json_fields
+            .iter()
+            .map(|json_field| json_field.path.len())
+            .sum::<usize>()
+            .max(self.predicate_count)
     }
 }
 
@@ -113,12 +118,12 @@ impl<'a> Evaluation<'a> {
     fn value(&self, operand: &'a Operand) -> &Scalar<'a> {
         match operand {
             Operand::Literal(literal) => literal,
-            Operand::Member(index) => {
-                self.members.get(*index).map_or(&Scalar::Null, |(member, cell)| {
+            Operand::JsonField(index) => {
+                self.json_fields.get(*index).map_or(&Scalar::Null, |(json_field, cell)| {
                     cell.get_or_init(|| {
-                        let found = json::find(self.document, &member.path);
+                        let found = json::find(self.document, &json_field.path);
                         let value = found.map_or(Scalar::Null, Scalar::of_json);
-                        if member.is_folded { value.folded() } else { value }
+                        if json_field.is_folded { value.folded() } else { value }
                     })
                 })
             }

@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 
 use crate::model::{
     byte_order_mark,
-    json::{members, visit_members},
+    json::{json_fields, visit_fields},
 };
 
 /// The names of the fields that lead to a value.
@@ -21,10 +21,10 @@ pub(super) type Path = Vec<String>;
 pub fn document(value: &[u8]) -> Option<&str> {
     let json = str::from_utf8(byte_order_mark::strip(value).ok()?).ok()?;
     let (mut is_feature, mut has_geometry, mut properties) = (false, false, "null");
-    let visited = visit_members(json, |member| match &*member.name() {
-        "type" => is_feature = member.value == r#""Feature""#,
+    let visited = visit_fields(json, |json_field| match &*json_field.name() {
+        "type" => is_feature = json_field.value == r#""Feature""#,
         "geometry" => has_geometry = true,
-        "properties" => properties = member.value,
+        "properties" => properties = json_field.value,
         _ => {}
     });
     match visited {
@@ -36,8 +36,8 @@ pub fn document(value: &[u8]) -> Option<&str> {
 /// Returns the JSON text at a path.
 pub(super) fn find<'a>(document: &'a str, path: &[String]) -> Option<&'a str> {
     path.iter().try_fold(document, |json, name| {
-        let [member] = members(json, [name]);
-        member
+        let [json_field] = json_fields(json, [name]);
+        json_field
     })
 }
 

@@ -69,13 +69,17 @@ impl Filter {
 
     /// Returns whether the filter tests a field of this name, at any depth.
     pub(crate) fn tests(&self, name: &str) -> bool {
-        self.0.1.members.iter().any(|member| member.path.last().is_some_and(|last| **last == *name))
+        self.0
+            .1
+            .json_fields
+            .iter()
+            .any(|json_field| json_field.path.last().is_some_and(|last| **last == *name))
     }
 
     /// Returns the top-level fields that the filter tests.
     #[doc(hidden)]
     pub fn fields(&self) -> impl Iterator<Item = &str> {
-        self.0.1.members.iter().filter_map(|member| Some(&**member.path.first()?))
+        self.0.1.json_fields.iter().filter_map(|json_field| Some(&**json_field.path.first()?))
     }
 
     /// Returns why the filter may not mean what its author has intended.

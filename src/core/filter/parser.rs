@@ -18,7 +18,7 @@ use std::cmp::Ordering;
 
 use super::{
     FILTER_BYTES_MAX, FilterError,
-    expression::{Condition, Expression, Member, Operand},
+    expression::{Condition, Expression, JsonField, Operand},
     json::Path,
     lexer::{Kind, Token, token_at},
     like::Pattern,
@@ -40,8 +40,8 @@ pub(super) fn filter(text: &str) -> Parsed<Expression> {
     let mut parser = Parser::new(text)?;
     let root = parser.or(0)?;
     parser.end("AND, OR or the end")?;
-    let Parser { members, predicate_count, hints, .. } = parser;
-    Ok(Expression { members, root, predicate_count, hints })
+    let Parser { json_fields, predicate_count, hints, .. } = parser;
+    Ok(Expression { json_fields, root, predicate_count, hints })
 }
 
 /// Returns the path of an order, and whether it is descending.
@@ -57,7 +57,7 @@ pub(super) fn order(text: &str) -> Parsed<(Path, bool)> {
 struct Parser<'a> {
     text: &'a str,
     next: Token<'a>,
-    members: Vec<Member>,
+    json_fields: Vec<JsonField>,
     predicate_count: usize,
     hints: Vec<String>,
 }
@@ -68,7 +68,7 @@ impl<'a> Parser<'a> {
         let parser = Self {
             text,
             next: token_at(start, 0),
-            members: Vec::new(),
+            json_fields: Vec::new(),
             predicate_count: 0,
             hints: Vec::new(),
         };
@@ -165,7 +165,7 @@ impl<'a> Parser<'a> {
 
     /// Parses the arguments of a function on an array. Returns a test for each listed element.
     fn elements(&mut self) -> Parsed<Vec<Condition>> {
-        let array = self.member("the name of an array", false)?;
+        let array = self.json_field("the name of an array", false)?;
         self.require(",", "a comma and a list, such as ('red', 'blue')")?;
         let list = self.list()?;
         self.count_predicates(list.len() - 1)?;
@@ -206,10 +206,10 @@ impl<'a> Parser<'a> {
         self.advance();
         let (at, right) = (self.next.at, self.operand("a value")?);
         // Nearly always a text that lacks its quotes, which would silently match nothing.
-        if let (Operand::Member(_), Operand::Member(index)) = (&left, &right)
+        if let (Operand::JsonField(_), Operand::JsonField(index)) = (&left, &right)
             && holds(Ordering::Less) == holds(Ordering::Greater)
         {
-            let name = self.members.get(*index).map(|it| it.path.join(".")).unwrap_or_default();
+            let name = self.json_fields.get(*index).map(|it| it.path.join(".")).unwrap_or_default();
             let name = truncate(&name, 40);
             let reason = format!(
                 "{name:?} names a field; put a text in single quotes, and compare two fields with <, <=, > or >="
@@ -243,19 +243,20 @@ impl<'a> Parser<'a> {
             return Ok(Operand::Literal(literal));
         }
         if !self.take_call("CASEI") {
-            return self.member(expected, false);
+            return self.json_field(expected, false);
         }
-        let member = self.member("the name of a field, or a text in single quotes", true)?;
-        self.require(")", "a closing parenthesis").map(|()| member)
+        let json_field =
+            self.json_field("the name of a field, or a text in single quotes", true)?;
+        self.require(")", "a closing parenthesis").map(|()| json_field)
     }
 
-    fn member(&mut self, expected: &str, is_folded: bool) -> Parsed<Operand> {
-        let member = Member { path: self.path(expected)?, is_folded };
-        let index = self.members.iter().position(|known| *known == member);
-        Ok(Operand::Member(index.unwrap_or_else(|| {
-            self.hints.extend(path_hint(&member.path));
-            self.members.push(member);
-            self.members.len() - 1
+    fn json_field(&mut self, expected: &str, is_folded: bool) -> Parsed<Operand> {
+        let json_field = JsonField { path: self.path(expected)?, is_folded };
+        let index = self.json_fields.iter().position(|known| *known == json_field);
+        Ok(Operand::JsonField(index.unwrap_or_else(|| {
+            self.hints.extend(path_hint(&json_field.path));
+            self.json_fields.push(json_field);
+            self.json_fields.len() - 1
         })))
     }
 

@@ -175,14 +175,14 @@ fn scalar(rng: &mut SmallRng) -> Value {
 }
 
 fn object(rng: &mut SmallRng, depth: u32) -> Value {
-    let member = |name: &str| match rng.random_range(0..10) {
+    let json_field = |name: &str| match rng.random_range(0..10) {
         0 => None,
         1 => Some((name.to_owned(), Value::Null)),
         2 => Some((name.to_owned(), json!([scalar(rng)]))),
         3 | 4 if depth > 0 => Some((name.to_owned(), object(rng, depth - 1))),
         _ => Some((name.to_owned(), scalar(rng))),
     };
-    Value::Object(NAMES.into_iter().filter_map(member).collect())
+    Value::Object(NAMES.into_iter().filter_map(json_field).collect())
 }
 
 /// All numbers of these tests are multiples of a half.
@@ -217,7 +217,7 @@ fn literal(value: &Value) -> String {
 fn condition(rng: &mut SmallRng, document: &Value, depth: u32) -> (String, u8) {
     let names: Vec<_> =
         (0..rng.random_range(2..6) / 2).map(|_| *NAMES.choose(rng).unwrap()).collect();
-    let member = names.iter().fold(document, |value, name| &value[name]);
+    let json_field = names.iter().fold(document, |value, name| &value[name]);
     let quoted = |name: &&str| {
         if name.len() == 1 {
             name.to_string()
@@ -227,7 +227,7 @@ fn condition(rng: &mut SmallRng, document: &Value, depth: u32) -> (String, u8) {
     };
     let path = names.iter().map(quoted).collect::<Vec<_>>().join(".");
     let truth = |other: &Value, holds: fn(Ordering) -> bool| {
-        compare(member, other).map_or(1, |it| 2 * u8::from(holds(it)))
+        compare(json_field, other).map_or(1, |it| 2 * u8::from(holds(it)))
     };
     let (a, b, is_negated) = (scalar(rng), scalar(rng), rng.random_bool(0.3));
     let (not, negate) =
@@ -246,7 +246,7 @@ fn condition(rng: &mut SmallRng, document: &Value, depth: u32) -> (String, u8) {
             let (symbol, holds) = *all.choose(rng).unwrap();
             (format!("{not}{path}{symbol}{}", literal(&a)), negate(truth(&a, holds)))
         }
-        1 => (format!("{path} IS {not}NULL"), negate(2 * u8::from(member.is_null()))),
+        1 => (format!("{path} IS {not}NULL"), negate(2 * u8::from(json_field.is_null()))),
         2 => (
             format!("{path} {not}in ({},{})", literal(&a), literal(&b)),
             negate(truth(&a, Ordering::is_eq).max(truth(&b, Ordering::is_eq))),
@@ -258,8 +258,9 @@ fn condition(rng: &mut SmallRng, document: &Value, depth: u32) -> (String, u8) {
         4 => {
             let pattern = format!("{}{}", text(rng), ['%', '_', 'a'].choose(rng).unwrap());
             let chars = |text: &str| text.chars().collect::<Vec<_>>();
-            let found =
-                member.as_str().map_or(1, |it| 2 * u8::from(like(&chars(&pattern), &chars(it))));
+            let found = json_field
+                .as_str()
+                .map_or(1, |it| 2 * u8::from(like(&chars(&pattern), &chars(it))));
             (format!("{path} {not}LIKE {}", Filter::quote(&pattern)), negate(found))
         }
         _ => {

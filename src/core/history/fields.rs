@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use super::{HistorySpec, StoredSample};
 use crate::model::{
-    json::{find_path, visit_members},
+    json::{find_path, visit_fields},
     position::DETAIL_BYTES_MAX,
     trigger_error::TriggerError,
 };
@@ -156,13 +156,13 @@ impl SampleFields {
             names.iter().map(|name| (name.as_str(), None)),
         );
         let mut objects = SmallVec::<_, 2>::new();
-        let visited = visit_members(json, |member| {
-            let name = member.name();
+        let visited = visit_fields(json, |json_field| {
+            let name = json_field.name();
             if let Some((_, value)) = found.iter_mut().find(|(wanted, _)| **wanted == *name) {
-                *value = Some(member.value);
+                *value = Some(json_field.value);
             }
-            if member.value.starts_with('{') {
-                objects.push((name, member.value));
+            if json_field.value.starts_with('{') {
+                objects.push((name, json_field.value));
             }
         });
         let nested = |name: &str| {

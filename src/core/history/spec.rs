@@ -31,7 +31,7 @@ pub struct HistorySpec {
     pub into: String,
     /// The longest retention that the rule has had. Segments from then may still exist.
     pub longest_retention_ms: u64,
-    /// The members of a report's patch that its sample retains. The rule's encoding has them apart.
+    /// The fields of a report's patch that its sample retains. The rule's encoding has them apart.
     #[serde(skip)]
     pub fields: BTreeSet<String>,
     /// Whether fields may be texts, paths and a device's state (history rule 18). Only tagged options have this.

@@ -23,7 +23,7 @@ use crate::{
         time::UnixMs,
     },
     register::RegisterOutcome,
-    trigger::{Rule, RuleSet, Tracking, TriggerSpec, TriggerStep},
+    trigger::{Rule, RuleSet, RuleSpec, Tracking, TriggerStep},
 };
 
 /// 2027-01-15T08:00:00Z.
@@ -329,9 +329,8 @@ fn positions_beyond_the_limits_of_a_list_and_of_an_id_are_counted() {
 #[test]
 fn rule_that_overlaps_another_is_refused() {
     let mut rules = RuleSet::default();
-    rules.merge([Arc::new(
-        rules.put("fleet", TriggerSpec::new("van:", "site:"), version(1)).unwrap(),
-    )]);
+    rules
+        .merge([Arc::new(rules.put("fleet", RuleSpec::new("van:", "site:"), version(1)).unwrap())]);
     rules.merge([Arc::new(rules.put_history("fleet", spec(), version(2)).unwrap())]);
     assert_eq!([rules.triggers().count(), rules.histories().count()], [1, 1]);
     for (name, subjects, into, refusal) in [
@@ -355,7 +354,7 @@ fn rule_that_overlaps_another_is_refused() {
         );
     }
     rules.merge([Arc::new(rules.delete_history("fleet", version(4)).unwrap())]);
-    assert!(rules.put("other", TriggerSpec::new("history:", "site:"), version(5)).is_err());
+    assert!(rules.put("other", RuleSpec::new("history:", "site:"), version(5)).is_err());
 }
 
 #[test]

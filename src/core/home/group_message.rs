@@ -80,7 +80,7 @@ pub enum GroupRequest {
         /// [`HomeEpoch::NONE`] makes this a read-only query.
         refuse: HomeEpoch,
     },
-    Install(Retired),
+    FirstInstall(Retired),
     /// Acknowledge a transfer, so that the receiver can drop its receipt (home rule 8). Response:
     /// [`GroupResponse::Ownership`].
     Release {
@@ -95,7 +95,7 @@ pub enum GroupRequest {
         id: ObjectId,
         rival: HomeClaim,
     },
-    InstallWithVector(Retired),
+    SecondInstall(Retired),
     /// Pin the object, if the receiver is its home. Response: [`GroupResponse::Ownership`]. Since wire
     /// version 9.
     Pin {
@@ -103,10 +103,8 @@ pub enum GroupRequest {
     },
     /// Several of the above (home rule 22). Response: [`GroupResponse::Batch`].
     Batch(RequestBatch),
-    /// Become the object's home (home rule 4), with its version vector (home rule 14), its tracking and its write log (rule 29).
-    /// Response: [`GroupResponse::Installed`] or [`GroupResponse::Refused`].
-    #[strum(serialize = "Install")]
-    InstallWithLog(Box<TransferPayload>, GroupVersionVector, Tracking, Box<WriteLog>),
+    /// Become the object's home (home rule 4). Response: [`GroupResponse::Installed`] or [`GroupResponse::Refused`].
+    Install(Box<TransferPayload>),
     /// Send the responses that a [`GroupResponse::PartialBatch`] has lacked. Response: as for `Batch`. Since wire
     /// version 11.
     RestOfBatch(BatchToken),
@@ -124,13 +122,10 @@ pub struct TransferPayload {
     pub value: Value,
     /// The most recent idempotent writes.
     pub idempotency_records: Vec<IdempotencyRecord>,
-    /// It travels beside the payload: see [`GroupRequest::InstallWithLog`].
-    #[serde(skip)]
+    /// Home rule 14.
     pub version_vector: GroupVersionVector,
-    /// So does this.
-    #[serde(skip)]
     pub tracking: Tracking,
-    #[serde(skip)]
+    /// Rule 29.
     pub writes: Box<WriteLog>,
 }
 
@@ -336,14 +331,6 @@ impl GroupRequest {
         Self::QueryOwnership { id: ObjectId::probe(), refuse: HomeEpoch::NONE }
     }
 
-    /// Returns the request that installs an object.
-    pub(super) fn install(mut payload: Box<TransferPayload>) -> Self {
-        let version_vector = std::mem::take(&mut payload.version_vector);
-        let tracking = std::mem::take(&mut payload.tracking);
-        let writes = std::mem::take(&mut payload.writes);
-        Self::InstallWithLog(payload, version_vector, tracking, writes)
-    }
-
     /// Returns whether the request may be retried after its response was lost.
     pub fn is_repeatable(&self) -> bool {
         match self {
@@ -352,9 +339,9 @@ impl GroupRequest {
             }
             Self::QueryOwnership { .. } | Self::Directory(_) | Self::Pin { .. } => true,
             Self::Batch(batch) => batch.kind != BatchKind::Reports,
-            Self::Install(_)
-            | Self::InstallWithVector(..)
-            | Self::InstallWithLog(..)
+            Self::FirstInstall(_)
+            | Self::SecondInstall(_)
+            | Self::Install(_)
             | Self::Release { .. }
             | Self::RestOfBatch(_)
             | Self::ResolveFork { .. } => false,
@@ -371,8 +358,8 @@ impl GroupRequest {
             | Self::ResolveFork { id, .. }
             | Self::Pin { id }
             | Self::Directory(DirectoryRequest { op: DirectoryOp::Entry(id, _), .. }) => Some(id),
-            Self::InstallWithLog(payload, ..) => Some(&payload.id),
-            Self::Install(retired) | Self::InstallWithVector(retired) => match *retired {},
+            Self::Install(payload) => Some(&payload.id),
+            Self::FirstInstall(retired) | Self::SecondInstall(retired) => match *retired {},
             Self::Directory(_) | Self::Batch(_) | Self::RestOfBatch(_) => None,
         }
     }
@@ -401,17 +388,17 @@ impl GroupRequest {
             }
             // Refusing a future epoch could block the object's creation for good.
             Self::QueryOwnership { refuse, .. } => is_plausible_version(now, refuse.0),
-            Self::InstallWithLog(payload, vector, tracking, writes) => {
-                vector.is_valid()
-                    && tracking.is_valid()
-                    && writes.is_valid()
+            Self::Install(payload) => {
+                payload.version_vector.is_valid()
+                    && payload.tracking.is_valid()
+                    && payload.writes.is_valid()
                     && payload.idempotency_records.len() <= IDEMPOTENCY_RECORDS_MAX
                     && *payload.from.group == *from
                     && payload.from.epoch < payload.next
                     && is_plausible_version(now, payload.next.0)
                     && is_valid(&payload.id, &payload.value)
             }
-            Self::Install(retired) | Self::InstallWithVector(retired) => match *retired {},
+            Self::FirstInstall(retired) | Self::SecondInstall(retired) => match *retired {},
             Self::Release { receipt, .. } => *receipt.from == *from,
             Self::Directory(request) => request.is_valid(now, from),
             // Each request of a batch is checked by itself.

@@ -18,9 +18,9 @@ pub(super) fn register_op(request: &GroupRequest, faults: HomeFaults) -> Option<
             Some(RegisterOp::ChangeOwnership(OwnershipChange::Release { receipt: receipt.clone() }))
         }
         GroupRequest::Pin { .. } => Some(RegisterOp::ChangeOwnership(OwnershipChange::Pin)),
-        GroupRequest::Install(_)
-        | GroupRequest::InstallWithVector(..)
-        | GroupRequest::InstallWithLog(..)
+        GroupRequest::FirstInstall(_)
+        | GroupRequest::SecondInstall(_)
+        | GroupRequest::Install(_)
         | GroupRequest::ExecuteOrCreate { .. }
         | GroupRequest::Directory(_)
         | GroupRequest::Batch(_)

@@ -222,7 +222,7 @@ impl LiveEnv for WithTrigger {
 
 #[test]
 fn likely_crossing_of_a_subject_is_persisted_at_once() {
-    let env = WithTrigger(crate::fixtures::catalog(crate::trigger::TriggerSpec::new("s", "f")));
+    let env = WithTrigger(crate::fixtures::catalog(crate::trigger::RuleSpec::new("s", "f")));
     let (mut harness, mut order, id) =
         (Harness::new(), WriteOrder::default(), "s1".parse().unwrap());
     for x in [20.0, 19.0, 9.0, 8.0, 12.0, 13.0] {

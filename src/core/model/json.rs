@@ -1,18 +1,18 @@
-//! Finds the members of a JSON object without building a tree, which can take a hundred times the size of the text.
+//! Finds the fields of a JSON object without building a tree, which can take a hundred times the size of the text.
 
 use std::borrow::Cow;
 
 use serde::de::IgnoredAny;
 
-/// A member of an object, in its exact text.
+/// A field of an object, in its exact text.
 #[derive(Debug, Clone, Copy)]
-pub struct Member<'a> {
+pub struct JsonField<'a> {
     /// The name, with its quotes and escapes.
     pub key: &'a str,
     pub value: &'a str,
 }
 
-impl<'a> Member<'a> {
+impl<'a> JsonField<'a> {
     /// A name with half of a surrogate pair is no Unicode, and stands for itself.
     #[inline]
     pub fn name(self) -> Cow<'a, str> {
@@ -57,42 +57,42 @@ fn take_mark(rest: &mut &str, mark: char) -> Option<()> {
     Some(())
 }
 
-/// Visits an object's members in order. Returns `None`, possibly after some visits, unless the text is one valid object.
-pub fn visit_members<'a>(json: &'a str, mut visit: impl FnMut(Member<'a>)) -> Option<()> {
+/// Visits an object's fields in order. Returns `None`, possibly after some visits, unless the text is one valid object.
+pub fn visit_fields<'a>(json: &'a str, mut visit: impl FnMut(JsonField<'a>)) -> Option<()> {
     let rest = &mut trim_start(json);
     take_mark(rest, '{')?;
     let mut has_more = !rest.starts_with('}');
     while has_more {
         let key = take_key(rest)?;
         take_mark(rest, ':')?;
-        visit(Member { key, value: take_value(rest)? });
+        visit(JsonField { key, value: take_value(rest)? });
         has_more = take_mark(rest, ',').is_some();
     }
     take_mark(rest, '}').filter(|()| rest.is_empty())
 }
 
-/// Returns the named members of an object. Of several with one name, the last counts, as in an edit.
-pub fn members<'a, const N: usize>(json: &'a str, names: [&str; N]) -> [Option<&'a str>; N] {
+/// Returns the named fields of an object. Of several with one name, the last counts, as in an edit.
+pub fn json_fields<'a, const N: usize>(json: &'a str, names: [&str; N]) -> [Option<&'a str>; N] {
     let mut found = [None; N];
-    find_members(json, &names, &mut found);
+    find_fields(json, &names, &mut found);
     found
 }
 
-/// Returns a member of an object. A dot in the path leads to a nested member.
+/// Returns a field of an object. A dot in the path leads to a nested field.
 pub fn find_path<'a>(json: &'a str, path: &str) -> Option<&'a str> {
     path.split('.').try_fold(json, |json, name| {
-        let [member] = members(json, [name]);
-        member
+        let [json_field] = json_fields(json, [name]);
+        json_field
     })
 }
 
-/// Like [`members`], for any number of names. `found` has an element for each name.
-pub fn find_members<'a>(json: &'a str, names: &[&str], found: &mut [Option<&'a str>]) {
-    let visited = visit_members(json, |member| {
-        let name = member.name();
+/// Like [`json_fields`], for any number of names. `found` has an element for each name.
+pub fn find_fields<'a>(json: &'a str, names: &[&str], found: &mut [Option<&'a str>]) {
+    let visited = visit_fields(json, |json_field| {
+        let name = json_field.name();
         let index = names.iter().position(|wanted| *wanted == name);
         if let Some(slot) = index.and_then(|index| found.get_mut(index)) {
-            *slot = Some(member.value);
+            *slot = Some(json_field.value);
         }
     });
     if visited.is_none() {
@@ -137,7 +137,7 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 4_096, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
         #[test]
-        fn members_are_those_that_a_whole_parse_finds(
+        fn fields_are_those_that_a_whole_parse_finds(
             parts in proptest::collection::vec(select(PARTS), 0..4),
             after in select(&["}", "} ", "", "}1"][..]),
         ) {
@@ -145,7 +145,7 @@ mod tests {
             let parsed: Option<BTreeMap<String, &RawValue>> = serde_json::from_str(&text).ok();
             let expected = parsed.map(|it| it.into_iter().map(|(name, json)| (name, json.get())).collect());
             let mut found = BTreeMap::new();
-            let visited = visit_members(&text, |it| {
+            let visited = visit_fields(&text, |it| {
                 found.insert(it.name().into_owned(), it.value);
             });
             prop_assert_eq!(visited.map(|()| found), expected, "{}", text);

@@ -397,18 +397,6 @@ impl FromStr for Version {
     }
 }
 
-/// The service through which a request reaches an object. Both tiers serve the same objects.
-///
-/// A store still distinguishes them, because earlier releases stored separate overlay-tier objects
-/// on the node that accepted them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Tier {
-    /// The group service, which uses the mode that the request specifies.
-    Group,
-    /// The network-wide service, which always uses mode `fast`.
-    Overlay,
-}
-
 /// A stored object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "ObjectRepr", into = "ObjectRepr")]

@@ -2,7 +2,7 @@ use super::*;
 use crate::{
     fixtures::{catalog, id, square},
     model::change::Condition,
-    trigger::TriggerSpec,
+    trigger::RuleSpec,
     write::{ExpiryChange, Write},
 };
 
@@ -19,7 +19,7 @@ fn spot(x: f64) -> Spot {
 
 impl Subject {
     fn new() -> Self {
-        Self { order: WriteOrder::default(), catalog: catalog(TriggerSpec::new("s", "f")), time: 0 }
+        Self { order: WriteOrder::default(), catalog: catalog(RuleSpec::new("s", "f")), time: 0 }
     }
 
     fn take(&mut self, x: f64) -> Result<bool, Behind> {

@@ -3,6 +3,7 @@
 //! Invariants: results are ordered by distance, then by id; filters apply before the limit; each
 //! page continues exactly after the previous one.
 
+mod coverage;
 mod density;
 #[cfg(test)]
 mod earth_tests;
@@ -21,6 +22,7 @@ mod shape_index;
 mod tree_search;
 mod unplaced;
 
+pub use coverage::{Coverage, CoverageGap};
 pub use density::Density;
 pub use fan_out::{FanOutResult, GroupState, SpatialFanOut};
 pub use filtered_page::{CandidateSource, Effort, PREFETCHED_MAX, filtered_page};

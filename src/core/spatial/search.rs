@@ -1,4 +1,9 @@
 //! Searches: spatial queries that also look at the objects' values.
+//!
+//! A search is sent to the replicas in postcard, so its fields are fixed. A further condition goes into [`Target`], as a
+//! tagged field of one last variant: see `trigger/encoding/event.rs`. [`SpatialSearch::accepts_hit`] tests a condition on the
+//! position or its time, and [`SpatialSearch::hit`] one on the value. [`SpatialSearch::fingerprint`] must leave out whatever
+//! differs between the pages of one search.
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -84,8 +89,8 @@ impl SpatialSearch {
         self.target == Target::Shapes || !self.criteria.is_empty()
     }
 
-    /// Returns whether a hit's position is recent enough. A live position counts, so [`hit`](Self::hit) cannot decide this.
-    pub fn is_recent(&self, hit: &PlacedObject) -> bool {
+    /// Returns whether a hit meets the target's conditions. A live position counts, so [`hit`](Self::hit) cannot decide this.
+    pub fn accepts_hit(&self, hit: &PlacedObject) -> bool {
         !matches!(self.target, Target::PositionsSince(time) if hit.position_time() < time)
     }
 

@@ -8,8 +8,8 @@ use std::{borrow::Cow, sync::Arc};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    Catalog, Cause, Event, EventFields, EventKind, Fence, FenceSet, Rule, Tracking, TriggerLog,
-    TriggerSpec,
+    Catalog, Cause, Event, EventFields, EventKind, Fence, FenceSet, Rule, RuleSpec, Tracking,
+    TriggerLog,
     silence::{Silence, SilenceEvent},
     spec::RETENTION_MAX_MS,
     tracking::{EVENT_BYTES_MAX, EVENTS_MAX, EXITS_MAX, VISIT_BYTES_MAX, Visit},
@@ -298,7 +298,7 @@ impl Editor<'_> {
 
     fn change_silence(
         &mut self,
-        change: impl FnOnce(&mut Silence, &TriggerSpec, &Observation<'_>) -> Option<SilenceEvent>,
+        change: impl FnOnce(&mut Silence, &RuleSpec, &Observation<'_>) -> Option<SilenceEvent>,
     ) {
         let before = self.log.as_ref().map(|log| log.state.silence).unwrap_or_default();
         let mut silence = before;

@@ -4,9 +4,9 @@ use std::{fmt, str::FromStr};
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde::{Deserialize, Serialize};
-use strum::{EnumString, IntoStaticStr};
+use strum::{EnumString, IntoStaticStr, VariantArray};
 
-use super::{EventFields, TriggerError};
+use super::{EventFields, TriggerError, encoding::event::EncodedEvent};
 use crate::{
     history::TimeRange,
     model::{hex, object::ObjectId, position::Spot, time::UnixMs, truncate::truncate},
@@ -26,6 +26,7 @@ use crate::{
     Deserialize,
     EnumString,
     IntoStaticStr,
+    VariantArray,
 )]
 #[strum(serialize_all = "lowercase")]
 #[non_exhaustive]
@@ -52,6 +53,20 @@ impl EventKind {
     /// Returns whether every trigger reports this kind.
     pub fn is_notice(self) -> bool {
         matches!(self, Self::Gap | Self::Dropped)
+    }
+
+    /// Returns the names of the kinds that a trigger can select.
+    #[doc(hidden)]
+    pub fn selectable_names() -> Vec<&'static str> {
+        Self::VARIANTS.iter().filter(|kind| !kind.is_notice()).map(Into::into).collect()
+    }
+
+    /// Returns those names as an enumeration in a sentence.
+    #[doc(hidden)]
+    pub fn selectable_text() -> String {
+        let mut names = Self::selectable_names();
+        let last = names.pop().unwrap_or_default();
+        format!("{} and {last}", names.join(", "))
     }
 
     pub(super) fn is_of_silence(self) -> bool {
@@ -95,7 +110,7 @@ pub enum Cause {
 
 /// An event as its subject's register stores it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "EncodedEvent", into = "EncodedEvent")]
+#[serde(try_from = "EncodedEvent", into = "EncodedEvent")]
 pub struct Event {
     /// Random, so that no id is used again after a purge or an adoption. That of a report with a time is a hash of the report.
     pub key: u64,
@@ -115,68 +130,6 @@ pub struct Event {
     pub fields: Option<EventFields>,
     /// For a `dropped` event, the times of the reports among those.
     pub range: Option<TimeRange>,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(rename = "Event")]
-struct EncodedEvent {
-    key: u64,
-    sequence: u64,
-    kind: EventKind,
-    cause: Cause,
-    fence: EncodedFence,
-    spot: Option<Spot>,
-    time: UnixMs,
-    stored_at: UnixMs,
-    count: u64,
-}
-
-// The first two variants have the bytes of an `Option`.
-#[derive(Serialize, Deserialize)]
-enum EncodedFence {
-    None,
-    Some(ObjectId),
-    WithFields(Option<ObjectId>, EventFields),
-    Range(TimeRange),
-}
-
-impl From<Event> for EncodedEvent {
-    fn from(
-        Event { key, sequence, kind, cause, fence, spot, time, stored_at, count, fields, range }: Event,
-    ) -> Self {
-        let fence = match fields {
-            _ if let Some(range) = range => EncodedFence::Range(range),
-            Some(fields) => EncodedFence::WithFields(fence, fields),
-            None => fence.map_or(EncodedFence::None, EncodedFence::Some),
-        };
-        Self { key, sequence, kind, cause, fence, spot, time, stored_at, count }
-    }
-}
-
-impl From<EncodedEvent> for Event {
-    fn from(
-        EncodedEvent { key, sequence, kind, cause, fence, spot, time, stored_at, count }: EncodedEvent,
-    ) -> Self {
-        let bare = Self {
-            key,
-            sequence,
-            kind,
-            cause,
-            fence: None,
-            spot,
-            time,
-            stored_at,
-            count,
-            fields: None,
-            range: None,
-        };
-        match fence {
-            EncodedFence::None => bare,
-            EncodedFence::Some(fence) => Self { fence: Some(fence), ..bare },
-            EncodedFence::WithFields(fence, fields) => Self { fence, fields: Some(fields), ..bare },
-            EncodedFence::Range(range) => Self { range: Some(range), ..bare },
-        }
-    }
 }
 
 impl Event {

@@ -27,15 +27,15 @@ pub struct EventFields {
 impl EventFields {
     /// Takes the named fields of a value. A dot in a name leads to a nested field. Returns `None` without names.
     pub(super) fn of(value: &[u8], names: &BTreeSet<String>) -> Option<Self> {
-        Self::of_members(value, names, |_| true)
+        Self::of_fields(value, names, |_| true)
     }
 
     /// Like [`of`](Self::of). In a patch, null is no value.
     pub(super) fn of_patch(patch: &[u8], names: &BTreeSet<String>) -> Option<Self> {
-        Self::of_members(patch, names, |member| *member != "null")
+        Self::of_fields(patch, names, |json_field| *json_field != "null")
     }
 
-    fn of_members(
+    fn of_fields(
         value: &[u8],
         names: &BTreeSet<String>,
         counts: fn(&&str) -> bool,
@@ -44,13 +44,14 @@ impl EventFields {
         let mut json = String::from("{");
         let mut is_truncated = false;
         for name in names {
-            let Some(member) = document.and_then(|it| find_path(it, name)).filter(counts) else {
+            let Some(json_field) = document.and_then(|it| find_path(it, name)).filter(counts)
+            else {
                 continue;
             };
             let separator = if json.len() > 1 { "," } else { "" };
             let key = format!("{separator}{}:", serde_json::Value::from(name.as_str()));
-            if json.len() + key.len() + member.len() < EVENT_FIELDS_BYTES_MAX {
-                json.extend([&key, member]);
+            if json.len() + key.len() + json_field.len() < EVENT_FIELDS_BYTES_MAX {
+                json.extend([&key, json_field]);
             } else {
                 is_truncated = true;
             }
@@ -97,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn event_has_the_named_members_that_exist() {
+    fn event_has_the_named_fields_that_exist() {
         let value = r#"{"speed":3.50,"a":{"alarm":"sos"},"other":1}"#;
         assert_eq!(
             &*of(value, &["speed", "a.alarm", "absent"]).json,
@@ -108,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn member_beyond_the_limit_is_left_out_and_announced() {
+    fn field_beyond_the_limit_is_left_out_and_announced() {
         let value = |len: usize| format!(r#"{{"a":"{}","b":1}}"#, "x".repeat(len));
         let fitting = EVENT_FIELDS_BYTES_MAX - r#"{"a":""}"#.len();
         let whole = of(&value(fitting), &["a"]);

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use rstar::{AABB, Envelope as _, RTree, RTreeObject, SelectionFunction};
 use serde::{Deserialize, Serialize};
 
-use super::{TriggerSpec, pairing::NamedSubjects};
+use super::{RuleSpec, pairing::NamedSubjects};
 use crate::{
     model::{
         object::{ObjectId, Version},
@@ -72,7 +72,7 @@ impl Fence {
     }
 
     /// Returns whether the fence applies to a subject of a trigger (trigger rule 17).
-    pub(super) fn counts_for(&self, subject: &ObjectId, spec: &TriggerSpec) -> bool {
+    pub(super) fn counts_for(&self, subject: &ObjectId, spec: &RuleSpec) -> bool {
         self.id != *subject
             && spec.pair_by.as_ref().is_none_or(|property| self.named.contains(property, subject))
     }

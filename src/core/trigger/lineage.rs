@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Rule, RuleState, TriggerSpec, rule::NAME_BYTES_MAX};
+use super::{Rule, RuleSpec, RuleState, rule::NAME_BYTES_MAX};
 use crate::model::{hlc::HybridClock, object::Version};
 
 /// Maximum number of further identities of a rule. The logs of the oldest have long been taken over.
@@ -46,7 +46,7 @@ impl Rule {
     /// Returns a new rule. `former` is the deleted rule of its name.
     pub(super) fn create(
         name: &str,
-        spec: TriggerSpec,
+        spec: RuleSpec,
         version: Version,
         former: Option<&Self>,
     ) -> Self {
@@ -159,7 +159,7 @@ impl Rule {
     }
 }
 
-impl TriggerSpec {
+impl RuleSpec {
     fn has_prefixes_of(&self, other: &Self) -> bool {
         let into = |spec: &Self| spec.history.as_ref().map(|history| history.into.clone());
         self.subjects == other.subjects && self.fences == other.fences && into(self) == into(other)
@@ -194,8 +194,7 @@ mod tests {
     }
 
     fn put(set: &mut RuleSet, subjects: &str, days: u64, step: u64) {
-        let spec =
-            TriggerSpec { retention_ms: days * 86_400_000, ..TriggerSpec::new(subjects, "site:") };
+        let spec = RuleSpec { retention_ms: days * 86_400_000, ..RuleSpec::new(subjects, "site:") };
         let rule = set.put("visits", spec, version(step));
         set.merge(rule.ok().map(Arc::new));
     }
@@ -247,7 +246,7 @@ mod tests {
         let [mut group, mut old] = [RuleSet::default(), RuleSet::default()];
         put(&mut group, "van:", 1, 1);
         let even = Version { time: 2 << 16, node: 1 };
-        old.merge([Arc::new(old.put("visits", TriggerSpec::new("bus:", "site:"), even).unwrap())]);
+        old.merge([Arc::new(old.put("visits", RuleSpec::new("bus:", "site:"), even).unwrap())]);
         pull(&mut group, &old);
         assert_eq!(group, old);
         assert!(group.has_ended("visits", version(1)));

@@ -31,6 +31,7 @@ mod backup;
 mod catalog;
 mod coverage;
 mod dispatcher;
+mod encoding;
 mod evaluation;
 mod event;
 mod event_fields;
@@ -45,8 +46,6 @@ mod reports;
 mod rule;
 mod silence;
 mod spec;
-mod spec_format;
-mod tagged_options;
 #[cfg(test)]
 mod tests;
 mod tracking;
@@ -74,9 +73,7 @@ pub use self::{
     },
     reports::OwnReport,
     rule::{RULE_OPTIONS, RULES_MAX, Rule, RuleSet, RuleState, check_name},
-    spec::{
-        EXIT_BUFFER_MAX, OmittedOptions, RETENTION_DEFAULT_MS, TriggerSpec, default_exit_buffer,
-    },
+    spec::{EXIT_BUFFER_MAX, OmittedOptions, RETENTION_DEFAULT_MS, RuleSpec, default_exit_buffer},
     tracking::{EVENTS_MAX, Tracking, TriggerLog, TriggerStep},
     tracking_delta::TrackingDelta,
     union::{Arrival, Union},

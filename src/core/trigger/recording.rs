@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{
-    Catalog, Rule, RuleSet, RuleState, Tracking, TriggerError, TriggerLog, TriggerSpec, check_name,
+    Catalog, Rule, RuleSet, RuleSpec, RuleState, Tracking, TriggerError, TriggerLog, check_name,
 };
 use crate::{
     history::{HistorySpec, Hour, PENDING_MAX, Pending, StoredSample},
@@ -26,7 +26,7 @@ fn conflict<T>(reason: String) -> Result<T, TriggerError> {
     Err(TriggerError::Conflict { reason })
 }
 
-impl From<HistorySpec> for TriggerSpec {
+impl From<HistorySpec> for RuleSpec {
     fn from(history: HistorySpec) -> Self {
         let plain = Self::new(&history.subjects, "");
         Self { kinds: Vec::new(), history: Some(history), ..plain }
@@ -60,7 +60,7 @@ impl RuleSet {
     }
 
     /// Checks that no segment is a subject or a fence.
-    pub(super) fn check_apart_from_segments(&self, spec: &TriggerSpec) -> Result<(), TriggerError> {
+    pub(super) fn check_apart_from_segments(&self, spec: &RuleSpec) -> Result<(), TriggerError> {
         let own = spec.history.iter().map(|history| &*history.into);
         let is_overlapped =
             |into: &&str| overlap(into, &spec.subjects) || overlap(into, &spec.fences);
@@ -88,7 +88,7 @@ impl RuleSet {
                     history.longest_retention_ms.max(former.longest_retention_ms);
             }
         }
-        let spec = TriggerSpec::from(history);
+        let spec = RuleSpec::from(history);
         self.check_apart_from_segments(&spec)?;
         match self.history(name) {
             Ok(rule) if rule.spec == spec => Ok(Rule::clone(rule)),
@@ -108,7 +108,7 @@ impl RuleSet {
 
 /// Checks that a definition can exist beside another rule, or replace it.
 fn check_beside(new: &HistorySpec, other: &Rule, replaces: bool) -> Result<(), TriggerError> {
-    let TriggerSpec { subjects, fences, history, .. } = &other.spec;
+    let RuleSpec { subjects, fences, history, .. } = &other.spec;
     let name = other.short_name();
     let exists = !other.is_deleted();
     // Reads and flushes would thin what is stored.

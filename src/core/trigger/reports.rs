@@ -72,18 +72,14 @@ mod tests {
         fixtures::{catalog, id},
         history::TimeRange,
         model::{object::Version, position::Position},
-        trigger::{EVENTS_MAX, TriggerSpec},
+        trigger::{EVENTS_MAX, RuleSpec},
     };
 
     const FEED: Version = Version { time: 1, node: 1 };
 
     fn feed() -> Catalog {
         let filter = Some(Filter::parse("speed IS NULL OR speed > 0").unwrap());
-        catalog(TriggerSpec {
-            filter,
-            fields: ["speed".into()].into(),
-            ..TriggerSpec::of_reports("s")
-        })
+        catalog(RuleSpec { filter, fields: ["speed".into()].into(), ..RuleSpec::of_reports("s") })
     }
 
     fn add(catalog: &Catalog, tracking: &mut Tracking, time: u64, patch: &str) {

@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{RuleExchange, RuleLineage, TriggerResponse, TriggerSpec, lineage::MergedRules};
+use super::{
+    RuleExchange, RuleLineage, RuleSpec, TriggerResponse, encoding::rule::EncodedRule,
+    lineage::MergedRules,
+};
 use crate::{
     model::{
         hlc,
@@ -15,7 +18,6 @@ use crate::{
         truncate::truncate,
     },
     replicated_set::{Difference, SetContent, SetOptions},
-    trigger::spec_format::EncodedRule,
 };
 
 /// Maximum number of rules, including deleted ones. The oldest deletions are forgotten.
@@ -47,14 +49,14 @@ pub struct Rule {
     pub created: Version,
     pub version: Version,
     pub state: RuleState,
-    pub spec: TriggerSpec,
+    pub spec: RuleSpec,
     pub lineage: RuleLineage,
 }
 
 impl Rule {
     /// Returns the entry that records an erasure at the time of `version`.
     pub fn of_erasure(version: Version) -> Self {
-        let spec = TriggerSpec::new(ERASURE_NAME, ERASURE_NAME);
+        let spec = RuleSpec::new(ERASURE_NAME, ERASURE_NAME);
         Self { state: RuleState::Deleted, ..Self::create(ERASURE_NAME, spec, version, None) }
     }
 
@@ -135,7 +137,7 @@ impl RuleSet {
     }
 
     /// Returns a rule that follows the name's last deletion.
-    pub(super) fn create(&self, name: &str, spec: TriggerSpec, version: Version) -> Rule {
+    pub(super) fn create(&self, name: &str, spec: RuleSpec, version: Version) -> Rule {
         Rule::create(name, spec, version, self.0.get(name).map(|rule| &**rule))
     }
 
@@ -175,12 +177,7 @@ impl RuleSet {
     }
 
     /// Returns the rule that creates or changes a trigger. `version` must be above all in the set.
-    pub fn put(
-        &self,
-        name: &str,
-        spec: TriggerSpec,
-        version: Version,
-    ) -> Result<Rule, TriggerError> {
+    pub fn put(&self, name: &str, spec: RuleSpec, version: Version) -> Result<Rule, TriggerError> {
         check_name(name).and(spec.check())?;
         if name == ERASURE_NAME {
             return Err(TriggerError::invalid("name", format!("is {name:?}, which is reserved")));
@@ -191,7 +188,7 @@ impl RuleSet {
                 .then(|| self.create(name, spec, version))
                 .ok_or(TriggerError::Full);
         };
-        let TriggerSpec { subjects, fences, .. } = rule.spec.clone();
+        let RuleSpec { subjects, fences, .. } = rule.spec.clone();
         if (&subjects, &fences) != (&spec.subjects, &spec.fences) {
             return Err(TriggerError::OtherPrefixes { name: name.to_owned(), subjects, fences });
         }
@@ -204,9 +201,9 @@ impl RuleSet {
     /// Returns the rule that deletes a trigger. It retains only the prefixes.
     pub fn delete(&self, name: &str, version: Version) -> Result<Rule, TriggerError> {
         let rule = self.trigger(name)?;
-        let TriggerSpec { subjects, fences, .. } = &rule.spec;
+        let RuleSpec { subjects, fences, .. } = &rule.spec;
         // Without its options, a definition is valid only with some prefix of fences.
-        let spec = TriggerSpec::new(subjects, if fences.is_empty() { subjects } else { fences });
+        let spec = RuleSpec::new(subjects, if fences.is_empty() { subjects } else { fences });
         Ok(Rule { version, state: RuleState::Deleted, spec, ..Rule::clone(rule) })
     }
 }

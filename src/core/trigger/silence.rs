@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cause, EventKind, Observation, Rule, TriggerSpec};
+use super::{Cause, EventKind, Observation, Rule, RuleSpec};
 use crate::model::{hlc, object::Object, time::UnixMs};
 
 /// A report's arrival is recorded only if that postpones the deadline by more than `silent_ms` divided by this.
@@ -67,7 +67,7 @@ pub(super) struct SilenceEvent {
 
 impl Silence {
     /// Returns when the subject becomes silent unless it changes.
-    pub fn deadline(self, spec: &TriggerSpec, object: &Object) -> Option<UnixMs> {
+    pub fn deadline(self, spec: &RuleSpec, object: &Object) -> Option<UnixMs> {
         let position_time = object.position_time().filter(|_| spec.silent_ms > 0)?;
         let reported_at = self.reported_at(position_time)?;
         let matches = spec.filter.as_ref().is_none_or(|filter| filter.matches(&object.value));
@@ -85,7 +85,7 @@ impl Silence {
     /// Updates the state, and returns the event of that transition. No silence begins before `grace_end`.
     pub fn advance(
         &mut self,
-        spec: &TriggerSpec,
+        spec: &RuleSpec,
         seen: &Observation<'_>,
         grace_end: UnixMs,
     ) -> Option<SilenceEvent> {
@@ -121,7 +121,7 @@ impl Silence {
     /// Lets the deadline count from now. Returns the event that ends a silence.
     pub fn on_heartbeat(
         &mut self,
-        spec: &TriggerSpec,
+        spec: &RuleSpec,
         seen: &Observation<'_>,
     ) -> Option<SilenceEvent> {
         seen.object?.position_time().filter(|_| spec.silent_ms > 0)?;
@@ -135,7 +135,7 @@ impl Silence {
         }
     }
 
-    fn on_report(&mut self, spec: &TriggerSpec, position_time: UnixMs, now: UnixMs) {
+    fn on_report(&mut self, spec: &RuleSpec, position_time: UnixMs, now: UnixMs) {
         let is_delayed = |at: UnixMs| now.0.saturating_sub(at.0) > spec.silent_ms / DELAY_DIVISOR;
         if self.reported_at(position_time).is_some_and(is_delayed) {
             *self = Self::Delayed { arrived_at: now };
@@ -168,7 +168,7 @@ mod tests {
     impl Subject {
         fn new(filter: Option<&str>) -> Self {
             let filter = filter.map(|text| text.parse().unwrap());
-            let spec = TriggerSpec { filter, ..TriggerSpec::of_silence("s", 10_000) };
+            let spec = RuleSpec { filter, ..RuleSpec::of_silence("s", 10_000) };
             let mut catalog = Catalog::default();
             catalog.merge(vec![RuleSet::default().put("t", spec, CREATED).unwrap().into()]);
             let object = Object::plain(id("s1"), "{}".into(), CREATED, UnixSecs(1));
@@ -283,7 +283,7 @@ mod tests {
 
     #[test]
     fn grace_has_a_limit_and_applies_to_no_later_trigger() {
-        let spec = TriggerSpec::of_silence("s", 86_400_000);
+        let spec = RuleSpec::of_silence("s", 86_400_000);
         let created = Version { time: hlc::from_wall(UnixMs(5_000)), node: 1 };
         let rule = RuleSet::default().put("t", spec, created).unwrap();
         let end = |start| Availability::Since(UnixMs(start)).grace_end(&rule, UnixMs(9_000)).0;
@@ -315,22 +315,22 @@ mod tests {
 
     #[test]
     fn silence_is_from_two_seconds_to_thirty_days() {
-        let is_valid = |silent_ms| TriggerSpec::of_silence("s", silent_ms).check().is_ok();
+        let is_valid = |silent_ms| RuleSpec::of_silence("s", silent_ms).check().is_ok();
         let max_ms = 30 * 86_400_000;
         assert_eq!([1_999, 2_000, max_ms, max_ms + 1].map(is_valid), [false, true, true, false]);
     }
 
     #[test]
     fn invalid_definition_names_its_field() {
-        let valid = || TriggerSpec::of_silence("s", 10_000);
+        let valid = || RuleSpec::of_silence("s", 10_000);
         for (field, spec) in [
-            ("silentMs", TriggerSpec::of_silence("s", 999)),
-            ("silentMs", TriggerSpec::of_silence("s", 9_999)),
-            ("silentMs", TriggerSpec::of_silence("s", u64::MAX)),
-            ("fences", TriggerSpec::of_silence("s", 0)),
-            ("fences", TriggerSpec { dwell_ms: 5, ..valid() }.with_default_kinds()),
-            ("fences", TriggerSpec { exit_buffer: 1.0, ..valid() }),
-            ("kinds", TriggerSpec { silent_ms: 10_000, ..TriggerSpec::new("s", "f") }),
+            ("silentMs", RuleSpec::of_silence("s", 999)),
+            ("silentMs", RuleSpec::of_silence("s", 9_999)),
+            ("silentMs", RuleSpec::of_silence("s", u64::MAX)),
+            ("fences", RuleSpec::of_silence("s", 0)),
+            ("fences", RuleSpec { dwell_ms: 5, ..valid() }.with_default_kinds()),
+            ("fences", RuleSpec { exit_buffer: 1.0, ..valid() }),
+            ("kinds", RuleSpec { silent_ms: 10_000, ..RuleSpec::new("s", "f") }),
         ] {
             let error = spec.check().and(spec.check_persist_interval(5_000)).unwrap_err();
             assert!(error.to_string().starts_with(field), "{error}");

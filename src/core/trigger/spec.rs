@@ -1,10 +1,10 @@
-//! A trigger's definition.
+//! A rule's definition.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{EventKind, Hours, Webhook, event_fields, spec_format::EncodedSpec};
+use super::{EventKind, Hours, Webhook, encoding::rule::EncodedSpec, event_fields};
 use crate::{
     filter::Filter,
     history::HistorySpec,
@@ -14,6 +14,7 @@ use crate::{
         time::UnixMs,
         trigger_error::TriggerError,
         truncate::truncate,
+        wire::Feature,
     },
     world::Geometry,
 };
@@ -49,7 +50,7 @@ impl OmittedOptions {
     pub const ALL: Self = Self { exit_buffer: true, retention: true, webhook_headers: true };
 
     /// Gives the omitted options their stored values, or else their defaults.
-    pub fn fill(self, spec: &mut TriggerSpec, stored: Option<&TriggerSpec>, geometry: Geometry) {
+    pub fn fill(self, spec: &mut RuleSpec, stored: Option<&RuleSpec>, geometry: Geometry) {
         if self.exit_buffer && !spec.fences.is_empty() {
             let stored = stored.filter(|it| !it.fences.is_empty());
             spec.exit_buffer = stored.map_or(default_exit_buffer(geometry), |it| it.exit_buffer);
@@ -68,17 +69,17 @@ impl OmittedOptions {
     }
 }
 
-/// What a trigger reports, and where to.
+/// The definition of a rule: what a trigger reports and where to, or what a history rule records.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(from = "EncodedSpec", into = "EncodedSpec")]
-pub struct TriggerSpec {
+pub struct RuleSpec {
     /// The prefix of the objects that move.
     pub subjects: String,
     /// The prefix of the objects whose values are the areas; empty if the trigger reports only silence, or is an alert.
     pub fences: String,
     /// The property by which a fence names the subjects that it applies to; `None` = each applies to all.
     pub pair_by: Option<String>,
-    /// The members of a subject's value that its events carry.
+    /// The fields of a subject's value that its events carry.
     pub fields: BTreeSet<String>,
     /// A subject whose value does not match is in no fence.
     pub filter: Option<Filter>,
@@ -96,11 +97,11 @@ pub struct TriggerSpec {
     pub exit_buffer: f64,
     pub retention_ms: u64,
     pub webhook: Option<Webhook>,
-    /// Set if this defines a history rule and no trigger. Only `subjects` then counts beside it.
+    /// Set for a history rule. Only `subjects` then counts beside it.
     pub history: Option<HistorySpec>,
 }
 
-impl TriggerSpec {
+impl RuleSpec {
     /// Returns a trigger for entries and exits, with the default retention.
     pub fn new(subjects: impl Into<String>, fences: impl Into<String>) -> Self {
         Self {
@@ -168,16 +169,21 @@ impl TriggerSpec {
         !self.kinds.is_empty() && self.kinds.iter().all(|kind| *kind == EventKind::Report)
     }
 
-    /// Returns an option that needs [`Feature::TaggedOptions`](crate::model::wire::Feature::TaggedOptions).
-    pub fn tagged_option(&self) -> Option<&'static str> {
+    /// Returns the options in use that release 0.5.0 lacks, each with the feature that all nodes need for it.
+    pub fn new_options(&self) -> impl Iterator<Item = (&'static str, Feature)> {
+        let has_headers = self.webhook.as_ref().is_some_and(|it| !it.headers.is_empty());
         let options = [
-            ("until", self.until.is_some()),
-            ("hours", self.hours.is_some()),
-            ("the kind report", self.kinds.contains(&EventKind::Report)),
-            ("webhookHeaders", self.webhook.as_ref().is_some_and(|it| !it.headers.is_empty())),
-            ("fields", self.history.as_ref().is_some_and(|it| it.has_texts)),
+            ("until", Feature::TaggedOptions, self.until.is_some()),
+            ("hours", Feature::TaggedOptions, self.hours.is_some()),
+            ("the kind report", Feature::TaggedOptions, self.kinds.contains(&EventKind::Report)),
+            ("webhookHeaders", Feature::TaggedOptions, has_headers),
+            (
+                "fields",
+                Feature::TaggedOptions,
+                self.history.as_ref().is_some_and(|it| it.has_texts),
+            ),
         ];
-        options.into_iter().find_map(|(name, is_set)| is_set.then_some(name))
+        options.into_iter().filter_map(|(name, feature, is_set)| is_set.then_some((name, feature)))
     }
 
     pub(super) fn reads_alarm(&self) -> bool {
@@ -233,10 +239,7 @@ impl TriggerSpec {
         }
         let Self { dwell_ms, silent_ms, exit_buffer, retention_ms, .. } = *self;
         if self.kinds.is_empty() || self.kinds.iter().any(|kind| kind.is_notice()) {
-            return invalid(
-                "kinds",
-                "must have some of enter, exit, dwell, silent, resumed and report".into(),
-            );
+            return invalid("kinds", format!("must have some of {}", EventKind::selectable_text()));
         }
         if self.has_only_reports() && self.has_fences() {
             return invalid("fences", "has no effect on the kind report; leave it out".into());

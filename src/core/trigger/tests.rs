@@ -22,8 +22,8 @@ fn version(time: u64) -> Version {
     Version { time, node: 1 }
 }
 
-fn spec() -> TriggerSpec {
-    TriggerSpec::new("s", "f")
+fn spec() -> RuleSpec {
+    RuleSpec::new("s", "f")
 }
 
 struct Subject {
@@ -37,7 +37,7 @@ struct Subject {
 
 impl Subject {
     /// The fence `f1` reaches from 0 to 10.
-    fn new(spec: TriggerSpec) -> Self {
+    fn new(spec: RuleSpec) -> Self {
         Self {
             catalog: catalog(spec),
             tracking: Tracking::default(),
@@ -98,7 +98,7 @@ fn subject_that_never_enters_has_no_tracking() {
 
 #[test]
 fn exit_needs_the_buffer_and_entry_does_not() {
-    let mut subject = Subject::new(TriggerSpec { exit_buffer: 2.0, ..spec() });
+    let mut subject = Subject::new(RuleSpec { exit_buffer: 2.0, ..spec() });
     assert_eq!(subject.move_to(11.0), NONE);
     assert_eq!(subject.move_to(9.0), ["enter moved 1002"]);
     assert_eq!(subject.move_to(11.9), NONE);
@@ -114,7 +114,7 @@ fn exit_needs_the_buffer_and_entry_does_not() {
 #[test]
 fn filter_ends_and_begins_visits() {
     let mut subject =
-        Subject::new(TriggerSpec { filter: Some(Filter::parse("on = true").unwrap()), ..spec() });
+        Subject::new(RuleSpec { filter: Some(Filter::parse("on = true").unwrap()), ..spec() });
     assert_eq!(subject.move_to(5.0), NONE);
     subject.value = r#"{"on":true}"#;
     assert_eq!(subject.see(5.0, Cause::Filter, 7), ["enter filter 7"]);
@@ -125,7 +125,7 @@ fn filter_ends_and_begins_visits() {
 #[test]
 fn buffered_track_dwells_by_its_own_times_and_a_parked_subject_by_the_clock() {
     let kinds = vec![EventKind::Dwell, EventKind::Exit];
-    let mut subject = Subject::new(TriggerSpec { dwell_ms: 100, kinds, ..spec() });
+    let mut subject = Subject::new(RuleSpec { dwell_ms: 100, kinds, ..spec() });
     assert_eq!(subject.see(5.0, Cause::Moved, 10), NONE);
     assert_eq!(subject.see(5.0, Cause::Area, 1_000), NONE);
     assert_eq!(subject.see(20.0, Cause::Moved, 109), ["exit moved 109"]);
@@ -163,7 +163,7 @@ fn node_with_an_older_fence_does_not_undo_what_a_newer_one_has_decided() {
 
 #[test]
 fn oldest_events_are_replaced_by_their_count_at_the_limit_and_after_the_retention() {
-    let mut subject = Subject::new(TriggerSpec { retention_ms: 5_000, ..spec() });
+    let mut subject = Subject::new(RuleSpec { retention_ms: 5_000, ..spec() });
     (0..EVENTS_MAX).for_each(|index| drop(subject.move_to([5.0, 15.0][index % 2])));
     assert_eq!((subject.events().len(), subject.dropped), (EVENTS_MAX, 0));
     subject.move_to(5.0);
@@ -273,7 +273,7 @@ fn mark_of_readiness_spreads_and_overrides_no_change() {
     assert_eq!(rules.merge([Arc::new(created.marked_ready())]).len(), 2);
     assert!(rules.digest() != digest && rules.merge([Arc::new(created.clone())]).is_empty());
     assert!(
-        rules.put("t", TriggerSpec { exit_buffer: 1.0, ..spec() }, version(2)).unwrap().is_ready()
+        rules.put("t", RuleSpec { exit_buffer: 1.0, ..spec() }, version(2)).unwrap().is_ready()
     );
     rules.merge([Arc::new(deleted), Arc::new(created.marked_ready())]);
     assert_eq!(rules.triggers().count(), 0);
@@ -344,12 +344,12 @@ fn replaced_secret_signs_until_its_time_and_only_for_its_url() {
 #[test]
 fn invalid_rules_name_their_field() {
     let cases = [
-        ("subjects", TriggerSpec::new("", "f")),
-        ("fences", TriggerSpec::new("s", "\u{1}")),
-        ("kinds", TriggerSpec { kinds: vec![EventKind::Gap], ..spec() }),
-        ("kinds", TriggerSpec { dwell_ms: 5, ..spec() }),
-        ("exitBuffer", TriggerSpec { exit_buffer: f64::NAN, ..spec() }),
-        ("retention", TriggerSpec { retention_ms: 0, ..spec() }),
+        ("subjects", RuleSpec::new("", "f")),
+        ("fences", RuleSpec::new("s", "\u{1}")),
+        ("kinds", RuleSpec { kinds: vec![EventKind::Gap], ..spec() }),
+        ("kinds", RuleSpec { dwell_ms: 5, ..spec() }),
+        ("exitBuffer", RuleSpec { exit_buffer: f64::NAN, ..spec() }),
+        ("retention", RuleSpec { retention_ms: 0, ..spec() }),
     ];
     for (name, spec) in cases {
         assert!(
@@ -373,11 +373,10 @@ fn changed_rule_stays_the_same_trigger_and_the_limits_hold() {
     }
     assert_eq!((rules.all().count(), rules.triggers().count()), (RULES_MAX, TRIGGERS_MAX - 1));
     assert_eq!(rules.put("t1", spec(), version(9_999)).unwrap().version, version(1));
-    let changed =
-        rules.put("t1", TriggerSpec { exit_buffer: 1.0, ..spec() }, version(9_999)).unwrap();
+    let changed = rules.put("t1", RuleSpec { exit_buffer: 1.0, ..spec() }, version(9_999)).unwrap();
     assert_eq!((changed.created, changed.version), (version(1), version(9_999)));
     assert!(matches!(
-        rules.put("t1", TriggerSpec::new("x", "f"), version(9_999)),
+        rules.put("t1", RuleSpec::new("x", "f"), version(9_999)),
         Err(TriggerError::OtherPrefixes { .. })
     ));
 }
@@ -400,7 +399,7 @@ proptest! {
 #[test]
 fn paired_fence_has_only_the_events_of_the_subjects_that_it_names() {
     let mut subject =
-        Subject::new(TriggerSpec { pair_by: Some("courier".into()), exit_buffer: 2.0, ..spec() });
+        Subject::new(RuleSpec { pair_by: Some("courier".into()), exit_buffer: 2.0, ..spec() });
     let assign = |subject: &mut Subject, time, properties: &str| {
         let geometry = r#"{"type":"Polygon","coordinates":[[[0,0],[10,0],[10,10],[0,10],[0,0]]]}"#;
         let value =
@@ -425,9 +424,9 @@ fn paired_fence_has_only_the_events_of_the_subjects_that_it_names() {
     assert!(subject.doubt.is_some());
 }
 
-fn alert() -> TriggerSpec {
-    let spec = TriggerSpec::of_values("s", Filter::parse("speed > 30").unwrap());
-    TriggerSpec { fields: ["speed".into()].into(), dwell_ms: 100, ..spec }.with_default_kinds()
+fn alert() -> RuleSpec {
+    let spec = RuleSpec::of_values("s", Filter::parse("speed > 30").unwrap());
+    RuleSpec { fields: ["speed".into()].into(), dwell_ms: 100, ..spec }.with_default_kinds()
 }
 
 fn unplaced(value: &'static str) -> Object {
@@ -475,8 +474,8 @@ fn alert_follows_the_value_of_a_subject_without_a_position() {
 #[test]
 fn fix_without_a_speed_neither_begins_nor_ends_a_visit() {
     let filter = Filter::parse("speed > 30 AND on = true").unwrap();
-    let fenced = TriggerSpec { filter: Some(filter.clone()), ..spec() };
-    for (spec, at_20) in [(TriggerSpec::of_values("s", filter), None), (fenced, Some("exit"))] {
+    let fenced = RuleSpec { filter: Some(filter.clone()), ..spec() };
+    for (spec, at_20) in [(RuleSpec::of_values("s", filter), None), (fenced, Some("exit"))] {
         let mut subject = Subject::new(spec);
         let mut report = |value, x| {
             subject.value = value;
@@ -504,17 +503,17 @@ fn values_that_differ_in_a_field_of_the_events_are_told_apart() {
 
 #[test]
 fn options_for_fleets_are_checked_encoded_and_withheld_from_older_nodes() {
-    let paired = TriggerSpec { pair_by: Some("courier".into()), ..spec() };
+    let paired = RuleSpec { pair_by: Some("courier".into()), ..spec() };
     for (invalid, field) in [
-        (TriggerSpec { pair_by: Some("courier".into()), ..alert() }, "fences"),
-        (TriggerSpec { exit_buffer: 1.0, ..alert() }, "fences"),
-        (TriggerSpec { pair_by: Some(String::new()), ..spec() }, "pairBy"),
-        (TriggerSpec { fields: ["a..b".into()].into(), ..spec() }, "fields"),
-        (TriggerSpec { fields: (0..9).map(|n| format!("f{n}")).collect(), ..spec() }, "fields"),
+        (RuleSpec { pair_by: Some("courier".into()), ..alert() }, "fences"),
+        (RuleSpec { exit_buffer: 1.0, ..alert() }, "fences"),
+        (RuleSpec { pair_by: Some(String::new()), ..spec() }, "pairBy"),
+        (RuleSpec { fields: ["a..b".into()].into(), ..spec() }, "fields"),
+        (RuleSpec { fields: (0..9).map(|n| format!("f{n}")).collect(), ..spec() }, "fields"),
     ] {
         assert!(invalid.check().unwrap_err().to_string().starts_with(field), "{invalid:?}");
     }
-    for spec in [paired, alert(), TriggerSpec { fields: Default::default(), ..alert() }] {
+    for spec in [paired, alert(), RuleSpec { fields: Default::default(), ..alert() }] {
         let rule = RuleSet::default().put("t", spec, version(1)).unwrap();
         assert_eq!(postcard::from_bytes(&postcard::to_vec(&rule).unwrap()), Ok(rule));
     }
@@ -523,8 +522,8 @@ fn options_for_fleets_are_checked_encoded_and_withheld_from_older_nodes() {
 #[test]
 fn alert_with_a_second_condition_ends_only_by_that() {
     let until = Filter::parse("speed < 22 OR parked = true").ok();
-    let alert = TriggerSpec::of_values("s", Filter::parse("speed > 25").unwrap());
-    let mut subject = Subject::new(TriggerSpec { until, ..alert });
+    let alert = RuleSpec::of_values("s", Filter::parse("speed > 25").unwrap());
+    let mut subject = Subject::new(RuleSpec { until, ..alert });
     for (value, kind) in [
         (r#"{"speed":24}"#, ""),
         (r#"{"speed":26}"#, "enter"),
@@ -545,8 +544,8 @@ fn alert_with_a_second_condition_ends_only_by_that() {
 fn hours_are_judged_by_reports_and_never_by_the_clock() {
     const HOUR_MS: u64 = 3_600_000;
     let hours = Hours::parse("outside 06:00-19:00", "UTC").ok();
-    let alert = TriggerSpec::of_values("s", Filter::parse("on = true").unwrap());
-    let mut subject = Subject::new(TriggerSpec { hours, ..alert });
+    let alert = RuleSpec::of_values("s", Filter::parse("on = true").unwrap());
+    let mut subject = Subject::new(RuleSpec { hours, ..alert });
     subject.value = r#"{"on":true}"#;
     for (cause, hour, kind) in [
         (Cause::Area, 1, ""),
@@ -566,13 +565,13 @@ fn option_that_would_have_no_effect_and_an_unusable_header_are_refused() {
     let header = |name: &str, value: &str| {
         let mut webhook = Webhook::new(String::new(), Vec::new());
         webhook.set_headers([(name.to_owned(), value.to_owned())]);
-        TriggerSpec { webhook: Some(webhook), ..spec() }
+        RuleSpec { webhook: Some(webhook), ..spec() }
     };
     assert_eq!(header("Authorization", "Bearer word").check(), Ok(()));
     for (invalid, field) in [
-        (TriggerSpec { until: Filter::parse("a = 1").ok(), ..spec() }, "until"),
-        (TriggerSpec { hours: Hours::parse("Mon", "UTC").ok(), ..spec() }, "hours"),
-        (TriggerSpec { kinds: vec![EventKind::Report], ..spec() }, "fences"),
+        (RuleSpec { until: Filter::parse("a = 1").ok(), ..spec() }, "until"),
+        (RuleSpec { hours: Hours::parse("Mon", "UTC").ok(), ..spec() }, "hours"),
+        (RuleSpec { kinds: vec![EventKind::Report], ..spec() }, "fences"),
         (header("Content-Length", "1"), "webhookHeaders"),
         (header("Authorization: word", "a"), "webhookHeaders"),
         (header("a", "word\r\nb: c"), "webhookHeaders"),

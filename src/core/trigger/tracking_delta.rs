@@ -101,7 +101,7 @@ mod tests {
             position::{Position, Spot},
             time::UnixMs,
         },
-        trigger::{Cause, Event, EventKind, RuleSet, TriggerSpec},
+        trigger::{Cause, Event, EventKind, RuleSet, RuleSpec},
     };
 
     const TRIGGER: Version = Version { time: 1, node: 1 };
@@ -127,7 +127,7 @@ mod tests {
     impl Tracking {
         /// Returns the tracking of one trigger, whose events have these keys and sequence numbers.
         pub(crate) fn with_events(keys: &[u64]) -> Self {
-            let trigger = RuleSet::default().put("t", TriggerSpec::new("s", "f"), TRIGGER).unwrap();
+            let trigger = RuleSet::default().put("t", RuleSpec::new("s", "f"), TRIGGER).unwrap();
             let mut tracking = Self::default();
             let log = tracking.log_mut(&trigger);
             log.events = keys.iter().copied().map(event).collect();
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn delta_rebuilds_each_change_and_its_size_does_not_grow_with_the_backlog() {
-        let trigger = RuleSet::default().put("t", TriggerSpec::new("s", "f"), TRIGGER).unwrap();
+        let trigger = RuleSet::default().put("t", RuleSpec::new("s", "f"), TRIGGER).unwrap();
         let history = RuleSet::default()
             .put_history("h", HistorySpec::new("s", 86_400_000), HISTORY)
             .unwrap();

@@ -299,7 +299,7 @@ impl Area {
     /// the property `radius` may also have points, which are circles, and lines, which are corridors. Beside
     /// those parts, points and lines need no radius, since maps store an area together with its label.
     ///
-    /// On Earth, a side of more than 180 degrees crosses the antimeridian, unless the text has the member
+    /// On Earth, a side of more than 180 degrees crosses the antimeridian, unless the text has the field
     /// `"longSides":"direct"`.
     ///
     /// # Errors

@@ -11,7 +11,7 @@ use super::{
     corridors::Corridor,
     polygons::{Rings, VERTICES_MAX},
 };
-use crate::model::{json::members, truncate::truncate};
+use crate::model::{json::json_fields, truncate::truncate};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 enum ObjectType {
@@ -199,7 +199,7 @@ impl PartReader {
             let properties = truncate(properties, 40);
             return Err(format!("its properties are {properties}, but must be an object or null"));
         }
-        let [radius] = members(properties, ["radius"]);
+        let [radius] = json_fields(properties, ["radius"]);
         let radius = radius.filter(|json| *json != "null").map(|json| {
             serde_json::from_str::<f64>(json)
                 .map_err(|_| format!("its radius is {}, but must be a number", truncate(json, 40)))

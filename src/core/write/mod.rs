@@ -3,6 +3,7 @@
 mod clock_offset;
 mod device_time;
 mod fallback;
+mod lookup;
 mod move_sequence;
 mod plan;
 mod track;
@@ -15,8 +16,9 @@ pub use self::{
     clock_offset::ClockOffset,
     device_time::{DeviceClock, DeviceTime, SECONDS_MAX},
     fallback::{Fallback, FastCircumstances, FastEnd},
+    lookup::{Confirmation, LookupFailure, ValueLookup},
     move_sequence::{MoveOutcome, MoveSequence},
-    plan::{Plan, WriteDefaults, WriteMode},
+    plan::{OpMode, Plan, WriteDefaults},
     track::{TrackRound, track_rounds},
 };
 use crate::{

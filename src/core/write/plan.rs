@@ -7,9 +7,9 @@ use crate::{
     model::{change::Condition, object::ObjectId},
 };
 
-/// From where a write is acknowledged.
+/// The mode of an [`Op`](super::Op): from where a write is acknowledged. A read is `safe` in mode safe, and otherwise `fast`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WriteMode {
+pub enum OpMode {
     /// The memory of the receiving node.
     Live,
     /// Its disk.
@@ -18,7 +18,7 @@ pub enum WriteMode {
     Safe,
 }
 
-impl From<StorageMode> for WriteMode {
+impl From<StorageMode> for OpMode {
     fn from(mode: StorageMode) -> Self {
         match mode {
             StorageMode::Fast => Self::Fast,
@@ -27,7 +27,7 @@ impl From<StorageMode> for WriteMode {
     }
 }
 
-impl WriteMode {
+impl OpMode {
     /// Returns the mode of several operations. They are live only if all can be, so that they keep their order.
     pub fn of_batch<'a>(self, mut ops: impl Iterator<Item = &'a Op>) -> Self {
         let can_be_live = |op: &Op| op.as_write().is_some_and(Write::can_be_live);
@@ -48,7 +48,7 @@ pub struct Plan {
     /// The grants that the caller needs. A move that creates its object also needs [`Verb::Write`], but only
     /// if the object is absent.
     pub grants: &'static [Verb],
-    pub mode: WriteMode,
+    pub mode: OpMode,
     /// Whether the write runs as a safe one, although it has asked for another mode.
     pub is_promoted: bool,
 }
@@ -57,7 +57,7 @@ impl Write {
     /// `is_covered` tells whether a trigger or a history rule covers the object (trigger rule 4), or the caller's reach does.
     pub fn plan(
         &self,
-        requested: Option<WriteMode>,
+        requested: Option<OpMode>,
         defaults: WriteDefaults,
         is_covered: impl Fn() -> bool,
     ) -> Plan {
@@ -83,17 +83,17 @@ impl Write {
         let is_conditional = self.condition != Condition::Any && !self.is_condition_implied;
         let asked = match requested {
             Some(mode) => mode,
-            None if is_conditional && defaults.has_safe_conditions => WriteMode::Safe,
+            None if is_conditional && defaults.has_safe_conditions => OpMode::Safe,
             None => defaults.mode.into(),
         };
         let needs_round =
             is_edit || !self.requirements.is_empty() || self.position != PositionChange::Keep;
         let mode = match asked {
-            WriteMode::Live if self.can_be_live() => WriteMode::Live,
-            WriteMode::Live | WriteMode::Fast if !needs_round && !is_covered() => WriteMode::Fast,
-            _ => WriteMode::Safe,
+            OpMode::Live if self.can_be_live() => OpMode::Live,
+            OpMode::Live | OpMode::Fast if !needs_round && !is_covered() => OpMode::Fast,
+            _ => OpMode::Safe,
         };
-        Plan { grants, mode, is_promoted: mode == WriteMode::Safe && asked != mode }
+        Plan { grants, mode, is_promoted: mode == OpMode::Safe && asked != mode }
     }
 
     /// Refuses a write with which a caller could evade its speed limit (watch rule 10) or its reach (watch rule 11).
@@ -144,7 +144,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::{
-        WriteMode::{Fast, Live, Safe},
+        OpMode::{Fast, Live, Safe},
         *,
     };
     use crate::model::{

@@ -72,10 +72,11 @@ pub fn backend(
         with_collectors(metrics.with(system.pacer.clone()), node, &storage, network_actors);
     let service = Arc::new(NodeService {
         filtered_scan: Default::default(),
-        history_searches: Default::default(),
+        searches: Default::default(),
         system: system.clone(),
         store: storage.writer,
         reads: storage.reads,
+        group: storage.group,
         writes: storage.writes,
         map: Arc::clone(&network_actors.map),
         view: Arc::clone(view),

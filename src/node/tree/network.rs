@@ -34,8 +34,7 @@ use nomad_core::{
 use nomad_ports::{Consensus as _, Overlay as _, peer_transport::Service};
 use nomad_runtime::{Address, supervisor::ChildSpec, worker, worker_at};
 use nomad_service::{
-    GroupReadRpcHandler, Realtime, RemoteGroups, RevocationsHandle, SpatialRpcHandler, Storage,
-    Triggers, WorldMap,
+    Realtime, RemoteGroups, RevocationsHandle, SpatialRpcHandler, Storage, Triggers, WorldMap,
 };
 
 /// The children, and the state that they share with other parts of the node.
@@ -131,7 +130,7 @@ pub fn wire(node: &Resources, storage: &Storage, addresses: &NetworkAddresses) -
     addresses.serve(node, Service::RemoteLive, live);
     addresses.serve(node, Service::RemoteFeed, storage.feed.clone());
     addresses.serve(node, Service::Spatial, SpatialRpcHandler(storage.reads.clone()));
-    addresses.serve(node, Service::Location, GroupReadRpcHandler(storage.reads.clone()));
+    addresses.serve(node, Service::Location, storage.group.clone());
     actors
 }
 
@@ -217,7 +216,7 @@ impl NetworkActors {
             store: node.store.clone(),
             view: Arc::clone(&node.view),
             selector: Arc::clone(&addresses.remote.selector),
-            census: Arc::clone(&storage.reads.census),
+            census: Arc::clone(&storage.census),
             catalog: storage.writes.catalog.clone(),
             homes: storage.homes.clone(),
             extent_watch: Arc::clone(&self.extent),
@@ -237,7 +236,7 @@ fn wire_balancer(node: &Resources, storage: &Storage, addresses: &NetworkAddress
         },
         view: Arc::clone(&node.view),
         network: addresses.remote.network.clone(),
-        collect: storage.reads.collect_loads_fn(),
+        collect: storage.group.load.collect_loads_fn(),
     };
     worker::<BalancerActor>(&node.system, "balancer", NETWORK, args).1
 }

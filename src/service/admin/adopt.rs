@@ -3,9 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use thiserror::Error;
 
-use crate::{AdminCall, RemoteGroups, ServiceError};
+use crate::{AdminCall, LossRefusal, RemoteGroups, ServiceError};
 use nomad_actors::handles::network::is_group_reachable;
 use nomad_core::{
     home::{
@@ -33,32 +32,6 @@ pub struct GroupLoss {
     pub inventory: HomeInventory,
     /// The number of nodes that reported an inventory, and the number asked.
     pub counted: (usize, usize),
-}
-
-/// A refusal to declare a group lost.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum LossRefusal {
-    /// The group is this node's own.
-    #[error(
-        "{group} is this node's own group, so it is not lost; ask a node of another group, or \
-         remove members with `nomad leave`"
-    )]
-    OwnGroup { group: GroupName },
-    /// The group still responds.
-    #[error(
-        "{group} responds, so it is not lost: its objects can be read and changed through any node. \
-         To give it up, first remove its members with `nomad leave`"
-    )]
-    Reachable { group: GroupName },
-    /// The network has no such group, or it has ended.
-    #[error(
-        "the network has no group {group} that could be lost; `nomad groups` lists those that \
-         there are"
-    )]
-    Unknown { group: GroupName },
-    /// There is no report on a group that is not lost.
-    #[error("no group {group} was declared lost; `nomad groups` lists the groups and their states")]
-    NotLost { group: GroupName },
 }
 
 impl AdminCall<'_> {

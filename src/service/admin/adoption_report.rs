@@ -6,16 +6,13 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::de::DeserializeOwned;
 
 use crate::{
-    AdminCall, ListingError, LossRefusal, ReadPath, ServiceError, network::GROUPS_IN_FLIGHT_MAX,
+    AdminCall, ListingError, LossRefusal, ReadPath, ServiceError, reads::GROUPS_IN_FLIGHT_MAX,
 };
 use nomad_actors::{conflicts::REPORT_FORMAT, rpc::codec};
 use nomad_core::{
     group::RetrievalMode,
     home::GroupName,
-    model::{
-        object::{ObjectId, Tier},
-        time::UnixMs,
-    },
+    model::{object::ObjectId, time::UnixMs},
     read::{
         adoption_report::{AdoptionReport, ITEMS_MAX, count_prefix, item_prefix},
         group_read::{GroupReadRequest, GroupReadResponse},
@@ -65,10 +62,9 @@ impl ReadPath {
         let key = |id: &ObjectId| id.as_str().trim_start_matches(prefix.as_str()).to_owned();
         let after = after.map(|after| format!("{}{after}", prefix.as_str()));
         let query = ListingQuery { prefix: prefix.as_str().to_owned(), after, limit };
-        let page = self.list(from, cx, Tier::Group, query).await?;
+        let page = self.list(from, cx, query).await?;
         let reads = stream::iter(page.items).map(async |item| {
-            let (object, _) =
-                self.get(from, cx, Tier::Group, &item.id, RetrievalMode::Safe).await?;
+            let (object, _) = self.get(from, cx, &item.id, RetrievalMode::Safe).await?;
             let record = object.and_then(|object| codec::decode(REPORT_FORMAT, &object.value).ok());
             Ok::<_, ServiceError>(record.map(|record| (key(&item.id), record)))
         });
@@ -98,7 +94,9 @@ impl AdminCall<'_> {
         let groups: Vec<_> = table.live_groups().map(|(group, _)| group.clone()).collect();
         let parts = stream::iter(groups).map(async |group| {
             let response = match *group == **own {
-                true => Some(call.service.reads.serve(call.from, call.cx, request.clone()).await?),
+                true => {
+                    Some(call.service.group.execute(call.from, call.cx, request.clone()).await?)
+                }
                 false => call.read_group(call.cx, &group, request).await,
             };
             match response {

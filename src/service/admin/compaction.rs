@@ -1,48 +1,20 @@
 //! Passes a requested compaction on to all nodes: one member of each group asks the others.
 
 use futures::{StreamExt as _, stream};
-
-use super::node_summaries::{GROUP_TIMEOUT, MEMBER_TIMEOUT_US};
-use crate::{AdminCall, ReadPath, ServiceError, network::GROUPS_IN_FLIGHT_MAX};
 use nomad_core::{
     access::Access,
     home::GroupName,
     read::{
-        compaction::{
-            CompactionProgress, CompactionReport, CompactionRequest, CompactionStep, MemberProgress,
-        },
+        compaction::{CompactionReport, CompactionRequest, CompactionStep, MemberProgress},
         group_read::{GroupReadRequest, GroupReadResponse},
-        listing::{ListingRequest, ListingResponse},
     },
     register::error::ReplicationError,
     replicated_set::Peer,
 };
-use nomad_runtime::RequestContext;
 
-impl ReadPath {
-    pub(crate) async fn compact_members(
-        &self,
-        cx: RequestContext,
-        request: CompactionRequest,
-    ) -> MemberProgress {
-        let view = self.view.load_full();
-        let Some((table, run)) = view.group().zip(self.compaction.get()) else {
-            return MemberProgress::new();
-        };
-        let members = table.entries.keys().map(|node| (*node, CompactionProgress::NoResponse));
-        let mut progress = MemberProgress::from_iter(members);
-        progress.insert(view.this.node, run(request.clone()).await);
-        let cx = RequestContext { deadline: Some(self.deadline_after_us(MEMBER_TIMEOUT_US)), ..cx };
-        let request = ListingRequest::Compaction { group: table.name.clone(), request };
-        let take = |node, response| {
-            let ListingResponse::Compaction(reported) = response else { return false };
-            progress.insert(node, reported);
-            true
-        };
-        self.ask_members(cx, (&view, table), &request, take).await;
-        progress
-    }
-}
+use crate::{
+    AdminCall, ServiceError, group_requests::members::GROUP_TIMEOUT, reads::GROUPS_IN_FLIGHT_MAX,
+};
 
 impl AdminCall<'_> {
     /// Starts or continues the compaction with this ticket. It removes from the disks of all nodes what was overwritten or deleted
@@ -94,7 +66,7 @@ impl AdminCall<'_> {
         request: CompactionRequest,
     ) -> (GroupName, MemberProgress) {
         if self.call.service.view.load().is_member_of(&group) {
-            return (group, self.call.service.reads.compact_members(self.call.cx, request).await);
+            return (group, self.call.service.group.compact_members(self.call.cx, request).await);
         }
         let request = GroupReadRequest::Compaction(request);
         match self.call.read_group(self.call.context_within(GROUP_TIMEOUT), &group, &request).await

@@ -9,7 +9,7 @@ use nomad_core::{
     group::RetrievalMode,
     model::{
         change::Condition,
-        object::{Object, ObjectId, Tier},
+        object::{Object, ObjectId},
     },
     read::conflict::{Conflict, ConflictKey},
     write::Write,
@@ -66,10 +66,7 @@ impl AdminCall<'_> {
     ) -> Result<ConflictPage, ServiceError> {
         let after = after.map(ConflictKey::report_id);
         let prefix = ConflictKey::prefix();
-        let page = self
-            .call
-            .list_all(Tier::Group, &prefix, after.as_ref().map(ObjectId::as_str), limit)
-            .await?;
+        let page = self.call.list_all(&prefix, after.as_ref().map(ObjectId::as_str), limit).await?;
 
         let metadata = stream::iter(page.items).map(|item| async move {
             let Some(key) = ConflictKey::from_report_id(&item.id) else { return Ok(None) };

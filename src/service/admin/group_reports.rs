@@ -3,17 +3,15 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, stream};
-use parking_lot::Mutex;
-
-use crate::{AdminCall, network::GROUPS_IN_FLIGHT_MAX};
 use nomad_core::{
     group::advert::CAPACITY_MAX,
     home::GroupName,
-    model::time::{MonotonicUs, UnixMs},
     network::{status::NetworkStatus, table::EntryState},
     read::group_read::{GroupReadRequest, GroupReadResponse, GroupReport},
     world::Position,
 };
+
+use crate::{AdminCall, reads::GROUPS_IN_FLIGHT_MAX, world_map::ReportOutcome};
 
 /// The number of other groups, nearest first, that are asked. It is half the default of
 /// `limits.groupLinks`, so that a map that polls does not displace the links in use.
@@ -22,12 +20,6 @@ const REPORTED_GROUPS_MAX: usize = 128;
 const REPORT_TTL_US: u64 = 2_000_000;
 /// The timeout of a request for a report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// A group's report, or the time of the request that failed.
-type ReportOutcome = Result<Arc<GroupReport>, UnixMs>;
-
-/// The recent outcome for each group, and when it was received.
-pub(crate) type ReportCache = Mutex<BTreeMap<GroupName, (MonotonicUs, ReportOutcome)>>;
 
 /// The network, with the members of the groups that responded.
 #[derive(Debug, Default)]
@@ -57,8 +49,10 @@ impl AdminCall<'_> {
         let outcomes: Vec<_> = outcomes.collect().await;
         let now = self.call.service.system.clock.monotonic();
         map.reports.lock().retain(|_, (at, _)| now.since(*at) < REPORT_TTL_US);
-        let mut reports: BTreeMap<_, _> =
-            own.zip(self.call.service.reads.report().await.map(Arc::new)).into_iter().collect();
+        let mut reports: BTreeMap<_, _> = own
+            .zip(self.call.service.group.load.report().await.map(Arc::new))
+            .into_iter()
+            .collect();
         for (group, outcome) in outcomes {
             match outcome {
                 Ok(report) => drop(reports.insert(group, report)),
@@ -81,7 +75,7 @@ impl AdminCall<'_> {
 
     async fn imported_by(&self, group: GroupName) -> Option<(GroupName, u64)> {
         if self.call.service.view.load().is_member_of(&group) {
-            return Some((group, self.call.service.reads.imported()));
+            return Some((group, self.call.service.group.load.imported()));
         }
         match self
             .call

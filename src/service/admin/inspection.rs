@@ -2,63 +2,18 @@
 //!
 //! These requests have no trace of their own, so that looking at traces does not overwrite any.
 
-use std::collections::BTreeSet;
-
 use futures::{StreamExt as _, stream};
-
-use super::{
-    group_reports::nearest,
-    node_summaries::{GROUP_TIMEOUT, MEMBER_TIMEOUT_US},
-};
-use crate::{NodeService, ReadPath, network::GROUPS_IN_FLIGHT_MAX};
-use nomad_actors::rpc::codec;
 use nomad_core::{
     home::GroupName,
     model::wire::Feature,
     read::{
         group_read::{GroupReadRequest, GroupReadResponse},
         inspection::{Findings, Inspection},
-        listing::{ListingRequest, ListingResponse},
     },
 };
-use nomad_runtime::RequestContext;
 
-impl ReadPath {
-    /// Returns the findings of the members of this node's group.
-    pub(crate) async fn inspect_members(&self, inspection: &Inspection) -> Findings {
-        let view = self.view.load_full();
-        let inspect = self.inspection.get().filter(|_| inspection.concerns(view.this.node));
-        let own = inspect.and_then(|inspect| inspect(inspection));
-        let Some(table) = view.group() else { return own.unwrap_or_default() };
-        let members = table.entries.keys().copied().filter(|node| inspection.concerns(*node));
-        let mut silent = BTreeSet::from_iter(members);
-        let others = Vec::from_iter(silent.iter().copied().filter(|node| *node != view.this.node));
-        if own.is_some() {
-            silent.remove(&view.this.node);
-        }
-        let mut findings = own.unwrap_or_default();
-        if table.wire_version().supports(Feature::Inspection) {
-            let request = ListingRequest::Inspect {
-                group: table.name.clone(),
-                inspection: inspection.clone(),
-            };
-            let take = |node, response| {
-                let ListingResponse::Findings(Some(theirs)) = response else { return false };
-                findings.merge(inspection, *theirs);
-                silent.remove(&node)
-            };
-            let body = codec::encode(codec::ENCODING, &request);
-            self.ask_each(self.untraced(MEMBER_TIMEOUT_US), (&view, others), body, take).await;
-        }
-        findings.missing.extend(silent.iter().map(|node| format!("{}/{node}", table.name)));
-        findings
-    }
-
-    fn untraced(&self, timeout_us: u64) -> RequestContext {
-        let deadline = Some(self.deadline_after_us(timeout_us));
-        RequestContext { deadline, ..RequestContext::default() }
-    }
-}
+use super::group_reports::nearest;
+use crate::{NodeService, group_requests::members::GROUP_TIMEOUT, reads::GROUPS_IN_FLIGHT_MAX};
 
 impl NodeService {
     /// Returns the findings of a group, by default this node's.
@@ -68,7 +23,7 @@ impl NodeService {
         inspection: &Inspection,
     ) -> Findings {
         let Some(group) = group.filter(|group| !self.view.load().is_member_of(group)) else {
-            return self.reads.inspect_members(inspection).await;
+            return self.group.inspect_members(inspection).await;
         };
         let is_askable = self.map.network().table.as_ref().is_some_and(|table| {
             table.is_live(&group) && table.header.wire_version.supports(Feature::Inspection)
@@ -76,7 +31,7 @@ impl NodeService {
         let Some(remote) = self.writes.homes.remote().filter(|_| is_askable) else {
             return Findings::lacking(group.to_string());
         };
-        let cx = self.reads.untraced(GROUP_TIMEOUT.as_micros() as u64);
+        let cx = self.group.untraced(GROUP_TIMEOUT.as_micros() as u64);
         let request = GroupReadRequest::Inspect(inspection.clone());
         match remote.locations.ask(cx, &group, &request).await {
             Ok(GroupReadResponse::Findings(findings)) => *findings,

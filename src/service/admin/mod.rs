@@ -18,3 +18,9 @@ use crate::ServiceCall;
 pub struct AdminCall<'a> {
     pub(crate) call: &'a mut ServiceCall,
 }
+
+impl ServiceCall {
+    pub fn admin(&mut self) -> AdminCall<'_> {
+        AdminCall { call: self }
+    }
+}

@@ -1,23 +1,16 @@
-//! Revocations: the handle of their actor, and the requests that add some.
+//! The requests that read and add revocations.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use tokio::sync::watch;
-
-use crate::{AdminCall, NodeService, ServiceError};
-use nomad_actors::{
-    handles::peer_client::PeerClient,
-    messages::revocations::RevocationsMsg,
-    replicated_set::SetActor,
-    revocations::{RevocationHost, RevocationStore},
-};
+use nomad_actors::messages::revocations::RevocationsMsg;
 use nomad_core::{
     model::time::UnixMs,
     replicated_set::Receipt,
     revocation::{Revocation, RevocationError, Revoked},
 };
 use nomad_ports::RevocationList;
-use nomad_runtime::{Address, supervisor::ChildSpec, worker};
+
+use crate::{AdminCall, NodeService, ServiceError};
 
 /// How long a request waits for a node that has just started to learn the revocations.
 const CURRENT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -30,30 +23,6 @@ pub struct RevocationReceipt {
     /// The members of this node's group that have it on disk: a majority.
     pub nodes: u32,
     pub members: u32,
-}
-
-#[derive(Clone)]
-pub struct RevocationsHandle {
-    pub actor: Address<RevocationsMsg>,
-    list: RevocationList,
-    is_current: watch::Receiver<bool>,
-}
-
-impl RevocationsHandle {
-    /// Creates the actor. Returns its handle, and its spec for `supervisor`.
-    pub fn new(
-        supervisor: &str,
-        client: PeerClient,
-        store: Arc<RevocationStore>,
-        is_enabled: bool,
-    ) -> (Self, ChildSpec) {
-        let (system, list) = (client.system.clone(), store.list.subscribe());
-        let (sender, is_current) = watch::channel(false);
-        let host = RevocationHost { client, store, is_enabled, is_current: sender };
-        let (actor, spec) =
-            worker::<SetActor<RevocationHost>>(&system, "revocations", supervisor, host);
-        (Self { actor, list, is_current }, spec)
-    }
 }
 
 impl NodeService {

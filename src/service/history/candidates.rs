@@ -7,7 +7,7 @@ use tokio::sync::SetOnce;
 
 use crate::{
     HistoryCall, ListingError, ReadPath, ServiceError, listing::PAGE_TIMEOUT,
-    network::GROUPS_IN_FLIGHT_MAX,
+    reads::GROUPS_IN_FLIGHT_MAX,
 };
 use nomad_actors::messages::replica_reader::ReplicaReaderMsg;
 use nomad_core::{
@@ -216,8 +216,8 @@ impl HistoryCall<'_> {
                 true => self
                     .call
                     .service
-                    .reads
-                    .serve(self.call.from, cx, request.clone())
+                    .group
+                    .execute(self.call.from, cx, request.clone())
                     .await
                     .map(Some),
                 false => Ok(self.call.read_group(cx, &group, request).await),

@@ -3,7 +3,7 @@
 use futures::future::try_join_all;
 
 use super::purge::{IN_FLIGHT_MAX, PAGE_LEN};
-use crate::{ErrorKind, HistoryCall, ListingScope, ServiceError};
+use crate::{ErrorKind, HistoryCall, ServiceError, options::ListingScope};
 use nomad_core::{
     access::Access,
     group::control::ControlError,

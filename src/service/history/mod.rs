@@ -7,11 +7,6 @@ mod search;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-pub use self::{forget::ForgetProgress, purge::PurgedPage, search::SearchSlots};
-use crate::{
-    DurabilityScope, ErrorKind, ListingError, ListingScope, NodeService, ServiceCall, ServiceError,
-    TriggerInfo,
-};
 use nomad_actors::home_path::JobFailure;
 use nomad_core::{
     access::{Access, Verb},
@@ -23,6 +18,12 @@ use nomad_core::{
     trigger::{Catalog, Rule, TriggerError, check_name},
 };
 use nomad_runtime::RequestContext;
+
+pub use self::{forget::ForgetProgress, purge::PurgedPage};
+use crate::{
+    DurabilityScope, ErrorKind, ListingError, NodeService, ServiceCall, ServiceError, TriggerInfo,
+    options::ListingScope,
+};
 
 /// A history rule with its state in the whole network.
 #[derive(Debug, Clone)]
@@ -74,6 +75,12 @@ fn after_writes(error: ServiceError, has_written: bool) -> ServiceError {
 /// A request about history.
 pub struct HistoryCall<'a> {
     pub(crate) call: &'a mut ServiceCall,
+}
+
+impl ServiceCall {
+    pub fn history(&mut self) -> HistoryCall<'_> {
+        HistoryCall { call: self }
+    }
 }
 
 /// Runs a request's jobs, on any task.

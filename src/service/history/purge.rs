@@ -3,7 +3,7 @@
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::after_writes;
-use crate::{DurabilityScope, HistoryCall, ListingScope, ServiceError};
+use crate::{DurabilityScope, HistoryCall, ServiceError, options::ListingScope};
 use nomad_core::{
     access::Access,
     history_jobs::Update,

@@ -3,9 +3,9 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, future::join_all, stream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 
-use crate::{DurabilityScope, HistoryCall, ListingScope, ServiceError};
+use crate::{DurabilityScope, HistoryCall, ServiceError, options::ListingScope};
 use nomad_core::{
     access::IdRange,
     group::RetrievalMode,
@@ -29,22 +29,11 @@ use nomad_core::{
 };
 use nomad_runtime::spawn_part;
 
-/// Maximum number of searches that a node runs at a time. The others wait.
-const SEARCHES_MAX: usize = 4;
 /// A search analyses its subjects in this many tasks at a time, so that it can use several cores.
 const TASKS_MAX: usize = 4;
 const SUBJECTS_PER_TASK: usize = 4;
 /// The number of fences that a search reads concurrently.
 const FENCES_IN_FLIGHT_MAX: usize = 32;
-
-#[derive(Debug)]
-pub struct SearchSlots(Arc<Semaphore>);
-
-impl Default for SearchSlots {
-    fn default() -> Self {
-        Self(Arc::new(Semaphore::new(SEARCHES_MAX)))
-    }
-}
 
 /// A search that is valid and authorized, and may run.
 struct Running {
@@ -236,7 +225,7 @@ impl HistoryCall<'_> {
         scopes.retain(|scope| !scope.precedes(&search.start));
         let slot = tokio::time::timeout(
             wait,
-            Arc::clone(&self.call.service.history_searches.0).acquire_owned(),
+            Arc::clone(&self.call.service.searches.history_slots).acquire_owned(),
         )
         .await;
         let slot = slot.ok().and_then(Result::ok).ok_or(ReplicationError::Busy)?;

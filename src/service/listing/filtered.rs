@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
 
-use super::{ListingScope, PAGE_TIMEOUT};
-use crate::{ReadPath, ServiceCall, ServiceError, network::GROUPS_IN_FLIGHT_MAX};
+use super::PAGE_TIMEOUT;
+use crate::{
+    ReadPath, ServiceCall, ServiceError, options::ListingScope, reads::GROUPS_IN_FLIGHT_MAX,
+};
 use nomad_actors::messages::replica_reader::ReplicaReaderMsg;
 use nomad_core::{
     filter::{Criteria, Filter, Order, Ranking, Top},

@@ -2,76 +2,25 @@
 
 mod filtered;
 mod network;
-mod quorum;
 
 use std::time::Duration;
 
-use thiserror::Error;
-
-use crate::{ServiceCall, ServiceError};
+use crate::{
+    ListingError, ServiceCall, ServiceError,
+    options::ListingScope,
+    reads::group_list::{skip_hidden, visible},
+};
 use nomad_core::{
     home::{GroupName, group_message::HomeError},
-    model::object::Tier,
     read::{
         group_read::{GroupReadRequest, GroupReadResponse},
-        listing::{LISTED_MAX, ListingPage, ListingQuery},
+        listing::{ListingPage, ListingQuery},
     },
     register::error,
 };
 
-/// Sorts after the ids of all hidden objects, and before all ids that clients can use.
-const HIDDEN_END: &str = "\u{1f}";
 /// The timeout of a request for another group's page. The group may wait for a slow member.
 pub(crate) const PAGE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The objects that a listing covers.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ListingScope {
-    /// Those whose home is the node's own group.
-    OwnGroup,
-    /// Those whose home is this group.
-    Group(GroupName),
-    /// Those of all groups. Each that exists throughout the listing appears exactly once.
-    Network,
-}
-
-/// The reason why a listing would be incomplete.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum ListingError {
-    #[error(
-        "the listing needs these groups, which do not answer: {}; try again when they are back",
-        .groups.join(", ")
-    )]
-    Unreachable { groups: Vec<GroupName> },
-    #[error(
-        "the directory still waits for these groups to report their objects: {}; try again in a \
-         moment; `nomad groups` shows whether they answer",
-        .groups.join(", ")
-    )]
-    DirectoryIncomplete { groups: Vec<GroupName> },
-    #[error("the network table changed during every attempt at the listing; try again in a moment")]
-    TableChanged,
-    #[error(
-        "the search has not tested one track against its fences within the request's time; give a shorter range or fewer fences, \
-         or raise limits.requestTimeout"
-    )]
-    SearchTimedOut,
-    #[error(
-        "these groups still index their history, as after an upgrade: {}; try again later, or search one id at a time",
-        .groups.join(", ")
-    )]
-    Indexing { groups: Vec<GroupName> },
-}
-
-/// Restricts a query to the objects that clients can see, and to the size of one response.
-pub(crate) fn visible(query: ListingQuery) -> ListingQuery {
-    ListingQuery { limit: query.limit.min(LISTED_MAX), ..skip_hidden(query) }
-}
-
-fn skip_hidden(query: ListingQuery) -> ListingQuery {
-    let after = query.after.as_deref().unwrap_or_default().max(HIDDEN_END).to_owned();
-    ListingQuery { after: Some(after), ..query }
-}
 
 impl ServiceCall {
     /// Makes this call's listings seek past the segments of history.
@@ -131,7 +80,7 @@ impl ServiceCall {
             ListingScope::Group(group) if *group != own => {
                 Box::pin(self.list_other_group(group, visible(query))).await
             }
-            _ => self.service.reads.list(self.from, self.cx, Tier::Group, skip_hidden(query)).await,
+            _ => self.service.reads.list(self.from, self.cx, skip_hidden(query)).await,
         }
     }
 

@@ -4,12 +4,11 @@ use std::{collections::BTreeSet, time::Duration};
 
 use futures::{StreamExt as _, stream};
 
-use super::{ListingError, PAGE_TIMEOUT};
-use crate::{ServiceCall, ServiceError, network::GROUPS_IN_FLIGHT_MAX};
+use super::PAGE_TIMEOUT;
+use crate::{ListingError, ServiceCall, ServiceError, reads::GROUPS_IN_FLIGHT_MAX};
 use nomad_actors::messages::replica_reader::ReplicaReaderMsg;
 use nomad_core::{
     home::{GroupName, group_message::HomeError},
-    model::object::Tier,
     network::table::{GroupEntry, NetworkTable},
     read::{
         group_read::{GroupReadRequest, GroupReadResponse},
@@ -55,8 +54,8 @@ impl ServiceCall {
     ) -> Result<ListingPage, ServiceError> {
         let table = self.confirm_table(own).await?;
         check_directory(&table)?;
-        let (tier, listing_query) = (Tier::Group, query.clone());
-        let make = |reply| ReplicaReaderMsg::List { tier, listing_query, with_queued: true, reply };
+        let listing_query = query.clone();
+        let make = |reply| ReplicaReaderMsg::List { listing_query, with_queued: true, reply };
         let (queued, ..) = self.service.reads.actor.ask(self.from, self.cx, make).await??;
         let mut merge = NetworkMerge::new(query.clone(), queued);
 
@@ -95,7 +94,7 @@ impl ServiceCall {
             .map(async |(group, request)| {
                 let cx = self.context_within(PAGE_TIMEOUT);
                 let response = match group == *own {
-                    true => self.service.reads.serve(self.from, cx, request).await.map(Some),
+                    true => self.service.group.execute(self.from, cx, request).await.map(Some),
                     false => Ok(self.read_group(cx, &group, &request).await),
                 };
                 (group, response)

@@ -19,10 +19,7 @@ use nomad_core::{
         table::GroupTable,
         view::{Liveness, View},
     },
-    model::{
-        node_id::NodeId,
-        object::{ObjectId, Tier},
-    },
+    model::{node_id::NodeId, object::ObjectId},
     read::listing::{
         LISTED_MAX, ListingEntry, ListingMerge, ListingPage, ListingQuery, ListingRequest,
         ListingResponse, covers,
@@ -41,6 +38,19 @@ const EXTRA_PARTS: usize = 3;
 /// The number of locked objects that are read concurrently.
 const LOCKED_READS_MAX: usize = 32;
 
+/// Sorts after the ids of all hidden objects, and before all ids that clients can use.
+const HIDDEN_END: &str = "\u{1f}";
+
+/// Restricts a query to the objects that clients can see, and to the size of one response.
+pub(crate) fn visible(query: ListingQuery) -> ListingQuery {
+    ListingQuery { limit: query.limit.min(LISTED_MAX), ..skip_hidden(query) }
+}
+
+pub(crate) fn skip_hidden(query: ListingQuery) -> ListingQuery {
+    let after = query.after.as_deref().unwrap_or_default().max(HIDDEN_END).to_owned();
+    ListingQuery { after: Some(after), ..query }
+}
+
 impl ReadPath {
     /// Returns a page of the group's objects, whichever members hold them.
     ///
@@ -51,18 +61,8 @@ impl ReadPath {
         &self,
         from: &Arc<str>,
         cx: RequestContext,
-        tier: Tier,
         query: ListingQuery,
     ) -> Result<ListingPage, ServiceError> {
-        if tier == Tier::Overlay {
-            let make = |reply| ReplicaReaderMsg::List {
-                tier,
-                listing_query: query,
-                with_queued: false,
-                reply,
-            };
-            return Ok(self.actor.ask(from, cx, make).await??.1);
-        }
         let mut whole = ListingPage::default();
         let mut part = query.clone();
         for _ in 0..query.limit.div_ceil(LISTED_MAX) + EXTRA_PARTS {
@@ -136,12 +136,8 @@ impl ReadPath {
         query: ListingQuery,
         with_queued: bool,
     ) -> Result<ListingMerge, ServiceError> {
-        let make = |reply| ReplicaReaderMsg::List {
-            tier: Tier::Group,
-            listing_query: query.clone(),
-            with_queued,
-            reply,
-        };
+        let make =
+            |reply| ReplicaReaderMsg::List { listing_query: query.clone(), with_queued, reply };
         let (queued, own, locked) = self.actor.ask(from, cx, make).await??;
         let mut merge = ListingMerge::new(query.clone(), queued);
         merge.add_page(view.this.node, own);

@@ -1,16 +1,9 @@
 //! Reads an object from its replicas: nearest first with hedging (`fast`), all at once
 //! (`parallel`), or from a quorum (`safe`).
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
 use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
-use tokio::time::{sleep, timeout};
-
-use super::{ReadPath, quantile::Quantile};
-use crate::{Provenance, ServiceError};
 use nomad_actors::{
     handles::shard_router::QUORUM_TIMEOUT,
     rpc::codec,
@@ -27,7 +20,7 @@ use nomad_core::{
     home::{group_message::ObjectOp, remote_groups::ReplicaLocation},
     model::{
         node_id::NodeId,
-        object::{Object, ObjectId, Tier, Version},
+        object::{Object, ObjectId, Version},
         time::MonotonicUs,
         trace::TraceContext,
         wire::Feature,
@@ -40,36 +33,13 @@ use nomad_ports::{
     peer_transport::{LinkError, Service},
 };
 use nomad_runtime::RequestContext;
+use tokio::time::{sleep, timeout};
 
-/// The initial estimate of the replicas' p95 latency, and the bounds of the hedge delay.
-const INITIAL_LATENCY_US: u64 = 10_000;
-const HEDGE_US_MIN: u64 = 1_000;
-const HEDGE_US_MAX: u64 = 500_000;
+use super::ReadPath;
+use crate::{Provenance, ServiceError};
+
 /// The time that a fast write waits for the members before it is refused, in each of two passes.
 const MEMBERS_TIMEOUT_US: u64 = 250_000;
-
-/// The delay before a hedged request: the estimated p95 latency of the replicas.
-#[derive(Debug)]
-pub(super) struct Hedge {
-    latency: Mutex<Quantile>,
-}
-
-impl Default for Hedge {
-    fn default() -> Self {
-        Self { latency: Mutex::new(Quantile::new(0.95, INITIAL_LATENCY_US)) }
-    }
-}
-
-impl Hedge {
-    pub(super) fn delay(&self) -> Duration {
-        let latency = self.latency.lock().unwrap_or_else(PoisonError::into_inner);
-        Duration::from_micros(latency.estimate_us().clamp(HEDGE_US_MIN, HEDGE_US_MAX))
-    }
-
-    pub(super) fn observe(&self, took_us: u64) {
-        self.latency.lock().unwrap_or_else(PoisonError::into_inner).observe(took_us);
-    }
-}
 
 /// The number of replicas that must lack an object for it to count as absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -141,7 +111,7 @@ impl ReadPath {
             waiting.by_ref().take(at_once).map(|node| self.fetch(cx.trace, node, id, deadline));
         let mut asks: FuturesUnordered<_> = first.collect();
         let mut responded = usize::from(is_replica);
-        let bound = self.session.bound(id);
+        let bound = self.session.lock().bound(id);
         let mut newest = Fetched::Nothing;
         loop {
             if responded > 0 && responded >= enough {
@@ -157,16 +127,16 @@ impl ReadPath {
             tokio::select! {
                 Some(response) = asks.next() => match response {
                     Ok(Fetched::Nothing) => responded += 1,
-                    Ok(found) if bound.is_none_or(|bound| bound.is_met_by(&found)) => return Ok(found),
+                    Ok(found) if bound.is_none_or(|bound| bound.is_met_by(found.found())) => return Ok(found),
                     Ok(older) => {
                         responded += 1;
                         newest = newest.newer(older);
                     }
                     Err(_) => {}
                 },
-                () = sleep(self.hedge.delay()), if waiting.len() > 0 => {
+                () = sleep(self.hedging.replica_delay()), if waiting.len() > 0 => {
                     if let Some(node) = waiting.next() {
-                        self.hedges.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+                        self.hedging.on_hedged();
                         asks.push(self.fetch(cx.trace, node, id, deadline));
                     }
                 }
@@ -235,7 +205,7 @@ impl ReadPath {
         self.store.live_index().known(id, now).is_none()
             && self.homes.remote_hint(id).is_none()
             && self.is_replica(id, &self.view.load())
-            && matches!(self.store.get(Tier::Group, id, now), Ok(None))
+            && matches!(self.store.get(id, now), Ok(None))
     }
 
     /// Waits until this node's replica, if it is one, shows a position that a round of this node has chosen. The other replicas
@@ -315,7 +285,7 @@ impl ReadPath {
         let limit = Duration::from_micros(deadline.since(start));
         let body = bytes::Bytes::copy_from_slice(id.as_str().as_bytes());
         let response = self.transport.ask(node, Service::Replica, trace, body, limit).await?;
-        self.hedge.observe(self.system.clock.monotonic().since(start));
+        self.hedging.on_replica_response(self.system.clock.monotonic().since(start));
         Fetched::decode(id, &response)
             .map_err(|reason| LinkError::Refused { to: node.to_string(), reason })
     }

@@ -8,37 +8,30 @@
 //! Rare paths are boxed: a request's future is as large as its largest path, and is copied from
 //! layer to layer.
 
-mod group_list;
+pub(crate) mod group_list;
+pub(crate) mod group_query;
 mod group_read;
+mod hedging;
 mod live_position;
 mod quantile;
-mod recent_writes;
+mod quorum_list;
 mod remote_read;
 pub(crate) mod session;
 
-use std::sync::{Arc, atomic::AtomicU64};
+use std::sync::Arc;
 
-use self::{
-    group_read::{AbsenceQuorum, Hedge},
-    recent_writes::RecentWrites,
-};
-use super::{HomePath, Provenance, ServiceError, Source, reads::session::SessionGuarantees};
 use nomad_actors::{
     group_view::GroupView,
     handles::{shard_router::QUORUM_TIMEOUT, shared_state::RepairStatusCell},
-    ledger::LedgerStatusCell,
     messages::replica_reader::ReplicaReaderMsg,
-    replica_reader::{CompactionSource, InspectionSource, LocalRead, SummarySource},
-    settler::CensusCell,
-    shared::local_read::{self, Fetched},
+    replica_reader::LocalRead,
+    shared::{local_read, local_read::Fetched},
 };
 use nomad_core::{
-    group::RetrievalMode,
-    group::table::GroupTable,
-    home::hedge_budget::HedgeBudget,
+    group::{RetrievalMode, table::GroupTable},
     model::{
         change::Written,
-        object::{Object, ObjectId, Tier, Version},
+        object::{Object, ObjectId, Version},
     },
     read::listing::ListingQuery,
     register::{Value, error::ensure_serving},
@@ -46,7 +39,13 @@ use nomad_core::{
 use nomad_ports::{ObjectStore, PeerTransport, object_store::StoreError};
 use nomad_runtime::{ActorSystem, Address, AskError, RequestContext};
 
-/// Reads objects. Cheap to clone.
+use self::{group_read::AbsenceQuorum, hedging::Hedging, session::SharedSession};
+use super::{HomePath, Provenance, ServiceError, Source};
+
+/// The number of other groups that one request asks concurrently.
+pub(crate) const GROUPS_IN_FLIGHT_MAX: usize = 64;
+
+/// Reads, lists and queries the objects. Cheap to clone.
 #[derive(Clone)]
 pub struct ReadPath {
     pub(crate) actor: Address<ReplicaReaderMsg>,
@@ -57,25 +56,8 @@ pub struct ReadPath {
     pub(crate) repair: Arc<RepairStatusCell>,
     pub(crate) transport: Arc<dyn PeerTransport>,
     pub(crate) homes: HomePath,
-    /// What the node knows of its group's objects: the settler's census, and the ledger's count.
-    pub census: Arc<CensusCell>,
-    pub(crate) ledger: Arc<LedgerStatusCell>,
-    pub summary: SummarySource,
-    pub report_problems: Arc<parking_lot::Mutex<nomad_core::read::report_problems::ReportProblems>>,
-    pub compaction: CompactionSource,
-    pub inspection: InspectionSource,
-    pub(crate) value_sizes: Arc<parking_lot::Mutex<Option<crate::admin::balance::ValueSizes>>>,
-    pub(crate) shape_hints: Arc<parking_lot::Mutex<crate::spatial::shape_hints::ShapeHints>>,
-    hedge: Arc<Hedge>,
-    /// The same estimate for the homes of remote objects.
-    home_hedge: Arc<Hedge>,
-    hedge_budget: Arc<parking_lot::Mutex<HedgeBudget>>,
-    hedges: Arc<AtomicU64>,
-    session: SessionGuarantees,
-    /// The writes of this node's transactions.
-    pub(crate) commits: Arc<RecentWrites>,
-    /// Its other writes, which would evict those.
-    pub(crate) own_writes: Arc<RecentWrites>,
+    pub(crate) session: Arc<SharedSession>,
+    hedging: Arc<Hedging>,
 }
 
 impl ReadPath {
@@ -85,7 +67,6 @@ impl ReadPath {
         (store, repair): (Arc<dyn ObjectStore>, Arc<RepairStatusCell>),
         (view, transport, homes): (GroupView, Arc<dyn PeerTransport>, HomePath),
     ) -> Self {
-        let (hedge, home_hedge, hedges, session, commits, own_writes) = Default::default();
         Self {
             actor,
             store,
@@ -94,39 +75,21 @@ impl ReadPath {
             repair,
             transport,
             homes,
-            census: Arc::default(),
-            ledger: Arc::default(),
-            summary: Arc::default(),
-            report_problems: Arc::default(),
-            compaction: Arc::default(),
-            inspection: Arc::default(),
-            value_sizes: Arc::default(),
-            shape_hints: Arc::default(),
-            hedge,
-            home_hedge,
-            hedge_budget: Arc::default(),
-            hedges,
-            session,
-            commits,
-            own_writes,
+            session: Arc::default(),
+            hedging: Arc::default(),
         }
     }
 
     /// Records a fast write of this node, for read-your-writes. `seen` is the previous version.
     pub(super) fn record_own_write(&self, id: &ObjectId, written: Written, seen: Option<Version>) {
-        // A quorum does not show this write yet.
-        self.commits.forget(id, self.system.clock.monotonic());
         let view = self.view.load();
-        // An object that is replicated elsewhere leaves this node's disk once the outbox has
-        // delivered it.
-        if view.is_federated() || !self.is_replica(id, &view) {
-            self.session.record_write(id, written, seen);
-        }
+        let stays_here = !view.is_federated() && self.is_replica(id, &view);
+        self.session.lock().on_queued(id, written, seen, stays_here);
     }
 
     /// Returns the number of hedged requests sent.
     pub fn hedges(&self) -> u64 {
-        self.hedges.load(std::sync::atomic::Ordering::Relaxed)
+        self.hedging.sent()
     }
 
     /// Reads an object, with its provenance if there are several groups.
@@ -134,7 +97,6 @@ impl ReadPath {
         &self,
         from: &Arc<str>,
         cx: RequestContext,
-        tier: Tier,
         id: &ObjectId,
         mode: RetrievalMode,
     ) -> Result<(Option<Object>, Option<Provenance>), ServiceError> {
@@ -148,32 +110,28 @@ impl ReadPath {
         let (is_single_member, home) = {
             let view = self.view.load();
             // Without a group, the node would take itself for the only replica of every object.
-            if tier == Tier::Group {
-                ensure_serving(&view)?;
-            }
-            let may_be_remote = tier == Tier::Group && view.is_federated() && !id.is_hidden();
+            ensure_serving(&view)?;
+            let may_be_remote = view.is_federated() && !id.is_hidden();
             let name = || view.group().map(|table| table.name.as_str().into());
             (view.is_single_member(), may_be_remote.then(name).flatten())
         };
-        let is_local = tier == Tier::Overlay || (is_single_member && home.is_none());
-        if mode == RetrievalMode::Safe && (!is_local || (tier == Tier::Group && self.is_locked(id)))
-        {
+        let is_local = is_single_member && home.is_none();
+        if mode == RetrievalMode::Safe && (!is_local || self.is_locked(id)) {
             return Box::pin(self.read_safe(from, cx, id)).await;
         }
-        let read = LocalRead { tier, id, mode };
+        let read = LocalRead { id, mode };
         let fetched = match read.read_inline(&self.system, &self.actor, &*self.store, (from, cx)) {
             Err(StoreError::Reopening) => {
                 let id = id.clone();
-                let make = |reply| ReplicaReaderMsg::Get { tier, id, mode, reply };
+                let make = |reply| ReplicaReaderMsg::Get { id, mode, reply };
                 self.actor.ask(from, cx, make).await??
             }
-            Err(StoreError::Damaged { .. }) if tier == Tier::Group => {
+            Err(StoreError::Damaged { .. }) => {
                 return Box::pin(self.read_around_corruption(from, cx, id)).await;
             }
             response => response?,
         };
-        let fetched =
-            if tier == Tier::Group { self.unless_awaiting_purge(id, fetched) } else { fetched };
+        let fetched = self.unless_awaiting_purge(id, fetched);
         let mut provenance = home.map(|home| Provenance::new(Some(home), Source::Local));
         let fetched = match fetched {
             Fetched::Nothing | Fetched::Away(_) if provenance.is_some() => {
@@ -191,33 +149,30 @@ impl ReadPath {
                 let found =
                     Box::pin(self.read_hedged(cx, id, &view, (mode, AbsenceQuorum::All))).await?;
                 if let Some(version) = found.version().filter(|_| self.is_replica(id, &view)) {
-                    self.session.record_read(id, version);
+                    self.session.lock().on_read_ahead(id, version);
                 }
                 found
             }
             fetched => fetched,
         };
-        let (version, is_live) = (fetched.version(), matches!(fetched, Fetched::Live(_)));
-        let misses = |writes: &RecentWrites| writes.is_missed_by(id, version, is_live, now);
-        if tier == Tier::Group {
-            if misses(&self.commits)
-                && let Ok(found) = Box::pin(self.read_safe(from, cx, id)).await
-            {
-                return Ok(found);
-            }
-            if misses(&self.own_writes)
-                && let Some(found) = Box::pin(self.read_own_write(from, cx, id, version)).await
-            {
-                return Ok(found);
-            }
+        let missed =
+            self.session.ask_about_writes(now, |it| it.missed_by(id, fetched.found(), now));
+        if missed.commit
+            && let Ok(found) = Box::pin(self.read_safe(from, cx, id)).await
+        {
+            return Ok(found);
+        }
+        if missed.write
+            && let Some(found) =
+                Box::pin(self.read_own_write(from, cx, id, fetched.version())).await
+        {
+            return Ok(found);
         }
         match fetched {
             Fetched::Live(object) => Ok((Some(object), provenance)),
             Fetched::Gone(_) | Fetched::Nothing | Fetched::Away(_) => {
                 // The node may have left during the read.
-                if tier == Tier::Group {
-                    ensure_serving(&self.view.load())?;
-                }
+                ensure_serving(&self.view.load())?;
                 Ok((None, provenance))
             }
         }
@@ -249,8 +204,7 @@ impl ReadPath {
         let queued = self.store.outbox_entry(id).ok()?.unwrap_or_default();
         let read = tokio::time::timeout(QUORUM_TIMEOUT, self.read_safe(from, cx, id)).await;
         let Ok(Ok((chosen, provenance))) = read else {
-            // Fast reads continue without a quorum, so the next one must not wait again.
-            self.own_writes.forget(id, self.system.clock.monotonic());
+            self.session.lock().on_unconfirmed(id);
             return None;
         };
         let newest = chosen.map_or(Value::Absent, Value::Live).merged(queued);
@@ -307,7 +261,7 @@ impl ReadPath {
         }
         let is_replica = self.is_replica(id, &view);
         // This node has already returned a version that its own replica lacks.
-        let lags = is_replica && self.session.bound(id).is_some();
+        let lags = is_replica && self.session.lock().bound(id).is_some();
         if is_replica && !lags {
             return Ok(Value::Absent);
         }

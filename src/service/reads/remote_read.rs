@@ -9,7 +9,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{ReadPath, group_read::AbsenceQuorum};
+use super::{ReadPath, group_read::AbsenceQuorum, hedging::HOME_DELAY_MIN};
 use crate::{Provenance, ServiceError, Source};
 use nomad_actors::{
     home_path::{Fallback, RemoteRead},
@@ -23,13 +23,6 @@ use nomad_core::{
 };
 use nomad_runtime::RequestContext;
 
-/// The minimum time that a read waits for the home before it also asks for copies. They may be
-/// stale, and finding them takes several requests.
-const HOME_HEDGE_MIN: Duration = Duration::from_millis(50);
-/// Between distant nodes it waits this many round trips, up to a limit. A first read takes about a
-/// dozen, to open links to the directory and to the home. A search for copies takes more.
-const HOME_HEDGE_ROUND_TRIPS: u32 = 16;
-const HOME_HEDGE_MAX: Duration = Duration::from_secs(2);
 /// The time that a read waits for one replica in the probable home before it asks for a quorum.
 const REPLICA_TIMEOUT: Duration = Duration::from_millis(500);
 /// The further time that a read waits for the home before it uses a last resort.
@@ -51,7 +44,9 @@ impl ReadPath {
         // A node that is no replica cannot tell whether its own group has the object.
         if self.homes.remote_hint(id).is_none() && !self.is_replica(id, &self.view.load()) {
             let in_group = self.read_in_group(cx, id, mode, AbsenceQuorum::One);
-            if let Ok(Some(read)) = timeout(self.home_hedge_delay(), in_group).await {
+            if let Ok(Some(read)) =
+                timeout(self.hedging.home_delay(self.median_round_trip()), in_group).await
+            {
                 return Ok(read);
             }
         }
@@ -61,40 +56,38 @@ impl ReadPath {
             let start = clock.monotonic();
             let replica = self.homes.read_from_replica(cx, id, home.clone());
             let replica = timeout(REPLICA_TIMEOUT, replica).await;
-            let read = match replica.ok().flatten().filter(|read| self.session.admits(id, &read.0))
-            {
+            let read = match replica.ok().flatten().filter(|read| self.is_new_enough(id, &read.0)) {
                 Some(read) => read,
                 None => self.homes.read_from_home(from, cx, id).await?,
             };
             let (now, home) = (clock.monotonic(), read.1.as_ref().and_then(|it| it.home.as_ref()));
-            self.home_hedge.observe(now.since(start));
-            self.hedge_budget.lock().on_response(now, home);
+            self.hedging.on_home_response(start, now, home);
             Ok(read)
         };
         let fallback = || Box::pin(self.read_fallback(cx, id, mode));
         let read = hedged(at_home, self.wait_to_hedge(home.as_ref()), fallback).await?;
-        self.session.record_remote_read(id, &read.0, wall);
+        self.session.lock().on_remote_read(id, read.0.found(), wall);
         Ok(read)
     }
 
     /// Waits until a read of which `home` has not responded may ask for copies.
     async fn wait_to_hedge(&self, home: Option<&GroupName>) {
         // Most reads end before the delay has to be computed.
-        sleep(HOME_HEDGE_MIN).await;
-        sleep(self.home_hedge_delay().saturating_sub(HOME_HEDGE_MIN)).await;
+        sleep(HOME_DELAY_MIN).await;
+        sleep(self.hedging.home_delay(self.median_round_trip()).saturating_sub(HOME_DELAY_MIN))
+            .await;
         loop {
             let is_any_down =
                 self.homes.remote().is_some_and(|it| !it.network.status().unreachable.is_empty());
-            if self.hedge_budget.lock().admit(self.system.clock.monotonic(), home, is_any_down) {
+            if self.hedging.admits_fallback(self.system.clock.monotonic(), home, is_any_down) {
                 return;
             }
             sleep(Duration::from_micros(SILENCE_US)).await;
         }
     }
 
-    fn home_hedge_delay(&self) -> Duration {
-        let round_trips = HOME_HEDGE_ROUND_TRIPS * self.median_round_trip();
-        self.home_hedge.delay().max(round_trips).clamp(HOME_HEDGE_MIN, HOME_HEDGE_MAX)
+    fn is_new_enough(&self, id: &ObjectId, fetched: &Fetched) -> bool {
+        self.session.lock().admits(id, fetched.found())
     }
 
     /// Returns the median round trip of the links' heartbeats, which includes no processing time.
@@ -137,7 +130,7 @@ impl ReadPath {
         };
         let published = async {
             let copy = self.homes.read_published(id, self.system.clock.wall()).await;
-            copy.filter(|copy| self.session.admits(id, &copy.read.0))
+            copy.filter(|copy| self.is_new_enough(id, &copy.read.0))
         };
         pin!(in_group, published);
         match select(in_group, published).await {
@@ -163,7 +156,7 @@ impl ReadPath {
         let found = self.read_hedged(cx, id, &view, (mode, enough)).await;
         let found = found
             .ok()
-            .filter(|found| found.version().is_some() && self.session.admits(id, found))?;
+            .filter(|found| found.version().is_some() && self.is_new_enough(id, found))?;
         let home = view.group().map(|table| table.name.as_str().into());
         Some((found, Some(Provenance::new(home, Source::Group))))
     }
@@ -214,7 +207,7 @@ mod tests {
         };
         let copy =
             copy.map(|is_last_resort| Fallback { read: read(Source::Overlay), is_last_resort });
-        let found = hedged(at_home, sleep(HOME_HEDGE_MIN), || ready(copy)).await;
+        let found = hedged(at_home, sleep(HOME_DELAY_MIN), || ready(copy)).await;
         Some(found.ok()?.1?.source)
     }
 

@@ -1,207 +1,51 @@
-//! Session guarantees: read-your-writes and monotonic reads at one node.
-//!
-//! Tracks the versions that this node has shown to clients but does not have on disk: its fast
-//! writes to objects that it does not replicate, values read from others while its own replica
-//! lags, and values read from other groups. A client must not get anything older here, although a
-//! replica or a published copy may briefly lack a write that a quorum has. The bounds are held in
-//! memory, for recent objects only.
+//! The node's [`Session`], which all requests share.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
-use hashlink::LruCache;
-use nomad_actors::shared::local_read::Fetched;
-use nomad_core::model::{
-    change::Written,
-    hlc,
-    object::{ObjectId, Version},
-    time::UnixMs,
+use parking_lot::{Mutex, MutexGuard};
+
+use nomad_core::{
+    model::time::MonotonicUs,
+    session::{RETENTION_US, Session},
 };
-use parking_lot::Mutex;
 
-/// The maximum number of objects tracked.
-const CAPACITY: usize = 4_096;
-
-/// A lower bound on the version that a read may return.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReadBound {
-    /// This version, or a newer one.
-    AtLeast(Version),
-    /// Newer than this version, which was deleted.
-    Above(Version),
+#[derive(Default)]
+pub(crate) struct SharedSession {
+    session: Mutex<Session>,
+    /// When the record of the last write expires. From then on, a fast read takes no lock.
+    writes_until_us: AtomicU64,
+    /// The same for the writes of transactions, which alone concern a live move.
+    commits_until_us: AtomicU64,
 }
 
-impl ReadBound {
-    fn version(self) -> Version {
-        let (Self::AtLeast(version) | Self::Above(version)) = self;
-        version
+impl SharedSession {
+    pub fn lock(&self) -> MutexGuard<'_, Session> {
+        self.session.lock()
     }
 
-    /// Returns whether a replica's value satisfies the bound.
-    pub fn is_met_by(self, fetched: &Fetched) -> bool {
-        let found = fetched.version();
-        match self {
-            Self::AtLeast(version) => found >= Some(version),
-            Self::Above(version) => found > Some(version),
-        }
-    }
-}
-
-/// What a read from another group has returned.
-#[derive(Debug, Clone, Copy)]
-enum LastRead {
-    Version(Version),
-    /// The object did not exist at this time. The home does not report the version of a deletion.
-    Absent(UnixMs),
-}
-
-impl LastRead {
-    fn rank(self) -> (UnixMs, Option<Version>) {
-        match self {
-            Self::Version(version) => (hlc::to_wall(version), Some(version)),
-            Self::Absent(at) => (at, None),
-        }
-    }
-}
-
-/// LRU caches of read bounds by object. Cheap to clone.
-#[derive(Debug, Clone)]
-pub struct SessionGuarantees {
-    bounds: Arc<Mutex<LruCache<ObjectId, ReadBound>>>,
-    /// Separate, so that many reads do not evict the bound of a write.
-    remote_reads: Arc<Mutex<LruCache<ObjectId, LastRead>>>,
-}
-
-impl Default for SessionGuarantees {
-    fn default() -> Self {
-        Self {
-            bounds: Arc::new(Mutex::new(LruCache::new(CAPACITY))),
-            remote_reads: Arc::new(Mutex::new(LruCache::new(CAPACITY))),
-        }
-    }
-}
-
-impl SessionGuarantees {
-    /// Records a write. `seen` is the previous version, which bounds a deletion, since that reports
-    /// no version of its own. Concurrent writes may be recorded in either order: a bound never
-    /// decreases.
-    pub fn record_write(&self, id: &ObjectId, written: Written, seen: Option<Version>) {
-        let mut remembered = self.bounds.lock();
-        let before = remembered.peek(id).copied();
-        let newest = before.map(ReadBound::version);
-        let bound = match (written.version(), before) {
-            (None, _) => ReadBound::Above(seen.max(newest).unwrap_or_default()),
-            (Some(version), Some(before)) if Some(version) <= newest => before,
-            (Some(version), _) => ReadBound::AtLeast(version),
-        };
-        remembered.insert(id.clone(), bound);
+    /// Locks the session in order to record a write.
+    pub fn lock_for_write(&self, now: MonotonicUs) -> MutexGuard<'_, Session> {
+        self.writes_until_us.fetch_max(now.plus_us(RETENTION_US).0, SeqCst);
+        self.lock()
     }
 
-    /// Records that a read returned this version.
-    pub fn record_read(&self, id: &ObjectId, version: Version) {
-        self.record_write(id, Written::Stored { version, created: false }, None);
+    /// Locks the session in order to record a transaction's write.
+    pub fn lock_for_commit(&self, now: MonotonicUs) -> MutexGuard<'_, Session> {
+        self.commits_until_us.fetch_max(now.plus_us(RETENTION_US).0, SeqCst);
+        self.lock_for_write(now)
     }
 
-    pub fn bound(&self, id: &ObjectId) -> Option<ReadBound> {
-        self.bounds.lock().peek(id).copied()
+    /// Locks the session if it has a recent write of a transaction.
+    pub fn lock_if_committed(&self, now: MonotonicUs) -> Option<MutexGuard<'_, Session>> {
+        (now.0 < self.commits_until_us.load(SeqCst)).then(|| self.lock())
     }
 
-    /// Records the result of a read from another group that began at `began`.
-    pub fn record_remote_read(&self, id: &ObjectId, found: &Fetched, began: UnixMs) {
-        let read = found.version().map_or(LastRead::Absent(began), LastRead::Version);
-        let mut reads = self.remote_reads.lock();
-        // Concurrent reads may be recorded in either order.
-        let before = reads.peek(id).copied().filter(|before| before.rank() > read.rank());
-        reads.insert(id.clone(), before.unwrap_or(read));
-    }
-
-    /// Returns whether a value that does not come from the object's home is new enough.
-    pub fn admits(&self, id: &ObjectId, found: &Fetched) -> bool {
-        let is_monotonic = match (self.remote_reads.lock().peek(id), found) {
-            (Some(LastRead::Version(version)), _) => found.version() >= Some(*version),
-            (Some(LastRead::Absent(at)), Fetched::Live(object)) => {
-                hlc::to_wall(object.version) >= *at
-            }
-            (Some(LastRead::Absent(_)) | None, _) => true,
-        };
-        is_monotonic && self.bound(id).is_none_or(|bound| bound.is_met_by(found))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use nomad_core::model::{object::Object, time::UnixSecs};
-
-    const OLD: Version = Version { time: 1, node: 1 };
-    const NEW: Version = Version { time: 2, node: 1 };
-
-    #[test]
-    fn bound_requires_own_write_or_newer_than_delete() {
-        let (writes, id) = (SessionGuarantees::default(), ObjectId::parse("a").unwrap());
-        assert_eq!(writes.bound(&id), None);
-        writes.record_write(&id, Written::Stored { version: NEW, created: false }, Some(OLD));
-        let bound = writes.bound(&id).unwrap();
-        assert!(bound.is_met_by(&Fetched::Gone(NEW)) && !bound.is_met_by(&Fetched::Gone(OLD)));
-        assert!(!bound.is_met_by(&Fetched::Nothing));
-        writes.record_write(&id, Written::Removed, Some(NEW));
-        assert!(!writes.bound(&id).unwrap().is_met_by(&Fetched::Gone(NEW)));
-    }
-
-    #[test]
-    fn bound_never_decreases() {
-        let (writes, id) = (SessionGuarantees::default(), ObjectId::parse("a").unwrap());
-        let stored = |version| Written::Stored { version, created: false };
-        writes.record_write(&id, stored(NEW), None);
-        writes.record_write(&id, stored(OLD), None);
-        assert_eq!(writes.bound(&id), Some(ReadBound::AtLeast(NEW)));
-        // The deletion saw an older version than this node's last write.
-        writes.record_write(&id, Written::Removed, Some(OLD));
-        assert_eq!(writes.bound(&id), Some(ReadBound::Above(NEW)));
-        writes.record_write(&id, stored(NEW), None);
-        assert_eq!(writes.bound(&id), Some(ReadBound::Above(NEW)));
-    }
-
-    #[test]
-    fn copy_older_than_the_last_remote_read_is_not_admitted() {
-        let (session, id) = (SessionGuarantees::default(), ObjectId::parse("a").unwrap());
-        let live = |ms: u64| {
-            Fetched::Live(Object::plain(
-                id.clone(),
-                "v".into(),
-                Version { time: ms << 16, node: 1 },
-                UnixSecs(1),
-            ))
-        };
-        for ms in [20, 10] {
-            session.record_remote_read(&id, &live(ms), UnixMs(25));
-        }
-        assert!(session.admits(&id, &live(20)) && !session.admits(&id, &live(19)));
-        session.record_remote_read(&id, &Fetched::Nothing, UnixMs(30));
-        assert!(!session.admits(&id, &live(20)), "the object was deleted since");
-        assert!(session.admits(&id, &Fetched::Gone(OLD)) && session.admits(&id, &live(30)));
-    }
-
-    #[test]
-    fn rewrite_refreshes_lru_position() {
-        let writes = SessionGuarantees::default();
-        let id = |n: usize| ObjectId::parse(&n.to_string()).unwrap();
-        let record_write =
-            |n| writes.record_write(&id(n), Written::Stored { version: NEW, created: true }, None);
-        (0..CAPACITY).for_each(record_write);
-        record_write(0);
-        record_write(CAPACITY);
-        assert_eq!(writes.bound(&id(0)), Some(ReadBound::AtLeast(NEW)));
-        assert_eq!(writes.bound(&id(1)), None);
-    }
-
-    #[test]
-    fn oldest_bound_is_evicted_at_capacity() {
-        let writes = SessionGuarantees::default();
-        let id = |n: usize| ObjectId::parse(&n.to_string()).unwrap();
-        for n in 0..=CAPACITY {
-            writes.record_write(&id(n), Written::Stored { version: NEW, created: true }, None);
-        }
-        assert_eq!(writes.bound(&id(0)), None);
-        assert_eq!(writes.bound(&id(1)), Some(ReadBound::AtLeast(NEW)));
+    /// Asks about the recent writes. Without any, the result is the default.
+    pub fn ask_about_writes<T: Default>(
+        &self,
+        now: MonotonicUs,
+        ask: impl FnOnce(&Session) -> T,
+    ) -> T {
+        if now.0 < self.writes_until_us.load(SeqCst) { ask(&self.lock()) } else { T::default() }
     }
 }

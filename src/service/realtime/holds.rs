@@ -9,7 +9,7 @@ use nomad_core::{
         object::ObjectId,
         wire::Feature,
     },
-    write::{Plan, WriteMode},
+    write::{OpMode, Plan},
 };
 
 impl ServiceCall {
@@ -34,7 +34,7 @@ impl ServiceCall {
         if let Some(fault) = self.service.system.clock.fault() {
             return Err(ServiceError::Clock(fault));
         }
-        let plan = Plan { grants: &[], mode: WriteMode::Safe, is_promoted: false };
+        let plan = Plan { grants: &[], mode: OpMode::Safe, is_promoted: false };
         let write = PreparedWrite { change, plan, is_creation_denied: false };
         let outcome = self.run_write(self.cx, id, write).await.swap_remove(0);
         Ok(outcome.written_or_refused()?.map(drop))

@@ -1,10 +1,10 @@
 //! The path of live moves, from a request to the `live_positions` actor.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, stream};
 
-use crate::{Outcome, Output, ServiceCall, ServiceError, batch::ResponseBudget};
+use crate::{Outcome, Output, ServiceCall, ServiceError, response_budget::ResponseBudget};
 use nomad_actors::messages::live_positions::{LivePositionsMsg, MoveRequest, MoveResults};
 use nomad_core::{
     live::{KnownObject, LiveRefusal},
@@ -16,7 +16,7 @@ use nomad_core::{
     },
     outbox::OutboxRefusal,
     register::Value,
-    write::{ExpiryChange, MoveSequence, Op, Write, WriteMode},
+    write::{ExpiryChange, MoveSequence, Op, OpMode, Write},
 };
 
 /// The number of objects that one request looks up, or creates, concurrently.
@@ -41,7 +41,7 @@ impl ServiceCall {
         for (index, (id, op)) in items.into_iter().enumerate() {
             let Op::Write(write) = op else { unreachable!("a read is not live") };
             let creates = write.creates();
-            let plan = self.plan(&id, &write, Some(WriteMode::Live));
+            let plan = self.plan(&id, &write, Some(OpMode::Live));
             let Some(Report { spot, .. }) = write.into_report() else {
                 unreachable!("a live move has a position")
             };
@@ -86,9 +86,8 @@ impl ServiceCall {
         // A live move has no idempotency key.
         let mut cx = self.cx;
         cx.trace.idempotency_key = None;
-        let create = |(id, track)| async move {
-            self.run_track(cx, &id, track, Some(WriteMode::Safe)).await
-        };
+        let create =
+            |(id, track)| async move { self.run_track(cx, &id, track, Some(OpMode::Safe)).await };
         let creates: Vec<_> = tracks.into_iter().map(create).collect();
         let outcomes: Vec<_> = stream::iter(creates).buffer_unordered(LOOKUPS_MAX).concat().await;
         for (index, outcome) in outcomes {
@@ -106,7 +105,10 @@ impl ServiceCall {
     ) -> Result<(), ServiceError> {
         // The local replica may still have an object that a transaction has deleted.
         let now = self.service.system.clock.monotonic();
-        let deleted = self.service.reads.commits.deleted_among(moves.iter().map(|(id, _)| id), now);
+        let deleted = self.service.reads.session.lock_if_committed(now).map_or_default(|session| {
+            let ids = moves.iter().map(|(id, _)| id);
+            BTreeSet::from_iter(ids.filter(|id| session.is_deleted_by_commit(id, now)).cloned())
+        });
         let (mut unknown, mut durable) = (Vec::new(), Vec::new());
         let mut pending = Vec::with_capacity(moves.len());
         let mut requests = Vec::with_capacity(moves.len());
@@ -209,14 +211,8 @@ impl ServiceCall {
             let outcome = match sequence.failure() {
                 Some(failure) => failure,
                 None => {
-                    self.run_op(
-                        cx,
-                        &id,
-                        write.into(),
-                        Some(WriteMode::Fast),
-                        &ResponseBudget::new(0),
-                    )
-                    .await
+                    self.run_op(cx, &id, write.into(), Some(OpMode::Fast), &ResponseBudget::new(0))
+                        .await
                 }
             };
             sequence.record(&outcome);
@@ -235,7 +231,7 @@ impl ServiceCall {
             // The object was created again, so its next moves need no quorum.
             if let Some(object) = &object {
                 let written = Written::Stored { version: object.version, created: false };
-                writes.reads.commits.supersede(&id, written);
+                writes.reads.session.lock().on_chosen(&id, written);
             }
             current = object.map_or(Value::Absent, Value::Live);
         }

@@ -1,111 +1,25 @@
-//! Watches and live moves: creates and connects their actors, and gives requests access to them.
+//! The requests for watches, live moves and holds.
 
-mod fences;
 mod holds;
 mod live_moves;
 mod near;
-mod sources;
 mod speed;
-mod watches;
 
-use std::{
-    sync::{Arc, atomic::AtomicU64},
-    time::Duration,
-};
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use futures::future::join_all;
+use nomad_actors::messages::{live_positions::LivePositionsMsg, watcher::WatcherMsg};
+use nomad_core::{live::LiveStats, watch::WatcherStats};
+use nomad_runtime::RequestContext;
 
-pub(crate) use self::fences::FenceWatches;
-use self::sources::GroupSources;
-pub use self::watches::{WatchBatches, WatchControl};
-use crate::{NodeService, Storage, WorldMap};
-use nomad_actors::{
-    live_positions::{LivePositionsActor, LivePositionsArgs, LiveRpcHandler},
-    messages::{live_positions::LivePositionsMsg, watcher::WatcherMsg},
-    watcher::{WatcherActor, WatcherArgs},
+use crate::{
+    NodeService,
+    call::Frontend,
+    handles::watch_stream::{WatchBatches, WatchControl},
 };
-use nomad_core::{
-    feed::FeedOptions,
-    live::{LiveOptions, LiveStats},
-    watch::{WatcherOptions, WatcherStats},
-};
-use nomad_runtime::{Address, RequestContext, StatusCell, supervisor::ChildSpec, worker};
 
 /// The time that a stopping node takes for the last bookmarks, and for persisting live moves.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The handles to the `watcher` and `live_positions` actors.
-#[derive(Clone)]
-pub struct Realtime {
-    /// At least one.
-    watchers: Arc<[Address<WatcherMsg>]>,
-    live: Address<LivePositionsMsg>,
-    pub(crate) live_options: LiveOptions,
-    watcher_stats: Arc<[Arc<StatusCell<WatcherStats>>]>,
-    live_stats: Arc<StatusCell<LiveStats>>,
-    last_connection: Arc<AtomicU64>,
-    /// The RPC handler for other nodes' live moves.
-    pub live_handler: LiveRpcHandler,
-}
-
-impl Realtime {
-    /// Creates the actors. Returns their handles, and their specs for `supervisor`.
-    pub fn new(
-        supervisor: &str,
-        storage: &Storage,
-        map: &Arc<WorldMap>,
-        (watcher_options, watcher_count, live_options): (WatcherOptions, usize, LiveOptions),
-    ) -> (Self, Vec<ChildSpec>) {
-        let Storage { reads, writes, feed, .. } = storage;
-        let (system, store, view) = (&reads.system, &reads.store, &reads.view);
-        let live_stats = Arc::<StatusCell<_>>::default();
-        let args = LivePositionsArgs {
-            options: live_options,
-            store: Arc::clone(store),
-            transport: Arc::clone(&reads.transport),
-            view: Arc::clone(view),
-            feed: feed.clone(),
-            writes: Arc::clone(&writes.earlier),
-            status_cell: Arc::clone(&live_stats),
-        };
-        let (live, live_spec) =
-            worker::<LivePositionsActor>(system, "live_positions", supervisor, args);
-        let watcher_stats: Arc<[Arc<StatusCell<_>>]> =
-            (0..watcher_count.max(1)).map(|_| Arc::default()).collect();
-        let moving_ms = FeedOptions::new(live_options.tick_us, live_options.persist_us).moving_ms;
-        let watcher = |(number, own)| {
-            let args = WatcherArgs {
-                options: watcher_options,
-                view: Arc::clone(view),
-                sources: Arc::new(GroupSources::new(storage, Arc::clone(map), Some(moving_ms))),
-                status_cell: Arc::clone(own),
-                others: watcher_stats.iter().filter(|it| !Arc::ptr_eq(it, own)).cloned().collect(),
-            };
-            let name = if number == 0 { "watcher".to_owned() } else { format!("watcher-{number}") };
-            worker::<WatcherActor>(system, &name, supervisor, args)
-        };
-        let (watchers, mut specs): (Vec<_>, Vec<_>) =
-            watcher_stats.iter().enumerate().map(watcher).unzip();
-        specs.insert(0, live_spec);
-        let live_handler = LiveRpcHandler {
-            actor: live.clone(),
-            store: Arc::clone(store),
-            view: Arc::clone(view),
-            clock: Arc::clone(&system.clock),
-        };
-        let last_connection = Arc::default();
-        let handles = Self {
-            watchers: watchers.into(),
-            live,
-            live_options,
-            watcher_stats,
-            live_stats,
-            last_connection,
-            live_handler,
-        };
-        (handles, specs)
-    }
-}
 
 impl NodeService {
     pub fn watch_stats(&self) -> (WatcherStats, LiveStats) {
@@ -138,5 +52,17 @@ impl NodeService {
     fn stop_context(&self) -> RequestContext {
         let deadline = self.reads.deadline_after_us(STOP_TIMEOUT.as_micros() as u64);
         RequestContext { deadline: Some(deadline), ..RequestContext::default() }
+    }
+}
+
+impl NodeService {
+    /// Opens a stream without watches.
+    pub fn open_watches(&self, frontend: Frontend) -> (WatchControl, WatchBatches) {
+        let connection = self.realtime.last_connection.fetch_add(1, Relaxed);
+        let watchers = &self.realtime.watchers;
+        #[expect(clippy::indexing_slicing, reason = "the index is a remainder of the length")]
+        let watcher = watchers[connection as usize % watchers.len()].clone();
+        let (control, batches) = WatchControl::open(watcher, frontend.name(), connection);
+        (control, batches.with_catalog(self.writes.catalog.clone()))
     }
 }

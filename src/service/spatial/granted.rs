@@ -4,9 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use crate::{
-    DurabilityScope, SearchCall, ServiceError, SpatialResult, spatial::group_query::hit_of,
-};
+use crate::{DurabilityScope, SearchCall, ServiceError, SpatialResult, reads::group_query::hit_of};
 use nomad_core::{
     access::{Access, IdRange, Verb},
     group::RetrievalMode,
@@ -66,7 +64,7 @@ impl SearchCall<'_> {
                 self.call.read_current(&id, Some(self.call.query_mode(mode))).await?;
             let hit = hit_of(search, object).await?.filter(|hit| {
                 query.wants(hit, now)
-                    && search.is_recent(hit)
+                    && search.accepts_hit(hit)
                     && bound.is_none_or(|bound| bound.contains(hit.at))
                     && query.after.as_ref().is_none_or(|after| query.rank(hit) > *after)
             });

@@ -1,27 +1,29 @@
 //! Spatial queries over all groups: fans out to the groups that may have matching objects, and
 //! merges their responses into one page.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use futures::{Stream, StreamExt as _, future::join, stream};
-
-use crate::{DurabilityScope, ReadPath, SearchCall, ServiceError, network::GROUPS_IN_FLIGHT_MAX};
 use nomad_actors::rpc::group_client::{GroupCallError, GroupService, LINK};
 use nomad_core::{
     group::RetrievalMode,
     home::GroupName,
     network::status::NetworkError,
     register::error,
-    spatial::Positions,
     spatial::{
-        Density, FanOutResult, GroupSpatialRequest, GroupSpatialResponse, GroupState,
-        LONG_PAGE_MAX, PlacedObject, Rank, SPATIAL_PAGE_MAX, SpatialFanOut, SpatialSearch, Target,
-        fit_into_message,
+        Coverage, CoverageGap, FanOutResult, GroupSpatialRequest, GroupSpatialResponse, GroupState,
+        LONG_PAGE_MAX, PlacedObject, Positions, Rank, SPATIAL_PAGE_MAX, SpatialFanOut,
+        SpatialSearch, Target, fit_into_message,
     },
-    world::{Area, AreaError, Extent},
+    world::AreaError,
 };
 use nomad_ports::planted::PlantedBug;
 use nomad_runtime::RequestContext;
+
+use crate::{
+    DurabilityScope, ReadPath, SearchCall, ServiceError, reads::GROUPS_IN_FLIGHT_MAX,
+    world_map::Densities,
+};
 
 /// The timeout of a request to another group.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -43,9 +45,6 @@ pub struct SpatialResult {
     /// groups by the extents in their advertisements.
     pub directory_age_ms: u64,
 }
-
-/// Object counts by position, for each group.
-pub type Densities = BTreeMap<GroupName, Density>;
 
 /// A group, and its response or the way in which it failed.
 type GroupOutcome = (GroupName, Result<GroupSpatialResponse, GroupState>);
@@ -169,17 +168,12 @@ impl SearchCall<'_> {
             (mode, home, view.is_federated(), view.world)
         };
         let is_safe = mode == RetrievalMode::Safe;
-        let (mut extents, unconfirmed) = match is_federated {
+        let (Coverage { mut extents, gap }, unconfirmed) = match is_federated {
             true => Box::pin(self.other_groups(&home, is_safe)).await,
             false => Default::default(),
         };
         let is_for_shapes = search.target == Target::Shapes;
-        // Extents cover only the world, but a shape may reach beyond it.
-        let leaves_world = |area: &Area| {
-            ![area.bounds().min, area.bounds().max].iter().all(|at| world.bounds().contains(*at))
-        };
-        let queries_all =
-            is_safe || is_for_shapes && search.query.area.as_ref().is_some_and(leaves_world);
+        let queries_all = Coverage::needs_all_groups(search, world, is_safe);
         if is_for_shapes && !queries_all && !extents.is_empty() {
             Box::pin(self.replace_with_shape_extents(&mut extents)).await;
         }
@@ -239,7 +233,10 @@ impl SearchCall<'_> {
         if !silent.is_empty() {
             missing.get_or_insert(ServiceError::SilentGroups(silent));
         }
-        let missing = missing.or(unconfirmed);
+        let missing = missing.or(unconfirmed).or(gap.map(|gap| match gap {
+            CoverageGap::NotJoined => NetworkError::NotJoined.into(),
+            CoverageGap::Adopting => ServiceError::Adopting,
+        }));
         let is_complete = missing.is_none();
         if let Some(missing) = missing.filter(|_| partial != Some(true)) {
             return Err(missing);
@@ -252,40 +249,26 @@ impl SearchCall<'_> {
         Ok((SpatialResult { items, next, is_complete, groups, directory_age_ms }, scope))
     }
 
-    /// Returns the other live groups with their extents, and the reason if there may be more
-    /// objects (network rules 7 and 13).
+    /// Returns the other live groups, and the error if a needed confirmation of the table has failed.
     async fn other_groups(
         &self,
         own: &GroupName,
         is_safe: bool,
-    ) -> (Vec<(GroupName, Extent)>, Option<ServiceError>) {
+    ) -> (Coverage, Option<ServiceError>) {
         let is_forgetful = PlantedBug::RestartForgetsGroups.is_planted();
         let mut unconfirmed = None;
         if is_safe || (self.call.service.map.needs_confirmation() && !is_forgetful) {
             match self.call.confirm_table(own).await {
-                Ok(table) => {
-                    let others = table.live_groups().filter(|(group, _)| *group != own);
-                    let others = others.map(|(group, _)| (Arc::clone(group), Extent::everywhere()));
-                    return (
-                        others.collect(),
-                        table.is_adopting().then_some(ServiceError::Adopting),
-                    );
-                }
+                Ok(table) => return (Coverage::confirmed(&table, own), None),
                 // The node's own table still gives a partial result, and names the silent groups.
                 Err(error) => unconfirmed = Some(error.into()),
             }
         }
         let known = self.call.service.map.known();
-        if !known.table.as_ref().is_some_and(|table| table.is_live(own)) {
-            unconfirmed.get_or_insert(NetworkError::NotJoined.into());
-        }
-        if known.table.as_ref().is_some_and(|table| table.is_adopting()) {
-            unconfirmed.get_or_insert(ServiceError::Adopting);
-        }
         let others =
             known.groups.iter().filter(|(_, known)| !is_forgetful || known.advert.is_some());
         let others = others.map(|(group, known)| (Arc::clone(group), known.extent.clone()));
-        (others.collect(), unconfirmed)
+        (Coverage::known(known.table.as_deref(), own, others.collect()), unconfirmed)
     }
 
     /// Counts each group's objects by position, omitting groups that do not respond. The counts are

@@ -4,14 +4,11 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures::StreamExt as _;
-use parking_lot::Mutex;
 
-use super::group_query::COVER_TIMEOUT;
-use crate::{ReadPath, SearchCall, ServiceError};
+use crate::{ReadPath, SearchCall, ServiceError, reads::group_query::COVER_TIMEOUT};
 use nomad_actors::messages::replica_reader::ReplicaReaderMsg;
 use nomad_core::{
     home::GroupName,
-    model::time::MonotonicUs,
     read::listing::{ListingRequest, ListingResponse},
     register::error::ReplicationError,
     spatial::{GroupSpatialRequest, GroupSpatialResponse, covers_all_writes},
@@ -23,16 +20,6 @@ use nomad_runtime::RequestContext;
 const REFRESH_INTERVAL_US: u64 = 1_000_000;
 /// The age from which an extent no longer counts.
 const EXTENT_TTL_US: u64 = 2_000_000;
-
-#[derive(Default)]
-pub(super) struct KnownExtent {
-    /// When the group is asked next.
-    refresh_at: MonotonicUs,
-    /// The extent, and when it was requested.
-    extent: Option<(Extent, MonotonicUs)>,
-}
-
-pub(super) type ShapeExtents = Mutex<BTreeMap<GroupName, KnownExtent>>;
 
 impl SearchCall<'_> {
     /// Replaces the extents of the groups' positions with those of their shapes. A group without a recent

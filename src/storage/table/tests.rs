@@ -5,7 +5,10 @@ use std::thread;
 use bytes::Bytes;
 
 use super::{RecordSnapshot, RecordTable};
-use crate::{StoreOptions, engine::Engine, recovery};
+use crate::{
+    StoreOptions,
+    engine::{Engine, recovery},
+};
 
 const BATCHES: u8 = 12;
 /// Large, so that a batch takes long to reach the memtable.

@@ -1,7 +1,7 @@
 //! A serde `Deserializer` that invents its input, so that no sample is written by hand.
 //!
-//! Values come from a counter and variants are chosen by index: no name but an expiry's affects a sample. Any
-//! change to the values or to the traversal invalidates every golden file.
+//! Values come from a counter and variants are chosen by index: no name but an expiry's and `Tagged` affects a
+//! sample. Any change to the values or to the traversal invalidates every golden file.
 
 use std::{
     any::type_name,
@@ -32,8 +32,9 @@ pub struct Generator {
     collection_len: usize,
     float_scale: f64,
     text_suffix: &'static str,
-    /// Whether the sample has reached an enum without variants, which stands for a value that is refused.
-    is_uninhabited: bool,
+    /// Whether the sample has reached an enum without variants, which stands for a value that is refused, or a variant
+    /// `Tagged`, whose bytes cannot be invented. Each tag has a test beside its encoding.
+    may_be_refused: bool,
 }
 
 impl Generator {
@@ -45,15 +46,12 @@ impl Generator {
             // filter with a condition.
             let others = [(3, 1.0, ""), (3, 1.0 / 128.0, ""), (3, 1.0 / 128.0, " IS NULL")];
             let first = self.sample(&choices, (2, 1.0, ""));
-            if first.is_err() && self.is_uninhabited {
-                continue;
-            }
             match others
                 .into_iter()
                 .fold(first, |last, form| last.or_else(|_| self.sample(&choices, form)))
             {
                 Ok(sample) => samples.push(sample),
-                Err(_) if self.is_uninhabited => {}
+                Err(_) if self.may_be_refused => {}
                 Err(error) => panic!("{} rejects sample {choices:?}: {error}", type_name::<T>()),
             }
         }
@@ -73,7 +71,7 @@ impl Generator {
         self.planned = choices.iter().copied().collect();
         self.chosen.clear();
         self.counter = 0;
-        self.is_uninhabited = false;
+        self.may_be_refused = false;
         (self.collection_len, self.float_scale, self.text_suffix) = form;
         T::deserialize(self)
     }
@@ -193,8 +191,8 @@ impl<'de> Deserializer<'de> for &mut Generator {
         visitor: V,
     ) -> Result<V::Value, Error> {
         self.names.insert(variants);
-        self.is_uninhabited = variants.is_empty();
         let index = self.choose(type_name::<V::Value>(), variants.len());
+        self.may_be_refused |= variants.get(index as usize).is_none_or(|name| *name == "Tagged");
         visitor.visit_enum(Variant { index, generator: self })
     }
 

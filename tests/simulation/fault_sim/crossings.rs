@@ -12,9 +12,9 @@ use super::{
 use crate::{Machine, World, network::ALL_SIDES};
 use nomad_core::{
     model::{change::Condition, object::ObjectId, position::Spot},
-    trigger::{EventKind, SubjectEvent, TriggerSpec},
+    trigger::{EventKind, RuleSpec, SubjectEvent},
     world::Position,
-    write::WriteMode,
+    write::OpMode,
 };
 use nomad_node::Node;
 use nomad_service::{EventQuery, Frontend, ServiceCall, WriteOptions};
@@ -35,14 +35,14 @@ pub async fn create_trigger(group: &Group) {
     let create = async |node: Arc<Node>| {
         call(&node)
             .triggers()
-            .put(TRIGGER, TriggerSpec::new("van:", "site:"), Default::default(), Default::default())
+            .put(TRIGGER, RuleSpec::new("van:", "site:"), Default::default(), Default::default())
             .await
     };
     while !retry(&group.members[0], &create).await.0.report.is_loaded {}
 }
 
 /// Sends each move as soon as the previous one is acknowledged.
-async fn drive(machine: &Machine, id: &str, first_key: u128, mode: WriteMode) {
+async fn drive(machine: &Machine, id: &str, first_key: u128, mode: OpMode) {
     for (key, x) in (first_key..).zip(TRACK) {
         let op = move_to(Spot::of(Position { x, y: 1.0 }));
         let send = |node: Arc<Node>| async move {
@@ -88,8 +88,7 @@ fn keyed_fast_moves_through_a_fence_keep_every_event_and_the_last_position() {
             let senders = [&home.members[1], &other.members[1]];
             let tracks = vans.iter().zip(senders.iter().cycle()).zip((1..).step_by(TRACK.len()));
             join_all(
-                tracks
-                    .map(|((id, sender), first_key)| drive(sender, id, first_key, WriteMode::Fast)),
+                tracks.map(|((id, sender), first_key)| drive(sender, id, first_key, OpMode::Fast)),
             )
             .await;
 
@@ -143,7 +142,7 @@ async fn subjects_without_events(world: &World, group: &Group, partition: Partit
     let cut_off = &group.members[partition.cut_off];
     isolate(world, std::slice::from_ref(cut_off));
     let tracks = vans.iter().zip((1..).step_by(TRACK.len()));
-    join_all(tracks.map(|(id, first_key)| drive(cut_off, id, first_key, WriteMode::Live))).await;
+    join_all(tracks.map(|(id, first_key)| drive(cut_off, id, first_key, OpMode::Live))).await;
     seconds(6).await;
 
     let reconnect = async {

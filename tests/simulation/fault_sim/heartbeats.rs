@@ -9,7 +9,7 @@ use super::{
 use nomad_core::{
     model::{moves::Report, object::ObjectId, position::Spot, time::UnixMs},
     world::Position,
-    write::{ExpiryChange, Op, Write, WriteMode},
+    write::{ExpiryChange, Op, OpMode, Write},
 };
 use nomad_node::Node;
 use nomad_service::{ReadOptions, WriteOptions};
@@ -28,9 +28,8 @@ fn report(x: f64, time_ms: u64) -> Op {
 /// Sends a fast batch, and returns the position that another member then reads.
 async fn position_after(group: &Group, batch: Vec<Op>) -> Option<Spot> {
     let items = Vec::from_iter(batch.into_iter().map(|op| (ObjectId::parse(VAN).unwrap(), op)));
-    let send = |node: Arc<Node>| async move {
-        call(&node).execute_all(items, Some(WriteMode::Fast)).await
-    };
+    let send =
+        |node: Arc<Node>| async move { call(&node).execute_all(items, Some(OpMode::Fast)).await };
     for outcome in group.members[1].call(send).await.unwrap().unwrap() {
         assert!(!outcome.written().unwrap().is_late());
     }

@@ -15,7 +15,7 @@ use nomad_core::{
     model::{change::Written, moves::Report, position::Spot, time::UnixMs},
     register::error::HistoryFull,
     world::Position,
-    write::{ExpiryChange, Write, WriteMode},
+    write::{ExpiryChange, OpMode, Write},
 };
 use nomad_node::{HistoryRule, Node, Transaction};
 use nomad_service::{ErrorKind, ListingScope, ServiceError, WriteOptions};
@@ -36,7 +36,7 @@ pub(super) async fn report(
     node: Arc<Node>,
     id: &str,
     sample: &Sample,
-    mode: WriteMode,
+    mode: OpMode,
 ) -> Result<Written, ServiceError> {
     let report = Report { spot: sample.spot.clone(), recorded_at: Some(sample.time) };
     let write = Write::move_to(Some(report), None, ExpiryChange::Keep, true);
@@ -65,9 +65,8 @@ fn tracks_are_complete_through_crashes_transfers_and_a_delete() {
                     for _ in 0..25 {
                         for late_ms in [0, HOUR_MS] {
                             let sample = sample(world.wall().0 - late_ms, home.site);
-                            let modes = vans
-                                .iter()
-                                .zip([WriteMode::Safe, WriteMode::Fast].into_iter().cycle());
+                            let modes =
+                                vans.iter().zip([OpMode::Safe, OpMode::Fast].into_iter().cycle());
                             join_all(modes.map(async |(id, mode)| {
                                 retry(sender, async |node| report(node, id, &sample, mode).await)
                                     .await
@@ -121,10 +120,8 @@ fn events_and_flushes_leave_the_promise_with_the_node_that_takes_the_reports() {
                 for x in [2.5, 3.5].into_iter().cycle().take(REPORTS) {
                     let sample = sample(world.wall().0, Position { x, y: 1.0 });
                     for (id, sender) in vans.iter().zip(home.members.iter().cycle()) {
-                        retry(sender, async |node| {
-                            report(node, id, &sample, WriteMode::Safe).await
-                        })
-                        .await;
+                        retry(sender, async |node| report(node, id, &sample, OpMode::Safe).await)
+                            .await;
                     }
                     seconds(10).await;
                 }
@@ -163,7 +160,7 @@ fn full_list_refuses_reports_until_it_is_flushed() {
             };
             let (last, earlier) = samples.split_last().unwrap();
             for sample in &earlier[..32] {
-                send(sample, WriteMode::Safe).await.unwrap();
+                send(sample, OpMode::Safe).await.unwrap();
             }
             seconds(1).await;
             let list = async |node: Arc<Node>| {
@@ -174,9 +171,9 @@ fn full_list_refuses_reports_until_it_is_flushed() {
             other.isolate(&world);
 
             for sample in &earlier[32..] {
-                send(sample, WriteMode::Safe).await.unwrap();
+                send(sample, OpMode::Safe).await.unwrap();
             }
-            let refusal = send(last, WriteMode::Safe).await.unwrap_err();
+            let refusal = send(last, OpMode::Safe).await.unwrap_err();
             assert!(
                 refusal.kind() == ErrorKind::Unavailable
                     && refusal.to_string().contains(&HistoryFull.to_string()),
@@ -195,7 +192,7 @@ fn full_list_refuses_reports_until_it_is_flushed() {
             heal(&world);
             seconds(60).await;
             assert_eq!(waiting(sender).await, 0);
-            send(last, WriteMode::Safe).await.unwrap();
+            send(last, OpMode::Safe).await.unwrap();
             assert_eq!(track(sender, "van:1").await, samples);
         },
     );
@@ -234,8 +231,7 @@ fn partial_track_names_the_hours_in_the_directory_slots_of_a_group_that_is_down(
             let start = (world.wall().0 / HOUR_MS - 1) * HOUR_MS;
             let samples = Vec::from_iter((0..32).map(|n| sample(start + 1_000 * n, home.site)));
             for sample in &samples {
-                retry(sender, async |node| report(node, "van:1", sample, WriteMode::Safe).await)
-                    .await;
+                retry(sender, async |node| report(node, "van:1", sample, OpMode::Safe).await).await;
             }
             seconds(5).await;
             assert_eq!(waiting(sender).await, 0);
@@ -286,7 +282,7 @@ fn longer_retention_extends_the_stored_segments_and_a_shorter_one_only_hides() {
             );
             for sample in &samples {
                 join_all(vans.iter().map(|id| {
-                    retry(sender, async |node| report(node, id, sample, WriteMode::Safe).await)
+                    retry(sender, async |node| report(node, id, sample, OpMode::Safe).await)
                 }))
                 .await;
             }

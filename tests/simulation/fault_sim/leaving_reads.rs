@@ -17,7 +17,7 @@ use nomad_core::{
     model::object::{ObjectId, Version},
     read::conflict::ConflictKey,
     spatial::{SpatialQuery, SpatialSearch},
-    trigger::TriggerSpec,
+    trigger::RuleSpec,
     watch::{Selector, WatchEvent, WatchSpec},
     world::{Area, Circle, Position, Shape},
 };
@@ -187,7 +187,7 @@ fn node_without_a_group_reports_nothing_as_absent_or_empty() {
                 .triggers()
                 .put(
                     "visits",
-                    TriggerSpec::new(PREFIX, "site:"),
+                    RuleSpec::new(PREFIX, "site:"),
                     Default::default(),
                     Default::default(),
                 )

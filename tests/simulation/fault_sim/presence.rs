@@ -20,7 +20,7 @@ use nomad_core::{
     },
     state_machine::StateMachine as _,
     world::Position,
-    write::{Op, Write, WriteMode},
+    write::{Op, OpMode, Write},
 };
 use nomad_node::{Move, Node, Transaction};
 use nomad_service::ServiceError;
@@ -28,7 +28,7 @@ use nomad_service::ServiceError;
 const PLAYER: &str = "player:ada";
 
 /// Runs an operation with the player's token.
-async fn play(machine: &Machine, id: &str, op: Op, mode: WriteMode) -> Result<(), ServiceError> {
+async fn play(machine: &Machine, id: &str, op: Op, mode: OpMode) -> Result<(), ServiceError> {
     let grants = ["move:player:{sub}", "delete:item:*", "reach:0.5:item:*@player:{sub}"]
         .map(|grant| grant.parse().unwrap());
     let send = |node: Arc<Node>| async move {
@@ -40,12 +40,12 @@ async fn play(machine: &Machine, id: &str, op: Op, mode: WriteMode) -> Result<()
 }
 
 async fn walk(machine: &Machine, to: Position) {
-    play(machine, PLAYER, move_to(Spot::of(to)), WriteMode::Live).await.unwrap();
+    play(machine, PLAYER, move_to(Spot::of(to)), OpMode::Live).await.unwrap();
 }
 
 /// Returns whether the item was within reach.
 async fn pick_up(machine: &Machine, id: &str) -> bool {
-    match play(machine, id, Write::delete(Condition::Any).into(), WriteMode::Fast).await {
+    match play(machine, id, Write::delete(Condition::Any).into(), OpMode::Fast).await {
         Ok(()) => true,
         Err(ServiceError::Refused(WriteRefusal::NotNear { .. })) => false,
         Err(error) => panic!("{id}: {error}"),

@@ -13,7 +13,7 @@ use nomad_core::{
         position::Spot,
     },
     world::Position,
-    write::{Op, Write, WriteMode},
+    write::{Op, OpMode, Write},
 };
 use nomad_node::Node;
 use nomad_service::ErrorKind;
@@ -35,7 +35,7 @@ async fn write(
     let write = |node: Arc<Node>| async move {
         let (mut call, id) =
             (keyed_call(&node, key, resend_after), ObjectId::parse("score").unwrap());
-        call.execute(&id, op, Some(WriteMode::Safe)).await.written()
+        call.execute(&id, op, Some(OpMode::Safe)).await.written()
     };
     group.members[member].call(write).await.unwrap().map(drop).map_err(|error| error.kind())
 }

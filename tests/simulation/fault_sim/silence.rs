@@ -15,7 +15,7 @@ use nomad_core::{
     spatial::{SpatialQuery, SpatialSearch},
     trigger::EventKind::{Resumed, Silent},
     world::Position,
-    write::WriteMode,
+    write::OpMode,
 };
 use nomad_node::{Node, Trigger};
 use nomad_service::ReadOptions;
@@ -23,11 +23,11 @@ use nomad_service::ReadOptions;
 const SILENT_SECS: u64 = 20;
 /// Long enough to record a silence despite a crash.
 const PHASE_SECS: u64 = 2 * SILENT_SECS;
-const MODES: [WriteMode; 3] = [WriteMode::Safe, WriteMode::Fast, WriteMode::Live];
+const MODES: [OpMode; 3] = [OpMode::Safe, OpMode::Fast, OpMode::Live];
 
 /// Reports each van once a second for one phase. The modes take turns along the list.
 async fn drive(machine: &Machine, vans: &[String], at: Position) {
-    let report = async |(id, mode): (&String, WriteMode)| {
+    let report = async |(id, mode): (&String, OpMode)| {
         let send = async |node: Arc<Node>| {
             call(&node)
                 .execute(&id.parse().unwrap(), move_to(Spot::of(at)), Some(mode))

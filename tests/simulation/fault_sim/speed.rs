@@ -14,7 +14,7 @@ use nomad_core::{
     access::Access,
     model::{change::WriteRefusal, position::Spot},
     world::Position,
-    write::WriteMode::{self, Fast, Live, Safe},
+    write::OpMode::{self, Fast, Live, Safe},
 };
 use nomad_node::Node;
 use nomad_service::ServiceError;
@@ -38,7 +38,7 @@ async fn place(home: &Group, id: &str) {
 }
 
 /// Moves a player to a distance from the start. The error is the distance at which it stays.
-async fn step(machine: &Machine, id: &str, mode: WriteMode, distance: f64) -> Result<(), f64> {
+async fn step(machine: &Machine, id: &str, mode: OpMode, distance: f64) -> Result<(), f64> {
     let grants = ["move:*".parse().unwrap(), format!("speed:{SPEED}").parse().unwrap()];
     let send = |node: Arc<Node>| async move {
         let mut call = call(&node);
@@ -57,7 +57,7 @@ async fn step(machine: &Machine, id: &str, mode: WriteMode, distance: f64) -> Re
 }
 
 /// Walks at the limit for 30 s, with ten moves a second, some of which are delayed by up to `jitter_ms`.
-async fn walk(world: &World, machine: &Machine, id: &str, modes: &[WriteMode], jitter_ms: u64) {
+async fn walk(world: &World, machine: &Machine, id: &str, modes: &[OpMode], jitter_ms: u64) {
     let begun = world.elapsed();
     for count in 1..=300 {
         let due = Duration::from_millis(100) * count;

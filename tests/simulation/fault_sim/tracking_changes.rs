@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{Machine, World, until};
 use nomad_core::{
-    history::Sample, model::position::Spot, trigger::EventKind, world::Position, write::WriteMode,
+    history::Sample, model::position::Spot, trigger::EventKind, world::Position, write::OpMode,
 };
 use nomad_service::WriteOptions;
 
@@ -50,7 +50,7 @@ impl Fleet {
 
     async fn report(&mut self, sender: &Machine, sample: Sample) {
         let send = async |id: &String| {
-            retry(sender, async |node| report(node, id, &sample, WriteMode::Safe).await).await
+            retry(sender, async |node| report(node, id, &sample, OpMode::Safe).await).await
         };
         join_all(self.vans.iter().map(send)).await;
         self.track.insert(0, sample);

@@ -11,7 +11,7 @@ use crate::Machine;
 use nomad_core::{
     group::StorageMode,
     model::{moves::Report, object::ObjectId, position::Spot, time::UnixMs},
-    trigger::{Event, EventKind, SubjectEvent, TriggerSpec},
+    trigger::{Event, EventKind, RuleSpec, SubjectEvent},
     world::Position,
     write::{ExpiryChange, Write},
 };
@@ -77,7 +77,7 @@ impl Visits {
             call.triggers()
                 .put(
                     TRIGGER,
-                    TriggerSpec::new("van:", "site:"),
+                    RuleSpec::new("van:", "site:"),
                     Default::default(),
                     Default::default(),
                 )

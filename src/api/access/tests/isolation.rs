@@ -8,8 +8,9 @@ use super::{Fixture, Sender};
 use nomad_actors::messages::local_store::LocalStoreMsg;
 use nomad_core::model::{
     change::{Change, Condition, Content},
-    object::{ObjectId, Tier},
+    object::ObjectId,
 };
+use nomad_ports::object_store::Tier;
 use nomad_proto::{
     groupstorage::{GetObjectRequest, ListObjectsRequest, ListObjectsResponse},
     spatial::{NearbyRequest, QueryResponse, SetPositionRequest},

@@ -80,16 +80,19 @@ impl NewHistoryPosition<'_> {
         let Self { time, x, y, z, detail, fields } = self;
         let detail = decode_base64("detail", &detail.unwrap_or_default())?.into();
         let json = fields.map_or("{}", RawValue::get);
-        let members = (json.len() <= FIELDS_BYTES_MAX)
+        let json_fields = (json.len() <= FIELDS_BYTES_MAX)
             .then(|| serde_json::from_str::<BTreeMap<String, &RawValue>>(json));
-        let Some(members) = members.and_then(Result::ok).filter(|it| it.len() <= FIELDS_MAX) else {
+        let Some(json_fields) =
+            json_fields.and_then(Result::ok).filter(|it| it.len() <= FIELDS_MAX)
+        else {
             let detail = format!(
                 "fields is {}; give an object with at most {FIELDS_MAX} numbers, truth values or texts",
                 truncate(json, 60)
             );
             return Err(ApiError::invalid("fields", detail));
         };
-        let fields = SampleFields::of_report(json.as_bytes(), &members.into_keys().collect(), None);
+        let fields =
+            SampleFields::of_report(json.as_bytes(), &json_fields.into_keys().collect(), None);
         Ok(StoredSample {
             time: UnixMs(time),
             spot: Spot { at: Position { x, y }, z, detail },

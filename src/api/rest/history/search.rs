@@ -15,7 +15,7 @@ use crate::{
         parsing::fields::parameters,
         request::{RestRequest, RestResult},
         response,
-        spatial::nearby::{self, AreaQuery},
+        spatial::{nearby, parameters::AreaQuery},
     },
 };
 use nomad_core::{

@@ -13,7 +13,9 @@ use super::search::{self, BufferQuery, FieldSummary};
 #[cfg(test)]
 use super::search::{CleaningQuery, FencesQuery, SearchQuery, TripsQuery};
 #[cfg(test)]
-use crate::rest::{parsing::area_json::AskedArea, spatial::nearby::AreaQuery};
+use crate::rest::parsing::area_json::AskedArea;
+#[cfg(test)]
+use crate::rest::spatial::parameters::AreaQuery;
 use crate::{
     backend::Call,
     error::ApiError,

@@ -7,7 +7,7 @@ use crate::{
     balance::{LoadStatus, PlanStatus},
     error::{ApiError, ErrorCode},
     rest::{
-        parsing::json::{Members, shorten},
+        parsing::json::{JsonFields, shorten},
         request::{RestRequest, RestResult},
         response,
     },
@@ -166,14 +166,14 @@ pub async fn get(call: &mut Call, _: &RestRequest) -> RestResult {
 ))]
 pub async fn set(call: &mut Call, request: &RestRequest) -> RestResult {
     let body = request.body()?;
-    let members = Members::read(&body)?;
-    members.refuse_unknown(&["mode", "paused"])?;
+    let json_fields = JsonFields::read(&body)?;
+    json_fields.refuse_unknown(&["mode", "paused"])?;
     let parse = |text: &str| {
         let detail = || format!("mode is {:?}, but must be off, positions or all", shorten(text));
         text.parse().map_err(|_| ApiError::invalid("mode", detail()))
     };
-    let mode = members.text("mode")?.map(parse).transpose()?;
-    let new = NewBalance { mode, paused: members.flag("paused")? };
+    let mode = json_fields.text("mode")?.map(parse).transpose()?;
+    let new = NewBalance { mode, paused: json_fields.flag("paused")? };
     if !call.backend().service.view.load().is_federated() {
         let detail = "there is only one group, and so no network table to record this in; the \
                       founder's network.balance applies once a second group joins";

@@ -8,7 +8,7 @@ use crate::{
     backend::Call,
     error::ApiError,
     rest::{
-        parsing::{coordinates, fields::parameters, json::Members},
+        parsing::{coordinates, fields::parameters, json::JsonFields},
         request::{RestRequest, RestResult},
         response,
     },
@@ -110,8 +110,8 @@ pub async fn get_position(call: &mut Call, _: &RestRequest) -> RestResult {
 ))]
 pub async fn set_position(call: &mut Call, request: &RestRequest) -> RestResult {
     let body = request.body()?;
-    let members = Members::read(&body)?;
-    let at = coordinates::read(&members)?;
+    let json_fields = JsonFields::read(&body)?;
+    let at = coordinates::read(&json_fields)?;
     let view = call.backend().service.view.load_full();
     let position = view.world.position(at.x, at.y)?;
     let peer = view.this.node.to_string();

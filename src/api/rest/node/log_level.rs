@@ -6,7 +6,7 @@ use crate::{
     backend::Call,
     error::ApiError,
     rest::{
-        parsing::json::Members,
+        parsing::json::JsonFields,
         request::{RestRequest, RestResult},
         response,
     },
@@ -41,8 +41,8 @@ pub async fn get(_: &mut Call, _: &RestRequest) -> RestResult {
 ))]
 pub async fn set(_: &mut Call, request: &RestRequest) -> RestResult {
     let body = request.body()?;
-    let members = Members::read(&body)?;
-    let wanted = members.text("level")?.ok_or_else(|| {
+    let json_fields = JsonFields::read(&body)?;
+    let wanted = json_fields.text("level")?.ok_or_else(|| {
         ApiError::invalid("level", "level is missing; write {\"level\": \"debug\"}")
     })?;
     set_log_level(wanted)?;

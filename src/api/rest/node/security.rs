@@ -9,8 +9,8 @@ use crate::{
     error::{ApiError, ErrorCode},
     rest::{
         parsing::{
-            fields::{members, parameters},
-            json::{Members, shorten},
+            fields::{json_fields, parameters},
+            json::{JsonFields, shorten},
         },
         request::{RestRequest, RestResult},
         response,
@@ -57,7 +57,7 @@ pub struct Identity<'a> {
     expires_at: Option<String>,
 }
 
-members! {
+json_fields! {
     /// The name whose credentials to revoke. Give one field.
     #[cfg_attr(test, schema(example = json!({ "subject": "player-1" })))]
     pub struct NewRevocation {
@@ -193,7 +193,7 @@ pub async fn whoami(call: &mut Call, _: &RestRequest) -> RestResult {
 ))]
 pub async fn revoke(call: &mut Call, request: &RestRequest) -> RestResult {
     let body = request.body()?;
-    let NewRevocation { subject, node } = NewRevocation::read(&Members::read(&body)?)?;
+    let NewRevocation { subject, node } = NewRevocation::read(&JsonFields::read(&body)?)?;
     let revoked = read_name(subject, node)?;
     check_secure(request)?;
     let receipt = call.admin().revoke(revoked).await?;

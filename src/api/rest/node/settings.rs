@@ -6,7 +6,7 @@ use crate::{
     backend::Call,
     error::ApiError,
     rest::{
-        parsing::{fields::members, json::Members},
+        parsing::{fields::json_fields, json::JsonFields},
         request::{RestRequest, RestResult},
         response,
     },
@@ -49,7 +49,7 @@ pub struct ReplicationFactor {
     replication_factor: u32,
 }
 
-members! {
+json_fields! {
     /// A write mode.
     pub struct NewStorageMode {
         /// `fast` or `safe`.
@@ -58,7 +58,7 @@ members! {
     }
 }
 
-members! {
+json_fields! {
     /// A read mode.
     pub struct NewRetrievalMode {
         /// `fast`, `safe` or `parallel`.
@@ -74,7 +74,7 @@ members! {
     responses((status = 200, description = "The new mode", body = StorageModeSet), (status = 400), (status = 415))
 ))]
 pub async fn storage(call: &mut Call, request: &RestRequest) -> RestResult {
-    let in_body = |members: &Members<'_>, _| Ok(NewStorageMode::read(members)?.mode);
+    let in_body = |json_fields: &JsonFields<'_>, _| Ok(NewStorageMode::read(json_fields)?.mode);
     let mode = value(request, "mode", in_body)?;
     set(call, SettingChange::StorageMode(mode.parse()?)).await
 }
@@ -86,7 +86,7 @@ pub async fn storage(call: &mut Call, request: &RestRequest) -> RestResult {
     responses((status = 200, description = "The new mode", body = RetrievalModeSet), (status = 400), (status = 415))
 ))]
 pub async fn retrieval(call: &mut Call, request: &RestRequest) -> RestResult {
-    let in_body = |members: &Members<'_>, _| Ok(NewRetrievalMode::read(members)?.mode);
+    let in_body = |json_fields: &JsonFields<'_>, _| Ok(NewRetrievalMode::read(json_fields)?.mode);
     let mode = value(request, "mode", in_body)?;
     set(call, SettingChange::RetrievalMode(mode.parse()?)).await
 }
@@ -98,7 +98,7 @@ pub async fn retrieval(call: &mut Call, request: &RestRequest) -> RestResult {
     responses((status = 200, description = "The new setting", body = Migration), (status = 400), (status = 415))
 ))]
 pub async fn migration(call: &mut Call, request: &RestRequest) -> RestResult {
-    let on = value(request, "migration", |members, name| members.flag(name))?;
+    let on = value(request, "migration", |json_fields, name| json_fields.flag(name))?;
     set(call, SettingChange::Migration(on)).await
 }
 
@@ -112,7 +112,7 @@ pub async fn migration(call: &mut Call, request: &RestRequest) -> RestResult {
     responses((status = 200, description = "The new setting", body = ReplicationFactor), (status = 400), (status = 415))
 ))]
 pub async fn replication_factor(call: &mut Call, request: &RestRequest) -> RestResult {
-    let factor = value(request, "replicationFactor", |members, name| members.number(name))?;
+    let factor = value(request, "replicationFactor", |json_fields, name| json_fields.number(name))?;
     set(call, SettingChange::ReplicationFactor(factor)).await
 }
 
@@ -132,17 +132,18 @@ async fn set(call: &mut Call, change: SettingChange) -> RestResult {
     })
 }
 
-/// Reads the setting's value from a member of the body.
+/// Reads the setting's value from a field of the body.
 fn value<T>(
     request: &RestRequest,
-    member: &'static str,
-    read: impl Fn(&Members<'_>, &'static str) -> Result<Option<T>, ApiError>,
+    json_field: &'static str,
+    read: impl Fn(&JsonFields<'_>, &'static str) -> Result<Option<T>, ApiError>,
 ) -> Result<T, ApiError> {
     let body = request.body()?;
-    let given = if body.is_empty() { None } else { read(&Members::read(&body)?, member)? };
+    let given = if body.is_empty() { None } else { read(&JsonFields::read(&body)?, json_field)? };
     given.ok_or_else(|| {
-        let detail =
-            format!("{member} is missing: give it in a JSON body, as {{\"{member}\": ...}}");
-        ApiError::invalid(member, detail)
+        let detail = format!(
+            "{json_field} is missing: give it in a JSON body, as {{\"{json_field}\": ...}}"
+        );
+        ApiError::invalid(json_field, detail)
     })
 }

@@ -14,8 +14,8 @@ use crate::{
     inspection::StepExporter,
     rest::{
         parsing::{
-            fields::{members, parameters},
-            json::{Members, shorten},
+            fields::{json_fields, parameters},
+            json::{JsonFields, shorten},
         },
         request::{RestRequest, RestResult},
         response,
@@ -111,7 +111,7 @@ pub struct Capture {
     steps: Vec<Step>,
 }
 
-members! {
+json_fields! {
     /// The limit and filter of a capture.
     #[cfg_attr(test, schema(example = json!({ "limit": 100 })))]
     pub struct NewCapture {
@@ -255,7 +255,7 @@ pub async fn start(_: &mut Call, request: &RestRequest) -> RestResult {
     }
     let body = request.body()?;
     let NewCapture { limit: given, object, request: id, actor, own } =
-        NewCapture::read(&Members::read(&body)?)?;
+        NewCapture::read(&JsonFields::read(&body)?)?;
     let limit = given.and_then(|limit| usize::try_from(limit).ok());
     let limit = limit.filter(|limit| (1..=CAPTURE_MAX).contains(limit)).ok_or_else(|| {
         let given = given.map_or_else(|| "missing".to_owned(), |limit| limit.to_string());

@@ -52,7 +52,7 @@ pub struct SavedTriggers<'a> {
     hidden_count: usize,
     /// Whether the caller gets webhooks and secrets, and may restore triggers and events.
     admin: bool,
-    /// Always true. The command line of 0.5.0 requires the member.
+    /// Always true. The command line of 0.5.0 requires the field.
     supported: bool,
 }
 

@@ -14,7 +14,7 @@ use crate::{
     edit,
     error::ApiError,
     rest::{
-        parsing::{fields::members, json::Members},
+        parsing::{fields::json_fields, json::JsonFields},
         protocol::{body, preconditions::Preconditions},
         request::{RestRequest, RestResult},
         response,
@@ -25,7 +25,7 @@ use nomad_core::{
     write::{ExpiryChange, Write},
 };
 
-members! {
+json_fields! {
     /// An increment. Its integers have 64 bits, and may also be given as strings of digits.
     #[cfg_attr(test, schema(example = json!({ "by": -30, "pointer": "/gold", "min": 0 })))]
     pub struct NewIncrement {
@@ -60,7 +60,7 @@ pub struct Incremented {
 
 /// Adds to an integer: the whole value, or a field of a JSON value.
 ///
-/// A missing object or member starts at 0. On a node that enforces security, the caller needs
+/// A missing object or field starts at 0. On a node that enforces security, the caller needs
 /// `read` as well as `write`.
 #[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/objects/{id}/increment", operation_id = "incrementObject", tag = "objects",
@@ -79,9 +79,9 @@ pub async fn increment(call: &mut Call, request: &RestRequest) -> RestResult {
 
 fn increment_of(request: &RestRequest) -> Result<ValueEdit, ApiError> {
     let body = request.body()?;
-    let members = Members::read(if body.is_empty() { &b"{}"[..] } else { &body[..] })?;
-    members.refuse_unknown(NewIncrement::NAMES)?;
-    let NewIncrement { by, pointer, min, max, clamp } = NewIncrement::read(&members)?;
+    let json_fields = JsonFields::read(if body.is_empty() { &b"{}"[..] } else { &body[..] })?;
+    json_fields.refuse_unknown(NewIncrement::NAMES)?;
+    let NewIncrement { by, pointer, min, max, clamp } = NewIncrement::read(&json_fields)?;
     Ok(edit::increment(by, pointer, min, max, clamp == Some(true)))
 }
 

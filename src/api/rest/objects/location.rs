@@ -13,8 +13,8 @@ use crate::{
     error::ApiError,
     rest::{
         parsing::{
-            fields::members,
-            json::{Members, shorten},
+            fields::json_fields,
+            json::{JsonFields, shorten},
         },
         request::{MaybeObject, RestRequest, RestResult},
         response,
@@ -142,7 +142,7 @@ pub struct RecordItem {
     at: u64,
 }
 
-members! {
+json_fields! {
     /// The target of a transfer.
     pub struct NewHome {
         /// The group's name, as `GET /nomad/v1/groups` shows it.
@@ -242,7 +242,7 @@ pub async fn location(call: &mut Call, request: &RestRequest) -> MaybeObject {
 pub async fn move_home(call: &mut Call, request: &RestRequest) -> RestResult {
     let id = request.id()?;
     let body = request.body()?;
-    let group = NewHome::read(&Members::read(&body)?)?.group.ok_or_else(|| {
+    let group = NewHome::read(&JsonFields::read(&body)?)?.group.ok_or_else(|| {
         ApiError::invalid("group", "group is missing; write {\"group\": \"NAME\"}")
     })?;
     if !is_group_name(&group) {

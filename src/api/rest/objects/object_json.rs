@@ -5,19 +5,11 @@ use std::sync::Arc;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use serde::{Serialize, Serializer};
-#[cfg(test)]
-use utoipa::{
-    PartialSchema, ToSchema,
-    openapi::{
-        ObjectBuilder, OneOfBuilder, RefOr,
-        schema::{Schema, Type},
-    },
-};
 use warp::reply::Response;
 
 use crate::{
     error::ApiError,
-    rest::parsing::{coordinates, fields::members, json::Members},
+    rest::parsing::{coordinates, fields::json_fields, json::JsonFields},
 };
 use nomad_core::{
     model::{
@@ -27,6 +19,14 @@ use nomad_core::{
         time::UnixSecs,
     },
     world::Position,
+};
+#[cfg(test)]
+use utoipa::{
+    PartialSchema, ToSchema,
+    openapi::{
+        ObjectBuilder, OneOfBuilder, RefOr,
+        schema::{Schema, Type},
+    },
 };
 
 /// An object.
@@ -144,7 +144,7 @@ pub struct RestObject {
 impl RestObject {
     /// Parses the body of a put or an update. Errors name the field and its value.
     pub fn read(body: &[u8]) -> Result<Self, ApiError> {
-        Ok(NewObject::read(&Members::read(body)?)?.into())
+        Ok(NewObject::read(&JsonFields::read(body)?)?.into())
     }
 }
 
@@ -167,7 +167,7 @@ impl From<NewObject> for RestObject {
 }
 
 /// The fields that objects and operations have in common.
-impl Members<'_> {
+impl JsonFields<'_> {
     pub fn id(&self, name: &'static str) -> Result<ObjectId, ApiError> {
         Ok(ObjectId::parse(self.text(name)?.unwrap_or_default())?)
     }
@@ -213,7 +213,7 @@ pub fn content_type(given: Option<&str>) -> Result<Option<Arc<str>>, ApiError> {
         .map_err(|error| ApiError::invalid("contentType", error.to_string()))
 }
 
-members! {
+json_fields! {
     /// An object to store.
     #[cfg_attr(test, schema(
         example = json!({ "id": "item:99", "ttl": 0, "value": "eyJ4IjoxfQ==" })
@@ -261,7 +261,7 @@ members! {
     }
 }
 
-members! {
+json_fields! {
     /// A position to set.
     pub struct NewPoint {
         /// On Earth, the longitude. A request may name it `lon` instead.
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_member_is_reported_with_its_value() {
+    fn invalid_field_is_reported_with_its_value() {
         let table = [
             ("{}", "id", "empty"),
             (r#"{"id":5}"#, "id", "5"),

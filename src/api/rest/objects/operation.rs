@@ -7,14 +7,6 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-#[cfg(test)]
-use utoipa::{
-    PartialSchema, ToSchema,
-    openapi::{
-        AllOfBuilder, ObjectBuilder, Ref, RefOr,
-        schema::{Schema, Type},
-    },
-};
 
 use super::object_json::{NewObject, RestObject};
 #[cfg(test)]
@@ -25,8 +17,8 @@ use crate::{
     error::ApiError,
     filter,
     rest::{
-        parsing::{coordinates::POINT_MEMBERS, fields::members, json::Members},
-        spatial::positions::{MOVE_MEMBERS, NewMove},
+        parsing::{coordinates::POINT_FIELDS, fields::json_fields, json::JsonFields},
+        spatial::positions::{MOVE_FIELDS, NewMove},
     },
     transaction,
 };
@@ -42,6 +34,14 @@ use nomad_core::{
     },
     write::{ExpiryChange, Op, Requirements, Write},
 };
+#[cfg(test)]
+use utoipa::{
+    PartialSchema, ToSchema,
+    openapi::{
+        AllOfBuilder, ObjectBuilder, Ref, RefOr,
+        schema::{Schema, Type},
+    },
+};
 
 pub const WANTED: &str = r#"{"put":{"id":..,"value":..}}, {"get":{"id":..}}, or likewise delete, deleteIf, increment, patch, touch, move or heartbeat"#;
 
@@ -56,51 +56,51 @@ pub enum NewOperation<'a> {
     /// Creates or replaces an object. With `version` only that version is replaced.
     #[serde(borrow)]
     #[cfg_attr(test, schema(value_type = NewPut))]
-    Put(Members<'a>),
+    Put(JsonFields<'a>),
     /// Reads an object.
     #[cfg_attr(test, schema(value_type = NamedObject))]
-    Get(Members<'a>),
+    Get(JsonFields<'a>),
     /// Deletes an object. With `version` only that version is deleted.
     #[cfg_attr(test, schema(value_type = OldObject))]
-    Delete(Members<'a>),
+    Delete(JsonFields<'a>),
     /// Adds to an integer.
     #[cfg_attr(test, schema(value_type = BatchIncrement))]
-    Increment(Members<'a>),
+    Increment(JsonFields<'a>),
     /// Applies a JSON merge patch.
     #[cfg_attr(test, schema(value_type = BatchPatch))]
     Patch(&'a RawValue),
     /// Sets or removes an object's expiry.
     #[cfg_attr(test, schema(value_type = BatchTouch))]
-    Touch(Members<'a>),
+    Touch(JsonFields<'a>),
     /// Moves an object. The `version` in its result is that of the position.
     #[cfg_attr(test, schema(value_type = BatchMove))]
-    Move(Members<'a>),
+    Move(JsonFields<'a>),
     /// Reports that an object's device is alive. It counts as a move, and leaves the position alone.
     #[cfg_attr(test, schema(value_type = BatchHeartbeat))]
-    Heartbeat(Members<'a>),
+    Heartbeat(JsonFields<'a>),
     /// Deletes an object that meets the conditions in `if` and `near`.
     #[serde(rename = "deleteIf")]
     #[cfg_attr(test, schema(value_type = ConditionalDelete))]
-    DeleteIf(Members<'a>),
+    DeleteIf(JsonFields<'a>),
 }
 
 /// The fields of a position that only a response sets.
-const READ_ONLY_MEMBERS: [&str; 3] = ["positionVersion", "positionTime", "positionLive"];
+const READ_ONLY_FIELDS: [&str; 3] = ["positionVersion", "positionTime", "positionLive"];
 
 /// The fields of a put: those of an object that was read, and `create`.
-static PUT_MEMBERS: LazyLock<Vec<&str>> =
-    LazyLock::new(|| [NewObject::NAMES, &READ_ONLY_MEMBERS, &["create"]].concat());
+static PUT_FIELDS: LazyLock<Vec<&str>> =
+    LazyLock::new(|| [NewObject::NAMES, &READ_ONLY_FIELDS, &["create"]].concat());
 
-static BATCH_MOVE_MEMBERS: LazyLock<Vec<&str>> = LazyLock::new(|| {
-    let names = MOVE_MEMBERS.iter().filter(|name| !READ_ONLY_MEMBERS.contains(name));
+static BATCH_MOVE_FIELDS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let names = MOVE_FIELDS.iter().filter(|name| !READ_ONLY_FIELDS.contains(name));
     names.chain(MoveOptions::NAMES).copied().collect()
 });
 
 impl NewOperation<'_> {
     pub fn check_and_read(&self) -> Result<WarnedItem, ApiError> {
         let mut warnings = Vec::new();
-        if let Self::Get(members) | Self::Put(members) | Self::Delete(members) = self
-            && let Some(name) = members.given_condition()
+        if let Self::Get(json_fields) | Self::Put(json_fields) | Self::Delete(json_fields) = self
+            && let Some(name) = json_fields.given_condition()
         {
             let detail = format!(
                 "in a batch, only deleteIf, increment, patch and touch take {name}; use one of those, or a transaction"
@@ -108,52 +108,55 @@ impl NewOperation<'_> {
             return Err(ApiError::invalid(name, detail));
         }
         let write = match self {
-            Self::Get(members) => {
-                let warnings = members.check_names(NamedObject::NAMES)?;
-                return Ok(((NamedObject::read(members)?.id, Op::Get(Condition::Any)), warnings));
+            Self::Get(json_fields) => {
+                let warnings = json_fields.check_names(NamedObject::NAMES)?;
+                return Ok((
+                    (NamedObject::read(json_fields)?.id, Op::Get(Condition::Any)),
+                    warnings,
+                ));
             }
-            Self::Put(members) => {
-                warnings = members.check_names(&PUT_MEMBERS)?;
-                if let Some(point) = members.object("position")? {
-                    warnings.extend(point.check_names(&POINT_MEMBERS)?);
+            Self::Put(json_fields) => {
+                warnings = json_fields.check_names(&PUT_FIELDS)?;
+                if let Some(point) = json_fields.object("position")? {
+                    warnings.extend(point.check_names(&POINT_FIELDS)?);
                 }
-                NewPut::read(members)?.into_write()
+                NewPut::read(json_fields)?.into_write()
             }
-            Self::Delete(members) => {
-                warnings = members.check_names(OldObject::NAMES)?;
-                OldObject::read(members)?.into_write()
+            Self::Delete(json_fields) => {
+                warnings = json_fields.check_names(OldObject::NAMES)?;
+                OldObject::read(json_fields)?.into_write()
             }
-            Self::DeleteIf(members) => {
-                members.refuse_unknown(ConditionalDelete::NAMES)?;
+            Self::DeleteIf(json_fields) => {
+                json_fields.refuse_unknown(ConditionalDelete::NAMES)?;
                 let ConditionalDelete { id, filter, near, version } =
-                    ConditionalDelete::read(members)?;
+                    ConditionalDelete::read(json_fields)?;
                 let required = match (filter, near) {
                     (None, None) => filter::value_condition("if", "")?.into(),
                     (filter, near) => Requirements { filter, near },
                 };
                 Ok(batch::requiring(batch::delete(id, version), required))
             }
-            Self::Increment(members) => {
-                members.refuse_unknown(BatchIncrement::NAMES)?;
-                BatchIncrement::read(members)?.into_write()
+            Self::Increment(json_fields) => {
+                json_fields.refuse_unknown(BatchIncrement::NAMES)?;
+                BatchIncrement::read(json_fields)?.into_write()
             }
             Self::Patch(text) => {
-                let members = Members::read(text.get().as_bytes())?;
-                members.refuse_unknown(BatchPatch::NAMES)?;
-                BatchPatch::read(&members)?.into_write()
+                let json_fields = JsonFields::read(text.get().as_bytes())?;
+                json_fields.refuse_unknown(BatchPatch::NAMES)?;
+                BatchPatch::read(&json_fields)?.into_write()
             }
-            Self::Touch(members) => {
-                members.refuse_unknown(BatchTouch::NAMES)?;
-                BatchTouch::read(members)?.into_write()
+            Self::Touch(json_fields) => {
+                json_fields.refuse_unknown(BatchTouch::NAMES)?;
+                BatchTouch::read(json_fields)?.into_write()
             }
-            Self::Move(members) => {
-                members.refuse_unknown(&BATCH_MOVE_MEMBERS)?;
-                BatchMove::read(members)
+            Self::Move(json_fields) => {
+                json_fields.refuse_unknown(&BATCH_MOVE_FIELDS)?;
+                BatchMove::read(json_fields)
             }
-            Self::Heartbeat(members) => {
-                members.refuse_unknown(BatchHeartbeat::NAMES)?;
+            Self::Heartbeat(json_fields) => {
+                json_fields.refuse_unknown(BatchHeartbeat::NAMES)?;
                 let BatchHeartbeat { id, recorded_at, patch, upsert, ttl } =
-                    BatchHeartbeat::read(members)?;
+                    BatchHeartbeat::read(json_fields)?;
                 let write = Write::heartbeat(
                     recorded_at,
                     patch,
@@ -175,28 +178,28 @@ pub enum TransactionOperation<'a> {
     /// Reads an object.
     #[serde(borrow)]
     #[cfg_attr(test, schema(value_type = TransactionRead))]
-    Get(Members<'a>),
+    Get(JsonFields<'a>),
     /// Only checks a condition.
     #[cfg_attr(test, schema(value_type = TransactionRead))]
-    Check(Members<'a>),
+    Check(JsonFields<'a>),
     /// Creates or replaces an object.
     #[cfg_attr(test, schema(value_type = TransactionPut))]
-    Put(Members<'a>),
+    Put(JsonFields<'a>),
     /// Deletes an object. Without a condition, it may be absent.
     #[cfg_attr(test, schema(value_type = TransactionDelete))]
-    Delete(Members<'a>),
+    Delete(JsonFields<'a>),
     /// Adds to an integer.
     #[cfg_attr(test, schema(value_type = TransactionIncrement))]
-    Increment(Members<'a>),
+    Increment(JsonFields<'a>),
     /// Applies a JSON merge patch.
     #[cfg_attr(test, schema(value_type = TransactionPatch))]
     Patch(&'a RawValue),
     /// Sets or removes an object's expiry.
     #[cfg_attr(test, schema(value_type = TransactionTouch))]
-    Touch(Members<'a>),
+    Touch(JsonFields<'a>),
     /// Moves an object, and gives it a new version. It takes no `recordedAt` and no condition: put a check before it.
     #[cfg_attr(test, schema(value_type = BatchMove))]
-    Move(Members<'a>),
+    Move(JsonFields<'a>),
 }
 
 pub fn read_in_transaction(text: &RawValue) -> Result<Item, ApiError> {
@@ -209,34 +212,34 @@ pub fn read_in_transaction(text: &RawValue) -> Result<Item, ApiError> {
         Ok((object.id, operation(transaction::version_condition(object.version))))
     };
     match operation {
-        TransactionOperation::Get(members) => {
-            TransactionRead::read(&members)?.into_item(|it| read(it, Op::Get))
+        TransactionOperation::Get(json_fields) => {
+            TransactionRead::read(&json_fields)?.into_item(|it| read(it, Op::Get))
         }
-        TransactionOperation::Check(members) => {
-            TransactionRead::read(&members)?.into_item(|it| read(it, Op::Check))
+        TransactionOperation::Check(json_fields) => {
+            TransactionRead::read(&json_fields)?.into_item(|it| read(it, Op::Check))
         }
-        TransactionOperation::Put(members) => {
-            if let Some(point) = members.object("position")? {
-                point.refuse_unknown(&POINT_MEMBERS)?;
+        TransactionOperation::Put(json_fields) => {
+            if let Some(point) = json_fields.object("position")? {
+                point.refuse_unknown(&POINT_FIELDS)?;
             }
-            TransactionPut::read(&members)?.into_item(|it| it.into_write())
+            TransactionPut::read(&json_fields)?.into_item(|it| it.into_write())
         }
-        TransactionOperation::Delete(members) => {
-            TransactionDelete::read(&members)?.into_item(|it| it.into_write())
+        TransactionOperation::Delete(json_fields) => {
+            TransactionDelete::read(&json_fields)?.into_item(|it| it.into_write())
         }
-        TransactionOperation::Increment(members) => {
-            TransactionIncrement::read(&members)?.into_item(|it| it.into_write())
+        TransactionOperation::Increment(json_fields) => {
+            TransactionIncrement::read(&json_fields)?.into_item(|it| it.into_write())
         }
         TransactionOperation::Patch(text) => {
-            TransactionPatch::read(&Members::read(text.get().as_bytes())?)?
+            TransactionPatch::read(&JsonFields::read(text.get().as_bytes())?)?
                 .into_item(|it| it.into_write())
         }
-        TransactionOperation::Touch(members) => {
-            TransactionTouch::read(&members)?.into_item(|it| it.into_write())
+        TransactionOperation::Touch(json_fields) => {
+            TransactionTouch::read(&json_fields)?.into_item(|it| it.into_write())
         }
-        TransactionOperation::Move(members) => {
-            members.refuse_unknown(&BATCH_MOVE_MEMBERS)?;
-            BatchMove::read(&members)
+        TransactionOperation::Move(json_fields) => {
+            json_fields.refuse_unknown(&BATCH_MOVE_FIELDS)?;
+            BatchMove::read(&json_fields)
         }
     }
 }
@@ -246,7 +249,7 @@ pub fn malformed(error: &serde_json::Error, advice: &str) -> ApiError {
     ApiError::invalid("body", format!("{}. {advice}", truncate(&reason, REASON_CHARS_MAX)))
 }
 
-impl Members<'_> {
+impl JsonFields<'_> {
     /// Returns the name of a condition on the value or the position, if there is one, even an invalid one.
     fn given_condition(&self) -> Option<&'static str> {
         match (self.string("if"), self.near("near")) {
@@ -266,7 +269,7 @@ impl Members<'_> {
     }
 }
 
-members! {
+json_fields! {
     /// An increment in a batch. Its integers may also be given as strings of digits.
     pub struct BatchIncrement {
         /// The object's id.
@@ -308,7 +311,7 @@ impl BatchIncrement {
     }
 }
 
-members! {
+json_fields! {
     /// A merge patch in a batch.
     pub struct BatchPatch {
         /// The object's id.
@@ -339,7 +342,7 @@ impl BatchPatch {
     }
 }
 
-members! {
+json_fields! {
     /// A touch in a batch.
     pub struct BatchTouch {
         /// The object's id.
@@ -369,7 +372,7 @@ impl BatchTouch {
     }
 }
 
-members! {
+json_fields! {
     /// What a move in a batch has in place of headers and query parameters.
     pub struct MoveOptions {
         /// Create a missing object, with an empty value; default false. That needs the grant `write`.
@@ -379,7 +382,7 @@ members! {
     }
 }
 
-members! {
+json_fields! {
     /// A heartbeat in a batch.
     pub struct BatchHeartbeat {
         /// The object's id.
@@ -402,8 +405,8 @@ members! {
 pub struct BatchMove;
 
 impl BatchMove {
-    fn read(members: &Members<'_>) -> Result<Item, ApiError> {
-        let (moved, options) = (NewMove::read(members)?, MoveOptions::read(members)?);
+    fn read(json_fields: &JsonFields<'_>) -> Result<Item, ApiError> {
+        let (moved, options) = (NewMove::read(json_fields)?, MoveOptions::read(json_fields)?);
         let (id, write) =
             moved.into_write(ExpiryChange::from_secs(options.ttl), options.upsert == Some(true));
         Ok((id, write.into()))
@@ -432,10 +435,10 @@ pub struct NewPut {
 }
 
 impl NewPut {
-    fn read(members: &Members<'_>) -> Result<Self, ApiError> {
+    fn read(json_fields: &JsonFields<'_>) -> Result<Self, ApiError> {
         Ok(Self {
-            object: NewObject::read(members)?,
-            create: members.flag("create")? == Some(true),
+            object: NewObject::read(json_fields)?,
+            create: json_fields.flag("create")? == Some(true),
         })
     }
 
@@ -459,7 +462,7 @@ impl PartialSchema for NewPut {
 #[cfg(test)]
 impl ToSchema for NewPut {}
 
-members! {
+json_fields! {
     /// An object to read.
     pub struct NamedObject {
         /// The object's id.
@@ -468,7 +471,7 @@ members! {
     }
 }
 
-members! {
+json_fields! {
     /// An object to delete.
     pub struct OldObject {
         /// The object's id.
@@ -486,7 +489,7 @@ impl OldObject {
     }
 }
 
-members! {
+json_fields! {
     /// An object to delete if its value or its position meets a condition.
     pub struct ConditionalDelete {
         /// The object's id.
@@ -504,7 +507,7 @@ members! {
     }
 }
 
-members! {
+json_fields! {
     /// Conditions on an object's existence, value and position.
     pub struct Existence {
         /// Commit only if the object's value meets this condition, as in `where`. That needs the grant `read`.
@@ -520,7 +523,7 @@ members! {
     }
 }
 
-members! {
+json_fields! {
     /// An object to read or to check.
     pub struct ReadObject {
         /// The object's id.
@@ -538,10 +541,10 @@ macro_rules! with_existence {
         pub struct $name($base, Existence);
 
         impl $name {
-            fn read(members: &Members<'_>) -> Result<Self, ApiError> {
+            fn read(json_fields: &JsonFields<'_>) -> Result<Self, ApiError> {
                 let more = Existence::NAMES.iter().filter(|name| !$names.contains(name));
-                members.refuse_unknown(&Vec::from_iter($names.iter().chain(more).copied()))?;
-                Ok(Self(<$base>::read(members)?, Existence::read(members)?))
+                json_fields.refuse_unknown(&Vec::from_iter($names.iter().chain(more).copied()))?;
+                Ok(Self(<$base>::read(json_fields)?, Existence::read(json_fields)?))
             }
 
             fn into_item(
@@ -574,7 +577,7 @@ macro_rules! with_existence {
 
 with_existence! {
     TransactionRead: ReadObject, ReadObject::NAMES;
-    TransactionPut: NewPut, PUT_MEMBERS;
+    TransactionPut: NewPut, PUT_FIELDS;
     TransactionDelete: OldObject, OldObject::NAMES;
     TransactionIncrement: BatchIncrement, BatchIncrement::NAMES;
     TransactionPatch: BatchPatch, BatchPatch::NAMES;

@@ -1,22 +1,24 @@
 //! The JSON form of the operations that only a pipeline has: spatial queries.
 
-use std::num::NonZeroUsize;
+use std::{borrow::Cow, fmt, sync::LazyLock};
 
-use serde::Deserialize;
+use nomad_proto::spatial::area::Shape;
+use serde::{
+    Deserialize, Deserializer,
+    de::{Error as _, MapAccess, Visitor},
+};
 use serde_json::value::RawValue;
 
 use super::operation::malformed;
 use crate::{
-    area,
     error::ApiError,
     pipeline::Work,
     rest::{
-        parsing::{area_json, coordinates},
-        spatial::nearby::FilterQuery,
+        parsing::{area_json, fields::take_once},
+        spatial::parameters::{FilterQuery, NearQuery, PageQuery, PositionQuery},
     },
-    spatial::{Search, SpatialParams, max_age_ms},
+    spatial::Search,
 };
-use nomad_proto::spatial::{Filter, area::Shape};
 
 const ADVICE: &str = r#"Send {"move":{"id":..,"x":..,"y":..}}, {"nearby":{"x":..,"y":..,"limit":..}} or {"within":{"area":..}}"#;
 
@@ -29,34 +31,54 @@ enum SpatialJson<'a> {
     Intersects(Box<QueryJson<'a>>),
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Default)]
 struct QueryJson<'a> {
-    x: Option<f64>,
-    y: Option<f64>,
-    lon: Option<f64>,
-    lat: Option<f64>,
-    around: Option<String>,
-    radius: Option<f64>,
-    #[serde(borrow)]
+    near: NearQuery,
     area: Option<&'a RawValue>,
     filter: Option<FilterQuery>,
-    limit: Option<NonZeroUsize>,
-    cursor: Option<String>,
-    #[serde(rename = "orderBy")]
-    order_by: Option<String>,
-    #[serde(rename = "maxAge")]
-    max_age: Option<String>,
-    count: Option<bool>,
-    partial: Option<Partial>,
+    page: PageQuery,
+    position: PositionQuery,
 }
 
-#[derive(Deserialize, PartialEq)]
-#[serde(rename_all = "lowercase")]
-enum Partial {
-    Allow,
-    Refuse,
+impl<'de: 'a, 'a> Deserialize<'de> for QueryJson<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self::default())
+    }
 }
+
+impl<'de: 'a, 'a> Visitor<'de> for QueryJson<'a> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object with the parameters of a query")
+    }
+
+    fn visit_map<M: MapAccess<'de>>(mut self, mut map: M) -> Result<Self, M::Error> {
+        static NAMES: LazyLock<Vec<&str>> = LazyLock::new(|| {
+            [NearQuery::NAMES, &["area", "filter"], PageQuery::NAMES, PositionQuery::NAMES].concat()
+        });
+        while let Some(FieldName(name)) = map.next_key()? {
+            let is_known = match &*name {
+                "area" => take_once(&mut self.area, "area", &mut map)?,
+                "filter" => take_once(&mut self.filter, "filter", &mut map)?,
+                name => {
+                    self.near.take_json(name, &mut map)?
+                        || self.page.take_json(name, &mut map)?
+                        || self.position.take_json(name, &mut map)?
+                }
+            };
+            if !is_known {
+                return Err(M::Error::unknown_field(&name, &NAMES));
+            }
+        }
+        Ok(self)
+    }
+}
+
+/// Serde borrows a `Cow` only as a field.
+#[derive(Deserialize)]
+#[serde(transparent)]
+struct FieldName<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// Returns whether the text of an operation names a query.
 pub fn is_spatial(text: &str) -> bool {
@@ -79,26 +101,19 @@ pub fn read(text: &str) -> Result<Work, ApiError> {
 }
 
 impl QueryJson<'_> {
-    fn has_point(&self) -> bool {
-        self.x.or(self.y).or(self.lon).or(self.lat).is_some()
-    }
-
     fn near(&self) -> Result<Search, ApiError> {
-        let Self { x, y, lon, lat, radius, .. } = *self;
-        match &self.around {
-            _ if self.area.is_some() => {
-                Err(ApiError::invalid("area", "nearby takes no area; give a radius, or use within"))
-            }
-            None => Ok(Search::Near { point: coordinates::point((x, y), (lon, lat))?, radius }),
-            Some(_) if self.has_point() => {
-                Err(ApiError::invalid("around", "around and a point are both given; give one"))
-            }
-            Some(id) => Ok(Search::Around { id: area::id("around", id)?, radius }),
+        if self.area.is_some() {
+            return Err(ApiError::invalid(
+                "area",
+                "nearby takes no area; give a radius, or use within",
+            ));
         }
+        self.near.search()
     }
 
     fn area(&self) -> Result<Shape, ApiError> {
-        let is_near = self.has_point() || self.around.is_some() || self.radius.is_some();
+        let is_near =
+            self.near.has_point() || self.near.around.is_some() || self.near.radius.is_some();
         let area = self.area.filter(|_| !is_near).ok_or_else(|| {
             ApiError::invalid(
                 "area",
@@ -109,18 +124,8 @@ impl QueryJson<'_> {
     }
 
     fn into_work(self, search: Search) -> Result<Work, ApiError> {
-        let filter = Filter {
-            max_age_ms: max_age_ms(self.max_age.as_deref())?,
-            cursor: self.cursor.unwrap_or_default(),
-            order_by: self.order_by.unwrap_or_default(),
-            count: self.count.unwrap_or_default(),
-            refuse_partial: self.partial.map(|partial| partial == Partial::Refuse),
-            ..self.filter.unwrap_or_default().into_proto()
-        };
-        Ok(Work::Query(Box::new(SpatialParams {
-            search,
-            limit: self.limit.map(NonZeroUsize::get),
-            filter,
-        })))
+        let params =
+            self.page.into_params(search, self.filter.unwrap_or_default(), &self.position)?;
+        Ok(Work::Query(Box::new(params)))
     }
 }

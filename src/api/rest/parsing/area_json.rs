@@ -87,9 +87,11 @@ struct Misplaced {
 pub async fn warning(body: Bytes) -> Option<String> {
     let parsed = parsers::run(body.len(), move || Ok(serde_json::from_slice(&body).ok()));
     let Misplaced { r#where, prefix, order_by, limit } = parsed.await.ok()??;
-    let members = [("where", r#where), ("prefix", prefix), ("orderBy", order_by), ("limit", limit)];
-    let names =
-        Vec::from_iter(members.into_iter().filter_map(|(name, member)| member.and(Some(name))));
+    let json_fields =
+        [("where", r#where), ("prefix", prefix), ("orderBy", order_by), ("limit", limit)];
+    let names = Vec::from_iter(
+        json_fields.into_iter().filter_map(|(name, json_field)| json_field.and(Some(name))),
+    );
     (!names.is_empty()).then(|| {
         format!(
             "{} in the body has no effect; give it in the URL, as in ?where=..",

@@ -1,20 +1,20 @@
 //! The two names of each coordinate: `x` or `lon`, and `y` or `lat`.
 
-use super::json::Members;
+use super::json::JsonFields;
 use crate::error::ApiError;
 use nomad_core::world::Position;
 
 /// The fields of a point.
-pub const POINT_MEMBERS: [&str; 5] = ["x", "y", "z", "lon", "lat"];
+pub const POINT_FIELDS: [&str; 5] = ["x", "y", "z", "lon", "lat"];
 
 /// Parses a point from the fields of a JSON object.
-pub fn read(members: &Members<'_>) -> Result<Position, ApiError> {
-    let (x, y) = (members.float("x")?, members.float("y")?);
+pub fn read(json_fields: &JsonFields<'_>) -> Result<Position, ApiError> {
+    let (x, y) = (json_fields.float("x")?, json_fields.float("y")?);
     if let (Some(x), Some(y)) = (x, y) {
         // A position in a response has both pairs, so a program may send both back.
         return Ok(Position { x, y });
     }
-    point((x, y), (members.float("lon")?, members.float("lat")?))
+    point((x, y), (json_fields.float("lon")?, json_fields.float("lat")?))
 }
 
 type Pair = (Option<f64>, Option<f64>);

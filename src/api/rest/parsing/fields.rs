@@ -3,8 +3,35 @@
 //! A field is `"name" => field: Type = method`. That method of the source parses it. It gets the name, and any further
 //! arguments. Where the document should show another type than the parsed one, `value_type` gives that.
 
+use serde::de::{Deserialize, Error as _, MapAccess};
+
 /// Declares query parameters or headers. Their source is the [`RestRequest`](crate::rest::request::RestRequest).
+///
+/// With `in Query, Json`, they are also the fields of a JSON object, as in a pipeline. Each type must then be an `Option` that serde can parse.
 macro_rules! parameters {
+    ($(#[$($meta:tt)+])* $vis:vis struct $name:ident in Query, Json {$(
+        $(#[$($field_meta:tt)+])*
+        $key:literal => $field:ident: $type:ty = $method:ident $(($($argument:expr),+))?,
+    )+}) => {
+        $crate::rest::parsing::fields::parameters! {
+            $(#[$($meta)+])*
+            #[derive(Default)]
+            $vis struct $name in Query {$(
+                $(#[$($field_meta)+])*
+                $key => $field: $type = $method $(($($argument),+))?,
+            )+}
+        }
+
+        impl $name {
+            /// Takes the value of the JSON field `name`, if that is one of these. Returns whether it is.
+            pub fn take_json<'de, M: serde::de::MapAccess<'de>>(&mut self, name: &str, map: &mut M) -> Result<bool, M::Error> {
+                match name {
+                    $($key => $crate::rest::parsing::fields::take_once(&mut self.$field, $key, map),)+
+                    _ => Ok(false),
+                }
+            }
+        }
+    };
     ($(#[$($meta:tt)+])* $vis:vis struct $name:ident in $location:ident { $($fields:tt)+ }) => {
         $crate::rest::parsing::fields::declare! {
             #[cfg_attr(test, derive(utoipa::IntoParams))]
@@ -15,11 +42,11 @@ macro_rules! parameters {
     };
 }
 
-/// Declares the fields of a JSON object. Their source is [`Members`](super::json::Members), or another type after `from`.
-macro_rules! members {
+/// Declares the fields of a JSON object. Their source is [`JsonFields`](super::json::JsonFields), or another type after `from`.
+macro_rules! json_fields {
     ($(#[$($meta:tt)+])* $vis:vis struct $name:ident { $($fields:tt)+ }) => {
-        $crate::rest::parsing::fields::members! {
-            $(#[$($meta)+])* $vis struct $name from $crate::rest::parsing::json::Members<'_> { $($fields)+ }
+        $crate::rest::parsing::fields::json_fields! {
+            $(#[$($meta)+])* $vis struct $name from $crate::rest::parsing::json::JsonFields<'_> { $($fields)+ }
         }
     };
     ($(#[$($meta:tt)+])* $vis:vis struct $name:ident from $source:ty { $($fields:tt)+ }) => {
@@ -72,4 +99,20 @@ macro_rules! name {
     };
 }
 
-pub(crate) use {declare, members, name, parameters};
+/// Parses the value of a JSON field that may occur once. Returns `true`.
+pub fn take_once<'de, T: Deserialize<'de>, M: MapAccess<'de>>(
+    slot: &mut Option<T>,
+    name: &'static str,
+    map: &mut M,
+) -> Result<bool, M::Error> {
+    if slot.is_some() {
+        return Err(M::Error::duplicate_field(name));
+    }
+    *slot = map.next_value()?;
+    Ok(true)
+}
+
+pub(crate) use declare;
+pub(crate) use json_fields;
+pub(crate) use name;
+pub(crate) use parameters;

@@ -18,7 +18,7 @@ use nomad_core::model::date_time::parse_unix_ms;
 use nomad_core::model::{byte_order_mark, time::UnixMs, truncate};
 
 /// Maximum fields of an object, known or not.
-const MEMBERS_MAX: usize = 64;
+const JSON_FIELDS_MAX: usize = 64;
 
 /// Maximum array elements that are parsed.
 const ITEMS_MAX: usize = 10_000;
@@ -30,10 +30,10 @@ const SHOWN_CHARS_MAX: usize = 100;
 const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;
 
 /// The field whose text is retained, so that a merge patch keeps its exact numbers and its arrays.
-const RAW_MEMBER: &str = "patch";
+const RAW_FIELD: &str = "patch";
 
 /// The only fields whose own fields are retained.
-const OBJECT_MEMBERS: [&str; 2] = ["position", "near"];
+const OBJECT_FIELDS: [&str; 2] = ["position", "near"];
 
 /// A JSON value in its original form.
 #[derive(Debug, Clone, PartialEq)]
@@ -46,17 +46,17 @@ enum JsonValue<'a> {
     Text(Cow<'a, str>),
     Array,
     SkippedObject,
-    /// One of the top-level fields [`OBJECT_MEMBERS`].
-    Object(Members<'a>),
-    /// The text of a top-level field [`RAW_MEMBER`].
+    /// One of the top-level fields [`OBJECT_FIELDS`].
+    Object(JsonFields<'a>),
+    /// The text of a top-level field [`RAW_FIELD`].
     Raw(&'a str),
 }
 
 /// The fields of a JSON object.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Members<'a>(Vec<(Cow<'a, str>, JsonValue<'a>)>);
+pub struct JsonFields<'a>(Vec<(Cow<'a, str>, JsonValue<'a>)>);
 
-impl<'a> Members<'a> {
+impl<'a> JsonFields<'a> {
     /// Parses a body that must be exactly one JSON object.
     pub fn read(body: &'a [u8]) -> Result<Self, ApiError> {
         if body.is_empty() {
@@ -196,10 +196,10 @@ impl<'a> Members<'a> {
 
     /// Returns a nested object, if present.
     pub fn object(&self, name: &'static str) -> Result<Option<&Self>, ApiError> {
-        debug_assert!(OBJECT_MEMBERS.contains(&name), "other objects are skipped");
+        debug_assert!(OBJECT_FIELDS.contains(&name), "other objects are skipped");
         match self.get(name) {
             None => Ok(None),
-            Some(JsonValue::Object(members)) => Ok(Some(members)),
+            Some(JsonValue::Object(json_fields)) => Ok(Some(json_fields)),
             Some(other) => Err(refuse(name, other, "must be an object")),
         }
     }
@@ -240,7 +240,7 @@ pub fn lines(body: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
 }
 
 /// Parses a JSON array or NDJSON body of 1 to `max` objects.
-pub fn array(body: &[u8], is_ndjson: bool, max: usize) -> Result<Vec<Members<'_>>, ApiError> {
+pub fn array(body: &[u8], is_ndjson: bool, max: usize) -> Result<Vec<JsonFields<'_>>, ApiError> {
     let failed = |location: &str, error: serde_json::Error| {
         let detail = format!("{location} is not the expected JSON: {error}");
         ApiError::invalid("body", detail)
@@ -248,13 +248,13 @@ pub fn array(body: &[u8], is_ndjson: bool, max: usize) -> Result<Vec<Members<'_>
     let mut found = Vec::new();
     if is_ndjson {
         for (number, line) in lines(body).take(max + 1) {
-            let members = serde_json::from_slice(line);
-            found.push(members.map_err(|error| failed(&format!("line {number}"), error))?);
+            let json_fields = serde_json::from_slice(line);
+            found.push(json_fields.map_err(|error| failed(&format!("line {number}"), error))?);
         }
     } else {
-        let BoundedArray(members) =
+        let BoundedArray(json_fields) =
             serde_json::from_slice(body).map_err(|error| failed("the body", error))?;
-        found = members;
+        found = json_fields;
     }
     if (1..=max).contains(&found.len()) {
         return Ok(found);
@@ -264,7 +264,7 @@ pub fn array(body: &[u8], is_ndjson: bool, max: usize) -> Result<Vec<Members<'_>
 }
 
 /// An array of objects, of which at most `ITEMS_MAX + 1` are parsed.
-struct BoundedArray<'a>(Vec<Members<'a>>);
+struct BoundedArray<'a>(Vec<JsonFields<'a>>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for BoundedArray<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -324,52 +324,52 @@ impl fmt::Display for JsonValue<'_> {
     }
 }
 
-impl<'de: 'a, 'a> Deserialize<'de> for Members<'a> {
+impl<'de: 'a, 'a> Deserialize<'de> for JsonFields<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(MembersVisitor)
+        deserializer.deserialize_map(JsonFieldsVisitor)
     }
 }
 
-struct MembersVisitor;
+struct JsonFieldsVisitor;
 
-impl<'de> Visitor<'de> for MembersVisitor {
-    type Value = Members<'de>;
+impl<'de> Visitor<'de> for JsonFieldsVisitor {
+    type Value = JsonFields<'de>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a JSON object")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Members<'de>, A::Error> {
-        let mut members: Vec<(Cow<'de, str>, JsonValue<'de>)> = Vec::new();
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<JsonFields<'de>, A::Error> {
+        let mut json_fields: Vec<(Cow<'de, str>, JsonValue<'de>)> = Vec::new();
         while let Some(JsonValue::Text(key)) = map.next_key::<JsonValue<'de>>()? {
-            if members.iter().any(|(known, _)| *known == key) {
+            if json_fields.iter().any(|(known, _)| *known == key) {
                 let key = shorten(&key);
                 return Err(A::Error::custom(format_args!("the field {key:?} is there twice")));
             }
-            if members.len() == MEMBERS_MAX {
-                let text = format_args!("it has more than {MEMBERS_MAX} fields");
+            if json_fields.len() == JSON_FIELDS_MAX {
+                let text = format_args!("it has more than {JSON_FIELDS_MAX} fields");
                 return Err(A::Error::custom(text));
             }
-            let value = match key == RAW_MEMBER {
+            let value = match key == RAW_FIELD {
                 true => JsonValue::Raw(map.next_value::<&RawValue>()?.get()),
                 false => map.next_value_seed(JsonValueVisitor {
-                    retains_members: OBJECT_MEMBERS.contains(&&*key),
+                    retains_fields: OBJECT_FIELDS.contains(&&*key),
                 })?,
             };
-            members.push((key, value));
+            json_fields.push((key, value));
         }
-        Ok(Members(members))
+        Ok(JsonFields(json_fields))
     }
 }
 
 impl<'de> Deserialize<'de> for JsonValue<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(JsonValueVisitor { retains_members: false })
+        deserializer.deserialize_any(JsonValueVisitor { retains_fields: false })
     }
 }
 
 struct JsonValueVisitor {
-    retains_members: bool,
+    retains_fields: bool,
 }
 
 impl<'de> DeserializeSeed<'de> for JsonValueVisitor {
@@ -421,10 +421,10 @@ impl<'de> Visitor<'de> for JsonValueVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<JsonValue<'de>, A::Error> {
-        let mut members = Vec::new();
+        let mut json_fields = Vec::new();
         let mut count = 0;
         loop {
-            if count == MEMBERS_MAX {
+            if count == JSON_FIELDS_MAX {
                 while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
                 break;
             }
@@ -433,14 +433,14 @@ impl<'de> Visitor<'de> for JsonValueVisitor {
                 break;
             };
             count += 1;
-            if self.retains_members
+            if self.retains_fields
                 && let JsonValue::Text(key) = key
             {
-                members.push((key, given));
+                json_fields.push((key, given));
             }
         }
-        Ok(match self.retains_members {
-            true => JsonValue::Object(Members(members)),
+        Ok(match self.retains_fields {
+            true => JsonValue::Object(JsonFields(json_fields)),
             false => JsonValue::SkippedObject,
         })
     }
@@ -452,8 +452,8 @@ mod tests {
 
     fn integer(json: &str) -> Result<Option<i64>, String> {
         let body = format!(r#"{{"n":{json}}}"#);
-        let members = Members::read(body.as_bytes()).map_err(|error| error.detail)?;
-        members.integer("n").map_err(|error| error.detail)
+        let json_fields = JsonFields::read(body.as_bytes()).map_err(|error| error.detail)?;
+        json_fields.integer("n").map_err(|error| error.detail)
     }
 
     #[test]
@@ -494,28 +494,29 @@ mod tests {
     }
 
     #[test]
-    fn body_must_be_one_object_with_unique_members() {
+    fn body_must_be_one_object_with_unique_fields() {
         let deep = format!(r#"{{"a":{}}}"#, "[".repeat(200));
         let wide =
             format!("{{{}\"z\":1}}", (0..64).map(|n| format!("\"{n}\":1,")).collect::<String>());
         for body in
             ["", "{", "[]", "null", "7", "\"a\"", "{} {}", "{}x", r#"{"a":1,"a":2}"#, &deep, &wide]
         {
-            let error = Members::read(body.as_bytes()).unwrap_err();
+            let error = JsonFields::read(body.as_bytes()).unwrap_err();
             assert_eq!(error.field, Some("body"), "{body}");
         }
-        assert!(Members::read(br#"{"a":"\ud800"}"#).is_err());
-        assert!(Members::read(b"{\"a\":\"\xff\"}").is_err());
-        let members = Members::read(br#" {"\u0061":"b\n", "n":null, "x":{"a":[1]}} "#).unwrap();
-        assert_eq!(members.text("a"), Ok(Some("b\n")));
-        assert!(members.get("n").is_none() && members.get("x").is_some());
+        assert!(JsonFields::read(br#"{"a":"\ud800"}"#).is_err());
+        assert!(JsonFields::read(b"{\"a\":\"\xff\"}").is_err());
+        let json_fields =
+            JsonFields::read(br#" {"\u0061":"b\n", "n":null, "x":{"a":[1]}} "#).unwrap();
+        assert_eq!(json_fields.text("a"), Ok(Some("b\n")));
+        assert!(json_fields.get("n").is_none() && json_fields.get("x").is_some());
     }
 
     #[test]
     fn base64_must_be_standard_and_padded() {
         let value = |json: &str| {
             let body = format!(r#"{{"value":{json}}}"#);
-            Members::read(body.as_bytes()).unwrap().base64("value").map_err(|error| error.detail)
+            JsonFields::read(body.as_bytes()).unwrap().base64("value").map_err(|error| error.detail)
         };
         assert_eq!(value("\"eyJ4IjoxfQ==\""), Ok(b"{\"x\":1}".to_vec()));
         assert_eq!(value("\"\""), Ok(Vec::new()));

@@ -1,6 +1,6 @@
 //! The condition `near`, in JSON and in a query.
 
-use super::{coordinates, fields::parameters, json::Members};
+use super::{coordinates, fields::parameters, json::JsonFields};
 use crate::{area, error::ApiError, rest::request::RestRequest};
 use nomad_core::model::{
     near::{Anchor, Near},
@@ -23,17 +23,17 @@ pub struct NearCondition {
     distance: f64,
 }
 
-impl Members<'_> {
+impl JsonFields<'_> {
     pub fn near(&self, name: &'static str) -> Result<Option<Box<Near>>, ApiError> {
-        let Some(members) = self.object(name)? else { return Ok(None) };
-        let anchor = match members.text("id")? {
+        let Some(json_fields) = self.object(name)? else { return Ok(None) };
+        let anchor = match json_fields.text("id")? {
             Some(id) => {
-                members.refuse_unknown(&["id", "distance"])?;
+                json_fields.refuse_unknown(&["id", "distance"])?;
                 Anchor::Object(area::id("near.id", id)?)
             }
             None => {
-                members.refuse_unknown(&["x", "y", "lon", "lat", "distance", "id"])?;
-                Anchor::Point(coordinates::read(members)?)
+                json_fields.refuse_unknown(&["x", "y", "lon", "lat", "distance", "id"])?;
+                Anchor::Point(coordinates::read(json_fields)?)
             }
         };
         let missing = || {
@@ -41,7 +41,7 @@ impl Members<'_> {
         };
         Ok(Some(Box::new(Near {
             anchor,
-            distance: members.float("distance")?.ok_or_else(missing)?,
+            distance: json_fields.float("distance")?.ok_or_else(missing)?,
         })))
     }
 }

@@ -58,10 +58,10 @@ pub fn cut_geometry(geometry: &str) -> Option<Value> {
 
 fn cut(geometry: &mut Value, outer_long_sides: Option<&Value>) -> bool {
     let long_sides = geometry.get("longSides").or(outer_long_sides).cloned();
-    if let Some(Value::Array(members)) = geometry.get_mut("geometries") {
-        return members
+    if let Some(Value::Array(geometries)) = geometry.get_mut("geometries") {
+        return geometries
             .iter_mut()
-            .fold(false, |is_cut, member| cut(member, long_sides.as_ref()) | is_cut);
+            .fold(false, |is_cut, geometry| cut(geometry, long_sides.as_ref()) | is_cut);
     }
     let text = json!({ "type": "Feature", "longSides": long_sides.unwrap_or(json!("across")), "geometry": geometry }).to_string();
     let Ok(area) = Area::from_any_geojson(Geometry::Earth, text.as_bytes()) else { return false };

@@ -6,7 +6,7 @@ use crate::{
     backend::Call,
     error::{ApiError, ErrorCode},
     rest::request::RestRequest,
-    spatial::{self, SpatialHit},
+    spatial::{self, PositionConditions, SpatialHit},
 };
 use nomad_core::{
     filter::Filter,
@@ -31,7 +31,7 @@ pub struct FeatureSearch {
     pub bounds: Bounds,
     pub filter: Option<Filter>,
     /// These four apply only to positions.
-    pub since: Option<UnixMs>,
+    pub positions: PositionConditions,
     pub until: Option<UnixMs>,
     pub min_z: Option<f64>,
     pub max_z: Option<f64>,
@@ -56,7 +56,7 @@ impl FeatureSearch {
             prefix,
             bounds: if world.geometry == Geometry::Earth { world.bounds() } else { WHOLE_PLANE },
             filter: None,
-            since: None,
+            positions: PositionConditions::default(),
             until: None,
             min_z: None,
             max_z: None,
@@ -103,9 +103,7 @@ impl FeatureSearch {
         });
         search.target = self.target;
         search.criteria = self.filter.clone().into();
-        if let Some(since) = self.since {
-            search = search.moved_since(since);
-        }
+        let search = self.positions.apply(search);
         // A node that serves all pages by itself would never let other requests run.
         tokio::task::yield_now().await;
         let found = Box::pin(call.search().find_long_page(search, self.mode, Some(false))).await?;

@@ -14,14 +14,14 @@ use crate::{
     error::ApiError,
     rest::{
         objects::resource::set_location,
-        parsing::{fields::members, json::Members},
+        parsing::{fields::json_fields, json::JsonFields},
         request::{RestRequest, RestResult},
         response,
     },
 };
 use nomad_core::{model::time::UnixMs, write::Write};
 
-members! {
+json_fields! {
     /// A report without a position.
     #[cfg_attr(test, schema(example = json!({ "patch": { "battery": 80 } })))]
     pub struct NewHeartbeat {
@@ -66,7 +66,7 @@ pub async fn post(call: &mut Call, request: &RestRequest) -> RestResult {
 }
 
 fn read(body: &[u8]) -> Result<NewHeartbeat, ApiError> {
-    let members = Members::read(if body.is_empty() { b"{}" } else { body })?;
-    members.refuse_unknown(NewHeartbeat::NAMES)?;
-    NewHeartbeat::read(&members)
+    let json_fields = JsonFields::read(if body.is_empty() { b"{}" } else { body })?;
+    json_fields.refuse_unknown(NewHeartbeat::NAMES)?;
+    NewHeartbeat::read(&json_fields)
 }

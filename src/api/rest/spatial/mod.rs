@@ -5,6 +5,7 @@ pub(super) mod feature_search;
 pub(super) mod heartbeats;
 pub(super) mod nearby;
 pub(super) mod ogc;
+pub(super) mod parameters;
 pub(super) mod positions;
 pub(super) mod spatial_page;
 pub(super) mod tiles;

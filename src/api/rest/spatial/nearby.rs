@@ -4,152 +4,32 @@
 //! first media type. The GeoJSON page is among the document's schemas.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
-use serde::Deserialize;
+use nomad_proto::spatial::{Circle, area::Shape};
 
 use super::{
     antimeridian,
+    parameters::{
+        AreaQuery, FilterQuery, FormatQuery, NearQuery, PageQuery, PointQuery, PositionQuery,
+    },
     spatial_page::{Feature, FeatureCollection, GEOJSON, PlacePage, value_bytes},
 };
 #[cfg(test)]
 use crate::rest::parsing::{area_json::AskedArea, common::ReadModeHeader};
 use crate::{
-    area,
     backend::Call,
     error::ApiError,
     parsers,
     rest::{
-        parsing::{area_json, coordinates, fields::parameters},
+        parsing::{area_json, coordinates},
         request::{RestRequest, RestResult},
         response,
     },
-    spatial::{self, Search, SpatialParams},
+    spatial,
+    spatial::Search,
 };
-use nomad_proto::spatial::{Circle, Filter, area::Shape};
 
 /// States whether the result is complete.
 pub(crate) const COMPLETE: HeaderName = HeaderName::from_static("nomad-complete");
-
-parameters! {
-    /// The point of `nearby`.
-    pub struct NearQuery in Query {
-        /// The x of the point.
-        "x" => x: Option<f64> = query_float,
-        /// The y of the point.
-        "y" => y: Option<f64> = query_float,
-        /// Another name of x.
-        "lon" => lon: Option<f64> = query_alias,
-        /// Another name of y.
-        "lat" => lat: Option<f64> = query_alias,
-        /// The id of an object whose position is the point, and which is left out. The cursor retains the point.
-        "around" => around: Option<String> = query,
-        /// Maximum distance from the point; on Earth, in metres.
-        #[cfg_attr(test, param(minimum = 0))]
-        "radius" => radius: Option<f64> = query_float,
-    }
-}
-
-parameters! {
-    /// The area of `within` and `intersects`, unless that is in the body.
-    pub struct AreaQuery in Query {
-        /// minX,minY,maxX,maxY; the boundary is included. On Earth, it crosses the antimeridian if minX is above maxX.
-        #[cfg_attr(test, param(example = "0,0,0.5,0.5"))]
-        "bbox" => bbox: Option<String> = query,
-        /// The id of an object whose value is a GeoJSON shape.
-        "geofence" => geofence: Option<String> = query,
-    }
-}
-
-parameters! {
-    /// The point or circle of `intersects`.
-    pub struct PointQuery in Query {
-        /// The x of the point.
-        "x" => x: Option<f64> = query_float,
-        /// The y of the point.
-        "y" => y: Option<f64> = query_float,
-        /// Another name of x.
-        "lon" => lon: Option<f64> = query_alias,
-        /// Another name of y.
-        "lat" => lat: Option<f64> = query_alias,
-        /// Also the shapes within this distance of the point; on Earth, in metres.
-        #[cfg_attr(test, param(minimum = 0))]
-        "radius" => radius: Option<f64> = query_float,
-    }
-}
-
-parameters! {
-    /// What queries and watches select from their area. A WebSocket has it as JSON.
-    #[derive(Default, Deserialize)]
-    #[serde(rename_all = "camelCase", deny_unknown_fields)]
-    pub struct FilterQuery in Query {
-        /// Only ids with this prefix.
-        "prefix" => prefix: Option<String> = query,
-        /// Only objects whose JSON value meets this condition, in a subset of CQL2 text. Of a GeoJSON Feature,
-        /// it tests the properties.
-        #[cfg_attr(test, param(example = "state = 'free' AND load.kg > 100", max_length = 4096))]
-        "where" => r#where: Option<String> = query,
-        /// Minimum height.
-        "minZ" => min_z: Option<f64> = query_float,
-        /// Maximum height.
-        "maxZ" => max_z: Option<f64> = query_float,
-        /// Include the values, in a watch those of up to 16 KiB; default false.
-        "value" => value: Option<bool> = query_flag,
-    }
-}
-
-impl FilterQuery {
-    pub fn into_proto(self) -> Filter {
-        let Self { prefix, r#where, min_z, max_z, value } = self;
-        let (prefix, value) = (prefix.unwrap_or_default(), value.unwrap_or_default());
-        Filter {
-            prefix,
-            r#where: r#where.unwrap_or_default(),
-            min_z,
-            max_z,
-            value,
-            ..Filter::default()
-        }
-    }
-}
-
-parameters! {
-    /// What only queries for positions select.
-    pub struct AgeQuery in Query {
-        /// Only objects whose position is at most this old, such as `90s` or `5m`. A page may then be short or empty
-        /// although it has a `next`.
-        "maxAge" => max_age: Option<String> = query,
-    }
-}
-
-parameters! {
-    /// The form of a query's result.
-    pub struct PageQuery in Query {
-        /// Maximum objects per page; default 100, at most limits.pageSize.
-        #[cfg_attr(test, param(value_type = Option<u32>, minimum = 1, maximum = 1000))]
-        "limit" => limit: Option<usize> = query_page_size,
-        /// The `next` of the previous page.
-        "cursor" => cursor: Option<String> = query,
-        /// Return a single page, with the first objects of the area by a field of their values. Not with `cursor`.
-        #[cfg_attr(test, param(example = "score DESC", max_length = 4096))]
-        "orderBy" => order_by: Option<String> = query,
-        /// If too few nodes respond: allow = return a partial result, refuse (the default) = 503.
-        #[cfg_attr(test, param(value_type = Option<String>, pattern = "^(allow|refuse)$"))]
-        "partial" => partial: Option<bool> = query_choice("allow", "refuse"),
-        /// Return the number of objects instead of the objects; default false. Not with `limit` or
-        /// `value`.
-        "count" => count: Option<bool> = query_flag,
-        /// `geojson` returns a `FeatureCollection`. Default: `json`, unless `Accept` prefers
-        /// `application/geo+json`.
-        #[cfg_attr(test, param(value_type = Option<String>, pattern = "^(json|geojson)$"))]
-        "format" => is_geojson: Option<bool> = query_choice("geojson", "json"),
-    }
-}
-
-impl RestRequest {
-    /// Parses `lon` or `lat`. Beside `x` and `y` they are ignored, whatever they hold.
-    fn query_alias(&self, name: &'static str) -> Result<Option<f64>, ApiError> {
-        if self.has_query("x") && self.has_query("y") { Ok(None) } else { self.query_float(name) }
-    }
-}
 
 /// Finds the objects near a point or another object, nearest first.
 ///
@@ -158,7 +38,7 @@ impl RestRequest {
 /// object that does not move meanwhile appears exactly once.
 #[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/nearby", operation_id = "nearby", tag = "objects",
-    params(ReadModeHeader, NearQuery, FilterQuery, AgeQuery, PageQuery),
+    params(ReadModeHeader, NearQuery, FilterQuery, PositionQuery, PageQuery, FormatQuery),
     responses(
         (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
         (status = 400), (status = 404), (status = 503)
@@ -169,14 +49,7 @@ pub async fn nearby(call: &mut Call, request: &RestRequest) -> RestResult {
 }
 
 fn near(request: &RestRequest) -> Result<Search, ApiError> {
-    let NearQuery { x, y, lon, lat, around, radius } = NearQuery::read(request)?;
-    let search = match around {
-        None => Search::Near { point: coordinates::point((x, y), (lon, lat))?, radius },
-        Some(_) if x.or(y).or(lon).or(lat).is_some() => {
-            return Err(ApiError::invalid("around", "around and a point are both given; give one"));
-        }
-        Some(id) => Search::Around { id: area::id("around", &id)?, radius },
-    };
+    let search = NearQuery::read(request)?.search()?;
     let is_bounded = ["radius", "limit", "cursor"].iter().any(|name| request.has_query(name));
     if !is_bounded && request.query_flag("count")? != Some(true) {
         let detail = "neither a radius nor a limit is given; give at least one";
@@ -190,7 +63,7 @@ fn near(request: &RestRequest) -> Result<Search, ApiError> {
 /// Give `bbox` or `geofence`.
 #[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/within", operation_id = "withinBox", tag = "objects",
-    params(ReadModeHeader, AreaQuery, FilterQuery, AgeQuery, PageQuery),
+    params(ReadModeHeader, AreaQuery, FilterQuery, PositionQuery, PageQuery, FormatQuery),
     responses(
         (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
         (status = 400), (status = 404), (status = 503)
@@ -204,7 +77,7 @@ pub async fn within_box(call: &mut Call, request: &RestRequest) -> RestResult {
 /// id.
 #[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/within", operation_id = "within", tag = "objects",
-    params(ReadModeHeader, FilterQuery, AgeQuery, PageQuery),
+    params(ReadModeHeader, FilterQuery, PositionQuery, PageQuery, FormatQuery),
     request_body = AskedArea,
     responses(
         (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
@@ -221,7 +94,7 @@ pub async fn within(call: &mut Call, request: &RestRequest) -> RestResult {
 /// `lon` and `lat`, `bbox`, or `geofence`. Borders count.
 #[cfg_attr(test, utoipa::path(
     get, path = "/nomad/v1/intersects", operation_id = "intersectsPoint", tag = "objects",
-    params(ReadModeHeader, PointQuery, AreaQuery, FilterQuery, PageQuery, antimeridian::AntimeridianQuery),
+    params(ReadModeHeader, PointQuery, AreaQuery, FilterQuery, PageQuery, FormatQuery, antimeridian::AntimeridianQuery),
     responses(
         (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
         (status = 400), (status = 404), (status = 503)
@@ -234,7 +107,7 @@ pub async fn intersects_point(call: &mut Call, request: &RestRequest) -> RestRes
 /// Finds the shapes that meet a polygon, a circle, a rectangle, a GeoJSON shape or a geofence, ordered by id.
 #[cfg_attr(test, utoipa::path(
     post, path = "/nomad/v1/intersects", operation_id = "intersects", tag = "objects",
-    params(ReadModeHeader, FilterQuery, PageQuery, antimeridian::AntimeridianQuery),
+    params(ReadModeHeader, FilterQuery, PageQuery, FormatQuery, antimeridian::AntimeridianQuery),
     request_body = AskedArea,
     responses(
         (status = 200, description = "A page; as `application/geo+json`, a `FeatureCollection`", body = PlacePage, headers(("Nomad-Complete" = bool))),
@@ -308,26 +181,16 @@ fn prefers_geojson(headers: &HeaderMap) -> bool {
 }
 
 async fn run_query(call: &mut Call, request: &RestRequest, search: Search) -> RestResult {
-    let filter = FilterQuery::read(request)?.into_proto();
-    let PageQuery { limit, cursor, order_by, partial, count, is_geojson } =
-        PageQuery::read(request)?;
+    let filter = FilterQuery::read(request)?;
+    let page = PageQuery::read(request)?;
+    let is_geojson = FormatQuery::read(request)?.is_geojson;
     let is_geojson = is_geojson.unwrap_or_else(|| prefers_geojson(request.headers()));
-    let (cursor, count, order_by) =
-        (cursor.unwrap_or_default(), count.unwrap_or_default(), order_by.unwrap_or_default());
-    // The geometry of a shape is in its value.
-    let (with_values, has_shapes) = (filter.value, matches!(search, Search::Intersects(_)));
+    let has_shapes = matches!(search, Search::Intersects(_));
     let is_cut = has_shapes && antimeridian::is_requested(request, false)?;
-    let value = with_values || is_geojson && has_shapes && !count;
-    let filter = Filter {
-        cursor,
-        count,
-        order_by,
-        value,
-        refuse_partial: partial.map(|allow| !allow),
-        max_age_ms: spatial::max_age_ms(AgeQuery::read(request)?.max_age.as_deref())?,
-        ..filter
-    };
-    let params = SpatialParams { search, limit, filter };
+    let mut params = page.into_params(search, filter, &PositionQuery::read(request)?)?;
+    let with_values = params.filter.value;
+    // The geometry of a shape is in its value.
+    params.filter.value |= is_geojson && has_shapes && !params.filter.count;
     let mut found = spatial::find(call, params, request.retrieval_mode()?).await?;
     if *request.method() == Method::POST {
         found

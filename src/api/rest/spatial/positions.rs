@@ -27,8 +27,8 @@ use crate::{
         },
         parsing::{
             common::MoveModeHeader,
-            fields::{members, parameters},
-            json::{Members, array},
+            fields::{json_fields, parameters},
+            json::{JsonFields, array},
         },
         protocol::body::{self, is_ndjson},
         request::{MaybeObject, RestRequest, RestResult},
@@ -45,11 +45,11 @@ use nomad_core::{
         time::UnixMs,
     },
     world::Position,
-    write::{ExpiryChange, Write, WriteMode},
+    write::{ExpiryChange, OpMode, Write},
 };
 
 /// The fields of a move in bulk. A single move has no id.
-pub const MOVE_MEMBERS: [&str; 12] = [
+pub const MOVE_FIELDS: [&str; 12] = [
     "id",
     "x",
     "y",
@@ -97,7 +97,7 @@ pub struct PositionDocument {
     position_live: bool,
 }
 
-members! {
+json_fields! {
     /// A new position for an object.
     pub struct NewPosition {
         /// A payload attached to the position, such as heading and speed: at most 64 bytes, in standard
@@ -129,7 +129,7 @@ impl NewPosition {
     }
 }
 
-members! {
+json_fields! {
     /// A move of an object.
     pub struct NewMove {
         /// The object's id.
@@ -262,9 +262,9 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> MaybeObject {
 
 async fn move_one(call: &mut Call, request: &RestRequest) -> RestResult {
     let body = body::small(request.headers(), request.body())?;
-    let members = Members::read(&body)?;
-    let warnings = members.check_names(&MOVE_MEMBERS[1..])?;
-    let write = NewPosition::read(&members)?.into_write(expiry(request)?, is_upsert(request)?);
+    let json_fields = JsonFields::read(&body)?;
+    let warnings = json_fields.check_names(&MOVE_FIELDS[1..])?;
+    let write = NewPosition::read(&json_fields)?.into_write(expiry(request)?, is_upsert(request)?);
     let mut response = apply_move(call, request, write).await?;
     let text = || warnings.join("; ").replace(|letter: char| !letter.is_ascii(), "?");
     if !warnings.is_empty()
@@ -290,12 +290,12 @@ pub async fn delete(call: &mut Call, request: &RestRequest) -> MaybeObject {
 }
 
 /// Returns the request's mode. The mode `live` takes no expiry.
-fn mode(request: &RestRequest) -> Result<Option<WriteMode>, ApiError> {
+fn mode(request: &RestRequest) -> Result<Option<OpMode>, ApiError> {
     if !MoveModeHeader::read(request)?.is_live {
         return Ok(request.storage_mode()?.map(Into::into));
     }
     match expiry(request)? {
-        ExpiryChange::Keep => Ok(Some(WriteMode::Live)),
+        ExpiryChange::Keep => Ok(Some(OpMode::Live)),
         _ => Err(moves::live_misuse("mode", "set an expiry")),
     }
 }
@@ -350,10 +350,10 @@ pub async fn positions(call: &mut Call, request: &RestRequest) -> RestResult {
     let (use_ndjson, is_upsert) = (is_ndjson(request.headers()), is_upsert(request)?);
     let expiry = expiry(request)?;
     let parsed = parsers::run(body.len(), move || {
-        let members = array(&body, use_ndjson, MOVES_MAX)?;
-        Ok(batch::split_warnings(members.iter().map(|members| {
-            let warnings = members.check_names(&MOVE_MEMBERS)?;
-            let (id, write) = NewMove::read(members)?.into_write(expiry, is_upsert);
+        let moves = array(&body, use_ndjson, MOVES_MAX)?;
+        Ok(batch::split_warnings(moves.iter().map(|json_fields| {
+            let warnings = json_fields.check_names(&MOVE_FIELDS)?;
+            let (id, write) = NewMove::read(json_fields)?.into_write(expiry, is_upsert);
             moves::check_mode("mode", &write, mode)?;
             Ok(((id, write.into()), warnings))
         })))

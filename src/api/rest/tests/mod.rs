@@ -30,7 +30,7 @@ mod spatial;
 mod spatial_results;
 mod tiles;
 mod trackers;
-mod unknown_members;
+mod unknown_fields;
 mod upsert;
 mod value_conditions;
 mod world;

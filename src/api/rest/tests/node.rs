@@ -141,7 +141,7 @@ async fn trace_steps_can_be_queried_captured_and_followed() {
     client.get("/nomad/storage/get/a").await;
     let capture = client.get("/nomad/debug/trace/capture").await.json();
     assert_eq!(capture["kept"], 1);
-    assert!(capture["steps"][0]["detail"].as_str().unwrap().contains("Group tier"));
+    assert!(capture["steps"][0]["detail"].as_str().unwrap().starts_with("mode "));
     assert_eq!(client.send("DELETE /nomad/debug/trace", &[], "").await.status, 204);
     assert_eq!(client.get("/nomad/debug/trace/capture").await.status, 404);
     client.node.stop().await;

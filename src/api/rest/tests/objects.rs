@@ -16,12 +16,12 @@ use nomad_config::Config;
 use nomad_core::{
     model::{
         change::{Change, Condition, Content},
-        object::{ObjectId, Tier},
+        object::ObjectId,
         time::UnixMs,
     },
     read::listing::ListingQuery,
 };
-use nomad_ports::ObjectStore as _;
+use nomad_ports::{ObjectStore as _, object_store::Tier};
 use nomad_runtime::RequestContext;
 
 #[tokio::test]
@@ -238,7 +238,7 @@ async fn legacy_overlay_objects_are_migrated() {
     }
     // Nothing is overwritten or discarded.
     let all = ListingQuery { prefix: String::new(), after: None, limit: 9 };
-    let left = client.node.store.list(Tier::Overlay, &all, UnixMs(0)).unwrap();
+    let left = client.node.store.list_in(Tier::Overlay, &all, UnixMs(0)).unwrap();
     assert_eq!(left.items, []);
     let lost = client.get("/nomad/v1/lost").await.json();
     let [conflict] = &lost["items"].as_array().unwrap()[..] else { panic!("{lost}") };

@@ -6,11 +6,11 @@ use serde::de::IgnoredAny;
 
 use crate::{
     error::{ApiError, ErrorCode},
-    readings::truth,
     rest::parsing::{json::shorten, query::decoded_pairs},
 };
 use nomad_core::{
-    model::{date_time::DateTime, json::visit_members, time::UnixMs},
+    model::{date_time::DateTime, json::visit_fields, time::UnixMs},
+    tracker::readings::truth,
     world::Position,
     write::SECONDS_MAX,
 };
@@ -82,19 +82,19 @@ impl<'a> Fields<'a> {
     /// Reads the fields whose names start with `prefix`, which is the path of `object`.
     fn read_object(&mut self, object: &'a str, prefix: &str) -> serde_json::Result<()> {
         let mut result = Ok(());
-        visit_members(object, |member| {
-            let own = member.name();
+        visit_fields(object, |json_field| {
+            let own = json_field.name();
             let path = self.names.iter().find_map(|name| {
                 let rest = name.strip_prefix(prefix)?.strip_prefix(&*own)?;
                 (rest.is_empty() || rest.starts_with('.')).then_some((*name, rest.len()))
             });
             let read = match path.filter(|_| !own.contains('.')) {
                 None => Ok(()),
-                Some((name, 0)) => text_of(member.value).map(|text| self.set(name, text)),
+                Some((name, 0)) => text_of(json_field.value).map(|text| self.set(name, text)),
                 Some((name, rest)) => {
                     let (prefix, _) = name.split_at(name.len() - rest + 1);
                     self.given.retain(|(known, _)| !known.starts_with(prefix));
-                    self.read_object(member.value, prefix)
+                    self.read_object(json_field.value, prefix)
                 }
             };
             if read.is_err() {

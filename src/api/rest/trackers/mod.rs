@@ -3,15 +3,11 @@
 //! Many devices resend their oldest report until the response is a success. So a report that can never be stored gets 200,
 //! and only a failure that time or an operator can end gets an error.
 
-mod attributes;
 mod fields;
 mod osmand;
 mod overland;
 mod owntracks;
-mod plan;
 pub(super) mod problems;
-mod remark;
-mod report;
 mod store;
 mod traccar;
 pub(super) mod url;
@@ -21,7 +17,7 @@ use std::sync::Arc;
 use http::{HeaderMap, HeaderValue, Method, header};
 use serde::Serialize;
 
-use self::{report::Upload, store::ReportReceipt};
+use self::store::{ReportReceipt, Upload};
 use super::{
     request::{RestRequest, RestResult},
     response,
@@ -33,7 +29,7 @@ use crate::{
     phone::{Endpoint, PhoneRequest},
 };
 use nomad_config::TrackersConfig;
-use nomad_core::model::{byte_order_mark, json::visit_members};
+use nomad_core::model::{byte_order_mark, json::visit_fields};
 use nomad_service::Frontend;
 
 /// Takes a report in the OsmAnd protocol, from the URL.
@@ -173,10 +169,10 @@ async fn take(
     let query = request.raw_query().to_owned();
     let headers = (endpoint == Endpoint::OwnTracks).then(|| request.headers().clone());
     let (parsed, is_overland, is_forwarded) = parsers::run(body.len(), move || {
-        // Also if the text after that member is malformed.
+        // Also if the text after that field is malformed.
         let [mut is_overland, mut is_forwarded] = [false; 2];
         let json = str::from_utf8(&body).unwrap_or_default().trim_start();
-        visit_members(json, |member| match &*member.name() {
+        visit_fields(json, |json_field| match &*json_field.name() {
             "locations" => is_overland = true,
             "position" => is_forwarded = true,
             _ => {}

@@ -4,20 +4,23 @@
 use serde_json::value::RawValue;
 
 use super::{
-    attributes::Attributes,
     fields::{Fields, json_of, malformed, unrecognized},
     overland,
-    report::{DeviceReport, Upload},
+    store::Upload,
     traccar,
 };
 use crate::{
     error::{ApiError, ErrorCode},
     moves::MOVES_MAX,
-    readings::{KNOT, Measure, Readings, speed_unit},
     rest::objects::batch::operations,
 };
 use nomad_core::{
-    model::{json::members, position::Spot},
+    model::{json::json_fields, position::Spot},
+    tracker::{
+        DeviceReport,
+        attributes::Attributes,
+        readings::{KNOT, Measure, Readings, speed_unit},
+    },
     world::Position,
 };
 
@@ -56,7 +59,7 @@ const MEASURES: [(&str, Measure); 5] = [
     ("bearing", Measure::Heading),
     ("accuracy", Measure::Accuracy),
 ];
-const MEMBERS: &[&str] = &[
+const JSON_FIELDS: &[&str] = &[
     "timestamp",
     "lat",
     "latitude",
@@ -79,7 +82,7 @@ pub fn parse(query: &str, body: &[u8]) -> Result<Upload, ApiError> {
     }
     let document = json_of(body)?;
     let in_url = Fields::of_forms(&[query.as_bytes()], &["id"]).text("id").map(str::to_owned);
-    let reports = match members(document, ["location", "locations", "position", "event"]) {
+    let reports = match json_fields(document, ["location", "locations", "position", "event"]) {
         [Some(batch), ..] if batch.starts_with('[') => {
             elements(batch)?.into_iter().map(of_location).collect()
         }
@@ -164,7 +167,7 @@ fn of_fields(
     };
     match fields.text("attributes") {
         Some(json) if json.starts_with('{') && json_of(json.as_bytes()).is_ok() => {
-            report.add_traccar_attributes(json)?;
+            super::traccar::add_attributes(&mut report, json)?;
         }
         Some(text) => report.attributes.add_parameter("attributes", text),
         None => {}
@@ -173,7 +176,7 @@ fn of_fields(
 }
 
 fn of_location(location: &str) -> Result<DeviceReport, ApiError> {
-    let fields = Fields::of_json(location, MEMBERS)?;
+    let fields = Fields::of_json(location, JSON_FIELDS)?;
     let at = fields.position("coords.longitude", "coords.latitude")?;
     let recorded_at = fields.time("timestamp")?;
     let has_other_form = fields.text("lat").or_else(|| fields.text("latitude")).is_some();
@@ -184,9 +187,9 @@ fn of_location(location: &str) -> Result<DeviceReport, ApiError> {
         ));
     }
     let mut attributes = Attributes::default();
-    attributes.add_members(members(location, ["extras"])[0], &[]);
+    attributes.add_fields(json_fields(location, ["extras"])[0], &[]);
     // The field `_` repeats the position for older servers.
-    attributes.add_members(Some(location), &["timestamp", "_", "uuid"]);
+    attributes.add_fields(Some(location), &["timestamp", "_", "uuid"]);
     attributes.add_text("activity", fields.text("activity.type"));
     Ok(DeviceReport {
         at,
@@ -204,10 +207,10 @@ fn of_location(location: &str) -> Result<DeviceReport, ApiError> {
 
 #[cfg(test)]
 mod tests {
+    use nomad_core::model::time::UnixMs;
     use proptest::{prelude::*, test_runner::RngSeed};
 
     use super::*;
-    use nomad_core::model::time::UnixMs;
 
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]

@@ -1,13 +1,12 @@
 //! Reads the batches of Overland, whose reports are GeoJSON Features.
 
-use super::{
-    attributes::Attributes,
-    fields::Fields,
-    osmand::NAME_FORM,
-    report::{DeviceReport, Upload},
-};
+use super::{fields::Fields, osmand::NAME_FORM, store::Upload};
 use crate::error::ApiError;
-use nomad_core::{model::json::members, world::Position};
+use nomad_core::{
+    model::json::json_fields,
+    tracker::{DeviceReport, attributes::Attributes},
+    world::Position,
+};
 
 const NAMES: &[&str] = &["device_id", "unique_id"];
 const PROPERTIES: &[&str] = &[
@@ -42,7 +41,7 @@ pub fn parse(in_url: Option<String>, features: &[&str]) -> Result<Upload, ApiErr
 }
 
 fn properties(feature: &str) -> &str {
-    members(feature, ["properties"])[0].unwrap_or("{}")
+    json_fields(feature, ["properties"])[0].unwrap_or("{}")
 }
 
 fn of_feature(feature: &str) -> Result<DeviceReport, ApiError> {
@@ -50,7 +49,7 @@ fn of_feature(feature: &str) -> Result<DeviceReport, ApiError> {
     let fields = Fields::of_json(properties, PROPERTIES)?;
     let geometry = Fields::of_json(feature, &["geometry.coordinates"])?;
     // A visit, a trip or an action of the app has the position of another time, or none.
-    let is_fix = members(properties, ["action", "type"]) == [None, None];
+    let is_fix = json_fields(properties, ["action", "type"]) == [None, None];
     let coordinates = geometry.text("geometry.coordinates").unwrap_or_default();
     let at = match serde_json::from_str::<[f64; 2]>(coordinates)
         .or_else(|_| serde_json::from_str(coordinates).map(|[x, y, _]: [f64; 3]| [x, y]))
@@ -60,7 +59,7 @@ fn of_feature(feature: &str) -> Result<DeviceReport, ApiError> {
         Err(_) => return Err(geometry.invalid("geometry.coordinates", "[longitude, latitude]")),
     };
     let mut attributes = Attributes::default();
-    attributes.add_members(Some(properties), PROPERTIES);
+    attributes.add_fields(Some(properties), PROPERTIES);
     let state = fields.text("battery_state").filter(|state| *state != "unknown");
     Ok(DeviceReport {
         at,

@@ -3,15 +3,17 @@
 use http::HeaderMap;
 
 use super::{
-    attributes::Attributes,
     fields::{Fields, json_of, unrecognized},
-    report::{DeviceReport, Upload},
+    store::Upload,
 };
-use crate::{error::ApiError, readings::KILOMETRE_PER_HOUR};
-use nomad_core::model::time::UnixMs;
+use crate::error::ApiError;
+use nomad_core::{
+    model::time::UnixMs,
+    tracker::{DeviceReport, attributes::Attributes, readings::KILOMETRE_PER_HOUR},
+};
 
 const PARAMETERS: &[&str] = &["id", "u", "d"];
-const MEMBERS: &[&str] = &[
+const JSON_FIELDS: &[&str] = &[
     "_type",
     "topic",
     "lon",
@@ -37,7 +39,7 @@ pub fn parse(query: &str, headers: &HeaderMap, body: &[u8]) -> Result<Option<Upl
         return Ok(None);
     }
     let json = json_of(body)?;
-    let message = Fields::of_json(json, MEMBERS)?;
+    let message = Fields::of_json(json, JSON_FIELDS)?;
     match message.text("_type") {
         Some("location") => {}
         None => return Err(unrecognized("it has no _type; only OwnTracks reports to this URL")),
@@ -60,7 +62,7 @@ fn of_location(json: &str, message: &Fields<'_>) -> Result<DeviceReport, ApiErro
         recorded_at.is_some_and(|at| created_at.0.saturating_sub(at.0) >= lag_min_ms)
     };
     let mut attributes = Attributes::default();
-    attributes.add_members(Some(json), &[MEMBERS, SKIPPED].concat());
+    attributes.add_fields(Some(json), &[JSON_FIELDS, SKIPPED].concat());
     Ok(DeviceReport {
         at: message.position("lon", "lat")?,
         is_invalid: false,

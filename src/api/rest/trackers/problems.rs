@@ -59,7 +59,7 @@ pub fn record(backend: &Backend, id: &str, status: StatusCode, detail: &str) {
         status: status.as_u16(),
         detail: detail.to_owned(),
     };
-    service.reads.report_problems.lock().record(problem);
+    service.group.edge.report_problems.lock().record(problem);
 }
 
 /// Records a request that was refused before its body was parsed.

@@ -2,34 +2,28 @@
 
 use std::sync::Arc;
 
-use serde::Serialize;
-use serde_json::json;
-
-use super::{
-    plan::{Planner, ReportPlan},
-    problems,
-    remark::Remark,
-    report::{CLOCK_FIELD, DeviceReport, Upload},
-    url,
+use nomad_config::TrackersConfig;
+use nomad_core::{
+    model::{change::Written, object::ObjectId},
+    tracker::{DeviceReport, Planner, ReportPlan, ordered_writes, readings::FixCheck},
+    write::OpMode,
 };
+use nomad_service::ServiceError;
+use serde::Serialize;
+
+use super::{problems, url};
 use crate::{
     backend::{Backend, Call},
     error::{ApiError, ErrorCode},
-    readings::FixCheck,
+    metrics::trackers::WarningReason,
 };
-use nomad_config::TrackersConfig;
-use nomad_core::{
-    group::RetrievalMode,
-    model::{
-        change::{Condition, Written},
-        edit::ValueEdit,
-        json::members,
-        object::ObjectId,
-        time::UnixMs,
-    },
-    write::{ClockOffset, DeviceTime, ExpiryChange, Write, WriteMode},
-};
-use nomad_service::ServiceError;
+
+/// The reports of one request, which are all of one device.
+#[derive(Debug, PartialEq)]
+pub struct Upload {
+    pub device: String,
+    pub reports: Vec<Result<DeviceReport, ApiError>>,
+}
 
 /// The result of a device's report, or of a batch.
 #[derive(Debug, Default, Serialize)]
@@ -106,38 +100,20 @@ async fn execute(
     let plan =
         |report: &Result<_, _>| report.as_ref().map(|it| planner.plan(it)).map_err(ApiError::clone);
     let mut fates = Vec::from_iter(reports.iter().map(plan));
-    // Each would take a round of its own, and all would have one time.
-    let untimed =
-        fates.iter_mut().flatten().filter(|plan| plan.time.is_none() && !plan.writes.is_empty());
-    for plan in untimed.rev().skip(1).filter(|plan| !plan.has_alarm) {
-        plan.writes.clear();
-        plan.remarks.push(Remark::Superseded);
-    }
-    let mut writes = Vec::with_capacity(fates.len());
-    for (index, plan) in
-        fates.iter_mut().enumerate().filter_map(|(index, it)| Some((index, it.as_mut().ok()?)))
-    {
-        writes.extend(plan.writes.drain(..).map(|write| (index, write)));
-    }
-    // Only adjacent reports with a time share rounds.
-    writes.sort_by_key(|(_, write)| write.recorded_at().is_none());
+    let writes = ordered_writes(&mut fates);
     let (indexes, items): (Vec<_>, Vec<_>) =
         writes.into_iter().map(|(index, write)| (index, (id.clone(), write.into()))).unzip();
     call.set_object(id);
-    let outcomes = call.execute_all(items, Some(WriteMode::Safe)).await?;
+    let outcomes = call.execute_all(items, Some(OpMode::Safe)).await?;
     let mut results = Vec::with_capacity(outcomes.len());
     results
         .extend(outcomes.into_iter().map(|it| it.written().map_err(|error| of_object(id, error))));
     check_complete(&results)?;
-    // A late report changes no value, so the offset needs a write of its own.
-    if let Some(offset) = planner.clock_change
-        && !results.is_empty()
-        && results.iter().all(|it| matches!(it, Ok(Written::Late(_))))
-    {
-        let patch = ValueEdit::Patch(json!({ CLOCK_FIELD: offset }).to_string().into());
-        let write = Write::edit(patch, ExpiryChange::Keep, Condition::Any);
+    let are_all_late =
+        !results.is_empty() && results.iter().all(|it| matches!(it, Ok(Written::Late(_))));
+    if are_all_late && let Some(write) = planner.offset_write() {
         // If this fails, the next request estimates the offset again.
-        Box::pin(call.execute(id, write.into(), Some(WriteMode::Safe))).await;
+        Box::pin(call.execute(id, write.into(), Some(OpMode::Safe))).await;
     }
     let mut results = indexes.into_iter().zip(results).peekable();
     while let Some((index, result)) = results.next() {
@@ -156,32 +132,11 @@ async fn estimate_offset(
     reports: &[Result<DeviceReport, ApiError>],
     planner: Planner,
 ) -> Result<Planner, ApiError> {
-    let times = reports.iter().flatten().filter_map(|it| it.repeated_at.or(it.recorded_at));
+    let times = reports.iter().flatten().filter_map(DeviceReport::device_time);
     let times = Vec::from_iter(times);
-    let clock = planner.clock;
-    if times.is_empty() {
-        return Ok(planner);
-    }
-    // The report of a device whose clock is right costs no further round.
-    let is_future = |time: &UnixMs| matches!(clock.assess(*time), DeviceTime::Future { .. });
-    let mode = if times.iter().any(is_future) { RetrievalMode::Safe } else { RetrievalMode::Fast };
+    let Some(mode) = planner.mode_of_offset_read(&times) else { return Ok(planner) };
     let device = call.read_device(id, mode).await.map_err(|error| of_object(id, error))?;
-    let value = device.as_ref().and_then(|it| str::from_utf8(&it.value).ok());
-    let may_have_field = |json: &&str| json.contains(CLOCK_FIELD) || json.contains('\\');
-    let field = value.filter(may_have_field).and_then(|it| members(it, [CLOCK_FIELD])[0]);
-    let stored = field.and_then(|json| serde_json::from_str(json).ok());
-    let position_time = device.and_then(|it| it.position_time());
-    let new = ClockOffset::after(stored, position_time, times, clock);
-    let offset_ms = new.map_or(0, |it| i64::try_from(it.offset_ms).unwrap_or(i64::MAX));
-    let overtaken = new
-        .filter(|it| stored.zip(position_time).is_some_and(|(last, at)| it.is_overtaken(last, at)));
-    Ok(Planner {
-        offset_ms,
-        clock_change: (stored != new).then_some(new),
-        is_offset_estimated: offset_ms > 0,
-        overtaken_time: overtaken.map(|it| UnixMs(it.device_time)),
-        ..planner
-    })
+    Ok(planner.with_estimated_offset(device.as_ref(), times))
 }
 
 fn planner(call: &Call, config: &TrackersConfig, id: &ObjectId, offset_ms: i64) -> Planner {
@@ -227,13 +182,7 @@ fn check_complete(results: &[Result<Written, ApiError>]) -> Result<(), ApiError>
 
 fn settle(fate: &mut Fate, result: Result<Written, ApiError>, planner: &Planner) {
     match (fate, result) {
-        (Ok(plan), Ok(Written::Late(_))) => {
-            let is_in_history = plan.heartbeat.is_none()
-                && planner.horizon.is_some()
-                && plan.time >= planner.horizon;
-            plan.remarks.push(Remark::Late { is_in_history });
-            plan.remarks.extend(plan.has_alarm.then_some(Remark::RaisedAlarm));
-        }
+        (Ok(plan), Ok(Written::Late(_))) => planner.on_late(plan),
         (_, Ok(_)) => {}
         (fate, Err(error)) => *fate = Err(error),
     }
@@ -245,7 +194,7 @@ fn conclude(backend: &Backend, id: &str, fates: Vec<Fate>) -> ReportReceipt {
     for fate in &fates {
         match fate {
             Ok(plan) => metrics
-                .count(plan.heartbeat, plan.remarks.iter().filter_map(|it| it.warning_reason())),
+                .count(plan.heartbeat, plan.remarks.iter().filter_map(|it| WarningReason::of(*it))),
             Err(error) => metrics.discard(backend.service.system.clock.monotonic(), error),
         }
     }

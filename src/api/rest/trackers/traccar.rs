@@ -1,15 +1,14 @@
 //! Reads the positions that a Traccar server forwards from its hardware trackers.
 
-use super::{
-    attributes::is_input,
-    fields::Fields,
-    report::{DeviceReport, Upload},
+use super::{fields::Fields, store::Upload};
+use crate::error::ApiError;
+use nomad_core::{
+    model::json::json_fields,
+    tracker::{DeviceReport, attributes::is_input, readings::KNOT},
 };
-use crate::{error::ApiError, readings::KNOT};
-use nomad_core::model::{json::members, time::UnixMs};
 
-const DEVICE_MEMBERS: &[&str] = &["device.uniqueId", "device.name"];
-const POSITION_MEMBERS: &[&str] = &[
+const DEVICE_FIELDS: &[&str] = &["device.uniqueId", "device.name"];
+const POSITION_FIELDS: &[&str] = &[
     "deviceTime",
     "fixTime",
     "valid",
@@ -22,10 +21,8 @@ const POSITION_MEMBERS: &[&str] = &[
 ];
 /// The attribute `battery` is in volts.
 const STATES: &[&str] = &["ignition", "batteryLevel", "charge"];
-/// For a message without a fix, Traccar repeats the device's last one. A smaller lag is that of an ordinary fix.
-const REPETITION_MS: u64 = 60_000;
 
-/// `position` is that member of the `document`.
+/// `position` is that field of the `document`.
 pub fn parse(query: &str, document: &str, position: &str) -> Result<Upload, ApiError> {
     let parameters = Fields::of_forms(&[query.as_bytes()], &["id", "idFrom"]);
     let source = match parameters.text("idFrom") {
@@ -33,14 +30,14 @@ pub fn parse(query: &str, document: &str, position: &str) -> Result<Upload, ApiE
         Some("name") => "device.name",
         Some(_) => return Err(parameters.invalid("idFrom", "uniqueId or name")),
     };
-    let names = Fields::of_json(document, DEVICE_MEMBERS)?;
+    let names = Fields::of_json(document, DEVICE_FIELDS)?;
     let device = parameters.text("id").or_else(|| names.text(source));
     let device = device.ok_or_else(|| names.invalid(source, "what Traccar forwards as json"))?;
     Ok(Upload { device: device.to_owned(), reports: vec![of_position(position)] })
 }
 
 fn of_position(position: &str) -> Result<DeviceReport, ApiError> {
-    let fields = Fields::of_json(position, POSITION_MEMBERS)?;
+    let fields = Fields::of_json(position, POSITION_FIELDS)?;
     let mut report = DeviceReport {
         at: fields.position("longitude", "latitude")?,
         is_invalid: fields.flag("valid") == Some(false),
@@ -52,34 +49,20 @@ fn of_position(position: &str) -> Result<DeviceReport, ApiError> {
         message_time: fields.time("deviceTime").ok().flatten(),
         ..DeviceReport::default()
     };
-    let [attributes] = members(position, ["attributes"]);
-    report.add_traccar_attributes(attributes.unwrap_or_default())?;
+    let [attributes] = json_fields(position, ["attributes"]);
+    add_attributes(&mut report, attributes.unwrap_or_default())?;
     Ok(report)
 }
 
-impl DeviceReport {
-    /// `json` is valid. The named attributes precede the numbered inputs, of which a unit may have more than the limit.
-    pub(super) fn add_traccar_attributes(&mut self, json: &str) -> Result<(), ApiError> {
-        self.attributes.add_members_if(json, |name| !is_input(name));
-        self.attributes.add_members_if(json, is_input);
-        // Traccar has 0 for an unknown accuracy.
-        self.accuracy_m.take_if(|it| *it == 0.0);
-        let states = Fields::of_json(json, STATES)?;
-        self.ignition = self.ignition.or(states.flag("ignition"));
-        self.battery_percent = self.battery_percent.or(states.number("batteryLevel"));
-        self.is_charging = self.is_charging.or(states.flag("charge"));
-        Ok(())
-    }
-
-    /// Dates the report by its message, if that has an alarm, has no valid fix, or repeats an old one.
-    pub(super) fn date_by_message(&mut self, now: UnixMs) {
-        // Some devices give the message their local time.
-        let Some(time) = self.message_time.map(|it| it.min(now)) else { return };
-        let lag_min_ms =
-            if self.attributes.has_alarm() || self.is_invalid { 1 } else { REPETITION_MS };
-        let is_later = |time: &UnixMs| {
-            self.recorded_at.is_some_and(|fix| time.0.saturating_sub(fix.0) >= lag_min_ms)
-        };
-        self.repeated_at = Some(time).filter(is_later);
-    }
+/// `json` is valid. The named attributes precede the numbered inputs, of which a unit may have more than the limit.
+pub(super) fn add_attributes(report: &mut DeviceReport, json: &str) -> Result<(), ApiError> {
+    report.attributes.add_fields_if(json, |name| !is_input(name));
+    report.attributes.add_fields_if(json, is_input);
+    // Traccar has 0 for an unknown accuracy.
+    report.accuracy_m.take_if(|it| *it == 0.0);
+    let states = Fields::of_json(json, STATES)?;
+    report.ignition = report.ignition.or(states.flag("ignition"));
+    report.battery_percent = report.battery_percent.or(states.number("batteryLevel"));
+    report.is_charging = report.is_charging.or(states.flag("charge"));
+    Ok(())
 }

@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use crate::{
     error::ApiError,
-    rest::{parsing::json::shorten, spatial::nearby::FilterQuery},
+    rest::{parsing::json::shorten, spatial::parameters::FilterQuery},
 };
 use nomad_core::{model::truncate::truncate, watch::ObjectEventKind};
 use nomad_proto::{

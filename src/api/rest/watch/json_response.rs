@@ -1,4 +1,4 @@
-//! The JSON form of `WatchResponse` and its events. Members with their default value are omitted.
+//! The JSON form of `WatchResponse` and its events. Fields with their default value are omitted.
 
 use std::borrow::Cow;
 

@@ -12,7 +12,7 @@ use http::{HeaderMap, Method};
 use self::json_response::EventJson;
 pub use self::query::{OptionsQuery, SelectorQuery};
 #[cfg(test)]
-use super::{parsing::area_json::AskedArea, spatial::nearby::FilterQuery};
+use super::{parsing::area_json::AskedArea, spatial::parameters::FilterQuery};
 use super::{
     protocol::websocket::is_requested as is_websocket_requested,
     request::{RestRequest, RestResult},

@@ -8,7 +8,7 @@ use crate::{
     rest::{
         parsing::{area_json, fields::parameters},
         request::RestRequest,
-        spatial::nearby::FilterQuery,
+        spatial::parameters::FilterQuery,
     },
 };
 use nomad_proto::spatial::{Area, Around, Circle, Corner, Polygon, Ring, Start, area::Shape};

@@ -80,11 +80,11 @@ pub fn keep_reconnecting(response: Response) -> Response {
     // A problem document is fully buffered, so this is ready at once.
     let body = body.collect().now_or_never().and_then(Result::ok).unwrap_or_default().to_bytes();
     let problem: Value = serde_json::from_slice(&body).unwrap_or_default();
-    let member = |name| problem.get(name).and_then(Value::as_str).unwrap_or_default();
-    let event = json!({"kind": "error", "code": member("code"), "message": member("detail"), "ended": true});
+    let json_field = |name| problem.get(name).and_then(Value::as_str).unwrap_or_default();
+    let event = json!({"kind": "error", "code": json_field("code"), "message": json_field("detail"), "ended": true});
     let after_secs = head.headers.remove(header::RETRY_AFTER);
     let after_secs = after_secs.and_then(|secs| secs.to_str().ok()?.parse().ok()).unwrap_or(0_u128);
-    let request_id = TraceId(u128::from_str_radix(member("requestId"), 16).unwrap_or_default());
+    let request_id = TraceId(u128::from_str_radix(json_field("requestId"), 16).unwrap_or_default());
     let text = format!("{}data: {event}\n\n", retry_field(request_id, after_secs * 1_000));
     head.status = StatusCode::OK;
     head.headers.remove(header::CONTENT_LENGTH);

@@ -258,7 +258,7 @@ fn kmz_gives_its_documents_within_a_limit_of_expansion() {
 }
 
 #[test]
-fn object_with_a_member_times_is_no_track() {
+fn object_with_a_field_times_is_no_track() {
     let feature = |geometry, times| {
         json!({ "type": "Feature", "id": "a", "geometry": geometry, "properties": { "times": times } }).to_string()
     };

@@ -54,7 +54,7 @@ pub(in crate::files) fn is_google(start: &[u8]) -> bool {
 enum Place {
     #[default]
     Start,
-    Members {
+    JsonFields {
         is_first: bool,
     },
     Elements {
@@ -171,18 +171,18 @@ impl GoogleReader {
                 }
                 (Place::Start | Place::End, _) => {
                     expect(text, b'{', "an object or an array")?;
-                    Place::Members { is_first: true }
+                    Place::JsonFields { is_first: true }
                 }
-                (Place::Members { .. }, Some(b'}'))
+                (Place::JsonFields { .. }, Some(b'}'))
                 | (Place::Elements { is_root: true, .. }, Some(b']')) => {
                     text.consume(1);
                     Place::End
                 }
                 (Place::Elements { .. }, Some(b']')) => {
                     text.consume(1);
-                    Place::Members { is_first: false }
+                    Place::JsonFields { is_first: false }
                 }
-                (Place::Members { is_first }, _) => enter_member(text, is_first)?,
+                (Place::JsonFields { is_first }, _) => enter_field(text, is_first)?,
                 (Place::Elements { is_first, is_root }, _) => {
                     if !is_first {
                         expect(text, b',', "a comma or ]")?;
@@ -196,7 +196,7 @@ impl GoogleReader {
 }
 
 /// Enters the next field if it is one of the arrays, and else skips it.
-fn enter_member(text: &mut Text<impl Read>, is_first: bool) -> Result<Place, FileError> {
+fn enter_field(text: &mut Text<impl Read>, is_first: bool) -> Result<Place, FileError> {
     if !is_first {
         expect(text, b',', "a comma or }")?;
     }
@@ -210,7 +210,7 @@ fn enter_member(text: &mut Text<impl Read>, is_first: bool) -> Result<Place, Fil
         return Ok(Place::Elements { is_first: true, is_root: false });
     }
     value(text, &mut json)?;
-    Ok(Place::Members { is_first: false })
+    Ok(Place::JsonFields { is_first: false })
 }
 
 fn parse(json: &[u8]) -> Result<Value, String> {

@@ -17,7 +17,7 @@ use nomad_core::history::FIELDS_MAX;
 
 const POINTS: [&str; 3] = ["trkpt", "wpt", "rtept"];
 /// The elements of a waypoint that become fields of its value.
-const WAYPOINT_MEMBERS: [&str; 6] = ["name", "desc", "cmt", "sym", "type", "time"];
+const WAYPOINT_FIELDS: [&str; 6] = ["name", "desc", "cmt", "sym", "type", "time"];
 /// The elements that give a field, in GPX 1.0 and in the extensions of 1.1. Of those for one field, the first is preferred:
 /// beside a `course`, a `bearing` may point to a waypoint, and OsmAnd's `heading` is that of the compass.
 const MEASURES: [(&str, &str); 10] = [
@@ -122,7 +122,7 @@ impl Point {
                 "hdop" if !HDOP_CREATORS.iter().any(|it| xml.creator.starts_with(it)) => {}
                 "ele" if depth == 1 => point.height = Some(text),
                 "fix" if depth == 1 => point.has_no_fix = text.trim() == "none",
-                name if depth == 1 && WAYPOINT_MEMBERS.contains(&name) => {
+                name if depth == 1 && WAYPOINT_FIELDS.contains(&name) => {
                     drop(point.texts.insert(name.to_owned(), text.trim().into()))
                 }
                 name => point.add_measure(name, text.trim()),

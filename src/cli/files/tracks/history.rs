@@ -17,15 +17,15 @@ use crate::{
     args::duration,
     client::{ApiClient, CliRequest},
     error::CliError,
-    files::{json_record::Members, quoted, tally::Outcome},
+    files::{json_record::JsonFields, quoted, tally::Outcome},
     output::format::{one_line, pluralize},
     snapshot::send_with_retry,
 };
-use nomad_api::readings::Measure;
 use nomad_client::operator::{HistoryPage, HistoryPosition, HistoryRule, HistoryRuleList};
 use nomad_core::{
     history::{HistorySpec, SampleFields},
     model::time::UnixMs,
+    tracker::readings::Measure,
 };
 use nomad_ports::{Clock as _, SystemClock};
 
@@ -299,15 +299,15 @@ impl<'a> Histories<'a> {
 fn lost_fields(row: &TrackRow, rule: &HistorySpec) -> Vec<String> {
     let patch = row.patch.as_deref().unwrap_or("{}");
     let recorded = SampleFields::of_json(patch.as_bytes(), &rule.fields);
-    let members = Members::parse(patch, "").unwrap_or_default();
+    let json_fields = JsonFields::parse(patch, "").unwrap_or_default();
     let is_represented = |name: &str| match Measure::of(name) {
         Some((Measure::Valid, _)) => true,
         Some((measure, _)) => {
-            measure.name() != name && members.0.iter().any(|(other, _)| other == measure.name())
+            measure.name() != name && json_fields.0.iter().any(|(other, _)| other == measure.name())
         }
         None => false,
     };
-    let lost = members.0.iter().filter(|(name, json)| {
+    let lost = json_fields.0.iter().filter(|(name, json)| {
         let is_on_path =
             rule.fields.iter().any(|it| it.split_once('.').is_some_and(|(first, _)| name == first));
         *json != "null" && !is_on_path && recorded.get(name).is_none() && !is_represented(name)

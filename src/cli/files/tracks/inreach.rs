@@ -12,7 +12,7 @@ use crate::files::{
     record::{Field, Findings, Parsed},
     roles,
 };
-use nomad_api::readings::{KILOMETRE_PER_HOUR, known};
+use nomad_core::tracker::readings::{KILOMETRE_PER_HOUR, known};
 
 type Properties = BTreeMap<String, Box<RawValue>>;
 

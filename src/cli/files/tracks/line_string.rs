@@ -6,7 +6,7 @@ use serde_json::{Map, value::RawValue};
 
 use crate::files::{
     args::ReadOptions,
-    json_record::{Members, coordinates},
+    json_record::{JsonFields, coordinates},
     record::{Field, Parsed},
     roles,
 };
@@ -23,8 +23,8 @@ const EXPORTED: [&str; 7] =
 
 /// Returns `None` unless the Feature is a track: an exported one, or any if the flags ask for one.
 pub(in crate::files) fn points(
-    feature: &Members<'_>,
-    properties: &Members<'_>,
+    feature: &JsonFields<'_>,
+    properties: &JsonFields<'_>,
     options: &ReadOptions,
 ) -> Option<Vec<Parsed>> {
     let is_times = |name: &str| match &options.recorded_at {
@@ -70,11 +70,11 @@ pub(in crate::files) fn points(
     let point = |(index, (time, position)): (usize, (&str, &str))| {
         let time = super::time(Some(&Field::json(time).text("the time")?), options)?;
         let spot = coordinates(position)?.ok_or("the point has no coordinates")?;
-        let members = fields.iter().filter_map(|(name, values)| {
+        let json_fields = fields.iter().filter_map(|(name, values)| {
             let json = values.get(index).map(|it| it.get()).filter(|it| *it != "null")?;
             Some((name.clone(), serde_json::from_str(json).ok()?))
         });
-        Ok(super::point(&id, time, spot, Map::from_iter(members)))
+        Ok(super::point(&id, time, spot, Map::from_iter(json_fields)))
     };
     let points = Vec::from_iter(times.into_iter().zip(positions).enumerate().map(point));
     // A shape may have a property of that name which means something else.
@@ -91,9 +91,9 @@ fn elements(array: &str) -> Option<Vec<&str>> {
         .map(|all| all.into_iter().map(RawValue::get).collect())
 }
 
-fn positions<'a>(feature: &Members<'a>) -> Option<Vec<&'a str>> {
+fn positions<'a>(feature: &JsonFields<'a>) -> Option<Vec<&'a str>> {
     let Some(geometry) = feature.get("geometry") else { return Some(Vec::new()) };
-    let geometry = Members::parse(geometry, "").ok()?;
+    let geometry = JsonFields::parse(geometry, "").ok()?;
     let coordinates = geometry.get("coordinates")?;
     match geometry.kind().as_str() {
         "Point" => Some(vec![coordinates]),

@@ -38,10 +38,10 @@ fn check_name(name: &str, options: &ReadOptions) -> Result<(), String> {
 }
 
 /// Returns a move. Its fields patch the value.
-fn point(id: &str, time: UnixMs, spot: Spot, members: Map<String, Value>) -> Record {
+fn point(id: &str, time: UnixMs, spot: Spot, json_fields: Map<String, Value>) -> Record {
     Record {
         id: id.to_owned(),
-        value: Value::Object(members).to_string().into(),
+        value: Value::Object(json_fields).to_string().into(),
         content_type: Some(JSON.to_owned()),
         spot: Some(spot),
         recorded_at: Some(time),

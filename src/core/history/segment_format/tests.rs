@@ -37,13 +37,14 @@ fn number() -> impl Strategy<Value = f64> {
 fn any_sample() -> impl Strategy<Value = StoredSample> {
     let value =
         prop_oneof![number().prop_map(|it| format!("{it:?}")), "true|false", r#""[xé]{0,2}"|\[\]"#];
-    let members = vec(("[a-k]", value), 0..=FIELDS_MAX).prop_map(|members| {
-        let members = Vec::from_iter(members.iter().map(|(name, json)| format!("{name:?}:{json}")));
-        fields(&format!("{{{}}}", members.join(",")))
+    let json_fields = vec(("[a-k]", value), 0..=FIELDS_MAX).prop_map(|json_fields| {
+        let json_fields =
+            Vec::from_iter(json_fields.iter().map(|(name, json)| format!("{name:?}:{json}")));
+        fields(&format!("{{{}}}", json_fields.join(",")))
     });
     let spot = (number(), number(), option::of(number()), vec(any::<u8>(), 0..3))
         .prop_map(|(x, y, z, detail)| Spot { at: Position { x, y }, z, detail: detail.into() });
-    (START..START + HOUR_MS, spot, members, prop_oneof![Just(0), any::<u32>()]).prop_map(
+    (START..START + HOUR_MS, spot, json_fields, prop_oneof![Just(0), any::<u32>()]).prop_map(
         |(time, spot, fields, generation)| StoredSample {
             time: UnixMs(time),
             spot,
@@ -161,7 +162,7 @@ fn fullest_segment_is_within_its_bound() {
 }
 
 #[test]
-fn fields_are_members_paths_and_the_attributes_of_a_device() {
+fn recorded_names_are_fields_paths_and_the_attributes_of_a_device() {
     let names = |names: &str| BTreeSet::from_iter(names.split(' ').map(String::from));
     let patch = br#"{"a": 1, "a": -2.5e1, "\u0062":false, "c":null, "d":"\u0033", "e":{"f":4,"a":9,"battery":3}, "g":1e999, "h":5}"#;
     let top = SampleFields::of_json(patch, &names("a b c d e f g"));

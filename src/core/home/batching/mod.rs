@@ -92,7 +92,7 @@ impl BatchKind {
                 Some(Self::Entries)
             }
             GroupRequest::QueryOwnership { refuse: HomeEpoch::NONE, .. } => Some(Self::Probes),
-            GroupRequest::InstallWithLog(..) => Some(Self::Installs),
+            GroupRequest::Install(_) => Some(Self::Installs),
             GroupRequest::Release { .. } => Some(Self::Releases),
             // Its response may have a value.
             GroupRequest::Execute { operation: ObjectOp::Salvage(_), .. } => None,

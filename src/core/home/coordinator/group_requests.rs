@@ -6,7 +6,7 @@ use crate::{
         GroupName, OwnershipPhase,
         batching::{BatchPart, BatchedRequest, ReceivedBatch, RequestBatch},
         event::HomeEffect,
-        group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp, TransferPayload},
+        group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp},
         operation::{HomeOp, HomeOpKind, Transfer},
         request_handler,
     },
@@ -68,14 +68,7 @@ impl CoordinatorStep<'_> {
             _ => 0,
         };
         let kind = match *request {
-            GroupRequest::InstallWithLog(payload, version_vector, tracking, writes) => {
-                HomeOpKind::TransferIn(Box::new(TransferPayload {
-                    version_vector,
-                    tracking,
-                    writes,
-                    ..*payload
-                }))
-            }
+            GroupRequest::Install(payload) => HomeOpKind::TransferIn(payload),
             GroupRequest::Execute { operation: ObjectOp::Transfer { to }, .. } => {
                 HomeOpKind::TransferOut(Transfer::from_local(to))
             }

@@ -332,7 +332,7 @@ impl HomeOp {
         if cx.is_gone(&to) {
             return self.unseal(cx);
         }
-        let request = GroupRequest::install(payload);
+        let request = GroupRequest::Install(payload);
         self.ask_group(cx, HomeOpState::TransferOut(TransferStage::Install), to, request)
     }
 

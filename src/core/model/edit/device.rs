@@ -6,7 +6,7 @@ use super::{
     Edit, ValueEdit,
     json::{Field, fields_of, read_changes, write_object},
 };
-use crate::model::{change::Condition, json::members};
+use crate::model::{change::Condition, json::json_fields};
 
 /// Maximum number of attributes, and size of their names and values.
 pub const ATTRIBUTES_MAX: usize = 32;
@@ -24,8 +24,8 @@ pub(crate) struct Alarm<'a> {
 fn alarm_in<'a>(document: &'a [u8], attributes: &str) -> Option<&'a str> {
     // Few reports have one.
     let document = str::from_utf8(document).ok().filter(|it| it.contains(ALARM))?;
-    let [attributes] = members(document, [attributes]);
-    let [alarm] = members(attributes?, [ALARM]);
+    let [attributes] = json_fields(document, [attributes]);
+    let [alarm] = json_fields(attributes?, [ALARM]);
     alarm
 }
 

@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 use super::{DEPTH_MAX, EditRefusal, shown};
 use crate::model::{
     byte_order_mark,
-    json::{Member, trim_start, visit_members},
+    json::{JsonField, trim_start, visit_fields},
 };
 
 /// An object's fields by name. Of several with one name, the last counts.
@@ -32,7 +32,7 @@ fn validate(json: &[u8]) -> Result<&str, String> {
     serde_json::from_slice(json).map(RawValue::get).map_err(|error| error.to_string())
 }
 
-/// Returns the text of a document, which may start with a byte order mark. An object is validated only when its members
+/// Returns the text of a document, which may start with a byte order mark. An object is validated only when its fields
 /// are read. The parser does not recurse.
 pub fn document(bytes: &[u8]) -> Result<&str, String> {
     let bytes = byte_order_mark::strip(bytes).map_err(|error| error.to_string())?;
@@ -44,26 +44,29 @@ fn is_object(json: &str) -> bool {
     trim_start(json).starts_with('{')
 }
 
-fn read<'a>(object: &'a str, visit: impl FnMut(Member<'a>)) -> Result<(), String> {
-    visit_members(object, visit)
-        .ok_or_else(|| validate(object.as_bytes()).err().unwrap_or_default())
+fn read<'a>(object: &'a str, visit: impl FnMut(JsonField<'a>)) -> Result<(), String> {
+    visit_fields(object, visit).ok_or_else(|| validate(object.as_bytes()).err().unwrap_or_default())
 }
 
-fn field<'f, 'a>(fields: &'f mut Fields<'a>, member: Member<'a>) -> &'f mut Field<'a> {
-    fields.entry(member.name()).or_insert(Field { key: member.key, value: None, change: None })
+fn field<'f, 'a>(fields: &'f mut Fields<'a>, json_field: JsonField<'a>) -> &'f mut Field<'a> {
+    fields.entry(json_field.name()).or_insert(Field {
+        key: json_field.key,
+        value: None,
+        change: None,
+    })
 }
 
 /// Splits an object; `None` and any other value count as an empty one.
 pub fn fields_of(json: Option<&str>) -> Result<Fields<'_>, String> {
     let mut fields = Fields::with_capacity_and_hasher(14, Default::default());
     if let Some(object) = json.filter(|json| is_object(json)) {
-        read(object, |member| field(&mut fields, member).value = Some(member.value))?;
+        read(object, |json_field| field(&mut fields, json_field).value = Some(json_field.value))?;
     }
     Ok(fields)
 }
 
 pub fn read_changes<'a>(fields: &mut Fields<'a>, patch: &'a str) -> Result<(), String> {
-    read(patch, |member| field(fields, member).change = Some(member.value))
+    read(patch, |json_field| field(fields, json_field).change = Some(json_field.value))
 }
 
 fn check_depth(depth: usize) -> Result<(), String> {
@@ -77,9 +80,9 @@ pub fn check_patch(patch: &str, depth: usize) -> Result<(), String> {
         return Ok(());
     }
     let mut checked = check_depth(depth);
-    read(patch, |member| {
+    read(patch, |json_field| {
         if checked.is_ok() {
-            checked = check_patch(member.value, depth + 1);
+            checked = check_patch(json_field.value, depth + 1);
         }
     })?;
     checked
@@ -140,7 +143,7 @@ pub fn update(
         let old = fields.get(token.as_str()).and_then(|field| field.value);
         (text, number) = update(old, (tokens, depth + 1), change)?;
         key = serde_json::Value::from(token.as_str()).to_string();
-        field(&mut fields, Member { key: &key, value: &text }).value = Some(&text);
+        field(&mut fields, JsonField { key: &key, value: &text }).value = Some(&text);
         let mut out = String::new();
         write_object(&mut out, fields.values(), depth).map_err(not_json)?;
         return Ok((out, number));
@@ -151,7 +154,7 @@ pub fn update(
     let Some(element) = index.and_then(|index| elements.get(index)) else {
         let escape = |token: &String| format!("/{}", token.replace('~', "~0").replace('/', "~1"));
         let pointer = tokens.iter().take(depth).map(escape).collect();
-        return Err(EditRefusal::NoMember { pointer, found: shown(value), token: shown(token) });
+        return Err(EditRefusal::NoField { pointer, found: shown(value), token: shown(token) });
     };
     let (text, number) = update(Some(element.get()), (tokens, depth + 1), change)?;
     let texts = elements.iter().enumerate();

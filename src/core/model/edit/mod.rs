@@ -134,7 +134,7 @@ pub enum EditRefusal {
     #[error("{}, not a decimal integer of 64 bits{}", is(.pointer, .found), pointer_advice(.pointer, .found))]
     NotInteger { pointer: String, found: String },
     #[error("{}, which has no field or element {token:?}", is(.pointer, .found))]
-    NoMember { pointer: String, found: String, token: String },
+    NoField { pointer: String, found: String, token: String },
     #[error("{current} plus {by} does not fit into 64 bits")]
     Overflow { current: i64, by: i64 },
     #[error("{current} plus {by} is below the minimum, {min}")]

@@ -58,7 +58,7 @@ fn empty_value_is_edited_like_an_absent_one() {
 }
 
 #[test]
-fn increment_adds_to_a_value_or_a_member() {
+fn increment_adds_to_a_value_or_a_field() {
     for (value, pointer, expected) in [
         (None, None, "5"),
         (Some("\u{feff} -7\r\n"), None, "-2"),
@@ -153,12 +153,13 @@ fn random_value(rng: &mut SmallRng, depth: u32) -> Value {
 /// The merge on parsed values.
 fn merged(target: Value, patch: &Value) -> Value {
     let Value::Object(changes) = patch else { return patch.clone() };
-    let mut members = if let Value::Object(members) = target { members } else { Map::new() };
+    let mut json_fields =
+        if let Value::Object(json_fields) = target { json_fields } else { Map::new() };
     for (name, change) in changes {
-        let old = members.remove(name).unwrap_or_default();
-        members.extend((!change.is_null()).then(|| (name.clone(), merged(old, change))));
+        let old = json_fields.remove(name).unwrap_or_default();
+        json_fields.extend((!change.is_null()).then(|| (name.clone(), merged(old, change))));
     }
-    Value::Object(members)
+    Value::Object(json_fields)
 }
 
 #[test]

@@ -36,7 +36,7 @@ use crate::{
     outbox::{self, Outbox, OutboxEffect, OutboxEvent, OutboxLimits},
     register::{OpId, RegisterOp, Value},
     state_machine::Now,
-    trigger::{Catalog, EventKind, TriggerSpec},
+    trigger::{Catalog, EventKind, RuleSpec},
     write::{ExpiryChange, Write},
 };
 
@@ -115,8 +115,7 @@ impl World {
     fn new(seed: u64, bug: Option<Bug>) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let filter = Some(Filter::parse("busy = true").unwrap());
-        let (catalog, id) =
-            (catalog(TriggerSpec { filter, ..TriggerSpec::new("s", "f") }), id("s1"));
+        let (catalog, id) = (catalog(RuleSpec { filter, ..RuleSpec::new("s", "f") }), id("s1"));
         let options = LiveOptions { tick_us: 50 * MS, persist_us: 2 * S, objects_max: 1 };
         let mut world = Self {
             bug,

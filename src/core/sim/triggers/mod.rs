@@ -37,8 +37,8 @@ use crate::{
     replicated_set::{RosterDigest, SetEvent},
     state_machine::{Now, Ticket},
     trigger::{
-        DispatcherEvent, Doubt, FollowerEvent, JoinRecord, Rule, RuleExchange, RuleSet,
-        TriggerFaults, TriggerSpec, Webhook,
+        DispatcherEvent, Doubt, FollowerEvent, JoinRecord, Rule, RuleExchange, RuleSet, RuleSpec,
+        TriggerFaults, Webhook,
     },
 };
 
@@ -169,10 +169,10 @@ impl World {
                 3,
             ));
         }
-        let spec = TriggerSpec {
+        let spec = RuleSpec {
             filter: rng.random_bool(0.5).then(|| Filter::parse("busy = true").unwrap()),
             webhook: rng.random_bool(0.5).then(|| Webhook::new(String::new(), Vec::new())),
-            ..TriggerSpec::new("s", FENCES)
+            ..RuleSpec::new("s", FENCES)
         };
         let rule = RuleSet::default().put("t", spec, TRIGGER).unwrap();
         let homes =

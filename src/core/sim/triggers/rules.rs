@@ -15,7 +15,7 @@ use crate::{
     state_machine::{NoResponse, StateMachine as _, Ticket},
     trigger::{
         Coverage, DispatcherEvent, QueueStatus, READY_REPORTS, Rule, RuleExchange, RuleSet,
-        TriggerReport, TriggerSpec,
+        RuleSpec, TriggerReport,
     },
 };
 
@@ -221,10 +221,10 @@ impl World {
         let rule = match (rules.trigger("t"), rules.trigger("other")) {
             (Err(_), _) => return Arc::clone(&self.rule),
             _ if self.rng.random_bool(0.4) => {
-                rules.put("t", TriggerSpec { retention_ms, ..self.rule.spec.clone() }, version)
+                rules.put("t", RuleSpec { retention_ms, ..self.rule.spec.clone() }, version)
             }
             (_, Ok(_)) => rules.delete("other", version),
-            (_, Err(_)) => rules.put("other", TriggerSpec::new("x", "y"), version),
+            (_, Err(_)) => rules.put("other", RuleSpec::new("x", "y"), version),
         };
         Arc::new(rule.unwrap())
     }

@@ -12,8 +12,8 @@ use crate::{
     },
     state_machine::Now,
     trigger::{
-        Cause, Event, EventId, EventKind, PostFailure, Rule, RuleSet, Tracking, TriggerLog,
-        TriggerSpec, Webhook,
+        Cause, Event, EventId, EventKind, PostFailure, Rule, RuleSet, RuleSpec, Tracking,
+        TriggerLog, Webhook,
     },
 };
 
@@ -31,7 +31,7 @@ impl Fixture {
     fn new(subjects: usize, concurrency: u32) -> Self {
         let mut webhook = Webhook::new(String::new(), Vec::new());
         webhook.options.concurrency = concurrency;
-        let spec = TriggerSpec { webhook: Some(webhook), ..TriggerSpec::new("s", "f") };
+        let spec = RuleSpec { webhook: Some(webhook), ..RuleSpec::new("s", "f") };
         let rule = Arc::new(RuleSet::default().put("t", spec, TRIGGER).unwrap());
         let mut this = Self { rule, queue: Queue::new(TRIGGER), now: Now::at(MonotonicUs(0)) };
         (0..subjects).for_each(|number| this.set(&subject(number), &[1, 2]));

@@ -25,8 +25,8 @@ function stateOf(trigger) {
 }
 
 /** @param {Trigger} trigger */
-function fencesOf({ fences, fenceCount, pairBy, silentMs, kinds }) {
-  if (!fences) return silentMs || kinds.join() === "report" ? "" : "none: an alert on values";
+function fencesOf({ fences, fenceCount, pairBy, kinds }) {
+  if (!fences) return kinds.some((kind) => ["enter", "exit", "dwell"].includes(kind)) ? "none: an alert on values" : "";
   return `${fences} (${formatCount(fenceCount)})${pairBy ? `, paired by ${pairBy}` : ""}`;
 }
 

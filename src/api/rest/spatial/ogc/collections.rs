@@ -139,8 +139,8 @@ pub async fn collection(_: &mut Call, request: &RestRequest) -> RestResult {
     responses((status = 200, description = "A JSON Schema", body = Object, content_type = SCHEMA), (status = 400), (status = 503))
 ))]
 pub async fn queryables(call: &mut Call, request: &RestRequest) -> RestResult {
-    let members = sampled_members(call, request).await?;
-    describe_object(request, "queryables", members)
+    let json_fields = sampled_fields(call, request).await?;
+    describe_object(request, "queryables", json_fields)
 }
 
 /// Describes a collection's features by the fields that are numbers in its first 100.
@@ -152,9 +152,9 @@ pub async fn queryables(call: &mut Call, request: &RestRequest) -> RestResult {
     responses((status = 200, description = "A JSON Schema", body = Object, content_type = SCHEMA), (status = 400), (status = 503))
 ))]
 pub async fn schema(call: &mut Call, request: &RestRequest) -> RestResult {
-    let mut members = sampled_members(call, request).await?;
-    members.retain(|_, schema| schema.get("type").is_some_and(|kind| kind == "number"));
-    let properties = json!({ "type": "object", "properties": members });
+    let mut json_fields = sampled_fields(call, request).await?;
+    json_fields.retain(|_, schema| schema.get("type").is_some_and(|kind| kind == "number"));
+    let properties = json!({ "type": "object", "properties": json_fields });
     describe_object(request, "schema", Map::from_iter([("properties".to_owned(), properties)]))
 }
 
@@ -175,7 +175,7 @@ fn describe_object(
 }
 
 /// Returns the schema of each field in the first features. A field with values of several types counts as a text.
-async fn sampled_members(
+async fn sampled_fields(
     call: &mut Call,
     request: &RestRequest,
 ) -> Result<Map<String, Value>, ApiError> {
@@ -183,10 +183,10 @@ async fn sampled_members(
         FeatureSearch::new(call, request, Collection::parse(request.path_parameter())?.prefix())?;
     let page = items::merged_page(call, &search, None, SAMPLE_LEN).await?;
     let documents = page.hits.iter().filter_map(|hit| filter::document(hit.value.as_ref()?));
-    let members =
+    let json_fields =
         documents.filter_map(|it| serde_json::from_str::<BTreeMap<String, &RawValue>>(it).ok());
     let mut schemas = Map::new();
-    for (name, value) in members.flatten() {
+    for (name, value) in json_fields.flatten() {
         let Some(schema) = schema_of(value.get()) else { continue };
         if let Some(earlier) = schemas.get_mut(&name) {
             if *earlier != schema {

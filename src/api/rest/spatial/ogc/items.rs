@@ -208,7 +208,7 @@ pub async fn items(call: &mut Call, request: &RestRequest) -> RestResult {
     let (period, is_cut) = (period.unwrap_or_default(), antimeridian::is_requested(request, true)?);
     let mut search = FeatureSearch::new(call, request, collection.prefix())?;
     search.filter = parse_filter(&condition.unwrap_or_default())?;
-    search.since = period.start;
+    search.positions.since = period.start;
     search.until = period.end;
     if let Some(bbox) = bbox {
         search.bounds = bbox.bounds;

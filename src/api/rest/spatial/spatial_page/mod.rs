@@ -174,9 +174,10 @@ struct StoredShape<'a> {
 /// Gives a geometry the `longSides` of the Feature or collection that it is taken out of, unless it has its own.
 fn with_long_sides<'a>(geometry: &'a RawValue, outer: Option<&RawValue>) -> Cow<'a, RawValue> {
     let extended = outer.and_then(|outer| {
-        let mut members: IndexMap<String, &RawValue> = serde_json::from_str(geometry.get()).ok()?;
-        members.entry("longSides".into()).or_insert(outer);
-        serde_json::value::to_raw_value(&members).ok()
+        let mut json_fields: IndexMap<String, &RawValue> =
+            serde_json::from_str(geometry.get()).ok()?;
+        json_fields.entry("longSides".into()).or_insert(outer);
+        serde_json::value::to_raw_value(&json_fields).ok()
     });
     extended.map_or(Cow::Borrowed(geometry), Cow::Owned)
 }
@@ -251,7 +252,7 @@ pub struct FeatureProperties<'a> {
     sort_key: Option<Box<RawValue>>,
     #[serde(flatten)]
     #[cfg_attr(test, schema(ignore))]
-    members: IndexMap<String, &'a RawValue>,
+    json_fields: IndexMap<String, &'a RawValue>,
 }
 
 /// Returns a key with its exact text.
@@ -319,12 +320,12 @@ impl<'a> Feature<'a> {
         if let Some((value, (geometry, properties))) =
             value.zip(value.and_then(FeatureGeometry::of_shape))
         {
-            feature.properties.members =
-                properties.map(|it| members(it.get().as_bytes())).unwrap_or_default();
+            feature.properties.json_fields =
+                properties.map(|it| json_fields(it.get().as_bytes())).unwrap_or_default();
             feature
                 .properties
                 .sort_key
-                .take_if(|_| feature.properties.members.contains_key("sortKey"));
+                .take_if(|_| feature.properties.json_fields.contains_key("sortKey"));
             (feature.geometry, feature.properties.value) =
                 (geometry, with_value.then_some(Base64(value)));
         }
@@ -368,10 +369,10 @@ impl<'a> Feature<'a> {
             sort_key,
         } = item;
         let coordinates = [position.x, position.y].into_iter().chain(position.z).collect();
-        let members: IndexMap<_, _> =
-            value.as_ref().map(|Base64(value)| members(value)).unwrap_or_default();
-        let sort_key = sort_key.filter(|_| !members.contains_key("sortKey"));
-        let position_time = position_time.filter(|_| !members.contains_key("positionTime"));
+        let json_fields: IndexMap<_, _> =
+            value.as_ref().map(|Base64(value)| json_fields(value)).unwrap_or_default();
+        let sort_key = sort_key.filter(|_| !json_fields.contains_key("sortKey"));
+        let position_time = position_time.filter(|_| !json_fields.contains_key("positionTime"));
         Self {
             r#type: "Feature",
             id,
@@ -386,17 +387,17 @@ impl<'a> Feature<'a> {
                 home,
                 value,
                 sort_key,
-                members,
+                json_fields,
             },
         }
     }
 }
 
 /// Returns the fields of a value that is a JSON object, under their names as properties.
-fn members(value: &[u8]) -> IndexMap<String, &RawValue> {
-    let members: IndexMap<String, _> = serde_json::from_slice(value).unwrap_or_default();
+fn json_fields(value: &[u8]) -> IndexMap<String, &RawValue> {
+    let json_fields: IndexMap<String, _> = serde_json::from_slice(value).unwrap_or_default();
     let rename = |name: String| if is_reserved(&name) { format!("value.{name}") } else { name };
-    members.into_iter().map(|(name, json)| (rename(name), json)).collect()
+    json_fields.into_iter().map(|(name, json)| (rename(name), json)).collect()
 }
 
 /// Returns whether a field of a value needs another name as a property.

@@ -11,7 +11,7 @@ use super::{
 use crate::spatial::SpatialHit;
 use nomad_core::{
     filter,
-    model::json::find_members,
+    model::json::find_fields,
     world::{Area, Position},
 };
 
@@ -132,7 +132,7 @@ impl TileContents {
         let Some(document) = document else { return Ok(()) };
         let names = Vec::from_iter(self.fields.iter().map(String::as_str));
         let mut found = vec![None; names.len()];
-        find_members(document, &names, &mut found);
+        find_fields(document, &names, &mut found);
         for (name, json) in names.into_iter().zip(found) {
             if let Some(json) = json {
                 add_attribute(feature, name, json)?;

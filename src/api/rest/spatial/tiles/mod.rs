@@ -22,7 +22,7 @@ use self::{
     encoder::{EncodedTile, POINTS, SHAPES, THINNED, TileContents},
     grid::{Tile, ZOOM_MAX},
 };
-use super::feature_search::FeatureSearch;
+use super::{feature_search::FeatureSearch, parameters::PositionQuery};
 #[cfg(test)]
 use crate::rest::parsing::common::ReadModeHeader;
 use crate::{
@@ -34,9 +34,9 @@ use crate::{
         request::{RestRequest, RestResult},
         response,
     },
-    spatial,
+    spatial::PositionConditions,
 };
-use nomad_core::model::time::UnixMs;
+use nomad_proto::spatial::Filter;
 
 const MEDIA_TYPE: &str = "application/vnd.mapbox-vector-tile";
 const FIELDS_MAX: usize = 32;
@@ -54,8 +54,6 @@ parameters! {
         /// Only objects whose JSON value meets this condition, in a subset of CQL2 text.
         #[cfg_attr(test, param(max_length = 4096))]
         "where" => condition: Option<String> = query,
-        /// Only positions that are at most this old, such as `5m`. It does not apply to shapes.
-        "maxAge" => max_age: Option<String> = query,
         /// The fields of the values that become attributes, with commas between them; at most 32.
         #[cfg_attr(test, param(value_type = Option<String>, example = "state,speed"))]
         "fields" => fields: Option<Vec<String>> = query_parsed(FIELDS_FORM, parse_fields),
@@ -74,9 +72,8 @@ impl TileQuery {
     fn search(&self, call: &Call, request: &RestRequest) -> Result<FeatureSearch, ApiError> {
         let mut search =
             FeatureSearch::new(call, request, self.prefix.clone().unwrap_or_default())?;
-        let age_ms = spatial::max_age_ms(self.max_age.as_deref())?;
-        let now = call.backend().service.system.clock.wall();
-        search.since = (age_ms > 0).then(|| UnixMs(now.0.saturating_sub(age_ms)));
+        let positions = PositionQuery::read(request)?.added_to(Filter::default())?;
+        search.positions = PositionConditions::of(call, &positions);
         search.filter = filter::condition(self.condition.as_deref().unwrap_or_default())?;
         search.with_values = self.fields.as_ref().is_some_and(|fields| !fields.is_empty());
         Ok(search)
@@ -93,7 +90,7 @@ impl TileQuery {
         ("z" = u32, Path, description = "The zoom level", maximum = 24),
         ("x" = u32, Path, description = "The column, from the west"),
         ("y" = u32, Path, description = "The row, from the north"),
-        ReadModeHeader, TileQuery
+        ReadModeHeader, TileQuery, PositionQuery
     ),
     responses(
         (status = 200, description = "The tile", content_type = MEDIA_TYPE, headers(("Nomad-Thinned" = bool))),
@@ -142,14 +139,14 @@ pub async fn tile(call: &mut Call, request: &RestRequest) -> RestResult {
 
 /// Describes the tiles with these parameters in TileJSON 3.0. Give this URL to a web map.
 #[cfg_attr(test, utoipa::path(
-    get, path = "/nomad/v1/tiles.json", operation_id = "tileJson", tag = "maps", params(TileQuery),
+    get, path = "/nomad/v1/tiles.json", operation_id = "tileJson", tag = "maps", params(TileQuery, PositionQuery),
     responses((status = 200, description = "The description", body = Object), (status = 400))
 ))]
 pub async fn tile_json(call: &mut Call, request: &RestRequest) -> RestResult {
     let query = TileQuery::read(request)?;
     query.search(call, request)?;
-    let members = query.fields.iter().flatten().map(|name| (name.as_str(), "A field of the value"));
-    let of_shapes: BTreeMap<_, _> = members.chain([("id", "String")]).collect();
+    let fields = query.fields.iter().flatten().map(|name| (name.as_str(), "A field of the value"));
+    let of_shapes: BTreeMap<_, _> = fields.chain([("id", "String")]).collect();
     let mut of_points = of_shapes.clone();
     of_points.insert("positionTime", "Number");
     Ok(response::ok(&json!({
