@@ -1,6 +1,6 @@
 //! A node's fast reads and writes see its earlier writes, whichever replicas store them first.
 
-use std::{sync::Arc, time::Duration};
+use std::{iter::repeat, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
@@ -97,6 +97,33 @@ fn fast_reads_see_the_nodes_fast_writes_under_contention() {
 #[test]
 fn fast_reads_see_the_nodes_safe_writes_under_contention() {
     check_own_writes(1, WriteOptions::safe());
+}
+
+#[test]
+fn every_member_can_write_an_object_that_another_writes_without_a_pause() {
+    let put = async |node: &Node| {
+        node.put("object", "", WriteOptions::safe().when(Condition::Any)).await.unwrap();
+    };
+    run(1, 5, async |world| {
+        let machines = world.machines();
+        for (busy, other) in machines.iter().flat_map(|busy| repeat(busy).zip(&machines)) {
+            let without_pause = busy.call(async |node| {
+                loop {
+                    put(&node).await;
+                }
+            });
+            let twice = other.call(async |node| {
+                for _ in 0..2 {
+                    sleep(Duration::from_millis(50)).await;
+                    put(&node).await;
+                }
+            });
+            tokio::select! {
+                ended = twice => ended.unwrap(),
+                _ = without_pause => panic!("the node has stopped"),
+            }
+        }
+    });
 }
 
 #[test]

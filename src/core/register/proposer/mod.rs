@@ -40,6 +40,8 @@ use crate::{
 const RESENDS_MAX: u32 = 8;
 /// Maximum number of proposals per round. After that its outcome is unknown.
 const PROPOSALS_MAX: usize = 64;
+/// The most counters that a retry skips. It exceeds the rounds of a shard within the longest backoff.
+const BALLOT_LEAD_MAX: u64 = 1 << 18;
 
 impl Registers {
     pub(super) fn put_round(&mut self, id: &ObjectId, mut round: Box<Round>) {
@@ -268,6 +270,11 @@ impl Registers {
             if !matches!(round.task, RoundTask::PurgeTombstone(_)) {
                 round.readers.append(&mut queue.round_readers);
             }
+        }
+        if round.tries > 2 && round.set.index_of(self.owner.node).is_none() {
+            // Rule 5: other proposers have gone on during the backoff.
+            let lead = 8_u64.saturating_pow(round.tries - 1).min(BALLOT_LEAD_MAX);
+            self.counters.observe_counter(self.counters.counter() + lead);
         }
         let held = self.acceptor.register(step, id).ok();
         let promised = held.as_ref().map(|held| self.acceptor.promised(id, held.as_ref()));
